@@ -29,8 +29,10 @@ help:
 run: start ## Start three nodes in one process with the flights sample, until Ctrl-C
 	@[ $(PROFILE) != quick ] || echo "run: this quick build runs slower than a release build;" \
 	  "for full speed, use: make run PROFILE=release" >&2
-	@exec $${CARGO_TARGET_DIR:-target}/$(PROFILE)/breccia \
-	  dev --nodes 3 --data $(DATA) --sample flights
+	@if (: </dev/tcp/127.0.0.1/6379) 2>/dev/null; then \
+	  echo "run: port 6379 is in use; for a standalone Redis endpoint, set BRECCIA_RESP_STANDALONE=127.0.0.1:PORT" >&2; \
+	else export BRECCIA_RESP_STANDALONE=$${BRECCIA_RESP_STANDALONE-127.0.0.1:6379}; fi; \
+	exec $${CARGO_TARGET_DIR:-target}/$(PROFILE)/breccia dev --nodes 3 --data $(DATA) --sample flights
 
 cluster: start ## Start three nodes as three processes, until Ctrl-C
 	@exec tools/cluster.sh $${CARGO_TARGET_DIR:-target}/$(PROFILE)/breccia $(DATA)-cluster

@@ -101,7 +101,7 @@ pub(crate) enum ReplyError {
     Moved { slot: u16, address: String },
     #[error(
         "CROSSSLOT Keys in request don't hash to the same slot. Give the keys a common {{hash tag}}, \
-         or SELECT a database from 1 to 15, where a command can use any keys"
+         or use the standalone endpoint (--resp-standalone), where a command can use any keys"
     )]
     CrossSlot,
     #[error("NOPROTO unsupported protocol version")]
@@ -304,7 +304,8 @@ mod tests {
             (
                 RequestError::CrossSlot,
                 "CROSSSLOT Keys in request don't hash to the same slot. Give the keys a common \
-                 {hash tag}, or SELECT a database from 1 to 15, where a command can use any keys",
+                 {hash tag}, or use the standalone endpoint (--resp-standalone), where a command can \
+                 use any keys",
             ),
             (
                 RequestError::Busy { shard: ShardId::new(1) },

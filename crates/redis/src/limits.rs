@@ -82,3 +82,8 @@ const _: () = assert!(QUERY_BYTES_MAX > breccia_types::limits::RESP_BULK_BYTES_M
 
 /// The maximum staleness of reads on a connection that has sent READONLY.
 pub const STALENESS_MAX: Duration = Duration::from_secs(10);
+
+/// The number of arguments of a command that MONITOR shows, including its name.
+pub const MONITORED_ARGUMENTS_MAX: usize = 128;
+/// The length up to which MONITOR shows an argument, in bytes.
+pub const MONITORED_ARGUMENT_BYTES_MAX: usize = 1_024;

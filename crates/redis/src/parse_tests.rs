@@ -239,7 +239,8 @@ const WIDTHS: &str = "ERR Invalid bitfield type. Use something like i16 u8. Note
                       supported but i64 is.";
 
 const CROSSING: &str = "CROSSSLOT Keys in request don't hash to the same slot. Give the keys a \
-    common {hash tag}, or SELECT a database from 1 to 15, where a command can use any keys";
+    common {hash tag}, or use the standalone endpoint (--resp-standalone), where a command can use \
+    any keys";
 const INTEGER: &str = "ERR value is not an integer or out of range";
 const SYNTAX: &str = "ERR syntax error";
 

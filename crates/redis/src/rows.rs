@@ -18,6 +18,7 @@ use thiserror::Error;
 pub(crate) use self::raw::TOO_MUCH_WORK;
 use crate::command::Now;
 use crate::error::ReplyError;
+use crate::front::metrics::Lookups;
 use crate::messages::events::{EventClass, KeyspaceEvents};
 use crate::messages::signal::Signal;
 use crate::{collection, expiries};
@@ -132,6 +133,8 @@ pub(crate) struct Rows<'c, 't> {
     pub(crate) fuel_used: u64,
     /// Whether a rank had to be counted over many rows. See [`Rows::request_ranks`].
     pub(crate) lacks_ranks: Cell<Option<Bytes>>,
+    /// The keys that have been looked up.
+    pub(crate) lookups: Cell<Lookups>,
 }
 
 impl<'c, 't> Rows<'c, 't> {
@@ -147,7 +150,7 @@ impl<'c, 't> Rows<'c, 't> {
         work_max: usize,
     ) -> Self {
         let random = Cell::new(transaction.timestamp().as_micros().cast_unsigned());
-        let (signals, work, large_read, fuel_used, lacks_ranks) = Default::default();
+        let (signals, work, large_read, fuel_used, lacks_ranks, lookups) = Default::default();
         Self {
             transaction,
             scope,
@@ -158,6 +161,7 @@ impl<'c, 't> Rows<'c, 't> {
             random,
             fuel_used,
             lacks_ranks,
+            lookups,
         }
     }
 
@@ -192,6 +196,7 @@ impl<'c, 't> Rows<'c, 't> {
             Some(stored) if !row::decode_head(&stored)?.is_expired(self.now()) => Some(stored),
             _ => None,
         };
+        self.lookups.set(self.lookups.get() + Lookups::one(live.is_some()));
         // An expired row costs nothing, because compaction may have dropped it on other replicas.
         self.charge(live.as_ref().map_or(0, Bytes::len))?;
         Ok(live)

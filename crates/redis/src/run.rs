@@ -15,6 +15,7 @@ use crate::connection::ConnectionCommand;
 use crate::connection::transaction::digest_of;
 use crate::encoder::Encoder;
 use crate::error::ReplyError;
+use crate::front::metrics::Lookups;
 use crate::front::replies::encode_reply;
 use crate::hyperloglog::sketch;
 use crate::keys::keyspace;
@@ -63,6 +64,10 @@ pub(crate) fn run_list(
             reply.truncate(0);
             reply.error(&error);
         }
+    }
+    // Earlier releases stop decoding at this signal, so it comes last.
+    if rows.scope.is_read && rows.lookups.get() != Lookups::default() {
+        rows.signal(Signal::Lookups(rows.lookups.get()));
     }
     let mut signals = signal::encode(&rows.take_signals());
     if reply.len() + signals.len() > REPLY_BYTES_MAX {
@@ -115,7 +120,7 @@ fn run_commands(rows: &mut Rows<'_, '_>, encoded: &Bytes, reply: &mut Encoder) -
     Ok(())
 }
 
-/// Runs a read on the thread of its connection, and encodes its reply. Returns `false` if the read
+/// Runs a read on the thread of its connection, and encodes its reply. Returns `None` if the read
 /// must run elsewhere, because it needs the disk or too much work.
 pub(crate) fn read_at_once(
     (shard, now): (&dyn Reader, Timestamp),
@@ -123,12 +128,12 @@ pub(crate) fn read_at_once(
     spec: &Spec,
     arguments: Arguments<'_>,
     reply: &mut Encoder,
-) -> bool {
+) -> Option<Lookups> {
     let mut transaction = Transaction::new(shard);
     transaction.begin(now);
     let scope = Scope { database, is_read: true, level: Level::KNOWN, ..Scope::default() };
     let mut rows = Rows::within(&mut transaction, scope, WORK_AT_ONCE_MAX);
-    dispatch(&mut rows, spec, arguments, reply).is_ok()
+    dispatch(&mut rows, spec, arguments, reply).ok().map(|()| rows.lookups.get())
 }
 
 /// Returns the stored row of a key, unless it is missing, has expired or cannot be read at once.
@@ -202,7 +207,9 @@ fn dispatch(
             keyspace::execute_in_shard(rows, &query, reply)?;
         }
         Command::FlushAll => check_whole_database(rows, Right::Write, true)?,
-        Command::Connection(ConnectionCommand::Select(it)) if it == rows.scope.database => {
+        Command::Connection(ConnectionCommand::Select(it))
+            if it.number() == rows.scope.database.number() =>
+        {
             reply.ok()
         }
         Command::Answer(answer) => answer(reply),
@@ -235,13 +242,24 @@ pub(crate) fn check_keys(
     }
     for key in spec.key_positions(arguments).map(|at| arguments.get(at)) {
         if slot.is_some_and(|slot| slot != slot_of(database.partition(), key)) {
-            return Err(ReplyError::CrossSlot.into());
+            return Err(cross_slot(rows.scope.level).into());
         }
         if !rights.iter().all(|right| may(rows, *right, key)) {
             return Err(ReplyError::KeyNotPermitted.into());
         }
     }
     Ok(())
+}
+
+/// The error for keys in different slots, as a command list of this feature level receives it.
+pub(crate) fn cross_slot(level: Level) -> ReplyError {
+    match level >= Level::STANDALONE_REDIS {
+        true => ReplyError::CrossSlot,
+        false => ReplyError::Text(
+            "CROSSSLOT Keys in request don't hash to the same slot. Give the keys a common {hash \
+             tag}, or SELECT a database from 1 to 15, where a command can use any keys",
+        ),
+    }
 }
 
 /// Rejects a command on all keys unless they are all in this shard and the client may access them.

@@ -38,6 +38,20 @@ impl ProcessUsage {
         Self { descriptors: usage.descriptors.map(|count| count.saturating_sub(1)), ..usage }
     }
 
+    /// Reads the processor time of this process in user mode, and that in kernel mode.
+    #[must_use]
+    pub fn own_processor_times() -> Option<(Duration, Duration)> {
+        let stat = fs::read_to_string("/proc/self/stat").ok()?;
+        time_in(&stat, USER_TIME_FIELD).zip(time_in(&stat, KERNEL_TIME_FIELD))
+    }
+
+    /// Reads the resident memory of this process, in bytes.
+    #[must_use]
+    pub fn own_resident_bytes() -> Option<u64> {
+        let status = fs::read_to_string("/proc/self/status").ok()?;
+        number_after(&status, "VmRSS:").map(|kibibytes| kibibytes << 10)
+    }
+
     /// Reads the usage of another process.
     #[must_use]
     pub fn of(process_id: u32) -> Self {

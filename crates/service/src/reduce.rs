@@ -6,6 +6,7 @@
 
 mod aggregate;
 mod count;
+mod expiring;
 mod field;
 mod merge;
 mod operands;
@@ -22,6 +23,7 @@ use thiserror::Error;
 pub use aggregate::encode_aggregate;
 pub use breccia_redis::members_scan::Member as CollectionMember;
 pub use count::Count;
+pub use expiring::CountExpiring;
 pub use field::find;
 pub use merge::MergeStates;
 pub use operands::Operands;

@@ -153,7 +153,7 @@ impl ViewFunction {
         match text(argument).and_then(Database::named) {
             Some(database) => Ok(database),
             None => plan_err!(
-                "members takes the table of a Redis database: 'redis', or 'redis:1' to 'redis:15'"
+                "members takes the table of a Redis database: 'redis', or 'redis:0' to 'redis:15'"
             ),
         }
     }

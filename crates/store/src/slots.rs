@@ -48,7 +48,7 @@ impl SlotRules {
             MEMBERS_TABLE_ID => Slot::new(u16::from_be_bytes(*key.get(1..)?.first_chunk()?)),
             // The database is followed by the time of the expiry, and by the key that expires.
             EXPIRIES_TABLE_ID => {
-                Some(slot_of(Database::new(*key.first()?)?.partition(), key.get(1 + 8..)?))
+                Some(slot_of(Database::with_id(*key.first()?)?.partition(), key.get(1 + 8..)?))
             }
             table => match *self.0.get(&table)? {
                 (rule, false) => Some(slot_of(rule, key)),

@@ -57,8 +57,11 @@ impl Level {
     /// Level 15: Redis scripts are compiled by Lua 5.1.5, and the geo commands and `RESTORE` of
     /// collections are available.
     pub const REFERENCE_LUA: Self = Self(15);
+    /// Level 16: Redis clients can use the standalone endpoint, whose database 0 is the table
+    /// `redis:0`.
+    pub const STANDALONE_REDIS: Self = Self(16);
     /// The highest level that this build supports.
-    pub const KNOWN: Self = Self::REFERENCE_LUA;
+    pub const KNOWN: Self = Self::STANDALONE_REDIS;
 
     /// Creates a level from its number.
     #[must_use]

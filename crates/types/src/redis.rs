@@ -5,15 +5,17 @@ use std::fmt;
 use bytes::Bytes;
 
 use crate::id::{Slot, TableId};
+use crate::level::Level;
 use crate::table::{Partition, REDIS_TABLE, REDIS_TABLE_ID, Table, TableOptions};
 
-/// The ids of the tables `redis:1` to `redis:15` are this number plus that of the database. They
+/// The ids of the tables `redis:0` to `redis:15` are this number plus the id of the database. They
 /// are above the ids of all user tables.
 const DATABASE_TABLES_BASE: u32 = 0xffff_ff00;
 /// The distance between the slots of two consecutive databases.
 const SLOTS_APART: u16 = 1_024;
 
-const NAMES: [&str; Database::COUNT as usize] = [
+/// The names of the tables, by the id of their database.
+const NAMES: [&str; Database::COUNT as usize + 1] = [
     REDIS_TABLE,
     "redis:1",
     "redis:2",
@@ -30,30 +32,44 @@ const NAMES: [&str; Database::COUNT as usize] = [
     "redis:13",
     "redis:14",
     "redis:15",
+    "redis:0",
 ];
 
-/// One of the sixteen databases that a Redis client can select.
+/// A database that a Redis client can select.
 ///
-/// Database 0 is the table `redis`, whose keys are spread over all slots. Database N is the table
-/// `redis:N`, whose keys are all in one slot.
+/// Database N is the table `redis:N`, whose keys are all in one slot. The exception is database 0 of
+/// the cluster endpoint: it is the table `redis`, whose keys are spread over all slots.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Database(u8);
 
 impl Database {
-    /// The number of databases.
+    /// The number of databases that one endpoint has.
     pub const COUNT: u8 = 16;
-    /// Database 0, whose keys are spread over all slots.
+    /// Database 0 of the cluster endpoint, whose keys are spread over all slots.
     pub const SPREAD: Self = Self(0);
+    /// Database 0 of the standalone endpoint.
+    pub const STANDALONE: Self = Self(Self::COUNT);
 
-    /// Returns the database with this number, if there is one.
+    /// Returns the database that has this number on the cluster endpoint, if there is one.
     #[must_use]
     pub const fn new(number: u8) -> Option<Self> {
         if number < Self::COUNT { Some(Self(number)) } else { None }
     }
 
-    /// Returns all databases, in order.
+    /// Returns the database for which [`Database::get`] returns `id`, if there is one.
+    #[must_use]
+    pub const fn with_id(id: u8) -> Option<Self> {
+        if id <= Self::STANDALONE.0 { Some(Self(id)) } else { None }
+    }
+
+    /// Returns the databases of the cluster endpoint, in order.
     pub fn all() -> impl Iterator<Item = Self> {
         (0..Self::COUNT).map(Self)
+    }
+
+    /// Returns the databases of both endpoints, in the order of their ids.
+    pub fn of_both_endpoints() -> impl Iterator<Item = Self> {
+        Self::all().chain([Self::STANDALONE])
     }
 
     /// Returns the database that a table stores, if it stores one.
@@ -62,14 +78,15 @@ impl Database {
         if table == REDIS_TABLE_ID {
             return Some(Self::SPREAD);
         }
-        let number = u8::try_from(table.get().checked_sub(DATABASE_TABLES_BASE)?).ok()?;
-        Self::new(number).filter(|database| *database != Self::SPREAD)
+        let id = u8::try_from(table.get().checked_sub(DATABASE_TABLES_BASE)?).ok()?;
+        Self::with_id(id).filter(|database| *database != Self::SPREAD)
     }
 
     /// Returns the database whose table has this name, such as `redis` or `redis:3`.
     #[must_use]
     pub fn named(table: &str) -> Option<Self> {
-        table.starts_with(REDIS_TABLE).then(|| Self::all().find(|it| it.name() == table))?
+        let find = || Self::of_both_endpoints().find(|it| it.name() == table);
+        table.starts_with(REDIS_TABLE).then(find)?
     }
 
     /// Returns the name of the database's table.
@@ -78,16 +95,33 @@ impl Database {
         NAMES.get(usize::from(self.0)).unwrap_or(&REDIS_TABLE)
     }
 
-    /// Returns the number by which clients select the database.
+    /// Returns the id by which the database is stored. It equals the database's number, except that
+    /// [`Database::STANDALONE`] has the id 16.
     #[must_use]
     pub const fn get(self) -> u8 {
         self.0
     }
 
-    /// Returns the slot of all keys of the database, or `None` for database 0.
+    /// Returns the number by which clients select the database.
+    #[must_use]
+    pub const fn number(self) -> u8 {
+        self.0 % Self::COUNT
+    }
+
+    /// Returns the feature level from which the database exists.
+    #[must_use]
+    pub const fn level(self) -> Level {
+        match self {
+            Self::SPREAD => Level::INITIAL,
+            Self::STANDALONE => Level::STANDALONE_REDIS,
+            _ => Level::REDIS_COLLECTIONS,
+        }
+    }
+
+    /// Returns the slot of all keys of the database, or `None` for [`Database::SPREAD`].
     #[must_use]
     pub const fn slot(self) -> Option<Slot> {
-        if self.0 == 0 { None } else { Slot::new(self.0 as u16 * SLOTS_APART) }
+        if self.0 == 0 { None } else { Slot::new(self.number() as u16 * SLOTS_APART) }
     }
 
     /// Returns the partition rule of the database's table.
@@ -104,7 +138,7 @@ impl Database {
     pub const fn table_id(self) -> TableId {
         match self.0 {
             0 => REDIS_TABLE_ID,
-            number => TableId::new(DATABASE_TABLES_BASE + number as u32),
+            id => TableId::new(DATABASE_TABLES_BASE + id as u32),
         }
     }
 
@@ -134,6 +168,15 @@ pub struct CommandList {
     pub encoded: Bytes,
 }
 
+/// The keys of a database that have an expiry time.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct Expiring {
+    /// The number of these keys.
+    pub keys: u64,
+    /// The sum of their remaining times to live, in milliseconds. It saturates.
+    pub ttl_sum_ms: u64,
+}
+
 /// The keys of a database that a user with limited permissions may access. The empty prefix covers
 /// all keys.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -153,15 +196,15 @@ mod tests {
 
     #[test]
     fn a_database_is_found_by_the_name_and_the_id_of_its_table() {
-        for database in Database::all() {
+        for database in Database::of_both_endpoints() {
             let table = database.table();
             assert_eq!(Database::named(&table.name), Some(database));
             assert_eq!(Database::of_table(table.id), Some(database));
         }
-        for name in ["redis:0", "redis:16", "redis:01", "redis:+1", "redis:", "redis1", "red"] {
+        for name in ["redis:00", "redis:16", "redis:01", "redis:+1", "redis:", "redis1", "red"] {
             assert_eq!(Database::named(name), None, "{name}");
         }
-        for id in [FIRST_USER_TABLE_ID.get(), DATABASE_TABLES_BASE, DATABASE_TABLES_BASE + 16] {
+        for id in [FIRST_USER_TABLE_ID.get(), DATABASE_TABLES_BASE, DATABASE_TABLES_BASE + 17] {
             assert_eq!(Database::of_table(TableId::new(id)), None);
         }
     }

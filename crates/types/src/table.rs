@@ -216,7 +216,7 @@ pub enum Partition {
     /// Redis's rule: the part between the first `{` and the next `}` if it is not empty, and the
     /// whole key otherwise.
     HashTag,
-    /// All keys are in this slot. Only the tables of the Redis databases 1 to 15 have this rule.
+    /// All keys are in this slot. Only the tables `redis:0` to `redis:15` have this rule.
     Slot(Slot),
 }
 

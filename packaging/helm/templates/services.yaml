@@ -23,3 +23,4 @@ spec:
   ports:
     - { name: https, port: 7400 }
     - { name: redis, port: 7379 }
+    - { name: redis-single, port: 6379 }

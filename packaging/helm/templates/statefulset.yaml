@@ -63,6 +63,7 @@ spec:
             - --data=/var/lib/breccia/data
             - --http={{ $host }}:7400
             - --resp={{ $host }}:7379
+            - --resp-standalone={{ $host }}:6379
             - --peer={{ $host }}:7401
             - --advertise=$(POD_NAME).{{ include "breccia.domain" . }}
             - --peers={{ include "breccia.peers" . }}
@@ -95,6 +96,7 @@ spec:
           ports:
             - { name: https, containerPort: 7400 }
             - { name: redis, containerPort: 7379 }
+            - { name: redis-single, containerPort: 6379 }
             - { name: peer, containerPort: 7401 }
             - { name: gossip, containerPort: 7401, protocol: UDP }
           {{- if semverCompare ">=1.30.0-0" .Capabilities.KubeVersion.Version }}

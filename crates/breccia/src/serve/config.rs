@@ -40,6 +40,10 @@ pub(crate) struct Config {
     pub(crate) http: SocketAddr,
     /// Where the Redis protocol is served.
     pub(crate) resp: SocketAddr,
+    /// Where the standalone endpoint of the Redis protocol is served, if anywhere.
+    pub(crate) resp_standalone: Option<SocketAddr>,
+    /// Additional names of the master, for Sentinel clients.
+    pub(crate) sentinel_names: Vec<String>,
     /// The keys that SCAN, KEYS and DBSIZE cover.
     pub(crate) resp_keys: RespKeys,
     /// The listen address for other nodes.
@@ -140,16 +144,19 @@ impl Settings {
                  specify the one that other nodes connect to",
             )));
         }
-        let named = [&self.http, &self.resp].into_iter().flatten();
+        let named = [&self.http, &self.resp, &self.resp_standalone].into_iter().flatten();
         let hosts = named.filter(|at| at.parse::<SocketAddr>().is_err());
         let hosts = hosts.filter_map(|at| Some(at.rsplit_once(':')?.0.to_owned()));
         let tls_names = hosts.chain(self.tls_names.iter().cloned()).collect();
         let http = address("http", &self.http()?)?;
         let resp = address("resp", &self.resp()?)?;
+        let standalone = self.resp_standalone.as_ref().map(|at| address("resp-standalone", at));
+        let resp_standalone = standalone.transpose()?;
         let (join, join_ignored) = join::read_all(&self.join, &data)?;
         let disk_reserve_bytes = self.disk_reserve.as_deref().map(parse_size).transpose();
         let fsync = self.fsync()?.parse::<FsyncPolicy>();
-        let requires_users = !remote && [http, resp, peer].iter().any(|at| !at.ip().is_loopback());
+        let mut addresses = [http, resp, peer].into_iter().chain(resp_standalone);
+        let requires_users = !remote && addresses.any(|at| !at.ip().is_loopback());
         Ok(Config {
             data,
             requires_users,
@@ -159,6 +166,8 @@ impl Settings {
             cors_origins: cors_origins(&self.cors_origins)?,
             http,
             resp,
+            resp_standalone,
+            sentinel_names: self.sentinel_names.clone(),
             resp_keys: self.resp_keys()?,
             peer,
             join,

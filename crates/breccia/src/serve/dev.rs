@@ -42,7 +42,7 @@ This command accepts the options, environment variables and configuration file o
 with different defaults for --data (./breccia-data), --log (warn) and --backup-key (none). With \
 --nodes N, the first node uses the given ports and data directory. Each further node adds 10 to \
 the --http and --peer ports, adds 1 to the --resp port, and uses the data directory DIR-2, DIR-3 \
-and so on. The nodes share the memory budget and the threads.")]
+and so on. Only the first node serves --resp-standalone. The nodes share the memory budget and the threads.")]
 pub(crate) struct DevArgs {
     /// The number of nodes
     #[arg(long, value_name = "N", default_value_t = 1,
@@ -144,6 +144,7 @@ fn configs_of(first: Config, nodes: u16) -> Result<Vec<Config>> {
             data: data.into(),
             http: after(first.http, 10, node)?,
             resp: after(first.resp, 1, node)?,
+            resp_standalone: None,
             peer: after(first.peer, 10, node)?,
             join: vec![first.peer.to_string()],
             ..first.clone()
@@ -154,9 +155,9 @@ fn configs_of(first: Config, nodes: u16) -> Result<Vec<Config>> {
 
 /// Checks that the addresses of a node are not in use.
 fn check_free(config: &Config) -> Result<()> {
-    for (flag, address) in
-        [("--http", config.http), ("--resp", config.resp), ("--peer", config.peer)]
-    {
+    let addresses = [("--http", config.http), ("--resp", config.resp), ("--peer", config.peer)];
+    let standalone = config.resp_standalone.map(|address| ("--resp-standalone", address));
+    for (flag, address) in addresses.into_iter().chain(standalone) {
         TcpListener::bind(address).map_err(|error| cannot_listen(flag, address, &error))?;
     }
     Ok(())
@@ -336,6 +337,12 @@ fn suggest(running: &Running, nodes: u16, has_flights: bool, program: &Program) 
          {command} nodes{server}\n",
         resp.port(),
     )?;
+    if let Some(address) = running.resp_standalone {
+        writeln!(
+            out,
+            "Applications that expect a single Redis server can use redis://{address}\n"
+        )?;
+    }
     match nodes {
         1 => writeln!(out, "Press Ctrl-C to stop the node.")?,
         _ => {

@@ -162,18 +162,24 @@ impl Signals {
 struct Listeners {
     http: TcpListener,
     resp: TcpListener,
+    resp_standalone: Option<TcpListener>,
     tls: Option<Certificate>,
 }
 
 impl Listeners {
     async fn bind(config: &Config) -> Result<Self> {
-        let resp = TcpListener::bind(config.resp).await;
-        let resp = resp.map_err(|error| cannot_listen("--resp", config.resp, &error))?;
-        let http = TcpListener::bind(config.http).await;
-        let http = http.map_err(|error| cannot_listen("--http", config.http, &error))?;
+        let bind = async |flag, address: SocketAddr| {
+            TcpListener::bind(address).await.map_err(|error| cannot_listen(flag, address, &error))
+        };
+        let resp = bind("--resp", config.resp).await?;
+        let resp_standalone = match config.resp_standalone {
+            Some(address) => Some(bind("--resp-standalone", address).await?),
+            None => None,
+        };
+        let http = bind("--http", config.http).await?;
         let tls = config.tls.as_ref().map(|(certificate, key)| Certificate::read(certificate, key));
         let unusable = |error| Failure::usage(format!("{:#}", anyhow::Error::from(error)));
-        Ok(Self { http, resp, tls: tls.transpose().map_err(unusable)? })
+        Ok(Self { http, resp, resp_standalone, tls: tls.transpose().map_err(unusable)? })
     }
 }
 
@@ -184,6 +190,8 @@ pub(crate) struct Running {
     pub(crate) http: SocketAddr,
     /// Where the Redis protocol is served.
     pub(crate) resp: SocketAddr,
+    /// Where the standalone endpoint of the Redis protocol is served, if anywhere.
+    pub(crate) resp_standalone: Option<SocketAddr>,
     /// Where other nodes reach this one.
     pub(crate) peer: String,
     stop: CancellationToken,
@@ -282,12 +290,8 @@ impl Running {
                 Ok(())
             });
         }
-        let mut resp = resp::Config::new(config.resp);
-        resp.tls = tls.clone();
-        resp.extensions = extensions.clone();
-        resp.is_advertised = config.advertise.is_some();
-        resp.keys_of = config.resp_keys.into();
-        let resp = resp::Server::over(listeners.resp, node.clone(), resp)?;
+        let ports = (listeners.resp, listeners.resp_standalone);
+        let resp = resp_server(node.clone(), config, ports, &extensions, tls.clone())?;
         let mut http_config = http::Config::new(config.http);
         http_config.extensions = extensions;
         http_config.tls = tls;
@@ -314,6 +318,7 @@ impl Running {
         };
         let http = http::Server::over(listeners.http, node.clone(), http_config)?;
         let (resp_address, http_address) = (resp.local_addr(), http.local_addr());
+        let resp_standalone = resp.standalone_addr();
         let told = |address: SocketAddr| advertised(config, address);
         node.announce(told(http_address), told(resp_address));
         let peer = node.peer_address();
@@ -323,6 +328,7 @@ impl Running {
             node,
             http: http_address,
             resp: resp_address,
+            resp_standalone,
             peer,
             stop,
             front_ends,
@@ -358,7 +364,11 @@ impl Running {
     pub(crate) fn announce(&self) -> io::Result<()> {
         notify(NotifyState::Ready);
         let mut out = io::stdout().lock();
-        writeln!(out, "http {}\nresp {}\npeer {}\nready", self.http, self.resp, self.peer)?;
+        writeln!(out, "http {}\nresp {}", self.http, self.resp)?;
+        if let Some(address) = self.resp_standalone {
+            writeln!(out, "resp-standalone {address}")?;
+        }
+        writeln!(out, "peer {}\nready", self.peer)?;
         out.flush()
     }
 
@@ -423,6 +433,26 @@ pub(crate) fn exit_at_once() -> ! {
 /// The exit code that a shell reports for a process killed by SIGINT.
 const SECOND_SIGNAL_EXIT: i32 = 130;
 
+/// The server of the Redis protocol, on its main port and its optional standalone port.
+fn resp_server(
+    node: Node,
+    config: &Config,
+    (main, standalone): (TcpListener, Option<TcpListener>),
+    extensions: &Extensions,
+    tls: Option<Certificate>,
+) -> io::Result<resp::Server> {
+    let mut settings = resp::Config::new(config.resp);
+    settings.tls = tls;
+    settings.extensions = extensions.clone();
+    settings.is_advertised = config.advertise.is_some();
+    settings.keys_of = config.resp_keys.into();
+    let server =
+        resp::Server::over(main, node, settings)?.with_sentinel_names(&config.sentinel_names);
+    let Some(listener) = standalone else { return Ok(server) };
+    let address = advertised(config, listener.local_addr()?);
+    server.with_standalone(listener, address)
+}
+
 /// The address that is advertised to clients for a listening socket.
 fn advertised(config: &Config, listening: SocketAddr) -> String {
     match &config.advertise {
@@ -451,7 +481,8 @@ fn warn_if_memory_is_short(config: &Config) {
 }
 
 fn warn_if_open(config: &Config, node: &Node) {
-    for address in [config.http, config.resp, config.peer] {
+    for address in [config.http, config.resp, config.peer].into_iter().chain(config.resp_standalone)
+    {
         if node.access_mode() != AccessMode::Required && !address.ip().is_loopback() {
             tracing::warn!(
                 %address,

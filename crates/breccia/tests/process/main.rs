@@ -34,6 +34,7 @@ mod services;
 mod splits;
 mod sql_clients;
 mod sql_compare;
+mod standalone;
 mod statistics;
 mod strain;
 mod upgrade;

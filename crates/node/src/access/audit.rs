@@ -18,6 +18,7 @@ use std::time::{Duration, Instant};
 use breccia_redis::messages::events::KeyspaceEvents;
 use breccia_service::meta::backups::BackupChange;
 use breccia_service::meta::{MetaReply, MetaWrite};
+use breccia_types::redis::Database;
 use breccia_types::{Actor, MemberStatus, RequestError, UserChange};
 use parking_lot::Mutex;
 use serde::Serialize;
@@ -252,7 +253,9 @@ fn action(write: &MetaWrite) -> String {
             format!("create table {name}")
         }
         MetaWrite::DescribeColumns { name, .. } => format!("set the columns of table {name}"),
-        MetaWrite::OpenDatabase { number } => format!("create the table redis:{number}"),
+        MetaWrite::OpenDatabase { number } => {
+            format!("create the table {}", Database::with_id(*number).unwrap_or_default())
+        }
         MetaWrite::SetKeyspaceEvents { events } => {
             format!("set notify-keyspace-events to \"{}\"", KeyspaceEvents(*events))
         }

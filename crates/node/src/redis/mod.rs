@@ -5,6 +5,7 @@ pub(crate) mod messenger;
 pub(crate) mod upkeep;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use breccia_redis::batch::{self, Conditions};
 use breccia_redis::codec;
@@ -13,9 +14,11 @@ use breccia_redis::messages::events::KeyspaceEvents;
 use breccia_resources::memory::read_within_current;
 use breccia_router::Consistency;
 use breccia_service::meta::{MetaReply, MetaWrite};
+use breccia_service::reduce::CountExpiring;
 use breccia_service::strings;
 use breccia_store::Reader;
-use breccia_types::redis::{CommandList, Database};
+use breccia_types::redis::{CommandList, Database, Expiring};
+use breccia_types::reduce::Scope;
 use breccia_types::strings::StringReply;
 use breccia_types::{Level, RequestError, Right, Slot, Table, Timestamp};
 use bytes::Bytes;
@@ -45,7 +48,7 @@ impl Node {
                 return Ok(table);
             }
             self.refresh().await?;
-            self.check_redis_level(Level::REDIS_COLLECTIONS)?;
+            self.check_redis_level(database.level())?;
             let write = MetaWrite::OpenDatabase { number: database.get() };
             match self.inner.cluster.meta.change(&write).await? {
                 MetaReply::Table { table } => Ok(Arc::new(table)),
@@ -54,16 +57,40 @@ impl Node {
         })
     }
 
-    /// Returns the databases from 1 to 15 that have ever been used.
+    /// Returns the table of a Redis database if this node knows that it has been used.
+    #[must_use]
+    pub fn known_database(&self, database: Database) -> Option<Arc<Table>> {
+        self.inner.shared.view.table(database.name()).ok()
+    }
+
+    /// Counts the rows of a table that have an expiry time. Every row is visited.
+    ///
+    /// # Errors
+    /// As [`Node::count_within`], or [`RequestError::InvalidArgument`] until the cluster's upgrade
+    /// is finished.
+    pub fn count_expiring<'a>(
+        &'a self,
+        table: &'a Table,
+        within: Duration,
+    ) -> BoxFuture<'a, Result<Expiring, RequestError>> {
+        Box::pin(async move {
+            self.check_redis_level(Level::STANDALONE_REDIS)?;
+            let scope = Scope { within, ..Scope::default() };
+            let (found, _) =
+                self.reduce_with(table, &CountExpiring, &scope, &Arc::default()).await?;
+            Ok(found.unwrap_or_default())
+        })
+    }
+
+    /// Returns the databases that have one slot and have ever been used.
     ///
     /// # Errors
     /// Any error of reading the meta shard.
     pub fn used_databases(&self) -> BoxFuture<'_, Result<Vec<Database>, RequestError>> {
         Box::pin(async move {
             self.refresh().await?;
-            let is_used =
-                |database: &Database| self.inner.shared.view.table(database.name()).is_ok();
-            Ok(Database::all().skip(1).filter(is_used).collect())
+            let is_used = |database: &Database| self.known_database(*database).is_some();
+            Ok(Database::of_both_endpoints().skip(1).filter(is_used).collect())
         })
     }
 
@@ -130,7 +157,7 @@ impl Node {
     /// Encodes a command list together with the caller's permissions.
     pub(crate) fn encode_commands(&self, list: &CommandList) -> Result<Bytes, RequestError> {
         let prefixes = self.key_prefixes(list.database)?;
-        self.check_redis_level(Level::REDIS_COLLECTIONS)?;
+        self.check_redis_level(list.database.level().max(Level::REDIS_COLLECTIONS))?;
         let level = self.inner.shared.view.present().as_ref().map(|state| state.level);
         let conditions = Conditions { events: self.keyspace_events(), prefixes };
         Ok(batch::encode_at(list, &conditions, level.unwrap_or_default()))

@@ -96,7 +96,7 @@ async fn keep_expiring(node: WeakNode) {
             };
             let is_here =
                 |it: &Database| it.slot().is_none_or(|slot| placement.shard_of(slot) == id);
-            for database in Database::all().filter(is_here) {
+            for database in Database::of_both_endpoints().filter(is_here) {
                 let since = done.entry((id, database)).or_insert(Timestamp::MIN);
                 let slot = database.slot().unwrap_or(Slot::from_crc(*slots.start()));
                 if let Err(error) = expire(&node, &shard, (database, slot), since).await {

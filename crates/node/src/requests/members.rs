@@ -84,6 +84,6 @@ impl Node {
 fn database_of(table: &Table) -> Result<Database, RequestError> {
     Database::of_table(table.id).ok_or_else(|| RequestError::InvalidArgument {
         argument: "table",
-        reason: "only the tables redis and redis:1 to redis:15 have collections".to_owned(),
+        reason: "only the tables redis and redis:0 to redis:15 have collections".to_owned(),
     })
 }

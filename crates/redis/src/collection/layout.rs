@@ -11,7 +11,7 @@ use breccia_store::{Bounds, key};
 use breccia_types::redis::Database;
 use breccia_types::table::{MEMBERS_TABLE_ID, RowKind};
 
-/// Added to the number of the database in the keys of owner rows.
+/// Added to the id of the database in the keys of owner rows.
 const OWNER: u8 = 0x80;
 /// The length of a raw key before its suffix.
 const PREFIX_BYTES: usize = 4 + 1 + 8 + 1;
@@ -86,7 +86,7 @@ impl Place {
     /// The collection of an owner row.
     pub(crate) fn of_owner(raw: &[u8]) -> Option<Self> {
         let (database, id) = key::key_of_row(raw)?.split_first()?;
-        let database = Database::new(database.checked_sub(OWNER)?)?;
+        let database = Database::with_id(database.checked_sub(OWNER)?)?;
         Some(Self { database, id: u64::from_be_bytes(id.try_into().ok()?) })
     }
 }

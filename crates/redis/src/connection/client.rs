@@ -4,13 +4,15 @@ use bytes::Bytes;
 
 use super::access::DEFAULT_USER;
 use super::clients::Client;
+use super::filter::Filter;
 use super::{ConnectionCommand, Next, connection};
 use crate::arguments::Arguments;
 use crate::command::{Now, Parsed, answer};
 use crate::encoder::Encoder;
 use crate::error::{ReplyError, shown};
-use crate::front::Front;
+use crate::front::{Endpoint, Front};
 use crate::limits::CLIENT_NAME_BYTES_MAX;
+use crate::messages::Hub;
 use crate::number::integer;
 use crate::server::help;
 use crate::table::{Spec, commands, contain, parse};
@@ -64,34 +66,10 @@ const SUBCOMMANDS: &[Spec] = commands! { Connection
         "5.0.0" "O(1)" "Lists the subcommands.";
 };
 
-/// Which clients CLIENT LIST shows.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum ClientList {
-    /// All.
-    All,
-    /// No clients, because none has the requested type.
-    Nobody,
-    /// The clients that have subscriptions, or those that have none.
-    Subscribers(bool),
-    /// Those with these ids.
-    Ids(Vec<u64>),
-}
-
-/// The filters of CLIENT KILL. A client is disconnected if it matches all of them.
+/// The arguments of CLIENT KILL.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct Kill {
-    /// The one with this id.
-    pub(crate) id: Option<u64>,
-    /// Those that connected from here.
-    pub(crate) address: Option<Bytes>,
-    /// Those that connected to here.
-    pub(crate) local_address: Option<Bytes>,
-    /// Those that are signed in as this user.
-    pub(crate) user: Option<Bytes>,
-    /// Those that have subscriptions, or those that have none.
-    pub(crate) subscribers: Option<bool>,
-    /// No client is of the type asked for.
-    pub(crate) nobody: bool,
+    pub(crate) filter: Filter,
     /// The client that asks is spared.
     pub(crate) skip_me: bool,
     /// CLIENT KILL with just an address: it answers OK or an error instead of a count.
@@ -181,38 +159,38 @@ fn unblock(arguments: Arguments<'_>, _: &dyn Now) -> Parsed {
 }
 
 fn list(arguments: Arguments<'_>, _: &dyn Now) -> Parsed {
-    let list = if arguments.len() == 2 {
-        ClientList::All
-    } else if arguments.len() == 4 && arguments.is(2, "TYPE") {
-        are_subscribers(arguments.get(3))?.map_or(ClientList::Nobody, ClientList::Subscribers)
+    let mut filter = Filter::default();
+    if arguments.len() == 4 && arguments.is(2, "TYPE") {
+        restrict_to_type(&mut filter, arguments.get(3))?;
     } else if arguments.len() > 3 && arguments.is(2, "ID") {
         let id = |text| {
             let id = integer(text).map_err(|_| ReplyError::InvalidClientId)?;
             Ok(u64::try_from(id).unwrap_or(0))
         };
-        ClientList::Ids(arguments.from(3).map(id).collect::<Result<_, ReplyError>>()?)
-    } else {
+        let ids = arguments.from(3).map(id).collect::<Result<_, ReplyError>>()?;
+        filter.ids.insert(ids).sort_unstable();
+    } else if arguments.len() != 2 {
         return Err(ReplyError::Syntax);
-    };
-    connection(ConnectionCommand::List(list))
+    }
+    connection(ConnectionCommand::List(Box::new(filter)))
 }
 
-/// Whether the clients of a type are the subscribers or the others; `None` if no client has it.
-fn are_subscribers(name: &[u8]) -> Result<Option<bool>, ReplyError> {
-    let lower = name.to_ascii_lowercase();
-    match lower.as_slice() {
-        b"normal" => Ok(Some(false)),
-        b"pubsub" => Ok(Some(true)),
-        b"slave" | b"replica" | b"master" => Ok(None),
-        _ => Err(ReplyError::UnknownClientType { name: shown(name) }),
+fn restrict_to_type(filter: &mut Filter, name: &[u8]) -> Result<(), ReplyError> {
+    match name.to_ascii_lowercase().as_slice() {
+        b"normal" => filter.subscribers = Some(false),
+        b"pubsub" => filter.subscribers = Some(true),
+        // No client has these types.
+        b"slave" | b"replica" | b"master" => filter.ids = Some(Vec::new()),
+        _ => return Err(ReplyError::UnknownClientType { name: shown(name) }),
     }
+    Ok(())
 }
 
 fn kill(arguments: Arguments<'_>, _: &dyn Now) -> Parsed {
     if arguments.len() == 3 {
-        let address = Some(arguments.bytes(2));
-        let kill = Kill { address, old_style: true, ..Kill::default() };
-        return connection(ConnectionCommand::Kill(kill));
+        let filter = Filter { address: Some(arguments.bytes(2)), ..Filter::default() };
+        let kill = Kill { filter, skip_me: false, old_style: true };
+        return connection(ConnectionCommand::Kill(Box::new(kill)));
     }
     let mut kill = Kill { skip_me: true, ..Kill::default() };
     for at in (2..arguments.len()).step_by(2) {
@@ -223,17 +201,18 @@ fn kill(arguments: Arguments<'_>, _: &dyn Now) -> Parsed {
         let value = arguments.get(value_at);
         if arguments.is(at, "ID") {
             let id = integer(value).ok().and_then(|id| u64::try_from(id).ok());
-            let id = id.filter(|id| *id > 0);
-            kill.id = Some(id.ok_or(ReplyError::ClientIdRange)?);
+            let id = id.filter(|id| *id > 0).ok_or(ReplyError::ClientIdRange)?;
+            if !kill.filter.ids.as_ref().is_some_and(Vec::is_empty) {
+                kill.filter.ids = Some(vec![id]);
+            }
         } else if arguments.is(at, "TYPE") {
-            kill.subscribers = are_subscribers(value)?;
-            kill.nobody |= kill.subscribers.is_none();
+            restrict_to_type(&mut kill.filter, value)?;
         } else if arguments.is(at, "ADDR") {
-            kill.address = Some(arguments.bytes(value_at));
+            kill.filter.address = Some(arguments.bytes(value_at));
         } else if arguments.is(at, "LADDR") {
-            kill.local_address = Some(arguments.bytes(value_at));
+            kill.filter.local_address = Some(arguments.bytes(value_at));
         } else if arguments.is(at, "USER") {
-            kill.user = Some(arguments.bytes(value_at));
+            kill.filter.user = Some(arguments.bytes(value_at));
         } else if arguments.is(at, "SKIPME") {
             kill.skip_me = arguments.is(value_at, "YES");
             if !kill.skip_me && !arguments.is(value_at, "NO") {
@@ -243,21 +222,18 @@ fn kill(arguments: Arguments<'_>, _: &dyn Now) -> Parsed {
             return Err(ReplyError::Syntax);
         }
     }
-    connection(ConnectionCommand::Kill(kill))
+    connection(ConnectionCommand::Kill(Box::new(kill)))
 }
 
-pub(super) fn lines(front: &Front, list: &ClientList) -> String {
-    let clients = match list {
-        ClientList::All => front.shared.clients.all(),
-        ClientList::Nobody => Vec::new(),
-        ClientList::Subscribers(wanted) => {
-            let all = front.shared.clients.all().into_iter();
-            all.filter(|client| client.is_subscriber() == *wanted).collect()
-        }
-        ClientList::Ids(ids) => ids.iter().filter_map(|id| front.shared.clients.get(*id)).collect(),
-    };
+/// The reply to CLIENT LIST. The standalone endpoints of all nodes count as one server.
+pub(super) async fn lines(front: &Front, filter: &Filter) -> Result<String, ReplyError> {
     let now = front.node.clock().now();
-    clients.iter().map(|client| client.line(now)).collect()
+    let clients = front.shared.hub.clients.matching(filter);
+    let mut lines: String = clients.iter().map(|client| client.line(now)).collect();
+    if front.endpoint == Endpoint::Standalone {
+        lines += &Hub::list_elsewhere(filter, now, front.databases()?.peers()).await;
+    }
+    Ok(lines)
 }
 
 pub(super) async fn kill_clients(
@@ -266,9 +242,14 @@ pub(super) async fn kill_clients(
     kill: &Kill,
     encoder: &mut Encoder,
 ) -> Result<Next, ReplyError> {
-    let killed = front.shared.clients.kill(kill, client.id);
+    let mut chosen = front.shared.hub.clients.matching(&kill.filter);
+    chosen.retain(|other| !kill.skip_me || other.id != client.id);
+    let mut killed = chosen.iter().map(|other| other.stop.cancel()).count();
+    if front.endpoint == Endpoint::Standalone {
+        killed += Hub::kill_elsewhere(&kill.filter, front.databases()?.peers()).await;
+    }
     if killed == 0
-        && let Some(name) = kill.user.as_ref().filter(|name| *name != DEFAULT_USER)
+        && let Some(name) = kill.filter.user.as_ref().filter(|name| *name != DEFAULT_USER)
         && !front.node.has_user(name).await?
     {
         return Err(ReplyError::NoSuchUser { name: shown(name) });

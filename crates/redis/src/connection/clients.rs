@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
+use std::hash::{BuildHasher, RandomState};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicUsize, Ordering};
@@ -14,21 +15,33 @@ use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 
 use crate::connection::access::DEFAULT_USER;
-use crate::connection::client::Kill;
+use crate::connection::filter::Filter;
 use crate::encoder::Protocol;
+use crate::front::Endpoint;
 use crate::table;
 
 /// The clients that are connected, by id.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Clients {
     latest: AtomicU64,
+    /// A random offset for the ids of the standalone endpoint, which keeps them apart from those of
+    /// other nodes. The ids stay below 2^53, so that JavaScript reads them exactly.
+    standalone_ids: u64,
     connected: Mutex<BTreeMap<u64, Arc<Client>>>,
+}
+
+impl Default for Clients {
+    fn default() -> Self {
+        let (latest, connected) = Default::default();
+        Self { latest, standalone_ids: RandomState::new().hash_one(()) >> 12, connected }
+    }
 }
 
 /// A client that is connected.
 #[derive(Debug)]
 pub(crate) struct Client {
     pub(crate) id: u64,
+    endpoint: Endpoint,
     pub(crate) address: SocketAddr,
     /// Where it connected to.
     pub(crate) local_address: SocketAddr,
@@ -77,12 +90,15 @@ impl Clients {
     /// Notes a new connection from one address to another.
     pub(crate) fn register(
         self: &Arc<Self>,
+        endpoint: Endpoint,
         (address, local_address): (SocketAddr, SocketAddr),
         now: Timestamp,
         stop: CancellationToken,
     ) -> Registration {
+        let offset = if endpoint == Endpoint::Standalone { self.standalone_ids } else { 0 };
         let client = Arc::new(Client {
-            id: self.latest.fetch_add(1, Ordering::Relaxed) + 1,
+            id: offset + self.latest.fetch_add(1, Ordering::Relaxed) + 1,
+            endpoint,
             address,
             local_address,
             stop,
@@ -91,7 +107,7 @@ impl Clients {
             command: AtomicUsize::new(usize::MAX),
             protocol: AtomicI64::new(Protocol::default().number()),
             follows_slots: AtomicBool::new(false),
-            labels: Mutex::default(),
+            labels: Mutex::new(Labels { database: endpoint.database_zero(), ..Labels::default() }),
             unblock: Mutex::default(),
         });
         self.connected.lock().insert(client.id, Arc::clone(&client));
@@ -102,33 +118,22 @@ impl Clients {
         self.connected.lock().len()
     }
 
-    /// All of them, by id.
-    pub(crate) fn all(&self) -> Vec<Arc<Client>> {
-        self.connected.lock().values().cloned().collect()
+    /// The matching clients of both endpoints, in the order of their ids.
+    pub(crate) fn matching(&self, filter: &Filter) -> Vec<Arc<Client>> {
+        let mut clients: Vec<_> = self.connected.lock().values().cloned().collect();
+        clients.retain(|client| filter.matches(client));
+        clients
+    }
+
+    /// The matching clients of the standalone endpoint.
+    pub(crate) fn standalone(&self, filter: &Filter) -> Vec<Arc<Client>> {
+        let mut clients = self.matching(filter);
+        clients.retain(|client| client.endpoint == Endpoint::Standalone);
+        clients
     }
 
     pub(crate) fn get(&self, id: u64) -> Option<Arc<Client>> {
         self.connected.lock().get(&id).cloned()
-    }
-
-    /// Closes the matching connections, and returns their number.
-    pub(crate) fn kill(&self, kill: &Kill, asking: u64) -> usize {
-        let chosen = |client: &Client| {
-            let is = |address: SocketAddr, asked: &Option<Bytes>| {
-                asked.as_ref().is_none_or(|asked| address.to_string().as_bytes() == asked.as_ref())
-            };
-            let user = || client.labels().user.unwrap_or_else(|| DEFAULT_USER.to_owned());
-            !kill.nobody
-                && kill.subscribers.is_none_or(|wanted| wanted == client.is_subscriber())
-                && kill.user.as_ref().is_none_or(|asked| *asked == user())
-                && kill.id.is_none_or(|id| id == client.id)
-                && is(client.address, &kill.address)
-                && is(client.local_address, &kill.local_address)
-                && !(kill.skip_me && client.id == asking)
-        };
-        let all = self.all();
-        let chosen = all.iter().filter(|client| chosen(client));
-        chosen.map(|client| client.stop.cancel()).count()
     }
 }
 
@@ -204,7 +209,7 @@ impl Client {
             "N"
         };
         let (database, [channels, patterns, shard_channels]) =
-            (labels.database.get(), labels.subscriptions);
+            (labels.database.number(), labels.subscriptions);
         let mut line = String::new();
         // Writing to memory does not fail.
         let _ = writeln!(

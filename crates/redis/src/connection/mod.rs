@@ -3,6 +3,7 @@
 pub(crate) mod access;
 pub(crate) mod client;
 pub(crate) mod clients;
+pub(crate) mod filter;
 pub(crate) mod transaction;
 
 use std::sync::Arc;
@@ -11,10 +12,9 @@ use breccia_types::redis::Database;
 use bytes::Bytes;
 
 use self::access::{Credentials, DEFAULT_USER};
-use self::client::{
-    ClientList, Kill, LibraryAttribute, ReplyMode, checked_name, kill_clients, lines,
-};
+use self::client::{Kill, LibraryAttribute, ReplyMode, checked_name, kill_clients, lines};
 use self::clients::{Client, Labels};
+use self::filter::Filter;
 use crate::arguments::Arguments;
 use crate::command::{Command, Now, Parsed, answer};
 use crate::encoder::{Encoder, Protocol};
@@ -81,9 +81,9 @@ pub(crate) enum ConnectionCommand {
     /// Describes this connection.
     Info,
     /// Describes several connections.
-    List(ClientList),
+    List(Box<Filter>),
     /// Closes other connections.
-    Kill(Kill),
+    Kill(Box<Kill>),
     /// Its name.
     GetName,
     /// Names it.
@@ -203,7 +203,7 @@ pub(crate) async fn execute(
         | ConnectionCommand::Auth(_)
         | ConnectionCommand::Select(_) => encoder.ok(),
         ConnectionCommand::Unblock { id, is_error } => {
-            let other = front.shared.clients.get(*id);
+            let other = front.shared.hub.clients.get(*id);
             encoder.count(other.is_some_and(|other| other.unblock(*is_error)).into());
         }
         ConnectionCommand::WhoAmI => {
@@ -215,7 +215,7 @@ pub(crate) async fn execute(
         }
         ConnectionCommand::Id => encoder.integer(i64::try_from(client.id).unwrap_or(i64::MAX)),
         ConnectionCommand::Info => encoder.verbatim(&client.line(front.node.clock().now())),
-        ConnectionCommand::List(list) => encoder.verbatim(&lines(front, list)),
+        ConnectionCommand::List(filter) => encoder.verbatim(&lines(front, filter).await?),
         ConnectionCommand::Kill(kill) => return kill_clients(front, client, kill, encoder).await,
         ConnectionCommand::GetName => match client.labels() {
             Labels { name, .. } if name.is_empty() => encoder.null(),

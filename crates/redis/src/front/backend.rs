@@ -13,7 +13,7 @@ use breccia_store::Reader;
 use breccia_types::access::PasswordHash;
 use breccia_types::kv::{Page, Row, Scan};
 use breccia_types::limits::MEMORY_BYTES_DEFAULT;
-use breccia_types::redis::{CommandList, Database};
+use breccia_types::redis::{CommandList, Database, Expiring};
 use breccia_types::strings::{StringReply, StringWrite};
 use breccia_types::{
     Function, Level, Member, NodeClock, NodeId, RequestError, RequestId, Right, ShardId, Slot,
@@ -131,7 +131,20 @@ pub trait Backend: Send + Sync {
 pub trait Databases: Send + Sync {
     /// Returns a handle for the same client with this database selected.
     fn select(&self, database: Database) -> Pending<'_, Arc<dyn Backend>>;
-    /// The databases from 1 to 15 that have ever been used.
+    /// Like [`select`](Self::select), but checks no permission and does not create the database's
+    /// table. Returns `None` if the node does not support that.
+    fn peek(&self, _database: Database) -> Option<Arc<dyn Backend>> {
+        None
+    }
+    /// Whether this node knows that a database has been used. Does not need a majority.
+    fn is_known(&self, database: Database) -> bool {
+        database == Database::SPREAD
+    }
+    /// Counts the keys that have an expiry time, with the timeout `within`.
+    fn count_expiring(&self, _within: Duration) -> Pending<'_, Expiring> {
+        Box::pin(async { Err(RequestError::internal("the node does not count expiring keys")) })
+    }
+    /// The databases that have one slot and have ever been used.
     fn used(&self) -> Pending<'_, Vec<Database>>;
     /// Runs commands on one state of their shard, and discards their writes.
     fn read(&self, list: CommandList) -> Pending<'_, StringReply>;

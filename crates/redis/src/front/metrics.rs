@@ -1,6 +1,7 @@
 //! The counters of the Redis front end, which INFO and `/metrics` report.
 
 use std::fmt;
+use std::ops::Add;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -26,6 +27,30 @@ struct Counters {
     refused: AtomicU64,
     bytes_in: AtomicU64,
     bytes_out: AtomicU64,
+    hits: AtomicU64,
+    misses: AtomicU64,
+}
+
+/// The numbers of keys that reads have found, and have not found.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub(crate) struct Lookups {
+    pub(crate) hits: u64,
+    pub(crate) misses: u64,
+}
+
+impl Lookups {
+    /// The lookup of a single key.
+    pub(crate) fn one(is_found: bool) -> Self {
+        Self { hits: is_found.into(), misses: (!is_found).into() }
+    }
+}
+
+impl Add for Lookups {
+    type Output = Self;
+
+    fn add(self, more: Self) -> Self {
+        Self { hits: self.hits + more.hits, misses: self.misses + more.misses }
+    }
 }
 
 /// The number and the total duration of the calls to one command.
@@ -48,6 +73,8 @@ impl Default for Metrics {
             refused: AtomicU64::default(),
             bytes_in: AtomicU64::default(),
             bytes_out: AtomicU64::default(),
+            hits: AtomicU64::default(),
+            misses: AtomicU64::default(),
         }))
     }
 }
@@ -129,6 +156,19 @@ impl Metrics {
         add(&of.nanos, u64::try_from(took.as_nanos()).unwrap_or(u64::MAX));
     }
 
+    /// The keys that reads have looked up so far.
+    pub(crate) fn lookups(&self) -> Lookups {
+        Lookups { hits: read(&self.0.hits), misses: read(&self.0.misses) }
+    }
+
+    pub(crate) fn on_lookups(&self, Lookups { hits, misses }: Lookups) {
+        for (counter, more) in [(&self.0.hits, hits), (&self.0.misses, misses)] {
+            if more > 0 {
+                add(counter, more);
+            }
+        }
+    }
+
     pub(crate) fn on_error(&self) {
         add(&self.0.errors, 1);
     }
@@ -163,6 +203,8 @@ impl Metrics {
         for counter in [unknown, errors, connections, refused, bytes_in, bytes_out] {
             counter.store(0, Ordering::Relaxed);
         }
+        self.0.hits.store(0, Ordering::Relaxed);
+        self.0.misses.store(0, Ordering::Relaxed);
         for CommandCounters { count, nanos } in commands {
             count.store(0, Ordering::Relaxed);
             nanos.store(0, Ordering::Relaxed);

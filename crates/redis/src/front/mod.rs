@@ -6,6 +6,7 @@
 
 mod backend;
 mod connection;
+mod endpoint;
 pub mod metrics;
 mod pipeline;
 mod ranges;
@@ -28,15 +29,16 @@ use tokio_util::sync::CancellationToken;
 use self::connection::Connection;
 use self::metrics::Metrics;
 use self::ranges::RangeCache;
-use crate::connection::clients::Clients;
 use crate::error::ReplyError;
 use crate::keys::cursors::Cursors;
 use crate::messages::Hub;
 use crate::messages::events::KeyspaceEvents;
-use crate::server::key_count::KeyCount;
+use crate::server::key_count::KeyCounts;
+use crate::server::sentinel::MASTER_NAMES;
 use crate::server::settings::Settings;
 
 pub use self::backend::{Backend, Call, Databases, InFlight, Merge, Pending, Status, Topology};
+pub(crate) use self::endpoint::Endpoint;
 pub use self::socket::Stream;
 
 /// The settings of a front end.
@@ -66,15 +68,16 @@ pub enum KeysOf {
 pub struct Front {
     pub(crate) shared: Arc<FrontState>,
     pub(crate) node: Arc<dyn Backend>,
+    pub(crate) endpoint: Endpoint,
+    /// The names that SENTINEL MASTERS reports.
+    pub(crate) master_names: Arc<[String]>,
 }
 
 /// The state that all connections of a front end share.
 pub(crate) struct FrontState {
     pub(crate) options: Options,
-    pub(crate) clients: Arc<Clients>,
     pub(crate) cursors: Cursors,
-    /// The cached number of keys of each database.
-    pub(crate) key_counts: [KeyCount; Database::COUNT as usize],
+    pub(crate) key_counts: KeyCounts,
     pub(crate) hub: Arc<Hub>,
     pub(crate) metrics: Metrics,
     pub(crate) activity: Arc<Activity>,
@@ -93,9 +96,8 @@ impl Front {
     #[must_use]
     pub fn new(node: Arc<dyn Backend>, options: Options) -> Self {
         let shared = Arc::new(FrontState {
-            clients: Arc::default(),
             cursors: Cursors::new(RESP_CURSORS_MAX),
-            key_counts: Default::default(),
+            key_counts: KeyCounts::default(),
             hub: node.databases().map(Databases::hub).unwrap_or_default(),
             metrics: Metrics::default(),
             activity: node.activity(),
@@ -106,7 +108,25 @@ impl Front {
             memory: node.request_memory(),
             options,
         });
-        Self { shared, node }
+        let master_names = MASTER_NAMES.map(str::to_owned).into();
+        Self { shared, node, endpoint: Endpoint::Cluster, master_names }
+    }
+
+    /// Adds names under which Sentinel clients find their master.
+    #[must_use]
+    pub fn with_master_names(self, names: &[String]) -> Self {
+        let added = names.iter().filter(|name| !self.master_names.contains(name));
+        Self { master_names: self.master_names.iter().chain(added).cloned().collect(), ..self }
+    }
+
+    /// Returns the front end of the node's standalone endpoint, which shares the clients and the
+    /// counters of this one. `advertised` is the `host:port` at which clients reach it. Returns
+    /// `None` if the node supports only strings.
+    #[must_use]
+    pub fn standalone(&self, advertised: String) -> Option<Self> {
+        let node = self.node.databases()?.peek(Database::STANDALONE)?;
+        *self.shared.hub.standalone_address.lock() = advertised;
+        Some(Self { node, endpoint: Endpoint::Standalone, ..self.clone() })
     }
 
     /// Serves a client until it disconnects or `stop` is canceled. `addresses` are the client's
@@ -119,7 +139,8 @@ impl Front {
         stop: &CancellationToken,
     ) -> BoxFuture<'static, ()> {
         let now = self.node.clock().now();
-        let registration = self.shared.clients.register(addresses, now, stop.child_token());
+        let clients = &self.shared.hub.clients;
+        let registration = clients.register(self.endpoint, addresses, now, stop.child_token());
         Box::pin(trace::scope(Box::pin(Connection::new(self.clone(), stream, registration).run())))
     }
 

@@ -8,6 +8,7 @@
 mod activity;
 mod blocked;
 mod in_shard;
+mod monitor;
 mod session;
 mod strings;
 mod subscribed;
@@ -22,8 +23,10 @@ use breccia_resources::memory::Reservation;
 use breccia_types::Slot;
 use breccia_types::redis::Database;
 use breccia_types::strings::StringWrite;
+use tokio_util::sync::DropGuard;
 
 use self::writes::PendingWrites;
+use super::metrics::Lookups;
 use super::replies::Replies;
 use super::socket::Socket;
 use crate::arguments::Arguments;
@@ -33,7 +36,7 @@ use crate::connection::clients::Client;
 use crate::connection::transaction::Transaction;
 use crate::connection::{ReadFrom, access};
 use crate::encoder::Encoder;
-use crate::front::{Backend, Front, read};
+use crate::front::{Backend, Endpoint, Front, read};
 use crate::keys::{dump, keyspace};
 use crate::limits::REPLY_BYTES_HELD_MAX;
 use crate::messages::subscriptions::Subscriber;
@@ -53,11 +56,15 @@ pub(crate) struct Pipeline {
     front: Front,
     client: Arc<Client>,
     database: Database,
+    /// Whether the table of the database is known to exist, and the client may use it.
+    is_database_open: bool,
     replies: Replies,
     /// Covers the replies. The node adds the rows that it reads for this connection.
     memory: Arc<Reservation>,
     writes: PendingWrites,
     calls: ConsecutiveCalls,
+    /// The lookups that have not been added to the node's counters yet.
+    lookups: Lookups,
     mode: ReplyMode,
     /// Whether the reply to the current command is suppressed.
     is_muted: bool,
@@ -69,6 +76,8 @@ pub(crate) struct Pipeline {
     transaction_memory: Reservation,
     /// The subscriptions, while the client has any.
     subscriber: Option<Subscriber>,
+    /// After MONITOR, keeps all nodes reporting their commands.
+    monitoring: Option<DropGuard>,
     ends: bool,
 }
 
@@ -88,15 +97,18 @@ impl Pipeline {
             replies: Replies::new(front.metrics().clone()),
             reader: Arc::clone(&front.node),
             read_from: ReadFrom::Leaders,
+            database: front.endpoint.database_zero(),
+            is_database_open: front.endpoint == Endpoint::Cluster,
             front,
             client,
-            database: Database::SPREAD,
+            lookups: Lookups::default(),
             writes: PendingWrites::default(),
             calls: ConsecutiveCalls { position: None, count: 0, since: Instant::now() },
             mode: ReplyMode::default(),
             is_muted: false,
             transaction: Transaction::default(),
             subscriber: None,
+            monitoring: None,
             ends: false,
         }
     }
@@ -198,8 +210,14 @@ impl Pipeline {
         self.await_served().await;
         let spec = found.ok_or_else(|| ReplyError::unknown_command(arguments));
         let spec = spec.and_then(|(_, spec)| spec.called(arguments));
-        let spec = spec.and_then(|spec| access::check(&*self.front.node, spec).map(|()| spec));
+        let mut spec = spec.and_then(|spec| self.check_command(spec).map(|()| spec));
         // The futures of rare commands are boxed, so that every other command need not move them.
+        if let Ok(called) = spec {
+            self.report_to_monitors(called, arguments);
+            if !self.is_database_open && session::uses_database(called) {
+                spec = Box::pin(self.select(self.database)).await.map(|()| called);
+            }
+        }
         if self.transaction.is_open() && Box::pin(self.queue(&spec, arguments)).await {
             return Ok(());
         }
@@ -223,6 +241,18 @@ impl Pipeline {
                 self.reply(Err(error));
                 Ok(())
             }
+        }
+    }
+
+    /// Rejects a command that the client may not call, or that its endpoint does not have.
+    fn check_command(&self, spec: &Spec) -> Result<(), ReplyError> {
+        access::check(&*self.front.node, spec)?;
+        match self.front.endpoint {
+            // Libraries recognize a single server by this error.
+            Endpoint::Standalone if spec.name.starts_with("cluster|") => {
+                Err(ReplyError::Text("ERR This instance has cluster support disabled"))
+            }
+            _ => Ok(()),
         }
     }
 
@@ -268,7 +298,10 @@ impl Pipeline {
             Command::Read(key, show) => {
                 self.before_read([key.as_ref()].into_iter()).await;
                 let result = match read::get(&*self.reader, &key).await {
-                    Ok(row) => show(row.as_ref(), self.front.node.clock(), self.replies.place()),
+                    Ok(row) => {
+                        self.lookups = self.lookups + Lookups::one(row.is_some());
+                        show(row.as_ref(), self.front.node.clock(), self.replies.place())
+                    }
                     Err(error) => Err(error.into()),
                 };
                 self.placed(result);
@@ -380,6 +413,7 @@ impl Pipeline {
         let ConsecutiveCalls { position, count, since } = self.calls;
         if count > 0 {
             self.front.metrics().on_commands(position, count, now.duration_since(since));
+            self.front.metrics().on_lookups(std::mem::take(&mut self.lookups));
         }
         self.calls = ConsecutiveCalls { position: next, count: 0, since: now };
     }

@@ -84,7 +84,7 @@ pub(crate) fn check_database(
     selected: Database,
 ) -> Result<(), ReplyError> {
     let is_other =
-        |at: usize| integer(arguments.get(at)).is_ok_and(|it| it != i64::from(selected.get()));
+        |at: usize| integer(arguments.get(at)).is_ok_and(|it| it != i64::from(selected.number()));
     match (3..arguments.len()).any(|at| arguments.is(at, "DB") && is_other(at + 1)) {
         true => Err(ReplyError::NotInClusterMode { what: "Copying to another database" }),
         false => Ok(()),

@@ -84,14 +84,22 @@ impl KeyspaceEvents {
         let forms = [(KEYSPACE, "keyspace", key, event), (KEYEVENT, "keyevent", event, key)];
         let enabled = forms.into_iter().filter(move |(bit, ..)| self.0 & bit != 0);
         enabled.map(move |(_, form, subject, payload)| {
-            let prefix = format!("__{form}@{}__:", database.get());
+            let prefix = format!("__{form}@{}__:", database.number());
             Signal::Message {
-                audience: Audience::Readers,
+                audience: match database {
+                    Database::STANDALONE => Audience::StandaloneReaders,
+                    _ => Audience::Readers,
+                },
                 channel: [prefix.as_bytes(), subject].concat().into(),
                 payload: Bytes::copy_from_slice(payload),
             }
         })
     }
+}
+
+/// Whether the channel of a notification belongs to a database with the number 0.
+pub(crate) fn is_of_database_zero(channel: &[u8]) -> bool {
+    channel.starts_with(b"__keyspace@0__:") || channel.starts_with(b"__keyevent@0__:")
 }
 
 /// Formats the letters as Redis does.

@@ -1,25 +1,39 @@
-//! The subscribers and blocked clients of a node, and the requests by which nodes reach each
-//! other's.
+//! The clients of a node, and the requests by which nodes reach each other's clients.
 //!
 //! ```text
 //! 01 | signals                                    -> the number of receivers
 //! 02 | topic u8 | optional pattern | names        -> (name | number of subscribers)*
+//! 03                                              -> nothing; renews the lease of MONITOR
+//! 04                                              -> the address of the standalone endpoint
+//! 05 | time | filters                             -> lines of CLIENT LIST
+//! 06 | filters                                    -> the number of closed connections
 //! ```
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Instant;
 
+use breccia_types::Timestamp;
 use breccia_types::redis::Database;
 use breccia_types::wire::{DecodeError, Reader, Writer};
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
+use super::monitor::Lease;
 use super::signal::{self, Signal};
 use super::subscriptions::{Subscriptions, Topic};
 use super::waiters::{Baton, Waiters};
+use crate::connection::clients::Clients;
+use crate::connection::filter::Filter;
 
 const DELIVER: u8 = 1;
 const CENSUS: u8 = 2;
+const MONITOR: u8 = 3;
+const ADDRESS: u8 = 4;
+const LIST_CLIENTS: u8 = 5;
+const KILL_CLIENTS: u8 = 6;
 
 /// The rest of the cluster, as a hub sees it.
 pub trait Peers: Send + Sync {
@@ -32,11 +46,15 @@ pub trait Peers: Send + Sync {
     fn build_ranks(&self, database: Database, key: Bytes);
 }
 
-/// The subscribers and the blocked clients of a node.
+/// The clients of a node, including its subscribers and its blocked clients.
 #[derive(Debug, Default)]
 pub struct Hub {
-    pub(super) subscriptions: Subscriptions,
+    pub(crate) clients: Arc<Clients>,
+    pub(crate) subscriptions: Subscriptions,
     pub(crate) waiters: Waiters,
+    pub(crate) monitor: Lease,
+    /// The advertised address of the node's standalone endpoint, or empty if it has none.
+    pub(crate) standalone_address: Mutex<String>,
 }
 
 impl Hub {
@@ -57,7 +75,7 @@ impl Hub {
         for signal in signal::decode(signals) {
             match signal {
                 Signal::Ranks { database, key } => peers.build_ranks(database, key),
-                Signal::Blocked { .. } => {}
+                Signal::Blocked { .. } | Signal::Lookups(_) => {}
                 Signal::Ready { .. } | Signal::Message { .. } => {
                     self.deliver(&signal, |last_ticket| {
                         if batons.is_empty() {
@@ -79,9 +97,45 @@ impl Hub {
     /// Delivers a message on all nodes, and returns the number of its receivers.
     pub(crate) async fn publish(&self, message: Signal, peers: &dyn Peers) -> usize {
         let here = self.deliver(&message, |_| Vec::new());
-        let responses = peers.ask(delivery_of(&[message])).await;
-        let count = |response| Reader::new(response).take_number::<usize>().unwrap_or_default();
-        here + responses.into_iter().map(count).sum::<usize>()
+        here + sum_of(peers.ask(delivery_of(&[message])).await)
+    }
+
+    /// Delivers a message on all nodes, without waiting for them.
+    pub(crate) fn broadcast(&self, message: Signal, peers: &dyn Peers) {
+        self.deliver(&message, |_| Vec::new());
+        drop(peers.ask(delivery_of(&[message])));
+    }
+
+    /// Has all nodes report their commands for the next few seconds.
+    pub(crate) async fn renew_monitoring(&self, peers: &dyn Peers) {
+        self.monitor.renew(Instant::now());
+        peers.ask(Bytes::from_static(&[MONITOR])).await;
+    }
+
+    /// The addresses of the standalone endpoints of the other nodes that respond.
+    pub(crate) async fn other_standalone_addresses(peers: &dyn Peers) -> Vec<String> {
+        let responses = peers.ask(Bytes::from_static(&[ADDRESS])).await;
+        responses.iter().filter(|it| !it.is_empty()).map(text_of).collect()
+    }
+
+    /// The lines of CLIENT LIST for the standalone endpoints of the other nodes.
+    pub(crate) async fn list_elsewhere(
+        filter: &Filter,
+        now: Timestamp,
+        peers: &dyn Peers,
+    ) -> String {
+        let mut request = vec![LIST_CLIENTS];
+        let mut to = Writer::new(&mut request);
+        to.put_varint(now.as_micros().cast_unsigned());
+        filter.put(&mut to);
+        peers.ask(request.into()).await.iter().map(text_of).collect()
+    }
+
+    /// Closes connections to the standalone endpoints of the other nodes, and returns their number.
+    pub(crate) async fn kill_elsewhere(filter: &Filter, peers: &dyn Peers) -> usize {
+        let mut request = vec![KILL_CLIENTS];
+        filter.put(&mut Writer::new(&mut request));
+        sum_of(peers.ask(request.into()).await)
     }
 
     /// The names that match a pattern or are among `names`, and their numbers of subscribers on all
@@ -127,6 +181,18 @@ impl Hub {
                     to.put_count(*count);
                 });
             }
+            Some(&MONITOR) => self.monitor.renew(Instant::now()),
+            Some(&ADDRESS) => to.put_array(self.standalone_address.lock().as_bytes()),
+            Some(&LIST_CLIENTS) => {
+                let lines = self.answer_list(Reader::new(request.slice(1..)));
+                to.put_array(lines.unwrap_or_default().as_bytes());
+            }
+            Some(&KILL_CLIENTS) => {
+                if let Ok(filter) = Filter::take(&mut Reader::new(request.slice(1..))) {
+                    let chosen = self.clients.standalone(&filter);
+                    to.put_count(chosen.iter().map(|client| client.stop.cancel()).count());
+                }
+            }
             _ => {}
         }
         response.into()
@@ -141,6 +207,12 @@ impl Hub {
         Ok(self.subscriptions.census(topic, pattern.as_deref(), &names))
     }
 
+    fn answer_list(&self, mut from: Reader) -> Result<String, DecodeError> {
+        let now = Timestamp::from_micros(from.take_varint()?.cast_signed());
+        let chosen = self.clients.standalone(&Filter::take(&mut from)?);
+        Ok(chosen.iter().map(|client| client.line(now)).collect())
+    }
+
     /// Passes a signal to the clients of this node, and returns the number of message receivers.
     fn deliver(&self, signal: &Signal, batons: impl FnMut(u64) -> Vec<Baton>) -> usize {
         match signal {
@@ -150,7 +222,7 @@ impl Hub {
             Signal::Ready { database, kind, key } => {
                 self.waiters.wake(&(*database, *kind, key.clone()), batons);
             }
-            Signal::Ranks { .. } | Signal::Blocked { .. } => {}
+            Signal::Ranks { .. } | Signal::Blocked { .. } | Signal::Lookups(_) => {}
         }
         0
     }
@@ -158,4 +230,13 @@ impl Hub {
 
 fn delivery_of(signals: &[Signal]) -> Bytes {
     [&[DELIVER][..], &signal::encode(signals)].concat().into()
+}
+
+fn sum_of(responses: Vec<Bytes>) -> usize {
+    let count = |response| Reader::new(response).take_number::<usize>().unwrap_or_default();
+    responses.into_iter().map(count).sum()
+}
+
+fn text_of(response: &Bytes) -> String {
+    String::from_utf8_lossy(response).into_owned()
 }

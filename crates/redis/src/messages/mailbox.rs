@@ -4,11 +4,13 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use breccia_types::redis::Database;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
+use super::events::is_of_database_zero;
 use super::signal::Audience;
 use crate::limits::SUBSCRIBER_BACKLOG_BYTES_MAX;
 
@@ -60,6 +62,18 @@ impl Message {
         let share = backlog.share(channel.len() + payload.len());
         let [channel, payload] = [channel, payload].map(Bytes::copy_from_slice);
         Self { audience, channel, payload, share }
+    }
+
+    /// The database that the message is about, if that is the database 0 of either endpoint.
+    pub(crate) fn database_zero(&self) -> Option<Database> {
+        match self.audience {
+            Audience::All | Audience::Shard => None,
+            Audience::Readers => is_of_database_zero(&self.channel).then_some(Database::SPREAD),
+            Audience::StandaloneReaders => Some(Database::STANDALONE),
+            Audience::Monitors => {
+                Database::named(str::from_utf8(&self.channel).ok()?).filter(|it| it.number() == 0)
+            }
+        }
     }
 }
 

@@ -3,6 +3,7 @@
 pub mod events;
 mod hub;
 pub(crate) mod mailbox;
+pub(crate) mod monitor;
 pub(crate) mod signal;
 pub(crate) mod subscriptions;
 pub(crate) mod waiters;
@@ -81,6 +82,8 @@ pub(crate) enum MessageCommand {
     /// Counts the subscribers of each name.
     Count(Topic, Vec<Bytes>),
     CountPatterns,
+    /// Subscribes to the commands of all clients.
+    Monitor,
 }
 
 fn publish(arguments: Arguments<'_>, audience: Audience) -> Parsed {

@@ -9,10 +9,13 @@ use breccia_types::redis::Database;
 use breccia_types::wire::{DecodeError, Reader, Writer};
 use bytes::Bytes;
 
+use crate::front::metrics::Lookups;
+
 const READY: u8 = 1;
 const MESSAGE: u8 = 2;
 const RANKS: u8 = 3;
 const BLOCKED: u8 = 4;
+const LOOKUPS: u8 = 5;
 
 /// An effect of a command outside the shard.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -30,6 +33,8 @@ pub(crate) enum Signal {
         /// The command to retry, if it differs from the one that the client sent.
         retry: Vec<Bytes>,
     },
+    /// The keys that a read has looked up, for the statistics of the client's node.
+    Lookups(Lookups),
 }
 
 /// The subscribers that a message is for. The numbers are sent between nodes.
@@ -41,6 +46,10 @@ pub(crate) enum Audience {
     Shard = 1,
     /// Like `All`, but only those that may read all keys, because the message names a key.
     Readers = 2,
+    /// Like `Readers`, for a key in database 0 of the standalone endpoint.
+    StandaloneReaders = 3,
+    /// The clients that have sent MONITOR. The channel is the table of the command's database.
+    Monitors = 4,
 }
 
 /// Encodes signals, one after the other. No signals take no bytes.
@@ -67,6 +76,11 @@ pub(crate) fn encode<'s>(signals: impl IntoIterator<Item = &'s Signal>) -> Bytes
                 to.put_varint(*timeout_ms);
                 to.put_many(retry, |to, word| to.put_bytes(word));
             }
+            Signal::Lookups(Lookups { hits, misses }) => {
+                to.put_u8(LOOKUPS);
+                to.put_varint(*hits);
+                to.put_varint(*misses);
+            }
         }
     }
     encoded.into()
@@ -90,6 +104,8 @@ fn take(from: &mut Reader) -> Result<Signal, DecodeError> {
                 0 => Audience::All,
                 1 => Audience::Shard,
                 2 => Audience::Readers,
+                3 => Audience::StandaloneReaders,
+                4 => Audience::Monitors,
                 audience => return Err(from.unknown("audience", audience)),
             },
             channel: from.take_bytes()?,
@@ -100,12 +116,15 @@ fn take(from: &mut Reader) -> Result<Signal, DecodeError> {
             timeout_ms: from.take_varint()?,
             retry: from.take_many(1, Reader::take_bytes)?,
         },
+        LOOKUPS => {
+            Signal::Lookups(Lookups { hits: from.take_varint()?, misses: from.take_varint()? })
+        }
         signal => return Err(from.unknown("signal", signal)),
     })
 }
 
-/// Reads the number of a database.
+/// Reads the id of a database.
 pub(crate) fn take_database(from: &mut Reader) -> Result<Database, DecodeError> {
-    let number = from.take_u8()?;
-    Database::new(number).ok_or_else(|| from.unknown("database", number))
+    let id = from.take_u8()?;
+    Database::with_id(id).ok_or_else(|| from.unknown("database", id))
 }

@@ -20,15 +20,18 @@ pub(crate) enum Topic {
     Channel = 0,
     Pattern = 1,
     ShardChannel = 2,
+    /// The commands of all clients, under the empty name.
+    Monitor = 3,
 }
 
 impl Topic {
+    /// The topics that have commands to subscribe and unsubscribe.
     pub(crate) const ALL: [Self; 3] = [Self::Channel, Self::Pattern, Self::ShardChannel];
 
     /// The letter that precedes `subscribe` in the names of commands and replies.
     pub(crate) const fn prefix(self) -> &'static str {
         match self {
-            Self::Channel => "",
+            Self::Channel | Self::Monitor => "",
             Self::Pattern => "p",
             Self::ShardChannel => "s",
         }
@@ -61,8 +64,12 @@ impl Subscriptions {
         if self.backlog.bytes() > BACKLOG_BYTES_MAX {
             self.close_slowest(&state);
         }
-        let topic = if audience == Audience::Shard { Topic::ShardChannel } else { Topic::Channel };
-        let exact = state.topics.get(&topic).and_then(|names| names.get(channel));
+        let (topic, name) = match audience {
+            Audience::Shard => (Topic::ShardChannel, channel),
+            Audience::Monitors => (Topic::Monitor, &[][..]),
+            _ => (Topic::Channel, channel),
+        };
+        let exact = state.topics.get(&topic).and_then(|names| names.get(name));
         let patterns = state.topics.get(&Topic::Pattern).filter(|_| topic == Topic::Channel);
         let matching = patterns.into_iter().flatten().filter(|(it, _)| glob::matches(it, channel));
         let groups = exact.map(|it| (None, it)).into_iter();
@@ -74,6 +81,11 @@ impl Subscriptions {
             receivers += mailboxes.len();
         }
         receivers
+    }
+
+    /// The number of names of a topic that have subscribers.
+    pub(crate) fn name_count(&self, topic: Topic) -> usize {
+        self.state.read().topics.get(&topic).map_or(0, HashMap::len)
     }
 
     /// Closes the subscribers that are furthest behind, until a quarter of the backlog is free.

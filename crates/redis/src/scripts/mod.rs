@@ -220,7 +220,7 @@ impl Host for ScriptHost<'_, '_, '_> {
         }
         let reply = reply.finish();
         if self.rows.scope.level >= Level::REFERENCE_LUA
-            && let Some(error) = sharding_error(&reply)
+            && let Some(error) = sharding_error(&reply, self.rows.scope.level)
         {
             self.failure = Some(error.into());
             return Err(Aborted);
@@ -237,10 +237,10 @@ impl Host for ScriptHost<'_, '_, '_> {
 
 /// Recognizes the errors that a single Redis server never returns. Scripts are not written to
 /// handle them, so they reject the whole script, which undoes its writes.
-fn sharding_error(reply: &[u8]) -> Option<ReplyError> {
+fn sharding_error(reply: &[u8], level: Level) -> Option<ReplyError> {
     let text = reply.strip_prefix(b"-")?;
     if text.starts_with(b"CROSSSLOT ") {
-        return Some(ReplyError::CrossSlot);
+        return Some(run::cross_slot(level));
     }
     text.starts_with(SEVERAL_SHARDS.as_bytes()).then_some(ReplyError::Text(SEVERAL_SHARDS))
 }

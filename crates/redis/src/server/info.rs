@@ -1,14 +1,20 @@
 //! INFO, which reports the node's status and statistics.
 
 use std::fmt::Write;
+use std::sync::Arc;
+use std::time::Duration;
 
 use breccia_resources::descriptors::connections_max;
+use breccia_resources::usage::ProcessUsage;
 use breccia_types::RequestError;
 use breccia_types::limits::CONNECTIONS_MAX;
+use breccia_types::redis::Database;
+use futures::future::join_all;
 
 use crate::connection::clients::Client;
 use crate::encoder::Encoder;
 use crate::front::{Front, Status};
+use crate::messages::subscriptions::Topic;
 
 /// The version of Redis whose behaviour this front end has. Clients decide by it what they
 /// may send.
@@ -47,26 +53,18 @@ pub(crate) async fn text(
         .filter(|section| usual || is_asked(section))
         .chain(MORE.into_iter().filter(|section| everything || is_asked(section)));
     let chosen: Vec<_> = chosen.collect();
-    // The count covers all keys, so only clients that may read all keys see it.
-    let keys = match chosen.contains(&"keyspace") && front.node.may_read_all() {
-        true => match front.shared.key_counts.get(usize::from(client.labels().database.get())) {
-            Some(count) => count.of(&front.node).await,
-            None => None,
-        },
-        false => None,
-    };
-    let sections: Vec<_> =
-        chosen.into_iter().map(|name| section(name, front, client, &status, keys)).collect();
+    let mut sections = Vec::new();
+    for name in chosen {
+        sections.push(match name {
+            "keyspace" => keyspace(front).await,
+            "commandstats" => commandstats(front),
+            _ => section(name, front, client, &status),
+        });
+    }
     Ok(sections.join("\r\n"))
 }
 
-fn section(
-    name: &str,
-    front: &Front,
-    client: &Client,
-    status: &Status,
-    keys: Option<u64>,
-) -> String {
+fn section(name: &str, front: &Front, client: &Client, status: &Status) -> String {
     let (title, fields) = match name {
         "server" => ("Server", server(front, client, status)),
         "clients" => ("Clients", clients(front)),
@@ -74,13 +72,11 @@ fn section(
         "persistence" => ("Persistence", persistence(front, status)),
         "stats" => ("Stats", stats(front)),
         "replication" => ("Replication", replication()),
-        "cpu" => ("CPU", Vec::new()),
+        "cpu" => ("CPU", cpu()),
         "cluster" => (
             "Cluster",
             vec![("cluster_enabled", u8::from(client.is_in_cluster_mode()).to_string())],
         ),
-        "keyspace" => return keyspace(client, keys),
-        "commandstats" => return commandstats(front),
         _ => ("Errorstats", Vec::new()),
     };
     let mut text = format!("# {title}\r\n");
@@ -111,7 +107,7 @@ fn server(front: &Front, client: &Client, status: &Status) -> Fields {
 
 fn clients(front: &Front) -> Fields {
     vec![
-        ("connected_clients", front.shared.clients.count().to_string()),
+        ("connected_clients", front.shared.hub.clients.count().to_string()),
         ("cluster_connections", "0".to_owned()),
         ("maxclients", connections_max(CONNECTIONS_MAX).to_string()),
         ("blocked_clients", front.shared.hub.waiters.count().to_string()),
@@ -119,8 +115,10 @@ fn clients(front: &Front) -> Fields {
 }
 
 fn memory(status: &Status) -> Fields {
+    let resident_bytes = ProcessUsage::own_resident_bytes().unwrap_or_default();
     vec![
         ("used_memory", status.cache_bytes.to_string()),
+        ("used_memory_rss", resident_bytes.to_string()),
         ("breccia_memory_budget", status.budget_bytes.to_string()),
         ("breccia_cache_bytes", status.cache_bytes.to_string()),
         ("breccia_write_buffer_bytes", status.write_buffer_bytes.to_string()),
@@ -158,7 +156,7 @@ fn persistence(front: &Front, status: &Status) -> Fields {
 }
 
 fn stats(front: &Front) -> Fields {
-    let metrics = front.metrics();
+    let (metrics, subscriptions) = (front.metrics(), &front.shared.hub.subscriptions);
     vec![
         ("total_connections_received", metrics.connections().to_string()),
         ("total_commands_processed", metrics.commands_total().to_string()),
@@ -167,6 +165,11 @@ fn stats(front: &Front) -> Fields {
         ("rejected_connections", metrics.refused().to_string()),
         ("total_error_replies", metrics.errors().to_string()),
         ("evicted_keys", "0".to_owned()),
+        ("keyspace_hits", metrics.lookups().hits.to_string()),
+        ("keyspace_misses", metrics.lookups().misses.to_string()),
+        ("pubsub_channels", subscriptions.name_count(Topic::Channel).to_string()),
+        ("pubsub_patterns", subscriptions.name_count(Topic::Pattern).to_string()),
+        ("pubsubshard_channels", subscriptions.name_count(Topic::ShardChannel).to_string()),
     ]
 }
 
@@ -174,11 +177,31 @@ fn replication() -> Fields {
     vec![("role", "master".to_owned()), ("connected_slaves", "0".to_owned())]
 }
 
-/// Only the selected database is shown, and how many of its keys expire is not counted.
-fn keyspace(client: &Client, keys: Option<u64>) -> String {
-    let database = client.labels().database.get();
-    let line = |keys| format!("db{database}:keys={keys},expires=0,avg_ttl=0\r\n");
-    format!("# Keyspace\r\n{}", keys.filter(|keys| *keys > 0).map(line).unwrap_or_default())
+fn cpu() -> Fields {
+    let Some((user, kernel)) = ProcessUsage::own_processor_times() else { return Vec::new() };
+    let seconds = |time: Duration| format!("{:.6}", time.as_secs_f64());
+    vec![("used_cpu_sys", seconds(kernel)), ("used_cpu_user", seconds(user))]
+}
+
+/// Describes the endpoint's databases that have keys.
+async fn keyspace(front: &Front) -> String {
+    let line = async |database: Database| {
+        let node = match front.node.databases() {
+            Some(databases) => databases.peek(database).filter(|_| databases.is_known(database))?,
+            None => (database == Database::SPREAD).then(|| Arc::clone(&front.node))?,
+        };
+        // The counts cover all keys, so only clients that may read all keys see them.
+        let node = Some(node).filter(|node| node.may_read_all())?;
+        let (keys, expiring) = front.shared.key_counts.of(database, node).await?;
+        // The two counts can be of different ages.
+        let expires = expiring.keys.min(keys);
+        let average = expiring.ttl_sum_ms.checked_div(expiring.keys).unwrap_or_default();
+        let number = database.number();
+        (keys > 0)
+            .then(|| format!("db{number}:keys={keys},expires={expires},avg_ttl={average}\r\n"))
+    };
+    let lines = join_all(Database::all().map(|it| line(front.endpoint.resolve(it)))).await;
+    format!("# Keyspace\r\n{}", lines.into_iter().flatten().collect::<String>())
 }
 
 fn commandstats(front: &Front) -> String {

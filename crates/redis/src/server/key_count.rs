@@ -1,8 +1,10 @@
-//! A cached count of the keys, for clients that poll it.
+//! Cached counts of the keys, for clients that poll them.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use breccia_types::RequestError;
+use breccia_types::redis::{Database, Expiring};
 use parking_lot::Mutex;
 use tokio::time::timeout;
 
@@ -18,29 +20,57 @@ const FRESH_PER_COUNT: u32 = 100;
 /// How long a count may take.
 const COUNT_WITHIN: Duration = Duration::from_secs(600);
 
-/// The last count, which monitoring may ask for every second.
+/// The last counts of each database, by its id. The shards cache the number of keys, so it is
+/// cheaper to refresh than the number of keys that expire.
 #[derive(Debug, Default)]
-pub(crate) struct KeyCount(Arc<Mutex<Known>>);
+pub(crate) struct KeyCounts([(Cached<u64>, Cached<Expiring>); Database::COUNT as usize + 1]);
+
+/// The last result of a count, which monitoring may ask for every second.
+#[derive(Debug, Default)]
+struct Cached<T>(Arc<Mutex<Known<T>>>);
 
 #[derive(Debug, Default)]
-struct Known {
-    keys: Option<u64>,
+struct Known<T> {
+    result: Option<T>,
     /// The earliest time for the next count.
     rests_until: Option<Instant>,
     is_counting: bool,
 }
 
-impl KeyCount {
-    /// The current or a recent number of keys; `None` if it is not known yet.
-    pub(crate) async fn of(&self, node: &Arc<dyn Backend>) -> Option<u64> {
+impl KeyCounts {
+    /// Current or recent counts of a database, which `node` has selected. Returns `None` if the
+    /// number of keys is not known yet.
+    pub(crate) async fn of(
+        &self,
+        database: Database,
+        node: Arc<dyn Backend>,
+    ) -> Option<(u64, Expiring)> {
+        let (keys, expiring) = self.0.get(usize::from(database.get()))?;
+        let other = Arc::clone(&node);
+        let keys = keys.get(async move { node.count_within(COUNT_WITHIN).await });
+        let expiring = expiring.get(async move {
+            let Some(databases) = other.databases() else { return Ok(Expiring::default()) };
+            databases.count_expiring(COUNT_WITHIN).await
+        });
+        let (keys, expiring) = tokio::join!(keys, expiring);
+        Some((keys?, expiring.unwrap_or_default()))
+    }
+}
+
+impl<T: Copy + Send + 'static> Cached<T> {
+    /// Returns the last result, after starting `count` if that result is outdated.
+    async fn get(
+        &self,
+        count: impl Future<Output = Result<T, RequestError>> + Send + 'static,
+    ) -> Option<T> {
         if self.is_due() {
-            let (known, node) = (Arc::clone(&self.0), Arc::clone(node));
+            let known = Arc::clone(&self.0);
             let counting = tokio::spawn(async move {
                 let start = Instant::now();
-                let counted = node.count_within(COUNT_WITHIN).await;
+                let counted = count.await;
                 let mut known = known.lock();
                 known.is_counting = false;
-                known.keys = counted.ok().or(known.keys);
+                known.result = counted.ok().or(known.result);
                 // A failed count also delays the next one, because it cost as much.
                 let rest = FRESH_MIN.max(start.elapsed() * FRESH_PER_COUNT);
                 known.rests_until = Some(Instant::now() + rest);
@@ -48,7 +78,7 @@ impl KeyCount {
             // After a timeout, the count continues for later requests.
             let _ = timeout(PATIENCE, counting).await;
         }
-        self.0.lock().keys
+        self.0.lock().result
     }
 
     /// Whether the caller must start a new count.

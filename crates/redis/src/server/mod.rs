@@ -21,8 +21,8 @@ use crate::command::{Command, Now, Parsed, answer};
 use crate::connection::clients::Client;
 use crate::encoder::Encoder;
 use crate::error::ReplyError;
-use crate::front::Front;
 use crate::front::read::in_time;
+use crate::front::{Endpoint, Front};
 use crate::messages::events::KeyspaceEvents;
 use crate::number::integer;
 use crate::table::{self, Spec, commands, contain, parse};
@@ -178,8 +178,12 @@ pub(crate) async fn execute(
         }
         ServerCommand::GetSettings { patterns } => {
             let mut settings = front.shared.settings.get(patterns);
-            if let Some((_, value)) = settings.iter_mut().find(|(name, _)| *name == EVENTS) {
-                *value = front.keyspace_events().to_string();
+            for (name, value) in &mut settings {
+                match (*name, front.endpoint) {
+                    (EVENTS, _) => *value = front.keyspace_events().to_string(),
+                    ("cluster-enabled", Endpoint::Standalone) => *value = "no".to_owned(),
+                    _ => {}
+                }
             }
             encoder.map(settings.len());
             for (name, value) in settings {

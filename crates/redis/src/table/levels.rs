@@ -1,19 +1,40 @@
 //! The command table as a command list of a given feature level sees it.
 //!
-//! A list from before [`Level::REFERENCE_LUA`] must get the replies that a node of that time gives.
-//! Scripts can act on errors, and even the size of a reply to COMMAND decides whether the later
-//! commands of its log entry run.
+//! A list from an earlier level must get the replies that a node of that time gives. Scripts can act
+//! on errors, and even the size of a reply to COMMAND decides whether the later commands of its log
+//! entry run.
 
 use breccia_types::Level;
 
 use super::{Spec, all, find};
-use crate::{connection, geo, keys, server, sorted_sets};
+use crate::{connection, geo, keys, messages, server, sorted_sets};
 
-/// The commands that [`Level::REFERENCE_LUA`] added.
-const ADDED: &[&[Spec]] = &[geo::COMMANDS, server::SNAPSHOTS, server::latency::COMMANDS];
-/// The earlier definitions of the commands that [`Level::REFERENCE_LUA`] changed.
-const LEGACY: &[&[Spec]] =
-    &[sorted_sets::LEGACY, keys::dump::LEGACY, keys::object::LEGACY, connection::client::LEGACY];
+/// How a feature level changed the table.
+struct Change {
+    level: Level,
+    added: &'static [&'static [Spec]],
+    /// The earlier definitions of the commands that it changed.
+    legacy: &'static [&'static [Spec]],
+}
+
+/// In the order of their levels.
+const CHANGES: &[Change] = &[
+    Change {
+        level: Level::REFERENCE_LUA,
+        added: &[geo::COMMANDS, server::SNAPSHOTS, server::latency::COMMANDS],
+        legacy: &[
+            sorted_sets::LEGACY,
+            keys::dump::LEGACY,
+            keys::object::LEGACY,
+            connection::client::LEGACY,
+        ],
+    },
+    Change {
+        level: Level::STANDALONE_REDIS,
+        added: &[messages::monitor::COMMANDS],
+        legacy: &[server::sentinel::LEGACY],
+    },
+];
 
 /// The command of this name, in any case, at a feature level.
 pub(crate) fn find_at(name: &[u8], level: Level) -> Option<&'static Spec> {
@@ -26,11 +47,16 @@ pub(crate) fn all_at(level: Level) -> impl Iterator<Item = &'static Spec> {
 }
 
 fn definition_at(spec: &'static Spec, level: Level) -> Option<&'static Spec> {
-    if level >= Level::REFERENCE_LUA {
-        return Some(spec);
-    }
     let among = |parts: &[&'static [Spec]]| {
         parts.iter().copied().flatten().find(|other| other.name == spec.name)
     };
-    among(ADDED).is_none().then(|| among(LEGACY).unwrap_or(spec))
+    for change in CHANGES.iter().filter(|change| level < change.level) {
+        if among(change.added).is_some() {
+            return None;
+        }
+        if let Some(legacy) = among(change.legacy) {
+            return Some(legacy);
+        }
+    }
+    Some(spec)
 }

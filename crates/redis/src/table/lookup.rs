@@ -51,6 +51,7 @@ const PARTS: &[&[Spec]] = &[
     server::sentinel::COMMANDS,
     connection::transaction::COMMANDS,
     messages::COMMANDS,
+    messages::monitor::COMMANDS,
     scripts::COMMANDS,
     tables::FUNCTIONS,
     tables::COMMANDS,

@@ -15,7 +15,7 @@ use breccia_redis::messages::{Hub, Peers};
 use breccia_resources::memory::MemoryPool;
 use breccia_types::access::PasswordHash;
 use breccia_types::kv::{Cursor, Page, Row, Scan, ScanPart};
-use breccia_types::redis::{CommandList, Database, KeyPrefixes};
+use breccia_types::redis::{CommandList, Database, Expiring, KeyPrefixes};
 use breccia_types::strings::{StringReply, StringWrite};
 use breccia_types::table::REDIS_TABLE_ID;
 use breccia_types::{
@@ -79,6 +79,19 @@ impl Databases for NodeBackend {
         Box::pin(async move {
             Ok(self.with(self.node.clone(), self.node.open_database(database).await?))
         })
+    }
+
+    fn peek(&self, database: Database) -> Option<Arc<dyn Backend>> {
+        let table = self.node.known_database(database).unwrap_or_else(|| database.table().into());
+        Some(self.with(self.node.clone(), table))
+    }
+
+    fn is_known(&self, database: Database) -> bool {
+        self.node.known_database(database).is_some()
+    }
+
+    fn count_expiring(&self, within: Duration) -> Pending<'_, Expiring> {
+        self.node.count_expiring(self.table(), within)
     }
 
     fn used(&self) -> Pending<'_, Vec<Database>> {

@@ -17,7 +17,8 @@ use tokio_util::sync::CancellationToken;
 
 const DEADLINE: Duration = Duration::from_secs(20);
 const CROSS_SLOT: &str = "-CROSSSLOT Keys in request don't hash to the same slot. Give the keys a \
-    common {hash tag}, or SELECT a database from 1 to 15, where a command can use any keys\r\n";
+    common {hash tag}, or use the standalone endpoint (--resp-standalone), where a command can use \
+    any keys\r\n";
 
 /// A server over a node in memory.
 struct Fixture {

@@ -102,6 +102,9 @@ impl Service for MetaService {
                 | MetaWrite::SetAccess { .. }
                 | MetaWrite::SetAuthorities { .. },
             ) => Level::ACCESS_CONTROL,
+            Ok(MetaWrite::OpenDatabase { number }) if number == Database::STANDALONE.get() => {
+                Level::STANDALONE_REDIS
+            }
             Ok(MetaWrite::OpenDatabase { .. } | MetaWrite::SetKeyspaceEvents { .. }) => {
                 Level::REDIS_COLLECTIONS
             }
@@ -380,7 +383,7 @@ fn describe_columns(
 
 /// The table of a database has a fixed id, and does not count toward the limit on tables.
 fn open_database(records: &mut Records<'_, '_>, number: u8) -> Result<MetaReply, MetaError> {
-    let Some(new) = Database::new(number).map(Database::table) else {
+    let Some(new) = Database::with_id(number).map(Database::table) else {
         return Ok(refused(MetaRefusal::UnknownTable));
     };
     let table = records.table(&new.name)?.unwrap_or(new);

@@ -8,7 +8,7 @@ use breccia_types::limits::REDUCE_STATE_BYTES_MAX;
 use breccia_types::wire::DecodeError;
 use bytes::Bytes;
 
-use super::{Count, MergeStates, Operands, Reduce, ReduceError, Rows};
+use super::{Count, CountExpiring, MergeStates, Operands, Reduce, ReduceError, Rows};
 use crate::executor::Executor;
 
 /// A reduction whose inputs and outputs are bytes prefixed with the version of their encoding.
@@ -89,9 +89,10 @@ type Decode = Arc<dyn Fn(Bytes) -> Result<Box<dyn AnyReduce>, ReduceError> + Sen
 pub struct Reductions(Arc<BTreeMap<ReductionId, Decode>>);
 
 impl Default for Reductions {
-    /// The built-in reductions: [`Count`], [`Operands`] and [`MergeStates`].
+    /// The built-in reductions: [`Count`], [`CountExpiring`], [`Operands`] and [`MergeStates`].
     fn default() -> Self {
-        Self(Arc::default()).with::<Count>().with::<Operands>().with::<MergeStates>()
+        let counts = Self(Arc::default()).with::<Count>().with::<CountExpiring>();
+        counts.with::<Operands>().with::<MergeStates>()
     }
 }
 

@@ -155,6 +155,23 @@ impl<'a> Rows<'a> {
         ended?.unwrap_or(Ok(()))
     }
 
+    /// Calls `on_expiry` with the expiry time of each row that has one.
+    pub(super) fn visit_expiries(
+        &mut self,
+        mut on_expiry: impl FnMut(Timestamp),
+    ) -> Result<(), ReduceError> {
+        let mut monitor = ScanMonitor { stop: &self.stop, meter: self.meter, told: &mut self.told };
+        for row in self.table.rows(&self.range) {
+            let row = row?;
+            row.expires_at.into_iter().for_each(&mut on_expiry);
+            self.read.rows += 1;
+            self.read.bytes += (row.key.len() + row.value.len()) as u64;
+            monitor.beat(self.read)?;
+        }
+        monitor.tell(self.read);
+        Ok(())
+    }
+
     /// Starts a scan by segments, for which the shard caches the results of reductions. Does not
     /// support [`Sight::Versions`].
     #[must_use]

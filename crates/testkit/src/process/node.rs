@@ -40,6 +40,8 @@ pub struct Node {
     pub http: String,
     /// Where it serves the Redis protocol.
     pub resp: String,
+    /// Where it serves the standalone endpoint of the Redis protocol, if it was told to.
+    pub resp_standalone: Option<String>,
     /// Where other nodes reach it.
     pub peer: String,
 }
@@ -87,13 +89,14 @@ impl Node {
             }
         });
         let (mut http, mut resp, mut peer) = (None, None, None);
-        let start = Instant::now();
+        let (start, mut resp_standalone) = (Instant::now(), None);
         loop {
             let left = DEADLINE.saturating_sub(start.elapsed());
             let line = told.recv_timeout(left).expect("the node says that it is ready");
             match line.split_once(' ') {
                 Some(("http", address)) => http = Some(address.to_owned()),
                 Some(("resp", address)) => resp = Some(address.to_owned()),
+                Some(("resp-standalone", address)) => resp_standalone = Some(address.to_owned()),
                 Some(("peer", address)) => peer = Some(address.to_owned()),
                 _ if line == "ready" => break,
                 _ => {}
@@ -101,7 +104,7 @@ impl Node {
         }
         let (http, resp) = (http.expect("http address"), resp.expect("resp address"));
         let peer = peer.expect("peer address");
-        Self { process, folder: folder.to_owned(), http, resp, peer }
+        Self { process, folder: folder.to_owned(), http, resp, resp_standalone, peer }
     }
 
     /// Runs a client command against the node.

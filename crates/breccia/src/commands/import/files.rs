@@ -188,7 +188,7 @@ impl Files {
             Some(_) if is_redis(&self.import.table) => self.found = Err(()),
             Some(version) if is_part(row.content.bytes(), version) => {
                 return Err("the row is a part of a Redis collection: import it into one of the \
-                            tables redis and redis:1 to redis:15"
+                            tables redis and redis:0 to redis:15"
                     .to_owned());
             }
             _ => {}

@@ -83,7 +83,7 @@ depend on every row. NDJSON and exports are written as they arrive.
 
 FILE can also be the URL of a running Redis or Valkey server: \
 redis://[[USER]:PASSWORD@]HOST[:PORT][/DB], or rediss://… for TLS. The password can also come from \
-REDISCLI_AUTH. The table must be empty, and must be redis or one of redis:1 to redis:15. The import \
+REDISCLI_AUTH. The table must be empty, and must be redis or one of redis:0 to redis:15. The import \
 copies all keys with their expiry times, and then compares the table with the source. If keys were \
 left out or differ, the exit code is 4.
 

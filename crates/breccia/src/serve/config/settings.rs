@@ -96,6 +96,15 @@ settings! {
     #[arg(value_name = "ADDR")]
     resp: Option<String>, default = "127.0.0.1:7379";
 
+    /// The address of a second Redis port that presents the cluster as a single Redis server. Its
+    /// database 0 is the table redis:0, in which a command can use any keys
+    #[arg(value_name = "ADDR")]
+    resp_standalone: Option<String>, default_note = "none";
+
+    /// The names under which Redis Sentinel clients find their master, besides breccia and mymaster
+    #[arg(value_name = "NAMES", value_delimiter = ',')]
+    sentinel_names: Vec<String>;
+
     /// Which keys SCAN, KEYS and DBSIZE return: those of the whole cluster, or only those of the
     /// shards that this node leads, for client libraries that query every master and combine the
     /// results

@@ -308,3 +308,36 @@ fn a_swap_a_flush_and_a_lost_connection_fail_the_import() {
     let said = import.end();
     assert!(said.code == 5 && said.err.contains("lost the connection"), "{said:?}");
 }
+
+#[test]
+fn the_report_names_other_databases_and_an_import_that_did_not_follow() {
+    let (dir, node) = Node::alone();
+    let redis = Redis::start(dir.path(), &[]);
+    let mut source = Connection::open(&redis.address);
+    for command in ["SET a 1", "SELECT 2", "MSET b 1 c 2"] {
+        ask(&mut source, command);
+    }
+    let report = node.run(&["import", "redis:0", &redis.url(), "--follow"]).ok();
+    for part in ["1 in redis:0", "did not follow", "not imported: 2 keys in database 2"] {
+        assert!(report.contains(part), "{report}");
+    }
+    let said = Following::start(dir.path(), &node, "redis:1", &redis.url()).press_enter();
+    let report: Value = serde_json::from_str(&said.ok()).expect("JSON");
+    assert!(report["followed"] == true && report["other_databases"]["2"] == 2, "{report}");
+}
+
+#[test]
+fn an_import_from_a_disconnected_replica_is_incomplete() {
+    let (dir, node) = Node::alone();
+    let redis = Redis::start(dir.path(), &[]);
+    // This master accepts the connection, but never responds.
+    let master = TcpListener::bind("127.0.0.1:0").expect("a free port");
+    let port = master.local_addr().expect("an address").port();
+    let mut source = Connection::open(&redis.address);
+    for command in ["SET a 1", &format!("REPLICAOF 127.0.0.1 {port}")] {
+        assert_eq!(ask(&mut source, command), ["+OK"]);
+    }
+    let said = node.run(&["import", "redis:1", &redis.url()]);
+    assert!(said.code == 4 && said.out.contains("has lost its master"), "{said:?}");
+    assert_eq!(node.run(&["get", "redis:1", "a"]).ok().trim_end(), "1");
+}

@@ -1,6 +1,8 @@
 //! The commands that are sent to their shard as words.
 
+use std::collections::BTreeMap;
 use std::io;
+use std::time::Duration;
 
 use breccia_store::Reader;
 use breccia_types::limits::KEY_BYTES_MAX;
@@ -8,17 +10,23 @@ use breccia_types::redis::{CommandList, Database};
 use breccia_types::strings::{StringReply, StringWrite};
 use breccia_types::{Level, RequestError, Right, Slot};
 use bytes::Bytes;
+use tokio::time::timeout;
 
 use super::Pipeline;
 use crate::arguments::Arguments;
 use crate::batch::{ListBuilder, Mode};
 use crate::command::{WriteReply, kind_of};
+use crate::front::metrics::Lookups;
 use crate::front::ranges::RangeRequest;
 use crate::front::read::{self, in_time};
 use crate::front::socket::Socket;
 use crate::keys::dump;
+use crate::messages::signal::{self, Signal};
 use crate::table::{Group, Run, Spec, flags};
 use crate::{ReplyError, rdb, run, slots};
+
+/// How long SCRIPT LOAD waits for the shards of other databases.
+const OTHER_SHARDS_WITHIN: Duration = Duration::from_secs(1);
 
 /// The reply to a command list, and its signals.
 pub(super) struct Ran {
@@ -171,6 +179,7 @@ impl Pipeline {
         let range = RangeRequest::of((database, encoder.protocol), spec, arguments);
         // The head from which the reply to `range` is computed, if that reply is not cached.
         let mut head = None;
+        let mut lookups = Some(Lookups::one(true));
         let mut read = |shard: &dyn Reader, now| {
             if let Some(range) = &range
                 && let Some(found) = run::stored_at_once((shard, now), database, arguments.get(1))
@@ -181,7 +190,8 @@ impl Pipeline {
                 }
                 head = Some(found);
             }
-            run::read_at_once((shard, now), database, spec, arguments, encoder)
+            lookups = run::read_at_once((shard, now), database, spec, arguments, encoder);
+            lookups.is_some()
         };
         if !self.reader.databases().is_some_and(|it| it.read_at_once(slot, &mut read)) {
             encoder.truncate(start);
@@ -190,6 +200,7 @@ impl Pipeline {
         if let Some((range, head)) = range.zip(head) {
             ranges.insert(range, head, encoder.bytes().get(start..).unwrap_or_default());
         }
+        self.lookups = self.lookups + lookups.unwrap_or_default();
         self.replies.placed();
         true
     }
@@ -216,6 +227,9 @@ impl Pipeline {
     pub(super) fn reply_with(&mut self, ran: Result<Ran, ReplyError>) {
         match ran {
             Ok(Ran { reply, signals }) => {
+                if let Some(Signal::Lookups(lookups)) = signal::decode(signals.clone()).last() {
+                    self.lookups = self.lookups + lookups;
+                }
                 self.signal(&signals, Vec::new());
                 self.reply(Ok(&reply));
             }
@@ -233,6 +247,9 @@ impl Pipeline {
         let is_flush = spec.name == "script|flush";
         let list = self.list_of(Mode::Single, spec, arguments, Slot::default());
         let in_slot = |slot| StringWrite::Commands(CommandList { slot, ..list.clone() });
+        if spec.name == "script|load" && self.database.slot().is_some() {
+            self.load_in_other_databases(in_slot).await;
+        }
         let outcomes = loop {
             let placement = self.front.node.placement();
             let slots = match self.database.slot() {
@@ -253,6 +270,19 @@ impl Pipeline {
         let lowest =
             |all: Bytes, next: Bytes| all.iter().zip(&next).map(|(a, b)| *a.min(b)).collect();
         Ok(replies.into_iter().reduce(lowest).unwrap_or_default())
+    }
+
+    /// Loads a script in the shards of the other databases that have one slot, because Redis shares
+    /// scripts between its databases. A failure is ignored: clients reload a script that is missing.
+    async fn load_in_other_databases(&mut self, in_slot: impl Fn(Slot) -> StringWrite) {
+        let placement = self.front.node.placement();
+        let slots = Database::of_both_endpoints().filter_map(Database::slot);
+        let mut by_shard: BTreeMap<_, _> = slots.map(|it| (placement.shard_of(it), it)).collect();
+        by_shard.remove(&placement.shard_of(self.database.slot().unwrap_or_default()));
+        if !by_shard.is_empty() {
+            let loading = self.front.node.write(by_shard.into_values().map(in_slot).collect());
+            let _ = timeout(OTHER_SHARDS_WITHIN, loading).await;
+        }
     }
 }
 

@@ -10,7 +10,9 @@ use crate::connection::client::ReplyMode;
 use crate::connection::{self, ConnectionCommand, Next, ReadFrom, access};
 use crate::front::read::in_time;
 use crate::front::socket::Socket;
+use crate::front::{Backend, Endpoint};
 use crate::limits::STALENESS_MAX;
+use crate::table::{Group, Spec, flags};
 
 impl Pipeline {
     /// Executes a connection command after all earlier writes have completed. The command may
@@ -55,29 +57,61 @@ impl Pipeline {
         }
         match command {
             ConnectionCommand::ReadFrom(from) => self.read_from = *from,
-            ConnectionCommand::Select(database) => self.select(*database).await?,
+            ConnectionCommand::Select(database) => {
+                self.select(self.front.endpoint.resolve(*database)).await?;
+            }
             ConnectionCommand::Reset => {
                 self.read_from = ReadFrom::Leaders;
                 self.end_transaction();
-                self.subscriber = None;
+                (self.subscriber, self.monitoring) = (None, None);
                 self.client.label(|labels| labels.subscriptions = [0; 3]);
-                self.select(Database::SPREAD).await?;
+                self.return_to_database_zero();
             }
             _ => {}
         }
+        self.update_reader();
+        Ok(())
+    }
+
+    /// Selects a database, and creates its table if it has never been used.
+    pub(super) async fn select(&mut self, database: Database) -> Result<(), ReplyError> {
+        if database != self.database || !self.is_database_open {
+            let node = in_time(self.front.databases()?.select(database)).await?;
+            self.use_database(database, node);
+            self.is_database_open = true;
+        }
+        Ok(())
+    }
+
+    /// Restores the database of a new connection. That needs no permission.
+    fn return_to_database_zero(&mut self) {
+        let database = self.front.endpoint.database_zero();
+        if let Some(node) = self.front.node.databases().and_then(|it| it.peek(database)) {
+            self.use_database(database, node);
+            self.is_database_open = self.front.endpoint == Endpoint::Cluster;
+        }
+    }
+
+    fn use_database(&mut self, database: Database, node: Arc<dyn Backend>) {
+        (self.front.node, self.database) = (node, database);
+        self.client.label(|labels| labels.database = database);
+        self.update_reader();
+    }
+
+    fn update_reader(&mut self) {
         self.reader = match self.read_from {
             ReadFrom::Leaders => Arc::clone(&self.front.node),
             ReadFrom::Replicas => self.front.node.reading_stale(STALENESS_MAX),
         };
-        Ok(())
     }
+}
 
-    async fn select(&mut self, database: Database) -> Result<(), ReplyError> {
-        if database != self.database {
-            let node = in_time(self.front.databases()?.select(database)).await?;
-            (self.front.node, self.database) = (node, database);
-            self.client.label(|labels| labels.database = database);
-        }
-        Ok(())
+/// Whether a command needs the table of the selected database. A client can send the other commands
+/// before it selects a database on which it has permissions, and while there is no majority.
+pub(super) fn uses_database(spec: &Spec) -> bool {
+    match spec.group {
+        Group::Connection | Group::Cluster | Group::Pubsub => false,
+        Group::Server => spec.keys.may_have() || spec.flags.has(flags::KEYSPACE),
+        _ => true,
     }
 }

@@ -11,6 +11,7 @@ use super::Pipeline;
 use crate::batch::{ListBuilder, Mode};
 use crate::command::{ReadMany, kind_of};
 use crate::encoder::Protocol;
+use crate::front::metrics::Lookups;
 use crate::front::read;
 use crate::front::socket::Socket;
 use crate::limits::VALUES_READ_TOGETHER_MAX;
@@ -39,7 +40,7 @@ impl Pipeline {
         }
     }
 
-    /// Deletes the keys of all databases, one database at a time.
+    /// Deletes the keys of the endpoint's databases, one database at a time.
     pub(super) async fn flush_all(&mut self) {
         self.settle().await;
         let result = self.flush_databases().await;
@@ -47,10 +48,13 @@ impl Pipeline {
     }
 
     async fn flush_databases(&mut self) -> Result<(), ReplyError> {
-        let mut writes = vec![StringWrite::Flush];
+        let endpoint = self.front.endpoint;
+        let mut writes =
+            Vec::from_iter(endpoint.has(Database::SPREAD).then_some(StringWrite::Flush));
         if let Some(databases) = self.front.node.databases() {
             databases.check_key(Right::Write, Database::SPREAD, None)?;
-            for database in read::in_time(databases.used()).await? {
+            let used = read::in_time(databases.used()).await?;
+            for database in used.into_iter().filter(|database| endpoint.has(*database)) {
                 let mut list = ListBuilder::new(Mode::Single, Protocol::Resp2, &[], 0);
                 list.push([&b"flushdb"[..]].into_iter(), false);
                 let slot = database.slot().unwrap_or_default();
@@ -90,6 +94,7 @@ impl Pipeline {
             match read::in_time(self.reader.multi_get(some)).await {
                 Ok(rows) => {
                     for row in &rows {
+                        self.lookups = self.lookups + Lookups::one(row.is_some());
                         self.replies.encode(|encoder| match row {
                             Some(row) if kind_of(row).is_none() => encoder.bulk(&row.value),
                             _ => encoder.null(),

@@ -14,7 +14,7 @@ use crate::arguments::Arguments;
 use crate::encoder::{Encoder, Protocol};
 use crate::front::socket::Socket;
 use crate::messages::MessageCommand;
-use crate::messages::mailbox::Delivery;
+use crate::messages::mailbox::{Delivery, Message};
 use crate::messages::signal::{Audience, Signal};
 use crate::messages::subscriptions::{Subscriber, Topic};
 use crate::table::Spec;
@@ -54,22 +54,16 @@ impl Pipeline {
         };
         let reads_everything = self.front.databases().is_ok_and(|it| it.reads_everything());
         for Delivery { message, pattern, .. } in (0..mailbox.len()).map_while(|_| mailbox.pop()) {
+            if !message.database_zero().is_none_or(|it| self.front.endpoint.has(it)) {
+                continue;
+            }
             match message.audience {
+                Audience::Monitors => self.check_monitoring().map_err(io::Error::other)?,
                 _ if reads_everything => {}
-                Audience::Readers => continue,
+                Audience::Readers | Audience::StandaloneReaders => continue,
                 _ => self.check_channel(Right::Read, &message.channel).map_err(io::Error::other)?,
             }
-            let name: &[u8] = match (message.audience, &pattern) {
-                (Audience::Shard, _) => b"smessage",
-                (_, Some(_)) => b"pmessage",
-                (_, None) => b"message",
-            };
-            self.replies.encode(|encoder| {
-                encoder.push(3 + usize::from(pattern.is_some()));
-                encoder.bulk(name);
-                let parts = pattern.iter().chain([&message.channel, &message.payload]);
-                parts.for_each(|part| encoder.bulk(part));
-            });
+            self.replies.encode(|encoder| encode_message(encoder, &message, pattern.as_ref()));
             if self.must_send() {
                 self.send(socket).await?;
             }
@@ -78,8 +72,16 @@ impl Pipeline {
     }
 
     /// Replies to a command that has another meaning, or none, while a RESP2 client has
-    /// subscriptions. Returns whether it did.
+    /// subscriptions or a client is monitoring. Returns whether it did.
     pub(super) fn intercept(&mut self, spec: &Spec, arguments: Arguments<'_>) -> bool {
+        if self.monitoring.is_some() {
+            let is_rejected = !matches!(spec.name, "ping" | "quit" | "reset");
+            if is_rejected {
+                let text = "ERR only PING, QUIT and RESET are allowed after MONITOR";
+                self.reply(Err(ReplyError::Text(text)));
+            }
+            return is_rejected;
+        }
         let is_allowed = spec.name.ends_with("subscribe") || matches!(spec.name, "quit" | "reset");
         if is_allowed || self.replies.protocol() == Protocol::Resp3 {
             return false;
@@ -113,6 +115,10 @@ impl Pipeline {
             MessageCommand::Unsubscribe(topic, names) => {
                 self.unsubscribe(topic, names, socket).await?
             }
+            MessageCommand::Monitor => {
+                let started = self.start_monitoring().await;
+                self.reply(started.map(|()| b"+OK\r\n".as_slice()));
+            }
             command => {
                 let mut encoder = Encoder::new(self.replies.protocol());
                 let result = self.ask_hub(command, &mut encoder).await;
@@ -122,7 +128,7 @@ impl Pipeline {
         }
         let counts = Topic::ALL.map(|topic| self.subscriptions(topic));
         self.client.label(|labels| labels.subscriptions = counts);
-        if counts == [0; 3] {
+        if counts == [0; 3] && self.monitoring.is_none() {
             self.subscriber = None;
         }
         Ok(())
@@ -134,12 +140,16 @@ impl Pipeline {
             self.check_channel(Right::Read, covered)?;
         }
         for name in names {
-            let new =
-                || Subscriber::new(Arc::clone(&self.front.shared.hub), self.client.stop.clone());
-            self.subscriber.get_or_insert_with(new).add(topic, name)?;
+            self.subscriber().add(topic, name)?;
             self.confirm(topic, "subscribe", Some(name));
         }
         Ok(())
+    }
+
+    /// The client's subscriptions, which are created when they are first needed.
+    pub(super) fn subscriber(&mut self) -> &mut Subscriber {
+        let new = || Subscriber::new(Arc::clone(&self.front.shared.hub), self.client.stop.clone());
+        self.subscriber.get_or_insert_with(new)
     }
 
     async fn unsubscribe(
@@ -224,4 +234,19 @@ impl Pipeline {
             error => error.into(),
         })
     }
+}
+
+fn encode_message(encoder: &mut Encoder, message: &Message, pattern: Option<&Bytes>) {
+    let name: &[u8] = match (message.audience, pattern) {
+        (Audience::Monitors, _) => {
+            return encoder.simple(&String::from_utf8_lossy(&message.payload));
+        }
+        (Audience::Shard, _) => b"smessage",
+        (_, Some(_)) => b"pmessage",
+        (_, None) => b"message",
+    };
+    encoder.push(3 + usize::from(pattern.is_some()));
+    encoder.bulk(name);
+    let parts = pattern.into_iter().chain([&message.channel, &message.payload]);
+    parts.for_each(|part| encoder.bulk(part));
 }

@@ -66,7 +66,11 @@ impl Pipeline {
             Ok(Command::InShard) if is_spread && spec.name.starts_with("script|") => None,
             Ok(
                 Command::Tables(_)
-                | Command::Messages(MessageCommand::Subscribe(..) | MessageCommand::Unsubscribe(..))
+                | Command::Messages(
+                    MessageCommand::Subscribe(..)
+                    | MessageCommand::Unsubscribe(..)
+                    | MessageCommand::Monitor,
+                )
                 | Command::Connection(
                     ConnectionCommand::Select(_)
                     | ConnectionCommand::Reply(_)

@@ -86,7 +86,7 @@ pub(super) fn check_names(original: &Definition, name: &str) -> Result<(), Strin
     match (is_redis(from), is_redis(name)) {
         (true, true) => Ok(()),
         (true, false) => Err(format!(
-            "{from} is a Redis database, so --as must name one too: redis, or redis:1 to redis:15"
+            "{from} is a Redis database, so --as must name one too: redis, or redis:0 to redis:15"
         )),
         (false, true) => {
             Err(format!("{name} is a Redis database, but {from} is not: give --as another name"))

@@ -1,6 +1,6 @@
 //! Compares the table with the source: the numbers of keys, and the contents of a sample.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 use std::hash::{BuildHasher, RandomState};
 use std::time::Duration;
 
@@ -179,9 +179,21 @@ async fn count_and_sample(connection: &mut Connection, most: usize) -> Result<(u
         }
     }
     sample.sort_unstable();
-    // SCAN may return a key twice, and DBSIZE includes keys that have expired.
-    let size = connection.ask(&[b"DBSIZE"]).await?.parse().unwrap_or(u64::MAX);
-    Ok((size.min(count as u64), sample))
+    // DBSIZE is lower if SCAN has returned keys twice, or if the server only estimates it, as
+    // Kvrocks does. It is higher if it includes keys that have expired.
+    let size = connection.ask(&[b"DBSIZE"]).await?.parse().unwrap_or(usize::MAX);
+    let count = if size < count { count_distinct(connection).await? } else { count };
+    Ok((count as u64, sample))
+}
+
+/// Counts the keys by their hash values, which takes memory for each key.
+async fn count_distinct(connection: &mut Connection) -> Result<usize> {
+    let (mut cursor, mut seen) = (Some(Bytes::from_static(b"0")), HashSet::new());
+    let hasher = RandomState::new();
+    while let Some(keys) = connection.scan(&mut cursor, None).await? {
+        seen.extend(keys.iter().map(|key| hasher.hash_one(key)));
+    }
+    Ok(seen.len())
 }
 
 /// Whether a key counts as equal. A key that is expiring may be gone on one side only.

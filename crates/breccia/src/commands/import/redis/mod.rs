@@ -40,6 +40,7 @@ use self::compare::Comparer;
 use self::connection::Connection;
 use self::copy::{Copier, Selection};
 use self::report::Report;
+use self::servers::Keyspace;
 use self::tracker::Tracker;
 use super::{Import, NOTHING};
 use crate::client::{Server, ServerArgs};
@@ -118,7 +119,7 @@ pub(super) async fn run(import: &Import, url: &str, arguments: &ServerArgs) -> R
     address.password = address.password.or_else(from_environment).filter(|it| !it.is_empty());
     let database = Database::named(table).ok_or_else(|| {
         Failure::usage(
-            "Redis keys can be imported only into the tables redis and redis:1 to redis:15",
+            "Redis keys can be imported only into the tables redis and redis:0 to redis:15",
         )
     })?;
     let server = arguments.connect().await?;
@@ -149,15 +150,21 @@ async fn check_is_empty(server: &Server, database: Database) -> Result<(), Failu
     match server.ask(rows.try_next()).await? {
         None => Ok(()),
         Some(_) => Err(Failure::fix(format!(
-            "table {table} is not empty: choose another Redis database, or run FLUSHDB in \
-             Breccia's database {}",
-            database.get()
+            "table {table} is not empty: choose another Redis database, or run FLUSHDB in {}",
+            describe(database)
         ))),
     }
 }
 
 fn how_to_restart(database: Database) -> String {
-    format!("to start again, first run FLUSHDB in Breccia's database {}", database.get())
+    format!("to start again, first run FLUSHDB in {}", describe(database))
+}
+
+fn describe(database: Database) -> String {
+    match database {
+        Database::STANDALONE => "database 0 of Breccia's standalone endpoint".to_owned(),
+        _ => format!("Breccia's database {}", database.number()),
+    }
 }
 
 async fn transfer(
@@ -177,31 +184,47 @@ async fn transfer(
     let count = bar.position();
     bar.suspend(|| eprintln!("read {count} keys from {address}"));
     bar.set_style(indicatif::ProgressStyle::default_spinner());
-    if sources.iter().any(|source| source.tracker.is_some()) {
-        follow(&mut copier, sources, bar).await?;
-    }
+    let followed = match sources.iter().any(|source| source.tracker.is_some()) {
+        true => Some(follow(&mut copier, sources, bar).await?),
+        false => None,
+    };
     bar.set_message("comparing");
     let known = sources.iter().map(|source| &source.connection.address);
     if !known.eq(&servers::find(address).await?) {
         let message = format!("the masters of the cluster of {address} changed during the import");
         return Err(Failure::new(Exit::Retry, message).into());
     }
-    let mut lost_field_expiries = false;
-    for source in &mut *sources {
-        lost_field_expiries |= servers::has_expiring_fields(&mut source.connection).await?;
+    let mut report = Report { table: table.to_owned(), followed, ..Report::default() };
+    for Source { connection, .. } in &mut *sources {
+        report.disconnected_replica |= servers::is_disconnected_replica(connection).await?;
+        let keyspace = Keyspace::read(connection).await?;
+        report.lost_field_expiries |= keyspace.has_expiring_fields;
+        for (database, keys) in keyspace.other_databases {
+            *report.other_databases.entry(database).or_default() += keys;
+        }
     }
     let comparison = Comparer::new(server, table, &copier).run(sources).await?;
-    let (table, source, left_out) = (table.to_owned(), address.to_string(), copier.left_out());
-    Ok(Report { table, source, comparison, left_out, lost_field_expiries, seconds: 0.0 })
+    Ok(Report { source: address.to_string(), comparison, left_out: copier.left_out(), ..report })
 }
 
-/// Copies the keys that change, until a line or the end of standard input arrives.
-async fn follow(copier: &mut Copier<'_>, sources: &mut [Source], bar: &ProgressBar) -> Result<()> {
+/// Copies the keys that change, until a line or the end of standard input arrives. Returns
+/// `false` if the input had ended from the start, so that no signal to finish could arrive.
+async fn follow(
+    copier: &mut Copier<'_>,
+    sources: &mut [Source],
+    bar: &ProgressBar,
+) -> Result<bool> {
     bar.suspend(|| eprintln!("following changes: stop the programs that write, then press Enter"));
     let (sender, mut enter) = oneshot::channel();
     // The runtime would wait for a blocking task before the process could exit with an error.
     std::thread::spawn(move || sender.send(std::io::stdin().read_line(&mut String::new())));
-    while timeout(ROUND_INTERVAL, &mut enter).await.is_err() {
+    let mut followed = false;
+    loop {
+        if let Ok(input) = timeout(ROUND_INTERVAL, &mut enter).await {
+            followed |= matches!(input, Ok(Ok(1..)));
+            break;
+        }
+        followed = true;
         for source in &mut *sources {
             source.collect_changes().await?;
         }
@@ -219,7 +242,7 @@ async fn follow(copier: &mut Copier<'_>, sources: &mut [Source], bar: &ProgressB
         // Tracking does not report changes to consumer groups.
         copier.copy(source, Selection::Streams, bar).await?;
     }
-    Ok(())
+    Ok(followed)
 }
 
 impl Source {

@@ -1,5 +1,6 @@
 //! The report of an import from Redis, as text and as JSON.
 
+use std::collections::BTreeMap;
 use std::fmt;
 
 use serde::Serialize;
@@ -10,7 +11,7 @@ use crate::payload;
 const KEY_BYTES_SHOWN_MAX: usize = 200;
 
 /// The report of `--json`.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Default, Serialize)]
 pub(super) struct Report {
     pub(super) table: String,
     /// The URL of the source, without its credentials.
@@ -20,6 +21,12 @@ pub(super) struct Report {
     pub(super) left_out: Vec<LeftOut>,
     /// Whether fields of hashes have lost their expiry times.
     pub(super) lost_field_expiries: bool,
+    /// Whether the source is a replica that has lost its master.
+    pub(super) disconnected_replica: bool,
+    /// The number of keys in each other database of the source that has any.
+    pub(super) other_databases: BTreeMap<u64, u64>,
+    /// With `--follow`, whether the import waited for a signal to finish.
+    pub(super) followed: Option<bool>,
     pub(super) seconds: f64,
 }
 
@@ -62,7 +69,10 @@ impl Comparison {
 impl Report {
     /// Whether the table has everything that the source has.
     pub(super) const fn is_complete(&self) -> bool {
-        self.comparison.is_equal() && self.left_out.is_empty() && !self.lost_field_expiries
+        self.comparison.is_equal()
+            && self.left_out.is_empty()
+            && !self.lost_field_expiries
+            && !self.disconnected_replica
     }
 }
 
@@ -90,6 +100,22 @@ impl fmt::Display for Report {
         }
         if !comparison.counts_match {
             out.write_str("\nthe numbers of keys do not match")?;
+        }
+        if self.disconnected_replica {
+            out.write_str(
+                "\nincomplete: the source is a replica that has lost its master, so it may lack \
+                 recent writes; import from the master",
+            )?;
+        }
+        if self.followed == Some(false) {
+            out.write_str(
+                "\ndid not follow: standard input had already ended, so later writes are not \
+                 copied; run the import in a terminal, or keep its input open",
+            )?;
+        }
+        for (database, keys) in &self.other_databases {
+            let noun = if *keys == 1 { "key" } else { "keys" };
+            write!(out, "\nnot imported: {keys} {noun} in database {database} of the source")?;
         }
         Ok(())
     }

@@ -1,4 +1,4 @@
-//! Finds the servers that hold the keys: one server, or the masters of a Redis Cluster.
+//! Finds and inspects the servers that hold the keys: one server, or the masters of a Redis Cluster.
 
 use super::address::Address;
 use super::connection::Connection;
@@ -39,19 +39,66 @@ async fn check_is_alone(connection: &mut Connection) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Whether the database has hashes whose fields expire, as Redis 7.4 and Valkey 9 allow.
-pub(super) async fn has_expiring_fields(connection: &mut Connection) -> Result<bool, Failure> {
-    let start = format!("db{}:", connection.address.database);
-    let keyspace = info(connection, "keyspace").await?;
-    let counts = keyspace.lines().find_map(|line| line.strip_prefix(&start)).unwrap_or_default();
-    let mut counts = counts.split(',').filter_map(|count| count.split_once('='));
-    Ok(counts.any(|(name, count)| {
-        ["subexpiry", "keys_with_volatile_items"].contains(&name) && count != "0"
-    }))
+/// Whether the server is a replica that has lost its master, and therefore serves outdated keys.
+pub(super) async fn is_disconnected_replica(connection: &mut Connection) -> Result<bool, Failure> {
+    let replication = info(connection, "replication").await?;
+    let mut links = replication.lines().filter_map(|it| it.strip_prefix("master_link_status:"));
+    Ok(links.any(|status| status != "up"))
+}
+
+/// What a server has besides the keys that the import copies.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct Keyspace {
+    /// Whether the database has hashes whose fields expire, as Redis 7.4 and Valkey 9 allow.
+    pub(super) has_expiring_fields: bool,
+    /// The numbers of the other databases that have keys, each with its number of keys.
+    pub(super) other_databases: Vec<(u64, u64)>,
+}
+
+impl Keyspace {
+    pub(super) async fn read(connection: &mut Connection) -> Result<Self, Failure> {
+        Ok(Self::parse(&info(connection, "keyspace").await?, connection.address.database.into()))
+    }
+
+    fn parse(section: &str, selected: u64) -> Self {
+        let mut keyspace = Self::default();
+        let lines = section.lines().filter_map(|line| line.strip_prefix("db")?.split_once(':'));
+        for (database, counts) in lines {
+            let Ok(database) = database.parse() else { continue };
+            let counts = counts.split(',').filter_map(|count| count.split_once('='));
+            for (name, count) in counts {
+                match (name, count.parse(), database == selected) {
+                    ("keys", Ok(keys @ 1..), false) => {
+                        keyspace.other_databases.push((database, keys));
+                    }
+                    ("subexpiry" | "keys_with_volatile_items", Ok(1..), true) => {
+                        keyspace.has_expiring_fields = true;
+                    }
+                    _ => {}
+                }
+            }
+        }
+        keyspace
+    }
 }
 
 /// A section of INFO, which is empty if the user may not run that command.
 async fn info(connection: &mut Connection, section: &str) -> Result<String, Failure> {
     connection.add(&[b"INFO", section.as_bytes()]);
     Ok(connection.receive().await?.parse().unwrap_or_default())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_keyspace_is_read_relative_to_the_selected_database() {
+        let section = "# Keyspace\r\ndb0:keys=3,expires=1,subexpiry=0\r\ndb2:keys=5,subexpiry=1\r\n\
+                       db7:keys=0,expires=0\r\n";
+        for (selected, has_expiring_fields, other) in [(0, false, (2, 5)), (2, true, (0, 3))] {
+            let expected = Keyspace { has_expiring_fields, other_databases: vec![other] };
+            assert_eq!(Keyspace::parse(section, selected), expected);
+        }
+    }
 }

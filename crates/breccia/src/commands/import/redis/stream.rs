@@ -19,9 +19,18 @@ pub(super) enum StreamCursor {
     /// The entries from this id on.
     Entries(String),
     Groups,
-    /// The last of these groups, and then the others. Without an id, the group's consumers are
-    /// next; otherwise its pending entries from that id on.
-    Within(Vec<Bytes>, Option<String>),
+    /// The last of these groups, and then the others. Without a position, the group's consumers
+    /// are next; otherwise its pending entries.
+    Within(Vec<Bytes>, Option<PendingPosition>),
+}
+
+/// How far the pending entries of a group have been read.
+pub(super) struct PendingPosition {
+    /// The id of the next entry.
+    from: String,
+    /// Whether a consumer with an empty name has been returned. After XNACK, an entry has no
+    /// consumer, and is reported with an empty name. The copy needs a consumer of that name.
+    has_unnamed_consumer: bool,
 }
 
 impl StreamCursor {
@@ -54,18 +63,30 @@ impl StreamCursor {
             }
             Self::Within(groups, position) => {
                 let Some(group) = groups.last().cloned() else { return Ok(None) };
-                let Some(from) = position else {
+                let Some(PendingPosition { from, has_unnamed_consumer }) = position else {
                     let words: [&[u8]; _] = [b"XINFO", b"CONSUMERS", key, &group];
-                    let consumers = connection.ask_about_key(&words).await?.into_items();
-                    *position = Some(FIRST_ID.to_owned());
-                    return Ok(Some(consumers.map(|it| consumer(&group, &it)).collect()));
+                    let consumers: Vec<_> =
+                        connection.ask_about_key(&words).await?.into_items().collect();
+                    let has_unnamed_consumer = consumers.iter().any(|it| name(it).is_empty());
+                    *position =
+                        Some(PendingPosition { from: FIRST_ID.to_owned(), has_unnamed_consumer });
+                    return Ok(Some(consumers.iter().map(|it| consumer(&group, it)).collect()));
                 };
                 let words: [&[u8]; _] =
                     [b"XPENDING", key, &group, from.as_bytes(), b"+", limit.as_bytes()];
                 let entries = connection.ask_about_key(&words).await?;
-                *position = id_after(&entries, count);
+                let (next, mut page) = (id_after(&entries, count), Vec::new());
+                for entry in entries.into_items() {
+                    let (consumer, member) = pending(&group, entry);
+                    if consumer.is_empty() && !std::mem::replace(has_unnamed_consumer, true) {
+                        page.push(of_group(&group, Some(consumer), r#""seen_at":0"#));
+                    }
+                    page.push(member);
+                }
+                let has_unnamed_consumer = *has_unnamed_consumer;
+                *position = next.map(|from| PendingPosition { from, has_unnamed_consumer });
                 groups.pop_if(|_| position.is_none());
-                entries.into_items().map(|it| pending(&group, it)).collect()
+                page
             }
         };
         Ok(Some(page))
@@ -101,9 +122,13 @@ fn name(info: &Reply) -> Bytes {
     info.field("name").clone().into_bytes()
 }
 
-/// Converts an idle time to Unix milliseconds.
+/// Converts an idle time to Unix milliseconds. A negative one belongs to an entry that XNACK has
+/// released, which any consumer may claim at once.
 fn before_now(idle: &Reply) -> i64 {
-    SystemClock.wall().as_millis().saturating_sub(idle.parse().unwrap_or_default()).max(0)
+    match idle.parse().unwrap_or_default() {
+        ..0 => 0,
+        idle => SystemClock.wall().as_millis().saturating_sub(idle).max(0),
+    }
 }
 
 fn counters(info: &Reply) -> Member {
@@ -141,7 +166,8 @@ fn consumer(group: &[u8], info: &Reply) -> Member {
     of_group(group, Some(name(info)), &format!(r#""seen_at":{}"#, before_now(info.field("idle"))))
 }
 
-fn pending(group: &[u8], entry: Reply) -> Member {
+/// Returns the consumer of a pending entry, and the entry.
+fn pending(group: &[u8], entry: Reply) -> (Bytes, Member) {
     let [entry_id, consumer, idle, deliveries] = entry.into_tuple();
     let rest = format!(
         r#""pending":{},"delivered_at":{},"deliveries":{}"#,
@@ -149,7 +175,8 @@ fn pending(group: &[u8], entry: Reply) -> Member {
         before_now(&idle),
         deliveries.parse::<u64>().unwrap_or_default(),
     );
-    of_group(group, Some(consumer.into_bytes()), &rest)
+    let consumer = consumer.into_bytes();
+    (consumer.clone(), of_group(group, Some(consumer), &rest))
 }
 
 fn of_group(group: &[u8], consumer: Option<Bytes>, rest: &str) -> Member {
