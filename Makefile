@@ -170,7 +170,7 @@ redis-suite: build ## Run the applicable units of Redis's own test suite
 redis-compare: $(BUILD_UNLESS_GIVEN) ## Compare random commands and Lua programs with Redis; options: NODES=1, SEED, STEPS, PROGRAMS, ONLY
 	@NODES=$(NODES) tools/redis-compare.sh $(ONLY)
 
-redis-libraries: $(BUILD_UNLESS_GIVEN) ## Run Celery, RQ, BullMQ and Sidekiq while leaders are killed; options: JOBS, ONLY
+redis-libraries: $(BUILD_UNLESS_GIVEN) ## Test Redis libraries on three nodes, and job queues while leaders are killed; options: JOBS, ONLY
 	@tools/setup.sh python3-venv nodejs:node npm:npm
 	@tools/redis-libraries.sh $(ONLY)
 
