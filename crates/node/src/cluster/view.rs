@@ -21,6 +21,8 @@ use tokio::sync::watch;
 pub(crate) struct ClusterView {
     /// The highest index that the meta shard reached while this node's replica could not follow.
     missed: AtomicU64,
+    /// States from before this index are not published.
+    floor: AtomicU64,
     state: ArcSwapOption<ClusterState>,
     /// The bans in this node's own record, which the meta shard may not have recorded yet.
     own_bans: Mutex<BTreeSet<NodeId>>,
@@ -39,6 +41,7 @@ impl ClusterView {
         let unknown = Arc::new(Placement::even(Epoch::new(0), 1)?);
         Ok(Self {
             missed: AtomicU64::default(),
+            floor: AtomicU64::default(),
             state: ArcSwapOption::empty(),
             own_bans: Mutex::default(),
             rules,
@@ -79,6 +82,11 @@ impl ClusterView {
         state.applied.get() < self.missed.load(Ordering::Relaxed)
     }
 
+    /// Keeps the present state while a new replica of the meta shard replays the log up to `index`.
+    pub(crate) fn ignore_states_before(&self, index: LogIndex) {
+        self.floor.store(index.get(), Ordering::Relaxed);
+    }
+
     /// Subscribes to changes of the state.
     pub(crate) fn changes(&self) -> watch::Receiver<()> {
         self.changes.subscribe()
@@ -112,6 +120,7 @@ impl ClusterView {
     /// Loads the state from the meta shard and publishes it.
     pub(crate) fn publish_from(&self, meta: &dyn Reader) {
         match ClusterState::load(meta) {
+            Ok(Some(state)) if state.applied.get() < self.floor.load(Ordering::Relaxed) => {}
             Ok(Some(state)) => {
                 let versioned = state.tables.values().filter(|table| {
                     let options = &table.options;

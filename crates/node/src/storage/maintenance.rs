@@ -189,10 +189,17 @@ impl Watch {
     fn check_disk(&self) {
         let Some(path) = &self.data_dir else { return };
         match self.enforce_reserve() {
+            Err(_) if self.health.failed().is_some() => {}
             Ok(true) => self.recover(),
             // Deletions must still be applied. The node stays read-only whether or not this works.
             Ok(false) if self.engine.is_interrupted() => drop(self.engine.recover()),
             Ok(false) => {}
+            // Open files still accept writes, but none of them would survive a restart.
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => self.health.fail(format!(
+                "the data directory {} has been deleted or moved; stop the node, and start it with \
+                 its directory or replace it",
+                path.display(),
+            )),
             Err(error) => {
                 tracing::warn!(%error, path = %path.display(), "cannot get free disk space");
             }

@@ -2,7 +2,9 @@
 //!
 //! A node acts on a placement only after its replica of the meta shard has stored it on disk. The
 //! placement that the node reads at its next start is therefore never older than the one it acted
-//! on, and any other replica on its disk is left over from a removal.
+//! on, and any other replica on its disk is left over from a removal. The exception is a new replica
+//! of the meta shard, which passes through earlier placements while it replays the log. The node
+//! does not act on those.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -272,7 +274,11 @@ impl LocalReplicas {
         let is_damaged = health.is_some_and(|it| it.quarantined().or(it.damage()).is_some());
         let state = self.cluster.state();
         let knows = |node| state.as_ref().is_some_and(|state| state.banned.contains_key(node));
-        if is_damaged || !bans.iter().all(knows) {
+        let knows_bans = bans.iter().all(knows);
+        if is_damaged || !knows_bans {
+            // Earlier states would bring back dropped tables and revoked permissions.
+            let known = state.as_ref().filter(|_| knows_bans).map(|state| state.applied);
+            self.cluster.ignore_states_before(known.unwrap_or_default());
             self.remove_data(ShardId::META).await?;
         } else {
             // The new replica's log starts where this data ends, so the data must be durable.
@@ -323,11 +329,17 @@ impl LocalReplicas {
     /// reports which replica has replaced it, because this node receives the placement only through
     /// that replica.
     fn wanted(&self, state: &ClusterState) -> Result<BTreeMap<ShardId, ReplicaId>, StoreError> {
+        let mut held = self.held()?;
+        let meta = held.get(&ShardId::META).copied();
+        // Replica ids only increase, so such a state is from before the present replica was added.
+        if meta.is_some_and(|meta| meta > state.meta_placement.last_replica()) {
+            let stored = self.engine.shards();
+            held.retain(|shard, _| *shard == ShardId::META || stored.contains(shard));
+            return Ok(held);
+        }
         let (mut wanted, awaiting) = (replicas_on(self.node, state), self.awaiting_backup(state)?);
         wanted.retain(|shard, _| !awaiting.contains_key(shard));
-        if let Some(meta) = self.held()?.get(&ShardId::META) {
-            wanted.insert(ShardId::META, *meta);
-        }
+        wanted.extend(meta.map(|meta| (ShardId::META, meta)));
         Ok(wanted)
     }
 

@@ -92,6 +92,46 @@ async fn two_damaged_replicas_are_rebuilt_from_the_third_after_a_plain_check() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn rebuilding_a_replica_of_the_meta_shard_keeps_the_other_replicas_of_its_node() {
+    let (cluster, _) = cluster_with_rows(3).await;
+    let (node, data) = (&cluster.nodes[0], cluster.directories[2].path().join("db"));
+    let replicas = node.placement().replicas(SHARD).to_vec();
+    let family = format!("s{}.g", ShardId::META.get());
+    for path in fs::read_dir(data).expect("lists").flatten().map(|it| it.path()) {
+        let bytes = fs::read(&path).unwrap_or_default();
+        let is_of_meta = bytes.windows(family.len()).any(|it| it == family.as_bytes());
+        if is_of_meta && path.extension().is_some_and(|it| it == "sst") {
+            let file = File::options().write(true).open(path).expect("opens");
+            file.write_all_at(&[!bytes[20]], 20).expect("writes");
+        }
+    }
+    assert!(!node.check(ShardId::META, false).await.expect("checks").is_equal());
+    wait_until("the meta shard has three intact replicas", async || {
+        let check = node.check(ShardId::META, false).await;
+        check.is_ok_and(|check| check.is_equal() && check.replicas.len() == 3)
+    })
+    .await;
+    wait_until_repaired(node).await;
+    assert_eq!(node.placement().replicas(SHARD), replicas);
+    cluster.shut_down().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_whose_data_directory_has_vanished_does_not_count_as_healthy() {
+    let (cluster, _) = cluster_with_rows(3).await;
+    let (node, elsewhere) = (&cluster.nodes[0], tempfile::tempdir().expect("a directory"));
+    fs::rename(cluster.directories[2].path(), elsewhere.path().join("moved")).expect("moves");
+    wait_until("the doctor names the directory", async || {
+        let findings = node.doctor().await.unwrap_or_default();
+        findings.iter().any(|it| it.message.contains("has been deleted or moved"))
+    })
+    .await;
+    let stop = node.check_stop(&node.peer_address()).await.expect("answers");
+    assert!(!stop.is_safe(), "{stop:?}");
+    cluster.shut_down().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_damaged_replica_keeps_voting_while_another_node_is_down() {
     let (mut cluster, table) = cluster_with_rows(3).await;
     cluster.nodes.pop().expect("a node").shutdown().await;
