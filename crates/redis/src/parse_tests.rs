@@ -14,6 +14,7 @@ use crate::command::{Command, Parsed, ReadMany, WriteReply};
 use crate::connection::ConnectionCommand;
 use crate::connection::access::Credentials;
 use crate::connection::client::{Kill, ReplyMode};
+use crate::connection::filter::Filter;
 use crate::encoder::{Encoder, Protocol};
 use crate::keys::keyspace::{KeyspaceQuery, ScanPage};
 use crate::strings::lcs::LcsShown;
@@ -199,7 +200,9 @@ fn deletes_are_scattered_by_slot() {
 #[test]
 fn connection_commands_carry_their_options() {
     let session = |command| Ok(Read::Connection(command));
-    let kill = |kill| session(ConnectionCommand::Kill(kill));
+    let kill = |filter, old_style| {
+        session(ConnectionCommand::Kill(Box::new(Kill { filter, skip_me: false, old_style })))
+    };
     let hello = |protocol, name: Option<&str>| {
         let name = name.map(bytes);
         session(ConnectionCommand::Hello { protocol, credentials: None, name })
@@ -218,15 +221,18 @@ fn connection_commands_carry_their_options() {
         ("CLIENT reply skip", session(ConnectionCommand::Reply(ReplyMode::SkipNext))),
         (
             "CLIENT KILL 127.0.0.1:1",
-            kill(Kill { address: Some(bytes("127.0.0.1:1")), old_style: true, ..Kill::default() }),
+            kill(Filter { address: Some(bytes("127.0.0.1:1")), ..Filter::default() }, true),
         ),
         (
             "CLIENT KILL ID 7 SKIPME no TYPE pubsub",
-            kill(Kill { id: Some(7), subscribers: Some(true), ..Kill::default() }),
+            kill(
+                Filter { ids: Some(vec![7]), subscribers: Some(true), ..Filter::default() },
+                false,
+            ),
         ),
         (
             "CLIENT KILL ID 7 SKIPME no TYPE master",
-            kill(Kill { id: Some(7), nobody: true, ..Kill::default() }),
+            kill(Filter { ids: Some(Vec::new()), ..Filter::default() }, false),
         ),
         ("PING x", Ok(Read::Answer("$1\r\nx\r\n".to_owned()))),
         ("CLUSTER KEYSLOT foo", Ok(Read::Answer(":12182\r\n".to_owned()))),

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use breccia_testkit::process::{Node, Signal, cluster};
+use breccia_testkit::process::{Node, Signal, wait_until_whole};
 use breccia_testkit::redis::blocking::Connection;
 use breccia_testkit::waiting::wait_for;
 use tempfile::TempDir;
@@ -69,7 +69,7 @@ fn three(more: &[&str]) -> ([TempDir; 3], [Node; 3]) {
     let first = start(folders[0].path(), &[&["--shards", "4"], more].concat());
     let join = |folder: &TempDir| start(folder.path(), &[&["--join", &first.peer], more].concat());
     let (second, third) = (join(&folders[1]), join(&folders[2]));
-    cluster::wait_until_whole(&first);
+    wait_until_whole(&first);
     (folders, [first, second, third])
 }
 
@@ -135,6 +135,7 @@ fn info_counts_the_keys_of_all_databases_and_the_hits_of_reads() {
     assert_eq!(client.info("keyspace_misses").as_deref(), Some("2"));
     assert!(client.info("used_cpu_user").is_some_and(|it| it.parse::<f64>().is_ok()));
     wait_for("both databases are counted", || {
+        let mut client = Client::standalone(&node);
         client.info("db0").as_deref() == Some("keys=2,expires=0,avg_ttl=0")
             && client.info("db1").is_some_and(|it| it.starts_with("keys=2,expires=1,avg_ttl=4"))
     });
@@ -211,7 +212,8 @@ fn sentinel_clients_learn_of_the_same_endpoint_on_the_other_nodes() {
             assert!(masters.contains(part), "{masters}");
         }
         wait_for("exactly the other nodes are sentinels", || {
-            let sentinels = client.ask("SENTINEL SENTINELS shop");
+            let sentinels =
+                Client(Connection::open(address(&nodes[0]))).ask("SENTINEL SENTINELS shop");
             let entry =
                 |node| format!("ip {} flags sentinel", address(node).replace(':', " port "));
             nodes.each_ref().map(|node| sentinels.contains(&entry(node))) == [false, true, true]
@@ -246,11 +248,12 @@ fn monitor_shows_the_commands_of_all_nodes_without_passwords() {
 #[test]
 fn a_monitor_that_never_reads_is_disconnected_and_delays_no_other_client() {
     let (_folder, node) = alone(&[]);
-    let (mut monitor, mut client) = (Client::standalone(&node), Client::standalone(&node));
+    let mut monitor = Client::standalone(&node);
     monitor.expect(&[("MONITOR", "+OK")]);
     let key = "k".repeat(1_000);
     let command = format!("EXISTS {}", vec![key; 100].join(" "));
     wait_for("the monitor is disconnected", || {
+        let mut client = Client::standalone(&node);
         (0..50).for_each(|_| client.expect(&[(&command, ":0")]));
         client.info("connected_clients").as_deref() == Some("1")
     });

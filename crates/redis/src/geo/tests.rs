@@ -65,7 +65,7 @@ fn a_search_of_a_large_set_reads_only_the_members_near_its_area() {
         let reply = &mut Encoder::default();
         let ran =
             run::read_at_once((&*shard.shard, shard.now), DATABASE, spec, words.arguments(), reply);
-        assert_eq!(ran, is_cheap, "{area}");
+        assert_eq!(ran.is_some(), is_cheap, "{area}");
     }
 }
 
