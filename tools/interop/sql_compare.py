@@ -15,7 +15,15 @@ from pathlib import Path
 from random import Random
 
 import sql_tables
-from sql_dialect import Verdict, for_duckdb, is_reference, judge, with_common_case_type, with_scale
+from sql_dialect import (
+    Verdict,
+    for_duckdb,
+    is_reference,
+    judge,
+    with_common_case_type,
+    with_float_default,
+    with_scale,
+)
 from sql_engines import Answer, Breccia, DuckDb, Result
 from sql_queries import Queries
 from sql_tables import COLUMNS, SPILLING_ROWS, Table
@@ -142,6 +150,7 @@ class Round:
         spell = functools.partial(with_scale, 6 if self.is_extreme else 12)
         yield "decimal-scale", self.duckdb.answer(query.sql(spell))
         yield "case-type", self.duckdb.answer(query.sql(with_common_case_type))
+        yield "lag-scale", self.duckdb.answer(query.sql(with_float_default))
         yield "duckdb-optimizer", self.duckdb.unoptimized_answer(query.sql(for_duckdb))
 
     def compare(self, query: Tree) -> bool:

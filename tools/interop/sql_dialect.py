@@ -86,6 +86,13 @@ def with_common_case_type(part: Tree) -> str:
     return for_duckdb(part)
 
 
+def with_float_default(part: Tree) -> str:
+    """Spells `lag` and `lead` of a decimal literal so that DuckDB does not round their default."""
+    if re.match(r"(lag|lead)\(.*, 1, ", part.form) and part.children[0].form == "decimal literal":
+        return part.text.replace("{}", "cast({} as double)")
+    return for_duckdb(part)
+
+
 def is_reference(answer: Answer) -> bool:
     return isinstance(answer, Result) or bool(REQUIRED_ERRORS.search(answer))
 

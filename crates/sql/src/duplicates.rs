@@ -24,7 +24,7 @@ pub(crate) fn is_collision(error: &DataFusionError) -> bool {
 }
 
 /// Makes casts visible in the names of groups, aggregates and windows, which have no aliases.
-/// Each cast of a column is wrapped in a `CASE` that mentions its type, and that the optimizer
+/// Each cast of a column or a null is wrapped in a `CASE` that mentions its type, and that the optimizer
 /// removes.
 pub(crate) fn distinguish_casts(statement: &mut Statement) {
     if let Statement::Statement(statement) = statement {
@@ -51,7 +51,7 @@ impl VisitorMut for Casts {
 
     fn post_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<()> {
         if let Expr::Cast { kind, data_type, .. } = &*expr
-            && contains(expr, |it| column(it).is_some())
+            && contains(expr, |it| column(it).is_some() || is_null(it))
         {
             let label = Expr::value(Value::SingleQuotedString(format!("{kind:?} {data_type}")));
             let condition = Expr::IsNotNull(Box::new(label));
@@ -65,6 +65,10 @@ impl VisitorMut for Casts {
         }
         ControlFlow::Continue(())
     }
+}
+
+fn is_null(expr: &Expr) -> bool {
+    matches!(expr, Expr::Value(it) if it.value == Value::Null)
 }
 
 fn contains(expr: &Expr, test: impl Fn(&Expr) -> bool) -> bool {

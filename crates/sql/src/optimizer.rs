@@ -1,5 +1,6 @@
 //! DataFusion's optimizer, without the rewrites that change results.
 
+use std::collections::HashSet;
 use std::sync::Arc;
 
 use breccia_types::Level;
@@ -8,9 +9,14 @@ use datafusion::common::{NullEquality, Result};
 use datafusion::logical_expr::{Expr, LogicalPlan};
 use datafusion::optimizer::extract_equijoin_predicate::ExtractEquijoinPredicate;
 use datafusion::optimizer::push_down_filter::PushDownFilter;
+use datafusion::optimizer::single_distinct_to_groupby::SingleDistinctToGroupBy;
 use datafusion::optimizer::{ApplyOrder, Optimizer, OptimizerConfig, OptimizerRule};
+use datafusion::physical_optimizer::PhysicalOptimizerRule;
+use datafusion::physical_optimizer::optimizer::PhysicalOptimizer;
 
 use crate::dependencies::{self, DiscardInPlan, ReplaceDistinct};
+use crate::filter_columns::{self, SeparateProjections};
+use crate::requirements::RestoreRequirements;
 
 /// Returns the rules for a cluster at this feature level.
 pub(crate) fn rules(level: Level) -> Vec<Arc<dyn OptimizerRule + Send + Sync>> {
@@ -27,6 +33,8 @@ pub(crate) fn rules(level: Level) -> Vec<Arc<dyn OptimizerRule + Send + Sync>> {
                 rules.push(Arc::new(ExtractEqualities));
             } else if rule.name() == PushFilters.name() {
                 rules.push(Arc::new(PushFilters));
+            } else if rule.name() == GroupByDistinct.name() {
+                rules.push(Arc::new(GroupByDistinct));
             } else if rule.name() == ReplaceDistinct.name() {
                 rules.push(Arc::new(ReplaceDistinct));
             } else {
@@ -34,6 +42,19 @@ pub(crate) fn rules(level: Level) -> Vec<Arc<dyn OptimizerRule + Send + Sync>> {
             }
         }
     }
+    rules
+}
+
+/// Returns the rules for physical plans, for a cluster at this feature level.
+pub(crate) fn physical_rules(level: Level) -> Vec<Arc<dyn PhysicalOptimizerRule + Send + Sync>> {
+    let mut rules: Vec<Arc<dyn PhysicalOptimizerRule + Send + Sync>> = Vec::new();
+    for rule in PhysicalOptimizer::new().rules {
+        if level >= Level::SQL_PARAMETERS && rule.name() == filter_columns::USED_BY {
+            rules.push(Arc::new(SeparateProjections));
+        }
+        rules.push(rule);
+    }
+    rules.push(Arc::new(RestoreRequirements));
     rules
 }
 
@@ -110,5 +131,34 @@ fn is_grand_total(plan: &LogicalPlan) -> bool {
         LogicalPlan::Filter(filter) => is_grand_total(&filter.input),
         LogicalPlan::Aggregate(it) => matches!(it.group_expr[..], [] | [Expr::GroupingSet(_)]),
         _ => false,
+    }
+}
+
+/// Turns a distinct aggregate into a second grouping, unless two group keys have one name, as a
+/// column and its cast do. DataFusion 56 would reject its own plan for those.
+#[derive(Debug)]
+struct GroupByDistinct;
+
+impl OptimizerRule for GroupByDistinct {
+    fn name(&self) -> &str {
+        "single_distinct_aggregation_to_group_by"
+    }
+
+    fn apply_order(&self) -> Option<ApplyOrder> {
+        Some(ApplyOrder::TopDown)
+    }
+
+    fn rewrite(
+        &self,
+        plan: LogicalPlan,
+        config: &dyn OptimizerConfig,
+    ) -> Result<Transformed<LogicalPlan>> {
+        if let LogicalPlan::Aggregate(aggregate) = &plan {
+            let mut names = HashSet::new();
+            if !aggregate.group_expr.iter().all(|key| names.insert(key.schema_name().to_string())) {
+                return Ok(Transformed::no(plan));
+            }
+        }
+        SingleDistinctToGroupBy::new().rewrite(plan, config)
     }
 }

@@ -50,7 +50,7 @@ use crate::subqueries::JoinSubqueries;
 use crate::sum::checked_sum;
 use crate::typing;
 use crate::using;
-use crate::windows::MergeWindowInputs;
+use crate::windows;
 
 /// The number of partitions that a scan declares. With more than one, aggregations and sorts are
 /// planned in two phases. The number of shards does not affect the plan.
@@ -59,7 +59,7 @@ pub(crate) const PARTITIONS: usize = 2;
 const CATALOG: &str = "breccia";
 const SCHEMA: &str = "public";
 
-const SETTINGS: [(&str, &str); 14] = [
+const SETTINGS: [(&str, &str); 15] = [
     // These filters cannot be sent to the shards. Joins derive their own (`pushdown`).
     ("datafusion.optimizer.enable_dynamic_filter_pushdown", "false"),
     ("datafusion.optimizer.enable_topk_aggregation", "false"),
@@ -67,6 +67,8 @@ const SETTINGS: [(&str, &str); 14] = [
     ("datafusion.optimizer.enable_physical_uncorrelated_scalar_subquery", "false"),
     // The first phase of an aggregation always pays off, because its result crosses the network.
     ("datafusion.execution.skip_partial_aggregation_probe_ratio_threshold", "2.0"),
+    // The logical and the physical plan can disagree on whether a `coalesce` may be null.
+    ("datafusion.execution.skip_physical_aggregate_schema_check", "true"),
     // The final phases run on one thread.
     ("datafusion.optimizer.enable_round_robin_repartition", "false"),
     ("datafusion.optimizer.repartition_aggregations", "false"),
@@ -108,7 +110,7 @@ pub(crate) fn open(
     let mut state = SessionStateBuilder::new()
         .with_config(config.with_extension(Arc::new(level)))
         .with_optimizer_rules(optimizer::rules(level))
-        .with_physical_optimizer_rule(Arc::new(MergeWindowInputs))
+        .with_physical_optimizer_rules(optimizer::physical_rules(level))
         .with_runtime_env(Arc::new(shared_runtime()?))
         .with_execution_props(props)
         .with_default_features()
@@ -299,7 +301,8 @@ async fn optimized(state: &SessionState, mut statement: Statement) -> Result<Log
         }
     };
     let logical = state.optimize(&order::stabilize_sort_columns(logical)?)?;
-    join_keys::precompute(optimizer::extract_null_safe_keys(logical, state)?)
+    let logical = optimizer::extract_null_safe_keys(logical, state)?;
+    windows::precompute_casts(join_keys::precompute(logical)?)
 }
 
 /// Resolves the names and types of a statement, and rejects it unless it is read-only.

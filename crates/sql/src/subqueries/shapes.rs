@@ -48,8 +48,12 @@ pub(super) fn is_native(expr: &Expr, outer: &LogicalPlan) -> bool {
         return false;
     }
     if !is_correlated(subquery) {
-        // DataFusion panics if it removes all columns from the subquery of an `EXISTS`.
-        return !matches!(expr, Expr::Exists(_)) && (!is_scalar || has_one_row_at_most(subquery));
+        return match expr {
+            // DataFusion panics if it removes all columns from the subquery of an `EXISTS`.
+            Expr::Exists(_) => false,
+            Expr::ScalarSubquery(_) => has_one_row_at_most(subquery),
+            _ => !groups_after_total(subquery),
+        };
     }
     match expr {
         Expr::ScalarSubquery(_) => shape_of(subquery, outer) == Shape::Total,
@@ -130,6 +134,21 @@ fn is_column_equality(condition: &Expr) -> bool {
         (Expr::Column(_), Expr::OuterReferenceColumn(..))
             | (Expr::OuterReferenceColumn(..), Expr::Column(_))
     )
+}
+
+/// Whether a plan has an aggregation without groups, and a later one of any kind. DataFusion cannot
+/// turn such a subquery of `IN` into a join.
+fn groups_after_total(plan: &LogicalPlan) -> bool {
+    fn search(node: &LogicalPlan, has_total: &mut bool) -> bool {
+        if node.inputs().into_iter().any(|input| search(input, has_total)) {
+            return true;
+        }
+        let is_found =
+            *has_total && matches!(node, LogicalPlan::Aggregate(_) | LogicalPlan::Distinct(_));
+        *has_total |= matches!(node, LogicalPlan::Aggregate(it) if it.group_expr.is_empty());
+        is_found
+    }
+    search(plan, &mut false)
 }
 
 /// `LogicalPlan::max_rows` cannot replace this function: it is too low for a full join.

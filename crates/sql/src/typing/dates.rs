@@ -111,6 +111,11 @@ pub(super) fn arithmetic(
             *interval = cast(take(interval), INTERVAL);
             *divisor = cast(take(divisor), Float64);
         }
+        ((zoned, Timestamp(_, Some(_))), Minus, (plain, Timestamp(_, None) | Date32))
+        | ((plain, Timestamp(_, None) | Date32), Minus, (zoned, Timestamp(_, Some(_)))) => {
+            *zoned = cast(take(zoned), INSTANT);
+            *plain = cast(take(plain), INSTANT);
+        }
         ((date, Date32), Plus | Minus, (time, Time64(unit)))
         | ((time, Time64(unit)), Plus, (date, Date32)) => {
             *date = cast(take(date), INSTANT);

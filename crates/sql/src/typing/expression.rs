@@ -4,13 +4,15 @@ use std::sync::Arc;
 
 use datafusion::arrow::datatypes::{DECIMAL128_MAX_SCALE, DataType, TimeUnit};
 use datafusion::common::utils::{base_type, coerced_type_with_base_type_only};
-use datafusion::common::{Result, ScalarValue};
+use datafusion::common::{Result, ScalarValue, internal_err};
 use datafusion::logical_expr::expr::{
-    Between, BinaryExpr, Case, Cast, InList, InSubquery, ScalarFunction, SetComparison, TryCast,
-    WindowFunctionDefinition,
+    AggregateFunction, Between, BinaryExpr, Case, Cast, InList, InSubquery, ScalarFunction,
+    SetComparison, TryCast, WindowFunction, WindowFunctionDefinition,
 };
 use datafusion::logical_expr::expr_schema::cast_subquery_columns;
-use datafusion::logical_expr::{Expr, Operator, Subquery, lit};
+use datafusion::logical_expr::{
+    ColumnarValue, Expr, Operator, ScalarUDF, Subquery, Volatility, create_udf, lit,
+};
 
 use super::operands::{LITERAL_SCALE_MAX, Operands, meet, scale_of};
 use super::{dates, frames, unordered};
@@ -76,6 +78,13 @@ pub(super) fn rewrite(expr: &mut Expr, operands: Operands<'_>) -> Result<()> {
         {
             operands.approximate(expr);
         }
+        Expr::TryCast(TryCast { expr: source, field })
+            if operands.type_of(source).is_integer() || operands.type_of(source).is_decimal() =>
+        {
+            // In a comparison with a literal, DataFusion would remove the cast and its nulls.
+            let function = identity(field.data_type());
+            *expr = function.call(vec![std::mem::take(expr)]);
+        }
         Expr::ScalarFunction(call) => scalar_function(call, operands)?,
         Expr::HigherOrderFunction(call) => {
             for arg in &mut call.args {
@@ -85,29 +94,49 @@ pub(super) fn rewrite(expr: &mut Expr, operands: Operands<'_>) -> Result<()> {
                 }
             }
         }
-        Expr::AggregateFunction(call) => {
-            arguments(call.func.name(), &mut call.params.args, operands)?;
-            if averages_decimals(call.func.name(), &call.params.args, operands) {
-                call.func = average_of_decimals();
-            }
-            // With `DISTINCT`, the sort keys must remain equal to the arguments.
-            if !call.params.distinct {
-                operands.merge_zeros_of_keys(&mut call.params.order_by);
-            }
-        }
-        Expr::WindowFunction(call) => {
-            arguments(call.fun.name(), &mut call.params.args, operands)?;
-            if averages_decimals(call.fun.name(), &call.params.args, operands) {
-                call.fun = WindowFunctionDefinition::AggregateUDF(average_of_decimals());
-            }
-            unordered::hide_order(&mut call.fun);
-            frames::widen_key(&mut call.params, operands);
-            let keys = call.params.order_by.iter_mut().map(|key| &mut key.expr);
-            keys.chain(&mut call.params.partition_by).for_each(|key| operands.merge_zeros(key));
-        }
+        Expr::AggregateFunction(call) => aggregate(call, operands)?,
+        Expr::WindowFunction(call) => window(call, operands)?,
         _ => {}
     }
     Ok(())
+}
+
+fn aggregate(call: &mut AggregateFunction, operands: Operands<'_>) -> Result<()> {
+    arguments(call.func.name(), &mut call.params.args, operands)?;
+    if averages_decimals(call.func.name(), &call.params.args, operands) {
+        call.func = average_of_decimals();
+    }
+    // With `DISTINCT`, the sort keys must remain equal to the arguments.
+    if !call.params.distinct {
+        operands.merge_zeros_of_keys(&mut call.params.order_by);
+    } else if call.params.order_by.is_empty() {
+        call.params.args.iter_mut().for_each(|arg| operands.merge_zeros(arg));
+    }
+    Ok(())
+}
+
+fn window(call: &mut WindowFunction, operands: Operands<'_>) -> Result<()> {
+    arguments(call.fun.name(), &mut call.params.args, operands)?;
+    if averages_decimals(call.fun.name(), &call.params.args, operands) {
+        call.fun = WindowFunctionDefinition::AggregateUDF(average_of_decimals());
+    }
+    if call.params.distinct {
+        call.params.args.iter_mut().for_each(|arg| operands.merge_zeros(arg));
+    }
+    unordered::hide_order(&mut call.fun);
+    frames::widen_key(&mut call.params, operands);
+    let keys = call.params.order_by.iter_mut().map(|key| &mut key.expr);
+    keys.chain(&mut call.params.partition_by).for_each(|key| operands.merge_zeros(key));
+    Ok(())
+}
+
+/// A function that returns its argument, and that the optimizer cannot see through.
+fn identity(of: &DataType) -> ScalarUDF {
+    let first = |args: &[ColumnarValue]| match args {
+        [value] => Ok(value.clone()),
+        _ => internal_err!("identity takes one argument"),
+    };
+    create_udf("identity", vec![of.clone()], of.clone(), Volatility::Immutable, Arc::new(first))
 }
 
 /// Casts the operands to doubles where the result cannot be a decimal.

@@ -35,7 +35,9 @@ pub(super) fn meet(own: &DataType, other: &DataType) -> Result<DataType> {
             );
         }
         (Date32, Timestamp(..)) | (Timestamp(TimeUnit::Nanosecond, None), &INSTANT) => INSTANT,
-        (text, Timestamp(..)) if text.is_string() => INSTANT,
+        // DataFusion would read the other value as a local time of the zone, although it is in UTC.
+        (Timestamp(_, Some(_)), Timestamp(_, None) | Date32) => INSTANT,
+        (Timestamp(_, Some(_)), text) | (text, Timestamp(..)) if text.is_string() => INSTANT,
         (text, Date32) if text.is_string() => Date32,
         (List(own), List(other)) => List(field(own, other.data_type())?),
         (Struct(own), Struct(other)) if own.len() == other.len() => {
