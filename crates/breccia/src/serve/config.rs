@@ -359,7 +359,7 @@ mod tests {
         let shown = Settings::from_toml(&text).expect("valid");
         // Defaults that depend on the machine, and names that are examples.
         let shown = Settings { threads: None, disk_reserve: None, advertise: None, ..shown };
-        let shown = Settings { tls_cert: None, tls_key: None, ..shown };
+        let shown = Settings { tls_cert: None, tls_key: None, resp_standalone: None, ..shown };
         let shown = Settings { backup_url: None, backup_key: None, secret: None, ..shown };
         let silent = Settings { data: shown.data.clone(), ..Settings::default() };
         let defaults = Config {
