@@ -165,14 +165,15 @@ fn permissions_apply_to_the_table_of_database_0() {
 
 #[test]
 fn the_table_of_database_0_survives_a_split_and_is_restored_from_a_backup() {
-    let (folder, node) = alone(&["--shards", "1", "--backup-url", "store", "--backup-key", "none"]);
+    let store = ["--backup-url", "store", "--backup-key", "none"];
+    let (folder, node) = alone(&[&["--shards", "1"], &store[..]].concat());
     let mut client = Client::standalone(&node);
     let fill = "EVAL for\ti=1,500\tdo\tredis.call('hset','large',i,i)end 0";
     client.expect(&[(fill, "(nil)"), ("SET text 1 EX 900", "+OK")]);
     node.run(&["split", "--to", "2"]).ok();
     node.run(&["backup", "now"]).ok();
     client.expect(&[("HLEN large", ":500"), ("FLUSHDB", "+OK")]);
-    node.run(&["backup", "restore", "1", "redis:0"]).ok();
+    node.run(&[&["backup", "restore", "1", "redis:0"], &store[..]].concat()).ok();
     client.expect(&[("HGET large 500", "500"), ("GET text", "1")]);
     node.run(&["check"]).ok();
     let count = ["sql", "--format", "csv", "select count(*) as n from members('redis:0')"];
