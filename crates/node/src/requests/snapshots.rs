@@ -206,7 +206,11 @@ mod tests {
         tokio::time::pause();
         sleep(LEASE_DURATION * 2).await;
         count().await.expect("the lease was renewed");
+        // The idle time starts only when the renewing task has seen that read.
+        sleep(RENEWAL_INTERVAL / 100).await;
         tokio::time::advance(IDLE_MAX).await;
+        // A paused clock would skip to the timeout while another thread releases the snapshots.
+        tokio::time::resume();
         timeout(LEASE_DURATION, taken.reads.closed()).await.expect("the renewals end");
         assert_eq!(node.held_snapshots(), 0);
         assert!(count().await.is_err_and(|error| Snapshots::is_lost(&error)));
