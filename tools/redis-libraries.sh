@@ -7,7 +7,7 @@
 # These short checks use a library with its default URL, in database 0 of the standalone endpoint:
 #
 #   django django-redis cacheops channels arq tasktiger pottery bull resque redlock keyv
-#   sentinel-peers sentinel-name sentinel-failover
+#   node-redis-cache cashews sentinel-peers sentinel-name sentinel-failover
 #
 # These workloads run jobs while the leader of the library's database is killed, and check that
 # every acknowledged job is done with the right result:
@@ -17,6 +17,7 @@
 #   JOBS=10000     the number of jobs in each workload
 #   KILL_EVERY=10  the seconds between kills; the jobs are enqueued over at least three such periods
 #   STALL=60       the seconds without progress after which a workload fails
+#   PORTS=20000-31999   the range from which the nodes take their ports
 #   BINARY=path    default: the release build
 #   URL=redis://127.0.0.1:6379   uses the empty databases 0, 2, 4, 6 and 8 of this server, kills
 #                  nothing, and leaves out the Sentinel checks

@@ -41,6 +41,8 @@ CHECKS = {
     "resque": NODE_JS,
     "redlock": NODE_JS,
     "keyv": NODE_JS,
+    "node-redis-cache": NODE_JS,
+    "cashews": REDIS_PY,
 } | SENTINEL_CHECKS
 
 

@@ -1,6 +1,7 @@
 """Three nodes on the loopback interface, whose leaders can be killed."""
 
 import json
+import os
 import random
 import signal
 import socket
@@ -15,7 +16,8 @@ NODES = range(3)
 SLOTS_PER_DATABASE = 1024
 WAIT_SECONDS_MAX = 60
 # These lie below the ephemeral ports, so that no client takes the port of a node that is down.
-PORT_RANGES = {"http": 20000, "resp": 23000, "peer": 26000, "resp-standalone": 29000}
+PORT_FIRST, PORT_LAST = map(int, (os.environ.get("PORTS") or "20000-31999").split("-"))
+ENDPOINTS = ("http", "resp", "peer", "resp-standalone")
 
 
 class Failure(Exception):
@@ -28,7 +30,8 @@ class Cluster:
     def __init__(self, binary: str, directory: Path) -> None:
         self.binary = binary
         self.directory = directory
-        self.ports = {kind: free_ports(first) for kind, first in PORT_RANGES.items()}
+        ports = free_ports(len(ENDPOINTS) * len(NODES))
+        self.ports = {kind: [ports.pop() for _ in NODES] for kind in ENDPOINTS}
         self.processes: dict[int, subprocess.Popen[bytes]] = {}
         self.kills = 0
         self.pauses = 0
@@ -142,15 +145,16 @@ class Cluster:
                 raise Failure(f"node {node} exited with code {process.returncode}")
 
 
-def free_ports(first: int) -> list[int]:
+def free_ports(count: int) -> list[int]:
+    candidates = range(PORT_FIRST, PORT_LAST + 1)
     ports = []
-    for port in random.sample(range(first, first + 3000), 100):
+    for port in random.sample(candidates, len(candidates)):
         with socket.socket() as probe:
             try:
                 probe.bind(("127.0.0.1", port))
             except OSError:
                 continue
         ports.append(port)
-        if len(ports) == len(NODES):
+        if len(ports) == count:
             return ports
     raise Failure("no ports are free")

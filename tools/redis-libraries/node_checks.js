@@ -3,6 +3,7 @@ import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { createRequire } from 'node:module';
 import process from 'node:process';
+import { setTimeout } from 'node:timers/promises';
 import { URL } from 'node:url';
 
 import KeyvRedis from '@keyv/redis';
@@ -10,6 +11,7 @@ import Bull from 'bull';
 import { Redis } from 'ioredis';
 import Keyv from 'keyv';
 import * as Resque from 'node-resque';
+import { BasicClientSideCache, createClient } from 'redis';
 
 // Redlock has no type declarations, which an import would need.
 const Redlock = createRequire(import.meta.url)('redlock');
@@ -58,6 +60,32 @@ async function keyv() {
   assert.deepEqual(await cache.getMany(['color', 'size']), ['red', 42]);
 }
 
+async function nodeRedisCache() {
+  const cache = new BasicClientSideCache();
+  const reader = await createClient({ url, RESP: 3, clientSideCache: cache }).connect();
+  const writer = await createClient({ url: otherUrl }).connect();
+  await writer.set('tracked', 'old');
+  // A late invalidation for the write above can evict the first cached reply.
+  await until('the value was not cached', async () => {
+    assert.equal(await reader.get('tracked'), 'old');
+    return cache.stats().hitCount > 0;
+  });
+  await writer.set('tracked', 'new');
+  await until('the value was not invalidated', async () => (await reader.get('tracked')) === 'new');
+}
+
+/**
+ * @param {string} failure
+ * @param {() => Promise<boolean>} condition
+ */
+async function until(failure, condition) {
+  const deadline = Date.now() + 5000;
+  while (!(await condition())) {
+    assert.ok(Date.now() < deadline, failure);
+    await setTimeout(50);
+  }
+}
+
 async function sentinelFailover() {
   const client = new Redis({ sentinels: [address], name: 'mymaster' });
   assert.equal(await client.incr('failover'), 1);
@@ -69,6 +97,13 @@ async function sentinelFailover() {
 }
 
 /** @type {Record<string, () => Promise<void>>} */
-const checks = { bull, resque, redlock, keyv, 'sentinel-failover': sentinelFailover };
+const checks = {
+  bull,
+  resque,
+  redlock,
+  keyv,
+  'node-redis-cache': nodeRedisCache,
+  'sentinel-failover': sentinelFailover,
+};
 await checks[process.argv[2]]();
 process.exit();
