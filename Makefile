@@ -19,7 +19,7 @@ BUILD_UNLESS_GIVEN = $(if $(BINARY),,build)
 # Builds two targets in parallel. make's job server limits their jobs to the number of processors.
 SIDE_BY_SIDE := $(MAKE) --no-print-directory -j$(shell nproc)
 
-.PHONY: help setup build run cluster install package image compose test-examples test-install test-deploy test-spark test format lint soak sanitize prove prove-splits simulate-placement bench bench-growth bench-large bench-builds bench-overhead bench-grpc bench-cluster bench-backup bench-tls bench-service bench-first-build bench-examples bench-questions bench-tpch bench-columns bench-collections example-wallet example-tickets redis-suite redis-compare redis-libraries sql-compare clean
+.PHONY: help setup build run cluster install package image compose test-examples test-install test-deploy test-spark test format lint soak sanitize prove prove-splits simulate-placement bench bench-growth bench-large bench-builds bench-overhead bench-grpc bench-cluster bench-backup bench-tls bench-service bench-first-build bench-examples bench-questions bench-tpch bench-columns bench-collections example-wallet example-tickets redis-suite redis-py-suite redis-compare redis-libraries sql-compare clean
 
 help:
 	@sed -nE 's/^## (.*)/\n\1:/p; s/^([a-z%-]+):.*## /  \1\t/p' $(MAKEFILE_LIST) | sed 1d | expand -t 22
@@ -166,6 +166,9 @@ test-deploy: image ## Test the image, the Compose file and the Helm chart, as ro
 
 redis-suite: build ## Run the applicable units of Redis's own test suite
 	@tools/redis-suite.sh
+
+redis-py-suite: $(BUILD_UNLESS_GIVEN) ## Run redis-py's own tests on the standalone endpoint; options: NODES, ONLY
+	@NODES=$(NODES) tools/redis-py-suite.sh $(ONLY)
 
 redis-compare: $(BUILD_UNLESS_GIVEN) ## Compare random commands and Lua programs with Redis; options: NODES=1, SEED, STEPS, PROGRAMS, ONLY
 	@NODES=$(NODES) tools/redis-compare.sh $(ONLY)

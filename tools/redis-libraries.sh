@@ -56,9 +56,11 @@ if [ "${1:-}" = lint ]; then
   tools/interop.sh
   linters=$breccia_cache/interop/bin
   cd "$from"
-  "$linters/ruff" check --quiet --no-cache
-  "$linters/ruff" format --quiet --no-cache --check
-  "$linters/mypy" --no-error-summary --cache-dir "$to/mypy-cache" --python-executable "$to/python/bin/python" .
+  programs=(. ../redis-py-suite.py)
+  "$linters/ruff" check --quiet --no-cache --config pyproject.toml "${programs[@]}"
+  "$linters/ruff" format --quiet --no-cache --config pyproject.toml --check "${programs[@]}"
+  "$linters/mypy" --no-error-summary --cache-dir "$to/mypy-cache" --python-executable "$to/python/bin/python" \
+    "${programs[@]}"
   if command -v ruby >/dev/null; then ruby -wc sidekiq_jobs.rb >/dev/null; fi
   cd "$to"
   node_modules/.bin/eslint bullmq_jobs.js node_checks.js
