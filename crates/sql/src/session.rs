@@ -41,6 +41,7 @@ use crate::negation;
 use crate::optimizer;
 use crate::order;
 use crate::parameter::{self, Parameter};
+use crate::percentile;
 use crate::relation::Relation;
 use crate::set_operations::CountDuplicates;
 use crate::sizes;
@@ -141,6 +142,7 @@ pub(crate) fn open(
         state.add_analyzer_rule(Arc::new(JoinSubqueries));
     }
     state.register_udaf(checked_sum())?;
+    percentile::register(&mut state)?;
     // Their states differ from DataFusion's, so all nodes must have them.
     if level >= Level::EXACT_QUERIES {
         exact::register(&mut state)?;

@@ -13,7 +13,8 @@ use datafusion::common::{DFSchema, Result, ScalarValue, exec_err, internal_err, 
 use datafusion::logical_expr::expr::{BinaryExpr, Case, Cast};
 use datafusion::logical_expr::planner::{ExprPlanner, PlannerResult, RawBinaryExpr, RawScalarExpr};
 use datafusion::logical_expr::{
-    ColumnarValue, Expr, ExprSchemable, Operator, ScalarUDF, Volatility, cast, create_udf,
+    ColumnarValue, Expr, ExprSchemable, Operator, ScalarFunctionImplementation, ScalarUDF,
+    Volatility, cast, create_udf,
 };
 use datafusion::physical_expr_common::datum;
 use datafusion::sql::sqlparser::ast::BinaryOperator;
@@ -197,8 +198,15 @@ fn length(args: &[ColumnarValue]) -> Result<ColumnarValue> {
 
 /// `greatest` or `least` of `count` intervals, by their length.
 pub(super) fn extreme(is_greatest: bool, count: usize) -> ScalarUDF {
-    let (name, sign) = if is_greatest { ("longest", 1) } else { ("shortest", -1) };
-    let choose = move |args: &[ColumnarValue]| {
+    // Two calls are equal only if they share the implementation.
+    static LONGEST: LazyLock<ScalarFunctionImplementation> = LazyLock::new(|| choose(1));
+    static SHORTEST: LazyLock<ScalarFunctionImplementation> = LazyLock::new(|| choose(-1));
+    let (name, choose) = if is_greatest { ("longest", &LONGEST) } else { ("shortest", &SHORTEST) };
+    create_udf(name, vec![INTERVAL; count], INTERVAL, Volatility::Immutable, Arc::clone(choose))
+}
+
+fn choose(sign: i128) -> ScalarFunctionImplementation {
+    Arc::new(move |args: &[ColumnarValue]| {
         let arrays = ColumnarValue::values_to_arrays(args)?;
         let chosen = (0..arrays.first().map_or(0, Array::len)).map(|row| {
             let known = arrays.iter().filter(|array| array.is_valid(row));
@@ -206,8 +214,7 @@ pub(super) fn extreme(is_greatest: bool, count: usize) -> ScalarUDF {
             known.max_by_key(|interval| sign * micros(*interval))
         });
         Ok(ColumnarValue::Array(Arc::new(chosen.collect::<IntervalMonthDayNanoArray>())))
-    };
-    create_udf(name, vec![INTERVAL; count], INTERVAL, Volatility::Immutable, Arc::new(choose))
+    })
 }
 
 fn micros(interval: IntervalMonthDayNano) -> i128 {

@@ -1,6 +1,6 @@
 //! The types of the operands of each kind of expression.
 
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use datafusion::arrow::datatypes::{DECIMAL128_MAX_SCALE, DataType, TimeUnit};
 use datafusion::common::utils::{base_type, coerced_type_with_base_type_only};
@@ -11,7 +11,7 @@ use datafusion::logical_expr::expr::{
 };
 use datafusion::logical_expr::expr_schema::cast_subquery_columns;
 use datafusion::logical_expr::{
-    ColumnarValue, Expr, Operator, ScalarUDF, Subquery, Volatility, create_udf, lit,
+    Expr, Operator, ScalarFunctionImplementation, ScalarUDF, Subquery, Volatility, create_udf, lit,
 };
 
 use super::operands::{LITERAL_SCALE_MAX, Operands, meet, scale_of};
@@ -132,11 +132,14 @@ fn window(call: &mut WindowFunction, operands: Operands<'_>) -> Result<()> {
 
 /// A function that returns its argument, and that the optimizer cannot see through.
 fn identity(of: &DataType) -> ScalarUDF {
-    let first = |args: &[ColumnarValue]| match args {
-        [value] => Ok(value.clone()),
-        _ => internal_err!("identity takes one argument"),
-    };
-    create_udf("identity", vec![of.clone()], of.clone(), Volatility::Immutable, Arc::new(first))
+    // Two calls are equal only if they share the implementation.
+    static FIRST: LazyLock<ScalarFunctionImplementation> = LazyLock::new(|| {
+        Arc::new(|args| match args {
+            [value] => Ok(value.clone()),
+            _ => internal_err!("identity takes one argument"),
+        })
+    });
+    create_udf("identity", vec![of.clone()], of.clone(), Volatility::Immutable, Arc::clone(&FIRST))
 }
 
 /// Casts the operands to doubles where the result cannot be a decimal.

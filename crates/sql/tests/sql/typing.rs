@@ -96,6 +96,25 @@ async fn the_type_of_a_literal_reaches_every_reader_of_its_column() {
 }
 
 #[tokio::test]
+async fn distinct_on_recognizes_a_try_cast_in_the_order() {
+    let case = "distinct on (try_cast(id / 2 as int)) id from plain \
+        order by try_cast(id / 2 as int), id => 1 2";
+    check("select {}", case).await;
+}
+
+#[tokio::test]
+async fn percentile_cont_interpolates_with_an_exact_weight() {
+    let cases = "percentile_cont(id * 10, 0.95) from plain => 29.0
+        quantile_cont(distinct id * 10, 0.95) from plain => 29.0
+        percentile_cont(0.05) within group (order by id * 10 desc) from plain => 29.0
+        percentile_cont((id * 1000000)::decimal(12, 2), 0.95) from plain => 2900000.00
+        percentile_cont(id * 10, 0.95) from plain group by id > 1 order by 1 => 10.0 29.5
+        percentile_cont(id * 10, 0.95) over (order by id) from plain order by id => 10.0 19.5 29.0
+        percentile_cont(id, 0.5) is null from plain where id > 3 => true";
+    check("select {}", cases).await;
+}
+
+#[tokio::test]
 async fn a_query_without_decimals_computes_exactly_and_returns_doubles() {
     let cases = "id * 0.1 from plain order by 1 desc => 0.3 0.2 0.1
         median(id * 0.5) from plain where id < 3 => 0.75
