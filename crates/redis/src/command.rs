@@ -6,12 +6,14 @@ use breccia_types::strings::{StringRefusal, StringWrite};
 use breccia_types::{Level, NodeClock, Right, Timestamp};
 use bytes::Bytes;
 
+use crate::bits::paged::{Source, TOO_LONG_TO_READ};
 use crate::connection::ConnectionCommand;
 use crate::connection::transaction::TransactionCommand;
 use crate::encoder::Encoder;
 use crate::error::ReplyError;
 use crate::keys::keyspace::KeyspaceQuery;
 use crate::messages::MessageCommand;
+use crate::rows::Outcome;
 use crate::server::ServerCommand;
 use crate::strings::lcs::LcsShown;
 use crate::table::Spec;
@@ -58,6 +60,8 @@ pub(crate) enum Command {
     WriteScattered(Vec<StringWrite>),
     /// Reads the row of a key, and encodes a reply from it.
     Read(Bytes, Show),
+    /// Reads part of a string, and encodes a reply from it.
+    ReadPart(Bytes, ShowPart),
     /// Reads several rows.
     ReadMany(ReadMany),
     /// Queries the whole keyspace.
@@ -87,6 +91,10 @@ impl Command {
 pub(crate) type Show =
     Box<dyn FnOnce(Option<&Row>, &dyn Now, &mut Encoder) -> Result<(), ReplyError> + Send>;
 
+/// Encodes the reply to a read from parts of a string, which may not exist.
+pub(crate) type ShowPart =
+    Box<dyn FnOnce(Option<Source<'_, '_, '_>>, &mut Encoder) -> Outcome + Send>;
+
 /// Encodes a reply that depends on no state.
 pub(crate) type Answer = Box<dyn FnOnce(&mut Encoder) + Send>;
 
@@ -101,6 +109,24 @@ pub(crate) fn read(
         Ok(())
     };
     Ok(Command::Read(key, Box::new(show)))
+}
+
+/// Like [`read`], for a command that may need only some pages of a long string.
+pub(crate) fn read_part(
+    key: Bytes,
+    show: impl FnOnce(Option<Source<'_, '_, '_>>, &mut Encoder) -> Outcome + Send + 'static,
+) -> Parsed {
+    Ok(Command::ReadPart(key, Box::new(show)))
+}
+
+/// Converts a read of part of a string into a read of its row, which works at every feature level.
+pub(crate) fn read_whole(key: Bytes, show: ShowPart) -> Command {
+    let show = |row: Option<&Row>, _: &dyn Now, reply: &mut Encoder| {
+        check_string(row)?;
+        let shown = show(row.map(|row| Source::Whole(&row.value)), reply);
+        shown.map_err(|error| ReplyError::Message(error.to_string()))
+    };
+    Command::Read(key, Box::new(show))
 }
 
 /// Like [`read`], for a key of any type.
@@ -122,12 +148,13 @@ pub(crate) fn kind_of(row: &Row) -> Option<Kind> {
 
 /// The name of the type of a row, as TYPE reports it.
 pub(crate) fn type_name(row: &Row) -> &'static str {
-    kind_of(row).map_or("string", Kind::name)
+    kind_of(row).filter(|kind| *kind != Kind::Bitmap).map_or("string", Kind::name)
 }
 
 /// Rejects a row that is a collection.
 pub(crate) fn check_string(row: Option<&Row>) -> Result<(), ReplyError> {
     match row.and_then(kind_of) {
+        Some(Kind::Bitmap) => Err(ReplyError::Text(TOO_LONG_TO_READ)),
         Some(_) => Err(StringRefusal::WrongType.into()),
         None => Ok(()),
     }

@@ -1,6 +1,9 @@
 //! The commands on hashes.
 
+pub(crate) mod expiry;
+
 use breccia_store::collection::{Item, Kind};
+use breccia_types::Level;
 use breccia_types::strings::StringRefusal;
 use bytes::Bytes;
 
@@ -36,8 +39,7 @@ pub(crate) const COMMANDS: &[Spec] = commands! { Hash
         "2.0.0" "O(N)" "Returns all fields of a hash and their values.";
     "hkeys" 2 [READ] FIRST execute(hkeys), "2.0.0" "O(N)" "Returns all fields of a hash.";
     "hvals" 2 [READ] FIRST execute(hvals), "2.0.0" "O(N)" "Returns all values of a hash.";
-    "hrandfield" -2 [READ] FIRST
-        execute(|rows, arguments, reply| sampling::random(rows, arguments, reply, Kind::Hash)),
+    "hrandfield" -2 [READ] FIRST execute(hrandfield),
         "6.2.0" "O(N)" "Returns random fields of a hash.";
     "hscan" -3 [READ] FIRST
         execute(|rows, arguments, reply| sampling::scan(rows, arguments, reply, Kind::Hash)),
@@ -66,16 +68,20 @@ fn set_fields(
         return Err(ReplyError::Arity { command }.into());
     }
     let mut hash = open(rows, arguments)?;
-    let before = hash.len();
+    let mut added = 0;
     for at in (2..arguments.len()).step_by(2) {
-        hash.insert(rows, Item { name: arguments.bytes(at), value: arguments.bytes(at + 1) })?;
+        let item = Item { name: arguments.bytes(at), value: arguments.bytes(at + 1) };
+        match hash.insert(rows, item)? {
+            None => added += 1,
+            Some(_) => drop(hash.set_field_expiry(rows, arguments.get(at), None)?),
+        }
     }
-    let added = hash.len() - before;
     rows.save(hash, "hset").map(|()| added)
 }
 
 fn hsetnx(rows: &mut Rows<'_, '_>, arguments: Arguments<'_>, reply: &mut Encoder) -> Outcome {
     let mut hash = open(rows, arguments)?;
+    hash.remove_if_expired(rows, &arguments.bytes(2))?;
     let is_new = hash.get(rows, arguments.get(2))?.is_none();
     if is_new {
         hash.replace(rows, Item { name: arguments.bytes(2), value: arguments.bytes(3) }, None)?;
@@ -138,6 +144,7 @@ fn update(
     change: impl FnOnce(Option<&[u8]>) -> Outcome<Bytes>,
 ) -> Outcome {
     let mut hash = open(rows, arguments)?;
+    hash.remove_if_expired(rows, &arguments.bytes(2))?;
     let previous = hash.get(rows, arguments.get(2))?;
     let item = Item { name: arguments.bytes(2), value: change(previous.as_deref())? };
     hash.replace(rows, item, previous.as_ref())?;
@@ -170,7 +177,23 @@ fn hmget(rows: &mut Rows<'_, '_>, arguments: Arguments<'_>, reply: &mut Encoder)
 }
 
 fn hlen(rows: &mut Rows<'_, '_>, arguments: Arguments<'_>, reply: &mut Encoder) -> Outcome {
-    open(rows, arguments).map(|hash| reply.count(hash.len()))
+    open(rows, arguments)?.live_len(rows).map(|count| reply.count(count))
+}
+
+fn hrandfield(rows: &mut Rows<'_, '_>, arguments: Arguments<'_>, reply: &mut Encoder) -> Outcome {
+    // Earlier levels are not charged for opening the hash twice.
+    if rows.scope.level < Level::REDIS_FUNCTIONS {
+        return sampling::random(rows, arguments, reply, Kind::Hash);
+    }
+    // Sampling needs the number of fields, so the expired ones are removed for its duration.
+    let start = rows.mark();
+    if let Ok(mut hash) = open(rows, arguments) {
+        hash.remove_expired(rows, usize::MAX)?;
+        rows.save(hash, "")?;
+    }
+    let sampled = sampling::random(rows, arguments, reply, Kind::Hash);
+    rows.roll_back(start);
+    sampled
 }
 
 fn hgetall(rows: &mut Rows<'_, '_>, arguments: Arguments<'_>, reply: &mut Encoder) -> Outcome {

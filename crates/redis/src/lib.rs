@@ -52,6 +52,7 @@ mod table;
 mod bits;
 mod blocking;
 mod connection;
+mod functions;
 mod geo;
 mod hashes;
 pub mod hyperloglog;
@@ -66,6 +67,7 @@ mod sorted_sets;
 mod streams;
 mod strings;
 mod tables;
+mod tracking;
 
 mod apply;
 pub mod batch;
@@ -89,6 +91,10 @@ pub use apply::apply;
 use command::{Command, Parsed};
 use error::ReplyError;
 
+#[cfg(test)]
+mod bitmap_tests;
+#[cfg(test)]
+mod field_expiry_tests;
 #[cfg(test)]
 mod level_tests;
 #[cfg(test)]

@@ -87,3 +87,22 @@ pub const STALENESS_MAX: Duration = Duration::from_secs(10);
 pub const MONITORED_ARGUMENTS_MAX: usize = 128;
 /// The length up to which MONITOR shows an argument, in bytes.
 pub const MONITORED_ARGUMENT_BYTES_MAX: usize = 1_024;
+
+/// The size of the source of a Lua library, in bytes. It is part of a script, which may have 256 KiB.
+pub const LIBRARY_BYTES_MAX: usize = 250 << 10;
+/// The length of the name of a Lua library or function, in bytes.
+pub const LIBRARY_NAME_BYTES_MAX: usize = 256;
+/// The number of Lua libraries in a cluster.
+pub const LIBRARIES_MAX: usize = 256;
+/// The total size of the Lua libraries in a cluster, in bytes.
+pub const LIBRARIES_BYTES_MAX: usize = 2 << 20;
+
+/// The memory for the tracked keys of one database on a node, in bytes. At this limit, its clients
+/// are told to flush.
+pub const TRACKED_BYTES_MAX: usize = 32 << 20;
+/// The size of the invalidations that wait for one client, in bytes. A flush replaces any more.
+pub const INVALIDATION_BYTES_MAX: usize = 1 << 20;
+/// The number of prefixes that one client can track.
+pub const TRACKED_PREFIXES_MAX: usize = 1_024;
+/// The total length of the prefixes that one client can track, in bytes.
+pub const TRACKED_PREFIX_BYTES_MAX: usize = 64 << 10;

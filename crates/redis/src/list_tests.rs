@@ -105,11 +105,11 @@ impl Shard {
         self.rows(key::bounds_of_prefix(MEMBERS_TABLE_ID, RowKind::Plain, &[])).len()
     }
 
-    fn find_sweeps(&self) -> Vec<Sweep> {
+    pub(crate) fn find_sweeps(&self) -> Vec<Sweep> {
         Sweep::find(&*self.shard, self.now, &mut Pass::default(), usize::MAX).unwrap()
     }
 
-    fn sweep(&mut self, mut sweeps: Vec<Sweep>) {
+    pub(crate) fn sweep(&mut self, mut sweeps: Vec<Sweep>) {
         while let Some(sweep) = sweeps.pop() {
             let reply = self.apply(sweep.step());
             sweeps.extend(sweep.after(&reply));

@@ -83,6 +83,7 @@ fn read(rows: &Rows<'_, '_>, key: &[u8], cursor: &[u8]) -> Outcome<Page> {
     let Page { members, next } = match kind {
         Kind::Hash | Kind::Set | Kind::SortedSet => named(rows, &collection, cursor)?,
         Kind::List => elements(rows, &collection, cursor)?,
+        Kind::Bitmap => Page::default(),
         Kind::Stream => entries(rows, &collection, cursor)?,
     };
     Ok(Page { members, next: next.map(|next| [&[kind as u8], next.as_slice()].concat()) })

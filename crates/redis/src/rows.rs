@@ -4,7 +4,7 @@ mod raw;
 
 use std::cell::{Cell, OnceCell};
 
-use breccia_store::collection::{Body, Head, Kind};
+use breccia_store::collection::{Body, Head, Kind, Large};
 use breccia_store::{Savepoint, StoreError, StoredRow, Transaction, key, row};
 use breccia_types::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use breccia_types::redis::{Database, KeyPrefixes};
@@ -16,6 +16,7 @@ use parking_lot::MutexGuard;
 use thiserror::Error;
 
 pub(crate) use self::raw::TOO_MUCH_WORK;
+use crate::bits::paged::{self, Source, TOO_LONG_TO_READ};
 use crate::command::Now;
 use crate::error::ReplyError;
 use crate::front::metrics::Lookups;
@@ -99,6 +100,12 @@ pub(crate) struct Entry {
 pub(crate) enum Value {
     String(Bytes),
     Collection(Head),
+}
+
+/// A string as its key's row has it.
+pub(crate) enum StoredString {
+    Whole(Bytes, Option<Timestamp>),
+    Paged(Large),
 }
 
 impl Value {
@@ -220,13 +227,34 @@ impl<'c, 't> Rows<'c, 't> {
 
     /// The string of a key. A collection is rejected with WRONGTYPE.
     pub(crate) fn get(&self, key: &[u8]) -> Outcome<Option<StoredRow>> {
-        match self.entry(key)? {
-            None => Ok(None),
-            Some(Entry { value: Value::String(value), expires_at }) => {
-                Ok(Some(StoredRow { value, expires_at }))
+        let Some(Entry { value, expires_at }) = self.entry(key)? else { return Ok(None) };
+        let value = self.whole_string(value)?.ok_or(StringRefusal::WrongType)?;
+        Ok(Some(StoredRow { value, expires_at }))
+    }
+
+    /// The bytes of a string, however it is stored, or `None` for a value of another type.
+    pub(crate) fn whole_string(&self, value: Value) -> Outcome<Option<Bytes>> {
+        match (paged::pages_of(&value), &value) {
+            (Some(large), _) if large.count > VALUE_BYTES_MAX => reject(TOO_LONG_TO_READ),
+            (Some(large), _) => {
+                Ok(Some(Source::Paged(self, large).read(&(0..large.count))?.into()))
             }
-            Some(_) => Err(StringRefusal::WrongType.into()),
+            (None, Value::String(value)) => Ok(Some(value.clone())),
+            (None, Value::Collection(_)) => Ok(None),
         }
+    }
+
+    /// The string of a key, without reading its pages. A missing key yields an empty string.
+    pub(crate) fn string(&self, key: &[u8]) -> Outcome<StoredString> {
+        Ok(match self.entry(key)? {
+            None => StoredString::Whole(Bytes::new(), None),
+            Some(Entry { value: Value::String(value), expires_at }) => {
+                StoredString::Whole(value, expires_at)
+            }
+            Some(Entry { value, .. }) => StoredString::Paged(
+                paged::pages_of(&value).ok_or(StringRefusal::WrongType)?.clone(),
+            ),
+        })
     }
 
     /// The string and the expiry of a key. A missing key yields an empty string that never expires.

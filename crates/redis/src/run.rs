@@ -1,16 +1,18 @@
 //! Runs commands against the rows of a shard: the commands of a list, and those that scripts call.
 
 use breccia_ring::slot_of;
+use breccia_store::collection::Kind;
 use breccia_store::{Reader, StoreError, Transaction, key, row};
 use breccia_types::redis::Database;
-use breccia_types::strings::{StringReply, StringWrite};
+use breccia_types::strings::{StringRefusal, StringReply, StringWrite};
 use breccia_types::wire::DecodeError;
 use breccia_types::{Level, Right, Timestamp};
 use bytes::Bytes;
 
 use crate::arguments::Arguments;
 use crate::batch::{ListReader, Mode};
-use crate::command::{Command, ReadMany};
+use crate::bits::paged::{Source, pages_of};
+use crate::command::{Command, ReadMany, kind_of};
 use crate::connection::ConnectionCommand;
 use crate::connection::transaction::digest_of;
 use crate::encoder::Encoder;
@@ -21,7 +23,7 @@ use crate::hyperloglog::sketch;
 use crate::keys::keyspace;
 use crate::limits::{REPLY_BYTES_MAX, WORK_AT_ONCE_MAX, WORK_MAX};
 use crate::messages::signal::{self, Signal};
-use crate::rows::{ApplyError, Caller, Entry, Outcome, Rows, Scope, Value, reject};
+use crate::rows::{ApplyError, Caller, Outcome, Rows, Scope, Value, reject};
 use crate::server::{self, ServerCommand};
 use crate::strings::lcs::Lcs;
 use crate::table::{self, Run, Spec};
@@ -199,8 +201,23 @@ fn dispatch(
         }
         Command::Read(key, show) => {
             let row = rows.stored(&key)?.map(|stored| row::decode_row(key, stored, now));
-            show(row.transpose()?.flatten().as_ref(), &now, reply)?;
+            let mut row = row.transpose()?.flatten();
+            // Only these commands need the bytes of a string in pages.
+            if let Some(row) = row.as_mut().filter(|it| kind_of(it) == Some(Kind::Bitmap))
+                && matches!(spec.name, "get" | "getex")
+            {
+                (row.value, row.version) = (rows.get_or_empty(&row.key)?.0, None);
+            }
+            show(row.as_ref(), &now, reply)?;
         }
+        Command::ReadPart(key, show) => match rows.entry(&key)?.map(|entry| entry.value) {
+            None => show(None, reply)?,
+            Some(Value::String(value)) => show(Some(Source::Whole(&value)), reply)?,
+            Some(value) => {
+                let large = pages_of(&value).ok_or(StringRefusal::WrongType)?;
+                show(Some(Source::Paged(rows, large)), reply)?;
+            }
+        },
         Command::ReadMany(read) => read_many(rows, &read, reply)?,
         Command::Keyspace(query) => {
             check_whole_database(rows, Right::Read, false)?;
@@ -293,10 +310,8 @@ fn read_many(rows: &Rows<'_, '_>, read: &ReadMany, reply: &mut Encoder) -> Outco
         ReadMany::Values { keys } => {
             reply.array(keys.len());
             for key in keys {
-                match rows.entry(key)? {
-                    Some(Entry { value: Value::String(value), .. }) => reply.bulk(&value),
-                    _ => reply.null(),
-                }
+                let value = rows.entry(key)?.map(|entry| rows.whole_string(entry.value));
+                reply.optional(value.transpose()?.flatten().as_deref());
             }
         }
         ReadMany::Existing { keys } => {

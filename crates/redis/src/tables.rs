@@ -1,7 +1,7 @@
 //! Commands beyond the table `redis`: function calls, and access to other tables, which Redis does
 //! not have.
 
-use breccia_types::{Function, FunctionKind, RequestId};
+use breccia_types::RequestId;
 use bytes::Bytes;
 
 use crate::arguments::Arguments;
@@ -10,10 +10,9 @@ use crate::encoder::Encoder;
 use crate::error::ReplyError;
 use crate::front::read::in_time;
 use crate::front::{Backend, Call, Merge};
-use crate::glob;
+use crate::functions::{self, FunctionCommand};
 use crate::number::integer;
-use crate::server::help;
-use crate::table::{Spec, commands, contain, parse};
+use crate::table::{Spec, commands, parse};
 
 /// These commands report no key positions to clients, because other tables have their own partition
 /// rules. Any node forwards them.
@@ -30,29 +29,13 @@ pub(crate) const FUNCTIONS: &[Spec] = commands! { Scripting
     "fcall_ro" -3 [READ MOVABLE_KEYS] COUNTED parse(|words, _| call(words, true)),
         "7.0.0" "Depends on the function that is called."
         "Calls a read function on keys in one slot.";
-    "function" -2 [] NO_KEYS contain(FUNCTION),
-        "7.0.0" "O(N)" "Manages functions; deploy them with `breccia fn`.";
-};
-
-const FUNCTION: &[Spec] = commands! { Scripting
-    "function|flush" -2 [WRITE NO_SCRIPT] NO_KEYS parse(function_flush),
-        "7.0.0" "O(N)" "Fails if any functions are deployed.";
-    "function|list" -2 [NO_SCRIPT] NO_KEYS parse(function_list),
-        "7.0.0" "O(N)" "Lists the functions.";
-    "function|help" 2 [LOADING STALE] NO_KEYS parse(help),
-        "7.0.0" "O(1)" "Lists the subcommands.";
 };
 
 /// A command that is not about the rows of the table `redis` alone.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum TableCommand {
     Call(Call),
-    /// Lists the functions whose names match, or all.
-    Functions {
-        pattern: Option<Bytes>,
-    },
-    /// Succeeds if there are no functions.
-    NoFunctions,
+    Functions(FunctionCommand),
     Merge(Merge),
     /// Reads a row of any table.
     Get {
@@ -72,32 +55,6 @@ fn call(arguments: Arguments<'_>, reads: bool) -> Parsed {
     let keys: Vec<_> = arguments.bytes_from(3).take(count).collect();
     let args = arguments.bytes_from(3 + count).collect();
     Ok(Command::Tables(TableCommand::Call(Call { function, reads, keys, args })))
-}
-
-/// `FUNCTION FLUSH [ASYNC | SYNC]`. Functions are not deleted all at once.
-fn function_flush(arguments: Arguments<'_>, _: &dyn Now) -> Parsed {
-    match arguments.len() {
-        2 => {}
-        3 if arguments.is(2, "SYNC") || arguments.is(2, "ASYNC") => {}
-        _ => return Err(ReplyError::FunctionFlush),
-    }
-    Ok(Command::Tables(TableCommand::NoFunctions))
-}
-
-/// `FUNCTION LIST [LIBRARYNAME pattern] [WITHCODE]`. Code is not shown: it is a module.
-fn function_list(arguments: Arguments<'_>, _: &dyn Now) -> Parsed {
-    let mut pattern = None;
-    let mut at = 2;
-    while at < arguments.len() {
-        if arguments.is(at, "LIBRARYNAME") && at + 1 < arguments.len() {
-            at += 1;
-            pattern = Some(arguments.bytes(at));
-        } else if !arguments.is(at, "WITHCODE") {
-            return Err(ReplyError::Syntax);
-        }
-        at += 1;
-    }
-    Ok(Command::Tables(TableCommand::Functions { pattern }))
 }
 
 /// The keyword before a request id.
@@ -138,20 +95,7 @@ pub(crate) async fn execute(
             let calling = node.call(call).ok_or(ReplyError::FunctionsMissing)?;
             encoder.bulk(&in_time(calling).await?);
         }
-        TableCommand::Functions { pattern } => {
-            let mut known = in_time(node.functions()).await?;
-            if let Some(pattern) = pattern {
-                known.retain(|function| glob::matches(&pattern, function.name.as_bytes()));
-            }
-            encoder.array(known.len());
-            known.iter().for_each(|function| encode_function(encoder, function));
-        }
-        TableCommand::NoFunctions => {
-            if let [function, ..] = in_time(node.functions()).await?.as_slice() {
-                return Err(ReplyError::Functions { name: function.name.clone() });
-            }
-            encoder.ok();
-        }
+        TableCommand::Functions(command) => functions::execute(node, command, encoder).await?,
         TableCommand::Merge(merge) => {
             in_time(node.merge(merge)).await?;
             encoder.ok();
@@ -162,24 +106,4 @@ pub(crate) async fn execute(
         },
     }
     Ok(())
-}
-
-/// Encodes a module as a Redis library that contains one function.
-fn encode_function(encoder: &mut Encoder, function: &Function) {
-    encoder.map(3);
-    encoder.bulk(b"library_name");
-    encoder.bulk(function.name.as_bytes());
-    encoder.bulk(b"engine");
-    encoder.bulk(b"WASM");
-    encoder.bulk(b"functions");
-    encoder.array(1);
-    encoder.map(3);
-    encoder.bulk(b"name");
-    encoder.bulk(function.name.as_bytes());
-    encoder.bulk(b"description");
-    encoder.bulk(format!("{} function, version {}", function.kind, function.version).as_bytes());
-    encoder.bulk(b"flags");
-    let flags: &[&str] = if function.kind == FunctionKind::Write { &[] } else { &["no-writes"] };
-    encoder.set(flags.len());
-    flags.iter().for_each(|flag| encoder.simple(flag));
 }

@@ -13,26 +13,29 @@ use std::collections::BTreeMap;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use breccia_store::collection::{Body, Item, Kind, encode_score, json};
-use breccia_types::Timestamp;
 use breccia_types::kv::Direction;
+use breccia_types::limits::VALUE_BYTES_MAX;
 use breccia_types::redis::{CommandList, Database};
 use breccia_types::strings::StringRefusal;
 use breccia_types::wire::{DecodeError, Reader, Writer};
+use breccia_types::{Level, Timestamp};
 use bytes::Bytes;
 use serde_json::Value as Json;
 use serde_json::value::RawValue;
 
 use crate::arguments::Arguments;
+use crate::bits::paged::pages_of;
 use crate::collection::elements::{self, End, FIRST_POSITION, position_of};
 use crate::collection::layout::{Section, suffix_of};
 use crate::collection::{Collection, continue_if};
 use crate::encoder::Encoder;
 use crate::error::ReplyError;
+use crate::hashes::expiry::MILLIS_MAX;
 use crate::messages::events::EventClass;
 use crate::number::{integer, parse_double};
 use crate::rows::{ApplyError, Entry, Outcome, Rows, Value};
 use crate::table::{Spec, commands, execute};
-use crate::{batch, streams};
+use crate::{batch, bits, streams};
 
 /// These commands are internal: clients cannot call them.
 pub(crate) const COMMANDS: &[Spec] = commands! { Generic
@@ -73,7 +76,7 @@ pub fn import_command(
 }
 
 /// The JSON objects of a part's members, and the position of the next member if there is one.
-type Page = (Vec<Vec<u8>>, Option<Vec<u8>>);
+pub(crate) type Page = (Vec<Vec<u8>>, Option<Vec<u8>>);
 
 /// The progress of a pass over a collection.
 #[derive(Debug)]
@@ -112,6 +115,9 @@ fn export(rows: &mut Rows<'_, '_>, arguments: Arguments<'_>, reply: &mut Encoder
     let count = usize::try_from(integer(arguments.get(3))?).unwrap_or(1).clamp(1, PART_MEMBERS_MAX);
     let (head, cursor) = match (rows.entry(&key)?.map(|entry| entry.value), resumed) {
         (Some(Value::Collection(head)), Some(cursor)) if head.kind == cursor.kind => (head, cursor),
+        (Some(value), None) if pages_of(&value).is_some_and(|it| it.count <= VALUE_BYTES_MAX) => {
+            return Err(StringRefusal::WrongType.into());
+        }
         (Some(Value::Collection(head)), None) => {
             let cursor = Cursor { kind: head.kind, version: head.revision, position: Bytes::new() };
             (head, cursor)
@@ -125,6 +131,7 @@ fn export(rows: &mut Rows<'_, '_>, arguments: Arguments<'_>, reply: &mut Encoder
     let collection = Collection { head, ..Collection::empty(key, cursor.kind) };
     let (members, next) = match cursor.kind {
         Kind::Stream => streams::export_page(rows, &collection, &cursor.position, count)?,
+        Kind::Bitmap => bits::transfer::export_page(rows, &collection, &cursor.position, count)?,
         Kind::List => page_of_elements(rows, &collection, &cursor.position, count)?,
         Kind::Hash | Kind::Set | Kind::SortedSet => {
             page_of_members(rows, &collection, &cursor.position, count)?
@@ -146,14 +153,18 @@ fn page_of_members(
     position: &[u8],
     count: usize,
 ) -> Outcome<Page> {
-    let object = |item: &Item| {
+    let object = |item: &Item| -> Outcome<_> {
         let mut object = Vec::new();
         json::put_member(&mut object, collection.head.kind, &item.name, &item.value);
-        object
+        if let Some(at) = collection.field_expiry(rows, &item.name)? {
+            json::add_field_expiry(&mut object, at.as_millis());
+        }
+        Ok(object)
     };
     let (mut items, mut next) = collection.page(rows, position_of(position), count)?;
     let (mut objects, mut bytes) = (Vec::new(), 0);
     for member in items.iter().map(object) {
+        let member = member?;
         bytes += member.len();
         // A long member gets a part of its own, so that the part fits in a row.
         if bytes > PART_BYTES && !objects.is_empty() {
@@ -163,7 +174,11 @@ fn page_of_members(
     }
     if objects.len() < items.len() {
         (items, next) = collection.page(rows, position_of(position), objects.len())?;
-        objects.extend(items.iter().skip(objects.len()).map(object));
+        // The shorter page also counts expired fields, so it may have fewer members.
+        objects.truncate(items.len());
+        for item in items.iter().skip(objects.len()) {
+            objects.push(object(item)?);
+        }
     }
     Ok((objects, (next != 0).then(|| next.to_be_bytes().to_vec())))
 }
@@ -220,11 +235,13 @@ struct Part {
 }
 
 impl Part {
-    fn parse(text: &[u8]) -> Outcome<Self> {
+    fn parse(text: &[u8], level: Level) -> Outcome<Self> {
         let mut part: Json = serde_json::from_slice(text)
             .map_err(|_| invalid("the value of a row with a version must be a JSON object"))?;
         let name = part.get("type").and_then(Json::as_str);
-        let kind = Kind::ALL.into_iter().find(|kind| Some(kind.name()) == name);
+        let mut kinds =
+            Kind::stored().filter(|it| *it != Kind::Bitmap || level >= Level::REDIS_FUNCTIONS);
+        let kind = kinds.find(|kind| Some(kind.name()) == name);
         let kind =
             kind.ok_or_else(|| invalid("\"type\" must be hash, list, set, zset or stream"))?;
         let Some(Json::Array(mut members)) = part.get_mut("members").map(Json::take) else {
@@ -237,7 +254,7 @@ impl Part {
             keep_scores_as_text(text, &mut members)
                 .ok_or_else(|| invalid("each member must be a JSON object"))?;
         }
-        let is_whole = kind != Kind::Stream
+        let is_whole = !matches!(kind, Kind::Stream | Kind::Bitmap)
             && part.get("count").and_then(Json::as_u64) == Some(members.len() as u64)
             && members.iter().all(|member| member.get("index").is_none());
         Ok(Self { kind, members, is_whole })
@@ -264,7 +281,7 @@ fn import(rows: &mut Rows<'_, '_>, arguments: Arguments<'_>, reply: &mut Encoder
     let (key, version) = (arguments.bytes(1), time(arguments.get(3))?);
     let expires_at = Some(arguments.get(4)).filter(|at| !at.is_empty()).map(time).transpose()?;
     rows.charge(arguments.get(2).len())?;
-    let part = Part::parse(arguments.get(2))?;
+    let part = Part::parse(arguments.get(2), rows.scope.level)?;
     reply.ok();
     if rows.has_passed(expires_at) {
         return rows.delete(&key).map(drop);
@@ -273,10 +290,14 @@ fn import(rows: &mut Rows<'_, '_>, arguments: Arguments<'_>, reply: &mut Encoder
     for member in &part.members {
         match part.kind {
             Kind::Stream => streams::import_member(rows, &mut collection, member)?,
+            Kind::Bitmap => bits::transfer::import_member(rows, &mut collection, member)?,
             Kind::List if part.is_whole => {
                 collection.push(rows, End::Right, field(member, "value")?)?
             }
             Kind::List => import_element(rows, &mut collection, member, version)?,
+            Kind::Hash if rows.scope.level >= Level::REDIS_FUNCTIONS => {
+                import_field(rows, &mut collection, member)?;
+            }
             Kind::Hash | Kind::Set | Kind::SortedSet => {
                 collection.insert(rows, item_of(part.kind, member)?)?;
             }
@@ -347,6 +368,17 @@ fn import_element(
     }
 }
 
+fn import_field(rows: &mut Rows<'_, '_>, hash: &mut Collection, member: &Json) -> Outcome {
+    let time = |millis: &Json| {
+        let millis = millis.as_i64().filter(|millis| (0..=MILLIS_MAX).contains(millis));
+        let millis =
+            millis.ok_or_else(|| invalid("\"expires_at\" must be milliseconds since 1970"));
+        millis.map(|millis| Timestamp::from_micros(millis * 1_000))
+    };
+    let (item, expires_at) = (item_of(Kind::Hash, member)?, member.get("expires_at").map(time));
+    hash.insert_field(rows, item, expires_at.transpose()?).map(drop)
+}
+
 fn item_of(kind: Kind, member: &Json) -> Outcome<Item> {
     let name = field(member, "member")?;
     let value = match kind {
@@ -358,12 +390,12 @@ fn item_of(kind: Kind, member: &Json) -> Outcome<Item> {
                 score.ok_or_else(|| invalid("\"score\" must be a number, \"inf\" or \"-inf\""))?;
             Bytes::copy_from_slice(&encode_score(score))
         }
-        Kind::List | Kind::Set | Kind::Stream => Bytes::new(),
+        Kind::List | Kind::Set | Kind::Stream | Kind::Bitmap => Bytes::new(),
     };
     Ok(Item { name, value })
 }
 
-fn field(member: &Json, name: &str) -> Outcome<Bytes> {
+pub(crate) fn field(member: &Json, name: &str) -> Outcome<Bytes> {
     bytes_of(member.get(name).ok_or_else(|| invalid(&format!("a member has no \"{name}\"")))?)
 }
 
@@ -377,6 +409,6 @@ pub(crate) fn bytes_of(value: &Json) -> Outcome<Bytes> {
     decoded.ok_or_else(|| invalid("names and values must be strings, or objects with \"base64\""))
 }
 
-fn invalid(reason: &str) -> ApplyError {
+pub(crate) fn invalid(reason: &str) -> ApplyError {
     ReplyError::Message(format!("ERR invalid part of a collection: {reason}")).into()
 }

@@ -13,6 +13,7 @@ use breccia_types::{Slot, Timestamp};
 use bytes::Bytes;
 
 use crate::arguments::Arguments;
+use crate::collection::field_expiry::earliest;
 use crate::collection::layout::{self, Place};
 use crate::collection::{continue_if, last_number, ranks, remove_rows};
 use crate::encoder::Encoder;
@@ -26,6 +27,8 @@ use crate::{batch, expiries};
 pub(crate) const COMMANDS: &[Spec] = commands! { Generic
     "sweep" 4 [WRITE] NO_KEYS execute(sweep), "" "O(1)" "Removes rows of a deleted collection.";
     "expire" 2 [WRITE] NO_KEYS execute(expire), "" "O(1)" "Notifies of keys that have expired.";
+    "expire-fields" 3 [WRITE] FIRST execute(expire_fields),
+        "" "O(1)" "Removes fields of a hash that have expired.";
     "rank" 2 [WRITE DENY_OOM] FIRST execute(rank), "" "O(1)" "Builds part of a rank index.";
 };
 
@@ -39,10 +42,12 @@ const STEPS_BEFORE_RANGE: u32 = 200;
 /// The number of expired keys that one command notifies of.
 const EXPIRED_PER_STEP: usize = 1_000;
 
-/// The removal of the rows of a collection that no key owns.
+/// The removal of the rows of a collection that no key owns, or of the expired fields of a hash.
 #[derive(Debug)]
 pub struct Sweep {
     place: Place,
+    /// The key of the hash, if only its expired fields are removed.
+    hash: Option<Bytes>,
     /// The raw key of the next row.
     next: Bytes,
     steps: u32,
@@ -68,7 +73,7 @@ impl Pass {
 
 impl Sweep {
     /// Checks the next `most` large collections of a pass, and returns the sweeps for those that
-    /// were deleted, overwritten or have expired. After its last collection, a pass starts again.
+    /// were deleted, overwritten or have expired, or whose fields have. After its last collection, a pass starts again.
     ///
     /// # Errors
     /// Any error from reading the shard.
@@ -98,9 +103,12 @@ impl Sweep {
         })?;
         let mut sweeps = Vec::new();
         for (place, key) in owners {
-            if !read(shard, now, place.database, |rows| is_owner(rows, &key, place))? {
-                sweeps.push(Self { place, next: Bytes::new(), steps: 0 });
-            }
+            let hash = match read(shard, now, place.database, |rows| owner(rows, &key, place))? {
+                None => None,
+                Some(head) if earliest(&head).is_some_and(|at| at <= now) => Some(key.into()),
+                Some(_) => continue,
+            };
+            sweeps.push(Self { place, hash, next: Bytes::new(), steps: 0 });
         }
         Ok(sweeps)
     }
@@ -115,6 +123,9 @@ impl Sweep {
     #[must_use]
     pub fn step(&self) -> CommandList {
         let Place { database, id } = self.place;
+        if let Some(key) = &self.hash {
+            return batch::internal(database, key, &[b"expire-fields", key, &self.next]);
+        }
         let slot = Slot::from_crc(u16::try_from(id >> 48).unwrap_or_default());
         let extent: &[u8] = if self.steps < STEPS_BEFORE_RANGE { b"some" } else { b"all" };
         batch::internal_in(database, slot, &[b"sweep", &id.to_be_bytes(), &self.next, extent])
@@ -137,7 +148,7 @@ fn sweep(rows: &mut Rows<'_, '_>, arguments: Arguments<'_>, reply: &mut Encoder)
     let id = arguments.get(1).try_into().map_err(|_| ReplyError::Syntax)?;
     let place = Place { database: rows.scope.database, id: u64::from_be_bytes(id) };
     let key = match rows.get_member_row(&place.owner())? {
-        Some(key) if !is_owner(rows, &key, place)? => key,
+        Some(key) if owner(rows, &key, place)?.is_none() => key,
         _ => {
             reply.null();
             return Ok(());
@@ -158,13 +169,25 @@ fn sweep(rows: &mut Rows<'_, '_>, arguments: Arguments<'_>, reply: &mut Encoder)
         .map(|next| reply.optional(next.as_deref()))
 }
 
-/// Whether the collection of a key is the one in this place.
-fn is_owner(rows: &Rows<'_, '_>, key: &[u8], place: Place) -> Outcome<bool> {
-    Ok(matches!(
-        rows.entry(key)?,
-        Some(Entry { value: Value::Collection(Head { body: Body::Large(large), .. }), .. })
-            if large.id == place.id
-    ))
+/// The head of a key's collection, if that is the one in this place.
+fn owner(rows: &Rows<'_, '_>, key: &[u8], place: Place) -> Outcome<Option<Head>> {
+    let Some(Entry { value: Value::Collection(head), .. }) = rows.entry(key)? else {
+        return Ok(None);
+    };
+    Ok(matches!(&head.body, Body::Large(large) if large.id == place.id).then_some(head))
+}
+
+/// `expire-fields key next`, where `next` is empty in the first step. Replies with a text if expired
+/// fields are left, and with null otherwise.
+fn expire_fields(
+    rows: &mut Rows<'_, '_>,
+    arguments: Arguments<'_>,
+    reply: &mut Encoder,
+) -> Outcome {
+    let mut hash = rows.open(arguments.bytes(1), Kind::Hash)?;
+    hash.remove_expired(rows, rows_per_step(arguments.get(2)))?;
+    reply.optional(hash.has_expired_fields(rows).then_some(b"more"));
+    rows.save(hash, "hexpired")
 }
 
 /// Returns the command that notifies of the keys of a database that have expired in a shard since

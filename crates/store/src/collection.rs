@@ -8,6 +8,7 @@
 //! A small collection has its members in the head. A large one has a row for each member in another
 //! table, whose layout `breccia-redis` defines. Readers that know only rows see a head as JSON.
 
+pub mod bitmap;
 pub mod json;
 
 use breccia_types::Timestamp;
@@ -34,13 +35,20 @@ pub enum Kind {
     SortedSet = 4,
     /// Entries in the order of their ids, and consumer groups.
     Stream = 5,
+    /// A long string that is [stored in pages](bitmap). Redis clients see it as a string.
+    Bitmap = 6,
 }
 
 impl Kind {
-    /// All kinds.
+    /// The kinds that are types in Redis.
     pub const ALL: [Self; 5] = [Self::Hash, Self::List, Self::Set, Self::SortedSet, Self::Stream];
 
-    /// Returns the name that the Redis command TYPE reports.
+    /// Returns every kind that can be stored.
+    pub fn stored() -> impl Iterator<Item = Self> {
+        Self::ALL.into_iter().chain([Self::Bitmap])
+    }
+
+    /// Returns the name in JSON. Except for a bitmap, the Redis command TYPE reports the same.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -49,6 +57,7 @@ impl Kind {
             Self::Set => "set",
             Self::SortedSet => "zset",
             Self::Stream => "stream",
+            Self::Bitmap => "bitmap",
         }
     }
 
@@ -58,7 +67,7 @@ impl Kind {
     /// [`DecodeError`].
     pub fn take(from: &mut Reader) -> Result<Self, DecodeError> {
         let tag = from.take_u8()?;
-        let kind = Self::ALL.into_iter().find(|kind| *kind as u8 == tag);
+        let kind = Self::stored().find(|kind| *kind as u8 == tag);
         kind.ok_or_else(|| from.unknown("kind of collection", tag))
     }
 }

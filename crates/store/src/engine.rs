@@ -282,6 +282,12 @@ pub trait ShardEngine: Reader + Send + Sync {
     /// hides.
     fn reclaimable(&self, now: Timestamp) -> Vec<Bounds>;
 
+    /// Returns the ranges of the Redis collections in which cursors have skipped at least this many
+    /// deleted rows, and restarts their counts. A compaction of such a range speeds up its reads.
+    fn take_sparse_ranges(&self, _skipped_min: u64) -> Vec<Bounds> {
+        Vec::new()
+    }
+
     /// Whether anything was deleted since the last manual compaction.
     fn has_deletions(&self) -> bool;
 

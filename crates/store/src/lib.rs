@@ -15,6 +15,7 @@ pub mod engine;
 pub mod error;
 
 pub mod collection;
+pub mod journal;
 pub mod key;
 pub mod row;
 

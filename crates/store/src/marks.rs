@@ -13,6 +13,7 @@ use crate::batch::{Pending, ShardBatch};
 use crate::collection::{Body, Head};
 use crate::engine::{Bounds, Cursor, Reader};
 use crate::error::StoreError;
+use crate::journal::Journal;
 use crate::row;
 use crate::segments::Segments;
 
@@ -28,6 +29,7 @@ const MARKS_KEPT_MIN: usize = 200_000;
 pub struct RowMarks {
     hasher: RandomState,
     marks: Mutex<Marks>,
+    journal: Journal,
 }
 
 /// The marks by the hash of their raw key. A collision only reports a write that did not happen.
@@ -43,7 +45,7 @@ impl Default for RowMarks {
         let hasher = RandomState::new();
         // A random start keeps these marks apart from those of other nodes and earlier processes.
         let marks = Marks { last: hasher.hash_one(0), ..Marks::default() };
-        Self { hasher, marks: Mutex::new(marks) }
+        Self { hasher, marks: Mutex::new(marks), journal: Journal::default() }
     }
 }
 
@@ -70,6 +72,7 @@ impl RowMarks {
         let written = write();
         // A reader may have marked a row just now, and still read its old value.
         self.remove(batch);
+        self.journal.record(batch);
         written
     }
 
@@ -78,7 +81,14 @@ impl RowMarks {
         self.clear();
         let replaced = replace();
         self.clear();
+        self.journal.interrupt();
         replaced
+    }
+
+    /// Returns the journal, which records the same writes.
+    #[must_use]
+    pub const fn journal(&self) -> &Journal {
+        &self.journal
     }
 
     fn remove(&self, batch: &ShardBatch) {

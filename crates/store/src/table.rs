@@ -13,6 +13,7 @@ use breccia_types::table::RowKind;
 use breccia_types::{Retention, TableId, TableView, Timestamp};
 use bytes::Bytes;
 
+use crate::collection::bitmap;
 use crate::engine::{Bounds, Reader};
 use crate::error::StoreError;
 use crate::{key, row};
@@ -91,8 +92,8 @@ impl<'a> TableReader<'a> {
     pub fn get(&self, key: &[u8]) -> Result<Option<Row>, StoreError> {
         match self.kind {
             RowKind::Plain | RowKind::Monoid => {
-                let stored = self.reader.get(&key::row(self.table, key))?;
-                decode_row(Bytes::copy_from_slice(key), stored, self.now)
+                let raw = key::row(self.table, key);
+                self.decode(Bytes::copy_from_slice(key), &raw, self.reader.get(&raw)?)
             }
             RowKind::Versioned => self.get_as_of(key, Timestamp::MAX),
         }
@@ -135,8 +136,18 @@ impl<'a> TableReader<'a> {
         }
         let raw: Vec<_> = keys.iter().map(|key| key::row(self.table, key)).collect();
         let stored = self.reader.multi_get(&raw)?;
-        let rows = keys.iter().zip(stored);
-        rows.map(|(key, stored)| decode_row(key.clone(), stored, self.now)).collect()
+        let rows = keys.iter().zip(raw).zip(stored);
+        rows.map(|((key, raw), stored)| self.decode(key.clone(), &raw, stored)).collect()
+    }
+
+    fn decode(
+        &self,
+        key: Bytes,
+        raw: &[u8],
+        stored: Option<Bytes>,
+    ) -> Result<Option<Row>, StoreError> {
+        let Some(stored) = stored else { return Ok(None) };
+        decode_row(key, bitmap::assemble(self.reader, raw, stored, self.now)?, self.now)
     }
 
     /// Returns the newest version of a row that is not later than `as_of`.
@@ -231,6 +242,7 @@ impl<'a> TableReader<'a> {
         as_of: Option<Timestamp>,
     ) -> RowIter<'a> {
         RowIter {
+            reader: self.reader,
             cursor: self.reader.cursor(bounds),
             table: self.table,
             kind: self.kind,

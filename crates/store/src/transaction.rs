@@ -11,6 +11,7 @@ use breccia_types::{TableId, Timestamp};
 use bytes::Bytes;
 
 use crate::batch::{Pending, ShardBatch};
+use crate::collection::bitmap::Assembly;
 use crate::engine::{Bounds, Reader};
 use crate::error::StoreError;
 use crate::key;
@@ -114,9 +115,21 @@ impl<'a> Transaction<'a> {
             }
         };
         match stored {
-            Some(stored) => row::decode(stored, self.timestamp),
+            Some(stored) => self.decode(stored),
             None => Ok(None),
         }
+    }
+
+    fn decode(&self, mut stored: Bytes) -> Result<Option<StoredRow>, StoreError> {
+        if let Some(assembly) = Assembly::of(&stored, self.timestamp)? {
+            stored = assembly.finish(|on_page| {
+                self.scan_raw(&assembly.bounds(), Direction::Forward, |raw, page| {
+                    on_page(raw, page);
+                    Ok(ControlFlow::Continue(()))
+                })
+            })?;
+        }
+        row::decode(stored, self.timestamp)
     }
 
     /// Writes a row of a table that is not versioned. An expiry that is not in the future deletes
@@ -283,7 +296,7 @@ impl<'a> Transaction<'a> {
                 },
             };
             let key = versioned.as_deref().or_else(|| key::key_of_row(raw)).unwrap_or_default();
-            Ok(match row::decode(stored, self.timestamp)? {
+            Ok(match self.decode(stored)? {
                 Some(row) => on_row(key, &row.value),
                 None => ControlFlow::Continue(()),
             })

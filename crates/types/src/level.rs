@@ -60,8 +60,11 @@ impl Level {
     /// Level 16: Redis clients can use the standalone endpoint, whose database 0 is the table
     /// `redis:0`.
     pub const STANDALONE_REDIS: Self = Self(16);
+    /// Level 17: Redis clients can load Lua libraries, let hash fields expire and track keys, and
+    /// long bitmaps are stored in pages.
+    pub const REDIS_FUNCTIONS: Self = Self(17);
     /// The highest level that this build supports.
-    pub const KNOWN: Self = Self::STANDALONE_REDIS;
+    pub const KNOWN: Self = Self::REDIS_FUNCTIONS;
 
     /// Creates a level from its number.
     #[must_use]

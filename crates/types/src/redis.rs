@@ -3,6 +3,7 @@
 use std::fmt;
 
 use bytes::Bytes;
+use serde::{Deserialize, Serialize};
 
 use crate::id::{Slot, TableId};
 use crate::level::Level;
@@ -187,6 +188,47 @@ pub struct KeyPrefixes {
     pub write: Vec<Bytes>,
     /// The prefixes of the channels on which the user may publish.
     pub publish: Vec<Bytes>,
+}
+
+/// The Lua libraries of a cluster, whose functions Redis clients call with FCALL.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Libraries {
+    /// The number of changes so far.
+    pub version: u64,
+    /// The libraries, in the order in which they were loaded.
+    pub all: Vec<Library>,
+}
+
+/// A Lua library.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Library {
+    /// The name in its header.
+    pub name: String,
+    /// The source, including the header.
+    pub source: String,
+    /// The functions that it registers.
+    pub functions: Vec<LuaFunction>,
+}
+
+/// A function of a Lua library.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LuaFunction {
+    /// The name, which is unique among all libraries regardless of case.
+    pub name: String,
+    /// The description that the library gives.
+    pub description: Option<String>,
+    /// The flags, such as `no-writes`.
+    pub flags: Vec<String>,
+}
+
+impl Libraries {
+    /// Returns the function with this name, in any case, and its library.
+    #[must_use]
+    pub fn function(&self, name: &str) -> Option<(&Library, &LuaFunction)> {
+        self.all.iter().find_map(|library| {
+            Some((library, library.functions.iter().find(|it| it.name.eq_ignore_ascii_case(name))?))
+        })
+    }
 }
 
 #[cfg(test)]

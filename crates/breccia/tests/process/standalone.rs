@@ -1,5 +1,8 @@
 //! The standalone endpoint of the Redis protocol, and the commands that treat all nodes as one server.
 
+mod functions;
+mod tracking;
+
 use std::path::Path;
 
 use breccia_testkit::process::{Node, Signal, wait_until_whole};
@@ -258,4 +261,34 @@ fn a_monitor_that_never_reads_is_disconnected_and_delays_no_other_client() {
         (0..50).for_each(|_| client.expect(&[(&command, ":0")]));
         client.info("connected_clients").as_deref() == Some("1")
     });
+}
+
+#[test]
+fn a_bitmap_in_pages_is_a_string_to_every_reader() {
+    let (_folder, node) = alone(&[]);
+    // The bits spell "a" in the first byte and "b" in the last.
+    let value = format!("a{}b", "\0".repeat(99_999));
+    for (mut client, table) in
+        [(Client::cluster(&node), "redis"), (Client::standalone(&node), "redis:0")]
+    {
+        client.expect(&[
+            ("BITFIELD k SET u8 #100000 98 SET u8 0 96", ":0 :0"),
+            ("SETBIT k 7 1", ":0"),
+            ("GET k", &value),
+            ("MGET k", &value),
+            ("TYPE k", "+string"),
+            ("SCAN 0 TYPE string", "0 k"),
+            ("SETBIT huge 1000000000 1", ":0"),
+            ("TYPE huge", "+string"),
+            ("STRLEN huge", ":125000001"),
+        ]);
+        assert!(client.ask("GET huge").contains("GETRANGE"));
+        assert_eq!(node.run(&["get", table, "k"]).ok().trim_end_matches('\n'), value);
+        let folder = tempfile::tempdir().expect("a folder");
+        let file = folder.path().join("export.ndjson");
+        std::fs::write(&file, node.run(&["export", table]).ok()).expect("writes");
+        client.expect(&[("DEL k huge", ":2")]);
+        node.run(&["import", table, file.to_str().expect("a path")]).ok();
+        client.expect(&[("GET k", &value), ("BITPOS huge 1", ":1000000000")]);
+    }
 }

@@ -256,6 +256,10 @@ fn action(write: &MetaWrite) -> String {
         MetaWrite::OpenDatabase { number } => {
             format!("create the table {}", Database::with_id(*number).unwrap_or_default())
         }
+        MetaWrite::SetLibraries { libraries } => {
+            let names: Vec<_> = libraries.all.iter().map(|library| library.name.as_str()).collect();
+            format!("set the Lua libraries to [{}]", names.join(", "))
+        }
         MetaWrite::SetKeyspaceEvents { events } => {
             format!("set notify-keyspace-events to \"{}\"", KeyspaceEvents(*events))
         }

@@ -9,9 +9,10 @@ use std::time::Duration;
 
 use breccia_redis::messages::{Hub, Peers};
 use breccia_transport::{Call, Duplex, Handler, Method, Peer, Refusal, Transport};
-use breccia_types::redis::Database;
+use breccia_types::redis::{CommandList, Database};
+use breccia_types::strings::StringReply;
 use breccia_types::wire::{Reader, Writer};
-use breccia_types::{Level, NodeId};
+use breccia_types::{Level, NodeId, RequestError};
 use bytes::Bytes;
 use futures::future::{BoxFuture, FutureExt, join_all, ready};
 use parking_lot::Mutex;
@@ -71,6 +72,11 @@ impl Peers for Node {
 
     fn build_ranks(&self, database: Database, key: Bytes) {
         super::upkeep::build_ranks(self, database, key);
+    }
+
+    fn read(&self, list: CommandList) -> BoxFuture<'static, Result<StringReply, RequestError>> {
+        let node = Self::of(Arc::clone(&self.inner));
+        async move { node.read_commands(list).await }.boxed()
     }
 }
 

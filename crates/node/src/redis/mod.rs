@@ -17,7 +17,7 @@ use breccia_service::meta::{MetaReply, MetaWrite};
 use breccia_service::reduce::CountExpiring;
 use breccia_service::strings;
 use breccia_store::Reader;
-use breccia_types::redis::{CommandList, Database, Expiring};
+use breccia_types::redis::{CommandList, Database, Expiring, Libraries};
 use breccia_types::reduce::Scope;
 use breccia_types::strings::StringReply;
 use breccia_types::{Level, RequestError, Right, Slot, Table, Timestamp};
@@ -145,6 +145,31 @@ impl Node {
             self.check_redis_level(Level::REDIS_COLLECTIONS)?;
             self.change_audited(&MetaWrite::SetKeyspaceEvents { events: events.0 }).await?;
             self.refresh().await
+        })
+    }
+
+    /// Returns the Lua libraries that this node knows.
+    #[must_use]
+    pub fn redis_libraries(&self) -> Arc<Libraries> {
+        let state = self.inner.shared.view.present();
+        state.as_ref().map(|state| Arc::clone(&state.libraries)).unwrap_or_default()
+    }
+
+    /// Replaces the Lua libraries with their next version. Returns `false` if another client has
+    /// stored that version first.
+    ///
+    /// # Errors
+    /// As [`Node::open_database`], or [`RequestError::NotPermitted`] without the `manage` permission
+    /// on the table `redis`.
+    pub fn set_redis_libraries(
+        &self,
+        libraries: Libraries,
+    ) -> BoxFuture<'_, Result<bool, RequestError>> {
+        Box::pin(async move {
+            self.check_right_on(Right::Manage, Database::SPREAD.name())?;
+            self.check_redis_level(Level::REDIS_FUNCTIONS)?;
+            let reply = self.change_audited(&MetaWrite::SetLibraries { libraries }).await?;
+            self.refresh().await.map(|()| reply == MetaReply::Done)
         })
     }
 

@@ -351,6 +351,9 @@ impl LocalExecutor {
         match found.map_err(|error| shard.on_read_error(&error))? {
             Lookup::Absent => Ok(Some(None)),
             Lookup::NotCached => Ok(None),
+            Lookup::Found(stored) if breccia_store::collection::bitmap::is_head(&stored) => {
+                Ok(None)
+            }
             Lookup::Found(stored) => {
                 // All threads share the clock, and most rows never expire.
                 let lasts = row::decode_head(&stored).is_ok_and(|head| head.expires_at.is_none());

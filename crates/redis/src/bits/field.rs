@@ -1,15 +1,18 @@
 //! BITFIELD: numbers in the bits of a value.
 
+use std::ops::Range;
+
 use breccia_types::strings::{
     BitField, BitFieldAction, BitFieldStep, BitOverflow, StringReply, StringWrite,
 };
 
+use super::paged::{Edit, Source};
 use super::{bit_offset, inside};
 use crate::arguments::Arguments;
-use crate::command::{Now, Parsed, read, write};
+use crate::command::{Now, Parsed, read_part, write};
 use crate::error::ReplyError;
 use crate::number::integer;
-use crate::rows::{ApplyResult, Rows, checked_length, widened};
+use crate::rows::{ApplyResult, Rows};
 use crate::table::{Spec, commands, parse};
 
 pub(crate) const COMMANDS: &[Spec] = commands! { Bitmap
@@ -36,13 +39,23 @@ fn bitfield_ro(arguments: Arguments<'_>, _: &dyn Now) -> Parsed {
 }
 
 fn read_fields(arguments: Arguments<'_>, steps: Vec<BitFieldStep>) -> Parsed {
-    read(arguments.bytes(1), move |row, _, reply| {
-        let value = row.map(|row| row.value.as_ref()).unwrap_or_default();
+    read_part(arguments.bytes(1), move |string, reply| {
         reply.array(steps.len());
-        // An unsigned number has 63 bits at most.
-        let numbers = steps.iter().map(|step| Number::of(step.field).read(value));
-        numbers.for_each(|number| reply.integer(i64::try_from(number).unwrap_or(i64::MAX)));
+        for step in &steps {
+            let (range, field) = locate(step.field);
+            let bytes = string.unwrap_or(Source::Whole(&[])).read(&range)?;
+            // An unsigned number has 63 bits at most.
+            reply.integer(i64::try_from(Number::of(field).read(&bytes)).unwrap_or(i64::MAX));
+        }
+        Ok(())
     })
+}
+
+/// The bytes that contain a field, and the field's place within them.
+fn locate(field: BitField) -> (Range<usize>, BitField) {
+    let index = |bytes: u64| usize::try_from(bytes).unwrap_or(usize::MAX);
+    let range = index(field.offset / 8)..index(field.end().div_ceil(8));
+    (range, BitField { offset: field.offset % 8, ..field })
 }
 
 fn steps(arguments: Arguments<'_>) -> Result<Vec<BitFieldStep>, ReplyError> {
@@ -102,15 +115,16 @@ fn field(of_type: &[u8], offset: &[u8]) -> Result<BitField, ReplyError> {
 }
 
 pub(crate) fn apply(rows: &mut Rows<'_, '_>, key: &[u8], steps: &[BitFieldStep]) -> ApplyResult {
-    let (value, expires_at) = rows.get_or_empty(key)?;
     let written = steps.iter().filter(|step| step.action != BitFieldAction::Get);
-    let bits = written.map(|step| step.field.end()).max();
-    let length = bits.map(|bits| usize::try_from(bits.div_ceil(8)).ok());
-    let length = checked_length(length.unwrap_or(Some(0)))?;
-    let mut bytes = widened(&value, length);
-    let replies = steps.iter().map(|step| run_step(&mut bytes, step)).collect();
+    let length = written.map(|step| locate(step.field).0.end).max().unwrap_or(0);
+    let (mut string, mut replies) = (Edit::open(rows, key, length)?, Vec::new());
+    for step in steps {
+        let (range, field) = locate(step.field);
+        let step = BitFieldStep { field, action: step.action };
+        replies.push(string.change(rows, &range, |bytes| run_step(bytes, &step))?);
+    }
     if length > 0 {
-        rows.put_as("setbit", key, &bytes, expires_at)?;
+        string.save(rows, key, "setbit")?;
     }
     Ok(StringReply::Numbers(replies))
 }

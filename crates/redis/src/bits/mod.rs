@@ -2,17 +2,20 @@
 
 pub(crate) mod combine;
 pub(crate) mod field;
+pub(crate) mod paged;
+pub(crate) mod transfer;
 
-use std::ops::Range;
+use std::ops::{ControlFlow, Range};
 
 use breccia_types::limits::RESP_BULK_BYTES_MAX;
 use breccia_types::strings::{StringRefusal, StringReply, StringWrite};
 
+use self::paged::{Edit, Source};
 use crate::arguments::Arguments;
-use crate::command::{Now, Parsed, read, write};
+use crate::command::{Now, Parsed, read_part, write};
 use crate::error::ReplyError;
 use crate::number::integer;
-use crate::rows::{ApplyResult, Rows, checked_length, widened};
+use crate::rows::{ApplyResult, Outcome, Rows};
 use crate::table::{Spec, commands, parse};
 
 pub(crate) const COMMANDS: &[Spec] = commands! { Bitmap
@@ -41,30 +44,31 @@ pub(crate) fn apply_setbit(
     offset: u64,
     bit: bool,
 ) -> ApplyResult {
-    let (value, expires_at) = rows.get_or_empty(key)?;
     let index = usize::try_from(offset / 8).map_err(|_| StringRefusal::TooLong)?;
-    let end = checked_length(index.checked_add(1))?;
-    let mut bytes = widened(&value, end);
-    let mask = 0x80u8 >> (offset % 8);
-    let mut before = false;
-    if let Some(byte) = bytes.get_mut(index) {
-        before = *byte & mask != 0;
-        *byte = if bit { *byte | mask } else { *byte & !mask };
-    }
-    rows.put_as("setbit", key, &bytes, expires_at)?;
+    let end = index.checked_add(1).ok_or(StringRefusal::TooLong)?;
+    let (mut string, mask) = (Edit::open(rows, key, end)?, 0x80u8 >> (offset % 8));
+    let before = string.change(rows, &(index..end), |bytes| {
+        let before = bytes.iter().any(|byte| byte & mask != 0);
+        bytes.iter_mut().for_each(|byte| *byte = if bit { *byte | mask } else { *byte & !mask });
+        before
+    })?;
+    string.save(rows, key, "setbit")?;
     Ok(StringReply::Integer(i64::from(before)))
 }
 
 fn getbit(arguments: Arguments<'_>, _: &dyn Now) -> Parsed {
     let offset = bit_offset(arguments.get(2))?;
-    read(arguments.bytes(1), move |row, _, reply| {
-        reply.integer(row.map_or(0, |row| i64::from(bit(&row.value, offset))));
+    read_part(arguments.bytes(1), move |string, reply| {
+        let is_set = string.map(|string| bit(string, offset)).transpose()?;
+        reply.count((is_set == Some(true)).into());
+        Ok(())
     })
 }
 
-fn bit(value: &[u8], offset: u64) -> bool {
-    let byte = usize::try_from(offset / 8).ok().and_then(|at| value.get(at));
-    byte.is_some_and(|byte| byte & (0x80 >> (offset % 8)) != 0)
+fn bit(string: Source<'_, '_, '_>, offset: u64) -> Outcome<bool> {
+    let index = usize::try_from(offset / 8).map_err(|_| ReplyError::BitOffset)?;
+    let bytes = string.read(&(index..index + 1))?;
+    Ok(bytes.iter().any(|byte| byte & (0x80 >> (offset % 8)) != 0))
 }
 
 pub(crate) fn bit_offset(text: &[u8]) -> Result<u64, ReplyError> {
@@ -84,8 +88,9 @@ fn bitcount(arguments: Arguments<'_>, _: &dyn Now) -> Parsed {
         4 | 5 => BitRange::parse(arguments, 2)?,
         _ => return Err(ReplyError::Syntax),
     };
-    read(arguments.bytes(1), move |row, _, reply| {
-        reply.count(row.map_or(0, |row| count(&row.value, range)));
+    read_part(arguments.bytes(1), move |string, reply| {
+        reply.count(string.map_or(Ok(0), |string| count(string, range))?);
+        Ok(())
     })
 }
 
@@ -103,12 +108,13 @@ fn bitpos(arguments: Arguments<'_>, _: &dyn Now) -> Parsed {
         4..=6 => BitRange::parse(arguments, 3)?,
         _ => return Err(ReplyError::Syntax),
     };
-    read(arguments.bytes(1), move |row, _, reply| match row {
-        None => reply.integer(if is_set { NO_BIT } else { 0 }),
-        Some(row) => match position(&row.value, range, is_set) {
-            Some(at) => reply.count(at),
-            None => reply.integer(NO_BIT),
-        },
+    read_part(arguments.bytes(1), move |string, reply| {
+        match string.map(|string| position(string, range, is_set)).transpose()? {
+            None => reply.integer(if is_set { NO_BIT } else { 0 }),
+            Some(Some(at)) => reply.count(at),
+            Some(None) => reply.integer(NO_BIT),
+        }
+        Ok(())
     })
 }
 
@@ -146,42 +152,55 @@ impl BitRange {
 const STRIDE: usize = 4096;
 
 /// How many bits of a range are set.
-fn count(value: &[u8], range: BitRange) -> usize {
+fn count(string: Source<'_, '_, '_>, range: BitRange) -> Outcome<usize> {
     // Only in BITCOUNT does Redis compare the ends before it clamps them.
     if range.end.is_some_and(|end| range.start < 0 && end < range.start) {
-        return 0;
+        return Ok(0);
     }
-    let bits = bits(value.len(), range);
-    let (first, end) = (bits.start / 8, bits.end.div_ceil(8));
-    let bytes = value.get(first..end).unwrap_or_default();
-    let all: u64 = bytes.iter().map(|byte| u64::from(byte.count_ones())).sum();
-    // The first and the last byte may have some outside of the range.
-    let outside =
-        |at: usize| value.get(at).map_or(0, |byte| (byte & !within(&bits, at, *byte)).count_ones());
-    let outside = match end.saturating_sub(first) {
-        0 => 0,
-        1 => outside(first),
-        _ => outside(first) + outside(end - 1),
-    };
-    usize::try_from(all - u64::from(outside)).unwrap_or(usize::MAX)
+    let (bits, mut set) = (bits(string.len(), range), 0);
+    string.visit(&(bits.start / 8..bits.end.div_ceil(8)), |offset, piece| {
+        set += piece.iter().map(|byte| u64::from(byte.count_ones())).sum::<u64>();
+        // The first and the last byte may have bits outside of the range.
+        let last = piece.len().checked_sub(1).filter(|last| *last > 0);
+        for at in [0].into_iter().chain(last) {
+            let outside = piece.get(at).map_or(0, |byte| byte & !within(&bits, offset + at, *byte));
+            set -= u64::from(outside.count_ones());
+        }
+        ControlFlow::Continue(())
+    })?;
+    Ok(usize::try_from(set).unwrap_or(usize::MAX))
 }
 
 /// Where the first bit of a range is that is set, or clear. Behind the last byte all are clear,
 /// unless the range has an end.
-fn position(value: &[u8], range: BitRange, is_set: bool) -> Option<usize> {
-    let bits = bits(value.len(), range);
-    let (first, end) = (bits.start / 8, bits.end.div_ceil(8));
+fn position(string: Source<'_, '_, '_>, range: BitRange, is_set: bool) -> Outcome<Option<usize>> {
+    let bits = bits(string.len(), range);
+    // The first byte that has not been searched. The bytes between two pieces are zero.
+    let (mut next, end, mut found) = (bits.start / 8, bits.end.div_ceil(8), None);
+    string.visit(&(next..end), |offset, piece| {
+        if !is_set && offset > next {
+            return ControlFlow::Break(());
+        }
+        (found, next) = (position_in(piece, offset, &bits, is_set), offset + piece.len());
+        if found.is_some() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+    })?;
+    Ok(match found {
+        None if !is_set && next < end => Some(bits.start.max(next * 8)),
+        None if !is_set && range.end.is_none() && !bits.is_empty() => Some(string.len() * 8),
+        found => found,
+    })
+}
+
+/// Searches a piece of a string that starts at the byte `offset`.
+fn position_in(piece: &[u8], offset: usize, bits: &Range<usize>, is_set: bool) -> Option<usize> {
     let without = if is_set { 0 } else { 0xff };
     let lacks_it =
         |bytes: &&[u8]| bytes.iter().fold(0, |other, byte| other | (byte ^ without)) == 0;
-    let rest = value.get(first + 1..end).unwrap_or_default();
-    let passed = rest.chunks_exact(STRIDE).take_while(lacks_it).count() * STRIDE;
-    let sought = |at: usize| Some((at, within(&bits, at, value.get(at)? ^ without)));
-    let places = (first..end.min(first + 1)).chain(first + 1 + passed..end);
-    match places.filter_map(sought).find(|(_, byte)| *byte != 0) {
-        Some((at, byte)) => Some(at * 8 + leading_zeros(byte)),
-        None => (!is_set && range.end.is_none() && !bits.is_empty()).then_some(value.len() * 8),
-    }
+    let passed = piece.get(1..)?.chunks_exact(STRIDE).take_while(lacks_it).count() * STRIDE;
+    let sought = |at: usize| Some((at, within(bits, offset + at, piece.get(at)? ^ without)));
+    let places = [0].into_iter().chain(1 + passed..piece.len());
+    let (at, byte) = places.filter_map(sought).find(|(_, byte)| *byte != 0)?;
+    Some((offset + at) * 8 + leading_zeros(byte))
 }
 
 fn leading_zeros(byte: u8) -> usize {
@@ -224,6 +243,14 @@ mod tests {
         BitRange { start, end, unit }
     }
 
+    fn count(value: &[u8], range: BitRange) -> usize {
+        super::count(Source::Whole(value), range).unwrap()
+    }
+
+    fn position(value: &[u8], range: BitRange, is_set: bool) -> Option<usize> {
+        super::position(Source::Whole(value), range, is_set).unwrap()
+    }
+
     /// Counts and finds bits one by one.
     fn naive(value: &[u8], range: BitRange) -> (usize, [Option<usize>; 2]) {
         let is_set = |at: usize| value[at / 8] & (0x80 >> (at % 8)) != 0;
@@ -238,7 +265,7 @@ mod tests {
     #[test]
     fn bits_count_from_the_most_significant() {
         for (offset, is_set) in [(0, true), (1, false), (7, false), (15, true), (16, false)] {
-            assert_eq!(bit(&[0x80, 0x01], offset), is_set, "{offset}");
+            assert_eq!(bit(Source::Whole(&[0x80, 0x01]), offset).unwrap(), is_set, "{offset}");
         }
     }
 

@@ -35,6 +35,11 @@ pub(crate) enum Section {
     Pending = 7,
     /// The nodes of a sorted set's rank index.
     Ranks = 8,
+    // 9 holds the pages of a bitmap, whose keys `breccia-store` builds.
+    /// The expiry times of the fields of a hash, by field.
+    FieldExpiries = 10,
+    /// The fields of a hash that expire, in the order of their expiry times.
+    ExpiryOrder = 11,
 }
 
 /// The location of the rows of one large collection.

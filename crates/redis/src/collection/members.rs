@@ -39,18 +39,21 @@ impl Collection {
                 let value = items.iter().find(|item| item.name == name).map(|it| it.value.clone());
                 rows.charge(value.as_ref().map_or(0, Bytes::len)).map(|()| value)
             }
+            Body::Large(_) if self.is_expired(rows, name)? => Ok(None),
             Body::Large(large) => read(rows, &member_key(rows, large, name)),
         }
     }
 
     /// Adds a member or changes its value, and returns the previous value.
     pub(crate) fn insert(&mut self, rows: &mut Rows<'_, '_>, item: Item) -> Outcome<Option<Bytes>> {
+        self.remove_if_expired(rows, &item.name)?;
         let previous = self.get(rows, &item.name)?;
         self.replace(rows, item, previous.as_ref())?;
         Ok(previous)
     }
 
-    /// Adds a member or changes its value, given what [`Collection::get`] returned for it.
+    /// Adds a member or changes its value, given what [`Collection::get`] returned for it. An expired
+    /// field must have been removed before.
     pub(crate) fn replace(
         &mut self,
         rows: &mut Rows<'_, '_>,
@@ -99,6 +102,7 @@ impl Collection {
     /// Removes distinct members that were read from the collection.
     pub(crate) fn remove_all(&mut self, rows: &mut Rows<'_, '_>, removed: &[Item]) -> Outcome {
         self.is_changed |= !removed.is_empty();
+        self.forget_expiries(rows, removed)?;
         match &mut self.head.body {
             Body::Small(items) => {
                 items.retain(|item| removed.iter().all(|gone| gone.name != item.name));
@@ -161,11 +165,16 @@ impl Collection {
             items.push(decode(raw, Bytes::copy_from_slice(value))?);
             Ok(continue_if(true))
         })?;
+        if self.has_expired_fields(rows) {
+            for item in std::mem::take(&mut items) {
+                items.extend((!self.is_expired(rows, &item.name)?).then_some(item));
+            }
+        }
         Ok((items, next))
     }
 
     /// A random member of a collection that is not empty. The members of a large collection are not
-    /// exactly equally likely.
+    /// exactly equally likely. Expired fields must have been removed before.
     pub(crate) fn random(&self, rows: &Rows<'_, '_>) -> Outcome<Item> {
         if let Body::Small(items) = &self.head.body {
             let item = items.get(rows.random_below(items.len())).cloned().unwrap_or_default();

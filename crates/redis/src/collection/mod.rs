@@ -9,6 +9,7 @@
 //! [saves](Rows::save) it.
 
 pub(crate) mod elements;
+pub(crate) mod field_expiry;
 pub(crate) mod layout;
 pub(crate) mod members;
 pub(crate) mod order;

@@ -8,7 +8,7 @@ use breccia_store::collection::{Body, Kind};
 use bytes::Bytes;
 
 use super::elements::{self, Element, End};
-use super::{Collection, continue_if};
+use super::{Collection, continue_if, field_expiry};
 use crate::rows::{Outcome, Rows};
 
 /// A collection with more members is not rewritten, because that would hold up its shard.
@@ -22,8 +22,10 @@ const REMOVED_PER_MEMBER: usize = 8;
 impl Collection {
     /// Rewrites the collection if enough members have been removed to pay for it.
     pub(super) fn rewrite_if_sparse(&mut self, rows: &mut Rows<'_, '_>) -> Outcome {
+        let has_expiries = field_expiry::earliest(&self.head).is_some();
         let Body::Large(large) = &mut self.head.body else { return Ok(()) };
-        if !(1..=MEMBERS_MAX).contains(&large.count)
+        if has_expiries
+            || !(1..=MEMBERS_MAX).contains(&large.count)
             || large.removed < REMOVED_MIN + REMOVED_PER_MEMBER * large.count
         {
             return Ok(());

@@ -16,15 +16,22 @@ use crate::messages::Hub;
 use crate::number::integer;
 use crate::server::help;
 use crate::table::{Spec, commands, contain, parse};
+use crate::tracking::{self, TrackingCommand};
 
 pub(crate) const COMMANDS: &[Spec] = commands! { Connection
-    "client" -2 [] NO_KEYS contain(SUBCOMMANDS),
+    "client" -2 [] NO_KEYS contain(SUBCOMMANDS.split_at(SUBCOMMANDS.len() - 2).0),
         "2.4.0" "O(N)" "Lists, names and closes connections.";
 };
 
-/// The definition without PAUSE, for [`find_at`](crate::table::find_at).
+/// The definition without TRACKING, for [`find_at`](crate::table::find_at).
+pub(crate) const WITHOUT_TRACKING: &[Spec] = commands! { Connection
+    "client" -2 [] NO_KEYS contain(SUBCOMMANDS.split_at(5).1),
+        "2.4.0" "O(N)" "Lists, names and closes connections.";
+};
+
+/// The definition without PAUSE either, for [`find_at`](crate::table::find_at).
 pub(crate) const LEGACY: &[Spec] = commands! { Connection
-    "client" -2 [] NO_KEYS contain(SUBCOMMANDS.split_at(1).1),
+    "client" -2 [] NO_KEYS contain(SUBCOMMANDS.split_at(6).1),
         "2.4.0" "O(N)" "Lists, names and closes connections.";
 };
 
@@ -32,7 +39,19 @@ const NO_PAUSE: &str = "ERR CLIENT PAUSE is not supported, because other nodes a
     keep writing. Use `breccia step-down` before maintenance, or ACL SETUSER <name> off to stop a \
     user on all nodes";
 
+/// Newer subcommands come first. The last two belong only to the earlier definitions.
 const SUBCOMMANDS: &[Spec] = commands! { Connection
+    "client|help" 2 [LOADING STALE] NO_KEYS parse(help), "5.0.0" "O(1)" "Lists the subcommands.";
+    "client|tracking" -3 [NO_SCRIPT LOADING STALE] NO_KEYS parse(tracking::parse_tracking),
+        "6.0.0" "O(1)" "Turns invalidations of cached values on or off.";
+    "client|caching" 3 [NO_SCRIPT LOADING STALE] NO_KEYS parse(tracking::parse_caching),
+        "6.0.0" "O(1)" "Decides whether the keys of the next command are tracked.";
+    "client|trackinginfo" 2 [NO_SCRIPT LOADING STALE] NO_KEYS
+        parse(|_, _| tracking::command(TrackingCommand::Info)),
+        "6.2.0" "O(1)" "Returns the connection's tracking options.";
+    "client|getredir" 2 [NO_SCRIPT LOADING STALE] NO_KEYS
+        parse(|_, _| tracking::command(TrackingCommand::Redirect)),
+        "6.0.0" "O(1)" "Returns the id of the client that receives the invalidations.";
     "client|pause" -3 [ADMIN NO_SCRIPT LOADING STALE] NO_KEYS
         parse(|_, _| Err(ReplyError::Text(NO_PAUSE))),
         "3.0.0" "O(1)" "Not supported: use `breccia step-down` or ACL SETUSER.";

@@ -19,6 +19,7 @@ use crate::connection::filter::Filter;
 use crate::encoder::Protocol;
 use crate::front::Endpoint;
 use crate::table;
+use crate::tracking::inbox::Inbox;
 
 /// The clients that are connected, by id.
 #[derive(Debug)]
@@ -58,6 +59,7 @@ pub(crate) struct Client {
     labels: Mutex<Labels>,
     /// Ends the wait of a blocked client, and says whether it receives an error.
     unblock: Mutex<Option<oneshot::Sender<bool>>>,
+    pub(crate) invalidations: Inbox,
 }
 
 /// The attributes that a client has set for itself.
@@ -71,6 +73,8 @@ pub(crate) struct Labels {
     pub(crate) database: Database,
     /// The numbers of its channels, patterns and shard channels.
     pub(crate) subscriptions: [usize; 3],
+    /// While it tracks keys, the id of the client that receives its invalidations, or 0 for itself.
+    pub(crate) redirect: Option<i64>,
 }
 
 /// Takes a client off the list when its connection ends.
@@ -109,6 +113,7 @@ impl Clients {
             follows_slots: AtomicBool::new(false),
             labels: Mutex::new(Labels { database: endpoint.database_zero(), ..Labels::default() }),
             unblock: Mutex::default(),
+            invalidations: Inbox::default(),
         });
         self.connected.lock().insert(client.id, Arc::clone(&client));
         Registration { clients: Arc::clone(self), client }
@@ -205,6 +210,8 @@ impl Client {
             "b"
         } else if self.is_subscriber() {
             "P"
+        } else if labels.redirect.is_some() {
+            "t"
         } else {
             "N"
         };
@@ -217,7 +224,7 @@ impl Client {
             "id={} addr={} laddr={} fd=0 name={} age={} idle={} flags={flags} db={database} \
              sub={channels} psub={patterns} ssub={shard_channels} \
              multi=-1 qbuf=0 qbuf-free=0 argv-mem=0 multi-mem=0 rbs=0 rbp=0 obl=0 oll=0 omem=0 \
-             tot-mem=0 events=r cmd={} user={} redir=-1 resp={} lib-name={} lib-ver={}",
+             tot-mem=0 events=r cmd={} user={} redir={} resp={} lib-name={} lib-ver={}",
             self.id,
             self.address,
             self.local_address,
@@ -226,6 +233,7 @@ impl Client {
             seconds(self.active_at.load(Ordering::Relaxed)),
             command,
             labels.user.as_deref().unwrap_or(DEFAULT_USER),
+            labels.redirect.unwrap_or(-1),
             self.protocol.load(Ordering::Relaxed),
             text(&labels.library),
             text(&labels.library_version),

@@ -23,6 +23,7 @@ use crate::front::Front;
 use crate::number::integer;
 use crate::server::info::REDIS_VERSION;
 use crate::table::{Spec, commands, parse};
+use crate::tracking::TrackingCommand;
 
 pub(crate) const COMMANDS: &[Spec] = commands! { Connection
     "ping" -1 [FAST] NO_KEYS parse(ping), "1.0.0" "O(1)" "Returns PONG, or the argument.";
@@ -99,6 +100,8 @@ pub(crate) enum ConnectionCommand {
     Reply(ReplyMode),
     /// Which replicas answer its reads.
     ReadFrom(ReadFrom),
+    /// Concerns the invalidation of cached values.
+    Tracking(TrackingCommand),
 }
 
 /// Which replicas may answer the reads of a connection.
@@ -206,6 +209,8 @@ pub(crate) async fn execute(
             let other = front.shared.hub.clients.get(*id);
             encoder.count(other.is_some_and(|other| other.unblock(*is_error)).into());
         }
+        // The pipeline executes these itself.
+        ConnectionCommand::Tracking(_) => {}
         ConnectionCommand::WhoAmI => {
             encoder.bulk(front.node.user().unwrap_or(DEFAULT_USER).as_bytes());
         }

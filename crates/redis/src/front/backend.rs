@@ -13,7 +13,7 @@ use breccia_store::Reader;
 use breccia_types::access::PasswordHash;
 use breccia_types::kv::{Page, Row, Scan};
 use breccia_types::limits::MEMORY_BYTES_DEFAULT;
-use breccia_types::redis::{CommandList, Database, Expiring};
+use breccia_types::redis::{CommandList, Database, Expiring, Libraries};
 use breccia_types::strings::{StringReply, StringWrite};
 use breccia_types::{
     Function, Level, Member, NodeClock, NodeId, RequestError, RequestId, Right, ShardId, Slot,
@@ -174,6 +174,15 @@ pub trait Databases: Send + Sync {
     fn keyspace_events(&self) -> KeyspaceEvents;
     /// Changes the keyspace notifications of the cluster.
     fn set_keyspace_events(&self, events: KeyspaceEvents) -> Pending<'_, ()>;
+    /// The Lua libraries that this node knows. [`Backend::functions`] brings them up to date.
+    fn libraries(&self) -> Arc<Libraries> {
+        Arc::default()
+    }
+    /// Replaces the Lua libraries with their next version, and brings this node up to date. Returns
+    /// `false` if another client has stored that version first.
+    fn set_libraries(&self, _libraries: Libraries) -> Pending<'_, bool> {
+        Box::pin(async { Err(RequestError::internal("the node does not store libraries")) })
+    }
     /// The subscribers and blocked clients of the node.
     fn hub(&self) -> Arc<Hub>;
     /// The other nodes.

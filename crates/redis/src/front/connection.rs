@@ -124,6 +124,20 @@ impl Connection {
             return Box::pin(self.pipeline.relay_messages(&mut self.socket, &mut self.buffer))
                 .await;
         }
+        while self.pipeline.accepts_pushes() {
+            let client = Arc::clone(&self.registration.client);
+            tokio::select! {
+                biased;
+                () = client.invalidations.filled() => {}
+                received = self.read() => return received,
+            }
+            Box::pin(self.pipeline.relay_invalidations(&mut self.socket)).await?;
+        }
+        self.read().await
+    }
+
+    /// Reads from the socket, and frees large buffers if the client stays silent. Cancel-safe.
+    async fn read(&mut self) -> io::Result<usize> {
         if self.has_grown && self.buffer.is_empty() {
             match timeout(BUFFERS_KEPT_FOR, self.socket.read(&mut self.buffer)).await {
                 Ok(received) => return received,

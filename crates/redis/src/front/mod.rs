@@ -20,6 +20,7 @@ use std::sync::atomic::AtomicU64;
 
 use breccia_activity::{Activity, trace};
 use breccia_resources::memory::MemoryPool;
+use breccia_types::Level;
 use breccia_types::limits::RESP_CURSORS_MAX;
 use breccia_types::redis::Database;
 use futures::future::BoxFuture;
@@ -147,6 +148,11 @@ impl Front {
     /// The node's support for everything beyond the strings of database 0.
     pub(crate) fn databases(&self) -> Result<&dyn Databases, ReplyError> {
         self.node.databases().ok_or(ReplyError::Text("ERR this server supports only strings"))
+    }
+
+    /// Whether the cluster has reached a feature level that includes command lists.
+    pub(crate) fn has_level(&self, level: Level) -> bool {
+        self.node.databases().is_some_and(|it| it.check_level(level).is_ok())
     }
 
     /// The keyspace notifications that are enabled in the cluster.

@@ -7,11 +7,13 @@
 
 mod activity;
 mod blocked;
+mod functions;
 mod in_shard;
 mod monitor;
 mod session;
 mod strings;
 mod subscribed;
+mod tracking;
 mod transaction;
 mod writes;
 
@@ -20,17 +22,18 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use breccia_resources::memory::Reservation;
-use breccia_types::Slot;
 use breccia_types::redis::Database;
 use breccia_types::strings::StringWrite;
+use breccia_types::{Level, Slot};
 use tokio_util::sync::DropGuard;
 
+use self::tracking::Tracker;
 use self::writes::PendingWrites;
 use super::metrics::Lookups;
 use super::replies::Replies;
 use super::socket::Socket;
 use crate::arguments::Arguments;
-use crate::command::ReadMany;
+use crate::command::{ReadMany, read_whole};
 use crate::connection::client::ReplyMode;
 use crate::connection::clients::Client;
 use crate::connection::transaction::Transaction;
@@ -78,6 +81,8 @@ pub(crate) struct Pipeline {
     subscriber: Option<Subscriber>,
     /// After MONITOR, keeps all nodes reporting their commands.
     monitoring: Option<DropGuard>,
+    /// The state of CLIENT TRACKING, while it is on.
+    tracker: Option<Box<Tracker>>,
     ends: bool,
 }
 
@@ -109,6 +114,7 @@ impl Pipeline {
             transaction: Transaction::default(),
             subscriber: None,
             monitoring: None,
+            tracker: None,
             ends: false,
         }
     }
@@ -165,6 +171,9 @@ impl Pipeline {
             }
         }
         self.await_writes().await;
+        if self.tracker.is_some() {
+            Box::pin(self.finish_tracked_batch()).await;
+        }
         self.client.on_command(self.calls.position, self.front.node.clock().now());
         self.count_calls(None);
         breccia_activity::trace::finish(|trace| {
@@ -217,6 +226,9 @@ impl Pipeline {
             if !self.is_database_open && session::uses_database(called) {
                 spec = Box::pin(self.select(self.database)).await.map(|()| called);
             }
+            if self.tracker.is_some() {
+                Box::pin(self.track(called, arguments)).await;
+            }
         }
         if self.transaction.is_open() && Box::pin(self.queue(&spec, arguments)).await {
             return Ok(());
@@ -264,6 +276,14 @@ impl Pipeline {
             Command::InShard if spec.name == "restore" && dump::restores_string(arguments) => {
                 dump::restore_string(arguments, clock)?
             }
+            // Only a command list can access the pages of a long string.
+            Command::ReadPart(..)
+            | Command::Write(StringWrite::SetBit { .. } | StringWrite::BitFields { .. }, _)
+                if self.front.has_level(Level::REDIS_FUNCTIONS) =>
+            {
+                Command::InShard
+            }
+            Command::ReadPart(key, show) => read_whole(key, show),
             command => command,
         };
         if self.database != Database::SPREAD {
@@ -292,6 +312,7 @@ impl Pipeline {
             Command::FlushAll => Box::pin(self.flush_all()).await,
             Command::Connection(command) => Box::pin(self.connection(&command, socket)).await,
             Command::Messages(command) => return Box::pin(self.messages(command, socket)).await,
+            Command::Tables(TableCommand::Call(call)) => Box::pin(self.call_function(call)).await,
             Command::Tables(command) => Box::pin(self.tables(command)).await,
             Command::Server(command) => Box::pin(self.server(&command)).await,
             _ if self.is_muted => {}
@@ -314,7 +335,9 @@ impl Pipeline {
             }
             Command::Answer(answer) => self.replies.encode(answer),
             // Within a transaction, UNWATCH has nothing left to do.
-            Command::InShard | Command::Transaction(_) => self.replies.encode(Encoder::ok),
+            Command::InShard | Command::ReadPart(..) | Command::Transaction(_) => {
+                self.replies.encode(Encoder::ok)
+            }
         }
         Ok(())
     }

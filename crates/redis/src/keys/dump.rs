@@ -8,6 +8,7 @@ use bytes::Bytes;
 
 use super::expire::Moment;
 use crate::arguments::Arguments;
+use crate::bits::paged::pages_of;
 use crate::collection::Collection;
 use crate::command::{self, Command, Now, Parsed, WriteReply};
 use crate::encoder::Encoder;
@@ -42,6 +43,9 @@ fn dump(rows: &mut Rows<'_, '_>, arguments: Arguments<'_>, reply: &mut Encoder) 
     match rows.entry(&key)? {
         None => reply.null(),
         Some(Entry { value: Value::String(value), .. }) => reply.bulk(&rdb::dump_string(&value)),
+        Some(Entry { value, .. }) if pages_of(&value).is_some() => {
+            reply.bulk(&rdb::dump_string(&rows.whole_string(value)?.unwrap_or_default()));
+        }
         Some(Entry { value: Value::Collection(head), expires_at }) => {
             let collection = Collection { key, head, expires_at, exists: true, is_changed: false };
             let payload = collections::dump(rows, &collection).map_err(with_remedy)?;

@@ -61,6 +61,7 @@ fn encoding(arguments: Arguments<'_>, _: &dyn Now) -> Parsed {
     object(arguments, |row, reply| {
         let encoding = match (kind_of(row), json::has_members(&row.value)) {
             (None, _) => encoding_of(&row.value),
+            (Some(Kind::Bitmap), _) => "raw",
             (Some(Kind::List), _) => "quicklist",
             (Some(Kind::Stream), _) => "stream",
             (Some(Kind::Hash | Kind::SortedSet), true) => "listpack",
@@ -100,7 +101,10 @@ fn usage(rows: &mut Rows<'_, '_>, arguments: Arguments<'_>, reply: &mut Encoder)
             Ok(continue_if(sampled < SAMPLED_ROWS))
         })?;
         let rows_per_member = if kind == Kind::SortedSet { 2 } else { 1 };
-        bytes += sampled_bytes / sampled.max(1) * large.count * rows_per_member;
+        bytes += match kind {
+            Kind::Bitmap => large.count,
+            _ => sampled_bytes / sampled.max(1) * large.count * rows_per_member,
+        };
     }
     reply.count(bytes);
     Ok(())

@@ -219,7 +219,7 @@ impl Pattern {
         let key = Bytes::from(parts.concat());
         rows.charge(key.len() + field.as_ref().map_or(0, Bytes::len))?;
         match (rows.entry(&key)?, field) {
-            (Some(Entry { value: Value::String(value), .. }), None) => Ok(Some(value)),
+            (Some(Entry { value, .. }), None) => rows.whole_string(value),
             (Some(entry), Some(field)) => match opened(key, entry, &[Kind::Hash]) {
                 Some(hash) => hash.get(rows, field),
                 None => Ok(None),

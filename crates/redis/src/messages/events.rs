@@ -39,6 +39,7 @@ impl EventClass {
             Kind::Set => Self::Set,
             Kind::SortedSet => Self::SortedSet,
             Kind::Stream => Self::Stream,
+            Kind::Bitmap => Self::String,
         }
     }
 }

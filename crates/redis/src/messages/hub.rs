@@ -13,9 +13,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Instant;
 
-use breccia_types::Timestamp;
-use breccia_types::redis::Database;
+use breccia_types::redis::{CommandList, Database};
+use breccia_types::strings::StringReply;
 use breccia_types::wire::{DecodeError, Reader, Writer};
+use breccia_types::{RequestError, Timestamp};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
@@ -27,6 +28,7 @@ use super::subscriptions::{Subscriptions, Topic};
 use super::waiters::{Baton, Waiters};
 use crate::connection::clients::Clients;
 use crate::connection::filter::Filter;
+use crate::tracking::feed::Feeds;
 
 const DELIVER: u8 = 1;
 const CENSUS: u8 = 2;
@@ -44,6 +46,9 @@ pub trait Peers: Send + Sync {
 
     /// Builds the rank index of a sorted set in the background.
     fn build_ranks(&self, database: Database, key: Bytes);
+
+    /// Runs an internal read on the leader of its shard, without checking permissions.
+    fn read(&self, list: CommandList) -> BoxFuture<'static, Result<StringReply, RequestError>>;
 }
 
 /// The clients of a node, including its subscribers and its blocked clients.
@@ -53,6 +58,7 @@ pub struct Hub {
     pub(crate) subscriptions: Subscriptions,
     pub(crate) waiters: Waiters,
     pub(crate) monitor: Lease,
+    pub(crate) feeds: Feeds,
     /// The advertised address of the node's standalone endpoint, or empty if it has none.
     pub(crate) standalone_address: Mutex<String>,
 }

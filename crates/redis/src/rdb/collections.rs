@@ -4,13 +4,14 @@
 use std::ops::ControlFlow;
 
 use breccia_store::collection::{Item, Kind, decode_score};
+use breccia_types::Level;
 use bytes::Bytes;
 
 use super::packed::Packing::{Intset, Listpack, Ziplist};
 use super::packed::{Elements, Packing};
-use super::{Payload, Reader, UNSUPPORTED, Writer, check_rows, require};
-use crate::collection::Collection;
+use super::{Payload, Reader, UNSUPPORTED, Writer, check_rows, fields, require};
 use crate::collection::elements::End;
+use crate::collection::{Collection, field_expiry};
 use crate::error::ReplyError;
 use crate::number::parse_double;
 use crate::rows::{Outcome, Rows, reject};
@@ -23,7 +24,7 @@ const HASH: u8 = 4;
 const SORTED_SET: u8 = 5;
 const STREAM: u8 = 19;
 /// Payloads from this version on are Valkey's, whose types above 21 differ from Redis's.
-const VALKEY_VERSION_MIN: u16 = 80;
+pub(super) const VALKEY_VERSION_MIN: u16 = 80;
 /// The number of members that DUMP reads at a time.
 const PAGE_MEMBERS: usize = 1_024;
 /// Checking this many rows of a payload counts as one access to a row.
@@ -52,8 +53,12 @@ type OnMember<'f> = &'f mut dyn FnMut(Item) -> Outcome;
 
 /// The payload of a collection.
 pub(crate) fn dump(rows: &Rows<'_, '_>, collection: &Collection) -> Outcome<Vec<u8>> {
+    if field_expiry::earliest(&collection.head).is_some() {
+        return fields::dump(rows, collection);
+    }
     let kind = collection.head.kind;
     let mut to = Writer::new(match kind {
+        Kind::Bitmap => return reject(UNSUPPORTED),
         Kind::List => LIST,
         Kind::Set => SET,
         Kind::Hash => HASH,
@@ -98,6 +103,11 @@ pub(crate) fn restore(
     key: Bytes,
     payload: &mut Payload,
 ) -> Outcome<Collection> {
+    if rows.scope.level >= Level::REDIS_FUNCTIONS
+        && let Some(format) = fields::Format::of(payload)
+    {
+        return fields::restore(rows, key, &mut payload.value, format);
+    }
     let (encoding, from) = (encoding_of(payload)?, &mut payload.value);
     let (kind, layout) = match encoding {
         Encoding::Members(kind, layout) => (kind, layout),

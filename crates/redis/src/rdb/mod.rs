@@ -6,10 +6,12 @@
 //!
 //! A payload is untrusted: no count in it determines the size of an allocation.
 
+mod fields;
 mod reader;
 mod writer;
 
 pub(crate) mod collections;
+pub(crate) mod libraries;
 pub(crate) mod packed;
 
 #[cfg(test)]

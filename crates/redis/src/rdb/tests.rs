@@ -188,7 +188,7 @@ fn invalid_and_oversized_collections_change_nothing() {
         (payload(b"\x01\x02\x01a\xc3\x02\x80\x04\x00\x00\x00\x00a"), "maximum allowed size"),
         (many_members.finish(), "too large for DUMP and RESTORE"),
         (wide_entry.finish(), "too large for DUMP and RESTORE"),
-        (payload(b"\x18\x00"), "expiry of hash fields"),
+        (payload(b"\x07\x00"), "such as a module"),
     ] {
         let reply = restore(&mut shard, &payload);
         assert!(reply.contains(error), "{error}: {reply}");

@@ -3,6 +3,7 @@
 use super::{CHECKSUM, VERSION};
 
 /// A payload that is being written.
+#[derive(Default)]
 pub(crate) struct Writer(Vec<u8>);
 
 impl Writer {
@@ -48,8 +49,12 @@ impl Writer {
 
     /// Appends the version and the checksum.
     pub(super) fn finish(self) -> Vec<u8> {
+        self.finish_as(VERSION)
+    }
+
+    pub(super) fn finish_as(self, version: u16) -> Vec<u8> {
         let Self(mut payload) = self;
-        payload.extend_from_slice(&VERSION.to_le_bytes());
+        payload.extend_from_slice(&version.to_le_bytes());
         payload.extend_from_slice(&CHECKSUM.checksum(&payload).to_le_bytes());
         payload
     }

@@ -52,11 +52,12 @@ const SUBCOMMANDS: &[Spec] = commands! { Scripting
 const COMPILATION_FUEL: u64 = 4_000;
 const COMPILATION_FUEL_PER_BYTE: u64 = 4;
 
+pub(crate) const NO_SCRIPT: &str = "NOSCRIPT No matching script. Please use EVAL.";
 const OUT_OF_FUEL: &str = "ERR the script ran for too long and was stopped; nothing was changed";
 const OUT_OF_MEMORY: &str =
     "ERR the script used more than 64 MiB of memory and was stopped; nothing was changed";
 
-fn kill(_: Arguments<'_>, _: &dyn Now) -> Parsed {
+pub(crate) fn kill(_: Arguments<'_>, _: &dyn Now) -> Parsed {
     Err(ReplyError::Text("NOTBUSY No scripts in execution right now."))
 }
 
@@ -125,7 +126,7 @@ fn find(rows: &Rows<'_, '_>, digest: &[u8]) -> Outcome<Script> {
             None => Script::compile_as(dialect(rows), &cache::source(rows, digest)?)
                 .map_err(compile_error),
         },
-        _ => reject("NOSCRIPT No matching script. Please use EVAL."),
+        _ => reject(NO_SCRIPT),
     }
 }
 

@@ -1,11 +1,14 @@
 //! GET and related commands, which return all or part of a value.
 
+use std::ops::Range;
+
 use breccia_store::StoredRow;
 use breccia_types::strings::{ExpiryChange, StringReply, StringWrite};
 
 use super::set::SetOptions;
 use crate::arguments::Arguments;
-use crate::command::{Command, Now, Parsed, ReadMany, read, write};
+use crate::bits::paged::Source;
+use crate::command::{Command, Now, Parsed, ReadMany, read, read_part, write};
 use crate::number::integer;
 use crate::rows::{ApplyResult, Rows, Value};
 use crate::table::{Spec, commands, parse};
@@ -34,28 +37,33 @@ fn mget(arguments: Arguments<'_>, _: &dyn Now) -> Parsed {
 }
 
 fn strlen(arguments: Arguments<'_>, _: &dyn Now) -> Parsed {
-    read(arguments.bytes(1), |row, _, reply| reply.count(row.map_or(0, |row| row.value.len())))
+    read_part(arguments.bytes(1), |string, reply| {
+        reply.count(string.map_or(0, Source::len));
+        Ok(())
+    })
 }
 
 fn getrange(arguments: Arguments<'_>, _: &dyn Now) -> Parsed {
     let (start, end) = (integer(arguments.get(2))?, integer(arguments.get(3))?);
-    read(arguments.bytes(1), move |row, _, reply| {
-        reply.bulk(row.map_or(&[], |row| range(&row.value, start, end)));
+    read_part(arguments.bytes(1), move |string, reply| {
+        let string = string.unwrap_or(Source::Whole(&[]));
+        reply.bulk(&string.read(&range(string.len(), start, end))?);
+        Ok(())
     })
 }
 
 /// Returns the bytes from `start` to `end`, inclusive. Negative positions count from the end.
-fn range(value: &[u8], start: i64, end: i64) -> &[u8] {
+fn range(length: usize, start: i64, end: i64) -> Range<usize> {
     if start < 0 && end < 0 && start > end {
-        return &[];
+        return 0..0;
     }
-    let length = i64::try_from(value.len()).unwrap_or(i64::MAX);
+    let signed = i64::try_from(length).unwrap_or(i64::MAX);
     let from_start = |position: i64| {
-        let position = if position < 0 { position.saturating_add(length) } else { position };
+        let position = if position < 0 { position.saturating_add(signed) } else { position };
         usize::try_from(position.max(0)).unwrap_or(usize::MAX)
     };
-    let end = from_start(end).saturating_add(1).min(value.len());
-    value.get(from_start(start)..end).unwrap_or_default()
+    let end = from_start(end).saturating_add(1).min(length);
+    from_start(start).min(end)..end
 }
 
 fn getdel(arguments: Arguments<'_>, _: &dyn Now) -> Parsed {
@@ -118,8 +126,8 @@ mod tests {
             (i64::MIN, i64::MIN, "H"),
             (i64::MAX, i64::MAX, ""),
         ] {
-            assert_eq!(range(b"Hello World", start, end), part.as_bytes(), "{start} {end}");
+            assert_eq!(&"Hello World"[range(11, start, end)], part, "{start} {end}");
         }
-        assert_eq!(range(b"", 0, -1), b"");
+        assert_eq!(range(0, 0, -1), 0..0);
     }
 }

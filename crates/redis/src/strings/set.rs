@@ -113,8 +113,8 @@ pub(crate) fn apply(
     // Most SETs do not depend on the previous row, so they skip the read.
     let previous = if mode.needs_previous() { rows.entry(key)? } else { None };
     let reply = match previous.as_ref().map(|entry| &entry.value) {
-        Some(Value::Collection(_)) if mode.return_previous => {
-            return Err(StringRefusal::WrongType.into());
+        Some(value @ Value::Collection(_)) if mode.return_previous => {
+            StringReply::Bulk(rows.whole_string(value.clone())?.ok_or(StringRefusal::WrongType)?)
         }
         Some(Value::String(value)) => StringReply::Bulk(value.clone()),
         _ => StringReply::Nil,

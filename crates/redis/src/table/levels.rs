@@ -7,7 +7,7 @@
 use breccia_types::Level;
 
 use super::{Spec, all, find};
-use crate::{connection, geo, keys, messages, server, sorted_sets};
+use crate::{connection, functions, geo, hashes, keys, messages, server, sorted_sets};
 
 /// How a feature level changed the table.
 struct Change {
@@ -33,6 +33,11 @@ const CHANGES: &[Change] = &[
         level: Level::STANDALONE_REDIS,
         added: &[messages::monitor::COMMANDS],
         legacy: &[server::sentinel::LEGACY],
+    },
+    Change {
+        level: Level::REDIS_FUNCTIONS,
+        added: &[hashes::expiry::COMMANDS],
+        legacy: &[functions::LEGACY, connection::client::WITHOUT_TRACKING],
     },
 ];
 

@@ -4,8 +4,8 @@ use std::sync::LazyLock;
 
 use super::Spec;
 use crate::{
-    bits, connection, geo, hashes, hyperloglog, keys, lists, messages, scripts, server, sets,
-    sorted_sets, streams, strings, tables, transfer, upkeep,
+    bits, connection, functions, geo, hashes, hyperloglog, keys, lists, messages, scripts, server,
+    sets, sorted_sets, streams, strings, tables, tracking, transfer, upkeep,
 };
 
 /// The parts of the table, in the order in which COMMAND reports them.
@@ -20,6 +20,7 @@ const PARTS: &[&[Spec]] = &[
     bits::field::COMMANDS,
     hyperloglog::COMMANDS,
     hashes::COMMANDS,
+    hashes::expiry::COMMANDS,
     lists::COMMANDS,
     lists::pop::COMMANDS,
     sets::COMMANDS,
@@ -54,12 +55,17 @@ const PARTS: &[&[Spec]] = &[
     messages::monitor::COMMANDS,
     scripts::COMMANDS,
     tables::FUNCTIONS,
+    functions::COMMANDS,
     tables::COMMANDS,
 ];
 
 /// The commands that only nodes send to shards.
-const INTERNAL: &[&[Spec]] =
-    &[upkeep::COMMANDS, transfer::COMMANDS, connection::transaction::INTERNAL];
+const INTERNAL: &[&[Spec]] = &[
+    upkeep::COMMANDS,
+    transfer::COMMANDS,
+    connection::transaction::INTERNAL,
+    tracking::shard::COMMANDS,
+];
 
 /// The internal command of this name.
 pub(crate) fn find_internal(name: &[u8]) -> Option<&'static Spec> {

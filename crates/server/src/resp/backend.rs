@@ -15,7 +15,7 @@ use breccia_redis::messages::{Hub, Peers};
 use breccia_resources::memory::MemoryPool;
 use breccia_types::access::PasswordHash;
 use breccia_types::kv::{Cursor, Page, Row, Scan, ScanPart};
-use breccia_types::redis::{CommandList, Database, Expiring, KeyPrefixes};
+use breccia_types::redis::{CommandList, Database, Expiring, KeyPrefixes, Libraries};
 use breccia_types::strings::{StringReply, StringWrite};
 use breccia_types::table::REDIS_TABLE_ID;
 use breccia_types::{
@@ -136,6 +136,14 @@ impl Databases for NodeBackend {
 
     fn set_keyspace_events(&self, events: KeyspaceEvents) -> Pending<'_, ()> {
         self.node.set_keyspace_events(events)
+    }
+
+    fn libraries(&self) -> Arc<Libraries> {
+        self.node.redis_libraries()
+    }
+
+    fn set_libraries(&self, libraries: Libraries) -> Pending<'_, bool> {
+        self.node.set_redis_libraries(libraries)
     }
 
     fn hub(&self) -> Arc<Hub> {

@@ -56,11 +56,14 @@ const METHODS_FOR_ALL_USERS: [&str; 8] = [
 ];
 const COMMANDS_FOR_STRANGERS: &str = "auth quit reset";
 const COMMANDS_FOR_ALL_USERS: &str = "\
-    acl|cat acl|genpass acl|help acl|whoami asking auth client|getname client|getredir client|help \
-    client|id client|info client|no-touch client|reply client|setinfo client|setname cluster|help \
+    acl|cat acl|genpass acl|help acl|whoami asking auth client|caching \
+    client|getname client|getredir client|help \
+    client|id client|info client|no-touch client|reply client|setinfo client|setname \
+    client|tracking client|trackinginfo cluster|help \
     cluster|info cluster|keyslot cluster|myid cluster|nodes cluster|shards cluster|slots \
     command|count command|docs command|getkeys command|help command|info command|list config|help \
-    discard echo exec function|help function|list hello info lastsave latency|help memory|help \
+    discard echo exec function|help function|kill function|list function|stats \
+    hello info lastsave latency|help memory|help \
     memory|stats multi object|help ping \
     pubsub|help pubsub|numpat pubsub|numsub pubsub|shardnumsub punsubscribe quit readonly \
     readwrite reset role script|help script|kill sentinel|get-master-addr-by-name sentinel|help \

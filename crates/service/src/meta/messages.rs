@@ -190,6 +190,11 @@ pub enum MetaWrite {
         /// The enabled notifications, one bit each.
         events: u16,
     },
+    /// Replaces the Lua libraries of Redis clients with their next version.
+    SetLibraries {
+        /// All libraries.
+        libraries: breccia_types::redis::Libraries,
+    },
 }
 
 impl MetaWrite {
@@ -289,6 +294,6 @@ pub enum MetaRefusal {
     /// The CAs have changed in the meantime.
     OtherAuthorities,
     /// Another coordinator has begun or ended a backup or a drill in the meantime, or another node
-    /// has changed the schema.
+    /// has changed the schema or the Lua libraries.
     Superseded,
 }

@@ -111,6 +111,7 @@ impl Service for MetaService {
             Ok(
                 MetaWrite::SetWeight { .. } | MetaWrite::StepDown { .. } | MetaWrite::FinishRestore,
             ) => Level::NODE_PREFERENCES,
+            Ok(MetaWrite::SetLibraries { .. }) => Level::REDIS_FUNCTIONS,
             Ok(MetaWrite::DisableMethod { .. }) => Level::WORKFLOWS,
             Ok(MetaWrite::SetSplitPolicy { .. }) => Level::SPLITS,
             Ok(MetaWrite::Backup { change: backups::BackupChange::Suspect }) => Level::WORKFLOWS,
@@ -238,6 +239,7 @@ fn apply(transaction: &mut Transaction<'_>, write: MetaWrite) -> Result<MetaRepl
             records.put_keyspace_events(events);
             None
         }
+        MetaWrite::SetLibraries { libraries } => records.replace_libraries(&libraries)?,
         MetaWrite::SetSplitPolicy { policy } => {
             records.put_split_policy(policy);
             None

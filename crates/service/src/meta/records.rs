@@ -15,6 +15,7 @@
 //! mu | user name                            -> a user
 //! ms          -> whether users must sign in
 //! me          -> the keyspace notifications that Redis commands send
+//! mL          -> the Lua libraries of Redis clients
 //! mg          -> when shards are split automatically
 //! mk          -> the CAs that authenticate nodes, without their private keys
 //! mB          -> the schedule of backups, and the latest backups and drills
@@ -27,6 +28,7 @@
 use breccia_ring::Placement;
 use breccia_store::Transaction;
 use breccia_types::limits::USERS_MAX;
+use breccia_types::redis::Libraries;
 use breccia_types::{
     AccessMode, Authorities, ClusterId, Function, Member, NodeId, Table, TableId, User,
 };
@@ -37,7 +39,7 @@ use super::backups::BackupRecord;
 use super::disabled::{self, DisabledMethod};
 use super::restore::RestoreRecord;
 use super::state::{MetaError, Settings};
-use super::{NodePreferences, PlacementOf, StoredSchema, decode, encode};
+use super::{MetaRefusal, NodePreferences, PlacementOf, StoredSchema, decode, encode};
 
 pub(super) const CLUSTER: &[u8] = b"mc";
 pub(super) const MEMBERS: &[u8] = b"mm";
@@ -53,6 +55,7 @@ pub(super) const FUNCTIONS: &[u8] = b"mf";
 pub(super) const USERS: &[u8] = b"mu";
 pub(super) const ACCESS: &[u8] = b"ms";
 pub(super) const KEYSPACE_EVENTS: &[u8] = b"me";
+pub(super) const LIBRARIES: &[u8] = b"mL";
 pub(super) const SPLIT_POLICY: &[u8] = b"mg";
 pub(super) const AUTHORITIES: &[u8] = b"mk";
 pub(super) const BACKUPS: &[u8] = b"mB";
@@ -233,6 +236,19 @@ impl<'r, 't> Records<'r, 't> {
 
     pub(super) fn put_keyspace_events(&mut self, events: u16) {
         self.put(KEYSPACE_EVENTS, &events);
+    }
+
+    /// Stores libraries, unless they are not the next version.
+    pub(super) fn replace_libraries(
+        &mut self,
+        libraries: &Libraries,
+    ) -> Result<Option<MetaRefusal>, MetaError> {
+        let present: Libraries = self.get(LIBRARIES)?.unwrap_or_default();
+        if present.version.checked_add(1) != Some(libraries.version) {
+            return Ok(Some(MetaRefusal::Superseded));
+        }
+        self.put(LIBRARIES, libraries);
+        Ok(None)
     }
 
     pub(super) fn authorities(&self) -> Result<Option<Authorities>, MetaError> {

@@ -9,6 +9,7 @@ use breccia_store::{Reader, ShardBatch, StoreError, Transaction, key};
 use breccia_types::access::TokenId;
 use breccia_types::id::digest;
 use breccia_types::limits::SPLIT_ABOVE_BYTES_DEFAULT;
+use breccia_types::redis::Libraries;
 use breccia_types::wire::DecodeError;
 use breccia_types::{
     AccessMode, Authorities, ClusterId, Function, Level, LogIndex, Member, NodeId, Table, TableId,
@@ -59,6 +60,8 @@ pub struct ClusterState {
     pub access: AccessMode,
     /// The keyspace notifications that Redis commands send, one bit each.
     pub keyspace_events: u16,
+    /// The Lua libraries of Redis clients.
+    pub libraries: Arc<Libraries>,
     /// The users, by name.
     pub users: BTreeMap<String, Arc<User>>,
     /// The CAs that authenticate nodes, if the cluster uses certificates.
@@ -235,7 +238,9 @@ impl ClusterState {
         let restore = shard.get(&key::own(records::RESTORE))?;
         let preferences = load_all::<NodePreferences>(shard, records::PREFERENCES)?;
         let disabled = shard.get(&key::own(records::DISABLED))?;
+        let libraries = shard.get(&key::own(records::LIBRARIES))?;
         Ok(Some(Self {
+            libraries: Arc::new(libraries.map(|it| decode(&it)).transpose()?.unwrap_or_default()),
             disabled: disabled.map(|stored| decode(&stored)).transpose()?.unwrap_or_default(),
             preferences: preferences.into_iter().map(|it| (it.node, it)).collect(),
             restore: restore.map(|stored| decode(&stored)).transpose()?,

@@ -34,7 +34,7 @@ pub fn of_head(head: &Head) -> Vec<u8> {
 #[must_use]
 pub fn kind_of(json: &[u8]) -> Option<Kind> {
     let name = json.strip_prefix(START.as_bytes())?;
-    Kind::ALL.into_iter().find(|kind| name.starts_with(kind.name().as_bytes()))
+    Kind::stored().find(|kind| name.starts_with(kind.name().as_bytes()))
 }
 
 /// Whether the JSON form of a collection contains its members.
@@ -58,9 +58,15 @@ pub fn put_member(json: &mut Vec<u8>, kind: Kind, name: &[u8], value: &[u8]) {
             let quote = if score.is_finite() { "" } else { "\"" };
             json.extend_from_slice(format!(r#","score":{quote}{score:?}{quote}"#).as_bytes());
         }
-        Kind::List | Kind::Set | Kind::Stream => {}
+        Kind::List | Kind::Set | Kind::Stream | Kind::Bitmap => {}
     }
     json.push(b'}');
+}
+
+/// Adds an expiry time in milliseconds since 1970 to the JSON object for a field of a hash.
+pub fn add_field_expiry(object: &mut Vec<u8>, millis: i64) {
+    object.pop();
+    object.extend_from_slice(format!(r#","expires_at":{millis}}}"#).as_bytes());
 }
 
 /// Appends bytes as a JSON string, or as an object with their base64 form if they are not UTF-8.

@@ -9,12 +9,14 @@ use crate::engine::{Bounds, Cursor};
 use crate::error::StoreError;
 use crate::slots::SlotFilter;
 
+use super::tombstones::SkipCounter;
 use super::{Database, disable_perf_counters};
 
 pub(super) struct RocksCursor<'a> {
     shard: ShardId,
     iterator: DBRawIteratorWithThreadMode<'a, Database>,
     filter: Option<Arc<SlotFilter>>,
+    _counter: Option<SkipCounter<'a>>,
 }
 
 impl<'a> RocksCursor<'a> {
@@ -30,7 +32,12 @@ impl<'a> RocksCursor<'a> {
         options.set_iterate_lower_bound(bounds.lower);
         options.set_iterate_upper_bound(bounds.upper);
         let iterator = database.raw_iterator_cf_opt(family, options);
-        Self { shard, iterator, filter: None }
+        Self { shard, iterator, filter: None, _counter: None }
+    }
+
+    /// Makes the cursor count the tombstones that it skips.
+    pub(super) fn with_counter(self, counter: Option<SkipCounter<'a>>) -> Self {
+        Self { _counter: counter.inspect(SkipCounter::start), ..self }
     }
 
     /// Makes the cursor skip the rows that a filter hides.

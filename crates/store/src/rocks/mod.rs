@@ -47,6 +47,7 @@ mod stats;
 mod steps;
 mod strata;
 mod survey;
+mod tombstones;
 mod torn;
 mod verify;
 mod wal;
@@ -72,7 +73,7 @@ pub(crate) use wal_check::check_logs;
 
 pub(crate) type Database = DBWithThreadMode<MultiThreaded>;
 
-/// Disables RocksDB's performance counters for this thread. The counters are never read, and they
+/// Disables RocksDB's performance counters for this thread. The counters are rarely read, and they
 /// are a noticeable part of the cost of a short operation.
 pub(crate) fn disable_perf_counters() {
     set_perf_stats(PerfStatsLevel::Disable);

@@ -35,6 +35,7 @@ use super::options::Tuning;
 use super::page_cache::{WithoutWaiting, without_waiting};
 use super::reclaim::{DeletedRanges, Expiries};
 use super::row_cache::{RowLookup, ShardRowCache};
+use super::tombstones::SkippedTombstones;
 use super::verify::verify_family;
 use super::wal::WriteAheadLog;
 use super::{Database, OpenDatabase, disable_perf_counters, flush};
@@ -69,6 +70,7 @@ pub struct RocksShard {
     has_deletions: AtomicBool,
     deleted: Mutex<DeletedRanges>,
     hidden: Mutex<HiddenBytes>,
+    skipped: SkippedTombstones,
     old_versions: OldVersions,
     obsolete: Arc<Obsolete>,
     damage: Arc<KnownDamage>,
@@ -116,6 +118,7 @@ impl RocksShard {
             has_deletions: AtomicBool::default(),
             deleted: Mutex::default(),
             hidden: Mutex::new(HiddenBytes::new()),
+            skipped: SkippedTombstones::default(),
             old_versions: OldVersions::new(rules),
             obsolete,
             damage,
@@ -181,9 +184,11 @@ impl RocksShard {
     fn cursor_with(&self, options: ReadOptions, bounds: Bounds) -> Box<dyn Cursor + '_> {
         let Self { name, database, family, .. } = self;
         match self.filter() {
-            Ok(filter) => Box::new(
-                RocksCursor::new(name.shard, database, family, options, bounds).with_filter(filter),
-            ),
+            Ok(filter) => {
+                let counter = self.skipped.counter(&bounds);
+                let cursor = RocksCursor::new(name.shard, database, family, options, bounds);
+                Box::new(cursor.with_filter(filter).with_counter(counter))
+            }
             Err(error) => Box::new(FailedCursor(error)),
         }
     }
@@ -392,6 +397,10 @@ impl ShardEngine for RocksShard {
 
     fn reclaimable(&self, now: Timestamp) -> Vec<Bounds> {
         self.ranges_worth_compacting(self.obsolete.held_back(now))
+    }
+
+    fn take_sparse_ranges(&self, skipped_min: u64) -> Vec<Bounds> {
+        self.skipped.take(skipped_min)
     }
 
     fn is_trimmed(&self) -> bool {

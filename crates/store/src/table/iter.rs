@@ -9,12 +9,14 @@ use bytes::Bytes;
 
 use super::versions::{VersionFilter, VersionVisibility};
 use super::{RowRef, decode_row};
-use crate::engine::Cursor;
+use crate::collection::bitmap;
+use crate::engine::{Cursor, Reader};
 use crate::error::StoreError;
 use crate::{key, row};
 
 /// The rows of a range of one table, in key order. Ends after an error.
 pub struct RowIter<'a> {
+    pub(super) reader: &'a dyn Reader,
     pub(super) cursor: Box<dyn Cursor + 'a>,
     pub(super) table: TableId,
     pub(super) kind: RowKind,
@@ -58,15 +60,16 @@ impl RowIter<'_> {
             if !head.is_expired(self.now) {
                 let key = key::key_of_row(raw).unwrap_or_default();
                 let value = stored.get(head.bytes..).unwrap_or_default();
-                let collection = match row::is_collection(stored) {
-                    true => row::decode_row(Bytes::new(), stored.to_vec().into(), self.now)?,
-                    false => None,
+                let flow = if !row::is_collection(stored) {
+                    on_row(RowRef { key, value, version: None }, head.expires_at)
+                } else if let Some(Row { value, version, expires_at, .. }) =
+                    self.decode(raw, stored)?
+                {
+                    on_row(RowRef { key, value: &value, version }, expires_at)
+                } else {
+                    ControlFlow::Continue(())
                 };
-                let row = match &collection {
-                    Some(Row { value, version, .. }) => RowRef { key, value, version: *version },
-                    None => RowRef { key, value, version: None },
-                };
-                if let ControlFlow::Break(end) = on_row(row, head.expires_at) {
+                if let ControlFlow::Break(end) = flow {
                     return Ok(Some(end));
                 }
             }
@@ -90,18 +93,21 @@ impl RowIter<'_> {
 
     fn next_row(&mut self) -> Result<Option<Row>, StoreError> {
         while let Some((raw, stored)) = self.cursor.item() {
-            let head = row::decode_head(stored)?;
-            if head.is_expired(self.now) {
-                self.advance();
-                continue;
-            }
-            let key = Bytes::copy_from_slice(key::key_of_row(raw).unwrap_or_default());
-            let row = row::decode_row(key, Bytes::copy_from_slice(stored), self.now)?;
+            let is_expired = row::decode_head(stored)?.is_expired(self.now);
+            let row = if is_expired { None } else { self.decode(raw, stored)? };
             self.advance();
-            return Ok(row);
+            if row.is_some() {
+                return Ok(row);
+            }
         }
         self.cursor.status()?;
         Ok(None)
+    }
+
+    fn decode(&self, raw: &[u8], stored: &[u8]) -> Result<Option<Row>, StoreError> {
+        let key = Bytes::copy_from_slice(key::key_of_row(raw).unwrap_or_default());
+        let stored = bitmap::assemble(self.reader, raw, Bytes::copy_from_slice(stored), self.now)?;
+        decode_row(key, stored, self.now)
     }
 
     fn next_versioned(&mut self, upper: Option<&[u8]>) -> Result<Option<Row>, StoreError> {

@@ -6,8 +6,9 @@ use std::ops::Range;
 use std::path::Path;
 use std::time::Duration;
 
+use breccia_store::key::bounds_of_prefix;
 use breccia_store::{Bounds, Durability, Transaction, row};
-use breccia_types::table::{RowKind, TableRef};
+use breccia_types::table::{MEMBERS_TABLE_ID, RowKind, TableRef};
 use breccia_types::{ShardId, TableId, Timestamp};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -308,4 +309,25 @@ fn a_compaction_under_writes_rewrites_each_file_once_and_needs_little_space() {
         let kept = table_files(directory.path()).into_keys().filter_map(|name| before.get(&name));
         assert!(kept.sum::<u64>() < 1 << 20, "files were not rewritten");
     }
+}
+
+#[test]
+fn a_collection_whose_reads_skip_many_deletions_is_reported_until_it_is_compacted() {
+    let bed = Bed::rocks();
+    let (database_and_id, shard) = ([1, 0, 0, 0, 0, 0, 0, 0, 7], bed.shard(SHARD));
+    let bounds = bounds_of_prefix(MEMBERS_TABLE_ID, RowKind::Plain, &database_and_id);
+    let member = |number: u32| [bounds.lower.as_slice(), &number.to_be_bytes()].concat();
+    bed.write(SHARD, Durability::Volatile, |batch| {
+        (0..5_000).for_each(|number| batch.delete(member(number)));
+        batch.put(member(5_000), row::encode(b"", None));
+    });
+    let read = || shard.cursor(bounds.clone()).seek_to_first();
+    read();
+    assert_eq!(shard.take_sparse_ranges(10_000), []);
+    read();
+    assert_eq!(shard.take_sparse_ranges(10_000), std::slice::from_ref(&bounds));
+    shard.flush().expect("flushes");
+    shard.compact(&bounds);
+    read();
+    assert_eq!(shard.take_sparse_ranges(1), []);
 }

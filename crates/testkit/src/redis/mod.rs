@@ -75,7 +75,8 @@ fn decode(incoming: &mut BytesMut) -> io::Result<Option<Reply>> {
         ":" => Reply::Number(rest.parse().map_err(|_| malformed())?),
         "_" => Reply::Null,
         "$" | "*" if rest == "-1" => Reply::Null,
-        "*" => Reply::Array(length().ok_or_else(malformed)?),
+        "*" | ">" | "~" => Reply::Array(length().ok_or_else(malformed)?),
+        "%" => Reply::Array(2 * length().ok_or_else(malformed)?),
         "$" => {
             let length = length().ok_or_else(malformed)?;
             if incoming.len() < after + length + 2 {

@@ -21,6 +21,7 @@ pub(crate) enum Family {
     Scripts,
     Transactions,
     PubSub,
+    Tracking,
     Rest,
     Sql,
     Functions,
@@ -29,6 +30,7 @@ pub(crate) enum Family {
     Grpc,
     Services,
     Watches,
+    Aging,
     Splits,
 }
 

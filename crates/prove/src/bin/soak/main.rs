@@ -1,5 +1,6 @@
 //! `breccia-soak`, which finds leaks: resources that keep growing although the data does not.
 
+mod aging;
 mod cluster;
 mod family;
 mod growth;
@@ -18,6 +19,7 @@ use clap::{Parser, ValueEnum};
 use tokio::task::JoinSet;
 use tokio::time::{interval, sleep, timeout};
 
+use self::aging::Effort;
 use self::cluster::Cluster;
 use self::family::Family;
 use self::growth::{Allowance, Sample, Trend};
@@ -28,12 +30,15 @@ const SAMPLES_PER_PERIOD: u32 = 60;
 /// only until they are full.
 const PERIODS_MAX: u32 = 3;
 const PERIOD_MIN: Duration = Duration::from_secs(20);
+/// How long the commands on an aged collection are measured.
+const AGED_FOR: Duration = Duration::from_secs(10);
 const STEP_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Runs one family of requests after another on three nodes, with a data set of constant size.
 ///
 /// Exits with 1, and names the family, if memory, file descriptors, threads, disk use or processor
-/// time per request keep growing. Exits with 2 if a request fails.
+/// time per request keep growing, or if a Redis collection slows down with use.
+/// Exits with 2 if a request fails.
 #[derive(Debug, Parser)]
 #[command(name = "breccia-soak")]
 struct Arguments {
@@ -77,7 +82,12 @@ async fn soak(arguments: &Arguments) -> Result<ExitCode> {
     println!("Each family runs for {} s. {}", period.as_secs(), Trend::LEGEND);
     let (mut problems, mut history) = (Vec::new(), Vec::new());
     for family in families {
-        let found = if family == Family::Splits {
+        let found = if family == Family::Aging {
+            // Its streams and bitmaps would count as growth in the other families.
+            drop(cluster);
+            cluster = Cluster::start(&arguments.binary)?;
+            aging::check(&cluster, Effort { members: 1_000_000, measuring: AGED_FOR }).await
+        } else if family == Family::Splits {
             // Both children of a split keep all of their parent's request ids, so the ids that
             // earlier families have left would make the data set grow with every split.
             drop(cluster);
@@ -103,6 +113,10 @@ async fn soak(arguments: &Arguments) -> Result<ExitCode> {
 
 async fn smoke_test(cluster: &Cluster, families: &[Family]) -> Result<()> {
     for &family in families {
+        if family == Family::Aging {
+            aging::check(cluster, Effort { members: 2_000, measuring: Duration::ZERO }).await?;
+            continue;
+        }
         let mut session = Session::open(cluster, 0).await?;
         let requests = session.step(family, 0).await.context(family)?;
         let problems = cluster.sample(requests)?.exceeded_bounds();

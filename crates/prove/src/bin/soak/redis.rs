@@ -24,6 +24,7 @@ pub(crate) const STRINGS: &[&str] = &[
     "EXPIRE counter:$r 600",
     "SET brief:$r $n PX 50",
     "SETBIT bitmap:$k $r 1",
+    "SETBIT pages:$k $r000 1",
     "PFADD visitors:$k $m",
 ];
 pub(crate) const HASHES: &[&str] = &[
@@ -32,6 +33,7 @@ pub(crate) const HASHES: &[&str] = &[
     "HINCRBY hash:$k total 1",
     "HGET hash:$k $m",
     "HLEN hash:$k",
+    "HSETEX brief:$k:fields PX 50 FIELDS 1 $n value",
 ];
 pub(crate) const LISTS: &[&str] =
     &["RPUSH list:$k $n $n", "BLPOP list:$k 1", "LTRIM list:$k -$size -1", "LRANGE list:$k -3 -1"];
@@ -58,6 +60,9 @@ pub(crate) const SCRIPTS: &[&str] = &[
 ];
 pub(crate) const TRANSACTIONS: &[&str] =
     &["WATCH {$r}:$n", "MULTI", "INCR {$r}:credit", "DECR {$r}:debit", "EXEC"];
+/// The client receives no invalidations, because it uses RESP2 and has no subscription.
+pub(crate) const TRACKING: &[&str] =
+    &["CLIENT TRACKING ON", "SET brief:$r $n PX 50", "GET brief:$r", "GET missing:$r"];
 pub(crate) const FUNCTIONS: &[&str] = &["FCALL visits 1 visits:$r", "FCALL_RO lookup 1 visits:$r"];
 
 /// Sends the commands once for each number, in one pipeline, and returns how many were sent.

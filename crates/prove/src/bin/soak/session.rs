@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use breccia_client::{Client, ImportRow, Table};
 use breccia_testkit::http::HttpConnection;
 use breccia_testkit::redis::{Connection, Reply};
@@ -73,6 +73,8 @@ impl Session {
             Family::Transactions => self.commands(redis::TRANSACTIONS, step).await,
             Family::Functions => self.commands(redis::FUNCTIONS, step).await,
             Family::PubSub => self.publish(step).await,
+            Family::Tracking => self.commands(redis::TRACKING, step).await,
+            Family::Aging => bail!("{family} has no steps"),
             Family::Rest => self.rest(step).await,
             Family::Sql => self.sql(step).await,
             Family::Connections => self.connect(step).await,

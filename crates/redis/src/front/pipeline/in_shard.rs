@@ -91,6 +91,9 @@ impl Pipeline {
         if needs_upgrade(spec, arguments) {
             databases.check_level(Level::REFERENCE_LUA)?;
         }
+        if spec.group == Group::Hash && matches!(spec.since, "7.4.0" | "8.0.0") {
+            databases.check_level(Level::REDIS_FUNCTIONS)?;
+        }
         let rights = match spec.run {
             Run::Execute(_) => spec.key_rights(),
             _ => match spec.parse(arguments, self.database, self.front.node.clock()) {

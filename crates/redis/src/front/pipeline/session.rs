@@ -20,6 +20,10 @@ impl Pipeline {
     pub(super) async fn connection(&mut self, command: &ConnectionCommand, socket: &mut Socket) {
         self.settle().await;
         self.client.on_command(self.calls.position, self.front.node.clock().now());
+        if let ConnectionCommand::Tracking(command) = command {
+            let reply = self.control_tracking(command).await;
+            return self.reply(reply.as_deref().map_err(Clone::clone));
+        }
         let changed = self.change_session(command).await;
         socket.limit_queue(self.is_stranger());
         let encoder = self.replies.place();
@@ -59,10 +63,12 @@ impl Pipeline {
             ConnectionCommand::ReadFrom(from) => self.read_from = *from,
             ConnectionCommand::Select(database) => {
                 self.select(self.front.endpoint.resolve(*database)).await?;
+                self.join_feed().await;
             }
             ConnectionCommand::Reset => {
                 self.read_from = ReadFrom::Leaders;
                 self.end_transaction();
+                self.stop_tracking();
                 (self.subscriber, self.monitoring) = (None, None);
                 self.client.label(|labels| labels.subscriptions = [0; 3]);
                 self.return_to_database_zero();
@@ -98,10 +104,13 @@ impl Pipeline {
         self.update_reader();
     }
 
-    fn update_reader(&mut self) {
+    pub(super) fn update_reader(&mut self) {
         self.reader = match self.read_from {
-            ReadFrom::Leaders => Arc::clone(&self.front.node),
-            ReadFrom::Replicas => self.front.node.reading_stale(STALENESS_MAX),
+            // A replica could return an old value after its invalidation.
+            ReadFrom::Replicas if self.tracker.is_none() => {
+                self.front.node.reading_stale(STALENESS_MAX)
+            }
+            _ => Arc::clone(&self.front.node),
         };
     }
 }

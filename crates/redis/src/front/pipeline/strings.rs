@@ -2,6 +2,7 @@
 
 use std::io;
 
+use breccia_store::collection::Kind;
 use breccia_types::Right;
 use breccia_types::redis::Database;
 use breccia_types::strings::{StringReply, StringWrite};
@@ -9,6 +10,7 @@ use bytes::Bytes;
 
 use super::Pipeline;
 use crate::batch::{ListBuilder, Mode};
+use crate::bits::paged::TOO_LONG_TO_READ;
 use crate::command::{ReadMany, kind_of};
 use crate::encoder::Protocol;
 use crate::front::metrics::Lookups;
@@ -97,6 +99,9 @@ impl Pipeline {
                         self.lookups = self.lookups + Lookups::one(row.is_some());
                         self.replies.encode(|encoder| match row {
                             Some(row) if kind_of(row).is_none() => encoder.bulk(&row.value),
+                            Some(row) if kind_of(row) == Some(Kind::Bitmap) => {
+                                encoder.error(&TOO_LONG_TO_READ);
+                            }
                             _ => encoder.null(),
                         });
                     }

@@ -37,9 +37,10 @@ impl Pipeline {
             tokio::select! {
                 received = socket.read(buffer) => return received,
                 () = mailbox.filled() => {}
+                () = self.client.invalidations.filled() => {}
             }
             self.encode_messages(socket).await?;
-            self.send(socket).await?;
+            self.relay_invalidations(socket).await?;
         }
         socket.read(buffer).await
     }

@@ -21,6 +21,7 @@ use crate::messages::MessageCommand;
 use crate::reply::{self, Reply};
 use crate::server::ServerCommand;
 use crate::table::Spec;
+use crate::tables::TableCommand;
 use crate::{ReplyError, slots};
 
 const OK: &[u8] = b"+OK\r\n";
@@ -60,7 +61,14 @@ impl Pipeline {
         arguments: Arguments<'_>,
     ) -> Result<(), ReplyError> {
         let is_spread = self.database == Database::SPREAD;
-        let is_in_shard = match spec.parse(arguments, self.database, self.front.node.clock()) {
+        let parsed = spec.parse(arguments, self.database, self.front.node.clock());
+        if let Ok(Command::Tables(TableCommand::Call(call))) = &parsed
+            && let Some(script) = self.script_for(call)
+        {
+            let (spec, words) = script?.with_source()?;
+            return self.enqueue(spec, words.arguments(), true).await;
+        }
+        let is_in_shard = match parsed {
             Ok(Command::FlushAll) => None,
             Ok(Command::Write(StringWrite::Flush, _)) if is_spread => None,
             Ok(Command::InShard) if is_spread && spec.name.starts_with("script|") => None,
@@ -88,6 +96,15 @@ impl Pipeline {
         };
         let is_in_shard =
             is_in_shard.ok_or(ReplyError::Text("ERR Command not allowed inside a transaction"))?;
+        self.enqueue(spec, arguments, is_in_shard).await
+    }
+
+    async fn enqueue(
+        &mut self,
+        spec: &'static Spec,
+        arguments: Arguments<'_>,
+        is_in_shard: bool,
+    ) -> Result<(), ReplyError> {
         if is_in_shard {
             self.check_keys(spec, arguments)?;
         }

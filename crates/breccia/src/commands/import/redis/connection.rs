@@ -30,6 +30,8 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin> Socket for S {}
 /// sent when the next reply is requested.
 pub(super) struct Connection {
     pub(super) address: Address,
+    /// Whether the expiry times of hash fields are read, which takes more round trips.
+    pub(super) reads_field_expiries: bool,
     socket: BufReader<Box<dyn Socket>>,
     unsent: Vec<u8>,
 }
@@ -40,7 +42,12 @@ impl Connection {
         let socket = socket
             .map_err(|error| Failure::fix(format!("cannot connect to {address}: {error}")))?;
         let socket = BufReader::with_capacity(READ_BYTES, socket);
-        let mut connection = Self { address: address.clone(), socket, unsent: Vec::new() };
+        let mut connection = Self {
+            address: address.clone(),
+            reads_field_expiries: false,
+            socket,
+            unsent: Vec::new(),
+        };
         if address.user.is_some() || address.password.is_some() {
             let mut words: Vec<&[u8]> = vec![b"AUTH"];
             words.extend(address.user.as_deref());

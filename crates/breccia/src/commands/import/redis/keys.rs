@@ -28,6 +28,8 @@ pub(super) struct Described {
     shape: Shape,
     /// The number of bytes or members.
     length: usize,
+    /// Whether the key is a hash whose fields may expire, so that it must be read in pages.
+    may_have_field_expiries: bool,
 }
 
 enum Shape {
@@ -68,7 +70,7 @@ impl Described {
         let key = &self.key;
         Some(match self.shape {
             Shape::String => vec![b"GET", key],
-            _ if self.length > WHOLE_MEMBERS_MAX => return None,
+            _ if self.length > WHOLE_MEMBERS_MAX || self.may_have_field_expiries => return None,
             Shape::Collection(Kind::Hash) => vec![b"HGETALL", key],
             Shape::Collection(Kind::List) => vec![b"LRANGE", key, b"0", b"-1"],
             Shape::Collection(Kind::Set) => vec![b"SMEMBERS", key],
@@ -93,7 +95,7 @@ impl Shape {
 
     const fn length_command(&self) -> Option<&'static [u8]> {
         Some(match self {
-            Self::String => b"STRLEN",
+            Self::String | Self::Collection(Kind::Bitmap) => b"STRLEN",
             Self::Collection(Kind::Hash) => b"HLEN",
             Self::Collection(Kind::List) => b"LLEN",
             Self::Collection(Kind::Set) => b"SCARD",
@@ -118,7 +120,9 @@ pub(super) async fn describe(
     let mut all = Vec::with_capacity(keys.len());
     for key in keys {
         let name: String = connection.receive_about_key().await?.parse().unwrap_or_default();
-        all.push(Described { key: key.clone(), shape: Shape::of(key, &name), length: 0 });
+        let (key, shape) = (key.clone(), Shape::of(key, &name));
+        let may_have_field_expiries = name == "hash" && connection.reads_field_expiries;
+        all.push(Described { key, shape, length: 0, may_have_field_expiries });
     }
     for Described { key, shape, .. } in &all {
         shape.length_command().into_iter().for_each(|name| connection.add(&[name, key]));

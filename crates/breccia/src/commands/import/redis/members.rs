@@ -1,6 +1,6 @@
 //! Reads the members of a collection in pages, as the JSON objects of an export.
 
-use breccia_store::collection::json::put_member;
+use breccia_store::collection::json::{add_field_expiry, put_member};
 use breccia_store::collection::{Kind, encode_score};
 use bytes::Bytes;
 
@@ -14,6 +14,9 @@ const FIRST_PAGE_MEMBERS: usize = 100;
 const PAGE_MEMBERS_MAX: usize = 1_000;
 /// The size that a page should have.
 const PAGE_BYTES: usize = 1 << 20;
+
+/// The reply of HPEXPIRETIME for a field that does not expire.
+const NO_EXPIRY: i64 = -1;
 
 /// A member as a JSON object. The element of a list has no index yet.
 pub(super) type Member = Vec<u8>;
@@ -46,6 +49,7 @@ impl Members {
             (None, Kind::Set) => scan(b"SSCAN"),
             (None, Kind::SortedSet) => scan(b"ZSCAN"),
             (None, Kind::List) => Cursor::Index(0),
+            (None, Kind::Bitmap) => Cursor::End,
             (None, Kind::Stream) => Cursor::Stream(StreamCursor::default()),
         };
         Self { key, kind, cursor, page_members: FIRST_PAGE_MEMBERS }
@@ -65,7 +69,10 @@ impl Members {
                 let words = [command, key, &cursor, b"COUNT", count.as_bytes()];
                 let (next, items) = connection.ask_about_key(&words).await?.into_page();
                 self.cursor = next.map_or(Cursor::End, |next| Cursor::Scan(command, next));
-                encode(self.kind, items)
+                match self.kind == Kind::Hash && connection.reads_field_expiries {
+                    true => with_expiries(connection, key, items).await?,
+                    false => encode(self.kind, items),
+                }
             }
             Cursor::Index(index) => {
                 let [first, last] = [index, index + count - 1].map(|it| it.to_string());
@@ -93,6 +100,36 @@ impl Members {
     }
 }
 
+/// Encodes the fields in a page of a hash together with their expiry times.
+async fn with_expiries(
+    connection: &mut Connection,
+    key: &[u8],
+    page: Reply,
+) -> Result<Vec<Member>, Failure> {
+    let items: Vec<_> = page.into_items().map(Reply::into_bytes).collect();
+    let (fields, mut members) = (items.as_chunks::<2>().0, Vec::new());
+    if fields.is_empty() {
+        return Ok(members);
+    }
+    let count = fields.len().to_string();
+    let mut words = vec![b"HPEXPIRETIME", key, b"FIELDS", count.as_bytes()];
+    words.extend(fields.iter().map(|[name, _]| name.as_ref()));
+    for ([name, value], time) in
+        fields.iter().zip(connection.ask_about_key(&words).await?.into_items())
+    {
+        let mut member = Vec::new();
+        put_member(&mut member, Kind::Hash, name, value);
+        match time.parse() {
+            Some(millis @ 0..) => add_field_expiry(&mut member, millis),
+            Some(NO_EXPIRY) => {}
+            // The field has expired or was deleted since the scan.
+            _ => continue,
+        }
+        members.push(member);
+    }
+    Ok(members)
+}
+
 /// Encodes the members of a hash, list, set or sorted set that a reply contains.
 pub(super) fn encode(kind: Kind, reply: Reply) -> Vec<Member> {
     let (mut items, mut members) = (reply.into_items(), Vec::new());
@@ -103,7 +140,7 @@ pub(super) fn encode(kind: Kind, reply: Reply) -> Vec<Member> {
                 let score = items.next().and_then(|score| score.parse()).unwrap_or_default();
                 Bytes::copy_from_slice(&encode_score(score))
             }
-            Kind::List | Kind::Set | Kind::Stream => Bytes::new(),
+            Kind::List | Kind::Set | Kind::Stream | Kind::Bitmap => Bytes::new(),
         };
         let mut member = Vec::new();
         put_member(&mut member, kind, &name.into_bytes(), &value);

@@ -176,6 +176,7 @@ async fn transfer(
     let mut copier = Copier::new(server, table);
     for Source { connection, .. } in &mut *sources {
         bar.inc_length(connection.ask(&[b"DBSIZE"]).await?.parse().unwrap_or_default());
+        connection.reads_field_expiries = Keyspace::read(connection).await?.has_expiring_fields;
     }
     for source in &mut *sources {
         copier.copy(source, Selection::All, bar).await?;
@@ -198,7 +199,8 @@ async fn transfer(
     for Source { connection, .. } in &mut *sources {
         report.disconnected_replica |= servers::is_disconnected_replica(connection).await?;
         let keyspace = Keyspace::read(connection).await?;
-        report.lost_field_expiries |= keyspace.has_expiring_fields;
+        report.lost_field_expiries |=
+            keyspace.has_expiring_fields && !connection.reads_field_expiries;
         for (database, keys) in keyspace.other_databases {
             *report.other_databases.entry(database).or_default() += keys;
         }

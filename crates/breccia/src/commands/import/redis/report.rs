@@ -93,7 +93,10 @@ impl fmt::Display for Report {
             write!(out, "\nleft out: {keys} {noun} {reason}, such as {example}")?;
         }
         if self.lost_field_expiries {
-            out.write_str("\nleft out: the expiry times of hash fields; the fields were copied")?;
+            out.write_str(
+                "\nleft out: the expiry times of hash fields, because the source had none at the \
+                 start; import again",
+            )?;
         }
         for key in &comparison.first_different {
             write!(out, "\ndiffers: {key}")?;
