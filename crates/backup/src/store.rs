@@ -53,9 +53,12 @@ impl Store {
         Self { location, backend: OnceCell::new(), checksummed: OnceCell::new() }
     }
 
-    /// Creates the root if it is a directory. Reading never creates it.
+    /// Creates the root if it is a directory that has not been used yet. Reading never creates it.
     pub(crate) async fn create_root(&self) -> Result<(), Error> {
         let Root::Directory(path) = self.location.root.clone() else { return Ok(()) };
+        if self.backend.initialized() {
+            return self.existing_backend().await.map(drop);
+        }
         self.on_disk(move || create_directory(&path)).await
     }
 
@@ -219,6 +222,13 @@ impl Store {
     }
 
     async fn existing_backend(&self) -> Result<&Arc<dyn ObjectStore>, Error> {
+        // Otherwise, backups would continue on the disk below an unmounted volume.
+        if let (Some(_), Root::Directory(path)) = (self.backend.get(), self.location.root.clone())
+            && !self.on_disk(move || path.try_exists()).await?
+        {
+            let reason = "the directory has disappeared; mount its volume, or create it again";
+            return Err(self.unreachable(reason.into()));
+        }
         self.backend().await?.ok_or_else(|| self.unreachable("the directory does not exist".into()))
     }
 

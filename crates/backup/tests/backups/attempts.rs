@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use breccia_backup::{Error, Location};
+use breccia_backup::{Error, Location, Repository};
 use breccia_types::ShardId;
 
 use crate::cluster::{Cluster, HIGH, ID, LOW, completion, key};
@@ -92,6 +92,19 @@ async fn a_node_with_another_key_or_directory_refuses_its_part() {
     cluster.configure(Location::directory(&private), key('1'));
     assert!(matches!(cluster.upload(request).await, Err(Error::NotShared { .. })));
     assert!(!private.exists() && cluster.objects("data/1").is_empty());
+}
+
+#[tokio::test]
+async fn a_directory_that_disappears_is_not_created_again() {
+    let parent = tempfile::tempdir().expect("a directory");
+    let root = parent.path().join("backups");
+    let repository = Repository::new(Location::directory(&root), None);
+    repository.begin(ID, 1).await.expect("creates the directory");
+    fs::remove_dir_all(&root).expect("removes");
+    let error = repository.begin(ID, 2).await.expect_err("the volume may be unmounted");
+    assert!(error.to_string().contains("has disappeared") && !root.exists(), "{error}");
+    fs::create_dir(&root).expect("creates");
+    repository.begin(ID, 2).await.expect("begins");
 }
 
 #[tokio::test]

@@ -5,7 +5,7 @@ use breccia_client::admin::{CheckRequest, CheckResponse, CheckedReplica};
 use clap::Args;
 use serde::Serialize;
 
-use crate::client::ServerArgs;
+use crate::client::{Server, ServerArgs};
 use crate::exit::Exit;
 use crate::output::{write_json, write_line};
 use crate::progress;
@@ -16,8 +16,8 @@ use crate::units::show_size;
 #[command(after_help = "\
 Each replica verifies its files and reads all its rows while the shard continues to serve. A \
 replica with a damaged file is rebuilt even without --repair. The command exits with code 6 \
-if replicas differ, even if it repairs them, and with code 5 if a replica or a shard could not be \
-read. --timeout applies to each shard; its default is 24h.")]
+if replicas differ, even if it repairs them, and with code 5 if a replica is missing, or a \
+replica or a shard could not be read. --timeout applies to each shard; its default is 24h.")]
 pub(crate) struct CheckArgs {
     /// The shards, such as s3 or meta [default: all]
     #[arg(value_name = "SHARD")]
@@ -34,6 +34,8 @@ pub(crate) struct CheckArgs {
 struct Report {
     shards: Vec<CheckResponse>,
     unchecked: Vec<Unchecked>,
+    /// The number of replicas that each shard should have on the present nodes.
+    replicas_expected: usize,
 }
 
 /// A shard whose check failed.
@@ -51,12 +53,13 @@ pub(crate) async fn run(args: CheckArgs) -> Result<Exit> {
         shards.extend(server.ask(server.shards()).await?.shards.into_iter().map(|it| it.name));
     }
     let bar = progress::count(u64::try_from(shards.len())?, "comparing replicas");
-    let mut report = Report::default();
+    let replicas_expected = replicas_expected(&server).await?;
+    let mut report = Report { replicas_expected, ..Report::default() };
     for shard in shards {
         let request = server.check(CheckRequest { shard: shard.clone(), repair: args.repair });
         let lines = match server.ask(request.deadline(args.server.page_timeout())).await {
             Ok(check) => {
-                let lines = describe(&check);
+                let lines = describe(&check, replicas_expected);
                 report.shards.push(check);
                 lines
             }
@@ -83,11 +86,19 @@ pub(crate) async fn run(args: CheckArgs) -> Result<Exit> {
     Ok(report.exit())
 }
 
+async fn replicas_expected(server: &Server) -> Result<usize> {
+    let wanted = usize::try_from(server.ask(server.replicas(None)).await?.replicas)?;
+    let nodes = server.ask(server.nodes()).await?.nodes;
+    Ok(nodes.iter().filter(|node| !node.leaving).count().min(wanted))
+}
+
 impl Report {
     fn exit(&self) -> Exit {
+        let is_whole =
+            |check: &CheckResponse| check.equal && check.replicas.len() >= self.replicas_expected;
         if self.shards.iter().any(|check| !check.differing_tables.is_empty()) {
             Exit::Operator
-        } else if self.unchecked.is_empty() && self.shards.iter().all(|check| check.equal) {
+        } else if self.unchecked.is_empty() && self.shards.iter().all(is_whole) {
             Exit::Done
         } else {
             Exit::Retry
@@ -95,14 +106,23 @@ impl Report {
     }
 }
 
-fn describe(check: &CheckResponse) -> String {
+fn describe(check: &CheckResponse, expected: usize) -> String {
     let shard = &check.shard;
     if let Some(first) = check.replicas.first().filter(|_| check.equal) {
         let verdict = match check.replicas.len() {
             1 => "the only replica is readable".to_owned(),
             count => format!("{count} replicas are equal"),
         };
-        return format!("{shard}: {verdict} ({} rows, {})", first.rows, show_size(first.bytes));
+        // The meta shard has no tables, so its records are not counted as rows.
+        let size = match shard.as_str() {
+            "meta" => String::new(),
+            _ => format!(" ({} rows, {})", first.rows, show_size(first.bytes)),
+        };
+        let missing = match check.replicas.len() < expected {
+            true => format!("; it should have {expected}, so check again when they are built"),
+            false => String::new(),
+        };
+        return format!("{shard}: {verdict}{size}{missing}");
     }
     let heading = match check.differing_tables.as_slice() {
         [] => format!("{shard}: not every replica could be compared"),
@@ -129,16 +149,22 @@ mod tests {
 
     #[test]
     fn a_difference_needs_an_operator_and_an_incomplete_check_a_retry() {
-        let equal = CheckResponse { equal: true, ..CheckResponse::default() };
+        let of = |count| {
+            let replicas = vec![CheckedReplica::default(); count];
+            CheckResponse { equal: true, replicas, ..CheckResponse::default() }
+        };
+        let equal = of(3);
         let differs = CheckResponse { differing_tables: vec!["t".into()], ..Default::default() };
         let unreadable = CheckResponse::default();
         let exit = |shards: &[&CheckResponse], unchecked| {
             let failed = || Unchecked { shard: "s1".into(), reason: "no leader".into() };
             let unchecked = std::iter::repeat_with(failed).take(unchecked).collect();
-            Report { shards: shards.iter().copied().cloned().collect(), unchecked }.exit()
+            let shards = shards.iter().copied().cloned().collect();
+            Report { shards, unchecked, replicas_expected: 3 }.exit()
         };
         assert_eq!(exit(&[&equal], 0), Exit::Done);
         assert_eq!(exit(&[&equal], 1), Exit::Retry);
+        assert_eq!(exit(&[&equal, &of(2)], 0), Exit::Retry, "a replica is being rebuilt");
         assert_eq!(exit(&[&equal, &unreadable], 0), Exit::Retry);
         assert_eq!(exit(&[&unreadable, &differs], 1), Exit::Operator);
     }

@@ -5,6 +5,7 @@ use std::time::Duration;
 use anyhow::Result;
 use breccia_client::admin::Shard;
 use clap::Args;
+use indicatif::ProgressBar;
 use tokio::time::{Instant, sleep};
 
 use crate::client::{Server, ServerArgs};
@@ -15,6 +16,8 @@ use crate::progress;
 const POLL: Duration = Duration::from_millis(250);
 /// How long the leaders may take to move. A failed transfer is retried within this time.
 const PATIENCE: Duration = Duration::from_secs(45);
+/// How long the command waits before it says what it is waiting for.
+const EXPLAIN_AFTER: Duration = Duration::from_secs(3);
 
 /// Arguments of `step-down`.
 #[derive(Debug, Args)]
@@ -41,7 +44,8 @@ pub(crate) async fn run(args: StepDownArgs) -> Result<Exit> {
         "is stepping down; `breccia shards` shows the leaders"
     } else {
         let spinner = progress::spinner("moving leaders");
-        let moved = until_moved(&server, &response.node.clone().unwrap_or_default().id).await;
+        let moved =
+            until_moved(&server, &response.node.clone().unwrap_or_default().id, &spinner).await;
         spinner.finish_and_clear();
         moved?;
         "leads no shards until you run this command with --undo"
@@ -53,14 +57,17 @@ pub(crate) async fn run(args: StepDownArgs) -> Result<Exit> {
     Ok(Exit::Done)
 }
 
-async fn until_moved(server: &Server, node: &str) -> Result<(), Failure> {
-    let deadline = Instant::now() + PATIENCE;
+async fn until_moved(server: &Server, node: &str, spinner: &ProgressBar) -> Result<(), Failure> {
+    let began = Instant::now();
     loop {
         let shards = server.ask(server.shards()).await?.shards;
         let Some(obstacle) = obstacle(&shards, node) else { return Ok(()) };
-        if Instant::now() >= deadline {
+        if began.elapsed() >= PATIENCE {
             let message = format!("{obstacle}; see `breccia doctor`, or cancel with --undo");
             return Err(Failure::new(Exit::Operator, message));
+        }
+        if began.elapsed() >= EXPLAIN_AFTER {
+            progress::announce(spinner, obstacle);
         }
         sleep(POLL).await;
     }

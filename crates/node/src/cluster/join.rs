@@ -119,7 +119,8 @@ pub enum JoinError {
     /// Nodes must authenticate each other, but this member has lost its keys.
     #[error(
         "this node has lost the keys of its cluster ({path}); start it with --join TOKEN, which \
-         `breccia join-token` prints on another node"
+         `breccia join-token` prints on another node, or with --peers and --secret, which the \
+         restore of a secured cluster on several nodes requires"
     )]
     KeysLost {
         /// The path of the missing key file.

@@ -388,8 +388,6 @@ fn shard_findings(
     for replica in shard.replicas.iter().filter(|replica| damage_of(replica).is_none()) {
         let node = replica.node;
         if let Some(reason) = replica.trouble.as_ref().filter(|it| *it != HUNG) {
-            let severity =
-                if shard.leader.is_some() { Severity::Warning } else { Severity::Critical };
             let is_only = shard.replicas.len() == 1;
             let message = match is_only {
                 true => format!("is out of service: {reason}"),
@@ -412,8 +410,7 @@ fn shard_findings(
                      directory and --join"
                 }
             };
-            let severity = if is_only { Severity::Critical } else { severity };
-            find(severity, message, advice);
+            find(Severity::Critical, message, advice);
         }
         let behind = replica.behind_millis.map(Duration::from_millis).unwrap_or_default();
         if shard.leader.is_some()
@@ -524,6 +521,7 @@ mod tests {
         let findings =
             shard_findings(&overview(vec![node(1), node(2)]), &shard, &Probes::default());
         assert!(!findings.is_empty());
+        assert!(findings.iter().all(|of| of.severity == Severity::Critical));
         assert!(findings.iter().all(|of| !of.advice.contains("empty data directory")));
     }
 }

@@ -125,7 +125,13 @@ pub(super) fn damage_of(replica: &ReplicaOverview) -> Option<&str> {
 /// Reports the replicas of a shard that have a damaged file but are still in service.
 pub(super) fn damage_findings(overview: &ClusterOverview, shard: &ShardOverview) -> Vec<Finding> {
     let mut voters = shard.replicas.iter().filter(|replica| replica.votes);
+    let has_intact_copy = shard.replicas.iter().any(|it| it.role.is_some() && it.trouble.is_none());
     let (severity, advice) = match voters.any(|voter| damage_of(voter).is_none()) {
+        false if has_intact_copy => (
+            Severity::Critical,
+            "no voting replica is intact, so backups fail, but a replica without a vote may be; \
+             follow \"No replica is intact\" in docs/troubleshooting.md",
+        ),
         true => (
             Severity::Warning,
             "check that node's disk; the replica is rebuilt automatically as soon as all other \

@@ -15,6 +15,7 @@ use breccia_types::{NodeId, Timestamp};
 use crate::config::Storage;
 use crate::open::OpenError;
 use crate::storage::directory::{Directory, DirectoryError};
+use crate::storage::log_floor;
 use crate::storage::open_files::allow_many_files;
 
 /// How many times, and after what pause, a startup step is retried.
@@ -94,6 +95,7 @@ fn try_open(
             let log = RocksLog::open(&directory.log, &log_options)?;
             let open = || RocksEngine::open(&directory.database, &options, Arc::clone(rules));
             let engine = retry(open, StoreError::is_transient)?;
+            log_floor::check(&engine, &log)?;
             let is_full = |error: &DirectoryError| {
                 matches!(error, DirectoryError::Io { source, .. }
                     if matches!(source.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded))

@@ -19,7 +19,9 @@ use parking_lot::{Condvar, Mutex};
 
 use crate::health::{NodeHealth, RESTART};
 use crate::storage::local::LocalShard;
+use crate::storage::log_floor;
 use crate::storage::log_scrub::LogScrub;
+use crate::storage::purges::Purges;
 use crate::storage::replica::LocalMachines;
 use crate::storage::scrub;
 
@@ -149,9 +151,11 @@ impl Watch {
 
     fn compact(&self, stop: &Stop) {
         let (mut reclaimed, mut trim_from) = (Instant::now(), Instant::now());
+        let mut purges = Purges::default();
         while !stop.wait(DISK_INTERVAL) {
-            if self.health.is_disk_full() {
-                self.make_room();
+            match self.health.is_disk_full() {
+                true => self.make_room(),
+                false => purges.run(&self.shards.load_full()),
             }
             if Instant::now() >= trim_from && !self.trim(stop) {
                 trim_from = Instant::now() + RECLAIM_INTERVAL;
@@ -160,6 +164,11 @@ impl Watch {
                 self.reclaim(stop);
                 if let Err(error) = self.log.tidy() {
                     tracing::warn!(%error, "cannot reclaim the space of purged log entries");
+                }
+                if self.health.read_only().is_none()
+                    && let Err(error) = log_floor::raise(&*self.engine, &self.log)
+                {
+                    tracing::warn!(%error, "cannot record the end of the log");
                 }
                 reclaimed = Instant::now();
             }

@@ -10,6 +10,7 @@ use breccia_service::Services;
 use breccia_store::{Engine, Scratch, StoreError};
 
 use super::databases::Databases;
+use super::log_floor;
 use super::maintenance::{Maintenance, Watch};
 use super::replica::LocalMachines;
 use super::replicas::LocalReplicas;
@@ -132,6 +133,7 @@ impl Handle {
     pub(crate) fn close(&self) -> Result<(), StoreError> {
         self.maintenance.stop();
         self.log.close();
-        self.engine.flush()
+        self.engine.flush()?;
+        log_floor::raise(&*self.engine, &self.log)
     }
 }

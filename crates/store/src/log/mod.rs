@@ -133,6 +133,12 @@ pub trait LogStore: Send + Sync + 'static {
         false
     }
 
+    /// The number of the last change that is known to be synced. It never decreases, even after a
+    /// power failure. It is always 0 in a log that does not survive a restart.
+    fn synced_sequence(&self) -> u64 {
+        0
+    }
+
     /// Whether writes are being held back.
     fn write_stall(&self) -> WriteStall {
         WriteStall::default()

@@ -114,6 +114,7 @@ pub struct RocksLog {
     reserve: Reserve,
     /// The bytes written since the log was opened.
     written: AtomicU64,
+    synced_sequence: AtomicU64,
     write_buffer_bytes: u64,
     tidied: Mutex<TidyState>,
     _files: FileShare,
@@ -157,6 +158,8 @@ impl RocksLog {
         let tidied = TidyState { seen: 0, flushed: (0, Instant::now()) };
         let log = Self {
             _files: FileShare::new(DatabaseRole::Log, Arc::clone(&database)),
+            // `settle_logs` has synced everything that was replayed.
+            synced_sequence: AtomicU64::new(database.latest_sequence_number()),
             database,
             resumption: Resumption::default(),
             end,
@@ -198,8 +201,13 @@ impl RocksLog {
 
     fn sync_end(&self, end: &mut LogTail) -> Result<(), StoreError> {
         self.database.flush_wal(true).map_err(|error| log_error(&error, "syncing the log"))?;
-        end.next.synced = end.next.number - 1;
+        self.mark_synced(end);
         Ok(())
+    }
+
+    fn mark_synced(&self, end: &mut LogTail) {
+        end.next.synced = end.next.number - 1;
+        self.synced_sequence.store(self.database.latest_sequence_number(), Ordering::Relaxed);
     }
 
     fn property(&self, name: &str) -> u64 {
@@ -237,7 +245,7 @@ impl LogStore for RocksLog {
         end.next.number += 1;
         self.written.fetch_add(batch.size_in_bytes() as u64, Ordering::Relaxed);
         if durability == Durability::Synced {
-            end.next.synced = end.next.number - 1;
+            self.mark_synced(&mut end);
             return Ok(());
         }
         // Sync when a new write-ahead file starts, or the disk might persist it before the previous
@@ -311,6 +319,10 @@ impl LogStore for RocksLog {
 
     fn is_interrupted(&self) -> bool {
         self.resumption.is_due(&self.database)
+    }
+
+    fn synced_sequence(&self) -> u64 {
+        self.synced_sequence.load(Ordering::Relaxed)
     }
 
     fn write_stall(&self) -> WriteStall {

@@ -30,6 +30,18 @@ impl Cluster {
         Ok(())
     }
 
+    /// Overwrites the start of every data file of the meta shard on a node. Returns whether there is
+    /// such a file.
+    ///
+    /// # Errors
+    /// If the files cannot be read or written.
+    pub fn damage_meta(&self, number: usize) -> Result<bool> {
+        // A file contains the name of its column family, which has the shard's id.
+        let files = self.find(number, format!("s{}.g", u32::MAX).as_bytes())?;
+        files.iter().try_for_each(|(file, _)| file.write_all_at(b"damaged", 0))?;
+        Ok(!files.is_empty())
+    }
+
     fn find(&self, number: usize, bytes: &[u8]) -> Result<Vec<(File, u64)>> {
         let entries = fs::read_dir(self.node_at(number)?.data.join("db"))?;
         let paths = entries.flatten().map(|entry| entry.path());

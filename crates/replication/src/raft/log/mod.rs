@@ -181,6 +181,12 @@ impl SharedLog {
         self.shared.store.verify_files(on_read)
     }
 
+    /// Returns [`LogStore::synced_sequence`] of the log's database.
+    #[must_use]
+    pub fn synced_sequence(&self) -> u64 {
+        self.shared.store.synced_sequence()
+    }
+
     /// The former name of [`Self::disk_full`].
     #[doc(hidden)]
     #[must_use]
