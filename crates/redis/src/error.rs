@@ -83,6 +83,8 @@ pub(crate) enum ReplyError {
     TooManyCallKeys,
     #[error("ERR this build does not support functions")]
     FunctionsMissing,
+    #[error("ERR Function not found")]
+    FunctionNotFound,
     #[error(
         "ERR functions must be removed individually, for example with `breccia fn remove {name}`"
     )]

@@ -14,6 +14,7 @@ use crate::batch::{ListBuilder, Mode};
 use crate::encoder::Protocol;
 use crate::list_tests::{DATABASE, Shard, shown, single};
 use crate::reply::Reply;
+use crate::tracking::shard::deadlines_list;
 use crate::transfer::{export_command, import_command};
 
 fn pass(shard: &mut Shard, seconds: u64) {
@@ -137,4 +138,14 @@ fn a_payload_of_valkey_9_keeps_the_expiry_times() {
     assert_eq!(restore(&mut shard, "k", &BASE64_STANDARD.decode(PAYLOAD).unwrap()), "+OK");
     let times = shard.say("HPEXPIRETIME k FIELDS 3 plain first second");
     assert_eq!(times, "*3 :-1 :4000000000000 :4000000000777");
+}
+
+#[test]
+fn the_deadline_for_tracking_passes_over_fields_that_await_the_sweep() {
+    let mut shard = Shard::new();
+    shard.say("HSETEX h EX 1 FIELDS 1 early v");
+    shard.say("HSETEX h PXAT 1800000000000 FIELDS 1 late v");
+    pass(&mut shard, 5);
+    let reply = shard.apply(deadlines_list(DATABASE, DATABASE.slot().unwrap(), &["h".into()]));
+    assert_eq!(shown(&reply), "*2 $-1 *2 $1 h $16 1800000000000000");
 }

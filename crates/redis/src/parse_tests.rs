@@ -51,7 +51,11 @@ fn command(words: &Words) -> Parsed {
 fn parse(line: &str) -> Result<Read, String> {
     let words = Words::new(&line.split_whitespace().collect::<Vec<_>>());
     let mut encoder = Encoder::default();
-    Ok(match command(&words).map_err(|error| error.to_string())? {
+    let command = match command(&words).map_err(|error| error.to_string())? {
+        Command::ReadPart(key, show) => crate::command::read_whole(key, show),
+        command => command,
+    };
+    Ok(match command {
         Command::Write(write, shown) => Read::Write(write, shown),
         Command::WriteScattered(writes) => Read::WriteScattered(writes),
         Command::Read(key, show) => {

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! small   kind u8 | revision zigzag | 00 | count | (name | value)*
-//! large   kind u8 | revision zigzag | 01 | id varint | count | removed | low | high | state
+//! large   kind u8 | revision zigzag | 01 | id varint | count | removed | low | high | state [| inner]
 //! ```
 //!
 //! A small collection has its members in the head. A large one has a row for each member in another
@@ -116,6 +116,9 @@ pub struct Large {
     pub high: Bytes,
     /// Further state that depends on the kind.
     pub state: Bytes,
+    /// In a sorted set, the places next to `low` and `high` up to which there is no other member.
+    /// Each is empty if it is unknown, and they are stored only if one is known.
+    pub inner: [Bytes; 2],
 }
 
 impl Head {
@@ -141,12 +144,15 @@ impl Head {
                     to.put_bytes(&item.value);
                 });
             }
-            Body::Large(Large { id, count, removed, low, high, state }) => {
+            Body::Large(Large { id, count, removed, low, high, state, inner }) => {
                 to.put_u8(LARGE);
                 to.put_varint(*id);
                 to.put_count(*count);
                 to.put_count(*removed);
                 [low, high, state].into_iter().for_each(|field| to.put_bytes(field));
+                if inner.iter().any(|mark| !mark.is_empty()) {
+                    inner.iter().for_each(|mark| to.put_bytes(mark));
+                }
             }
         }
     }
@@ -173,6 +179,10 @@ impl Head {
                 low: from.take_bytes()?,
                 high: from.take_bytes()?,
                 state: from.take_bytes()?,
+                inner: match from.remaining() {
+                    0 => Default::default(),
+                    _ => [from.take_bytes()?, from.take_bytes()?],
+                },
             }),
             layout => return Err(from.unknown("layout of a collection", layout)),
         };

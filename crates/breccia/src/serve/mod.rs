@@ -4,12 +4,12 @@ mod admin_socket;
 pub(crate) mod config;
 pub(crate) mod dev;
 mod first_admin;
+mod listeners;
 pub(crate) mod logging;
 mod open;
 mod restore;
 pub(crate) mod sample;
 
-use std::fmt::Display;
 use std::io::{self, Write};
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -37,6 +37,7 @@ use crate::exit::{Exit, Failure};
 use crate::program::Program;
 use crate::serve::admin_socket::AdminSocket;
 use crate::serve::config::{Config, Settings};
+use crate::serve::listeners::{Listeners, cannot_listen};
 use crate::serve::restore::RestoreArgs;
 
 /// The time that front ends get beyond their own grace period before they are aborted.
@@ -155,31 +156,6 @@ impl Signals {
             _ = self.interrupt.recv() => {}
             _ = self.terminate.recv() => {}
         }
-    }
-}
-
-/// The sockets and the certificate for client connections.
-struct Listeners {
-    http: TcpListener,
-    resp: TcpListener,
-    resp_standalone: Option<TcpListener>,
-    tls: Option<Certificate>,
-}
-
-impl Listeners {
-    async fn bind(config: &Config) -> Result<Self> {
-        let bind = async |flag, address: SocketAddr| {
-            TcpListener::bind(address).await.map_err(|error| cannot_listen(flag, address, &error))
-        };
-        let resp = bind("--resp", config.resp).await?;
-        let resp_standalone = match config.resp_standalone {
-            Some(address) => Some(bind("--resp-standalone", address).await?),
-            None => None,
-        };
-        let http = bind("--http", config.http).await?;
-        let tls = config.tls.as_ref().map(|(certificate, key)| Certificate::read(certificate, key));
-        let unusable = |error| Failure::usage(format!("{:#}", anyhow::Error::from(error)));
-        Ok(Self { http, resp, resp_standalone, tls: tls.transpose().map_err(unusable)? })
     }
 }
 
@@ -491,16 +467,4 @@ fn warn_if_open(config: &Config, node: &Node) {
             );
         }
     }
-}
-
-pub(crate) fn cannot_listen(flag: &str, address: impl Display, error: &io::Error) -> Failure {
-    let reason = match error.kind() {
-        io::ErrorKind::AddrInUse => "the address is already in use".to_owned(),
-        io::ErrorKind::AddrNotAvailable => "this machine does not have this address".to_owned(),
-        _ => error.to_string(),
-    };
-    Failure::fix(format!(
-        "cannot listen on {address}: {reason}; choose another address with {flag} HOST:PORT (port \
-         0 means any free port)",
-    ))
 }

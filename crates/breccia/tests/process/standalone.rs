@@ -283,7 +283,8 @@ fn a_bitmap_in_pages_is_a_string_to_every_reader() {
             ("STRLEN huge", ":125000001"),
         ]);
         assert!(client.ask("GET huge").contains("GETRANGE"));
-        assert_eq!(node.run(&["get", table, "k"]).ok().trim_end_matches('\n'), value);
+        let sql = format!("select length(_value) from \"{table}\" where _key = 'k'");
+        assert!(node.run(&["sql", &sql]).ok().contains("100001"));
         let folder = tempfile::tempdir().expect("a folder");
         let file = folder.path().join("export.ndjson");
         std::fs::write(&file, node.run(&["export", table]).ok()).expect("writes");

@@ -18,7 +18,7 @@ pub(super) fn check(engine: &dyn Engine, log: &dyn LogStore) -> Result<(), Store
     }
     let detail = format!(
         "it ends at change {found}, but had reached {floor}, so a file log/*.log was deleted, \
-         truncated or replaced; if you still have that file, put it back"
+         truncated or replaced"
     );
     Err(StoreError::CorruptLog { detail })
 }

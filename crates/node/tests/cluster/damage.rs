@@ -98,26 +98,18 @@ async fn a_node_whose_log_is_gone_or_incomplete_is_refused_and_its_files_are_lef
 }
 
 #[tokio::test]
-async fn a_node_whose_write_ahead_file_was_emptied_or_deleted_starts_only_when_it_is_back() {
-    let (data, node) = alone().await;
-    write_rows(&node).await;
-    node.shutdown().await;
-    drop(node);
-    let file = longest(&data.path().join("log"), "log");
-    let content = std::fs::read(&file).expect("reads");
-    let refusal = || async {
-        let error = Node::open(single(data.path())).await.err().expect("votes would be lost");
-        assert!(error.to_string().contains("deleted, truncated or replaced"), "{error}");
-    };
-    std::fs::write(&file, "").expect("empties");
-    refusal().await;
-    std::fs::remove_file(&file).ok();
-    refusal().await;
-
-    std::fs::write(&file, content).expect("puts it back");
-    let node = Node::open(single(data.path())).await.expect("opens");
-    let table = node.table("t").await.expect("the table");
-    assert_eq!(node.count(&table).await, Ok(u64::from(ROWS)));
+async fn a_node_whose_write_ahead_file_was_emptied_or_deleted_does_not_start() {
+    for lose in [|file| std::fs::write(file, ""), |file: PathBuf| std::fs::remove_file(file)] {
+        let (data, node) = alone().await;
+        write_rows(&node).await;
+        node.shutdown().await;
+        drop(node);
+        lose(longest(&data.path().join("log"), "log")).expect("loses the file");
+        for _ in 0..2 {
+            let error = Node::open(single(data.path())).await.err().expect("votes would be lost");
+            assert!(error.to_string().contains("deleted, truncated or replaced"), "{error}");
+        }
+    }
 }
 
 /// The longest file with this extension.

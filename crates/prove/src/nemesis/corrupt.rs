@@ -25,12 +25,15 @@ pub(super) async fn damage(
     fault: &Lasting,
     patience: Patience,
 ) -> Result<()> {
-    match fault.step.form.is_multiple_of(3) {
+    let is_meta = fault.step.form.is_multiple_of(3);
+    match is_meta {
         true => damage_meta(cluster, fault).await?,
         false => damage_row(cluster, fault, patience).await?,
     }
     cluster.start_node(fault.other)?;
-    cluster.until_ready(fault.other, patience.ready).await
+    cluster.until_ready(fault.other, patience.ready).await?;
+    // A node cannot start from a damaged replica of the meta shard, and the caller may restart it.
+    if is_meta { until_rebuilt(cluster, fault, patience).await } else { Ok(()) }
 }
 
 async fn damage_meta(cluster: &mut Cluster, fault: &Lasting) -> Result<()> {

@@ -28,6 +28,16 @@ pub(crate) fn earliest(head: &Head) -> Option<Timestamp> {
     }
 }
 
+/// The earliest expiry time of the fields of a collection that is still in the future.
+pub(crate) fn next(rows: &Rows<'_, '_>, head: &Head) -> Outcome<Option<Timestamp>> {
+    match (&head.body, earliest(head)) {
+        (Body::Large(large), earliest) if rows.has_passed(earliest) => {
+            first_time(rows, &Large { low: encode(Some(rows.now().next())), ..large.clone() })
+        }
+        (_, earliest) => Ok(earliest),
+    }
+}
+
 fn time_of(encoded: &[u8]) -> Option<Timestamp> {
     encoded.first_chunk().map(|micros| Timestamp::from_micros(i64::from_be_bytes(*micros)))
 }
@@ -173,7 +183,7 @@ impl Collection {
     }
 }
 
-/// The earliest time in the rows, none of which is before the time in the head.
+/// The earliest time in the rows that is not before the time in `large`.
 fn first_time(rows: &Rows<'_, '_>, large: &Large) -> Outcome<Option<Timestamp>> {
     let (place, mut first) = (rows.place(large), None);
     let mut bounds = place.prefixed(Section::ExpiryOrder, &[]);

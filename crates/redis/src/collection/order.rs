@@ -3,9 +3,14 @@
 //! A member's *order key* is its encoded score followed by its name. In a large set it is the
 //! suffix of a row, whose value is the whole name if the key has only part of it. The head holds
 //! the start of the first and of the last order key, so that reads skip removed rows at both ends.
+//! When a new member becomes an end, the head also keeps the previous end. Removing that member
+//! again, as priority queues and top lists do, then skips the removed rows between the two.
+
+use std::cmp::Ordering;
 
 use breccia_store::Bounds;
 use breccia_store::collection::{Body, Item, Large, encode_score, malformed};
+use breccia_types::Level;
 use breccia_types::kv::Direction;
 use bytes::Bytes;
 
@@ -183,11 +188,19 @@ pub(super) fn add(
     let key = order_key(score, name);
     let raw = rows.place(large).key(Section::Order, &[&key]);
     rows.put_member_row(raw, if is_long(name) { name } else { &[] })?;
-    if large.low.is_empty() || mark(&key) < large.low.as_ref() {
-        large.low = Bytes::copy_from_slice(mark(&key));
-    }
-    if mark(&key) > large.high.as_ref() {
-        large.high = Bytes::copy_from_slice(mark(&key));
+    // A mark that is cut short may belong to several members, so it cannot be passed over.
+    let keeps_previous = rows.scope.level >= Level::REDIS_FUNCTIONS && key.len() < MARK_BYTES_MAX;
+    let Large { low, high, inner: [above_low, below_high], .. } = large;
+    for (end, inner, outward) in
+        [(low, above_low, Ordering::Less), (high, below_high, Ordering::Greater)]
+    {
+        let is_beyond = |other: &Bytes| mark(&key).cmp(other) == outward;
+        if end.is_empty() || is_beyond(end) {
+            let previous = std::mem::replace(end, Bytes::copy_from_slice(mark(&key)));
+            *inner = if keeps_previous { previous } else { Bytes::new() };
+        } else if !inner.is_empty() && is_beyond(inner) {
+            *inner = Bytes::copy_from_slice(mark(&key));
+        }
     }
     ranks::update(rows, large, &[key], ranks::Change::Added)
 }
@@ -217,6 +230,12 @@ fn tighten(rows: &Rows<'_, '_>, large: &mut Large, removed: &[Vec<u8>]) -> Outco
     let was_last = removed.last().is_some_and(|key| mark(key) == large.high);
     for (is_moved, direction) in [(was_first, Direction::Forward), (was_last, Direction::Reverse)] {
         if is_moved && large.count > 0 {
+            let Large { low, high, inner: [above_low, below_high], .. } = &mut *large;
+            let (end, inner) =
+                if direction == Direction::Forward { (low, above_low) } else { (high, below_high) };
+            if !inner.is_empty() {
+                *end = std::mem::take(inner);
+            }
             let within = bounds(rows, large, &Span::all());
             let end =
                 if direction == Direction::Forward { &mut large.low } else { &mut large.high };

@@ -14,15 +14,21 @@ local function __register(...)
     if callback == nil then error('redis.register_function must get a callback argument', 0) end
   elseif count ~= 2 then
     error('wrong number of arguments to redis.register_function', 0)
+  elseif type(name) ~= 'string' then
+    error('first argument to redis.register_function must be a string', 0)
+  elseif type(callback) ~= 'function' then
+    error('second argument to redis.register_function must be a function', 0)
   end
   local function check(value, wanted, what)
     if value ~= nil and type(value) ~= wanted then
       error(what .. ' argument given to redis.register_function must be a ' .. wanted, 0)
     end
   end
-  check(name or false, 'string', 'function_name')
-  check(callback or false, 'function', 'callback')
-  check(flags, 'table', 'flags')
+  check(name, 'string', 'function_name')
+  check(callback, 'function', 'callback')
+  if flags ~= nil and type(flags) ~= 'table' then
+    error('flags argument to redis.register_function must be a table representing function flags', 0)
+  end
   check(description, 'string', 'description')
   if __names[name:lower()] then error('Function already exists in the library', 0) end
   __names[name:lower()] = true
@@ -30,7 +36,7 @@ local function __register(...)
 end
 local __api = redis
 local redis = setmetatable({register_function = __register}, {__index = function(_, name)
-  if name == 'log' or name == 'setresp' or name:find('^LOG_') or name:find('^REDIS_VERSION') then
+  if name == 'log' or name:find('^LOG_') or name:find('^REDIS_VERSION') then
     return __api[name]
   end
   error("attempted to access nonexistent global variable '" .. name .. "'", 0)

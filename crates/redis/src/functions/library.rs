@@ -13,11 +13,13 @@ use crate::reply::Reply;
 /// Defines the `redis` that a library sees while it is loaded.
 const DESCRIBING: &str = include_str!("describe.lua");
 /// Defines the `redis` that a library sees when one of its functions is called.
-const CALLING: &str = "local __found = {} \
+const CALLING: &str = "local __found, __api = {}, redis \
     local redis = setmetatable({register_function = function(name, callback) \
       if type(name) == 'table' then name, callback = name.function_name, name.callback end \
       __found[name] = callback \
-    end}, {__index = redis})";
+    end}, {__index = __api})";
+/// Calls the function with the `redis` of scripts, which is read-only and registers nothing.
+const CALL: &str = "redis, server = __api, __api return __found[table.remove(ARGV)](KEYS, ARGV)";
 const FLAGS: [&str; 5] =
     ["no-writes", "allow-oom", "allow-stale", "no-cluster", "allow-cross-slot-keys"];
 /// Every call runs the library's top-level code again, so that code gets only part of the fuel.
@@ -25,7 +27,7 @@ const LOADING_FUEL: u64 = FUEL_MAX / 4;
 
 /// The script that calls the function whose name is its last argument.
 pub(crate) fn calling_script(library: &Library) -> String {
-    script(CALLING, &library.source, "return __found[table.remove(ARGV)](KEYS, ARGV)")
+    script(CALLING, &library.source, CALL)
 }
 
 fn script(prologue: &str, source: &str, epilogue: &str) -> String {

@@ -8,7 +8,7 @@ pub(crate) mod library;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use breccia_types::redis::{Libraries, Library, LuaFunction};
+use breccia_types::redis::{Database, Libraries, Library, LuaFunction};
 use breccia_types::{Function, FunctionKind, Level, RequestError, Right};
 use bytes::Bytes;
 
@@ -111,6 +111,7 @@ fn restore(arguments: Arguments<'_>, _: &dyn Now) -> Parsed {
     {
         (3, _) => Policy::Append,
         (4, Some((_, policy))) => policy,
+        (5.., _) => return Err(too_many_arguments("restore")),
         _ => {
             let text =
                 "ERR Wrong restore policy given, value should be either FLUSH, APPEND or REPLACE.";
@@ -125,21 +126,34 @@ fn flush(arguments: Arguments<'_>, _: &dyn Now) -> Parsed {
     match arguments.len() {
         2 => command(FunctionCommand::Flush),
         3 if arguments.is(2, "SYNC") || arguments.is(2, "ASYNC") => command(FunctionCommand::Flush),
-        _ => Err(ReplyError::FunctionFlush),
+        3 => Err(ReplyError::FunctionFlush),
+        _ => Err(too_many_arguments("flush")),
     }
+}
+
+fn too_many_arguments(subcommand: &str) -> ReplyError {
+    ReplyError::Message(format!(
+        "ERR unknown subcommand or wrong number of arguments for '{subcommand}'. Try FUNCTION HELP."
+    ))
 }
 
 /// `FUNCTION LIST [LIBRARYNAME pattern] [WITHCODE]`
 fn list(arguments: Arguments<'_>, _: &dyn Now) -> Parsed {
     let (mut pattern, mut with_code, mut at) = (None, false, 2);
     while at < arguments.len() {
-        if arguments.is(at, "LIBRARYNAME") && at + 1 < arguments.len() {
+        if arguments.is(at, "LIBRARYNAME") && pattern.is_none() {
             at += 1;
-            pattern = Some(arguments.bytes(at));
-        } else if arguments.is(at, "WITHCODE") {
+            if at == arguments.len() {
+                return Err(ReplyError::Text("ERR library name argument was not given"));
+            }
+            pattern = Some(arguments.get(at).to_ascii_lowercase().into());
+        } else if arguments.is(at, "WITHCODE") && !with_code {
             with_code = true;
         } else {
-            return Err(ReplyError::Syntax);
+            return Err(ReplyError::Message(format!(
+                "ERR Unknown argument {}",
+                shown(arguments.get(at))
+            )));
         }
         at += 1;
     }
@@ -162,7 +176,15 @@ pub(crate) async fn execute(
             names.iter().for_each(|name| reply.bulk(name.as_bytes()));
         }
         FunctionCommand::Restore(payload, policy) => {
-            store(node, rdb::libraries::restore(&payload, LIBRARIES_MAX)?, policy).await?;
+            let stored =
+                store(node, rdb::libraries::restore(&payload, LIBRARIES_MAX)?, policy).await;
+            // Redis quotes the name of an existing library only in the error of LOAD.
+            stored.map_err(|error| match error {
+                ReplyError::Message(text) if text.starts_with("ERR Library '") => {
+                    ReplyError::Message(text.replace('\'', ""))
+                }
+                error => error,
+            })?;
             reply.ok();
         }
         FunctionCommand::Delete(name) => {
@@ -179,10 +201,13 @@ pub(crate) async fn execute(
         },
         FunctionCommand::List { pattern, with_code } => {
             if with_code && !present.all.is_empty() {
-                node.check(Some(Right::Manage))?;
+                check_manages(node)?;
             }
-            let matches =
-                |name: &str| pattern.as_ref().is_none_or(|it| glob::matches(it, name.as_bytes()));
+            let matches = |name: &str| {
+                pattern
+                    .as_ref()
+                    .is_none_or(|it| glob::matches(it, name.to_ascii_lowercase().as_bytes()))
+            };
             let libraries: Vec<_> = present.all.iter().filter(|it| matches(&it.name)).collect();
             deployed.retain(|function| matches(&function.name));
             reply.array(libraries.len() + deployed.len());
@@ -192,12 +217,18 @@ pub(crate) async fn execute(
             deployed.iter().for_each(|function| encode_deployed(reply, function));
         }
         FunctionCommand::Dump => {
-            node.check(Some(Right::Manage))?;
+            check_manages(node)?;
             reply.bulk(&rdb::libraries::dump(sources()));
         }
         FunctionCommand::Statistics => encode_statistics(reply, &present),
     }
     Ok(())
+}
+
+/// Rejects a client that may not change the libraries or see their sources.
+fn check_manages(node: &dyn Backend) -> Result<(), ReplyError> {
+    let databases = node.databases().ok_or(ReplyError::FunctionsMissing)?;
+    Ok(databases.check_key(Right::Manage, Database::SPREAD, None)?)
 }
 
 /// Loads and stores libraries, all or none, and returns their names.
@@ -206,7 +237,7 @@ async fn store(
     sources: Vec<Bytes>,
     policy: Policy,
 ) -> Result<Vec<String>, ReplyError> {
-    node.check(Some(Right::Manage))?;
+    check_manages(node)?;
     let loading =
         move || sources.iter().map(|source| library::load(source)).collect::<Result<Vec<_>, _>>();
     let new = tokio::task::spawn_blocking(loading).await.map_err(RequestError::internal)??;

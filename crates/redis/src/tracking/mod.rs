@@ -142,8 +142,8 @@ impl Options {
             Some((shorter, longer)) => Err(ReplyError::Message(format!(
                 "ERR Prefix '{}' overlaps with another provided prefix '{}'. Prefixes for a single \
                  client must not overlap.",
-                shown(longer),
                 shown(shorter),
+                shown(longer),
             ))),
             None => Ok(self),
         }

@@ -143,15 +143,14 @@ fn scan_deadlines(
     Ok(())
 }
 
-/// The next time at which a row changes without a write. A field that has already expired counts
-/// for nothing, because the sweep soon removes it with a write.
+/// The next time at which a row changes without a write.
 fn deadline(rows: &Rows<'_, '_>, stored: &[u8]) -> Outcome<Option<Timestamp>> {
     let head = row::decode_head(stored)?;
     let of_fields = match stored.get(head.bytes..).filter(|_| row::is_collection(stored)) {
-        Some(encoded) => field_expiry::earliest(&Head::decode(Bytes::copy_from_slice(encoded))?),
+        Some(encoded) => field_expiry::next(rows, &Head::decode(Bytes::copy_from_slice(encoded))?)?,
         None => None,
     };
-    let times = head.expires_at.into_iter().chain(of_fields).filter(|at| *at > rows.now());
+    let times = head.expires_at.into_iter().chain(of_fields);
     Ok(times.min().filter(|_| !head.is_expired(rows.now())))
 }
 

@@ -525,11 +525,7 @@ async fn functions_are_called_in_their_place_among_other_commands() -> Result<()
             "-ERR \"visits\" is a write function, but this request requires a read function\r\n",
         ),
         ("FCALL lookup 1 none\r\n", "-ERR function \"lookup\": there is no such row\r\n"),
-        (
-            "FCALL nothing 1 k\r\n",
-            "-ERR function \"nothing\" does not exist; list the functions with \
-             `breccia fn list`\r\n",
-        ),
+        ("FCALL nothing 1 k\r\n", "-ERR Function not found\r\n"),
         ("FCALL visits 2 k\r\n", "-ERR Number of keys can't be greater than number of args\r\n"),
         ("FCALL visits -1 k\r\n", "-ERR Number of keys can't be negative\r\n"),
         ("FCALL visits one k\r\n", "-ERR Bad number of keys provided\r\n"),
@@ -549,7 +545,7 @@ async fn functions_are_called_in_their_place_among_other_commands() -> Result<()
              $25\r\nwrite function, version 1\r\n$5\r\nflags\r\n*0\r\n",
         ),
         ("FUNCTION LIST LIBRARYNAME x* WITHCODE\r\n", "*0\r\n"),
-        ("FUNCTION LIST LIBRARYNAME\r\n", "-ERR syntax error\r\n"),
+        ("FUNCTION LIST LIBRARYNAME\r\n", "-ERR library name argument was not given\r\n"),
         (
             "FUNCTION FLUSH\r\n",
             "-ERR functions must be removed individually, for example with \

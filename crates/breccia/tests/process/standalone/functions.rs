@@ -25,7 +25,11 @@ fn a_library_is_called_through_any_node_and_in_transactions() {
             ("EXEC", ":7 7"),
         ]);
         assert!(client.ask("FCALL_RO restock 1 pens 1").contains("write flag"));
-        assert!(client.ask("FCALL cheat 1 pens").contains("read-only scripts"));
+        let error = client.ask("FCALL cheat 1 pens");
+        assert!(
+            error.ends_with("read-only scripts. script: cheat, on @user_function:6."),
+            "{error}"
+        );
     }
     assert!(other.ask("FUNCTION LIST WITHCODE").ends_with(SHOP));
     other.expect(&[("FUNCTION DELETE shop", "+OK")]);

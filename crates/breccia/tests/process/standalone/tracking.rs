@@ -61,6 +61,10 @@ fn only_the_command_after_caching_yes_is_tracked() {
     client.expect(&[("GET a", "(nil)"), ("CLIENT CACHING YES", "+OK"), ("MGET b", "(nil)")]);
     client.expect(&[("GET c", "(nil)"), ("MSET a 1 b 1 c 1", "+OK"), ("PING", "invalidate b")]);
     assert_eq!(client.receive(), "+PONG");
+    client.expect(&[
+        ("MULTI", "+OK"),
+        ("CLIENT CACHING YES", "-ERR Command not allowed inside a transaction"),
+    ]);
 }
 
 #[test]

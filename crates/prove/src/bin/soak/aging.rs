@@ -19,6 +19,9 @@ const REPEATS: u64 = 20;
 /// The numbers of measured members begin here, above those of all others.
 const MEASURED_FROM: u64 = 1 << 32;
 
+const NEW: &str = "new";
+const USED: &str = "used";
+
 /// The amount of work for each workload.
 #[derive(Clone, Copy)]
 pub(crate) struct Effort {
@@ -28,7 +31,7 @@ pub(crate) struct Effort {
     pub(crate) measuring: Duration,
 }
 
-/// A collection of constant size, or a bitmap. Each function returns commands.
+/// A collection of constant size, or a bitmap. Each function returns commands on the key `$key`.
 struct Workload {
     name: &'static str,
     create: fn() -> Vec<String>,
@@ -41,75 +44,77 @@ struct Workload {
 const WORKLOADS: [Workload; 7] = [
     Workload {
         name: "priority queue",
-        create: || vec![with("ZADD queue", 0..5_000, |n| format!("{} far{n}", 3e12 + n as f64))],
+        create: || vec![with("ZADD $key", 0..5_000, |n| format!("{} far{n}", 3e12 + n as f64))],
         age: |numbers| {
-            let add = with("ZADD queue", numbers, |n| format!("{} m{n}", 2e12 + n as f64));
-            vec![add, format!("ZPOPMIN queue {BATCH}")]
+            let add = with("ZADD $key", numbers, |n| format!("{} m{n}", 2e12 + n as f64));
+            vec![add, format!("ZPOPMIN $key {BATCH}")]
         },
-        measured: |n| vec![format!("ZADD queue 1e12 m{n}"), "ZPOPMIN queue".to_owned()],
+        measured: |n| vec![format!("ZADD $key 1e12 m{n}"), "ZPOPMIN $key".to_owned()],
     },
     Workload {
         name: "best scores",
-        create: || vec![with("ZADD best", 0..5_000, |n| format!("{} first{n}", scattered(n)))],
+        create: || vec![with("ZADD $key", 0..5_000, |n| format!("{} first{n}", scattered(n)))],
         age: |numbers| {
-            let add = with("ZADD best", numbers, |n| format!("{} m{n}", scattered(n + 5_000)));
-            vec![add, "ZREMRANGEBYRANK best 0 -5001".to_owned()]
+            let add = with("ZADD $key", numbers, |n| format!("{} m{n}", scattered(n + 5_000)));
+            vec![add, "ZREMRANGEBYRANK $key 0 -5001".to_owned()]
         },
         measured: |n| {
             vec![
-                format!("ZADD best {} m{n}", scattered(n)),
-                "ZREMRANGEBYRANK best 0 -5001".to_owned(),
+                format!("ZADD $key {} m{n}", scattered(n)),
+                "ZREMRANGEBYRANK $key 0 -5001".to_owned(),
             ]
         },
     },
     Workload {
         name: "hash",
-        create: || vec![with("HSET hash", 0..3_000, |n| format!("first{n} v"))],
+        create: || vec![with("HSET $key", 0..3_000, |n| format!("first{n} v"))],
         age: |numbers| {
-            let add = with("HSET hash", numbers.clone(), |n| format!("m{n} v"));
-            vec![add, with("HDEL hash", numbers, |n| format!("m{n}"))]
+            let add = with("HSET $key", numbers.clone(), |n| format!("m{n} v"));
+            vec![add, with("HDEL $key", numbers, |n| format!("m{n}"))]
         },
-        measured: |_| vec!["HKEYS hash".to_owned()],
+        measured: |_| vec!["HKEYS $key".to_owned()],
     },
     Workload {
         name: "set",
-        create: || vec![with("SADD set", 0..5_000, |n| format!("first{n}"))],
+        create: || vec![with("SADD $key", 0..5_000, |n| format!("first{n}"))],
         age: |numbers| {
-            ["SADD set", "SREM set"].map(|it| with(it, numbers.clone(), |n| format!("m{n}"))).into()
+            ["SADD $key", "SREM $key"]
+                .map(|it| with(it, numbers.clone(), |n| format!("m{n}")))
+                .into()
         },
         measured: |n| {
-            vec!["SPOP set 100".to_owned(), with("SADD set", 0..100, |at| format!("m{n}-{at}"))]
+            vec!["SPOP $key 100".to_owned(), with("SADD $key", 0..100, |at| format!("m{n}-{at}"))]
         },
     },
     Workload {
         name: "pending entries",
         create: || {
-            ["XADD jobs 0-1 f v", "XGROUP CREATE jobs g 0", "XREADGROUP GROUP g c STREAMS jobs >"]
+            ["XADD $key 0-1 f v", "XGROUP CREATE $key g 0", "XREADGROUP GROUP g c STREAMS $key >"]
                 .map(str::to_owned)
                 .into()
         },
         age: |numbers| {
             let mut commands: Vec<_> =
-                numbers.clone().map(|n| format!("XADD jobs 1-{n} f v")).collect();
-            commands.push("XREADGROUP GROUP g c STREAMS jobs >".to_owned());
-            commands.push(with("XACK jobs g", numbers, |n| format!("1-{n}")));
+                numbers.clone().map(|n| format!("XADD $key 1-{n} f v")).collect();
+            commands.push("XREADGROUP GROUP g c STREAMS $key >".to_owned());
+            commands.push(with("XACK $key g", numbers, |n| format!("1-{n}")));
             commands
         },
         measured: |_| {
-            ["XPENDING jobs g", "XAUTOCLAIM jobs g other 1000000000 0"].map(str::to_owned).into()
+            ["XPENDING $key g", "XAUTOCLAIM $key g other 1000000000 0"].map(str::to_owned).into()
         },
     },
     Workload {
         name: "SETBIT",
-        create: || vec!["SETBIT written 9999 1".to_owned()],
-        age: |numbers| fill("written", numbers),
-        measured: |n| vec![format!("SETBIT written {} {}", scattered(n) % 10_000, n % 2)],
+        create: || vec!["SETBIT $key 9999 1".to_owned()],
+        age: fill,
+        measured: |n| vec![format!("SETBIT $key {} {}", scattered(n) % 10_000, n % 2)],
     },
     Workload {
         name: "GETBIT",
-        create: || vec!["SETBIT read 9999 1".to_owned()],
-        age: |numbers| fill("read", numbers),
-        measured: |n| vec![format!("GETBIT read {}", scattered(n) % 10_000)],
+        create: || vec!["SETBIT $key 9999 1".to_owned()],
+        age: fill,
+        measured: |n| vec![format!("GETBIT $key {}", scattered(n) % 10_000)],
     },
 ];
 
@@ -118,8 +123,8 @@ fn with(command: &str, numbers: Range<u64>, words: impl Fn(u64) -> String) -> St
 }
 
 /// Sets every hundredth bit, so that a million numbers make a bitmap of 100 million bits.
-fn fill(key: &str, numbers: Range<u64>) -> Vec<String> {
-    vec![with(&format!("BITFIELD {key}"), numbers, |n| format!("SET u1 {} 1", 100 * n + 99))]
+fn fill(numbers: Range<u64>) -> Vec<String> {
+    vec![with("BITFIELD $key", numbers, |n| format!("SET u1 {} 1", 100 * n + 99))]
 }
 
 /// A number that looks random, and that a score holds exactly.
@@ -130,52 +135,52 @@ const fn scattered(number: u64) -> u64 {
 /// Runs the workloads, and returns a description of each one that has slowed down too much.
 pub(crate) async fn check(cluster: &Cluster, effort: Effort) -> Result<Vec<String>> {
     let mut connection = Connection::open(&cluster.node(0)?.resp).await?;
-    run(&mut connection, &["SELECT 1".to_owned()]).await?;
-    let (mut problems, mut next) = (Vec::new(), MEASURED_FROM);
+    run(&mut connection, "", &["SELECT 1".to_owned()]).await?;
+    let mut problems = Vec::new();
     for workload in WORKLOADS {
-        run(&mut connection, &(workload.create)()).await?;
-        let first = measure(&mut connection, &workload, &mut next, effort.measuring / 4).await?;
+        run(&mut connection, USED, &(workload.create)()).await?;
         for batch in 0..effort.members / BATCH {
-            run(&mut connection, &(workload.age)(batch * BATCH..(batch + 1) * BATCH)).await?;
+            run(&mut connection, USED, &(workload.age)(batch * BATCH..(batch + 1) * BATCH)).await?;
         }
-        let last = measure(&mut connection, &workload, &mut next, effort.measuring).await?;
-        let (name, ratio) = (workload.name, last.div_duration_f64(first));
+        run(&mut connection, NEW, &(workload.create)()).await?;
+        let [new, used] = measure(&mut connection, &workload, effort.measuring).await?;
+        let (name, ratio) = (workload.name, used.div_duration_f64(new));
         let result =
-            format!("{name} took {first:.1?} at first, and then {last:.1?} ({ratio:.2} times)");
+            format!("{name} takes {new:.1?} when new, and {used:.1?} when used ({ratio:.2} times)");
         println!("aging: {result}");
         problems.extend((ratio > SLOWDOWN_MAX).then_some(result));
+        run(&mut connection, "", &["FLUSHDB".to_owned()]).await?;
     }
-    run(&mut connection, &["FLUSHDB".to_owned()]).await?;
     Ok(problems)
 }
 
-/// Repeats a workload for a time, and returns how long it took during the median moment.
+/// Returns the median times of a workload on the new and on the used key. They alternate, so that
+/// other load on the machine affects both alike.
 async fn measure(
     connection: &mut Connection,
     workload: &Workload,
-    next: &mut u64,
     duration: Duration,
-) -> Result<Duration> {
-    let (began, mut times) = (Instant::now(), Vec::new());
-    while times.is_empty() || began.elapsed() < duration {
-        let commands: Vec<_> = (*next..*next + REPEATS).flat_map(workload.measured).collect();
-        *next += REPEATS;
-        let sent = Instant::now();
-        run(connection, &commands).await?;
-        times.push(sent.elapsed());
+) -> Result<[Duration; 2]> {
+    let (began, mut next, mut times) = (Instant::now(), MEASURED_FROM, [Vec::new(), Vec::new()]);
+    while next == MEASURED_FROM || began.elapsed() < duration {
+        let commands: Vec<_> = (next..next + REPEATS).flat_map(workload.measured).collect();
+        next += REPEATS;
+        for (key, times) in [NEW, USED].into_iter().zip(&mut times) {
+            let sent = Instant::now();
+            run(connection, key, &commands).await?;
+            times.push(sent.elapsed() / u32::try_from(REPEATS)?);
+        }
     }
-    // A median over the pipelines would underrate a long period of slow ones.
-    times.sort_unstable();
-    let mut rest = times.iter().sum::<Duration>() / 2;
-    let median = times.into_iter().find(|time| {
-        rest = rest.saturating_sub(*time);
-        rest.is_zero()
-    });
-    Ok(median.unwrap_or_default() / u32::try_from(REPEATS)?)
+    Ok(times.map(|mut times| {
+        times.sort_unstable();
+        times.get(times.len() / 2).copied().unwrap_or_default()
+    }))
 }
 
-async fn run(connection: &mut Connection, commands: &[String]) -> Result<()> {
-    commands.iter().for_each(|command| connection.add(&command.split(' ').collect::<Vec<_>>()));
+async fn run(connection: &mut Connection, key: &str, commands: &[String]) -> Result<()> {
+    for command in commands {
+        connection.add(&command.replacen("$key", key, 1).split(' ').collect::<Vec<_>>());
+    }
     connection.send().await?;
     for command in commands {
         if let Some(error) =

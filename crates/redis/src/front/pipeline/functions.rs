@@ -1,6 +1,7 @@
 //! FCALL, which calls a function of a Lua library or a WebAssembly function.
 
 use breccia_lua::Digest;
+use breccia_types::RequestError;
 use bytes::Bytes;
 
 use super::Pipeline;
@@ -9,6 +10,7 @@ use crate::arguments::Words;
 use crate::batch::Mode;
 use crate::encoder::Encoder;
 use crate::front::Call;
+use crate::front::read::in_time;
 use crate::functions::library::calling_script;
 use crate::scripts::NO_SCRIPT;
 use crate::table::Spec;
@@ -50,19 +52,38 @@ impl Pipeline {
             // The search for an unknown name also updates the libraries.
             script = called.as_ref().err().and_then(|_| self.script_for(&call));
             if script.is_none() {
+                // Clients that load their libraries on demand look for Redis's text.
+                let called = called.map_err(|error| match error {
+                    ReplyError::Request(RequestError::UnknownFunction { .. }) => {
+                        ReplyError::FunctionNotFound
+                    }
+                    error => error,
+                });
                 return self.reply(called.map(|()| encoder.bytes().as_ref()));
             }
         }
         let ran = match script {
-            Some(Ok(script)) => self.run_script(&script).await,
+            Some(Ok(script)) => self.run_script(&script).await.map(|ran| name_function(ran, &call)),
             Some(Err(error)) => Err(error),
             None => return,
         };
         self.reply_with(ran);
     }
 
+    /// Like [`Pipeline::script_for`], but also finds a function that was just loaded elsewhere.
+    pub(super) async fn current_script_for(
+        &mut self,
+        call: &Call,
+    ) -> Option<Result<ScriptCall, ReplyError>> {
+        if let known @ Some(_) = self.script_for(call) {
+            return known;
+        }
+        in_time(self.front.node.functions()).await.ok()?;
+        self.script_for(call)
+    }
+
     /// Translates a call, if this node knows a Lua function of that name.
-    pub(super) fn script_for(&self, call: &Call) -> Option<Result<ScriptCall, ReplyError>> {
+    fn script_for(&self, call: &Call) -> Option<Result<ScriptCall, ReplyError>> {
         let libraries = self.front.node.databases()?.libraries();
         let (library, function) = libraries.function(&call.function)?;
         let is_read = function.flags.iter().any(|flag| flag == "no-writes");
@@ -92,4 +113,18 @@ impl Pipeline {
         let list = self.list_of(Mode::Single, spec, words.arguments(), slot);
         self.run_list(list, spec.is_read()).await
     }
+}
+
+/// Makes an error name the function instead of the script that called it.
+fn name_function(mut ran: Ran, call: &Call) -> Ran {
+    const DIGEST_CHARS: usize = 40;
+    let error = str::from_utf8(&ran.reply).ok().filter(|reply| reply.starts_with('-'));
+    if let Some((message, rest)) = error.and_then(|error| error.rsplit_once(" script: "))
+        && let Some(place) =
+            rest.get(DIGEST_CHARS..).filter(|it| it.starts_with(", on @user_script"))
+    {
+        let text = format!("{message} script: {}{place}", call.function);
+        ran.reply = text.replace("user_script", "user_function").into();
+    }
+    ran
 }

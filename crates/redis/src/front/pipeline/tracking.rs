@@ -66,9 +66,19 @@ impl Pipeline {
             (TrackingCommand::Off, _) => self.stop_tracking(),
             (TrackingCommand::Caching(is_on), tracker) => {
                 let needed = if *is_on { Mode::OptIn } else { Mode::OptOut };
+                let error = match (&tracker, is_on) {
+                    (None, _) => {
+                        "ERR CLIENT CACHING can be called only when the client is in tracking mode \
+                         with OPTIN or OPTOUT mode enabled"
+                    }
+                    (_, true) => {
+                        "ERR CLIENT CACHING YES is only valid when tracking is enabled in OPTIN mode."
+                    }
+                    (_, false) => {
+                        "ERR CLIENT CACHING NO is only valid when tracking is enabled in OPTOUT mode."
+                    }
+                };
                 let tracker = tracker.filter(|tracker| tracker.options.mode == needed);
-                let error = "ERR CLIENT CACHING YES is only valid when tracking is enabled in OPTIN \
-                             mode, and CLIENT CACHING NO in OPTOUT mode";
                 tracker.ok_or(ReplyError::Text(error))?.caching = Some(*is_on);
             }
             (TrackingCommand::Redirect, tracker) => {

@@ -22,6 +22,7 @@ use crate::reply::{self, Reply};
 use crate::server::ServerCommand;
 use crate::table::Spec;
 use crate::tables::TableCommand;
+use crate::tracking::TrackingCommand;
 use crate::{ReplyError, slots};
 
 const OK: &[u8] = b"+OK\r\n";
@@ -63,7 +64,7 @@ impl Pipeline {
         let is_spread = self.database == Database::SPREAD;
         let parsed = spec.parse(arguments, self.database, self.front.node.clock());
         if let Ok(Command::Tables(TableCommand::Call(call))) = &parsed
-            && let Some(script) = self.script_for(call)
+            && let Some(script) = self.current_script_for(call).await
         {
             let (spec, words) = script?.with_source()?;
             return self.enqueue(spec, words.arguments(), true).await;
@@ -83,7 +84,9 @@ impl Pipeline {
                     ConnectionCommand::Select(_)
                     | ConnectionCommand::Reply(_)
                     | ConnectionCommand::Hello { .. }
-                    | ConnectionCommand::Auth(_),
+                    | ConnectionCommand::Auth(_)
+                    // These would run after the reads that they concern.
+                    | ConnectionCommand::Tracking(TrackingCommand::On(_) | TrackingCommand::Caching(_)),
                 ),
             ) => None,
             Ok(Command::Keyspace(_)) => Some(!is_spread),

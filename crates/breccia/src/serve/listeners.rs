@@ -1,0 +1,49 @@
+//! The sockets on which a node accepts clients.
+
+use std::fmt::Display;
+use std::io;
+use std::net::SocketAddr;
+
+use anyhow::Result;
+use breccia_server::Certificate;
+use tokio::net::TcpListener;
+
+use crate::exit::Failure;
+use crate::serve::config::Config;
+
+/// The sockets and the certificate for client connections.
+pub(super) struct Listeners {
+    pub(super) http: TcpListener,
+    pub(super) resp: TcpListener,
+    pub(super) resp_standalone: Option<TcpListener>,
+    pub(super) tls: Option<Certificate>,
+}
+
+impl Listeners {
+    pub(super) async fn bind(config: &Config) -> Result<Self> {
+        let bind = async |flag, address: SocketAddr| {
+            TcpListener::bind(address).await.map_err(|error| cannot_listen(flag, address, &error))
+        };
+        let resp = bind("--resp", config.resp).await?;
+        let resp_standalone = match config.resp_standalone {
+            Some(address) => Some(bind("--resp-standalone", address).await?),
+            None => None,
+        };
+        let http = bind("--http", config.http).await?;
+        let tls = config.tls.as_ref().map(|(certificate, key)| Certificate::read(certificate, key));
+        let unusable = |error| Failure::usage(format!("{:#}", anyhow::Error::from(error)));
+        Ok(Self { http, resp, resp_standalone, tls: tls.transpose().map_err(unusable)? })
+    }
+}
+
+pub(crate) fn cannot_listen(flag: &str, address: impl Display, error: &io::Error) -> Failure {
+    let reason = match error.kind() {
+        io::ErrorKind::AddrInUse => "the address is already in use".to_owned(),
+        io::ErrorKind::AddrNotAvailable => "this machine does not have this address".to_owned(),
+        _ => error.to_string(),
+    };
+    Failure::fix(format!(
+        "cannot listen on {address}: {reason}; choose another address with {flag} HOST:PORT (port \
+         0 means any free port)",
+    ))
+}
