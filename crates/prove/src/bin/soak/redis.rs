@@ -24,7 +24,7 @@ pub(crate) const STRINGS: &[&str] = &[
     "EXPIRE counter:$r 600",
     "SET brief:$r $n PX 50",
     "SETBIT bitmap:$k $r 1",
-    "SETBIT pages:$k $r000 1",
+    "SETBIT pages:$k 1$r00 1",
     "PFADD visitors:$k $m",
 ];
 pub(crate) const HASHES: &[&str] = &[
