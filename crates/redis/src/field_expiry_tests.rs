@@ -56,6 +56,31 @@ fn the_commands_reply_as_in_redis() {
 }
 
 #[test]
+fn a_hash_whose_last_field_has_expired_is_missing_before_it_is_swept() {
+    for (lines, reply) in [
+        (&["EXISTS h"][..], ":0"),
+        (&["DUMP h"], "$-1"),
+        (&["EXPIRE h 5"], ":0"),
+        (&["LPUSH h x"], ":1"),
+        (&["SETNX h x"], ":1"),
+        (&["HSET h d 4", "TTL h"], ":-1"),
+    ] {
+        let mut shard = Shard::new();
+        for line in ["HSETEX h EX 1 FIELDS 3 a 1 b 2 c 3", "HPERSIST h FIELDS 1 b", "EXPIRE h 60"] {
+            shard.say(line);
+        }
+        pass(&mut shard, 2);
+        assert_eq!(shard.say("EXISTS h"), ":1", "one field has no expiry time");
+        assert_eq!(shard.say("HDEL h c"), ":0");
+        assert_eq!(shard.say("HEXPIRE h 5 FIELDS 1 b"), "*1 :1");
+        assert_eq!(shard.say("EXISTS h"), ":1", "one field expires later");
+        pass(&mut shard, 6);
+        let replies: Vec<_> = lines.iter().map(|line| shard.say(line)).collect();
+        assert_eq!(replies.last().map(String::as_str), Some(reply), "{lines:?}");
+    }
+}
+
+#[test]
 fn a_hash_never_shows_an_expired_field_whether_or_not_it_was_swept() {
     let (mut shard, mut random) = (Shard::new(), StdRng::seed_from_u64(2));
     // The second in which each field expires.

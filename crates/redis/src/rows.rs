@@ -17,6 +17,7 @@ use thiserror::Error;
 
 pub(crate) use self::raw::TOO_MUCH_WORK;
 use crate::bits::paged::{self, Source, TOO_LONG_TO_READ};
+use crate::collection::field_expiry::has_emptied;
 use crate::command::Now;
 use crate::error::ReplyError;
 use crate::front::metrics::Lookups;
@@ -210,11 +211,21 @@ impl<'c, 't> Rows<'c, 't> {
     }
 
     pub(crate) fn exists(&self, key: &[u8]) -> Outcome<bool> {
-        Ok(self.stored(key)?.is_some())
+        Ok(self.entry(key)?.is_some())
     }
 
     /// The value of a key, of any type.
     pub(crate) fn entry(&self, key: &[u8]) -> Outcome<Option<Entry>> {
+        match self.unswept_entry(key)? {
+            Some(Entry { value: Value::Collection(head), .. }) if has_emptied(self, &head)? => {
+                Ok(None)
+            }
+            entry => Ok(entry),
+        }
+    }
+
+    /// Like [`Rows::entry`], but also finds a hash whose fields have all expired.
+    pub(crate) fn unswept_entry(&self, key: &[u8]) -> Outcome<Option<Entry>> {
         let Some(mut stored) = self.stored(key)? else { return Ok(None) };
         let (head, is_collection) = (row::decode_head(&stored)?, row::is_collection(&stored));
         stored.advance(head.bytes);
@@ -339,7 +350,7 @@ impl<'c, 't> Rows<'c, 't> {
         self.charge(key.len() + bytes)?;
         let events = self.scope.events;
         if events.has(EventClass::Expired) || events.has(EventClass::New) {
-            let previous = self.entry(key)?;
+            let previous = self.unswept_entry(key)?;
             if previous.is_none() {
                 self.notify(EventClass::New, "new", key);
             }

@@ -15,7 +15,7 @@ use bytes::Bytes;
 use crate::arguments::Arguments;
 use crate::collection::field_expiry::earliest;
 use crate::collection::layout::{self, Place};
-use crate::collection::{continue_if, last_number, ranks, remove_rows};
+use crate::collection::{Collection, continue_if, last_number, ranks, remove_rows};
 use crate::encoder::Encoder;
 use crate::error::ReplyError;
 use crate::reply::Reply;
@@ -154,7 +154,7 @@ fn sweep(rows: &mut Rows<'_, '_>, arguments: Arguments<'_>, reply: &mut Encoder)
             return Ok(());
         }
     };
-    if !rows.exists(&key)? {
+    if rows.stored(&key)?.is_none() {
         // A reader whose clock is behind must not find an expired head without its members.
         rows.delete_member_row(key::row(rows.table().id, &key), 0)?;
     }
@@ -171,7 +171,7 @@ fn sweep(rows: &mut Rows<'_, '_>, arguments: Arguments<'_>, reply: &mut Encoder)
 
 /// The head of a key's collection, if that is the one in this place.
 fn owner(rows: &Rows<'_, '_>, key: &[u8], place: Place) -> Outcome<Option<Head>> {
-    let Some(Entry { value: Value::Collection(head), .. }) = rows.entry(key)? else {
+    let Some(Entry { value: Value::Collection(head), .. }) = rows.unswept_entry(key)? else {
         return Ok(None);
     };
     Ok(matches!(&head.body, Body::Large(large) if large.id == place.id).then_some(head))
@@ -184,7 +184,8 @@ fn expire_fields(
     arguments: Arguments<'_>,
     reply: &mut Encoder,
 ) -> Outcome {
-    let mut hash = rows.open(arguments.bytes(1), Kind::Hash)?;
+    let key = arguments.bytes(1);
+    let mut hash = Collection::of(rows.unswept_entry(&key)?, key, Kind::Hash)?;
     hash.remove_expired(rows, rows_per_step(arguments.get(2)))?;
     reply.optional(hash.has_expired_fields(rows).then_some(b"more"));
     rows.save(hash, "hexpired")

@@ -293,3 +293,11 @@ fn a_bitmap_in_pages_is_a_string_to_every_reader() {
         client.expect(&[("GET k", &value), ("BITPOS huge 1", ":1000000000")]);
     }
 }
+
+#[test]
+fn an_import_from_another_cluster_keeps_the_expiry_times_of_fields() {
+    let ((_folder, source), (_other, target)) = (alone(&[]), alone(&[]));
+    Client::standalone(&source).expect(&[("HSETEX h PXAT 4000000000000 FIELDS 1 f v", ":1")]);
+    target.run(&["import", "redis:0", &format!("redis://{}", address_of(&source))]).ok();
+    Client::standalone(&target).expect(&[("HPEXPIRETIME h FIELDS 1 f", ":4000000000000")]);
+}

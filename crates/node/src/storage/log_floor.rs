@@ -33,6 +33,8 @@ pub(super) fn raise(engine: &dyn Engine, log: &SharedLog) -> Result<(), StoreErr
 }
 
 fn read(engine: &dyn Engine) -> Result<u64, StoreError> {
-    let stored = engine.get_node_record(RECORD)?.unwrap_or_default();
-    Ok(str::from_utf8(&stored).ok().and_then(|text| text.parse().ok()).unwrap_or(0))
+    let Some(stored) = engine.get_node_record(RECORD)? else { return Ok(0) };
+    str::from_utf8(&stored).ok().and_then(|text| text.parse().ok()).ok_or_else(|| {
+        StoreError::CorruptLog { detail: format!("the node's record {RECORD} is not a number") }
+    })
 }

@@ -5,8 +5,9 @@
 //! expiry order:    time i64 | name -> the whole name, if the key has only part of it
 //! ```
 //!
-//! A hash with such fields is large, and `low` in its head is the earliest time. An expired field
-//! keeps its rows, and counts in the head, until a write or the [sweep](crate::upkeep) removes it.
+//! A hash with such fields is large. In its head, `low` is the earliest time, and `high` the number
+//! of those fields as u64 BE, or empty for none. An expired field keeps its rows, and counts in the
+//! head, until a write or the [sweep](crate::upkeep) removes it.
 
 use breccia_store::collection::{Body, Head, Item, Kind, Large};
 use breccia_types::Timestamp;
@@ -36,6 +37,25 @@ pub(crate) fn next(rows: &Rows<'_, '_>, head: &Head) -> Outcome<Option<Timestamp
         }
         (_, earliest) => Ok(earliest),
     }
+}
+
+/// Whether a collection is a hash whose fields have all expired. Commands treat it as missing.
+pub(crate) fn has_emptied(rows: &Rows<'_, '_>, head: &Head) -> Outcome<bool> {
+    let Body::Large(large) = &head.body else { return Ok(false) };
+    Ok(rows.has_passed(earliest(head))
+        && expiring_count(large) == large.count as u64
+        && next(rows, head)?.is_none())
+}
+
+fn expiring_count(large: &Large) -> u64 {
+    large.high.first_chunk().copied().map_or(0, u64::from_be_bytes)
+}
+
+fn change_expiring_count(large: &mut Large, by: i64) {
+    large.high = match expiring_count(large).saturating_add_signed(by) {
+        0 => Bytes::new(),
+        count => Bytes::copy_from_slice(&count.to_be_bytes()),
+    };
 }
 
 fn time_of(encoded: &[u8]) -> Option<Timestamp> {
@@ -103,6 +123,8 @@ impl Collection {
             }
             None => rows.delete_member_row(by_name, 0)?,
         }
+        let added = i64::from(expires_at.is_some()) - i64::from(previous.is_some());
+        change_expiring_count(large, added);
         let low = time_of(&large.low).into_iter().chain(expires_at).min();
         large.low = encode(low);
         if previous == low {
@@ -150,15 +172,18 @@ impl Collection {
     /// Removes the expiry times of fields that are being removed.
     pub(super) fn forget_expiries(&mut self, rows: &mut Rows<'_, '_>, removed: &[Item]) -> Outcome {
         let Some(large) = self.expiring() else { return Ok(()) };
-        let (place, mut was_first) = (rows.place(large), false);
+        let (place, mut was_first, mut forgotten) = (rows.place(large), false, 0);
         for Item { name, .. } in removed {
             let Some(at) = self.field_expiry(rows, name)? else { continue };
             let (micros, in_key) = (at.as_micros().to_be_bytes(), name_in_key(name));
             rows.delete_member_row(place.key(Section::FieldExpiries, &[&in_key]), 0)?;
             rows.delete_member_row(place.key(Section::ExpiryOrder, &[&micros, &in_key]), 0)?;
             was_first |= Some(at) == earliest(&self.head);
+            forgotten += 1;
         }
-        if let (Body::Large(large), true) = (&mut self.head.body, was_first) {
+        let Body::Large(large) = &mut self.head.body else { return Ok(()) };
+        change_expiring_count(large, -forgotten);
+        if was_first {
             large.low = encode(first_time(rows, large)?);
         }
         Ok(())

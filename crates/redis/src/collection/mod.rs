@@ -55,6 +55,17 @@ impl Collection {
         Self { key, head, expires_at: None, exists: false, is_changed: false }
     }
 
+    /// The collection in the entry of a key. A value of another type is rejected with WRONGTYPE.
+    pub(crate) fn of(entry: Option<Entry>, key: Bytes, kind: Kind) -> Outcome<Self> {
+        match entry {
+            None => Ok(Self::empty(key, kind)),
+            Some(Entry { value: Value::Collection(head), expires_at }) if head.kind == kind => {
+                Ok(Self { key, head, expires_at, exists: true, is_changed: false })
+            }
+            Some(_) => Err(StringRefusal::WrongType.into()),
+        }
+    }
+
     /// The number of members.
     pub(crate) const fn len(&self) -> usize {
         self.head.count()
@@ -86,13 +97,7 @@ impl Collection {
 impl Rows<'_, '_> {
     /// Opens the collection of a key. A value of another type is rejected with WRONGTYPE.
     pub(crate) fn open(&self, key: Bytes, kind: Kind) -> Outcome<Collection> {
-        match self.entry(&key)? {
-            None => Ok(Collection::empty(key, kind)),
-            Some(Entry { value: Value::Collection(head), expires_at }) if head.kind == kind => {
-                Ok(Collection { key, head, expires_at, exists: true, is_changed: false })
-            }
-            Some(_) => Err(StringRefusal::WrongType.into()),
-        }
+        Collection::of(self.entry(&key)?, key, kind)
     }
 
     /// Stores a collection if it has changed, and then sends the notification `event` unless that

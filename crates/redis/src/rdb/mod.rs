@@ -35,8 +35,8 @@ pub(crate) const STRING: u8 = 0;
 
 /// The error for a valid value that Breccia cannot represent.
 pub(crate) const UNSUPPORTED: &str = "ERR the payload uses a type or a feature that Breccia does \
-    not have, such as a module, expiry of hash fields or idempotent producers. Copy the key with \
-    ordinary commands";
+    not have, such as a module, a vector set or idempotent producers. Copy the key with ordinary \
+    commands";
 
 /// A payload whose checksum is correct.
 pub(crate) struct Payload {

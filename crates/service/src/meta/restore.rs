@@ -14,7 +14,7 @@ use super::records::{self, ClusterRecord};
 use super::{Founding, MetaError, decode, encode};
 
 /// The name prefixes of the records that are copied unchanged.
-const KEPT: [&[u8]; 11] = [
+const KEPT: [&[u8]; 12] = [
     records::TABLES,
     records::DROPPING,
     records::OWNERS,
@@ -22,6 +22,7 @@ const KEPT: [&[u8]; 11] = [
     records::SCHEMAS,
     records::FUNCTIONS,
     records::MODULES,
+    records::LIBRARIES,
     records::USERS,
     records::ACCESS,
     records::KEYSPACE_EVENTS,
@@ -108,8 +109,8 @@ impl NewCluster {
     }
 }
 
-/// Passes the tables, schemas, functions, modules, users and access mode of the meta shard
-/// `original` to `write`, in batches of a few megabytes.
+/// Passes the tables, schemas, functions, modules, Lua libraries, users and settings of the meta
+/// shard `original` to `write`, in batches of a few megabytes.
 ///
 /// # Errors
 /// [`MetaError::Store`] if `original` cannot be read, or the first error from `write`.
@@ -146,6 +147,16 @@ mod tests {
     use breccia_types::ShardId;
 
     use super::*;
+
+    #[test]
+    fn every_kind_of_record_is_either_kept_or_describes_the_original_cluster() {
+        let left = ["mB", "mR", "mb", "mc", "mk", "mm", "mn", "mp", "mq", "mx"];
+        let listed = include_str!("records.rs").lines().filter(|line| line.contains(" -> "));
+        let prefixes = listed.filter_map(|line| line.strip_prefix("//! ")?.get(..2));
+        let mut others: Vec<_> = prefixes.filter(|it| !KEPT.contains(&it.as_bytes())).collect();
+        others.sort_unstable();
+        assert_eq!(others, left);
+    }
 
     #[test]
     fn only_the_catalog_is_copied_and_large_modules_end_a_batch() {

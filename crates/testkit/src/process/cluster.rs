@@ -1,5 +1,6 @@
 //! A cluster of three node processes.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 
 use serde_json::Value;
@@ -86,5 +87,21 @@ pub fn wait_until_whole(node: &Node) {
             };
             replicas.iter().filter(is_whole).count() == 3
         })
+    });
+}
+
+/// Waits until three nodes lead nearly equal numbers of data shards, so that no leader will move.
+#[track_caller]
+pub fn wait_until_balanced(node: &Node) {
+    wait_for("the leaders are spread over three nodes", || {
+        let mut led = BTreeMap::<String, usize>::new();
+        for shard in shards(node).iter().filter(|shard| shard["name"] != "meta") {
+            if shard["leader"].is_null() {
+                return false;
+            }
+            *led.entry(shard["leader"].to_string()).or_default() += 1;
+        }
+        let (least, most) = (led.values().min(), led.values().max());
+        led.len() == 3 && least.zip(most).is_some_and(|(least, most)| most - least <= 1)
     });
 }

@@ -10,7 +10,7 @@ mod running;
 
 pub use rustix::process::Signal;
 
-pub use cluster::{Cluster, shards, start, start_again, wait_until_whole};
+pub use cluster::{Cluster, shards, start, start_again, wait_until_balanced, wait_until_whole};
 pub use disk::SmallDisk;
 pub use namespace::Namespace;
 pub use node::{Node, breccia, kill_together, run_with, serve};

@@ -69,3 +69,18 @@ fn an_invalid_library_changes_nothing_and_a_valid_one_survives_a_restart() {
         ),
     ]);
 }
+
+#[test]
+fn a_restored_cluster_has_the_libraries_of_its_backup() {
+    let store = tempfile::tempdir().expect("a folder");
+    let url = store.path().to_str().expect("UTF-8");
+    let (_folder, node) = alone(&["--backup-url", url, "--backup-key", "none"]);
+    assert_eq!(Client::standalone(&node).0.ask(&["FUNCTION", "LOAD", SHOP]), "shop");
+    node.run(&["backup", "now"]).ok();
+    let (_folder, restored) = alone(&["--restore", url, "--backup-key", "none"]);
+    Client::standalone(&restored).expect(&[
+        ("FCALL restock 1 pens 2", ":2"),
+        ("MULTI", "+OK"),
+        ("FCALL missing 0", "-ERR Function not found"),
+    ]);
+}

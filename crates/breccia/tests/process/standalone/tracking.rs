@@ -1,6 +1,15 @@
 //! CLIENT TRACKING, with writers on other nodes.
 
+use breccia_testkit::process::wait_until_balanced;
+
 use super::*;
+
+/// Starts three nodes whose leaders stay in place, because a new leader tells the clients to flush.
+fn three_balanced() -> ([TempDir; 3], [Node; 3]) {
+    let (folders, nodes) = three(&[]);
+    nodes.iter().for_each(wait_until_balanced);
+    (folders, nodes)
+}
 
 fn resp3(mut client: Client, options: &str) -> Client {
     client.ask("HELLO 3");
@@ -10,7 +19,7 @@ fn resp3(mut client: Client, options: &str) -> Client {
 
 #[test]
 fn a_client_is_told_once_of_any_change_to_a_key_that_it_has_read() {
-    let (_folders, nodes) = three(&[]);
+    let (_folders, nodes) = three_balanced();
     for (connect, table) in
         [(Client::standalone as fn(&Node) -> Client, "redis:0"), (Client::cluster, "redis")]
     {
@@ -69,7 +78,7 @@ fn only_the_command_after_caching_yes_is_tracked() {
 
 #[test]
 fn a_client_is_told_to_flush_when_its_node_loses_the_leader() {
-    let (_folders, nodes) = three(&[]);
+    let (_folders, nodes) = three_balanced();
     let mut reader = resp3(Client::standalone(&nodes[2]), "");
     reader.expect(&[("GET a", "(nil)")]);
     nodes[..2].iter().for_each(|node| node.signal(Signal::STOP));

@@ -70,7 +70,8 @@ impl Pipeline {
         self.reply_with(ran);
     }
 
-    /// Like [`Pipeline::script_for`], but also finds a function that was just loaded elsewhere.
+    /// Like [`Pipeline::script_for`], but also finds a function that was just loaded elsewhere, and
+    /// rejects a name that no function of either kind has.
     pub(super) async fn current_script_for(
         &mut self,
         call: &Call,
@@ -78,8 +79,9 @@ impl Pipeline {
         if let known @ Some(_) = self.script_for(call) {
             return known;
         }
-        in_time(self.front.node.functions()).await.ok()?;
-        self.script_for(call)
+        let deployed = in_time(self.front.node.functions()).await.ok()?;
+        let is_unknown = deployed.iter().all(|function| function.name != call.function);
+        self.script_for(call).or_else(|| is_unknown.then_some(Err(ReplyError::FunctionNotFound)))
     }
 
     /// Translates a call, if this node knows a Lua function of that name.

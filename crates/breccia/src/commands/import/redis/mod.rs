@@ -176,7 +176,7 @@ async fn transfer(
     let mut copier = Copier::new(server, table);
     for Source { connection, .. } in &mut *sources {
         bar.inc_length(connection.ask(&[b"DBSIZE"]).await?.parse().unwrap_or_default());
-        connection.reads_field_expiries = Keyspace::read(connection).await?.has_expiring_fields;
+        connection.reads_field_expiries = servers::may_have_expiring_fields(connection).await?;
     }
     for source in &mut *sources {
         copier.copy(source, Selection::All, bar).await?;
@@ -200,7 +200,7 @@ async fn transfer(
         report.disconnected_replica |= servers::is_disconnected_replica(connection).await?;
         let keyspace = Keyspace::read(connection).await?;
         report.lost_field_expiries |=
-            keyspace.has_expiring_fields && !connection.reads_field_expiries;
+            keyspace.has_expiring_fields == Some(true) && !connection.reads_field_expiries;
         for (database, keys) in keyspace.other_databases {
             *report.other_databases.entry(database).or_default() += keys;
         }

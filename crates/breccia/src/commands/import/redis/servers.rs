@@ -50,7 +50,8 @@ pub(super) async fn is_disconnected_replica(connection: &mut Connection) -> Resu
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Keyspace {
     /// Whether the database has hashes whose fields expire, as Redis 7.4 and Valkey 9 allow.
-    pub(super) has_expiring_fields: bool,
+    /// `None` if the server does not say.
+    pub(super) has_expiring_fields: Option<bool>,
     /// The numbers of the other databases that have keys, each with its number of keys.
     pub(super) other_databases: Vec<(u64, u64)>,
 }
@@ -71,8 +72,8 @@ impl Keyspace {
                     ("keys", Ok(keys @ 1..), false) => {
                         keyspace.other_databases.push((database, keys));
                     }
-                    ("subexpiry" | "keys_with_volatile_items", Ok(1..), true) => {
-                        keyspace.has_expiring_fields = true;
+                    ("subexpiry" | "keys_with_volatile_items", Ok(count), true) => {
+                        keyspace.has_expiring_fields = Some(count > 0);
                     }
                     _ => {}
                 }
@@ -80,6 +81,16 @@ impl Keyspace {
         }
         keyspace
     }
+}
+
+/// Whether the selected database may have hash fields that expire. A server that does not count
+/// them, as Breccia does not, may have some if it has the command that reads their times.
+pub(super) async fn may_have_expiring_fields(connection: &mut Connection) -> Result<bool, Failure> {
+    if let Some(has_any) = Keyspace::read(connection).await?.has_expiring_fields {
+        return Ok(has_any);
+    }
+    connection.add(&[b"HPTTL", b"key", b"FIELDS", b"1", b"field"]);
+    Ok(!matches!(connection.receive().await?, Reply::Error(text) if text.starts_with("ERR")))
 }
 
 /// A section of INFO, which is empty if the user may not run that command.
@@ -97,6 +108,7 @@ mod tests {
         let section = "# Keyspace\r\ndb0:keys=3,expires=1,subexpiry=0\r\ndb2:keys=5,subexpiry=1\r\n\
                        db7:keys=0,expires=0\r\n";
         for (selected, has_expiring_fields, other) in [(0, false, (2, 5)), (2, true, (0, 3))] {
+            let has_expiring_fields = Some(has_expiring_fields);
             let expected = Keyspace { has_expiring_fields, other_databases: vec![other] };
             assert_eq!(Keyspace::parse(section, selected), expected);
         }
