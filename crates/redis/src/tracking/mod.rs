@@ -129,6 +129,7 @@ impl Options {
             self.prefixes.push(Bytes::new());
         }
         self.prefixes.extend(present.iter().flat_map(|present| present.prefixes.clone()));
+        let given = self.prefixes.clone();
         self.prefixes.sort_unstable();
         self.prefixes.dedup();
         let bytes: usize = self.prefixes.iter().map(Bytes::len).sum();
@@ -138,15 +139,16 @@ impl Options {
             ));
         }
         let mut pairs = self.prefixes.iter().zip(self.prefixes.iter().skip(1));
-        match pairs.find(|(shorter, longer)| longer.starts_with(shorter)) {
-            Some((shorter, longer)) => Err(ReplyError::Message(format!(
-                "ERR Prefix '{}' overlaps with another provided prefix '{}'. Prefixes for a single \
-                 client must not overlap.",
-                shown(shorter),
-                shown(longer),
-            ))),
-            None => Ok(self),
-        }
+        let Some(pair) = pairs.find(|(shorter, longer)| longer.starts_with(shorter)) else {
+            return Ok(self);
+        };
+        let mut pair = <[_; 2]>::from(pair);
+        pair.sort_by_key(|prefix| given.iter().position(|other| other == *prefix));
+        let [first, second] = pair.map(|prefix| shown(prefix));
+        Err(ReplyError::Message(format!(
+            "ERR Prefix '{first}' overlaps with another provided prefix '{second}'. Prefixes for a \
+             single client must not overlap."
+        )))
     }
 }
 
