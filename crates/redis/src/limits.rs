@@ -11,8 +11,10 @@ pub const VALUES_READ_TOGETHER_MAX: usize = 1_024;
 /// The size of a pipeline's batched writes, in bytes, at which they are passed to the node even
 /// though more follow.
 pub const WRITE_BYTES_GATHERED_MAX: usize = 4 << 20;
-/// The maximum size of one read from a connection, in bytes.
+/// The maximum size of one read from a connection, in bytes, unless it is loading data.
 pub const READ_BYTES_MAX: usize = 64 << 10;
+/// The maximum size of one read from a connection that keeps filling its buffer, in bytes.
+pub const BULK_READ_BYTES_MAX: usize = 1 << 20;
 /// Bytes of requests that one connection may have sent without completing a command. The
 /// client sees a protocol error, and the connection is closed.
 pub const QUERY_BYTES_MAX: usize = (512 << 20) + (1 << 20);

@@ -1,23 +1,25 @@
 //! One connection, which reads, executes and replies until the client or the server closes it.
 
 use std::io;
+use std::pin::pin;
 use std::sync::Arc;
+use std::task::Poll;
 use std::time::Duration;
 
 use breccia_resources::memory::{Account, REQUEST_COPIES, Reservation, charge_reads_to};
 use breccia_types::limits::{RESP_PIPELINE_COMMANDS_MAX, STRANGER_SILENCE_MAX};
 use bytes::BytesMut;
+use futures::poll;
 use tokio::time::{Instant, timeout};
 
 use super::pipeline::Pipeline;
+use super::read_size::{READ_BYTES_MIN, ReadSize};
 use super::socket::{Socket, Stream};
 use crate::connection::clients::Registration;
 use crate::front::Front;
 use crate::limits::{QUERY_BYTES_MAX, READ_BYTES_MAX};
 use crate::parser::{CommandBatch, Parser, ProtocolError};
 
-/// The buffer size for one read from a client that sends little, in bytes.
-const READ_BYTES_MIN: usize = 8 << 10;
 /// Bytes that a connection may use without taking them from the node's pool. Small commands stay
 /// below this, so they never wait for memory.
 const ALLOWANCE_BYTES: usize = 32 << 10;
@@ -35,6 +37,7 @@ pub(crate) struct Connection {
     registration: Registration,
     socket: Socket,
     buffer: BytesMut,
+    read_size: ReadSize,
     parser: Parser,
     batch: CommandBatch,
     pipeline: Pipeline,
@@ -56,6 +59,7 @@ impl Connection {
         Self {
             socket: Socket::new(stream, &account, client.stop.clone()),
             buffer: BytesMut::new(),
+            read_size: ReadSize::default(),
             parser: Parser::default(),
             batch: CommandBatch::default(),
             pipeline: Pipeline::new(front.clone(), client.clone(), Arc::clone(&reply_memory)),
@@ -88,6 +92,7 @@ impl Connection {
             if received == 0 {
                 return Ok(());
             }
+            let received = self.receive_more(received).await;
             self.front.metrics().on_received(received);
             let parsed = self.execute().await?;
             if self.pipeline.ends() {
@@ -136,6 +141,29 @@ impl Connection {
         self.read().await
     }
 
+    /// After a large read, adds the input that has already arrived, and adapts the size of the next
+    /// read. Returns the total. TLS and queued input would otherwise yield only a few kilobytes.
+    async fn receive_more(&mut self, mut received: usize) -> usize {
+        if received < READ_BYTES_MIN / 2
+            || self.pipeline.is_stranger()
+            || self.pipeline.is_subscribed()
+        {
+            self.read_size = ReadSize::default();
+            return received;
+        }
+        let capacity = self.buffer.capacity();
+        // The next read reports an error or the end of the connection again.
+        while self.buffer.len() < capacity
+            && let Poll::Ready(Ok(more @ 1..)) = poll!(pin!(self.socket.read(&mut self.buffer)))
+        {
+            received += more;
+        }
+        let is_full = self.buffer.len() >= capacity;
+        self.read_size.adapt(received, is_full, &self.input_memory.account().pool().usage());
+        self.has_grown |= self.read_size.bytes() > READ_BYTES_MIN;
+        received
+    }
+
     /// Reads from the socket, and frees large buffers if the client stays silent. Cancel-safe.
     async fn read(&mut self) -> io::Result<usize> {
         if self.has_grown && self.buffer.is_empty() {
@@ -149,7 +177,7 @@ impl Connection {
 
     fn free_buffers(&mut self) {
         self.buffer = BytesMut::with_capacity(READ_BYTES_MIN);
-        (self.parser, self.batch) = Default::default();
+        (self.parser, self.batch, self.read_size) = Default::default();
         self.pipeline.free_buffers();
         self.input_memory.set(READ_BYTES_MIN);
         self.has_grown = false;
@@ -196,13 +224,14 @@ impl Connection {
     /// Grows the buffer for the next read. The announced length of an argument is not trusted until
     /// about half of it has arrived.
     async fn make_room(&mut self) -> Result<(), ProtocolError> {
-        if self.buffer.is_empty() && self.buffer.capacity() > READ_BYTES_MAX {
+        let read_bytes = self.read_size.bytes();
+        if self.buffer.is_empty() && self.buffer.capacity() > READ_BYTES_MAX.max(2 * read_bytes) {
             self.buffer = BytesMut::new();
         }
         let room = self.buffer.capacity() - self.buffer.len();
-        let more = if room < READ_BYTES_MIN / 2 {
+        let more = if room <= read_bytes / 2 {
             let trusted = self.buffer.len().max(READ_BYTES_MAX);
-            self.parser.wanted(&self.buffer).min(trusted).max(READ_BYTES_MIN)
+            self.parser.wanted(&self.buffer).min(trusted).max(read_bytes)
         } else {
             0
         };

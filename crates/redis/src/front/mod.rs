@@ -11,6 +11,7 @@ pub mod metrics;
 mod pipeline;
 mod ranges;
 pub(crate) mod read;
+mod read_size;
 pub(crate) mod replies;
 mod socket;
 
