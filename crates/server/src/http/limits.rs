@@ -5,7 +5,7 @@ use std::time::Duration;
 
 /// The maximum number of rows in one batch of an import. A batch is not atomic.
 pub const IMPORT_BATCH_ROWS_MAX: usize = 4_096;
-/// Bytes of keys and values after which an import writes its pending rows.
+/// Bytes of keys and values after which an import waits for its rows to be written.
 pub const IMPORT_BATCH_BYTES: usize = 4 << 20;
 /// The number of rejected rows that an import reports in detail. All rejected rows are counted.
 pub const IMPORT_FAILURES_REPORTED_MAX: usize = 100;

@@ -98,6 +98,24 @@ async fn many_failures_are_counted_and_the_first_are_told() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn overlapping_batches_keep_the_order_of_a_key_and_report_the_earliest_failures() {
+    let server = Running::start().await;
+    server.create("t", "plain").await;
+    let row = |line: usize| match line % 100 {
+        0 => "invalid\n".to_owned(),
+        _ => format!("{}\n", json!({ "key": format!("k{}", line % 7), "value": line.to_string() })),
+    };
+    let body: String = (1..=20_999).map(row).collect();
+    let summary = server.send("POST", "/v1/tables/t/import", &[NDJSON], body.as_bytes()).await.ok();
+    assert_eq!([&summary["rows_written"], &summary["rows_failed"]], [20_790, 209]);
+    assert_eq!(summary["failures"][99]["line"], 10_000);
+    for line in 20_993..=20_999 {
+        let row = server.get(&format!("/v1/tables/t/rows/k{}", line % 7)).await.ok();
+        assert_eq!(row["value"], line.to_string());
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_body_may_come_in_pieces_that_are_no_lines() {
     let server = Running::start().await;
     server.create("t", "plain").await;

@@ -2,7 +2,7 @@
 //! Backpressure from the node slows down the thread.
 
 use std::collections::HashSet;
-use std::hash::BuildHasher;
+use std::hash::{BuildHasher, BuildHasherDefault, Hasher, RandomState};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -98,6 +98,22 @@ struct Draft {
     bytes: usize,
 }
 
+/// The digests of keys, which need no further hashing.
+type Digests = HashSet<u64, BuildHasherDefault<Unhashed>>;
+
+#[derive(Default)]
+struct Unhashed(u64);
+
+impl Hasher for Unhashed {
+    fn finish(&self) -> u64 {
+        self.0
+    }
+
+    fn write(&mut self, bytes: &[u8]) {
+        self.0 = bytes.first_chunk().copied().map_or(0, u64::from_ne_bytes);
+    }
+}
+
 /// Fills the draft and sends it whenever it is full, until the file ends or the receiver is
 /// dropped.
 fn read(
@@ -107,7 +123,7 @@ fn read(
     report: &mut Report,
     bar: &ProgressBar,
 ) -> Result<()> {
-    let mut keys = HashSet::new();
+    let (mut keys, digester) = (Digests::default(), RandomState::new());
     let (now, mut has_warned) = (SystemClock.wall(), false);
     while let Some((line, row)) = rows.next()? {
         let row = match row.and_then(within_limits) {
@@ -129,7 +145,7 @@ fn read(
         }
         // Versions of a row share its key without replacing each other.
         if row.version.is_none() {
-            let digest = keys.hasher().hash_one(&row.key);
+            let digest = digester.hash_one(&row.key);
             let has_room = keys.len() < KEYS_REMEMBERED_MAX;
             let is_known = if has_room { !keys.insert(digest) } else { keys.contains(&digest) };
             report.repeated_keys += u64::from(is_known);

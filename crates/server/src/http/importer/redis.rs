@@ -14,6 +14,9 @@ pub(super) async fn write(
     table: &Table,
     writes: Vec<KvWrite>,
 ) -> Vec<Result<(), RequestError>> {
+    if !writes.iter().any(|write| matches!(write, KvWrite::Put { version: Some(_), .. })) {
+        return node.write_many(table, writes).await.into_iter().map(|it| it.map(drop)).collect();
+    }
     let mut outcomes = Vec::with_capacity(writes.len());
     let mut group = Group::default();
     for write in writes {

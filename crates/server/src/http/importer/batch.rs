@@ -1,0 +1,116 @@
+//! Writes one batch of an import, and retries the rows that fail temporarily.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use breccia_node::Node;
+use breccia_toolkit::{ImportedRow, ServiceImport};
+use breccia_types::kv::KvWrite;
+use breccia_types::redis::Database;
+use breccia_types::table::RowKind;
+use breccia_types::{Actor, RequestError, Right, Table};
+use bytes::Bytes;
+
+use super::{ImportOutcome, RowOrigin, redis};
+use crate::http::command::RowCommand;
+use crate::http::limits::IMPORT_BUSY_RETRIES_MAX;
+
+const BUSY_PAUSE_FIRST: Duration = Duration::from_millis(20);
+
+/// The table that an import writes to.
+pub(super) struct Destination {
+    pub(super) node: Node,
+    pub(super) table: Arc<Table>,
+    /// Writes the rows if the table belongs to a service.
+    pub(super) service: Option<ServiceImport>,
+}
+
+/// A row that has not been written yet.
+pub(super) struct PendingRow {
+    pub(super) origin: RowOrigin,
+    pub(super) key: Bytes,
+    pub(super) write: KvWrite,
+    /// The call that performs `write`, if the table belongs to a service.
+    pub(super) call: Option<ImportedRow>,
+}
+
+impl Destination {
+    /// Checks a row, and returns its write and its call.
+    pub(super) fn prepare(
+        &self,
+        command: RowCommand,
+    ) -> Result<(KvWrite, Option<ImportedRow>), RequestError> {
+        let write = command.into_write(&self.table)?;
+        let call = self.service.as_ref().map(|service| service.prepare(write.clone()));
+        Ok((write, call.transpose()?))
+    }
+
+    /// Writes rows. A row is retried if its shard is busy or loses its leader.
+    ///
+    /// # Errors
+    /// [`RequestError::ReadOnly`] or [`RequestError::ShuttingDown`], because no later row could be
+    /// written either.
+    pub(super) async fn write(
+        self: Arc<Self>,
+        mut rows: Vec<PendingRow>,
+    ) -> Result<ImportOutcome, RequestError> {
+        let (mut outcome, mut pause) = (ImportOutcome::default(), BUSY_PAUSE_FIRST);
+        for attempt in 0..=IMPORT_BUSY_RETRIES_MAX {
+            let may_retry = attempt < IMPORT_BUSY_RETRIES_MAX;
+            let results = self.attempt(&rows).await?;
+            for (row, result) in std::mem::take(&mut rows).into_iter().zip(results) {
+                match result {
+                    Ok(()) => outcome.count(&row.write),
+                    Err(error) if is_fatal(&error) => return Err(error),
+                    Err(error) if may_retry && may_repeat(&row.write, &error) => rows.push(row),
+                    Err(error) => outcome.reject(row.origin, row.key, error),
+                }
+            }
+            if rows.is_empty() {
+                break;
+            }
+            tokio::time::sleep(pause).await;
+            pause = pause.saturating_mul(2);
+        }
+        Ok(outcome)
+    }
+
+    async fn attempt(
+        &self,
+        rows: &[PendingRow],
+    ) -> Result<Vec<Result<(), RequestError>>, RequestError> {
+        let writes = || rows.iter().map(|row| row.write.clone()).collect();
+        Ok(match &self.service {
+            Some(service) => {
+                // The permission may have been revoked since the import started.
+                self.node.check_right(Right::Admin)?;
+                service.write(rows.iter().filter_map(|row| row.call.clone()).collect()).await
+            }
+            None if Database::of_table(self.table.id).is_some() => {
+                redis::write(&self.node, &self.table, writes()).await
+            }
+            None => {
+                let results = self.node.write_many(&self.table, writes()).await;
+                results.into_iter().map(|result| result.map(drop)).collect()
+            }
+        })
+    }
+}
+
+/// Whether a failed write may be retried. A write with an unknown outcome is retried only if it is
+/// idempotent.
+fn may_repeat(write: &KvWrite, error: &RequestError) -> bool {
+    match error {
+        RequestError::OutcomeUnknown { .. } | RequestError::DeadlineExceeded => match write {
+            KvWrite::Put { table, version, .. } | KvWrite::Delete { table, version, .. } => {
+                version.is_some() || table.kind != RowKind::Versioned
+            }
+            _ => false,
+        },
+        error => error.actor() == Actor::Retry,
+    }
+}
+
+const fn is_fatal(error: &RequestError) -> bool {
+    matches!(error, RequestError::ReadOnly { .. } | RequestError::ShuttingDown)
+}
