@@ -16,7 +16,7 @@ rows=30000000
 
 # The nodes are numbered 0 and 1.
 port() { echo $((base + 10 * $1)); }
-start() { start_node "$BRECCIA" "node-$1" "$(port "$1")" --memory 256MiB; }
+start() { start_node "$BRECCIA" "node-$1" "$(port "$1")" --memory 256MiB "${@:2}"; }
 on() { "$BRECCIA" "${@:2}" --server "127.0.0.1:$(($(port "$1") + 1))" >/dev/null 2>&1; }
 sum() { on "$1" sql 'select sum(v) from redis'; }
 set_keys() { # NODE COUNT
@@ -45,11 +45,12 @@ BRECCIA_SERVER=127.0.0.1:$(($(port 1) + 1)) tools/interop.sh large_sum.py redis 
 settle
 stop_nodes
 
-# Both nodes have been restarted and have scanned all rows. Only the SQL query caches columns.
+# Both nodes have been restarted and have scanned all rows. Only the SQL query caches columns, and
+# a node without disk space for queries does not rebuild them.
 for round in $(seq "${ROUNDS:-6}"); do
   full=$((round % 2)) empty=$((1 - round % 2))
-  start 0
-  start 1
+  start 0 --query-disk $((full == 0 ? 16 : 0))GiB
+  start 1 --query-disk $((full == 1 ? 16 : 0))GiB
   on $empty reduce redis sum:i64 --field v &
   sum $full
   wait $!

@@ -4,14 +4,16 @@ DuckDB generates the data and writes it as Parquet, which the node imports. Both
 each query in turn. Integers, decimals, dates and text must be equal, and floats must agree in 12
 digits. The times are not results of the official TPC-H benchmark.
 
-    tools/interop.sh tpch.py SCALE ROUNDS
+    [NOT_BEFORE=seconds since 1970] tools/interop.sh tpch.py SCALE ROUNDS
 """
 
 import functools
 import math
+import os
 import statistics
 import sys
 import tempfile
+import time
 from pathlib import Path
 
 import duckdb
@@ -67,6 +69,7 @@ def main(scale: float, rounds: int) -> None:
     peer = load(scale)
     queries: list[tuple[int, str]] = peer.execute("from tpch_queries()").fetchall()
     assert len(queries) == 22
+    time.sleep(max(0, float(os.environ.get("NOT_BEFORE", "0")) - time.time()))
     ours: dict[int, list[float]] = {number: [] for number, _ in queries}
     theirs: dict[int, list[float]] = {number: [] for number, _ in queries}
 

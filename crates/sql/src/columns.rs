@@ -2,10 +2,17 @@
 //! cached, plus the rows that have changed since. Otherwise the rows are decoded, and their columns
 //! are cached for later queries.
 //!
+//! Parsing a row costs more than decoding one more of its members. One of the first reads of a
+//! segment therefore caches its other columns too (`extras`). After a restart or a change
+//! of leader, the columns that queries have used (`recent`) are rebuilt in the background (`warm`).
+//!
 //! A column is compressed when it is used for the second time or moves to disk, so queries over
 //! small or constantly changing tables do not pay for compression.
 
 mod column;
+mod extras;
+pub(crate) mod recent;
+pub(crate) mod warm;
 
 use std::sync::Arc;
 
@@ -19,10 +26,11 @@ use datafusion::common::Result;
 
 use crate::cut::StagePlan;
 use crate::decode::Decoder;
-use crate::relation::Source;
+use crate::relation::{Scan, Source, declared_columns};
 use crate::sieve::{Sieve, sifted};
 use crate::stage::refused;
 use column::Column;
+use extras::{Extras, are_worthwhile};
 
 /// Produces a batch for each segment of a shard's rows.
 pub(crate) struct Columns<'a, 's> {
@@ -30,21 +38,28 @@ pub(crate) struct Columns<'a, 's> {
     /// The names under which the columns are cached.
     names: Vec<Arc<str>>,
     schema: SchemaRef,
+    scan: &'s Scan,
     decoder: Decoder,
+    /// The columns that the scan does not need, once they are first decoded.
+    extras: Option<Extras>,
     sieves: &'s [Sieve],
+}
+
+/// The name under which a column is cached.
+fn cache_name(rows: &Rows<'_>, source: &Source) -> Arc<str> {
+    format!("sql {} {source:?}", rows.form().is_some()).into()
 }
 
 impl<'a, 's> Columns<'a, 's> {
     pub(crate) fn new(
         rows: &Rows<'a>,
-        stage: &StagePlan,
+        stage: &'s StagePlan,
         decoder: Decoder,
         sieves: &'s [Sieve],
     ) -> Self {
-        let has_form = rows.form().is_some();
-        let name = |source: &Source| format!("sql {has_form} {source:?}").into();
-        let names = stage.scan.sources.iter().map(name).collect();
-        Self { segments: rows.segments(), names, schema: stage.scanned(), decoder, sieves }
+        let (scan, schema) = (&stage.scan, stage.scanned());
+        let names = scan.sources.iter().map(|source| cache_name(rows, source)).collect();
+        Self { segments: rows.segments(), names, schema, scan, decoder, extras: None, sieves }
     }
 
     /// Returns the rows of the next segment that pass the sieves, which may be none, and the key
@@ -88,14 +103,25 @@ impl<'a, 's> Columns<'a, 's> {
         let (batch, segment) = match patch {
             Some(patch) => (self.patched(&patch, &shown), patch.segment),
             None => {
-                let segment =
-                    rows.read_segment(&mut self.segments, |row| self.decoder.push(row))?;
+                let segment = self.read(rows)?;
                 (self.take_decoded(), segment)
             }
         };
         let batch = batch.map_err(refused)?;
         self.keep_new(&segment, &batch);
         Ok((segment, sifted(batch, self.sieves).map_err(refused)?))
+    }
+
+    /// Passes all rows of the next segment to the decoder.
+    fn read(&mut self, rows: &mut Rows<'a>) -> Result<Segment, ReduceError> {
+        let Self { segments, scan, decoder, extras, .. } = self;
+        let (requested, declared) = (scan.members().count(), scan.table.options.columns.len());
+        if !are_worthwhile(segments.earlier_reads(), requested, declared) {
+            return rows.read_segment(segments, |row| decoder.push(row));
+        }
+        let others =
+            declared_columns(&scan.table).filter(|it| scan.members().all(|own| own != *it));
+        extras.get_or_insert_with(|| Extras::guessed(rows, others)).read(rows, segments, decoder)
     }
 
     /// Skips the next segment if the minimum and maximum of a column show that no row can pass.

@@ -1,31 +1,32 @@
 //! Decodes rows into record batches of the columns that a query needs.
 
-use std::ops::Range;
+mod cell;
+
 use std::sync::Arc;
 
 use breccia_monoid::Monoid;
-use breccia_service::json::{Layout, Malformed, Scanner, Text, Value, explain};
+use breccia_service::json::{Layout, Malformed, Scanner, Text, explain};
 use breccia_service::reduce::{CollectionMember, Misfit};
 use breccia_service::row_format::{RowFormat, SCALAR_COLUMN, shown};
 use breccia_store::RowRef;
 use breccia_store::collection::{Kind, json::kind_of};
-use breccia_types::decimal::DecimalError;
-use breccia_types::{ColumnType, DecimalType, TableKind, date, instant};
-use datafusion::arrow::array::{
-    ArrayRef, BinaryBuilder, BooleanBuilder, Date32Builder, Decimal128Builder, Float64Builder,
-    Int64Builder, RecordBatch, RecordBatchOptions, StringBuilder, TimestampMicrosecondBuilder,
-};
-use datafusion::arrow::datatypes::SchemaRef;
+use breccia_types::{Column, ColumnType, TableKind};
+use datafusion::arrow::array::{ArrayRef, BinaryBuilder, RecordBatch, RecordBatchOptions};
+use datafusion::arrow::datatypes::{Schema, SchemaRef};
 use datafusion::error::Result;
 
-use crate::relation::{Scan, Source, decimal_type};
+use self::cell::{Builder, Cell, read_cell};
+use crate::relation::{Scan, Source};
 
 /// Collects rows into a batch. A row is invalid, and leaves the batch unchanged, if it does not
 /// match the declared columns or is not valid UTF-8 where text is needed.
 pub(crate) struct Decoder {
     schema: SchemaRef,
     columns: Vec<(Place, Builder)>,
+    /// The members for `columns`, followed by those for `extras`.
     members: Vec<Member>,
+    /// Columns that are decoded only for the cache. Each is `None` once it has had an invalid value.
+    extras: Vec<Option<Builder>>,
     /// The positions of the members in previous objects.
     layout: Layout<Option<usize>>,
     monoid: Option<Monoid>,
@@ -58,37 +59,6 @@ struct Member {
     column_type: ColumnType,
 }
 
-enum Builder {
-    Boolean(BooleanBuilder),
-    Integer(Int64Builder),
-    Float(Float64Builder),
-    Instant(TimestampMicrosecondBuilder),
-    Date(Date32Builder),
-    Decimal(Decimal128Builder),
-    Text(StringBuilder),
-    Bytes(BinaryBuilder),
-}
-
-/// The value of one column in one row.
-#[derive(Clone, Default)]
-enum Cell {
-    #[default]
-    Null,
-    Boolean(bool),
-    Integer(i64),
-    Float(f64),
-    /// In microseconds since 1970.
-    Instant(i64),
-    /// In days since 1970.
-    Date(i32),
-    /// In units of the last decimal place.
-    Decimal(i128),
-    /// A range of the decoder's `texts`.
-    Text(Range<usize>),
-    /// A value that does not have the declared type, with a description of it.
-    Misfit(&'static str),
-}
-
 impl Decoder {
     pub(crate) fn new(
         scan: &Scan,
@@ -117,20 +87,53 @@ impl Decoder {
             _ => None,
         };
         let cells = vec![Cell::Null; members.len()];
+        let empty = Self::without_columns(form);
+        Self { schema, columns, members, monoid, batch_rows, batch_bytes, cells, ..empty }
+    }
+
+    /// Creates a decoder that is useful only for its [extra columns](Self::add_extras).
+    pub(crate) fn without_columns(form: Option<Arc<dyn RowFormat>>) -> Self {
         Self {
-            schema,
-            columns,
-            members,
+            schema: Arc::new(Schema::empty()),
+            columns: Vec::new(),
+            members: Vec::new(),
+            extras: Vec::new(),
             layout: Layout::default(),
-            monoid,
+            monoid: None,
             form,
-            batch_rows,
-            batch_bytes,
+            batch_rows: usize::MAX,
+            batch_bytes: usize::MAX,
             rows: 0,
             bytes: 0,
-            cells,
+            cells: Vec::new(),
             texts: Vec::new(),
         }
+    }
+
+    /// Decodes further members, until [`Decoder::take_extras`]. They make no row invalid.
+    pub(crate) fn add_extras<'c>(&mut self, columns: impl Iterator<Item = &'c Column>) {
+        for Column { name, column_type, .. } in columns {
+            self.members.push(Member { name: name.clone(), column_type: *column_type });
+            self.extras.push(Some(Builder::new(*column_type)));
+        }
+        self.on_members_changed();
+    }
+
+    /// Stops decoding the extra columns. Returns for each one its values if all were valid, or
+    /// nothing at all if a row could not be read with them.
+    pub(crate) fn take_extras(&mut self) -> Vec<Option<ArrayRef>> {
+        self.members.truncate(self.requested_members());
+        self.on_members_changed();
+        self.extras.drain(..).map(|builder| Some(builder?.finish())).collect()
+    }
+
+    const fn requested_members(&self) -> usize {
+        self.members.len() - self.extras.len()
+    }
+
+    fn on_members_changed(&mut self) {
+        self.cells.resize(self.members.len(), Cell::Null);
+        self.layout = Layout::default();
     }
 
     pub(crate) const fn is_full(&self) -> bool {
@@ -147,9 +150,7 @@ impl Decoder {
     }
 
     fn push_read(&mut self, row: RowRef<'_>) -> Result<(), Misfit> {
-        if !self.members.is_empty() {
-            self.read_members(row.value)?;
-        }
+        self.read_members(row.value)?;
         let presented = match self.monoid {
             Some(monoid) if self.columns.iter().any(|(place, _)| matches!(place, Place::Value)) => {
                 let presented = monoid.present(row.value);
@@ -190,6 +191,13 @@ impl Decoder {
                     let cell = self.cells.get_mut(*at).map(std::mem::take).unwrap_or_default();
                     builder.append(cell, &self.texts);
                 }
+            }
+        }
+        let requested = self.requested_members();
+        for (extra, cell) in self.extras.iter_mut().zip(self.cells.iter_mut().skip(requested)) {
+            match (std::mem::take(cell), extra.as_mut()) {
+                (Cell::Misfit(_), _) | (_, None) => *extra = None,
+                (cell, Some(builder)) => builder.append(cell, &self.texts),
             }
         }
         self.rows += 1;
@@ -242,14 +250,18 @@ impl Decoder {
     }
 
     fn read_members(&mut self, value: &[u8]) -> Result<(), Misfit> {
-        self.cells.fill(Cell::Null);
-        self.texts.clear();
-        let read = self.scan_members(value);
+        // Whether a scalar is a valid row depends on the columns.
+        let is_scalar = self.form.is_some() && !value.starts_with(b"{");
+        if !self.extras.is_empty() && (is_scalar || self.scan_members(value).is_err()) {
+            self.take_extras();
+        }
+        let is_unread = self.extras.is_empty() && !self.members.is_empty();
+        let read = if is_unread { self.scan_members(value) } else { Ok(()) };
         read.map_err(|Malformed| {
             let why = explain::<serde_json::Map<String, serde_json::Value>>(value);
             Misfit(format!("the value is not a JSON object: {why}").into())
         })?;
-        for (member, cell) in self.members.iter().zip(&self.cells) {
+        for (member, cell) in self.members.iter().zip(&self.cells).take(self.requested_members()) {
             if let Cell::Misfit(what) = cell {
                 let Member { name, column_type } = member;
                 let declared = match column_type {
@@ -272,6 +284,8 @@ impl Decoder {
 
     /// If several members have the same name, the last one is used.
     fn scan_members(&mut self, value: &[u8]) -> Result<(), Malformed> {
+        self.cells.fill(Cell::Null);
+        self.texts.clear();
         let mut json = Scanner::new(value)?;
         // A service's table may hold scalars, which have a column of their own.
         if self.form.is_some()
@@ -307,141 +321,4 @@ fn position(members: &[Member], name: Text<'_>) -> Result<Option<usize>, Malform
         }
     }
     Ok(None)
-}
-
-/// Reads the value of a member whose type is declared.
-fn read_cell(
-    json: &mut Scanner<'_>,
-    column_type: ColumnType,
-    texts: &mut Vec<u8>,
-) -> Result<Cell, Malformed> {
-    if column_type == ColumnType::Json {
-        let raw = json.raw()?;
-        // In a column of mixed types, a string is compared as text, not as quoted JSON.
-        let text = raw.starts_with('"').then(|| serde_json::from_str::<String>(raw).ok());
-        return Ok(match text.flatten() {
-            Some(text) => keep(texts, &text),
-            None if raw == "null" => Cell::Null,
-            None => keep(texts, raw),
-        });
-    }
-    if column_type == ColumnType::Integer
-        && let Some(integer) = json.short_integer()
-    {
-        return Ok(Cell::Integer(integer));
-    }
-    Ok(match (json.value()?, column_type) {
-        (Value::Null, _) => Cell::Null,
-        (Value::Boolean(value), ColumnType::Boolean) => Cell::Boolean(value),
-        (Value::Boolean(_), _) => Cell::Misfit("a boolean"),
-        (Value::Number(number), ColumnType::Integer) if number.is_integer() => number
-            .text()
-            .parse()
-            .map_or(Cell::Misfit("outside the range of a 64-bit integer"), Cell::Integer),
-        (Value::Number(_), ColumnType::Integer) => {
-            Cell::Misfit("a number with a fraction or exponent")
-        }
-        (Value::Number(number), ColumnType::Float) => {
-            number.as_f64().map_or(Cell::Misfit("outside the range of a 64-bit float"), Cell::Float)
-        }
-        (Value::Number(number), ColumnType::Decimal(decimal)) => {
-            read_decimal(number.text(), decimal)
-        }
-        (Value::Text(text), ColumnType::Decimal(decimal)) => {
-            read_decimal(&text.unescaped()?, decimal)
-        }
-        (Value::Text(text), ColumnType::Date) => date::parse(&text.unescaped()?)
-            .map_or(Cell::Misfit("text that is not a valid date"), Cell::Date),
-        (Value::Number(_), _) => Cell::Misfit("a number"),
-        (Value::Text(text), ColumnType::Text) => keep(texts, &text.unescaped()?),
-        (Value::Text(text), ColumnType::Timestamp) => {
-            let written = instant::parse(&text.unescaped()?);
-            let micros = written.map(|written| written.instant.as_micros());
-            micros.map_or(Cell::Misfit("text that is not a valid timestamp"), Cell::Instant)
-        }
-        (Value::Text(_), _) => Cell::Misfit("text"),
-        (Value::Array, _) => Cell::Misfit("an array"),
-        (Value::Object, _) => Cell::Misfit("an object"),
-    })
-}
-
-fn read_decimal(text: &str, decimal: DecimalType) -> Cell {
-    match decimal.parse(text) {
-        Ok(units) => Cell::Decimal(units),
-        Err(DecimalError::NotANumber) => Cell::Misfit("text that is not a number"),
-        Err(DecimalError::Overflow) => Cell::Misfit("a number with too many digits"),
-        Err(DecimalError::Inexact) => Cell::Misfit("a number with too many decimal places"),
-    }
-}
-
-impl Builder {
-    fn new(column_type: ColumnType) -> Self {
-        match column_type {
-            ColumnType::Boolean => Self::Boolean(BooleanBuilder::new()),
-            ColumnType::Integer => Self::Integer(Int64Builder::new()),
-            ColumnType::Float => Self::Float(Float64Builder::new()),
-            ColumnType::Timestamp => Self::Instant(TimestampMicrosecondBuilder::new()),
-            ColumnType::Date => Self::Date(Date32Builder::new()),
-            ColumnType::Decimal(decimal) => {
-                Self::Decimal(Decimal128Builder::new().with_data_type(decimal_type(decimal)))
-            }
-            ColumnType::Text | ColumnType::Json => Self::Text(StringBuilder::new()),
-        }
-    }
-
-    /// A cell is of the column's type, or null.
-    #[inline(always)]
-    fn append(&mut self, cell: Cell, texts: &[u8]) {
-        match (self, cell) {
-            (Self::Boolean(to), Cell::Boolean(value)) => to.append_value(value),
-            (Self::Boolean(to), _) => to.append_null(),
-            (Self::Integer(to), Cell::Integer(value)) => to.append_value(value),
-            (Self::Integer(to), _) => to.append_null(),
-            (Self::Float(to), Cell::Float(value)) => to.append_value(value),
-            (Self::Float(to), _) => to.append_null(),
-            (Self::Instant(to), Cell::Instant(value)) => to.append_value(value),
-            (Self::Instant(to), _) => to.append_null(),
-            (Self::Date(to), Cell::Date(value)) => to.append_value(value),
-            (Self::Date(to), _) => to.append_null(),
-            (Self::Decimal(to), Cell::Decimal(value)) => to.append_value(value),
-            (Self::Decimal(to), _) => to.append_null(),
-            (Self::Text(to), Cell::Text(range)) => {
-                let text = texts.get(range).and_then(|text| std::str::from_utf8(text).ok());
-                to.append_option(text);
-            }
-            (Self::Text(to), _) => to.append_null(),
-            (Self::Bytes(to), _) => to.append_null(),
-        }
-    }
-
-    fn append_bytes(&mut self, bytes: &[u8]) {
-        if let Self::Bytes(to) = self {
-            to.append_value(bytes);
-        }
-    }
-
-    fn append_text(&mut self, text: &str) {
-        if let Self::Text(to) = self {
-            to.append_value(text);
-        }
-    }
-
-    fn finish(&mut self) -> ArrayRef {
-        match self {
-            Self::Boolean(builder) => Arc::new(builder.finish()),
-            Self::Integer(builder) => Arc::new(builder.finish()),
-            Self::Float(builder) => Arc::new(builder.finish()),
-            Self::Instant(builder) => Arc::new(builder.finish()),
-            Self::Date(builder) => Arc::new(builder.finish()),
-            Self::Decimal(builder) => Arc::new(builder.finish()),
-            Self::Text(builder) => Arc::new(builder.finish()),
-            Self::Bytes(builder) => Arc::new(builder.finish()),
-        }
-    }
-}
-
-fn keep(texts: &mut Vec<u8>, text: &str) -> Cell {
-    let start = texts.len();
-    texts.extend_from_slice(text.as_bytes());
-    Cell::Text(start..texts.len())
 }

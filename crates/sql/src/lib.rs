@@ -51,6 +51,7 @@ mod nesting;
 mod optimizer;
 mod order;
 mod parameter;
+mod per_node;
 mod percentile;
 mod place;
 mod plans;

@@ -8,7 +8,7 @@ mod ledger;
 mod pool;
 pub(crate) mod scratch;
 
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use breccia_functions::Modules;
@@ -18,6 +18,7 @@ use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
 use crate::limits::{Limits, MEMORY_WAIT_MAX, PAGE_BYTES, PAGE_BYTES_MIN};
+use crate::per_node::PerNode;
 use ledger::Ledger;
 pub(crate) use ledger::{Refusal, Role};
 
@@ -29,9 +30,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(5);
 #[derive(Debug)]
 pub(crate) struct Memory(Mutex<Ledger>);
 
-/// Stages and [`Sql`](crate::Sql) are created separately, so both identify their node by its set of
-/// modules.
-static NODES: Mutex<Vec<(Weak<Modules>, Arc<Memory>)>> = Mutex::new(Vec::new());
+static NODES: PerNode<Memory> = PerNode::new();
 
 impl Memory {
     pub(crate) fn new(capacity: usize) -> Arc<Self> {
@@ -40,14 +39,7 @@ impl Memory {
 
     /// The memory of the node that has these modules.
     pub(crate) fn of(modules: &Arc<Modules>) -> Arc<Self> {
-        let (mut nodes, modules) = (NODES.lock(), Arc::downgrade(modules));
-        if let Some((_, memory)) = nodes.iter().find(|(known, _)| known.ptr_eq(&modules)) {
-            return Arc::clone(memory);
-        }
-        nodes.retain(|(known, _)| known.strong_count() > 0);
-        let memory = Self::new(Limits::default().shared_bytes());
-        nodes.push((modules, Arc::clone(&memory)));
-        memory
+        NODES.get(modules, || Self::new(Limits::default().shared_bytes()))
     }
 
     pub(crate) fn set_capacity(&self, capacity: usize) {

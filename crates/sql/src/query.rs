@@ -26,6 +26,8 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::admission::{Turn, Turns};
 use crate::buffer::{Buffer, Buffers};
+use crate::columns::recent::RecentColumns;
+use crate::columns::warm;
 use crate::error::SqlError;
 use crate::explain::{self, Explain};
 use crate::function::aggregate;
@@ -184,6 +186,14 @@ impl Sql {
             workers: Arc::new(Workers::new(Arc::clone(&memory))),
             memory,
         }
+    }
+
+    /// Rebuilds the cached columns that queries have recently used, whenever the node becomes the
+    /// leader of a shard. Runs until the node closes, unless queries may not use the disk.
+    pub async fn keep_columns_warm(&self) {
+        let Some(scratch) = self.node.scratch() else { return };
+        let recent = RecentColumns::of(self.functions.modules());
+        warm::run(&self.node, &recent, scratch.budget_bytes() / 2).await;
     }
 
     /// Returns a copy that reads through the given handle of the node.

@@ -96,8 +96,7 @@ impl Relation {
         if options.kind == TableKind::Versioned {
             sources.push(Source::Version);
         }
-        let is_free = |column: &&Column| ![KEY, VERSION, VALUE].contains(&column.name.as_str());
-        sources.extend(options.columns.iter().filter(is_free).cloned().map(Source::Member));
+        sources.extend(declared_columns(&table).cloned().map(Source::Member));
         sources.push(Source::Value);
         if view == View::States {
             sources.push(Source::State);
@@ -169,6 +168,12 @@ impl Source {
     }
 }
 
+/// The declared columns of a table, except those that its own columns hide.
+pub(crate) fn declared_columns(table: &Table) -> impl Iterator<Item = &Column> {
+    let is_free = |column: &&Column| ![KEY, VERSION, VALUE].contains(&column.name.as_str());
+    table.options.columns.iter().filter(is_free)
+}
+
 /// Returns the Arrow type of a decimal column.
 pub(crate) const fn decimal_type(decimal: DecimalType) -> DataType {
     DataType::Decimal128(decimal.precision(), decimal.scale().cast_signed())
@@ -236,6 +241,14 @@ pub(crate) struct Scan {
 }
 
 impl Scan {
+    /// The declared columns that the scan reads.
+    pub(crate) fn members(&self) -> impl Iterator<Item = &Column> {
+        self.sources.iter().filter_map(|source| match source {
+            Source::Member(column) => Some(column),
+            _ => None,
+        })
+    }
+
     /// Whether `_key` is the stored key. The keys of services are stored as other bytes, in another
     /// order, so only single keys can be looked up.
     pub(crate) fn has_plain_keys(&self) -> bool {

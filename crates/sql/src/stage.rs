@@ -23,6 +23,8 @@ use datafusion::execution::SessionState;
 use datafusion::physical_plan::{ExecutionPlan, displayable};
 use serde::{Deserialize, Serialize};
 
+use crate::columns::recent::RecentColumns;
+use crate::columns::warm::Rebuild;
 use crate::cut::{StagePlan, cut};
 use crate::error::{MEMORY_ADVICE, SqlError, words};
 use crate::limits::{
@@ -87,7 +89,7 @@ struct Request {
 /// Adds the stages of queries to `reductions`. `modules` is the node's cache of compiled functions.
 #[must_use]
 pub fn with_stages(reductions: Reductions, modules: Arc<Modules>) -> Reductions {
-    reductions.with_decoder(Stage::ID, move |request| {
+    reductions.with::<Rebuild>().with_decoder(Stage::ID, move |request| {
         let request = unversioned(Stage::VERSION, request)?;
         Ok(Box::new(Stage::of(&request, Arc::clone(&modules))?))
     })
@@ -210,6 +212,10 @@ impl Stage {
         let sieves = [sieves.as_slice(), &prepared.stage.sieves].concat();
         if *is_sample {
             return Ok(encode(&prepared.sample(rows, &sieves, account)?).into());
+        }
+        if prepared.reads_whole_columns() {
+            let (scan, (_, now)) = (&prepared.stage.scan, rows.shard());
+            RecentColumns::of(&self.modules).lock().note(scan.table.id, scan.members(), now);
         }
         let page_bytes = page_bytes.unwrap_or(PAGE_BYTES).clamp(PAGE_BYTES_MIN, PAGE_BYTES);
         let pause_at = pause_margin.and_then(|margin| rows.stop().deadline.checked_sub(margin));
@@ -374,7 +380,7 @@ impl Page {
     }
 }
 
-fn encode(of: &impl Serialize) -> Vec<u8> {
+pub(crate) fn encode(of: &impl Serialize) -> Vec<u8> {
     // Serialization cannot fail, because all map keys are strings.
     serde_json::to_vec(of).unwrap_or_default()
 }

@@ -80,6 +80,8 @@ struct SegmentBoundary {
     version: SegmentVersion,
     /// Whether the segment was within its target size when it was created.
     is_sized: bool,
+    /// How often all rows of the segment have been read.
+    reads: u8,
 }
 
 /// Identifies the contents of a segment between two writes.
@@ -96,6 +98,8 @@ pub(crate) struct NextSegment {
     /// The next boundary, or the end of the range that is being read.
     pub(crate) upper: Vec<u8>,
     pub(crate) is_sized: bool,
+    /// How often all rows have been read, if this is a whole segment.
+    pub(crate) reads: u8,
     /// The version, if this is a whole segment and the snapshot includes its last write.
     pub(crate) version: Option<SegmentVersion>,
     /// The id, if this is a whole segment.
@@ -122,7 +126,8 @@ impl SegmentCache {
 
     fn new_cut(&self, written: u64) -> SegmentBoundary {
         let id = self.ids.fetch_add(1, Ordering::Relaxed);
-        SegmentBoundary { version: SegmentVersion { id, written }, is_sized: false, blocks: None }
+        let version = SegmentVersion { id, written };
+        SegmentBoundary { version, is_sized: false, reads: 0, blocks: None }
     }
 
     fn take_room(&self, key: &[u8]) -> bool {
@@ -226,6 +231,7 @@ impl Segments<'_> {
         NextSegment {
             upper: next.unwrap_or(&range.upper).clone(),
             is_sized: own.is_some_and(|own| own.is_sized),
+            reads: own.map_or(0, |own| own.reads),
             version: own.map(|own| own.version).filter(|version| version.written <= self.ended),
             id: own.map(|own| own.version.id),
             starts: own.and_then(|own| own.blocks.as_ref()).map(|it| Arc::clone(&it.starts)),
@@ -239,6 +245,16 @@ impl Segments<'_> {
         state.cut(&range.lower, &self.shard.cache);
         state.cut(&range.upper, &self.shard.cache);
         state.cuts.get_mut(&range.lower).into_iter().for_each(|cut| cut.is_sized = is_sized);
+    }
+
+    /// Records that all rows of the segment that starts at this key have been read.
+    pub(crate) fn count_read(self, lower: &[u8]) {
+        let mut state = self.shard.state.lock();
+        state
+            .cuts
+            .get_mut(lower)
+            .into_iter()
+            .for_each(|cut| cut.reads = cut.reads.saturating_add(1));
     }
 
     /// Divides a range into blocks, if it is a segment without blocks and there is enough memory.

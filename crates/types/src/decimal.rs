@@ -64,6 +64,28 @@ impl DecimalType {
     /// [`DecimalError`]. A number is never rounded.
     pub fn parse(self, text: &str) -> Result<i128, DecimalError> {
         let unsigned = text.strip_prefix(['-', '+']).unwrap_or(text);
+        let units = self.parse_plain(unsigned).map_or_else(|| self.parse_any(unsigned), Ok)?;
+        Ok(if text.starts_with('-') { -units } else { units })
+    }
+
+    /// Parses the usual case with 64-bit arithmetic: a short number that fits and has no exponent.
+    fn parse_plain(self, unsigned: &str) -> Option<i128> {
+        let (mut units, mut point) = (0_u64, None);
+        for (at, byte) in unsigned.bytes().enumerate() {
+            match byte {
+                b'0'..=b'9' => units = units.checked_mul(10)?.checked_add((byte - b'0').into())?,
+                b'.' if point.is_none() && at > 0 => point = Some(at),
+                _ => return None,
+            }
+        }
+        let places = u8::try_from(point.map_or(0, |at| unsigned.len() - at - 1)).ok()?;
+        let units =
+            units.checked_mul(10_u64.checked_pow(self.scale.checked_sub(places)?.into())?)?;
+        let fits = units.checked_ilog10().is_none_or(|log| log < self.precision.into());
+        (fits && !unsigned.is_empty()).then_some(units.into())
+    }
+
+    fn parse_any(self, unsigned: &str) -> Result<i128, DecimalError> {
         let (mut digits, mut exponent) = (0_i128, i64::from(self.scale));
         // Zeros count only once another digit follows, so `1.000…` can have any length.
         let (mut zeros, mut has_point, mut has_digit) = (0_i64, false, false);
@@ -96,8 +118,7 @@ impl DecimalType {
         }
         let limit = shift(1, self.precision.into());
         let units = shift(digits, exponent + zeros).filter(|units| Some(*units) < limit);
-        let units = units.ok_or(DecimalError::Overflow)?;
-        Ok(if text.starts_with('-') { -units } else { units })
+        units.ok_or(DecimalError::Overflow)
     }
 }
 
@@ -119,6 +140,23 @@ impl fmt::Display for DecimalType {
 mod tests {
     use super::DecimalError::{Inexact, NotANumber, Overflow};
     use super::*;
+
+    #[test]
+    fn the_shortcut_agrees_with_the_general_parser() {
+        let mut texts = vec![String::new()];
+        for _ in 0..6 {
+            let longer =
+                texts.iter().flat_map(|text| ["", "0", "9", "."].map(|it| format!("{text}{it}")));
+            texts = longer.collect();
+        }
+        texts.extend(["18446744073709551615", "18446744073709551616.5"].map(String::from));
+        for (precision, scale) in [(1, 0), (2, 2), (4, 1), (38, 0), (38, 19), (38, 30)] {
+            let decimal = DecimalType::new(precision, scale).expect("valid");
+            for text in &texts {
+                assert_eq!(decimal.parse(text), decimal.parse_any(text), "{text} as {decimal}");
+            }
+        }
+    }
 
     #[test]
     fn a_number_is_parsed_exactly_or_rejected() {

@@ -10,6 +10,7 @@ mod log_scrub;
 pub(crate) mod maintenance;
 pub(crate) mod open_files;
 mod purges;
+mod records;
 pub(crate) mod replica;
 pub(crate) mod replicas;
 mod scrub;

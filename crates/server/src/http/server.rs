@@ -78,6 +78,8 @@ pub struct Server {
     router: Router,
     admin: Option<(UnixListener, Router)>,
     closing: CancellationToken,
+    #[cfg(feature = "sql")]
+    sql: breccia_sql::Sql,
 }
 
 impl Server {
@@ -120,10 +122,22 @@ impl Server {
             closing: CancellationToken::new(),
         });
         let admin = config.admin.map(|listener| (listener, router(&app)));
+        #[cfg(feature = "sql")]
+        let sql = app.sql.clone();
         let app = app.at(app.node.asked_by(Identity::Anonymous));
         let closing = app.closing.clone();
         let node = app.node.clone();
-        Ok(Self { port, tls, node, address, router: router(&app), admin, closing })
+        Ok(Self {
+            port,
+            tls,
+            node,
+            address,
+            router: router(&app),
+            admin,
+            closing,
+            #[cfg(feature = "sql")]
+            sql,
+        })
     }
 
     /// The address that the server listens on.
@@ -139,7 +153,14 @@ impl Server {
     /// None at present. A failed connection does not stop the server.
     pub fn run(self, stop: CancellationToken) -> BoxFuture<'static, io::Result<()>> {
         Box::pin(async move {
-            let Self { port, tls, node, address, router, admin, closing } = self;
+            let Self { port, tls, node, address, router, admin, closing, .. } = self;
+            #[cfg(feature = "sql")]
+            let _warming = {
+                let sql = self.sql;
+                let warming = async move { sql.keep_columns_warm().await };
+                let warming = node.task_monitor().watch("column-cache", warming);
+                tokio_util::task::AbortOnDropHandle::new(tokio::spawn(warming))
+            };
             tracing::info!(%address, "serving gRPC and REST");
             let service =
                 |router| ConnectionContext { router, node: node.clone(), stop: stop.clone() };

@@ -122,6 +122,11 @@ impl Column {
         self.extremes.as_ref().map_or(0, |extremes| *extremes.start())
     }
 
+    /// The size of the values, without the unused capacity of their buffers.
+    pub(super) fn used_bytes(&self) -> usize {
+        self.values.to_data().get_slice_memory_size().unwrap_or(usize::MAX)
+    }
+
     pub(super) fn bytes(&self) -> usize {
         self.values.get_array_memory_size()
     }

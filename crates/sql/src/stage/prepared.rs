@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use breccia_service::reduce::{Pause, ReduceError, Rows};
+use breccia_types::TableKind;
 use breccia_types::redis::Database;
 use breccia_types::reduce::KeyRange;
 use bytes::Bytes;
@@ -205,6 +206,17 @@ impl Prepared {
             true => self.stage.keys.and(&KeySet::of(&rows.keys())).ranges(),
             false => vec![rows.keys()],
         }
+    }
+
+    /// Whether the stage reads the current values of its columns in all rows, and caches them.
+    pub(super) fn reads_whole_columns(&self) -> bool {
+        let StagePlan { scan, keys, .. } = &self.stage;
+        let ages = scan.table.options.retention.keep_for.is_some()
+            && scan.table.options.kind == TableKind::Versioned;
+        self.may_use_segments()
+            && scan.view == View::Present
+            && !ages
+            && **keys == KeySet::of(&KeyRange::default())
     }
 
     fn may_use_segments(&self) -> bool {

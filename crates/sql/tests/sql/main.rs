@@ -30,3 +30,4 @@ mod snapshots;
 mod spills;
 mod support;
 mod typing;
+mod warm;

@@ -150,6 +150,19 @@ impl SegmentScan<'_> {
         self.left.lower >= self.left.upper
     }
 
+    /// How often earlier scans have had to [`read`](Self::read) the next segment, up to 255.
+    #[must_use]
+    pub fn earlier_reads(&self) -> u8 {
+        self.ahead().reads
+    }
+
+    /// Whether a value for the current rows of the next segment is cached under this name.
+    #[must_use]
+    pub fn has(&self, name: &Arc<str>) -> bool {
+        let current = self.segments.zip(self.ahead().version);
+        current.is_some_and(|(segments, version)| segments.contains(version, name))
+    }
+
     /// Skips the next segment if a value for its current rows is cached under each of these names,
     /// and returns the values.
     pub fn find<T: Any + Send + Sync>(
@@ -238,7 +251,8 @@ impl SegmentScan<'_> {
             if !was_divided {
                 segments.divide(&range, &starts);
             }
-            Some(segments.ahead(&range)).filter(|now| now.upper == range.upper)
+            let now = Some(segments.ahead(&range)).filter(|now| now.upper == range.upper);
+            now.inspect(|_| segments.count_read(&range.lower))
         });
         let version = now.as_ref().and_then(|now| now.version);
         let mut segment = Segment::new(blocks, last_key, self.table.now, version);
