@@ -9,7 +9,7 @@ use breccia_replication::FsyncPolicy;
 use breccia_ring::Weight;
 use breccia_service::{Reductions, Service};
 use breccia_types::limits::{
-    COPY_BYTES_PER_SECOND_DEFAULT, MEMORY_BYTES_DEFAULT, QUERY_DISK_BYTES_DEFAULT,
+    COPY_BYTES_PER_SECOND_DEFAULT, MEMORY_BYTES_DEFAULT, QUERY_DISK_BYTES_DEFAULT, SHARDS_DEFAULT,
 };
 use breccia_types::time::{Clock, JumpGuard, SystemClock};
 use rustix::time::{ClockId, clock_gettime};
@@ -75,10 +75,12 @@ pub struct ReduceConfig {
 pub struct NodeConfig {
     /// Where the node keeps its data.
     pub storage: Storage,
-    /// The number of shards of a new cluster. Defaults to `SHARDS_DEFAULT`. An existing data
+    /// The number of shards of a new cluster. Defaults to `shards_default`. An existing data
     /// directory keeps its shards. Until one of them is split, it is rejected if a different number
     /// is given.
     pub shards: Option<u32>,
+    /// The number of shards of a new cluster if `shards` is `None`. Defaults to `SHARDS_DEFAULT`.
+    pub shards_default: u32,
     /// How other nodes reach this node; `None` for a standalone node.
     pub peering: Option<Peering>,
     /// How a new node that has [`NodeConfig::peering`] but nothing to join finds its cluster.
@@ -146,6 +148,7 @@ impl NodeConfig {
         Self {
             storage,
             shards: None,
+            shards_default: SHARDS_DEFAULT,
             peering: None,
             discovery: Discovery::default(),
             restore: None,

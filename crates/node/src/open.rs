@@ -130,6 +130,7 @@ async fn start(config: NodeConfig) -> Result<NodeInner, OpenError> {
         restore: config.restore,
         weight: config.weight,
         shards,
+        shards_default: config.shards_default,
         replicas,
         replace_after,
         is_secured,

@@ -20,6 +20,26 @@ pub const fn largest_within(limit_bytes: usize) -> usize {
     (limit_bytes.saturating_sub(OVERHEAD_BYTES) / 3 * 2) >> 20 << 20
 }
 
+/// The budget for a machine with this much memory, in whole mebibytes: a quarter of it, but
+/// `preferred_bytes` if that is more and fits. The page cache needs the rest.
+#[must_use]
+pub fn for_machine(machine_bytes: usize, preferred_bytes: usize) -> usize {
+    ((machine_bytes / 4) >> 20 << 20).max(preferred_bytes).min(largest_within(machine_bytes))
+}
+
+/// The memory of the machine, or the limit of this process's control group if that is lower, in
+/// bytes.
+#[must_use]
+pub fn machine_bytes() -> Option<usize> {
+    let total = fs::read_to_string("/proc/meminfo").ok().and_then(|text| total_bytes(&text));
+    total.into_iter().chain(cgroup_limit_bytes()).min()
+}
+
+fn total_bytes(meminfo: &str) -> Option<usize> {
+    let line = meminfo.lines().find_map(|line| line.strip_prefix("MemTotal:"))?;
+    line.strip_suffix("kB")?.trim().parse::<usize>().ok()?.checked_mul(1 << 10)
+}
+
 /// The lowest memory limit of this process's control group and its ancestors, in bytes.
 #[must_use]
 pub fn cgroup_limit_bytes() -> Option<usize> {
@@ -73,6 +93,13 @@ mod tests {
     fn a_container_on_cgroup_v1_finds_its_limit_at_the_root() {
         let memberships = "5:cpu,cpuacct:/docker/1\n4:memory:/docker/1\n0::/\n";
         assert_eq!(limit(memberships, &[("memory/memory.limit_in_bytes", "256\n")]), Some(256));
+    }
+
+    #[test]
+    fn a_large_machine_gives_a_quarter_and_a_small_one_what_fits() {
+        let of_mebibytes = |machine: usize| for_machine(machine << 20, 1 << 30) >> 20;
+        assert_eq!([1_024, 2_048, 4_096, 65_536].map(of_mebibytes), [426, 1_024, 1_024, 16_384]);
+        assert_eq!(total_bytes("MemTotal:       2048 kB\nMemFree: 1 kB\n"), Some(2 << 20));
     }
 
     #[test]

@@ -168,6 +168,14 @@ pub trait ShardEngine: Reader + Send + Sync {
     /// [`StoreError::DiskFull`] or [`StoreError::Io`]. Volatile writes then remain volatile.
     fn flush(&self) -> Result<(), StoreError>;
 
+    /// Like [`flush`](Self::flush), but may take many seconds in order not to delay writes.
+    ///
+    /// # Errors
+    /// See [`flush`](Self::flush).
+    fn flush_slowly(&self) -> Result<(), StoreError> {
+        self.flush()
+    }
+
     /// Writes the shard's current state to the directory `into`, which must not exist, for
     /// [`Engine::import_shard`]. Volatile writes are flushed first. The files are immutable, and
     /// are hard links to the shard's files if the file system allows it.

@@ -81,6 +81,8 @@ pub const SPLIT_ABOVE_BYTES_MIN: u64 = 1 << 20;
 pub const COPY_BYTES_PER_SECOND_DEFAULT: u64 = 128 << 20;
 /// The default for `--shards`.
 pub const SHARDS_DEFAULT: u32 = 8;
+/// The most shards with which the command line starts a cluster by default, on many cores.
+pub const SHARDS_DEFAULT_MAX: u32 = 64;
 /// The default number of replicas per shard in a new cluster.
 pub const REPLICAS_DEFAULT: u8 = 3;
 /// The maximum number of replicas of a shard.

@@ -213,8 +213,9 @@ fn slow_threshold(text: &str) -> Result<Option<Duration>, Failure> {
 /// The memory budget in bytes.
 fn memory_bytes(text: Option<&str>) -> Result<usize, Failure> {
     let Some(text) = text else {
-        let fitting = budget::cgroup_limit_bytes().map_or(usize::MAX, budget::largest_within);
-        return Ok(fitting.clamp(MEMORY_BYTES_MIN, MEMORY_BYTES_DEFAULT));
+        let fitting =
+            budget::machine_bytes().map(|it| budget::for_machine(it, MEMORY_BYTES_DEFAULT));
+        return Ok(fitting.unwrap_or(MEMORY_BYTES_DEFAULT).max(MEMORY_BYTES_MIN));
     };
     let bytes = parse_size(text).map_err(|error| Failure::usage(format!("--memory: {error}")))?;
     match usize::try_from(bytes) {
@@ -241,7 +242,7 @@ fn address(name: &str, text: &str) -> Result<SocketAddr, Failure> {
 
 #[cfg(test)]
 mod tests {
-    use breccia_types::limits::{REPLICAS_DEFAULT, SHARDS_DEFAULT};
+    use breccia_types::limits::REPLICAS_DEFAULT;
     use clap::Args;
 
     use super::*;
@@ -360,13 +361,11 @@ mod tests {
         // Defaults that depend on the machine, and names that are examples.
         let shown = Settings { threads: None, disk_reserve: None, advertise: None, ..shown };
         let shown = Settings { tls_cert: None, tls_key: None, resp_standalone: None, ..shown };
+        let shown = Settings { memory: None, shards: None, ..shown };
         let shown = Settings { backup_url: None, backup_key: None, secret: None, ..shown };
         let silent = Settings { data: shown.data.clone(), ..Settings::default() };
-        let defaults = Config {
-            shards: Some(SHARDS_DEFAULT),
-            replicas: Some(REPLICAS_DEFAULT),
-            ..silent.complete().expect("complete")
-        };
+        let defaults =
+            Config { replicas: Some(REPLICAS_DEFAULT), ..silent.complete().expect("complete") };
         assert_eq!(shown.complete().expect("complete"), defaults);
     }
 }

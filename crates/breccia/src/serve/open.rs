@@ -4,6 +4,7 @@ use anyhow::{Context, Result};
 use breccia_node::restore::ClusterRestore;
 use breccia_node::{Node, NodeConfig, OpenError, Peering, StartingKeys};
 use breccia_server::{Extensions, http};
+use breccia_types::limits::{SHARDS_DEFAULT, SHARDS_DEFAULT_MAX};
 
 use super::config::{Config, belongs_to_cluster};
 use super::first_admin::require_users;
@@ -83,6 +84,7 @@ async fn prepare(node: &Node, config: &Config) -> Result<()> {
 fn node_config(config: &Config) -> NodeConfig {
     let mut chosen = NodeConfig::new(&config.data);
     chosen.shards = config.shards;
+    chosen.shards_default = shards_for(config.threads);
     chosen.weight = config.weight;
     chosen.replicas = config.replicas;
     chosen.peering = Some(Peering {
@@ -103,4 +105,9 @@ fn node_config(config: &Config) -> NodeConfig {
     chosen.discovery = config.discovery.clone();
     chosen.slow_threshold = config.slow_threshold;
     chosen
+}
+
+/// The default number of shards. A shard is applied and queried by one thread at a time.
+fn shards_for(threads: usize) -> u32 {
+    u32::try_from(threads).unwrap_or(u32::MAX).clamp(SHARDS_DEFAULT, SHARDS_DEFAULT_MAX)
 }

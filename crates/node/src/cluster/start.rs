@@ -49,6 +49,7 @@ pub(crate) struct Options {
     pub(crate) restore: Option<ClusterRestore>,
     pub(crate) weight: Weight,
     pub(crate) shards: Option<u32>,
+    pub(crate) shards_default: u32,
     pub(crate) replicas: Option<u8>,
     pub(crate) replace_after: Duration,
     pub(crate) is_secured: bool,

@@ -22,6 +22,9 @@ use crate::storage::open_files::allow_many_files;
 const RETRIES: usize = 15;
 const RETRY_PAUSE: Duration = Duration::from_millis(300);
 
+/// The largest write buffer of the log. Writing and deleting larger files delays its syncs.
+const LOG_BUFFER_BYTES_MAX: usize = 8 << 20;
+
 /// A node's open databases.
 pub(crate) struct Databases {
     pub(crate) id: NodeId,
@@ -81,13 +84,14 @@ fn try_open(
                 false => IfMissing::Create,
             };
             let options = RocksOptions {
-                memory_bytes,
+                memory_bytes: staggered(memory_bytes, 16, directory.node),
                 background_jobs: i32::try_from(threads.clamp(2, 16)).unwrap_or(2),
                 new,
             };
+            let log_buffer_bytes = (memory_bytes / 40).clamp(4 << 20, LOG_BUFFER_BYTES_MAX);
             let log_options = RocksLogOptions {
                 new,
-                write_buffer_bytes: (memory_bytes / 40).clamp(4 << 20, 64 << 20),
+                write_buffer_bytes: staggered(log_buffer_bytes, 4, directory.node),
                 ..RocksLogOptions::default()
             };
             allow_many_files();
@@ -112,6 +116,13 @@ fn try_open(
             })
         }
     }
+}
+
+/// Reduces a size by up to the size divided by `divisor`, depending on the node. The replicas of a
+/// shard receive the same writes, so with equal buffers they would all flush at the same moment.
+fn staggered(bytes: usize, divisor: usize, node: NodeId) -> usize {
+    let [step, ..] = node.get().to_le_bytes();
+    bytes - bytes / divisor / 256 * usize::from(step)
 }
 
 /// Retries a step for a few seconds while its error may be temporary:

@@ -392,6 +392,23 @@ impl ReplicaStore for LocalStore {
         found.map_err(|error| on_retryable_read_error(&self.data, &error))
     }
 
+    fn next_durable_position(
+        &self,
+        is_enough: &dyn Fn(Bytes) -> bool,
+    ) -> Result<Option<Bytes>, ApplyError> {
+        let engine = self.data.engine();
+        let read = || {
+            let found = read_durable_position(engine.as_ref());
+            found.map_err(|error| on_retryable_read_error(&self.data, &error))
+        };
+        // The engine also flushes on its own, when its write buffers are full.
+        if let Some(position) = read()?.filter(|position| is_enough(position.clone())) {
+            return Ok(Some(position));
+        }
+        engine.flush_slowly().map_err(|error| self.on_write_error(&error))?;
+        read()
+    }
+
     fn export(&self, into: &Path, on_settled: &mut dyn FnMut(Bytes)) -> Result<(), ApplyError> {
         if let Some(damage) = self.data.health.damage() {
             return Err(ApplyError::Storage {

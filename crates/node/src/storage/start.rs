@@ -18,9 +18,6 @@ use crate::health::RESTART;
 use crate::open::OpenError;
 use crate::shared::NodeShared;
 
-/// The sizes at which logs are truncated.
-const LOG_LIMITS: LogLimits = LogLimits { shard_bytes_max: 64 << 20, node_bytes_max: 4 << 30 };
-
 pub(crate) struct Options {
     /// `None` for an in-memory node.
     pub(crate) data_dir: Option<PathBuf>,
@@ -77,7 +74,7 @@ pub(crate) fn start(
             ..TrafficLimits::default()
         },
         snapshots,
-        log_limits: LOG_LIMITS,
+        log_limits: log_limits(options.memory_bytes),
     };
     let replicas = Arc::new(LocalReplicas {
         node: shared.id,
@@ -102,6 +99,13 @@ pub(crate) fn start(
     };
     let maintenance = Maintenance::start(watch).map_err(OpenError::Thread)?;
     Ok(Handle { options, replicas, log, engine, commands_applied, maintenance, _temporary })
+}
+
+/// The sizes at which logs are truncated. Truncation forces a flush, so a shard's log grows with its
+/// share of the write buffers.
+fn log_limits(memory_bytes: usize) -> LogLimits {
+    let shard_bytes_max = (memory_bytes as u64 / 16).clamp(64 << 20, 256 << 20);
+    LogLimits { shard_bytes_max, node_bytes_max: 4 << 30 }
 }
 
 fn open_log(

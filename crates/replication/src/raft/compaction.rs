@@ -177,10 +177,11 @@ impl Compaction {
         }
         if upto <= now.purged {
             Step::Nothing
-        } else if upto > now.durable {
+        } else if now.durable <= now.purged {
             Step::Flush
         } else {
-            Step::Purge { upto }
+            // Purging what is already durable may make a flush unnecessary.
+            Step::Purge { upto: upto.min(now.durable) }
         }
     }
 
@@ -242,9 +243,12 @@ impl Situation {
 }
 
 impl Replica {
-    /// Makes the shard's data durable, so that its log can be purged.
+    /// Advances the durable position, by a flush if necessary, so that the log can be purged.
     async fn flush(&self) {
-        let flushed = self.machine.with_store(|store| store.durable_position()).await;
+        let known = self.progress.durable();
+        let is_later = move |found| Position::decode(found).is_ok_and(|it| it.log_id.index > known);
+        let flushed =
+            self.machine.with_store(move |store| store.next_durable_position(&is_later)).await;
         let position =
             flushed.and_then(|found| found.map(Position::decode).transpose().map_err(unreadable));
         match position {
@@ -319,6 +323,15 @@ mod tests {
         };
         assert!((90..=100).contains(&upto), "{upto}");
         assert_eq!(compaction.decide(&situation(150, upto, 150)), Step::Nothing);
+    }
+
+    #[test]
+    fn durable_entries_are_purged_before_the_shard_is_flushed_again() {
+        let mut compaction = seen(150);
+        assert_eq!(compaction.decide(&situation(150, 0, 20)), Step::Purge { upto: 20 });
+        assert_eq!(compaction.decide(&situation(150, 20, 20)), Step::Flush);
+        assert_eq!(compaction.decide(&situation(150, 20, 70)), Step::Purge { upto: 70 });
+        assert_eq!(compaction.decide(&situation(150, 70, 70)), Step::Nothing);
     }
 
     #[test]

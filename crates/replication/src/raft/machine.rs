@@ -62,6 +62,18 @@ pub trait ReplicaStore: Send + Sync + 'static {
     /// [`ApplyError`], in which case applied entries may be lost.
     fn durable_position(&self) -> Result<Option<Bytes>, ApplyError>;
 
+    /// Like [`ReplicaStore::durable_position`], for a caller that is not in a hurry. If `is_enough`
+    /// accepts a position that is already durable, that position may be returned instead.
+    ///
+    /// # Errors
+    /// See [`ReplicaStore::durable_position`].
+    fn next_durable_position(
+        &self,
+        _is_enough: &dyn Fn(Bytes) -> bool,
+    ) -> Result<Option<Bytes>, ApplyError> {
+        self.durable_position()
+    }
+
     /// Exports the visible data as files, without subdirectories, into `into`, which is an existing
     /// empty directory. The state machine is paused until `on_settled` is called. The
     /// implementation calls it once, with the position of the exported data.

@@ -22,8 +22,9 @@ use crate::engine::{Bounds, Durability, Usage, WriteStall};
 use crate::error::StoreError;
 use crate::rocks::{
     Database, DatabaseRole, FileShare, IfMissing, MANIFEST_ROOM_BYTES, OpenDatabase, Resumption,
-    SyncMarker, check_logs, disable_perf_counters, full_compaction, in_use, refuse_remains,
-    replay_buffer_bytes, resumable_options, settle_logs, verify_family, write_stall,
+    SyncMarker, check_logs, disable_perf_counters, full_compaction, in_use, pace_files,
+    refuse_remains, replay_buffer_bytes, resumable_options, settle_logs, verify_family,
+    write_stall,
 };
 
 const MEBIBYTE: usize = 1 << 20;
@@ -420,7 +421,7 @@ fn database_options(chosen: &RocksLogOptions, mut options: Options) -> Options {
     options.set_max_total_wal_size(chosen.wal_bytes_max);
     options.set_paranoid_checks(true);
     options.set_max_background_jobs(2);
-    options.set_bytes_per_sync(MEBIBYTE as u64);
+    pace_files(&mut options);
     options.set_manifest_preallocation_size(MANIFEST_ROOM_BYTES);
     options.set_keep_log_file_num(4);
     options.set_max_log_file_size(16 * MEBIBYTE);

@@ -25,6 +25,7 @@ use crate::engine::ShardEngine;
 use crate::error::StoreError;
 use crate::export::{Checksums, ExportKind, FilePlacement, FileReader, Manifest};
 
+use super::pacing::LOAD;
 use super::shard::RocksShard;
 use super::verify::{ReadFrom, verify_file};
 
@@ -87,6 +88,8 @@ impl RocksShard {
 
     /// Links the shard's files; `None` if they must not be imported as they are.
     fn link_files(&self, into: &Path) -> Result<Option<Vec<FilePlacement>>, StoreError> {
+        // RocksDB flushes the family again.
+        let _hurry = LOAD.hurry();
         let failed = |error: &rocksdb::Error| self.error(error, "exporting a shard");
         for _ in 0..LINK_ATTEMPTS {
             let checkpoint = Checkpoint::new(self.database()).map_err(|error| failed(&error))?;

@@ -5,6 +5,7 @@
 //! rewriting the values is the main cost, whereas a file has so few keys that searching more files
 //! costs little. Such a shard therefore collects many files before it merges them.
 
+use super::options::LEVEL_0_FILES;
 use super::shard::RocksShard;
 
 /// The average size of the written rows is evaluated whenever this many bytes have been written.
@@ -63,20 +64,26 @@ impl RecentRows {
 impl RowSize {
     /// Changes the options of a shard. Those for small rows are the ones that it is opened with.
     pub(super) fn apply(self, shard: &RocksShard) {
+        let small_base = shard.tuning().base_level_bytes;
         // RocksDB does not validate this change, and crashes if only the filter is partitioned.
         let (files, base_bytes, index) = match self {
-            Self::Small => {
-                ("4", "256M", "{index_type=kTwoLevelIndexSearch;partition_filters=true}")
-            }
+            Self::Small => (
+                LEVEL_0_FILES,
+                small_base,
+                "{index_type=kTwoLevelIndexSearch;partition_filters=true}",
+            ),
             // With the first key of each block in the index, a seek reads only the block that it
             // returns, rather than one large block from each file.
-            Self::Large => {
-                ("32", "1G", "{index_type=kBinarySearchWithFirstKey;partition_filters=false}")
-            }
+            Self::Large => (
+                32,
+                small_base.max(1 << 30),
+                "{index_type=kBinarySearchWithFirstKey;partition_filters=false}",
+            ),
         };
+        let [files, base_bytes] = [files, base_bytes].map(|number| number.to_string());
         let options = [
-            ("level0_file_num_compaction_trigger", files),
-            ("max_bytes_for_level_base", base_bytes),
+            ("level0_file_num_compaction_trigger", files.as_str()),
+            ("max_bytes_for_level_base", base_bytes.as_str()),
             ("block_based_table_factory", index),
         ];
         if let Err(error) = shard.database().set_options_cf(shard.family(), &options) {

@@ -135,33 +135,14 @@ using SharedMutex = std::shared_mutex;
 class BTree final : public MemTableRep {
  public:
   explicit BTree(rocksdb::Allocator* allocator)
-      : MemTableRep(allocator), root_(New<Node>()), first_(root_) {}
+      : MemTableRep(allocator), root_(New<Node>()), first_(root_), last_leaf_(root_) {}
 
   void Insert(rocksdb::KeyHandle handle) override {
     const auto entry = static_cast<Entry>(handle);
     const Slice key = KeyOf(entry);
     const std::unique_lock lock(mutex_);
-    if (root_->count == kSlots) {
-      Branch* root = New<Branch>();
-      root->children[0] = root_;
-      root_ = root;
-      ++height_;
-    }
-    // Full nodes are split on the way down, so a parent always has a free slot.
-    Node* node = root_;
-    Fences fences;
-    for (int height = height_; height > 0; --height) {
-      auto& parent = static_cast<Branch&>(*node);
-      int at = CountBefore(parent, key);
-      Prefetch(parent.children[at]);
-      if (parent.children[at]->count == kSlots) {
-        Split(parent, at, FencesOf(parent, at, fences), height > 1);
-        at = CountBefore(parent, key);
-      }
-      fences = FencesOf(parent, at, fences);
-      node = parent.children[at];
-    }
-    node->InsertAt(CountBefore(*node, key), entry);
+    if (!FitsLastLeaf(key)) FindLeaf(key);
+    last_leaf_->InsertAt(CountBefore(*last_leaf_, key), entry);
     ++size_;
     trailer_max_ = std::max(trailer_max_, TrailerOf(key));
   }
@@ -267,6 +248,39 @@ class BTree final : public MemTableRep {
     const Node* next_ = nullptr;
   };
 
+  // Whether a key belongs in the leaf of the last insert, as most keys of a sorted load do.
+  bool FitsLastLeaf(Slice key) const {
+    const auto [lower, upper] = last_fences_;
+    return last_leaf_->count < kSlots && (upper == nullptr || Precedes(key, KeyOf(upper))) &&
+           (lower == nullptr || Precedes(KeyOf(lower), key));
+  }
+
+  // Makes `last_leaf_` the leaf for a new key, and ensures that it has a free slot.
+  void FindLeaf(Slice key) {
+    if (root_->count == kSlots) {
+      Branch* root = New<Branch>();
+      root->children[0] = root_;
+      root_ = root;
+      ++height_;
+    }
+    // Full nodes are split on the way down, so a parent always has a free slot.
+    Node* node = root_;
+    Fences fences;
+    for (int height = height_; height > 0; --height) {
+      auto& parent = static_cast<Branch&>(*node);
+      int at = CountBefore(parent, key);
+      Prefetch(parent.children[at]);
+      if (parent.children[at]->count == kSlots) {
+        Split(parent, at, FencesOf(parent, at, fences), height > 1);
+        at = CountBefore(parent, key);
+      }
+      fences = FencesOf(parent, at, fences);
+      node = parent.children[at];
+    }
+    last_leaf_ = node;
+    last_fences_ = fences;
+  }
+
   template <typename T>
   T* New() {
     return new (allocator_->AllocateAligned(sizeof(T))) T;
@@ -354,6 +368,8 @@ class BTree final : public MemTableRep {
   mutable SharedMutex mutex_;
   Node* root_;
   const Node* const first_;
+  Node* last_leaf_;
+  Fences last_fences_;
   // The number of levels of branches.
   int height_ = 0;
   size_t size_ = 0;

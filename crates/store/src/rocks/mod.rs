@@ -36,6 +36,7 @@ mod memtable;
 mod old_versions;
 mod open_files;
 mod options;
+mod pacing;
 mod page_cache;
 mod prepared;
 mod reclaim;
@@ -60,11 +61,13 @@ use damage::KnownDamage;
 use filter::Obsolete;
 use generation::{Family, Generation};
 use options::Tuning;
+use pacing::LOAD;
 use prepared::PreparedSplit;
 use wal::{CheckMode, WriteAheadLog};
 
 pub(crate) use open_files::{DatabaseRole, FileShare};
 pub(crate) use options::{MANIFEST_ROOM_BYTES, full_compaction};
+pub(crate) use pacing::pace_files;
 pub(crate) use resumable::{Resumption, resumable_options};
 pub(crate) use torn::{SyncMarker, settle_logs};
 pub(crate) use verify::verify_family;
@@ -330,6 +333,7 @@ impl Engine for RocksEngine {
         durability: Durability,
     ) -> Result<(), StoreError> {
         disable_perf_counters();
+        let _writing = LOAD.begin_write();
         self.wait_for_write_buffers();
         let shards = self.shards.read();
         let filled = self.fill(batches, &shards)?;
@@ -345,6 +349,7 @@ impl Engine for RocksEngine {
             .collect();
         self.prepared.note(batches);
         let written = self.writer.write(&filled, durability);
+        LOAD.on_written(filled.size_in_bytes());
         self.prepared.note(batches);
         writes.into_iter().for_each(|(rows, _segments)| rows.end(&written));
         if durability == Durability::Volatile {
@@ -372,6 +377,7 @@ impl Engine for RocksEngine {
 
     fn recover(&self) -> Result<(), StoreError> {
         self.writer.check()?;
+        let _hurry = LOAD.hurry();
         let resumed = self.resumption.resume(&self.database).map_err(|error| match error {
             StoreError::CorruptLog { detail } => {
                 StoreError::Corrupt { shard: ShardId::default(), detail }
@@ -428,6 +434,7 @@ impl Engine for RocksEngine {
 
 impl Drop for RocksEngine {
     fn drop(&mut self) {
+        let _hurry = LOAD.hurry();
         let shards = self.shards.read();
         let volatile = shards.values().filter(|shard| shard.is_volatile());
         if let Err(error) = volatile.map(|shard| shard.flush()).fold(Ok(()), Result::and) {

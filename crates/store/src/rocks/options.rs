@@ -19,6 +19,7 @@ use super::filter::{ExpiryFilterFactory, Obsolete};
 use super::large_rows;
 use super::memtable::btree_options;
 use super::open_files::DatabaseRole;
+use super::pacing::pace_files;
 use super::row_cache::RowCache;
 use super::steps::COMPACTION_BYTES_MAX;
 use super::wal::replay_buffer_bytes;
@@ -37,8 +38,21 @@ const SEGMENT_CACHE_PERCENT: usize = 10;
 const ROW_CACHE_PERCENT: usize = 20;
 /// The share of the budget for write buffers, which is part of the cache's share.
 const WRITE_BUFFER_PERCENT: usize = 25;
-/// The total size of the write-ahead files at which write buffers are flushed.
-const WAL_BYTES_MAX: usize = 512 * MEBIBYTE;
+/// The bounds for the size of one shard's write buffer.
+const WRITE_BUFFER_BYTES_MIN: usize = 4 * MEBIBYTE;
+const WRITE_BUFFER_BYTES_MAX: usize = 256 * MEBIBYTE;
+/// The number of shards that are assumed to share the write buffers when levels are sized.
+const BUSY_SHARDS: usize = 8;
+/// The number of files in level 0 at which a shard of small rows is compacted.
+pub(super) const LEVEL_0_FILES: usize = 4;
+/// The total size of the write-ahead files at which write buffers are flushed. It also limits the
+/// space that RocksDB preallocates for such a file. Replicated writes bypass these files.
+const WAL_BYTES_MAX: usize = 64 * MEBIBYTE;
+/// The level of Zstandard for the last level of files. The default, 3, saves little more space in
+/// blocks of this size.
+const ZSTD_LEVEL: i32 = 1;
+/// RocksDB's default for a parameter that only zlib uses.
+const WINDOW_BITS: i32 = -14;
 const BLOOM_BITS_PER_KEY: f64 = 10.0;
 const BLOCK_BYTES: usize = 8 << 10;
 /// The longest time that expired rows stay in a file that no other compaction reaches.
@@ -90,6 +104,8 @@ pub(crate) struct Tuning {
     pub(super) segments: Arc<SegmentCache>,
     write_buffers: WriteBufferManager,
     write_buffer_bytes: usize,
+    /// The size of the level into which level 0 is merged.
+    pub(super) base_level_bytes: usize,
     /// The size of the next shard's filter, multiplied by the number of shards.
     filters_bytes: usize,
     shards: AtomicUsize,
@@ -106,6 +122,9 @@ impl Tuning {
             false,
             cache.clone(),
         );
+        let buffer = |shards: usize| {
+            (buffers_bytes / shards).clamp(WRITE_BUFFER_BYTES_MIN, WRITE_BUFFER_BYTES_MAX)
+        };
         let rows_bytes = options.memory_bytes / 100 * ROW_CACHE_PERCENT;
         Self {
             cache,
@@ -114,7 +133,9 @@ impl Tuning {
                 options.memory_bytes / 100 * SEGMENT_CACHE_PERCENT,
             )),
             write_buffers,
-            write_buffer_bytes: (buffers_bytes / 4).clamp(4 * MEBIBYTE, 64 * MEBIBYTE),
+            write_buffer_bytes: buffer(4),
+            // Each merge of level 0 rewrites this level, so the two should have similar sizes.
+            base_level_bytes: LEVEL_0_FILES * buffer(BUSY_SHARDS),
             filters_bytes: buffers_bytes / FILTERS_DIVISOR,
             shards: AtomicUsize::new(0),
             background_jobs: options.background_jobs,
@@ -156,7 +177,7 @@ impl Tuning {
         options.set_write_buffer_manager(&self.write_buffers);
         options.set_max_background_jobs(self.background_jobs);
         DatabaseRole::Data.limit_open_files(&mut options);
-        options.set_bytes_per_sync(MEBIBYTE as u64);
+        pace_files(&mut options);
         options.set_max_total_wal_size(WAL_BYTES_MAX as u64);
         // A crash can leave a torn tail. Damage before the tail is data loss, and is rejected.
         options.set_wal_recovery_mode(DBRecoveryMode::TolerateCorruptedTailRecords);
@@ -177,6 +198,7 @@ impl Tuning {
         obsolete: Arc<Obsolete>,
     ) -> Result<Options, StoreError> {
         let mut options = self.family(btree_options()?);
+        options.set_max_bytes_for_level_base(self.base_level_bytes as u64);
         options.set_level_zero_slowdown_writes_trigger(large_rows::SLOWDOWN_FILES);
         options.set_level_zero_stop_writes_trigger(large_rows::STOP_FILES);
         options.set_merge_operator_associative("breccia.monoid.v1", |_key, present, operands| {
@@ -234,6 +256,7 @@ impl Tuning {
         options.set_level_compaction_dynamic_level_bytes(true);
         options.set_compression_type(DBCompressionType::Lz4);
         options.set_bottommost_compression_type(DBCompressionType::Zstd);
+        options.set_bottommost_compression_options(WINDOW_BITS, ZSTD_LEVEL, 0, 0, true);
         options
     }
 }

@@ -1,5 +1,6 @@
 // A file system whose reads fail instead of waiting for the disk, on request. See page_cache.rs.
-// A database has only one file system, so this one also makes the links of an import durable.
+// A database has only one file system, so this one also makes the links of an import durable, and
+// lets flushes pause (see pacing.rs).
 
 #include <fcntl.h>
 #include <sys/stat.h>
@@ -108,6 +109,22 @@ class File final : public rocksdb::FSRandomAccessFile {
   const int descriptor_;
 };
 
+// Set at most once, before any database is opened.
+void (*on_flushed_part)() = nullptr;
+
+class WrittenFile final : public rocksdb::FSWritableFileOwnerWrapper {
+ public:
+  using FSWritableFileOwnerWrapper::FSWritableFileOwnerWrapper;
+
+  IOStatus RangeSync(uint64_t offset, uint64_t bytes, const IOOptions& options,
+                     IODebugContext* debug) override {
+    IOStatus status = target()->RangeSync(offset, bytes, options, debug);
+    const bool is_flush = options.io_activity == rocksdb::Env::IOActivity::kFlush;
+    if (status.ok() && is_flush && on_flushed_part != nullptr) on_flushed_part();
+    return status;
+  }
+};
+
 class FileSystem final : public rocksdb::FileSystemWrapper {
  public:
   static constexpr char kName[] = "BrecciaPageCache";
@@ -128,6 +145,16 @@ class FileSystem final : public rocksdb::FileSystemWrapper {
     if (descriptor < 0) return Failure("While opening a file for reading", path);
     *file = std::make_unique<File>(path, descriptor);
     return IOStatus::OK();
+  }
+
+  IOStatus NewWritableFile(const std::string& path, const rocksdb::FileOptions& options,
+                           std::unique_ptr<rocksdb::FSWritableFile>* file,
+                           IODebugContext* debug) override {
+    IOStatus status = target()->NewWritableFile(path, options, file, debug);
+    if (status.ok() && path.ends_with(".sst")) {
+      *file = std::make_unique<WrittenFile>(std::move(*file));
+    }
+    return status;
   }
 
   // An import links files from a staging directory inside the database, and RocksDB then names them
@@ -163,6 +190,8 @@ extern "C" void breccia_register_page_cache() {
       FileSystem::kName,
       [env](const std::string&, std::unique_ptr<rocksdb::Env>*, std::string*) { return env; });
 }
+
+extern "C" void breccia_pace_flushes(void (*pause)()) { on_flushed_part = pause; }
 
 extern "C" void breccia_forbid_waiting() { waiting = Waiting::kForbidden; }
 

@@ -9,11 +9,13 @@ use std::sync::Once;
 
 use rocksdb::Options;
 
+use super::pacing::on_flushed_part;
 use crate::engine::Cursor;
 use crate::error::StoreError;
 
 unsafe extern "C" {
     safe fn breccia_register_page_cache();
+    safe fn breccia_pace_flushes(pause: extern "C" fn());
     safe fn breccia_forbid_waiting();
     safe fn breccia_allow_waiting() -> bool;
 }
@@ -21,7 +23,10 @@ unsafe extern "C" {
 /// Adds the file system to a database's options.
 pub(super) fn with_file_system(mut options: Options) -> Result<Options, StoreError> {
     static REGISTER: Once = Once::new();
-    REGISTER.call_once(|| breccia_register_page_cache());
+    REGISTER.call_once(|| {
+        breccia_pace_flushes(on_flushed_part);
+        breccia_register_page_cache();
+    });
     let options = options.get_options_from_string("env=BrecciaPageCache");
     options.map_err(|error| StoreError::from_rocks_log(&error, "configure RocksDB"))
 }

@@ -32,6 +32,7 @@ use super::hidden::HiddenBytes;
 use super::large_rows::RecentRows;
 use super::old_versions::OldVersions;
 use super::options::Tuning;
+use super::pacing::LOAD;
 use super::page_cache::{WithoutWaiting, without_waiting};
 use super::reclaim::{DeletedRanges, Expiries};
 use super::row_cache::{RowLookup, ShardRowCache};
@@ -295,6 +296,11 @@ impl ShardEngine for RocksShard {
     }
 
     fn flush(&self) -> Result<(), StoreError> {
+        let _hurry = LOAD.hurry();
+        self.flush_slowly()
+    }
+
+    fn flush_slowly(&self) -> Result<(), StoreError> {
         // A flush starts a new write-ahead file, which must not happen after a torn record.
         self.log.check()?;
         // Clear the flag first, so that writes made during the flush count toward the next one.

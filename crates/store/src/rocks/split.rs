@@ -20,6 +20,7 @@ use crate::slots::{self, SlotFilter};
 use super::RocksEngine;
 use super::generation::{Family, Generation, Replica};
 use super::import::STAGING_PREFIX;
+use super::pacing::LOAD;
 use super::shard::RocksShard;
 use super::strata::{sampling_cursor, scale, strata};
 use super::wal::CheckMode;
@@ -110,6 +111,7 @@ impl RocksEngine {
         child: ShardId,
         generations: &mut BTreeMap<ShardId, Generation>,
     ) -> Result<RocksShard, StoreError> {
+        let _hurry = LOAD.hurry();
         source.flush()?;
         let last = generations.get(&child).copied().unwrap_or(Generation::FIRST);
         let family = Family { shard: child, generation: last.next() };

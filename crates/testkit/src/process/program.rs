@@ -55,6 +55,10 @@ pub fn in_folder(mut command: Command, folder: &Path) -> Command {
     }
     // Nodes of tests that run together must not listen at the same address.
     command.env("BRECCIA_PEER", "127.0.0.1:0");
+    // The default number of shards follows the number of threads, and tests expect eight.
+    if std::thread::available_parallelism().is_ok_and(|cores| cores.get() > 8) {
+        command.env("BRECCIA_THREADS", "8");
+    }
     command
 }
 

@@ -7,7 +7,7 @@ use anyhow::{Context, Result};
 use breccia_activity::SLOW_THRESHOLD_DEFAULT;
 use breccia_node::FsyncPolicy;
 use breccia_types::limits::{
-    COPY_BYTES_PER_SECOND_DEFAULT, QUERY_DISK_BYTES_DEFAULT, REPLICAS_DEFAULT, SHARDS_DEFAULT,
+    COPY_BYTES_PER_SECOND_DEFAULT, QUERY_DISK_BYTES_DEFAULT, REPLICAS_DEFAULT,
 };
 use clap::Args;
 use serde::Deserialize;
@@ -153,7 +153,7 @@ settings! {
 
     /// The number of shards with which a new cluster begins; they are split as it grows
     #[arg(value_name = "N")]
-    shards: Option<u32>, default_note = SHARDS_DEFAULT;
+    shards: Option<u32>, default_note = "one per thread, from 8 to 64";
 
     /// The number of replicas of each shard in a new cluster; change it later with
     /// `breccia replicas`
@@ -162,7 +162,7 @@ settings! {
 
     /// The memory budget, such as 512MiB or 1g
     #[arg(value_name = "SIZE")]
-    memory: Option<String>, default_note = "1GiB, or less in a small container";
+    memory: Option<String>, default_note = "a quarter of the machine's memory, at least 1GiB if that fits";
 
     /// The number of threads for each kind of work: serving requests, applying writes, compacting,
     /// and reading for queries. Use fewer if several nodes share a machine
@@ -312,7 +312,8 @@ mod tests {
             ("data", "does not exist [env: BRECCIA_DATA]"),
             ("resp-keys", "combine the results [env: BRECCIA_RESP_KEYS] [default: cluster]"),
             ("join", "cluster [env: BRECCIA_JOIN, separated by commas]"),
-            ("shards", "grows [env: BRECCIA_SHARDS] [default: 8]"),
+            ("replicas", "replicas` [env: BRECCIA_REPLICAS] [default: 3]"),
+            ("shards", "grows [env: BRECCIA_SHARDS] [default: one per thread, from 8 to 64]"),
         ] {
             let argument = command.get_arguments().find(|it| it.get_long() == Some(flag));
             let help = argument.and_then(clap::Arg::get_help).expect(flag).to_string();

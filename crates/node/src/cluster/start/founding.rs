@@ -18,6 +18,7 @@ impl Starting {
     /// Bootstraps a cluster, unless the node belongs to one or is configured to join one.
     pub(super) async fn found(&mut self, databases: &Arc<dyn Engine>) -> Result<(), OpenError> {
         let engine = Arc::clone(databases);
+        let shards_default = self.options.shards_default;
         let (founder, shards, replicas) =
             (self.member.clone(), self.options.shards, self.options.replicas);
         let keys = self.options.is_secured.then(|| Arc::clone(&self.keys));
@@ -65,6 +66,7 @@ impl Starting {
                 // it.
                 (true, ..) if has_joined => Ok(()),
                 _ => {
+                    let shards = if is_member { shards } else { shards.or(Some(shards_default)) };
                     let wanted = Wanted { shards, replicas, keys: keys.as_deref() };
                     Ok(found_if_new(engine.as_ref(), &founder, wanted)?)
                 }
