@@ -169,8 +169,8 @@ impl Compaction {
         }
         let bytes_purged = self.marks.front().map_or(now.bytes_applied, |(_, bytes)| *bytes);
         let kept = now.bytes_applied.saturating_sub(bytes_purged);
-        let wanted = if kept > budget { self.last_with(budget / 2, now) } else { self.idle.upto };
-        let Some(wanted) = wanted else { return Step::Nothing };
+        let for_budget = if kept > budget { self.last_with(budget / 2, now) } else { None };
+        let Some(wanted) = for_budget.max(self.idle.upto) else { return Step::Nothing };
         let mut upto = now.exported.map_or(wanted, |exported| exported.min(wanted));
         if kept <= budget.saturating_mul(KEPT_FOR_OTHERS_MAX) {
             upto = now.everywhere.map_or(upto, |everywhere| everywhere.min(upto));
@@ -361,6 +361,16 @@ mod tests {
             assert_eq!(compaction.decide(&large(62)), expected);
             assert_eq!(compaction.decide(&situation(62, 60, 62)), Step::Nothing);
         }
+    }
+
+    #[test]
+    fn an_idle_log_is_purged_even_if_it_was_over_its_budget_when_it_was_opened() {
+        let mut compaction = Compaction::new(budget(u64::MAX).share());
+        let (now, begun) =
+            (Situation { log_bytes: 2 << 20, ..situation(150, 0, 150) }, Instant::now());
+        assert_eq!(compaction.decide(&now), Step::Nothing, "no mark is within the restored log");
+        (1..=2).for_each(|times| compaction.watch_idle(&now, begun + IDLE_AFTER * times));
+        assert_eq!(compaction.decide(&now), Step::Purge { upto: 150 });
     }
 
     #[test]
