@@ -11,7 +11,7 @@ use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
 use rocksdb::perf::{PerfStatsLevel, set_perf_stats};
 use rocksdb::{
-    BoundColumnFamily, ColumnFamilyDescriptor, DBWithThreadMode, MultiThreaded, Options, WriteBatch,
+    BoundColumnFamily, ColumnFamilyDescriptor, DBWithThreadMode, MultiThreaded, WriteBatch,
 };
 
 use crate::batch::{Pending, ShardBatch};
@@ -24,6 +24,7 @@ use crate::slots::SlotFilter;
 mod backpressure;
 mod cursor;
 mod damage;
+mod directory;
 mod export;
 mod filter;
 mod flush;
@@ -58,6 +59,7 @@ pub use options::{IfMissing, RocksOptions};
 pub use shard::RocksShard;
 
 use damage::KnownDamage;
+use directory::{existing_families, open_error};
 use filter::Obsolete;
 use generation::{Family, Generation};
 use options::Tuning;
@@ -65,6 +67,7 @@ use pacing::LOAD;
 use prepared::PreparedSplit;
 use wal::{CheckMode, WriteAheadLog};
 
+pub(crate) use directory::{in_use, refuse_remains};
 pub(crate) use open_files::{DatabaseRole, FileShare};
 pub(crate) use options::{MANIFEST_ROOM_BYTES, full_compaction};
 pub(crate) use pacing::pace_files;
@@ -456,51 +459,4 @@ impl Drop for RocksEngine {
 fn framed_bytes((key, pending): (&[u8], &Pending)) -> usize {
     const FRAMING_BYTES: usize = 24;
     FRAMING_BYTES + key.len() + if let Pending::Put(value) = pending { value.len() } else { 0 }
-}
-
-/// Rejects a directory whose database is required but missing, or is incomplete. RocksDB would
-/// create a new database there and remove the files of the old one.
-pub(crate) fn refuse_remains(path: &Path, new: IfMissing) -> Result<(), StoreError> {
-    if RocksEngine::exists(path) {
-        return Ok(());
-    }
-    let detail = match (new, first_remains(path)) {
-        (_, Some(file)) => format!("{} exists, but the file CURRENT does not", file.display()),
-        (IfMissing::Refuse, None) => format!("there is no database in {}", path.display()),
-        (IfMissing::Create, None) => return Ok(()),
-    };
-    Err(StoreError::Missing { detail })
-}
-
-/// Returns a file that can contain rows, if there is one. A manifest alone is left over from a
-/// database whose creation never finished: `CURRENT` is written after the first manifest and before
-/// any row.
-fn first_remains(path: &Path) -> Option<PathBuf> {
-    let mut files = std::fs::read_dir(path).ok()?.filter_map(Result::ok).map(|file| file.path());
-    files.find(|file| file.extension().is_some_and(|end| end == "sst" || end == "log"))
-}
-
-fn existing_families(options: &Options, path: &Path) -> Result<Vec<String>, StoreError> {
-    let mut names = if RocksEngine::exists(path) {
-        Database::list_cf(options, path).map_err(|error| open_error(&error, path))?
-    } else {
-        vec![rocksdb::DEFAULT_COLUMN_FAMILY_NAME.to_owned()]
-    };
-    if !names.iter().any(|name| name == NODE_FAMILY) {
-        names.push(NODE_FAMILY.to_owned());
-    }
-    Ok(names)
-}
-
-fn open_error(error: &rocksdb::Error, path: &Path) -> StoreError {
-    in_use(error, path).unwrap_or_else(|| {
-        StoreError::from_rocks(error, "opening the database", ShardId::default())
-    })
-}
-
-/// Returns [`StoreError::InUse`] if RocksDB reports that another process has the directory open.
-pub(crate) fn in_use(error: &rocksdb::Error, path: &Path) -> Option<StoreError> {
-    let detail: &str = error.as_ref();
-    let is_locked = detail.contains("lock") && detail.contains("LOCK");
-    is_locked.then(|| StoreError::InUse { path: path.display().to_string() })
 }
