@@ -2,6 +2,7 @@
 
 mod rounds;
 mod splits;
+mod started;
 
 use std::future::Future;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -18,6 +19,7 @@ use tokio::sync::{Semaphore, watch};
 use tokio::time::Instant;
 
 use self::rounds::LocalAttempt;
+pub use self::started::StartedWrite;
 use crate::attempt::{RetryState, ShardResponse};
 use crate::backoff::without_margin;
 use crate::draws::RandomDraws;
@@ -183,23 +185,8 @@ impl Router {
         deadline: Instant,
         followed: Followed,
     ) -> Written<impl Future<Output = Result<Vec<Outcome>, RequestError>> + Send + use<>> {
-        let expected = commands.len();
-        let request = ShardRequest::new(shard, Body::Write { commands }, deadline);
-        let request = ShardRequest { slots, ..request };
-        let started = self.start(&request);
-        let is_queued = matches!(started, Some(LocalAttempt::Outcomes(_)));
-        // An `async` block would hold the future twice, and every write would copy both.
-        let outcomes = self.finish(request, started, followed).map(move |answer| match answer? {
-            ShardResponse::Outcomes(outcomes) if outcomes.len() == expected => Ok(outcomes),
-            ShardResponse::Outcomes(outcomes) => Err(internal_error(format!(
-                "received {} outcomes for {expected} commands",
-                outcomes.len()
-            ))),
-            ShardResponse::Bytes(_) => {
-                Err(internal_error("a write received the response to a read".to_owned()))
-            }
-        });
-        Written { is_queued, outcomes }
+        let started = self.start_write(shard, (commands, slots), deadline);
+        Written { is_queued: started.is_queued(), outcomes: self.finish_write(started, followed) }
     }
 
     /// Reads from a shard, on its leader or on any replica as the read's consistency allows, and

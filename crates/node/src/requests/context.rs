@@ -81,7 +81,11 @@ pub(crate) fn deadline() -> Instant {
 
 /// The deadline of a write that starts now.
 pub(crate) fn write_deadline() -> Instant {
-    let now = Instant::now();
+    write_deadline_from(Instant::now())
+}
+
+/// Like [`write_deadline`], for a caller that has just read the clock.
+pub(crate) fn write_deadline_from(now: Instant) -> Instant {
     let given = RequestContext::current().deadline;
     given.map_or(now + REQUEST_DEADLINE_DEFAULT, |given| given.min(now + WRITE_TIME_MAX))
 }

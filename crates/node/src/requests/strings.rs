@@ -1,23 +1,29 @@
 //! Redis writes: routed to their shards in batches, with replies in command order.
 
-use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::task::{Context, Poll};
+use std::time::Duration;
 use std::vec;
 
 use breccia_redis::{batch, codec};
 use breccia_ring::{Placement, slot_of};
-use breccia_router::Followed;
+use breccia_router::{Followed, Router, StartedWrite};
 use breccia_service::strings;
 use breccia_types::limits::{BATCH_BYTES_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use breccia_types::strings::{StringReply, StringWrite};
 use breccia_types::{Command, Level, Outcome, RequestError, RequestId, ShardId, join_parts};
 use futures::future::{BoxFuture, FutureExt, join_all};
+use tokio::time::{Instant, timeout_at};
 
 use crate::node::Node;
 use crate::requests::check::check_key;
+use crate::requests::context;
 use crate::requests::outcome::{applied, no_reply};
 use crate::requests::write::ShardCommands;
+
+/// How long a batch waits for this node's replicas one after another, before it also retries the
+/// writes that they have rejected.
+const LOCAL_PATIENCE: Duration = Duration::from_millis(100);
 
 impl Node {
     /// Queues string writes in order, and returns a future for their replies in the same order. All
@@ -27,21 +33,38 @@ impl Node {
     /// that this call was awaited first or [is queued](StringsInFlight::is_queued).
     pub fn write_strings(&self, writes: Vec<StringWrite>) -> StringsInFlight {
         // With one placement, all commands for a key are in the same batch even during a split.
-        let (placement, mut by_shard) = (self.placement(), BTreeMap::new());
+        let (placement, mut by_shard) = (self.placement(), Vec::new());
         let add = |write| {
             self.route_string(write, &placement, &mut by_shard).unwrap_or_else(ReplySource::Refused)
         };
         let expected = writes.iter().map(add).collect();
-        let followed = Followed::not_yet();
-        let mut is_queued = true;
-        let waiting = by_shard.into_iter().map(|(shard, mut commands): (_, ShardCommands)| {
+        let now = Instant::now();
+        let deadline = context::write_deadline_from(now);
+        let router = self.inner.requests.router.clone();
+        let start = |(shard, mut commands): (ShardId, ShardCommands)| {
             self.identify(&mut commands.0);
-            let written = self.write_in_order(shard, commands, followed.clone());
-            is_queued &= written.is_queued;
-            written.outcomes.map(move |outcomes| (shard, outcomes.map(Vec::into_iter)))
+            let state = match self.check_writable(shard) {
+                Ok(()) => WriteState::Started(router.start_write(shard, commands, deadline)),
+                Err(error) => WriteState::Done(Err(error)),
+            };
+            ShardWrite { shard, state }
+        };
+        let mut shards: Vec<_> = by_shard.into_iter().map(start).collect();
+        // A rejected write has no effect, so later writes need not wait for it.
+        let is_queued = shards.iter().all(|write| match &write.state {
+            WriteState::Started(started) => started.is_queued(),
+            WriteState::Done(_) => true,
         });
-        let replies = join_all(waiting).map(|shards| replies_of(expected, shards)).boxed();
-        StringsInFlight { is_queued, followed, replies }
+        let followed = Followed::not_yet();
+        let retried = followed.clone();
+        let replies = async move {
+            let patience = deadline.min(now + LOCAL_PATIENCE);
+            if !is_queued || timeout_at(patience, await_local(&mut shards)).await != Ok(true) {
+                shards = Box::pin(finish_all(&router, shards, &retried)).await;
+            }
+            replies_of(expected, shards)
+        };
+        StringsInFlight { is_queued, followed, replies: replies.boxed() }
     }
 
     /// Gives the commands for a shard request ids if one of them is a command list and the cluster
@@ -62,13 +85,18 @@ impl Node {
         &self,
         write: &StringWrite,
         placement: &Placement,
-        by_shard: &mut BTreeMap<ShardId, ShardCommands>,
+        by_shard: &mut Vec<(ShardId, ShardCommands)>,
     ) -> Result<ReplySource, RequestError> {
         check_limits(write)?;
         let mut add = |shard, command, slot| {
-            let (commands, slots) = by_shard.entry(shard).or_default();
-            commands.push(command);
-            slots.push(slot);
+            let at = by_shard.partition_point(|(of, _)| *of < shard);
+            match by_shard.get_mut(at) {
+                Some((of, (commands, slots))) if *of == shard => {
+                    commands.push(command);
+                    slots.push(slot);
+                }
+                _ => by_shard.insert(at, (shard, (vec![command], vec![slot]))),
+            }
         };
         if let StringWrite::Commands(list) = write {
             let (shard, payload) = (placement.shard_of(list.slot), self.encode_commands(list)?);
@@ -152,31 +180,73 @@ impl breccia_redis::front::InFlight for StringsInFlight {
     }
 }
 
-/// The outcomes of one shard's commands, in their order.
-type ShardOutcomes = (ShardId, Result<vec::IntoIter<Outcome>, RequestError>);
+/// The part of a batch that belongs to one shard.
+struct ShardWrite {
+    shard: ShardId,
+    state: WriteState,
+}
+
+enum WriteState {
+    Started(StartedWrite),
+    /// The outcomes of the commands, in their order.
+    Done(Result<vec::IntoIter<Outcome>, RequestError>),
+}
+
+/// Waits for this node's replicas, and returns whether all writes are done.
+async fn await_local(shards: &mut [ShardWrite]) -> bool {
+    // The shards that were asked last tend to finish last, so the task is woken less often.
+    for write in shards.iter_mut().rev() {
+        if let WriteState::Started(started) = &mut write.state {
+            let Some(outcomes) = started.local_outcomes().await else { return false };
+            write.state = WriteState::Done(outcomes.map(Vec::into_iter));
+        }
+    }
+    true
+}
+
+/// Lets the router finish the remaining writes concurrently.
+async fn finish_all(
+    router: &Router,
+    shards: Vec<ShardWrite>,
+    followed: &Followed,
+) -> Vec<ShardWrite> {
+    let finish = |ShardWrite { shard, state }| async move {
+        let outcomes = match state {
+            WriteState::Done(outcomes) => outcomes,
+            WriteState::Started(started) => {
+                router.finish_write(started, followed.clone()).await.map(Vec::into_iter)
+            }
+        };
+        ShardWrite { shard, state: WriteState::Done(outcomes) }
+    };
+    join_all(shards.into_iter().map(finish)).await
+}
 
 /// Decodes the shards' outcomes into replies, in the order of the commands.
 fn replies_of(
     expected: Vec<ReplySource>,
-    mut shards: Vec<ShardOutcomes>,
+    mut shards: Vec<ShardWrite>,
 ) -> Vec<Result<StringReply, RequestError>> {
     let reply_of = |expected| match expected {
         ReplySource::Refused(error) => Err(error),
         ReplySource::From(shard) => {
-            let found = shards.iter_mut().find(|(of, _)| *of == shard);
-            found.map_or_else(|| Err(no_reply()), next)
+            let at = shards.partition_point(|write| write.shard < shard);
+            shards.get_mut(at).map_or_else(|| Err(no_reply()), ShardWrite::next_reply)
         }
         ReplySource::FromAll => {
-            let replies = shards.iter_mut().map(|of| (of.0, next(of)));
+            let replies = shards.iter_mut().map(|write| (write.shard, write.next_reply()));
             join_parts(replies, |_, last| last).unwrap_or_else(|| Err(no_reply()))
         }
     };
     expected.into_iter().map(reply_of).collect()
 }
 
-fn next((shard, outcomes): &mut ShardOutcomes) -> Result<StringReply, RequestError> {
-    let outcomes = outcomes.as_mut().map_err(|error| error.clone())?;
-    codec::decode_reply(applied(*shard, outcomes.next())?).map_err(RequestError::internal)
+impl ShardWrite {
+    fn next_reply(&mut self) -> Result<StringReply, RequestError> {
+        let WriteState::Done(outcomes) = &mut self.state else { return Err(no_reply()) };
+        let outcomes = outcomes.as_mut().map_err(|error| error.clone())?;
+        codec::decode_reply(applied(self.shard, outcomes.next())?).map_err(RequestError::internal)
+    }
 }
 
 fn check_limits(write: &StringWrite) -> Result<(), RequestError> {

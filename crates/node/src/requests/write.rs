@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::future::Future;
 
 use breccia_activity::trace;
-use breccia_router::{Followed, Written};
+use breccia_router::Followed;
 use breccia_service::kv;
 use breccia_types::kv::{KvReply, KvWrite};
 use breccia_types::{
@@ -139,29 +139,19 @@ impl Node {
         shard: ShardId,
         commands: ShardCommands,
     ) -> impl Future<Output = Result<Vec<Outcome>, RequestError>> + Send + use<> {
-        self.write_in_order(shard, commands, Followed::default()).outcomes
+        if let Err(error) = self.check_writable(shard) {
+            return Either::Left(ready(Err(error)));
+        }
+        let (router, deadline) = (&self.inner.requests.router, context::write_deadline());
+        Either::Right(router.write_to_slots(shard, commands, deadline, Followed::default()).outcomes)
     }
 
-    /// Like [`Node::write_shard`], for a client that sends more commands before it has the
-    /// outcomes.
-    pub(crate) fn write_in_order(
-        &self,
-        shard: ShardId,
-        commands: ShardCommands,
-        followed: Followed,
-    ) -> Written<impl Future<Output = Result<Vec<Outcome>, RequestError>> + Send + use<>> {
-        let refused = match self.inner.shared.health.is_closing() {
+    /// Rejects a write while the node is shutting down or the shard is out of service.
+    pub(super) fn check_writable(&self, shard: ShardId) -> Result<(), RequestError> {
+        match self.inner.shared.health.is_closing() {
             true => Err(RequestError::ShuttingDown),
             false => self.check_in_service(shard),
-        };
-        let deadline = context::write_deadline();
-        if let Err(error) = refused {
-            // A rejected write has no effect, so later writes need not wait for it.
-            return Written { is_queued: true, outcomes: Either::Left(ready(Err(error))) };
         }
-        let Written { is_queued, outcomes } =
-            self.inner.requests.router.write_to_slots(shard, commands, deadline, followed);
-        Written { is_queued, outcomes: Either::Right(outcomes) }
     }
 }
 
