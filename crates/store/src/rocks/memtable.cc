@@ -1,8 +1,10 @@
 // A B+ tree that indexes the entries of a write buffer. See memtable.rs.
 
+#include <endian.h>
 #include <pthread.h>
 
 #include <algorithm>
+#include <atomic>
 #include <cstddef>
 #include <cstdint>
 #include <cstring>
@@ -26,6 +28,8 @@ using rocksdb::Slice;
 using Entry = const char*;
 
 constexpr int kSlots = 32;
+// The number of entries that are added to the tree together, so that their cache misses overlap.
+constexpr int kPendingMax = 32;
 // The sequence number and type that follow the user's key in an internal key.
 constexpr size_t kTrailerBytes = 8;
 
@@ -41,15 +45,15 @@ Slice KeyOf(Entry entry) {
 
 Slice UserKeyOf(Slice key) { return {key.data(), key.size() - kTrailerBytes}; }
 
+uint64_t WordAt(const char* bytes) {
+  uint64_t word;
+  std::memcpy(&word, bytes, sizeof word);
+  return word;
+}
+
 // Returns the sequence number and type. Of two entries for one user's key, the one with the larger
 // trailer comes first.
-uint64_t TrailerOf(Slice key) {
-  uint64_t trailer = 0;
-  for (size_t at = 1; at <= kTrailerBytes; ++at) {
-    trailer = trailer << 8 | static_cast<unsigned char>(key[key.size() - at]);
-  }
-  return trailer;
-}
+uint64_t TrailerOf(Slice key) { return le64toh(WordAt(key.data() + key.size() - kTrailerBytes)); }
 
 // A head consists of the seven bytes that follow `prefix_bytes` in the user's key, padded with
 // zeros, and of their number, or `kTruncated` if the key has more. If two keys have the same prefix
@@ -57,12 +61,10 @@ uint64_t TrailerOf(Slice key) {
 constexpr size_t kTruncated = 8;
 
 uint64_t HeadOf(Slice key, size_t prefix_bytes) {
-  const size_t rest = key.size() - kTrailerBytes - prefix_bytes;
-  uint64_t head = 0;
-  for (size_t at = 0; at < kTruncated - 1; ++at) {
-    head = head << 8 | (at < rest ? static_cast<unsigned char>(key[prefix_bytes + at]) : 0);
-  }
-  return head << 8 | std::min(rest, kTruncated);
+  const size_t rest = std::min(key.size() - kTrailerBytes - prefix_bytes, kTruncated);
+  // The trailer follows the user's key, so a whole word can always be read.
+  const uint64_t word = be64toh(WordAt(key.data() + prefix_bytes));
+  return (word & ~(UINT64_MAX >> 8 * std::min(rest, kTruncated - 1))) | rest;
 }
 
 bool Precedes(Slice a, Slice b) {
@@ -87,6 +89,16 @@ struct Node {
   uint64_t heads[kSlots];
   Entry entries[kSlots];
 
+  // A binary search without branches, whose outcomes could not be predicted.
+  int CountHeadsBelow(uint64_t head) const {
+    if (count == 0) return 0;
+    int first = 0;
+    for (int length = count; length > 1; length -= length / 2) {
+      first += (heads[first + length / 2 - 1] < head) * (length / 2);
+    }
+    return first + (heads[first] < head);
+  }
+
   void InsertAt(int at, Entry entry) {
     std::copy_backward(heads + at, heads + count, heads + count + 1);
     std::copy_backward(entries + at, entries + count, entries + count + 1);
@@ -106,6 +118,8 @@ struct Node {
     for (int at = 0; at < count; ++at) heads[at] = HeadOf(KeyOf(entries[at]), prefix_bytes);
   }
 };
+
+constexpr Node* kNoNode = nullptr;
 
 struct Branch : Node {
   Node* children[kSlots + 1];
@@ -138,31 +152,34 @@ class BTree final : public MemTableRep {
       : MemTableRep(allocator), root_(New<Node>()), first_(root_), last_leaf_(root_) {}
 
   void Insert(rocksdb::KeyHandle handle) override {
-    const auto entry = static_cast<Entry>(handle);
-    const Slice key = KeyOf(entry);
     const std::unique_lock lock(mutex_);
-    if (!FitsLastLeaf(key)) FindLeaf(key);
-    last_leaf_->InsertAt(CountBefore(*last_leaf_, key), entry);
-    ++size_;
-    trailer_max_ = std::max(trailer_max_, TrailerOf(key));
+    const int count = pending_count_.load(std::memory_order_relaxed);
+    pending_[count] = static_cast<Entry>(handle);
+    pending_count_.store(count + 1, std::memory_order_relaxed);
+    if (count + 1 == kPendingMax) InsertPending();
   }
 
   void InsertConcurrently(rocksdb::KeyHandle handle) override { Insert(handle); }
 
+  // RocksDB stops counting the arena's memory after this call, so no node may be added later.
+  void MarkReadOnly() override { Settle(); }
+
   bool Contains(Entry entry) const override {
-    Cursor cursor(*this);
+    Cursor cursor(const_cast<BTree&>(*this));
     cursor.Seek(KeyOf(entry), entry);
     return cursor.Valid() && KeyOf(cursor.key()) == KeyOf(entry);
   }
 
   // The inherited method allocates an iterator for each lookup, and never frees it.
   void Get(const rocksdb::LookupKey& key, void* state, bool (*visit)(void*, Entry)) override {
+    if (IsPending(key.user_key())) Settle();
     Cursor cursor(*this);
-    cursor.Seek(key.internal_key(), nullptr);
+    cursor.SeekInTree(key.internal_key());
     while (cursor.Valid() && visit(state, cursor.key())) cursor.Next();
   }
 
   uint64_t ApproximateNumEntries(const Slice& start, const Slice& end) override {
+    Settle();
     const std::shared_lock lock(mutex_);
     return static_cast<uint64_t>(std::max(0.0, ShareBefore(end) - ShareBefore(start)) * size_);
   }
@@ -180,7 +197,7 @@ class BTree final : public MemTableRep {
   // may miss entries that are inserted in the meantime, which are newer than the reader's snapshot.
   class Cursor final : public Iterator {
    public:
-    explicit Cursor(const BTree& tree) : tree_(tree) {}
+    explicit Cursor(BTree& tree) : tree_(tree) {}
 
     bool Valid() const override { return at_ >= 0 && at_ < count_; }
     Entry key() const override { return entries_[at_]; }
@@ -203,7 +220,12 @@ class BTree final : public MemTableRep {
 
     // The encoded key takes precedence, because batched lookups leave `plain` empty.
     void Seek(const Slice& plain, Entry encoded) override {
-      const Slice key = encoded != nullptr ? KeyOf(encoded) : plain;
+      tree_.Settle();
+      SeekInTree(encoded != nullptr ? KeyOf(encoded) : plain);
+    }
+
+    // Like `Seek`, but ignores the pending entries.
+    void SeekInTree(Slice key) {
       const std::shared_lock lock(tree_.mutex_);
       const Node& leaf = tree_.LeafBefore(key);
       const int at = tree_.CountBefore(leaf, key);
@@ -218,11 +240,13 @@ class BTree final : public MemTableRep {
     }
 
     void SeekToFirst() override {
+      tree_.Settle();
       const std::shared_lock lock(tree_.mutex_);
       Copy(*tree_.first_, 0);
     }
 
     void SeekToLast() override {
+      tree_.Settle();
       const std::shared_lock lock(tree_.mutex_);
       const Node* node = tree_.root_;
       for (int height = tree_.height_; height > 0; --height) {
@@ -241,17 +265,67 @@ class BTree final : public MemTableRep {
       at_ = at;
     }
 
-    const BTree& tree_;
+    BTree& tree_;
     Entry entries_[kSlots];
     int count_ = 0;
     int at_ = 0;
     const Node* next_ = nullptr;
   };
 
-  // Whether a key belongs in the leaf of the last insert, as most keys of a sorted load do.
-  bool FitsLastLeaf(Slice key) const {
+  // Whether a version of a user's key has not been added to the tree yet.
+  bool IsPending(Slice user_key) const {
+    if (pending_count_.load(std::memory_order_acquire) == 0) return false;
+    const std::shared_lock lock(mutex_);
+    const auto matches = [&](Entry entry) { return UserKeyOf(KeyOf(entry)) == user_key; };
+    return std::any_of(pending_, pending_ + pending_count_.load(std::memory_order_relaxed), matches);
+  }
+
+  // Ensures that every entry that was inserted before this call is in the tree.
+  void Settle() {
+    if (pending_count_.load(std::memory_order_acquire) == 0) return;
+    const std::unique_lock lock(mutex_);
+    InsertPending();
+  }
+
+  // Moves the pending entries to the tree. The caller holds the exclusive lock.
+  void InsertPending() {
+    const int count = pending_count_.load(std::memory_order_relaxed);
+    // The leaf of each entry, or null if it must be searched for when the entry is inserted.
+    Node* leaves[kPendingMax] = {};
+    if (count > 1 && !IsInLastLeaf(KeyOf(pending_[count - 1]))) PrefetchLeaves(leaves, count);
+    for (int at = 0; at < count; ++at) {
+      const Slice key = KeyOf(pending_[at]);
+      Node* leaf = leaves[at];
+      if (leaf == nullptr || leaf->count == kSlots) {
+        // A split moves some of the leaf's keys.
+        if (leaf != nullptr) std::replace(leaves + at, leaves + count, leaf, kNoNode);
+        if (last_leaf_->count == kSlots || !IsInLastLeaf(key)) FindLeaf(key);
+        leaf = last_leaf_;
+      }
+      leaf->InsertAt(CountBefore(*leaf, key), pending_[at]);
+      trailer_max_ = std::max(trailer_max_, TrailerOf(key));
+    }
+    size_ += count;
+    pending_count_.store(0, std::memory_order_release);
+  }
+
+  // Finds the leaves of the pending entries one level at a time, so that a node is loaded while the
+  // other entries are searched for.
+  void PrefetchLeaves(Node** nodes, int count) const {
+    std::fill_n(nodes, count, root_);
+    for (int height = height_; height > 0; --height) {
+      for (int at = 0; at < count; ++at) {
+        const auto& parent = static_cast<const Branch&>(*nodes[at]);
+        nodes[at] = parent.children[CountBefore(parent, KeyOf(pending_[at]))];
+        Prefetch(nodes[at]);
+      }
+    }
+  }
+
+  // Whether a key belongs in the leaf of the last search, as most keys of a sorted load do.
+  bool IsInLastLeaf(Slice key) const {
     const auto [lower, upper] = last_fences_;
-    return last_leaf_->count < kSlots && (upper == nullptr || Precedes(key, KeyOf(upper))) &&
+    return (upper == nullptr || Precedes(key, KeyOf(upper))) &&
            (lower == nullptr || Precedes(KeyOf(lower), key));
   }
 
@@ -302,13 +376,12 @@ class BTree final : public MemTableRep {
   // entries with the same head are read.
   int CountBefore(const Node& node, Slice key) const {
     const uint64_t head = HeadOf(key, node.prefix_bytes);
-    int below = 0, up_to = 0;
-    for (int at = 0; at < node.count; ++at) {
-      below += node.heads[at] < head;
-      up_to += node.heads[at] <= head;
-    }
+    const int below = node.CountHeadsBelow(head);
+    if (below == node.count || node.heads[below] != head) return below;
     // The entries with this head are older versions of the same key.
     if ((head & 0xff) != kTruncated && TrailerOf(key) >= trailer_max_) return below;
+    // The last byte of a head is a length, so the addition cannot overflow.
+    const int up_to = node.CountHeadsBelow(head + 1);
     const auto precedes = [&](Entry entry) { return Precedes(KeyOf(entry), key); };
     const Entry* found = std::partition_point(node.entries + below, node.entries + up_to, precedes);
     return static_cast<int>(found - node.entries);
@@ -374,6 +447,9 @@ class BTree final : public MemTableRep {
   int height_ = 0;
   size_t size_ = 0;
   uint64_t trailer_max_ = 0;
+  // Entries that are not in the tree yet. The count changes only under the exclusive lock.
+  Entry pending_[kPendingMax];
+  std::atomic<int> pending_count_ = 0;
 };
 
 class Factory final : public rocksdb::MemTableRepFactory {

@@ -2,8 +2,9 @@
 //!
 //! An insert into a large skip list follows about thirty pointers, and most of them miss the CPU
 //! caches. The tree's nodes store seven bytes of each key, taken from where the keys of that node
-//! begin to differ, so an insert or a lookup misses the caches about twice. The tree requires the
-//! bytewise key order, and has no effect on RocksDB's files.
+//! begin to differ, so an insert or a lookup misses the caches about twice. Inserts wait in a
+//! short list, until it is full or a reader needs them, so that their misses overlap. The tree
+//! requires the bytewise key order, and has no effect on RocksDB's files.
 
 use std::sync::Once;
 
@@ -104,6 +105,26 @@ mod tests {
             snapshots.iter().for_each(|(snapshot, rows)| check(snapshot, rows, &mut random));
             database.flush().expect("flushes");
         }
+    }
+
+    #[test]
+    fn a_point_read_sees_every_write_however_many_are_pending() {
+        let ((database, _directory), mut random) = (open(), StdRng::seed_from_u64(2));
+        let (mut rows, mut keys) = (Rows::new(), Vec::new());
+        for number in 0..20_000_u32 {
+            // Runs of ascending keys alternate with random ones.
+            let is_ascending = number / 1_000 % 2 == 1;
+            let key = if is_ascending { number.to_be_bytes().to_vec() } else { key(&mut random) };
+            database.put(&key, number.to_be_bytes()).expect("puts");
+            rows.insert(key.clone(), number.to_be_bytes().to_vec());
+            keys.push(key);
+            if random.random_ratio(1, 20) {
+                let recent = &keys[keys.len().saturating_sub(random.random_range(1..70))];
+                assert_eq!(database.get(recent).expect("reads").as_ref(), rows.get(recent));
+            }
+        }
+        database.flush().expect("flushes");
+        check(&database.snapshot(), &rows, &mut random);
     }
 
     #[test]
