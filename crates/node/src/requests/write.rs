@@ -143,7 +143,9 @@ impl Node {
             return Either::Left(ready(Err(error)));
         }
         let (router, deadline) = (&self.inner.requests.router, context::write_deadline());
-        Either::Right(router.write_to_slots(shard, commands, deadline, Followed::default()).outcomes)
+        Either::Right(
+            router.write_to_slots(shard, commands, deadline, Followed::default()).outcomes,
+        )
     }
 
     /// Rejects a write while the node is shutting down or the shard is out of service.

@@ -114,7 +114,8 @@ impl ProposalQueue {
         let mut state = self.state.lock();
         let ((taken, bytes), queued_since) = (state.take_entry(), state.since);
         drop(state);
-        let (mut all, mut proposals) = (Vec::new(), Vec::with_capacity(taken.len()));
+        let mut all = Vec::with_capacity(taken.iter().map(|it| it.commands.len()).sum());
+        let mut proposals = Vec::with_capacity(taken.len());
         for QueuedProposal { commands, reply } in taken {
             proposals.push((commands.len(), reply));
             all.extend(commands);
@@ -145,7 +146,8 @@ impl ProposalQueue {
 impl QueueState {
     /// Removes the proposals for the next entry, and returns them with their size in bytes.
     fn take_entry(&mut self) -> (Vec<QueuedProposal>, usize) {
-        let (mut taken, mut commands, mut bytes) = (Vec::new(), 0, 0);
+        let mut taken = Vec::with_capacity(self.waiting.len().min(ENTRY_COMMANDS_MAX));
+        let (mut commands, mut bytes) = (0, 0);
         while let Some(next) = self.waiting.front() {
             let next_bytes = bytes_of(&next.commands);
             let fits = commands + next.commands.len() <= ENTRY_COMMANDS_MAX

@@ -9,3 +9,4 @@ mod finding;
 mod passing_on;
 mod reading;
 mod routing;
+mod started;

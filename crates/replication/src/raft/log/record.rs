@@ -25,6 +25,8 @@ use crate::raft::codec::{put_entry, put_log_id, put_vote, take_entry, take_log_i
 
 const VERSION: u8 = 1;
 const HEADER_BYTES: usize = 5;
+/// The typical size of a body without its payload.
+const FIELDS_BYTES: usize = 32;
 const PREFIX_BYTES: usize = 12;
 const ENTRY: u8 = 1;
 const VOTE: u8 = 2;
@@ -129,7 +131,8 @@ impl GroupKey {
 
 /// The change that writes an entry.
 pub(super) fn entry_record(group: GroupKey, entry: &LogEntry) -> LogOp {
-    record(group, Record::Entry(entry.id.index.get()), |to| put_entry(to, entry))
+    let key = group.key(Record::Entry(entry.id.index.get()));
+    record_at(key, entry.bytes(), |to| put_entry(to, entry))
 }
 
 /// The change that writes the vote.
@@ -144,7 +147,7 @@ pub(super) fn purged_record(group: GroupKey, log_id: &LogId) -> LogOp {
 
 /// The change that records a committed entry.
 pub(super) fn committed_record(group: GroupKey, log_id: &LogId) -> LogOp {
-    record_at(committed_key(group), |to| put_log_id(to, log_id))
+    record_at(committed_key(group), 0, |to| put_log_id(to, log_id))
 }
 
 pub(super) fn committed_key(group: GroupKey) -> Vec<u8> {
@@ -197,11 +200,12 @@ pub(super) fn entry_of(group: GroupKey, row: LogRow) -> Result<LogEntry, LogErro
 }
 
 fn record(group: GroupKey, record: Record, put: impl FnOnce(&mut Writer<'_>)) -> LogOp {
-    record_at(group.key(record), put)
+    record_at(group.key(record), 0, put)
 }
 
-fn record_at(key: Vec<u8>, put: impl FnOnce(&mut Writer<'_>)) -> LogOp {
-    let mut value = vec![VERSION, 0, 0, 0, 0];
+fn record_at(key: Vec<u8>, payload_bytes: usize, put: impl FnOnce(&mut Writer<'_>)) -> LogOp {
+    let mut value = Vec::with_capacity(HEADER_BYTES + FIELDS_BYTES + payload_bytes);
+    value.extend([VERSION, 0, 0, 0, 0]);
     put(&mut Writer::new(&mut value));
     let checksum = checksum(&key, VERSION, value.get(HEADER_BYTES..).unwrap_or_default());
     if let Some(place) = value.get_mut(1..HEADER_BYTES) {
