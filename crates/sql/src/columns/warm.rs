@@ -65,7 +65,9 @@ async fn follow_leadership(node: &Node, recent: &Mutex<RecentColumns>, bytes_max
         if recent.lock().is_empty() {
             rebuilt.extend(&led);
         }
-        if let Some(shard) = led.iter().find(|shard| !rebuilt.contains(*shard))
+        // A new shard counts as led before its first election, but cannot be read until then.
+        if let Some(shard) =
+            led.iter().find(|shard| !rebuilt.contains(*shard) && node.leads(**shard))
             && let Ok(tables) = node.tables().await
         {
             let (began, wanted) = (Instant::now(), recent.lock().among(&tables));
