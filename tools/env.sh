@@ -5,7 +5,7 @@
 
 breccia_cache=${BRECCIA_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/breccia}
 rocksdb_sys_version=0.49.0+11.12.0
-rocksdb_cache=$breccia_cache/rocksdb-$rocksdb_sys_version-lz4-zstd-v3
+rocksdb_cache=$breccia_cache/rocksdb-$rocksdb_sys_version-lz4-snappy-zstd-v3
 
 # Debian's versioned libclang (bindgen finds headers through clang's resource folder).
 if [ -z "${LIBCLANG_PATH:-}" ] && [ ! -e /usr/lib/x86_64-linux-gnu/libclang.so ]; then

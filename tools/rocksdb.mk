@@ -15,7 +15,7 @@ package = $(shell cargo metadata --format-version 1 --locked | \
   grep -o '"manifest_path":"[^"]*/$(1)-[0-9][^"/]*/Cargo.toml"' | sed 's/.*:"//; s,/Cargo.toml",,')
 units := $(wildcard $(DIR)/units/*.cc)
 
-defines := NDEBUG HAVE_ALIGNED_NEW HAVE_UINT128_EXTENSION LZ4 ZSTD OS_LINUX ROCKSDB_PLATFORM_POSIX \
+defines := NDEBUG HAVE_ALIGNED_NEW HAVE_UINT128_EXTENSION LZ4 SNAPPY ZSTD OS_LINUX ROCKSDB_PLATFORM_POSIX \
   ROCKSDB_LIB_IO_POSIX ROCKSDB_SCHED_GETCPU_PRESENT ROCKSDB_AUXV_GETAUXVAL_PRESENT \
   ROCKSDB_FALLOCATE_PRESENT ROCKSDB_RANGESYNC_PRESENT ROCKSDB_PTHREAD_ADAPTIVE_MUTEX \
   ROCKSDB_BACKTRACE
@@ -48,13 +48,14 @@ $(DIR)/units/ready:
 	@cd $(DIR)/units && for part in "hot -v" cold; do set -- $$part && grep -E $${2:-} '^($(cold))' all | \
 	  sed '\,^db/blob/,d; s/.*/#include "&"/' | split -l 40 -d --additional-suffix .cc - $$1-; done
 	@cd $(DIR)/units && sed -n 's,^db/blob/.*,#include "&",p' all > hot-blob.cc
+	@printf '#include "snappy/%s.cc"\n' snappy snappy-sinksource > $(DIR)/units/hot-snappy.cc
 	@touch $@
 
 $(DIR)/units/hot-%.o: level := -O2
 $(DIR)/units/cold-%.o: level := -O0
 $(DIR)/units/%.o: $(DIR)/units/%.cc
 	@cd $(DIR)/crate && $(CXX) $(flags) $(level) -I. -Irocksdb -Irocksdb/include -I$(DIR)/lz4 -I$(DIR)/zstd \
-	  -c $< -o $@
+	  -Isnappy -c $< -o $@
 	@echo "RocksDB: $$(ls $(DIR)/units/*.o | wc -l) of $(words $(units)) parts" >&2
 
 # The object files may be deleted once the library exists.

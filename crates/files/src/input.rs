@@ -89,6 +89,18 @@ pub fn list(argument: &Path, credentials: Credentials) -> io::Result<Vec<Input>>
     }
 }
 
+/// Returns the local directory that an argument names, or those that it matches as a glob pattern,
+/// sorted by name.
+#[must_use]
+pub fn directories(argument: &Path) -> Vec<PathBuf> {
+    if argument.is_dir() {
+        return vec![argument.to_owned()];
+    }
+    let pattern = argument.to_str().filter(|name| name.contains(WILDCARDS) && !argument.exists());
+    let matches = pattern.and_then(|pattern| glob::glob_with(pattern, MATCHING).ok());
+    matches.into_iter().flatten().flatten().filter(|path| path.is_dir()).collect()
+}
+
 /// Splits a pattern after the last slash that precedes its first wildcard.
 fn split_pattern(text: &str) -> (&str, &str) {
     let Some((literal, _)) = text.split_once(WILDCARDS) else { return (text, "") };

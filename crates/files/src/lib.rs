@@ -16,6 +16,6 @@ mod target;
 pub mod workbook;
 
 pub use blob::Blob;
-pub use input::{Input, Opened, list};
+pub use input::{Input, Opened, directories, list};
 pub use s3::Credentials;
 pub use target::{Part, Target};

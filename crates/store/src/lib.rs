@@ -52,7 +52,7 @@ pub use log::{LogOp, LogRow, LogStore, MemoryLog, RocksLog, RocksLogOptions, Sca
 pub use marks::RowMarks;
 pub use memory::MemoryEngine;
 pub use retention::RetentionRules;
-pub use rocks::{IfMissing, RocksEngine, RocksOptions};
+pub use rocks::{ForeignDatabase, ForeignError, IfMissing, RocksEngine, RocksOptions};
 pub use row::StoredRow;
 pub use scratch::{Scratch, ScratchFile};
 pub use segments::{Segments, Storable};

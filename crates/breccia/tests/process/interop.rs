@@ -1,4 +1,4 @@
-//! Comparisons with DuckDB, pyarrow and openpyxl, by the scripts in `tools/interop`.
+//! Comparisons with DuckDB, pyarrow, openpyxl and rocksdict, by the scripts in `tools/interop`.
 
 use std::process::Command;
 
@@ -26,4 +26,10 @@ fn the_tpch_queries_return_the_results_of_duckdb_on_three_nodes() {
 fn parquet_files_workbooks_and_archives_are_exchanged_with_other_programs() {
     let (_dir, node) = Node::alone();
     run(&node, &["files.py"]);
+}
+
+#[test]
+fn the_rocksdb_databases_of_another_program_are_imported() {
+    let (_dir, node) = Node::alone();
+    run(&node, &["rocksdb_import.py"]);
 }

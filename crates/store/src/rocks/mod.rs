@@ -28,6 +28,7 @@ mod directory;
 mod export;
 mod filter;
 mod flush;
+mod foreign;
 mod generation;
 mod hidden;
 mod import;
@@ -55,6 +56,7 @@ mod verify;
 mod wal;
 mod wal_check;
 
+pub use foreign::{ForeignDatabase, ForeignError};
 pub use options::{IfMissing, RocksOptions};
 pub use shard::RocksShard;
 

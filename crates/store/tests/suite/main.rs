@@ -5,6 +5,7 @@
 mod bed;
 mod conformance;
 mod durability;
+mod foreign;
 mod generation_model;
 mod generations;
 mod generations_on_disk;

@@ -20,7 +20,7 @@ use super::lines::Numbered;
 use super::schema::Schema;
 use super::source::{Source, unreadable};
 use super::table::{RowForm, merge_columns};
-use super::{Import, Rows};
+use super::{AllRows, Import, Rows};
 use crate::collection::{is_part, is_redis};
 use crate::exit::Failure;
 use crate::exported::{Content, ExportedRow};
@@ -32,7 +32,11 @@ const LINE_BITS: u32 = 40;
 
 /// The names of the files of an import, for messages.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Names(Arc<[String]>);
+pub(super) struct Names {
+    names: Arc<[String]>,
+    /// Whether the sources are databases, which have numbered rows instead of lines.
+    are_databases: bool,
+}
 
 /// The rows of all files.
 pub(super) struct Files {
@@ -125,10 +129,6 @@ impl Files {
         files.open_next()?;
         files.kind = files.kind.or(files.current.as_ref().and_then(|it| files.kind_of(&*it.rows)));
         Ok(files)
-    }
-
-    pub(super) fn file_names(&self) -> Names {
-        Names(self.inputs.iter().map(|input| input.name.clone()).collect())
     }
 
     /// Checks that all files can be opened and agree, and chooses the types of their columns.
@@ -268,9 +268,10 @@ impl Files {
             (Some(Current { rows, has_rows: false, prefix, members }), index + 1);
         Ok(())
     }
+}
 
-    /// The next row, or the reason why the next line is invalid; `None` at the end.
-    pub(super) fn next(&mut self) -> Result<Option<Numbered<ExportedRow>>> {
+impl AllRows for Files {
+    fn next(&mut self) -> Result<Option<Numbered<ExportedRow>>> {
         while let Some(current) = &mut self.current {
             let index = self.next_index - 1;
             match current.rows.next() {
@@ -280,24 +281,27 @@ impl Files {
                     current.has_rows |= row.is_ok();
                     let row = row.map(|row| with_members(row, &current.members));
                     let row = row.and_then(|row| self.check_collection(row));
-                    return Ok(Some((line | (index as u64) << LINE_BITS, row)));
+                    return Ok(Some((Names::number(index, line), row)));
                 }
             }
         }
         Ok(None)
     }
 
-    pub(super) const fn kind(&self) -> Option<RowForm> {
+    fn names(&self) -> Names {
+        let names = self.inputs.iter().map(|input| input.name.clone()).collect();
+        Names { names, are_databases: false }
+    }
+
+    fn kind(&self) -> Option<RowForm> {
         self.kind
     }
 
-    /// The names of the fields that the rows had; `None` if they are not all known.
-    pub(super) fn fields(&self) -> Option<&BTreeSet<String>> {
+    fn fields(&self) -> Option<&BTreeSet<String>> {
         self.found.is_ok().then_some(&self.fields)
     }
 
-    /// The columns that have values; `None` if columns do not describe every row.
-    pub(super) fn columns(&self) -> Option<Vec<Column>> {
+    fn columns(&self) -> Option<Vec<Column>> {
         let mut columns = self.found.clone().ok()??;
         let is_new = |new: &&Column| columns.iter().all(|column| column.name != new.name);
         let partitions: Vec<_> = self.partitions.iter().filter(is_new).cloned().collect();
@@ -337,8 +341,22 @@ fn with_members(mut row: ExportedRow, members: &[u8]) -> ExportedRow {
 }
 
 impl Names {
+    pub(super) fn of_databases(names: impl Iterator<Item = String>) -> Self {
+        Self { names: names.collect(), are_databases: true }
+    }
+
+    /// Combines the index of a source and the number of a line in it.
+    pub(super) const fn number(index: usize, line: u64) -> u64 {
+        line | (index as u64) << LINE_BITS
+    }
+
     pub(super) fn count(&self) -> usize {
-        self.0.len()
+        self.names.len()
+    }
+
+    /// The word for one source.
+    pub(super) const fn noun(&self) -> &'static str {
+        if self.are_databases { "database" } else { "file" }
     }
 
     pub(super) fn serialize_count<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
@@ -347,14 +365,15 @@ impl Names {
 
     /// Returns the file of a line, if there are several files, and its number within that file.
     pub(super) fn locate(&self, line: u64) -> (Option<String>, u64) {
-        let name = usize::try_from(line >> LINE_BITS).ok().and_then(|index| self.0.get(index));
+        let name = usize::try_from(line >> LINE_BITS).ok().and_then(|index| self.names.get(index));
         (name.filter(|_| self.count() > 1).cloned(), line & ((1 << LINE_BITS) - 1))
     }
 
     pub(super) fn show(&self, line: u64) -> String {
+        let unit = if self.are_databases { "row" } else { "line" };
         match self.locate(line) {
-            (Some(file), line) => format!("{file}: line {line}"),
-            (None, line) => format!("line {line}"),
+            (Some(file), line) => format!("{file}: {unit} {line}"),
+            (None, line) => format!("{unit} {line}"),
         }
     }
 }

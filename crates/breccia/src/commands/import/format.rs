@@ -21,6 +21,8 @@ pub(crate) enum Format {
     Parquet,
     /// An Excel workbook.
     Xlsx,
+    /// The directory of a RocksDB database.
+    Rocksdb,
 }
 
 /// The decimal separator of the numbers in a file. The other one separates thousands.

@@ -3,7 +3,7 @@
 //! [`Files`] opens each file as a [`Source`](source::Source), the reader for its format (`csv`,
 //! `json`, `parquet`) turns it into [`Rows`], and `send` streams them to the node. The columns are
 //! declared last, so a table with columns is one whose import has completed. The module
-//! `redis` imports from a Redis server instead.
+//! `rocksdb` reads the rows from RocksDB databases instead, and `redis` imports from a Redis server.
 
 mod amounts;
 mod csv;
@@ -19,6 +19,7 @@ mod open;
 mod parquet;
 mod redis;
 mod report;
+mod rocksdb;
 mod rule;
 mod schema;
 mod send;
@@ -28,6 +29,7 @@ mod table;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
@@ -41,11 +43,12 @@ use encoding_rs::Encoding;
 pub(crate) use self::csv::records_of;
 use self::dates::DateOption;
 use self::erasure::ErasureCheck;
-use self::files::Files;
+use self::files::{Files, Names};
 use self::format::{Decimal, Format};
 use self::inference::COLUMNS_MAX;
 use self::lines::Numbered;
 use self::report::Report;
+use self::rocksdb::Databases;
 use self::schema::Schema;
 use self::send::Allowed;
 pub(crate) use self::send::{MESSAGE_BYTES, MESSAGE_ROWS_MAX};
@@ -80,6 +83,9 @@ endpoint come from the AWS_… environment variables. Text can be compressed wit
 bzip2, and can come from - or a pipe. CSV and TSV from a \
 pipe are first stored in a temporary file (in TMPDIR, compressed, up to 16 GiB), because the types \
 depend on every row. NDJSON and exports are written as they arrive.
+
+FILE can also be the directory of a RocksDB database, or with --format rocksdb a pattern for \
+several. Its keys and values are copied as bytes, without --key, and the directory is not changed.
 
 FILE can also be the URL of a running Redis or Valkey server: \
 redis://[[USER]:PASSWORD@]HOST[:PORT][/DB], or rediss://… for TLS. The password can also come from \
@@ -162,6 +168,9 @@ struct Import {
     /// The sheet of an Excel workbook [default: the first]
     #[arg(long, value_name = "NAME")]
     sheet: Option<String>,
+    /// The column family of a RocksDB database [default: the only one that has rows]
+    #[arg(long, value_name = "NAME")]
+    column_family: Option<String>,
     /// Accept files whose columns differ; a row has no value for a column that its file lacks
     #[arg(long)]
     allow_different_columns: bool,
@@ -176,6 +185,31 @@ struct Import {
 fn encoding_named(name: &str) -> Result<&'static Encoding, &'static str> {
     let found = Encoding::for_label(name.as_bytes());
     found.ok_or("unknown encoding: use a name such as utf-8, utf-16le or windows-1252")
+}
+
+/// The places from which an import reads its rows.
+enum Sources {
+    Files(Vec<Input>),
+    /// The directories of RocksDB databases.
+    Databases(Vec<PathBuf>),
+}
+
+/// The rows of all sources of an import.
+trait AllRows: Send {
+    /// The next row, or the reason why the next line is invalid; `None` at the end.
+    fn next(&mut self) -> Result<Option<Numbered<ExportedRow>>>;
+
+    /// The names of the sources, for messages.
+    fn names(&self) -> Names;
+
+    /// What the table must be able to hold; `None` if the sources are too empty to tell.
+    fn kind(&self) -> Option<RowForm>;
+
+    /// The names of the fields that the rows had; `None` if they are not all known.
+    fn fields(&self) -> Option<&BTreeSet<String>>;
+
+    /// The columns that have values; `None` if columns do not describe every row.
+    fn columns(&self) -> Option<Vec<Column>>;
 }
 
 /// A file that is being read.
@@ -207,8 +241,11 @@ pub(crate) async fn run(ImportArgs { import, server }: ImportArgs) -> Result<Exi
     if let Some(url) = redis::url_of(&import)? {
         return redis::run(&import, url, &server).await;
     }
-    let inputs = files::list(&import)?;
-    let report = import.run(inputs, &server.connect().await?).await?;
+    let sources = match rocksdb::list(&import)? {
+        Some(directories) => Sources::Databases(directories),
+        None => Sources::Files(files::list(&import)?),
+    };
+    let report = import.run(sources, &server.connect().await?).await?;
     write_line(&if server.json { serde_json::to_string(&report)? } else { report.to_string() })?;
     Ok(if report.is_complete() { Exit::Done } else { Exit::Fix })
 }
@@ -223,13 +260,13 @@ pub(crate) async fn with_key(
     let (table, files, key) = (table.to_owned(), vec![file.to_owned()], Some(key.to_owned()));
     let import = Import { table, files, key, ..Import::default() };
     let inputs = files::list(&import)?;
-    import.run(inputs, server).await
+    import.run(Sources::Files(inputs), server).await
 }
 
 impl Import {
     /// Imports the files. Fails before anything is written if a file, the key or the table does not
     /// allow it.
-    async fn run(self, inputs: Vec<Input>, server: &Server) -> Result<Report> {
+    async fn run(self, sources: Sources, server: &Server) -> Result<Report> {
         let (name, key, started) = (self.table.clone(), self.key.clone(), Instant::now());
         // An export must be restored completely.
         let future_versions = self.allow_future_versions || key.is_none();
@@ -246,7 +283,12 @@ impl Import {
         }
         let bar = progress::bytes(None, "reading columns");
         let shown = bar.clone();
-        let opening = tokio::task::spawn_blocking(move || Files::open(self, inputs, schema, shown));
+        let opening = tokio::task::spawn_blocking(move || -> Result<Box<dyn AllRows>> {
+            Ok(match sources {
+                Sources::Files(inputs) => Box::new(Files::open(self, inputs, schema, shown)?),
+                Sources::Databases(paths) => Box::new(Databases::open(self, paths, shown)?),
+            })
+        });
         let rows = opening.await.context(send::THREAD_FAILED)?.context(NOTHING)?;
         let new = table::to_create(&name, existing.as_ref(), rows.kind()).context(NOTHING)?;
         if let Some(new) = new {
@@ -274,6 +316,16 @@ impl Import {
             None => {}
         }
         Ok(report.after(started.elapsed()))
+    }
+
+    /// Whether an option is given that says how the contents of a file become rows.
+    fn has_parsing_option(&self) -> bool {
+        [&self.key, &self.version, &self.rows, &self.sheet].iter().any(|it| it.is_some())
+            || self.encoding.is_some()
+            || self.skip_lines > 0
+            || self.round
+            || !self.dates.is_empty()
+            || self.allow_different_columns
     }
 
     fn schema(&self, columns: Vec<Column>) -> Schema {

@@ -91,9 +91,12 @@ impl Import {
             Format::Tsv => b'\t',
             Format::Csv => b',',
             Format::Xlsx if converted.is_some() => b',',
-            Format::Parquet | Format::Xlsx => {
-                let name =
-                    if format == Format::Xlsx { "an Excel workbook" } else { "a Parquet file" };
+            Format::Parquet | Format::Xlsx | Format::Rocksdb => {
+                let name = match format {
+                    Format::Xlsx => "an Excel workbook",
+                    Format::Rocksdb => "a RocksDB database",
+                    _ => "a Parquet file",
+                };
                 let reason = format!("{} is not {name}; if it is text, use --format", source.name);
                 return Err(Failure::fix(reason).into());
             }

@@ -101,7 +101,8 @@ impl fmt::Display for Report {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { rows, table, seconds, rows_per_second: rate, .. } = self;
         let files = Some(self.names.count()).filter(|files| *files > 1);
-        let from = files.map(|files| format!(" from {files} files")).unwrap_or_default();
+        let noun = self.names.noun();
+        let from = files.map(|files| format!(" from {files} {noun}s")).unwrap_or_default();
         write!(
             out,
             "imported {rows} rows{from} into {table} in {seconds:.1} s ({rate:.0} rows/s)"
@@ -114,7 +115,7 @@ impl fmt::Display for Report {
         for (count, what) in counts.into_iter().filter(|(count, _)| *count > 0) {
             write!(out, "; {count} {what}")?;
         }
-        out.write_str(if self.lacks_rows { "; the file has no valid rows" } else { "" })
+        if self.lacks_rows { write!(out, "; the {noun} has no valid rows") } else { Ok(()) }
     }
 }
 

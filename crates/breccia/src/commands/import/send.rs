@@ -17,8 +17,8 @@ use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout};
 
+use super::AllRows;
 use super::erasure::ErasureCheck;
-use super::files::Files;
 use super::report::Report;
 use crate::client::{Server, set};
 use crate::collection::is_redis;
@@ -54,7 +54,7 @@ pub(super) struct Allowed {
 pub(super) async fn send(
     server: &Server,
     table: &str,
-    (mut rows, erasure): (Files, Option<ErasureCheck>),
+    (mut rows, erasure): (Box<dyn AllRows>, Option<ErasureCheck>),
     bar: &ProgressBar,
     allowed: Allowed,
 ) -> Result<(Report, Option<Vec<Column>>)> {
@@ -63,8 +63,8 @@ pub(super) async fn send(
     let (messages, shown) = (messages(receiver, Arc::clone(&draft)), bar.clone());
     let is_redis = is_redis(table);
     let reading = tokio::task::spawn_blocking(move || {
-        let mut report = Report::new(rows.file_names());
-        let read = read((&mut rows, erasure), is_redis, (&draft, &sender), &mut report, &shown);
+        let mut report = Report::new(rows.names());
+        let read = read((&mut *rows, erasure), is_redis, (&draft, &sender), &mut report, &shown);
         let last = std::mem::take(&mut *draft.lock());
         // If the node has ended the import, it says why.
         let _ = sender.blocking_send(last.rows);
@@ -117,7 +117,7 @@ impl Hasher for Unhashed {
 /// Fills the draft and sends it whenever it is full, until the file ends or the receiver is
 /// dropped.
 fn read(
-    (rows, mut erasure): (&mut Files, Option<ErasureCheck>),
+    (rows, mut erasure): (&mut dyn AllRows, Option<ErasureCheck>),
     is_redis: bool,
     (draft, sender): (&Mutex<Draft>, &mpsc::Sender<Vec<ImportRow>>),
     report: &mut Report,

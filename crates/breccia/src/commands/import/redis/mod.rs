@@ -73,16 +73,11 @@ pub(super) fn url_of(import: &Import) -> Result<Option<&str>, Failure> {
         }
         return import.files.iter().try_for_each(|file| reject_rdb(file)).map(|()| None);
     };
-    let Import { format, key, version, encoding, rows, sheet, skip_lines, .. } = import;
-    let has_file_option = [key, version, rows, sheet].iter().any(|it| it.is_some())
-        || format.is_some()
-        || encoding.is_some()
-        || *skip_lines > 0
-        || import.round
-        || !import.dates.is_empty()
+    let has_file_option = import.has_parsing_option()
+        || import.format.is_some()
+        || import.column_family.is_some()
         || import.overwrite
-        || import.allow_future_versions
-        || import.allow_different_columns;
+        || import.allow_future_versions;
     if import.files.len() > 1 || has_file_option {
         return Err(Failure::usage(
             "a Redis URL must be the only source, and the options for files do not apply to it",
