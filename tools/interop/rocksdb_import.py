@@ -7,6 +7,7 @@ import base64
 import json
 import random
 import unittest
+from pathlib import Path
 from typing import Any
 
 from rocksdict import DBCompressionType, Options, Rdict
@@ -60,6 +61,20 @@ class Databases(unittest.TestCase):
         report = json.loads(run("import", "detected", "shard-1", "--json").stdout)
         self.assertEqual(report["rows"], len(rows) // 2)
         self.assertIn("--key", self.rejected("shard-1", "--key", "{id}", code=2))
+
+    def test_mistaken_paths_and_a_missing_log_are_named(self) -> None:
+        Path("all").mkdir()
+        database = Rdict("all/one", options())
+        fill(database, b"row")
+        database.close()
+        # Without this file of rocksdict, the directory has nothing that looks like data.
+        Path("all/one/rocksdict-config.json").unlink()
+        for argument in ["all", "all/*", "all/one/CURRENT"]:
+            self.assertIn("all/one is a RocksDB database", self.rejected(argument, code=2))
+        self.assertNotIn("warning", run("import", "whole", "all/one").stderr)
+        for log in Path("all/one").glob("*.log"):
+            log.unlink()
+        self.assertIn("has no write-ahead log", run("import", "flushed", "all/one").stderr)
 
     def test_a_database_must_be_closed_and_its_column_family_unambiguous(self) -> None:
         database = Rdict("service", options())

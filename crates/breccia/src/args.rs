@@ -127,7 +127,7 @@ pub(crate) enum Command {
     Fn(FnArgs),
     /// Read the versions of a row, newest first
     History(HistoryArgs),
-    /// Import CSV, TSV, JSON, Parquet or Excel files, or the keys of a Redis server
+    /// Import CSV, TSV, JSON, Parquet or Excel files, RocksDB databases, or Redis keys
     Import(ImportArgs),
     /// Write the rows of a table to standard output, a directory or S3
     Export(ExportArgs),

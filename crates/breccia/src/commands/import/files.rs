@@ -20,7 +20,7 @@ use super::lines::Numbered;
 use super::schema::Schema;
 use super::source::{Source, unreadable};
 use super::table::{RowForm, merge_columns};
-use super::{AllRows, Import, Rows};
+use super::{AllRows, Import, Rows, rocksdb};
 use crate::collection::{is_part, is_redis};
 use crate::exit::Failure;
 use crate::exported::{Content, ExportedRow};
@@ -70,7 +70,10 @@ pub(super) fn list(import: &Import) -> Result<Vec<Input>, Failure> {
     let mut all = Vec::new();
     for argument in &import.files {
         let listed = breccia_files::list(argument, import.s3.credentials());
-        let mut inputs = listed.map_err(|error| unreadable(&argument.to_string_lossy(), &error))?;
+        let mut inputs = listed.map_err(|error| {
+            rocksdb::mistaken_for_files(argument, &[])
+                .unwrap_or_else(|| unreadable(&argument.to_string_lossy(), &error))
+        })?;
         // Directories and archives often contain a description next to the data.
         let is_data = |input: &Input| {
             Format::named(&input.name)
@@ -80,6 +83,11 @@ pub(super) fn list(import: &Import) -> Result<Vec<Input>, Failure> {
             for other in inputs.extract_if(.., |input| !is_data(input)) {
                 eprintln!("skipped {}, because of its extension", other.name);
             }
+        }
+        if import.format.is_none()
+            && let Some(failure) = rocksdb::mistaken_for_files(argument, &inputs)
+        {
+            return Err(failure);
         }
         let is_part =
             |input: &Input| input.relative.as_ref().is_some_and(|it| it.starts_with("part-"));

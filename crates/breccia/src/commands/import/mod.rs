@@ -113,7 +113,7 @@ pub(crate) struct ImportArgs {
 struct Import {
     /// The table
     table: String,
-    /// The files, or the URL of a Redis server; - reads from standard input
+    /// The files, RocksDB directories, or the URL of a Redis server; - reads from standard input
     #[arg(value_name = "FILE", required = true)]
     files: Vec<PathBuf>,
     /// The format of the file [default: detected from its name and first bytes]

@@ -9,6 +9,7 @@ use std::vec;
 
 use anyhow::Result;
 use breccia_client::Column;
+use breccia_files::Input;
 use breccia_store::{ForeignDatabase, ForeignError};
 use bytes::Bytes;
 use indicatif::ProgressBar;
@@ -71,6 +72,24 @@ pub(super) fn list(import: &Import) -> Result<Option<Vec<PathBuf>>, Failure> {
     Ok(Some(all))
 }
 
+/// The error for an argument that was read as files, if it stands for databases or their files.
+pub(super) fn mistaken_for_files(argument: &Path, inputs: &[Input]) -> Option<Failure> {
+    let directories = match inputs {
+        [] => breccia_files::directories(argument),
+        _ => {
+            let others =
+                inputs.iter().filter(|it| !it.is_pipe() && Format::named(&it.name).is_none());
+            others.filter_map(|input| Path::new(&input.name).parent().map(Path::to_owned)).collect()
+        }
+    };
+    let database = directories.iter().find(|directory| ForeignDatabase::exists(directory))?;
+    Some(Failure::usage(format!(
+        "{} is a RocksDB database: name its directory, or use --format rocksdb with a pattern that \
+         matches the directories of several databases",
+        database.display()
+    )))
+}
+
 impl Databases {
     /// Checks that every row of every database can be read.
     pub(super) fn open(
@@ -83,6 +102,10 @@ impl Databases {
         for directory in &directories {
             progress::go_on(&bar, None, &format!("checking {}", directory.display()));
             let mut reader = Reader::open(directory, family.as_deref())?;
+            if !has_log(directory) {
+                let problem = "has no write-ahead log (*.log), so unflushed writes are missing";
+                bar.suspend(|| eprintln!("warning: {} {problem}", directory.display()));
+            }
             while let Some((key, value)) = reader.next()? {
                 total += size_of_row(&key, &value);
                 bar.set_position(total);
@@ -156,6 +179,11 @@ impl Reader {
     }
 }
 
+fn has_log(directory: &Path) -> bool {
+    let mut entries = std::fs::read_dir(directory).into_iter().flatten().flatten();
+    entries.any(|entry| entry.path().extension().is_some_and(|extension| extension == "log"))
+}
+
 fn size_of_row(key: &[u8], value: &[u8]) -> u64 {
     (key.len() + value.len()) as u64
 }
@@ -163,6 +191,14 @@ fn size_of_row(key: &[u8], value: &[u8]) -> u64 {
 fn unreadable(directory: &Path, error: &ForeignError) -> Failure {
     let remedy = match error {
         ForeignError::SeveralFamilies { .. } => "; choose one with --column-family",
+        ForeignError::Unreadable { detail } if detail.contains("not supported in this build") => {
+            "; change the compression to Snappy, LZ4 or zstd in the database's own program, and run \
+             a full compaction"
+        }
+        // RocksDB names the file in its other errors.
+        ForeignError::Unreadable { detail } if detail == "Corruption: checksum mismatch" => {
+            " in a write-ahead log (*.log) or in the MANIFEST file"
+        }
         _ => "",
     };
     Failure::fix(format!("cannot read {}: {error}{remedy}", directory.display()))
