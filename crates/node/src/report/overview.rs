@@ -170,7 +170,13 @@ impl Node {
         })
     }
 
-    async fn ask_member(&self, member: Member) -> NodeOverview {
+    async fn ask_member(&self, mut member: Member) -> NodeOverview {
+        if member.node == self.id() {
+            // The meta shard learns a node's client addresses only after the node has begun to
+            // serve.
+            let own = self.inner.cluster.member.borrow();
+            (member.http, member.resp) = (own.http.clone(), own.resp.clone());
+        }
         let (status, unreachable, is_joining) = match self.ask_status(member.node).await {
             Ok(status) => (Some(status), None, false),
             Err(Silence::Joining) => {
