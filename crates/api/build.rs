@@ -3,11 +3,13 @@
 use std::error::Error;
 use std::path::PathBuf;
 
-const FILES: [&str; 16] = [
+const FILES: [&str; 18] = [
     "breccia/v1/key_value.proto",
     "breccia/v1/multiplex.proto",
     "breccia/v1/tables.proto",
     "breccia/v1/import.proto",
+    "breccia/v1/changes.proto",
+    "breccia/v1/replacement.proto",
     "breccia/v1/admin.proto",
     "breccia/v1/operations.proto",
     "breccia/v1/maintenance.proto",

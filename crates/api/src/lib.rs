@@ -45,6 +45,9 @@ pub const PAGE_TIMEOUT_METADATA: &str = "breccia-page-timeout-ms";
 /// Request metadata for an import, whose value `allow` lets the import write to a service's table
 /// that already has rows.
 pub const OVERWRITE_METADATA: &str = "breccia-overwrite";
+/// Request metadata for an import: the id that the table must have. It keeps a load from continuing
+/// in the staged copy of another load.
+pub const TABLE_ID_METADATA: &str = "breccia-table-id";
 /// Request metadata for a scan of a service's table. With the value `rows`, a key or value is
 /// returned as text only if an import would restore it from that text, and as its stored bytes
 /// otherwise. With `keys`, this applies only to keys.
@@ -52,6 +55,9 @@ pub const EXACT_METADATA: &str = "breccia-exact";
 /// Request metadata for a scan, whose value `none` allows the rows to be returned in any order. The
 /// cost of a page then does not grow with the number of shards.
 pub const ORDER_METADATA: &str = "breccia-order";
+/// Request metadata for a scan, such as `2/8`, that selects one of several equal shares of the
+/// slots.
+pub const PART_METADATA: &str = "breccia-part";
 /// Response metadata that says who must act: `retry`, `fix` or `operator`.
 pub const ACTOR_METADATA: &str = "breccia-actor";
 /// Request metadata (in REST, a header) with the W3C trace context of a call to an application's

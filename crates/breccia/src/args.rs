@@ -8,6 +8,7 @@ use crate::commands::backup::BackupArgs;
 use crate::commands::bench::BenchArgs;
 use crate::commands::calls::CallsArgs;
 use crate::commands::cert::{CertArgs, JoinTokenArgs};
+use crate::commands::changes::ChangesArgs;
 use crate::commands::check::CheckArgs;
 use crate::commands::compact::CompactArgs;
 use crate::commands::completions::CompletionsArgs;
@@ -105,7 +106,7 @@ pub(crate) enum Command {
     Logout(ServerArgs),
     /// Show the signed-in user and their permissions
     Whoami(ServerArgs),
-    /// Create, list, describe, alter and drop tables
+    /// Create, list, describe, alter, replace and drop tables
     Table(TableArgs),
     /// Write a row
     Put(PutArgs),
@@ -131,6 +132,8 @@ pub(crate) enum Command {
     Import(ImportArgs),
     /// Write the rows of a table to standard output, a directory or S3
     Export(ExportArgs),
+    /// Follow the changes of a table
+    Changes(ChangesArgs),
     /// Benchmark a node, a Redis server or etcd
     Bench(BenchArgs),
     /// Create a project for your own service, whose functions run next to its rows

@@ -14,7 +14,7 @@ use std::borrow::Cow;
 use std::io::Write;
 
 use anyhow::Result;
-use breccia_types::Timestamp;
+use breccia_types::{Slot, Timestamp};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
@@ -59,6 +59,11 @@ impl Content {
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Form<'a> {
+    /// The timestamp and the slot of a change, in the lines of `breccia changes`.
+    #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")]
+    at: Option<i64>,
+    #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")]
+    slot: Option<u16>,
     #[serde(borrow, default, skip_serializing_if = "Option::is_none")]
     key: Option<Cow<'a, str>>,
     #[serde(borrow, default, skip_serializing_if = "Option::is_none")]
@@ -82,7 +87,19 @@ impl ExportedRow {
     ///
     /// # Errors
     /// If the output cannot be written.
-    pub(crate) fn write(&self, mut out: impl Write) -> Result<()> {
+    pub(crate) fn write(&self, out: impl Write) -> Result<()> {
+        self.write_change(None, out)
+    }
+
+    /// Writes the row as a line, with the timestamp and the slot of its change if they are given.
+    ///
+    /// # Errors
+    /// If the output cannot be written.
+    pub(crate) fn write_change(
+        &self,
+        change: Option<(Timestamp, Slot)>,
+        mut out: impl Write,
+    ) -> Result<()> {
         let key = std::str::from_utf8(&self.key).ok();
         let (value, state) = match &self.content {
             Content::Value(value) => (Some(value), None),
@@ -98,6 +115,8 @@ impl ExportedRow {
         };
         let encoded = if text.is_none() { value } else { None };
         let form = Form {
+            at: change.map(|(at, _)| at.as_micros()),
+            slot: change.map(|(_, slot)| slot.get()),
             key: key.map(Cow::Borrowed),
             key_base64: key.is_none().then(|| Cow::Owned(to_base64(&self.key))),
             value: text.and_then(inlined).or(quoted.as_deref()),

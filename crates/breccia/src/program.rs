@@ -9,9 +9,9 @@ use clap::{CommandFactory, FromArgMatches};
 
 use crate::args::{Cli, Command};
 use crate::commands::{
-    access, backup, bench, calls, cert, check, cluster, compact, completions, export, function,
-    import, login, manual, new, operate, plan, recover, reduce, rows, scan, service, slow, split,
-    sql, stats, step_down, table, upgrade,
+    access, backup, bench, calls, cert, changes, check, cluster, compact, completions, export,
+    function, import, login, manual, new, operate, plan, recover, reduce, rows, scan, service,
+    slow, split, sql, stats, step_down, table, upgrade,
 };
 use crate::exit::{Exit, exit_of};
 use crate::serve::sample::{Sample, Samples};
@@ -147,6 +147,7 @@ impl Program {
             Command::History(args) => wait(scan::history(args)),
             Command::Import(args) => wait(import::run(args)),
             Command::Export(args) => wait(export::run(args)),
+            Command::Changes(args) => wait(changes::run(args)),
             Command::Bench(args) => bench::run(&args),
             Command::New(args) => new::run(&args),
             Command::Service(args) => wait(service::run(args, self.services())),

@@ -41,7 +41,7 @@ codes! {
     TableExists = "table-exists",
     /// The table belongs to the system.
     TableProtected = "table-protected",
-    /// The table was dropped during the request.
+    /// The table was dropped or replaced during the request.
     TableDropped = "table-dropped",
     /// The cluster has the maximum number of tables.
     TooManyTables = "too-many-tables",
@@ -63,6 +63,10 @@ codes! {
     InvalidOperand = "invalid-operand",
     /// The cursor does not belong to this scan.
     InvalidCursor = "invalid-cursor",
+    /// A change feed does not have all changes after the requested start.
+    CursorTooOld = "cursor-too-old",
+    /// The table of a change feed was dropped or replaced, or the feed was restarted.
+    FeedChanged = "feed-changed",
     /// The request id was already used for a different write.
     RequestIdReused = "request-id-reused",
     /// Some other argument is not valid.

@@ -2,9 +2,9 @@
 
 use breccia_api::v1::import_response::Event;
 use breccia_api::v1::import_row::Content;
-use breccia_api::{OVERWRITE_METADATA, v1};
-use breccia_types::Timestamp;
+use breccia_api::{OVERWRITE_METADATA, TABLE_ID_METADATA, v1};
 use breccia_types::kv::Expiry;
+use breccia_types::{TableId, Timestamp};
 use bytes::Bytes;
 use futures::stream::{self, Stream, StreamExt, TryStreamExt};
 use tokio::time::timeout;
@@ -70,6 +70,8 @@ pub struct Import<S> {
     pub(crate) table: String,
     pub(crate) mode: v1::ImportMode,
     pub(crate) may_overwrite: bool,
+    /// The id of the table, if that is a staged copy.
+    pub(crate) staged: Option<TableId>,
     pub(crate) rows: S,
 }
 
@@ -117,6 +119,9 @@ impl<S: Stream<Item = Vec<ImportRow>> + Send + 'static> Operation for Import<S> 
         if self.may_overwrite {
             let allow = AsciiMetadataValue::from_static("allow");
             request.metadata_mut().insert(OVERWRITE_METADATA, allow);
+        }
+        if let Some(id) = self.staged {
+            request.metadata_mut().insert(TABLE_ID_METADATA, id.get().into());
         }
         if let Some(deadline) = caller.given_deadline().filter(|given| *given < READ_DEADLINE_MAX) {
             request.set_timeout(deadline);

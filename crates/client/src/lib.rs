@@ -53,9 +53,10 @@
 //! # }
 //! ```
 //!
-//! [`Table::import`] writes many rows. [`Client::deploy_function`] and [`Table::call`] deploy and
-//! call WebAssembly functions. The [`admin`] module is for operating the cluster, [`backup`] is
-//! for its backups, and [`access`] is for managing users and permissions.
+//! [`Table::import`] writes many rows, [`Client::stage_table`] replaces all rows at once, and
+//! [`Table::changes`] follows a table's changes. [`Client::deploy_function`] and [`Table::call`]
+//! deploy and call WebAssembly functions. The [`admin`] module is for operating the cluster,
+//! [`backup`] is for its backups, and [`access`] is for managing users and permissions.
 //!
 //! # Services of your own
 //!
@@ -98,6 +99,7 @@ mod request;
 mod table;
 
 mod batch;
+mod changes;
 mod functions;
 mod import;
 mod members;
@@ -105,6 +107,7 @@ mod multi_get;
 mod parameter;
 mod read;
 mod reduce;
+mod replacement;
 mod scan;
 mod sql;
 mod tables;
@@ -134,15 +137,17 @@ mod retry;
 mod tls;
 mod topology;
 
+pub use breccia_types::changes::{Event, Part};
 pub use breccia_types::kv::Expiry;
 pub use breccia_types::table::TableError;
 pub use breccia_types::{
     AccessMode, Actor, Column, ColumnType, DecimalType, Function, FunctionKind, FunctionLimits,
-    Grant, ModuleDigest, Partition, RequestError, RequestId, Retention, Right, TableId, TableKind,
-    TableOptions, Timestamp, Trace, monoid,
+    Grant, ModuleDigest, Partition, RequestError, RequestId, Retention, Right, Slot, TableId,
+    TableKind, TableOptions, Timestamp, Trace, monoid,
 };
 
 pub use batch::{Batch, Command, Reply};
+pub use changes::{Change, ChangePage, Changes, Feed, ListFeeds, SetFeed};
 pub use client::Client;
 pub use code::Code;
 pub use config::ClientBuilder;
@@ -155,6 +160,9 @@ pub use multi_get::MultiGet;
 pub use parameter::Parameter;
 pub use read::{Count, Get, History};
 pub use reduce::{Reduce, ReduceEvent, ReduceProgress, ReduceResult};
+pub use replacement::{
+    ListPrevious, PreviousCopy, PublishTable, RollBackTable, StageTable, Switched,
+};
 pub use request::{Operation, ReadOperation, Request, WriteOperation};
 pub use row::{Cursor, Page, Row, RowVersion, Swap, Version, VersionPage};
 pub use scan::Scan;

@@ -7,8 +7,8 @@
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use breccia_api::{EXACT_METADATA, ORDER_METADATA, PAGE_TIMEOUT_METADATA, v1};
-use breccia_types::Timestamp;
+use breccia_api::{EXACT_METADATA, ORDER_METADATA, PAGE_TIMEOUT_METADATA, PART_METADATA, v1};
+use breccia_types::{Timestamp, changes};
 use bytes::Bytes;
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt, try_unfold};
 use tonic::metadata::AsciiMetadataValue;
@@ -32,6 +32,7 @@ pub struct Scan {
     /// The value of [`EXACT_METADATA`], if it is sent.
     pub(crate) exact: Option<&'static str>,
     pub(crate) is_unordered: bool,
+    pub(crate) part: Option<changes::Part>,
 }
 
 impl ReadOperation for Scan {}
@@ -65,6 +66,13 @@ impl Request<Scan> {
     /// The versions of a row still follow one another, newest first.
     pub const fn unordered(mut self) -> Self {
         self.operation.is_unordered = true;
+        self
+    }
+
+    /// Restricts the scan to one of several equal shares of the slots, so that several readers can
+    /// divide a table among them. Nodes of releases without change feeds ignore this option.
+    pub const fn part(mut self, part: changes::Part) -> Self {
+        self.operation.part = Some(part);
         self
     }
 
@@ -138,7 +146,7 @@ impl Request<Scan> {
     }
 
     fn pages_of<P: Part>(self) -> BoxStream<'static, Result<Page<P::Row>, Error>> {
-        let Scan { message, rows_max, exact, is_unordered } = self.operation;
+        let Scan { message, rows_max, exact, is_unordered, part } = self.operation;
         let call = self.caller.reading(None);
         let progress = Progress { message, rows_left: rows_max, is_at_end: false };
         let pages = Pages::<P> {
@@ -146,6 +154,7 @@ impl Request<Scan> {
             call,
             exact,
             is_unordered,
+            part,
             progress,
             open: None,
         };
@@ -209,6 +218,7 @@ struct Pages<P> {
     call: Call,
     exact: Option<&'static str>,
     is_unordered: bool,
+    part: Option<changes::Part>,
     progress: Progress,
     /// The current stream of pages, and the node that sends it.
     open: Option<(Node, Streaming<P>)>,
@@ -258,6 +268,9 @@ impl<P: Part> Pages<P> {
         }
         if let Some(exact) = self.exact {
             request.metadata_mut().insert(EXACT_METADATA, AsciiMetadataValue::from_static(exact));
+        }
+        if let Some(part) = self.part.and_then(|part| part.to_string().parse().ok()) {
+            request.metadata_mut().insert(PART_METADATA, part);
         }
         if self.is_unordered {
             request.metadata_mut().insert(ORDER_METADATA, AsciiMetadataValue::from_static("none"));

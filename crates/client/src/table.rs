@@ -6,6 +6,7 @@ use breccia_api::v1;
 use breccia_api::v1::{merge_request, put_request};
 use breccia_ring::slot_of;
 use breccia_types::Slot;
+use breccia_types::table::live_name;
 use bytes::Bytes;
 use futures::stream::Stream;
 
@@ -25,7 +26,8 @@ use crate::write::{CompareAndSet, Delete, Merge, Put};
 /// A handle to a table, returned by [`Client::table`](crate::Client::table). Clones refer to the
 /// same table.
 ///
-/// The handle remains valid if the table is dropped and created again under the same name. Keys are
+/// The handle remains valid if the table is dropped and created again under the same name, except
+/// that an import fails if its staged copy has been discarded. Keys are
 /// limited to 65,535 bytes, and values to 64 MiB.
 ///
 /// # Errors
@@ -141,7 +143,7 @@ impl Table {
     /// ```
     pub fn scan(&self) -> Request<Scan> {
         let message = v1::ScanRequest { table: self.name(), ..Default::default() };
-        self.request(Scan { message, rows_max: None, exact: None, is_unordered: false })
+        self.request(Scan { message, rows_max: None, exact: None, is_unordered: false, part: None })
     }
 
     /// Reduces all rows to one value, on the nodes that store them. The reduction is `count`,
@@ -200,7 +202,9 @@ impl Table {
     /// # }
     /// ```
     pub fn import<S: Stream<Item = Vec<ImportRow>>>(&self, rows: S) -> Request<Import<S>> {
+        let TableDescription { id, name, .. } = self.description();
         self.request(Import {
+            staged: live_name(name).map(|_| *id),
             table: self.name(),
             mode: v1::ImportMode::Put,
             may_overwrite: false,
@@ -332,7 +336,7 @@ impl Table {
         self.request(Merge { slot, message })
     }
 
-    fn request<O>(&self, operation: O) -> Request<O> {
+    pub(crate) fn request<O>(&self, operation: O) -> Request<O> {
         Request::new(Arc::clone(&self.cluster), operation)
     }
 

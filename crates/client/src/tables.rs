@@ -10,7 +10,7 @@ use crate::table::Table;
 /// The id, name and options of a table.
 pub type TableDescription = breccia_types::Table;
 
-fn described(table: v1::Table) -> Result<TableDescription, Error> {
+pub(crate) fn described(table: v1::Table) -> Result<TableDescription, Error> {
     table.try_into().map_err(|_| Error::Unreadable { what: "a table" })
 }
 

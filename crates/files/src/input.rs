@@ -1,5 +1,6 @@
 //! Finds the files that an argument of an import stands for.
 
+use std::collections::HashMap;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Seek};
 use std::os::fd::AsFd;
@@ -35,8 +36,9 @@ pub struct Input {
     /// The path below the directory, pattern or archive in which the file was found; `None` if the
     /// file was named directly.
     pub relative: Option<String>,
-    /// Whether the file was found in a directory that has the marker of a completed export.
-    pub is_marked_complete: bool,
+    /// The nearest file `_SUCCESS`, which marks a completed export, in or above the file's
+    /// directory.
+    pub marker: Option<Box<Self>>,
     origin: Origin,
 }
 
@@ -69,7 +71,7 @@ pub fn list(argument: &Path, credentials: Credentials) -> io::Result<Vec<Input>>
         Some((bucket, key)) => list_objects(bucket, key, credentials)?,
         None => match fs::metadata(argument) {
             Ok(metadata) if metadata.is_dir() => list_local(argument, "")?,
-            Ok(_) => vec![Input::named(&name, Origin::Local(argument.to_owned()))],
+            Ok(_) => vec![Input { marker: marker_of(argument), ..Input::local(argument) }],
             Err(error) if !name.contains(WILDCARDS) => return Err(error),
             Err(_) => {
                 let (directory, pattern) = split_pattern(&name);
@@ -87,6 +89,18 @@ pub fn list(argument: &Path, credentials: Credentials) -> io::Result<Vec<Input>>
         true => Err(io::Error::new(ErrorKind::NotFound, "no files were found there")),
         false => Ok(inputs),
     }
+}
+
+/// Finds the marker beside a local file, or above its partition directories, such as `day=1`.
+fn marker_of(file: &Path) -> Option<Box<Input>> {
+    for directory in file.ancestors().skip(1) {
+        let marker = directory.join(COMPLETION_MARKER);
+        if marker.is_file() {
+            return Some(Box::new(Input::local(&marker)));
+        }
+        directory.file_name().filter(|name| name.as_encoded_bytes().contains(&b'='))?;
+    }
+    None
 }
 
 /// Returns the local directory that an argument names, or those that it matches as a glob pattern,
@@ -162,15 +176,21 @@ fn select(
 ) -> io::Result<Vec<Input>> {
     let pattern = Some(pattern).filter(|pattern| !pattern.is_empty()).map(Pattern::new);
     let pattern = pattern.transpose().map_err(io::Error::other)?;
-    let is_marked_complete = files.iter().any(|(name, _)| name == COMPLETION_MARKER);
+    let slash = if directory.is_empty() || directory.ends_with('/') { "" } else { "/" };
+    let markers = files.iter().filter_map(|(name, origin)| {
+        let marker = Input::named(&format!("{directory}{slash}{name}"), origin.clone());
+        Some((name.strip_suffix(COMPLETION_MARKER)?.to_owned(), Box::new(marker)))
+    });
+    let markers: HashMap<_, _> = markers.collect();
     files.retain(|(name, _)| {
         !is_hidden(name) && pattern.as_ref().is_none_or(|it| it.matches_with(name, MATCHING))
     });
     files.sort_by(|(left, _), (right, _)| left.cmp(right));
-    let slash = if directory.is_empty() || directory.ends_with('/') { "" } else { "/" };
     let inputs = files.into_iter().map(|(relative, origin)| {
         let name = format!("{directory}{slash}{relative}");
-        Input { name, relative: Some(relative), is_marked_complete, origin }
+        let mut ends = relative.rmatch_indices('/').map(|(at, _)| at + 1).chain([0]);
+        let marker = ends.find_map(|end| markers.get(relative.get(..end)?)).cloned();
+        Input { name, relative: Some(relative), marker, origin }
     });
     Ok(inputs.collect())
 }
@@ -183,7 +203,11 @@ fn is_hidden(path: &str) -> bool {
 
 impl Input {
     fn named(name: &str, origin: Origin) -> Self {
-        Self { name: name.to_owned(), relative: None, is_marked_complete: false, origin }
+        Self { name: name.to_owned(), relative: None, marker: None, origin }
+    }
+
+    fn local(path: &Path) -> Self {
+        Self::named(&path.to_string_lossy(), Origin::Local(path.to_owned()))
     }
 
     /// Returns the entries if this is an archive, and otherwise the input itself.

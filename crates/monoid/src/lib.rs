@@ -1,5 +1,5 @@
-//! Mergeable values: counts, sums, extremes, moments, top-K, distinct counts, quantiles
-//! and bitmaps, as bytes that merge.
+//! Mergeable values: counts, sums, extremes, moments, top-K, distinct counts, frequencies,
+//! quantiles and bitmaps, as bytes that merge.
 //!
 //! A [`Monoid`] is the kind of a table's values, with its parameters. It converts text operands to
 //! encoded states, merges states, and presents a state as a human-readable value:
@@ -48,6 +48,7 @@ mod bitmap;
 mod count;
 mod distinct;
 mod extreme;
+mod frequencies;
 mod last;
 mod mean;
 mod moments;
@@ -57,9 +58,10 @@ mod top;
 
 pub use accumulator::Accumulator;
 pub use distinct::LgK;
+pub use frequencies::{Frequencies, LgWidth};
 pub use limits::{
-    LG_K_MAX, LG_K_MIN, RELATIVE_ERROR_MAX, RELATIVE_ERROR_MIN, STATE_BYTES_MAX,
-    TOP_ITEM_BYTES_MAX, TOP_LENGTH_MAX, VALUE_BYTES_MAX,
+    LG_K_MAX, LG_K_MIN, LG_WIDTH_MAX, LG_WIDTH_MIN, RELATIVE_ERROR_MAX, RELATIVE_ERROR_MIN,
+    STATE_BYTES_MAX, TOP_ITEM_BYTES_MAX, TOP_LENGTH_MAX, VALUE_BYTES_MAX,
 };
 pub use monoid::{Monoid, NumberType, ScalarType, merge, merge_all, present};
 pub use name::ParseMonoidError;

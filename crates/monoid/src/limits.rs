@@ -14,6 +14,10 @@ pub const TOP_LENGTH_MAX: u16 = 1_000;
 pub const LG_K_MIN: u8 = 4;
 /// The largest base-2 logarithm of an `hll`'s registers: 256 KiB a row.
 pub const LG_K_MAX: u8 = 18;
+/// The smallest base-2 logarithm of the width of a `countmin`.
+pub const LG_WIDTH_MIN: u8 = 4;
+/// The largest base-2 logarithm of the width of a `countmin`: 327,680 counters a row of the table.
+pub const LG_WIDTH_MAX: u8 = 16;
 /// The smallest relative error of `quantiles`, in parts per million.
 pub const RELATIVE_ERROR_MIN: u32 = 1_000;
 /// The largest relative error of `quantiles`, in parts per million.

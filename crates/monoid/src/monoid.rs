@@ -5,6 +5,7 @@ use crate::bitmap::Bitmap;
 use crate::count::Count;
 use crate::distinct::{DistinctItems, LgK};
 use crate::extreme::Extreme;
+use crate::frequencies::{Frequencies, LgWidth};
 use crate::last::Last;
 use crate::limits::STATE_BYTES_MAX;
 use crate::mean::{FloatMean, IntegerMean};
@@ -61,6 +62,9 @@ pub enum Monoid {
     Quantiles(RelativeError),
     /// `bitmap`: a set of `u32`. Operand: integers separated by spaces.
     Bitmap,
+    /// `countmin`, `countmin:LGW`: the estimated number of occurrences of each item. Operand: one
+    /// item, as any bytes.
+    CountMin(LgWidth),
 }
 
 /// The type of numbers to add up.
@@ -199,6 +203,7 @@ impl Monoid {
             Self::Distinct(lg_k) => Box::new(DistinctItems::new(lg_k)),
             Self::Quantiles(error) => Box::new(Quantiles::new(error)),
             Self::Bitmap => Box::new(Bitmap::default()),
+            Self::CountMin(width) => Box::new(Frequencies::new(width)),
         }
     }
 }

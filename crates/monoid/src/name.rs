@@ -6,14 +6,18 @@ use std::str::FromStr;
 use thiserror::Error;
 
 use crate::distinct::LgK;
-use crate::limits::{LG_K_MAX, LG_K_MIN, RELATIVE_ERROR_MAX, RELATIVE_ERROR_MIN, TOP_LENGTH_MAX};
+use crate::frequencies::LgWidth;
+use crate::limits::{
+    LG_K_MAX, LG_K_MIN, LG_WIDTH_MAX, LG_WIDTH_MIN, RELATIVE_ERROR_MAX, RELATIVE_ERROR_MIN,
+    TOP_LENGTH_MAX,
+};
 use crate::monoid::{Monoid, NumberType, ScalarType};
 use crate::quantiles::RelativeError;
 use crate::top::TopLength;
 
 /// The syntax of all monoid names.
 const FORMS: &str = "count, sum:i64|f64, mean:i64|f64, min:i64|f64|bytes, max:i64|f64|bytes, \
-     last, moments, top:K, hll[:LGK], quantiles[:ERROR] or bitmap";
+     last, moments, top:K, hll[:LGK], countmin[:LGW], quantiles[:ERROR] or bitmap";
 
 /// The reason why a text is not a valid monoid name.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
@@ -84,6 +88,12 @@ impl FromStr for Monoid {
                 .map_or(Some(RelativeError::default()), RelativeError::parse)
                 .map(Self::Quantiles)
                 .ok_or_else(|| refuse("quantiles", relative_error_form())),
+            "countmin" => parameter
+                .map_or(Some(LgWidth::default()), |width| LgWidth::new(width.parse().ok()?))
+                .map(Self::CountMin)
+                .ok_or_else(|| {
+                    refuse("countmin", format!(":LGW from {LG_WIDTH_MIN} to {LG_WIDTH_MAX}"))
+                }),
             "bitmap" => plain("bitmap", Self::Bitmap),
             _ => Err(ParseMonoidError::Unknown { text: text.to_owned() }),
         }
@@ -117,6 +127,8 @@ impl fmt::Display for Monoid {
             }
             Self::Quantiles(error) => write!(f, "quantiles:{error}"),
             Self::Bitmap => f.write_str("bitmap"),
+            Self::CountMin(width) if *width == LgWidth::default() => f.write_str("countmin"),
+            Self::CountMin(width) => write!(f, "countmin:{width}"),
         }
     }
 }
@@ -188,6 +200,8 @@ mod tests {
             "quantiles:0.05",
             "quantiles:0.0025",
             "bitmap",
+            "countmin",
+            "countmin:16",
         ];
         for text in texts {
             assert_eq!(text.parse::<Monoid>().unwrap().to_string(), text);
@@ -216,6 +230,7 @@ mod tests {
             "quantiles:nan",
             "quantiles:0.0000001",
             "bitmap:u64",
+            "countmin:17",
         ];
         for text in texts {
             let error = text.parse::<Monoid>().unwrap_err().to_string();

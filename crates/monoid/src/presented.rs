@@ -8,6 +8,8 @@ use std::fmt;
 
 use serde_json::{Map, Value, json};
 
+use crate::frequencies::Frequencies;
+
 /// The human-readable value of a state.
 #[derive(Debug, Clone, PartialEq)]
 #[non_exhaustive]
@@ -32,6 +34,8 @@ pub enum Presented {
     Quantiles(QuantilesValue),
     /// A set of integers.
     Bitmap(Integers),
+    /// Estimates of how often each item has occurred.
+    Frequencies(Frequencies),
 }
 
 /// A sum of either type.
@@ -164,6 +168,9 @@ impl Presented {
                 "min": integers.min,
                 "max": integers.max,
             }),
+            Self::Frequencies(sketch) => {
+                json!({ "total": sketch.total(), "error_bound": sketch.error_bound() })
+            }
         }
     }
 }

@@ -5,10 +5,12 @@
 //! ```
 //!
 //! Parameters are nothing, except: `top` its length u16 LE, `hll` its lgK u8, `quantiles`
-//! its relative error in parts per million u32 LE. States whose tags differ do not merge.
+//! its relative error in parts per million u32 LE, `countmin` the logarithm of its width u8. States
+//! whose tags differ do not merge.
 
 use crate::cursor::Cursor;
 use crate::distinct::LgK;
+use crate::frequencies::LgWidth;
 use crate::monoid::{Monoid, NumberType, ScalarType};
 use crate::quantiles::RelativeError;
 use crate::state::StateError;
@@ -34,6 +36,7 @@ const TOP: u8 = 14;
 const DISTINCT: u8 = 15;
 const QUANTILES: u8 = 16;
 const BITMAP: u8 = 17;
+const COUNT_MIN: u8 = 18;
 
 /// Appends the tag of a monoid's states.
 pub(crate) fn encode(monoid: Monoid, out: &mut Vec<u8>) {
@@ -42,6 +45,7 @@ pub(crate) fn encode(monoid: Monoid, out: &mut Vec<u8>) {
         Monoid::Top(length) => out.extend(length.get().to_le_bytes()),
         Monoid::Distinct(lg_k) => out.push(lg_k.get()),
         Monoid::Quantiles(error) => out.extend(error.parts_per_million().to_le_bytes()),
+        Monoid::CountMin(width) => out.push(width.get()),
         _ => {}
     }
 }
@@ -65,6 +69,7 @@ const fn id(monoid: Monoid) -> u8 {
         Monoid::Distinct(_) => DISTINCT,
         Monoid::Quantiles(_) => QUANTILES,
         Monoid::Bitmap => BITMAP,
+        Monoid::CountMin(_) => COUNT_MIN,
     }
 }
 
@@ -99,6 +104,9 @@ pub(crate) fn decode(encoded: &[u8]) -> Result<(Monoid, &[u8]), StateError> {
             .map(Monoid::Quantiles)
             .ok_or(StateError::Invalid { part: "quantiles error bound" })?,
         BITMAP => Monoid::Bitmap,
+        COUNT_MIN => LgWidth::new(cursor.u8()?)
+            .map(Monoid::CountMin)
+            .ok_or(StateError::Invalid { part: "countmin width" })?,
         id => return Err(StateError::UnknownMonoid { id }),
     };
     Ok((monoid, cursor.rest()))

@@ -101,12 +101,14 @@ pub use report::overview::{ClusterOverview, NodeOverview, ReplicaOverview, Shard
 pub use report::programs::NodeDetails;
 pub use report::status::DAMAGE_PREFIX;
 pub use report::status::{NodeMetrics, NodeStatus, ShardRole, ShardStatus};
+pub use requests::changes::ChangeReader;
 pub use requests::context::RequestContext;
 pub use requests::functions::{ModuleStore, NewFunction};
 pub use requests::member_page::MemberPage;
 pub use requests::members::ImportedPart;
 pub use requests::named::Named;
 pub use requests::reduce::{ReduceMetrics, Reduction};
+pub use requests::replace::{PublishOptions, Switched};
 pub use requests::route::{Lead, LeadError, Routes};
 pub use requests::schemas::IndexProgress;
 pub use requests::snapshots::Snapshots;

@@ -14,6 +14,7 @@ use breccia_service::commit::CommitService;
 use breccia_service::commit::indexes::IndexService;
 use breccia_service::kv::KvService;
 use breccia_service::meta::{MetaError, MetaService};
+use breccia_service::rules::RulesService;
 use breccia_service::split::SealService;
 use breccia_service::strings::StringService;
 use breccia_service::{Service, Services};
@@ -90,18 +91,18 @@ impl Node {
         }
     }
 
-    /// Resumes table drops that a crash interrupted.
+    /// Resumes the drops and switches of tables that a crash interrupted.
     async fn resume_drops(&self) {
         let is_restoring =
             self.inner.shared.view.state().is_some_and(|it| it.pending_restore().is_some());
         if self.stands_alone() && !is_restoring && self.refresh().await.is_ok() {
-            self.finish_drops().await;
+            self.finish_changes().await;
         }
         // In a cluster, the shards may be led by other nodes or have no leader yet.
         let tasks = &self.inner.shared.tasks;
         tasks.spawn(
             "table-drops",
-            Self::keep_finishing_drops(Arc::downgrade(&self.inner), tasks.stop.clone()),
+            Self::keep_finishing_changes(Arc::downgrade(&self.inner), tasks.stop.clone()),
         );
     }
 }
@@ -203,5 +204,6 @@ fn services() -> Services {
         Arc::new(CommitService) as Arc<dyn Service>,
         Arc::new(IndexService) as Arc<dyn Service>,
         Arc::new(SealService) as Arc<dyn Service>,
+        Arc::new(RulesService) as Arc<dyn Service>,
     ])
 }

@@ -10,6 +10,7 @@ pub mod types {
 
     pub use breccia_store::WriteStall;
     pub use breccia_types::access::{Denial, PasswordHash, Token, TokenId};
+    pub use breccia_types::changes::{Change, ChangePage, Event, Part, Start};
     pub use breccia_types::kv::{
         Cursor, Direction, Expiry, History, KvReply, KvWrite, Page, Row, RowVersion, Scan, Version,
     };

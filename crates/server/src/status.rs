@@ -44,6 +44,8 @@ pub fn codes_of(error: &RequestError) -> Codes {
         E::CrossSlot => (InvalidArgument, Http::BAD_REQUEST, "Keys in different slots"),
         E::InvalidOperand { .. } => (InvalidArgument, Http::BAD_REQUEST, "Invalid operand"),
         E::InvalidCursor => (InvalidArgument, Http::BAD_REQUEST, "Invalid cursor"),
+        E::CursorTooOld { .. } => (Code::OutOfRange, Http::GONE, "Cursor too old"),
+        E::FeedChanged { .. } => (FailedPrecondition, Http::CONFLICT, "Feed changed"),
         E::InvalidArgument { .. } => (InvalidArgument, Http::BAD_REQUEST, "Invalid argument"),
         E::InvalidQuery { .. } => (InvalidArgument, Http::UNPROCESSABLE_ENTITY, "Invalid query"),
         E::UnfitRow { .. } => (FailedPrecondition, Http::UNPROCESSABLE_ENTITY, "Unfit row"),

@@ -24,9 +24,11 @@ pub mod route;
 pub mod row_format;
 pub mod service;
 
+pub mod changes;
 pub mod commit;
 pub mod kv;
 pub mod meta;
+pub mod rules;
 pub mod split;
 pub mod strings;
 pub mod upgrade;

@@ -1,5 +1,6 @@
 //! The state machine of one shard, which applies the entries of its log in order.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use breccia_store::{Applied, Reader, ShardBatch, ShardEngine, StoreError, Transaction};
@@ -10,13 +11,16 @@ use bytes::Bytes;
 
 use crate::applied;
 pub use crate::applied::{read_applied, read_durable_applied};
+use crate::changes::Feeds;
 use crate::commit::CommitCounts;
 use crate::requests::{self, IdentifiedRequest};
 use crate::service::{DroppedTables, ServiceContext, Services, WriteError};
-use crate::{split, upgrade};
+use crate::{rules, split, upgrade};
 
 /// The name prefix of the records of dropped tables. The table's id follows as u32 BE.
 pub(crate) const DROPPED: &[u8] = b"d";
+/// The value of such a record if the table is only retired. Otherwise the value is empty.
+pub(crate) const RETIRED: &[u8] = &[1];
 
 /// Applies entries to one shard.
 ///
@@ -27,6 +31,7 @@ pub struct ShardMachine {
     services: Services,
     applied: Applied,
     dropped: DroppedTables,
+    feeds: Feeds,
     commits: CommitCounts,
     level: Level,
     is_sealed: bool,
@@ -40,6 +45,8 @@ pub struct Prepared {
     pub outcomes: Vec<Vec<Outcome>>,
     applied: Applied,
     dropped: Option<DroppedTables>,
+    feeds: Feeds,
+    changed: BTreeSet<TableId>,
     commits: CommitCounts,
     level: Level,
     is_sealed: bool,
@@ -53,10 +60,15 @@ impl Prepared {
         self.fuel_used
     }
 
-    /// The shard's dropped tables after this batch is written, if the batch adds any.
+    /// The shard's dropped tables after this batch is written, if the batch changes them.
     #[must_use]
     pub const fn dropped(&self) -> Option<&DroppedTables> {
         self.dropped.as_ref()
+    }
+
+    /// Takes the tables whose feeds have new changes or new settings in this batch.
+    pub fn take_changed(&mut self) -> BTreeSet<TableId> {
+        std::mem::take(&mut self.changed)
     }
 }
 
@@ -72,9 +84,10 @@ impl ShardMachine {
         let level = upgrade::level_of(shard.as_ref())?;
         let applied = read_applied(shard.as_ref())?;
         let dropped = DroppedTables::read(shard.as_ref())?;
+        let feeds = Feeds::of(&Transaction::new(shard.as_ref()))?;
         let commits = CommitCounts::read(shard.as_ref())?;
         let is_sealed = split::sealed_at(shard.as_ref())?.is_some();
-        Ok(Self { shard, services, applied, dropped, commits, level, is_sealed })
+        Ok(Self { shard, services, applied, dropped, feeds, commits, level, is_sealed })
     }
 
     /// The position up to which the log has been applied.
@@ -130,6 +143,8 @@ impl ShardMachine {
     ) -> Result<Prepared, StoreError> {
         let mut transaction = Transaction::new(self.shard.as_ref());
         let (mut dropped, mut commits) = (self.dropped.clone(), self.commits.clone());
+        let (mut feeds, mut changed) = (self.feeds.clone(), BTreeSet::new());
+        feeds.capture_in(&mut transaction);
         let (mut applied, mut level) = (self.applied, self.level);
         let mut outcomes = Vec::with_capacity(entries.len());
         let (mut fuel_used, mut is_sealed) = (0, self.is_sealed);
@@ -138,25 +153,41 @@ impl ShardMachine {
                 outcomes.push(entry.commands.iter().map(after_seal).collect());
                 continue;
             }
-            let known =
-                CachedRecords { dropped: &mut dropped, commits: &mut commits, level: &mut level };
-            let done = self.run_entry(&mut transaction, known, entry)?;
+            let known = CachedRecords {
+                dropped: &mut dropped,
+                feeds: &mut feeds,
+                commits: &mut commits,
+                level: &mut level,
+            };
+            let done = self.run_entry(&mut transaction, known, &mut changed, entry)?;
             outcomes.push(done.outcomes);
             applied = Applied { index: entry.index, stamp: applied.stamp.max(done.timestamp) };
             fuel_used += done.fuel_used;
             is_sealed = done.is_sealed;
         }
-        let dropped = dropped.has_grown_since(&self.dropped).then_some(dropped);
+        let dropped = (dropped != self.dropped).then_some(dropped);
         let mut batch = transaction.into_batch();
         applied::put(&mut batch, applied, position, [self.level, level]);
-        Ok(Prepared { batch, outcomes, applied, dropped, commits, level, is_sealed, fuel_used })
+        Ok(Prepared {
+            batch,
+            outcomes,
+            applied,
+            dropped,
+            feeds,
+            changed,
+            commits,
+            level,
+            is_sealed,
+            fuel_used,
+        })
     }
 
-    /// Runs an entry's commands.
+    /// Runs an entry's commands, and adds the tables whose feeds they change to `changed`.
     fn run_entry(
         &self,
         transaction: &mut Transaction<'_>,
-        CachedRecords { dropped, commits, level }: CachedRecords<'_>,
+        CachedRecords { dropped, feeds, commits, level }: CachedRecords<'_>,
+        changed: &mut BTreeSet<TableId>,
         entry: &Entry,
     ) -> Result<EntryResult, StoreError> {
         let mut outcomes = Vec::with_capacity(entry.commands.len());
@@ -204,6 +235,12 @@ impl ShardMachine {
                     outcome
                 }
             };
+            feeds.record(transaction, dropped, changed)?;
+            if command.service == rules::SERVICE_ID {
+                *feeds = Feeds::of(transaction)?;
+                feeds.capture_in(transaction);
+                changed.extend(feeds.tables());
+            }
             reply_bytes += outcome.as_ref().map_or(0, Bytes::len);
             is_sealed = command.service == split::SERVICE_ID && outcome.is_ok();
             outcomes.push(outcome);
@@ -222,6 +259,7 @@ impl ShardMachine {
         self.level = prepared.level;
         self.is_sealed = prepared.is_sealed;
         self.commits = prepared.commits;
+        self.feeds = prepared.feeds;
         if let Some(dropped) = prepared.dropped {
             self.dropped = dropped;
         }
@@ -248,25 +286,36 @@ struct CommandResult {
 /// The shard's own records that are cached in memory.
 struct CachedRecords<'k> {
     dropped: &'k mut DroppedTables,
+    feeds: &'k mut Feeds,
     commits: &'k mut CommitCounts,
     level: &'k mut Level,
 }
 
 /// Records in the shard that a table was dropped.
 pub(crate) fn put_dropped(transaction: &mut Transaction<'_>, table: TableId) {
-    let mut name = DROPPED.to_vec();
-    name.extend_from_slice(&table.get().to_be_bytes());
-    transaction.put_own(&name, Vec::new());
+    transaction.put_own(&dropped_name(table), Vec::new());
 }
 
-/// Whether a shard has recorded that a table was dropped.
+/// Records in the shard that a table was retired.
+pub(crate) fn put_retired(transaction: &mut Transaction<'_>, table: TableId) {
+    transaction.put_own(&dropped_name(table), RETIRED.to_vec());
+}
+
+/// Records in the shard that a retired table is live again.
+pub(crate) fn remove_retired(transaction: &mut Transaction<'_>, table: TableId) {
+    transaction.delete_own(&dropped_name(table));
+}
+
+/// Whether a shard has recorded that a table was dropped or retired.
 ///
 /// # Errors
 /// See [`Reader::get`].
 pub fn is_dropped(shard: &dyn Reader, table: TableId) -> Result<bool, StoreError> {
-    let mut name = DROPPED.to_vec();
-    name.extend_from_slice(&table.get().to_be_bytes());
-    Ok(shard.get(&breccia_store::key::own(&name))?.is_some())
+    Ok(shard.get(&breccia_store::key::own(&dropped_name(table)))?.is_some())
+}
+
+fn dropped_name(table: TableId) -> Vec<u8> {
+    [DROPPED, &table.get().to_be_bytes()].concat()
 }
 
 fn run(

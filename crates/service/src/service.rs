@@ -1,6 +1,6 @@
 //! The [`Service`] trait, and the set of services on a node.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use breccia_store::transaction::own_records;
@@ -13,7 +13,7 @@ use breccia_types::wire::DecodeError;
 
 use crate::commit::CommitCounts;
 use crate::executor::Executor;
-use crate::machine::DROPPED;
+use crate::machine::{DROPPED, RETIRED};
 use crate::upgrade;
 
 /// A set of methods that run next to the data.
@@ -144,9 +144,17 @@ pub struct ServiceContext<'c, 't> {
     pub fuel_used: &'c mut u64,
 }
 
-/// The dropped tables that one shard knows of. Cheap to clone, because the set is copied on write.
+/// The tables for which one shard rejects requests: those that were dropped, and those that were
+/// retired by a publish. Cheap to clone, because the set is copied on write.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct DroppedTables(Arc<HashSet<TableId>>);
+pub struct DroppedTables(Arc<HashMap<TableId, Absence>>);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Absence {
+    Dropped,
+    /// The table keeps its rows, and a rollback can bring it back.
+    Retired,
+}
 
 impl DroppedTables {
     /// Reads the dropped tables from a shard.
@@ -154,31 +162,46 @@ impl DroppedTables {
     /// # Errors
     /// Any error from reading the shard.
     pub fn read(shard: &dyn Reader) -> Result<Self, StoreError> {
-        let mut dropped = Self::default();
-        for (name, _) in own_records(shard, DROPPED, usize::MAX)? {
+        let mut tables = HashMap::new();
+        for (name, value) in own_records(shard, DROPPED, usize::MAX)? {
             if let Some(id) = name.strip_prefix(DROPPED).and_then(|id| id.try_into().ok()) {
-                dropped.insert(TableId::new(u32::from_be_bytes(id)));
+                let absence = if value == RETIRED { Absence::Retired } else { Absence::Dropped };
+                tables.insert(TableId::new(u32::from_be_bytes(id)), absence);
             }
         }
-        Ok(dropped)
+        Ok(Self(Arc::new(tables)))
     }
 
-    /// Whether a table was dropped.
+    /// Whether a table was dropped or replaced.
     #[must_use]
     pub fn contains(&self, table: TableId) -> bool {
-        self.0.contains(&table)
+        self.0.contains_key(&table)
+    }
+
+    /// Whether a table was dropped, so that its rows are gone for good.
+    #[must_use]
+    pub fn is_gone(&self, table: TableId) -> bool {
+        self.0.get(&table) == Some(&Absence::Dropped)
     }
 
     /// Records that a table was dropped.
     pub fn insert(&mut self, table: TableId) {
-        if !self.contains(table) {
-            Arc::make_mut(&mut self.0).insert(table);
+        if !self.is_gone(table) {
+            Arc::make_mut(&mut self.0).insert(table, Absence::Dropped);
         }
     }
 
-    /// Whether tables have been added since `earlier`.
-    pub(crate) fn has_grown_since(&self, earlier: &Self) -> bool {
-        self.0.len() > earlier.0.len()
+    /// The retired tables, in no particular order.
+    pub(crate) fn retired(&self) -> impl Iterator<Item = TableId> {
+        self.0.iter().filter(|(_, absence)| **absence == Absence::Retired).map(|(table, _)| *table)
+    }
+
+    pub(crate) fn retire(&mut self, table: TableId) {
+        Arc::make_mut(&mut self.0).insert(table, Absence::Retired);
+    }
+
+    pub(crate) fn resume(&mut self, table: TableId) {
+        Arc::make_mut(&mut self.0).remove(&table);
     }
 }
 

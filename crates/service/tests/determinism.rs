@@ -13,8 +13,9 @@ use breccia_service::commit::later::{LaterCall, LaterId};
 use breccia_service::commit::{Call, CallName, Commit, CommitService, Lane};
 use breccia_service::kv::{self, KvService};
 use breccia_service::machine::read_durable_applied;
+use breccia_service::rules::{self, FeedRule, RulesService, TableRules};
 use breccia_service::strings::{self, StringService};
-use breccia_service::{Service, Services, ShardMachine, commit};
+use breccia_service::{Service, Services, ShardMachine, commit, upgrade};
 use breccia_store::{
     Bounds, Durability, Engine, IfMissing, MemoryEngine, RetentionRules, RocksEngine, RocksOptions,
     key, row,
@@ -22,9 +23,10 @@ use breccia_store::{
 use breccia_types::kv::{Expiry, KvWrite};
 use breccia_types::limits::ENTRY_WRITTEN_BYTES_MAX;
 use breccia_types::strings::{ExpireCondition, ExpiryChange, SetCondition, StringWrite};
-use breccia_types::table::{RowKind, TableRef};
+use breccia_types::table::{REDIS_TABLE_ID, RowKind, TableRef};
 use breccia_types::{
-    Command, Entry, LogIndex, Outcome, RequestId, ServiceId, ShardId, Slot, TableId, Timestamp,
+    Command, Entry, Level, LogIndex, Outcome, Partition, RequestId, ServiceId, ShardId, Slot,
+    TableId, Timestamp,
 };
 use bytes::Bytes;
 use proptest::prelude::*;
@@ -86,6 +88,15 @@ fn try_copy(from: &Path, to: &Path) -> bool {
     is_whole
 }
 
+fn services() -> Services {
+    Services::new([
+        Arc::new(KvService) as Arc<dyn Service>,
+        Arc::new(StringService) as _,
+        Arc::new(CommitService) as _,
+        Arc::new(RulesService) as _,
+    ])
+}
+
 impl Bed {
     fn rocks() -> Self {
         let directory = tempfile::tempdir().expect("a directory");
@@ -100,13 +111,8 @@ impl Bed {
     }
 
     fn machine(&self) -> ShardMachine {
-        let services = [
-            Arc::new(KvService) as Arc<dyn Service>,
-            Arc::new(StringService) as _,
-            Arc::new(CommitService) as _,
-        ];
         let shard = self.engine().open_shard(SHARD).expect("a shard");
-        ShardMachine::open(shard, Services::new(services)).expect("opens")
+        ShardMachine::open(shard, services()).expect("opens")
     }
 
     fn suffer(&mut self, fate: Fate) {
@@ -331,6 +337,22 @@ fn commit() -> impl Strategy<Value = Bytes> {
     })
 }
 
+/// Rules that start, change and end feeds, and retire tables. Some are older than earlier ones.
+fn table_rules() -> impl Strategy<Value = Bytes> {
+    let tables = [PLAIN.id, VERSIONED.id, COUNTS.id, FADING.id, REDIS_TABLE_ID];
+    let feed = prop::option::weighted(0.8, (1..3_u64, 1..20 * SECONDS.unsigned_abs()));
+    let retired = prop::option::weighted(0.3, prop::sample::select(tables.to_vec()));
+    (1..20_u64, prop::array::uniform5(feed), retired).prop_map(move |(revision, feeds, retired)| {
+        let feeds = tables.into_iter().zip(feeds).filter_map(|(table, feed)| {
+            let (id, seconds) = feed?;
+            let (retention, is_versioned) = (Duration::from_secs(seconds), table == VERSIONED.id);
+            Some((table, FeedRule { id, retention, partition: Partition::WholeKey, is_versioned }))
+        });
+        let retired = retired.into_iter().filter(|table| *table != REDIS_TABLE_ID).collect();
+        TableRules { revision, retired, feeds: feeds.collect() }.command().payload
+    })
+}
+
 fn command() -> impl Strategy<Value = Command> {
     let request = prop_oneof![3 => Just(None), 1 => (0..8_u8).prop_map(Some)];
     let what = prop_oneof![
@@ -339,6 +361,7 @@ fn command() -> impl Strategy<Value = Command> {
         5 => commit().prop_map(|payload| (commit::SERVICE_ID, payload)),
         1 => prop::collection::vec(any::<u8>(), 0..8)
             .prop_map(|garbage| (kv::SERVICE_ID, Bytes::from(garbage))),
+        3 => table_rules().prop_map(|payload| (rules::SERVICE_ID, payload)),
         1 => Just((ServiceId::new(99), Bytes::new())),
     ];
     (request, what).prop_map(|(request, (service, payload))| {
@@ -349,7 +372,13 @@ fn command() -> impl Strategy<Value = Command> {
 
 fn entries() -> impl Strategy<Value = Vec<Entry>> {
     let entry = (1..SECONDS, prop::collection::vec(command(), 0..4));
-    prop::collection::vec(entry, 1..40).prop_map(|entries| {
+    (prop::collection::vec(entry, 1..40), any::<bool>()).prop_map(|(mut entries, has_rules)| {
+        if has_rules {
+            // At this level, a replica stops at a command that it does not know.
+            let services = services();
+            entries.iter_mut().for_each(|(_, commands)| commands.retain(|it| services.know(it)));
+            entries.insert(0, (1, vec![upgrade::raise_to(Level::TABLE_RULES)]));
+        }
         let mut seconds = 0;
         let numbered = (1..).zip(entries).map(|(index, (pause, commands))| {
             seconds += pause;

@@ -268,6 +268,9 @@ impl Sql {
         let context = breccia_node::RequestContext::default();
         let context = begun.checked_add(within).map_or(context, |at| context.with_deadline(at));
         let (this, tables) = (self.clone(), context.scope(self.tables(&request.asked)).await?);
+        let words = request.sql.to_lowercase();
+        let is_named = |name: &str| words.contains(&name.to_lowercase());
+        context.scope(self.node.settle_tables(&tables, &is_named)).await?;
         // The stages must end in time to report why a shard could not be read.
         if self.has_deadline {
             request.asked.within = within.saturating_sub(begun.elapsed());

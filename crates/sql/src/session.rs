@@ -149,6 +149,9 @@ pub(crate) fn open(
     }
     state.register_udaf(Arc::new(states::merge()))?;
     state.register_udf(Arc::new(states::present()))?;
+    if level >= Level::COUNT_MIN {
+        state.register_udf(Arc::new(states::frequency()))?;
+    }
     let schema = MemorySchemaProvider::new();
     for relation in relations {
         schema.register_table(relation.table.name.clone(), relation)?;

@@ -1,10 +1,11 @@
-//! SQL functions for the states of monoid tables: `merge(state)` merges many states into one, and
-//! `present(state)` returns the readable form of a state.
+//! SQL functions for the states of monoid tables: `merge(state)` merges many states into one,
+//! `present(state)` returns the readable form of a state, and `frequency(state, item)` estimates
+//! the count of an item in a Count-Min sketch.
 
 use std::sync::Arc;
 
-use breccia_monoid::Monoid;
-use datafusion::arrow::array::{Array, ArrayRef, AsArray, StringBuilder};
+use breccia_monoid::{Monoid, Presented};
+use datafusion::arrow::array::{Array, ArrayRef, AsArray, StringBuilder, UInt64Builder};
 use datafusion::arrow::datatypes::{DataType, Field, FieldRef};
 use datafusion::common::{Result, ScalarValue, exec_datafusion_err, internal_err, plan_err};
 use datafusion::logical_expr::function::{AccumulatorArgs, StateFieldsArgs};
@@ -27,6 +28,17 @@ pub(crate) fn present() -> ScalarUDF {
         DataType::Utf8,
         Volatility::Immutable,
         Arc::new(presented),
+    )
+}
+
+/// The function `frequency`.
+pub(crate) fn frequency() -> ScalarUDF {
+    create_udf(
+        "frequency",
+        vec![DataType::Binary, DataType::Utf8],
+        DataType::UInt64,
+        Volatility::Immutable,
+        Arc::new(estimated),
     )
 }
 
@@ -116,4 +128,28 @@ fn presented(args: &[ColumnarValue]) -> Result<ColumnarValue> {
         shown.append_option(text.transpose().map_err(|error| exec_datafusion_err!("{error}"))?);
     }
     Ok(ColumnarValue::Array(Arc::new(shown.finish())))
+}
+
+fn estimated(args: &[ColumnarValue]) -> Result<ColumnarValue> {
+    let arrays = ColumnarValue::values_to_arrays(args)?;
+    let [states, items] = arrays.as_slice() else {
+        return plan_err!("frequency takes a state and an item");
+    };
+    let mut counts = UInt64Builder::with_capacity(states.len());
+    // A join with a list of items repeats each state.
+    let mut decoded = None;
+    for (state, item) in states.as_binary::<i32>().iter().zip(items.as_string::<i32>()) {
+        let Some((state, item)) = state.zip(item) else {
+            counts.append_null();
+            continue;
+        };
+        if decoded.as_ref().is_none_or(|(known, _)| *known != state) {
+            let Ok(Presented::Frequencies(sketch)) = breccia_monoid::present(state) else {
+                return Err(exec_datafusion_err!("frequency needs the state of a countmin table"));
+            };
+            decoded = Some((state, sketch));
+        }
+        counts.append_option(decoded.as_ref().map(|(_, sketch)| sketch.estimate(item.as_bytes())));
+    }
+    Ok(ColumnarValue::Array(Arc::new(counts.finish())))
 }

@@ -1,9 +1,13 @@
 //! The pending writes to one shard: the final change to each raw key.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
+use std::sync::Arc;
+
+use breccia_types::TableId;
 
 use crate::engine::Bounds;
+use crate::key;
 
 /// The minimum size of a row that counts as long, regardless of the other rows in its shard.
 pub(crate) const LONG_ROW_BYTES_MIN: u64 = 1 << 10;
@@ -30,6 +34,18 @@ pub struct ShardBatch {
     long_rows_deleted: Vec<u64>,
     /// The pending change that each write replaced, oldest first, while writes can be undone.
     journal: Option<Vec<(Vec<u8>, Option<Pending>)>>,
+    /// The tables whose writes are listed in `captured`, if there are any.
+    captured_tables: Option<Arc<BTreeSet<TableId>>>,
+    captured: Captured,
+}
+
+/// The writes to some tables, each list in the order in which they were made.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Captured {
+    /// The ranges that were deleted.
+    pub ranges: Vec<Bounds>,
+    /// The raw keys that were written or deleted, as often as that happened.
+    pub keys: Vec<Vec<u8>>,
 }
 
 /// A state of a batch to which it can be rolled back.
@@ -38,6 +54,8 @@ pub(crate) struct BatchMark {
     journal: usize,
     deleted: usize,
     long_rows_deleted: usize,
+    captured_ranges: usize,
+    captured_keys: usize,
 }
 
 impl ShardBatch {
@@ -72,10 +90,29 @@ impl ShardBatch {
 
     /// Sets the pending change to a raw key.
     pub fn set(&mut self, key: Vec<u8>, pending: Pending) {
+        if self.captures(&key) {
+            self.captured.keys.push(key.clone());
+        }
         match &mut self.journal {
             Some(journal) => journal.push((key.clone(), self.rows.insert(key, pending))),
             None => drop(self.rows.insert(key, pending)),
         }
+    }
+
+    /// Lists the later writes to these tables, or stops listing writes.
+    pub(crate) fn capture(&mut self, tables: Option<Arc<BTreeSet<TableId>>>) {
+        self.captured_tables = tables;
+    }
+
+    fn captures(&self, raw: &[u8]) -> bool {
+        let Some(tables) = &self.captured_tables else { return false };
+        key::table_of(raw).is_some_and(|table| tables.contains(&table))
+    }
+
+    /// Returns the writes that were listed since the last call, if there are any.
+    pub(crate) fn take_captured(&mut self) -> Option<Captured> {
+        let Captured { ranges, keys } = &self.captured;
+        (!ranges.is_empty() || !keys.is_empty()).then(|| std::mem::take(&mut self.captured))
     }
 
     /// Returns the current state, and starts recording what is needed to return to it.
@@ -84,6 +121,8 @@ impl ShardBatch {
             journal: self.journal.get_or_insert_default().len(),
             deleted: self.deleted.len(),
             long_rows_deleted: self.long_rows_deleted.len(),
+            captured_ranges: self.captured.ranges.len(),
+            captured_keys: self.captured.keys.len(),
         }
     }
 
@@ -98,6 +137,8 @@ impl ShardBatch {
         }
         self.deleted.truncate(to.deleted);
         self.long_rows_deleted.truncate(to.long_rows_deleted);
+        self.captured.ranges.truncate(to.captured_ranges);
+        self.captured.keys.truncate(to.captured_keys);
     }
 
     /// Invalidates all marks, and stops recording.
@@ -116,6 +157,9 @@ impl ShardBatch {
                 if let Some(journal) = &mut self.journal {
                     journal.push((key, replaced));
                 }
+            }
+            if self.captures(&bounds.lower) {
+                self.captured.ranges.push(bounds.clone());
             }
             self.deleted.push(bounds);
         }

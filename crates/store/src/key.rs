@@ -11,7 +11,7 @@
 //! so that the newest version comes first. All three layouts sort the rows of a table by key.
 
 use breccia_types::table::RowKind;
-use breccia_types::{TableId, Timestamp};
+use breccia_types::{Slot, TableId, Timestamp};
 
 use crate::engine::Bounds;
 
@@ -110,6 +110,13 @@ pub fn table_of(raw: &[u8]) -> Option<TableId> {
 #[must_use]
 pub fn key_of_row(raw: &[u8]) -> Option<&[u8]> {
     raw.get(TABLE_BYTES..)
+}
+
+/// The slot of a row that holds members of a large Redis collection. The database is followed by
+/// the id of the collection, which starts with its slot.
+#[must_use]
+pub fn slot_of_member(raw: &[u8]) -> Option<Slot> {
+    Slot::new(u16::from_be_bytes(*key_of_row(raw)?.get(1..)?.first_chunk()?))
 }
 
 /// Splits the raw key of a version into the prefix that all versions of the row share, and the

@@ -39,7 +39,7 @@ pub mod memory;
 pub mod retention;
 pub mod rocks;
 
-pub use batch::{Pending, ShardBatch};
+pub use batch::{Captured, Pending, ShardBatch};
 pub use cached::CachedView;
 pub use engine::{
     Applied, Bounds, Cursor, Durability, Engine, HeldSnapshot, Lookup, MemoryUsage, Reader,

@@ -59,6 +59,16 @@ pub fn encode(value: &[u8], expires_at: Option<Timestamp>) -> Vec<u8> {
     encode_head(value, expires_at, FORMAT)
 }
 
+/// Like [`encode`], for the concatenation of `parts`.
+#[must_use]
+pub fn encode_parts(parts: &[&[u8]], expires_at: Option<Timestamp>) -> Vec<u8> {
+    let bytes: usize = parts.iter().map(|part| part.len()).sum();
+    let mut stored = Vec::with_capacity(1 + EXPIRY_BYTES + bytes);
+    put_head(&mut stored, expires_at, FORMAT);
+    parts.iter().for_each(|part| stored.extend_from_slice(part));
+    stored
+}
+
 /// Encodes a deletion marker for storage.
 #[must_use]
 pub fn encode_deleted(expires_at: Option<Timestamp>) -> Vec<u8> {
@@ -82,6 +92,12 @@ pub fn is_collection(stored: &[u8]) -> bool {
 
 fn encode_head(value: &[u8], expires_at: Option<Timestamp>, flags: u8) -> Vec<u8> {
     let mut stored = Vec::with_capacity(1 + EXPIRY_BYTES + value.len());
+    put_head(&mut stored, expires_at, flags);
+    stored.extend_from_slice(value);
+    stored
+}
+
+fn put_head(stored: &mut Vec<u8>, expires_at: Option<Timestamp>, flags: u8) {
     match expires_at {
         None => stored.push(flags),
         Some(at) => {
@@ -89,8 +105,6 @@ fn encode_head(value: &[u8], expires_at: Option<Timestamp>, flags: u8) -> Vec<u8
             stored.extend_from_slice(&at.as_micros().to_be_bytes());
         }
     }
-    stored.extend_from_slice(value);
-    stored
 }
 
 /// Reads the head of a stored value.

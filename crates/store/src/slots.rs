@@ -8,7 +8,7 @@ use std::ops::RangeInclusive;
 
 use breccia_ring::slot_of;
 use breccia_types::redis::Database;
-use breccia_types::table::{EXPIRIES_TABLE_ID, MEMBERS_TABLE_ID, RowKind};
+use breccia_types::table::{CHANGES_TABLE_ID, EXPIRIES_TABLE_ID, MEMBERS_TABLE_ID, RowKind};
 use breccia_types::{Partition, Slot, Table, TableId};
 
 use crate::error::StoreError;
@@ -44,8 +44,9 @@ impl SlotRules {
     pub fn slot_of(&self, raw: &[u8]) -> Option<Slot> {
         let key = key::key_of_row(raw)?;
         match key::table_of(raw)? {
-            // The database is followed by the id of the collection, which starts with its slot.
-            MEMBERS_TABLE_ID => Slot::new(u16::from_be_bytes(*key.get(1..)?.first_chunk()?)),
+            MEMBERS_TABLE_ID => key::slot_of_member(raw),
+            // A change ends with its slot, or with an invalid one if it concerns all slots.
+            CHANGES_TABLE_ID => Slot::new(u16::from_be_bytes(*key.last_chunk()?)),
             // The database is followed by the time of the expiry, and by the key that expires.
             EXPIRIES_TABLE_ID => {
                 Some(slot_of(Database::with_id(*key.first()?)?.partition(), key.get(1 + 8..)?))

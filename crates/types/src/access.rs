@@ -13,7 +13,7 @@ use crate::error::RequestError;
 use crate::limits::{GRANTS_MAX, TOKENS_MAX, USER_NAME_BYTES_MAX};
 use crate::redis::Database;
 use crate::reduce::KeyRange;
-use crate::table::REDIS_TABLE;
+use crate::table::{REDIS_TABLE, live_name};
 use crate::time::Timestamp;
 
 /// A permission that can be granted to a user.
@@ -286,9 +286,11 @@ impl Grant {
         Ok(())
     }
 
-    /// Whether the grant applies to a table. A grant on `redis` applies to all Redis databases.
+    /// Whether the grant applies to a table. A grant on `redis` applies to all Redis databases,
+    /// and a grant on any other table to its staged and previous copies.
     #[must_use]
     pub fn applies_to(&self, table: &str) -> bool {
+        let table = live_name(table).unwrap_or(table);
         let applies = |own| own == table || own == REDIS_TABLE && Database::named(table).is_some();
         self.on.as_deref().is_none_or(applies)
     }
@@ -319,10 +321,12 @@ impl User {
         Self { name, grants: Vec::new(), tokens: Vec::new(), password: None, is_disabled: false }
     }
 
-    /// Whether the user has the permission for these keys of the table.
+    /// Whether the user has the permission for these keys of the table. Any access to a staged copy
+    /// also needs `manage`.
     #[must_use]
     pub fn may(&self, right: Right, table: &str, keys: Keys<'_>) -> bool {
-        self.grants.iter().any(|grant| grant.covers(right, table, keys))
+        let has = |right, keys| self.grants.iter().any(|grant| grant.covers(right, table, keys));
+        has(right, keys) && (live_name(table).is_none() || has(Right::Manage, Keys::ALL))
     }
 
     /// Returns the prefixes of the keys of the table for which the user has the permission. The

@@ -14,7 +14,7 @@ use crate::id::{ShardId, TableId};
 use crate::limits::{
     BATCH_BYTES_MAX, BATCH_COMMANDS_MAX, KEY_BYTES_MAX, MULTI_GET_KEYS_MAX, VALUE_BYTES_MAX,
 };
-use crate::table::TableError;
+use crate::table::{STAGED_SUFFIX, TableError, live_name};
 
 /// The party that must act so that a failed request can succeed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -32,10 +32,7 @@ pub enum Actor {
 #[non_exhaustive]
 pub enum RequestError {
     /// The table does not exist.
-    #[error(
-        "table {name:?} does not exist; create it with `breccia table create {name}`, or list the \
-         tables with `breccia table list`"
-    )]
+    #[error("{}", unknown_table(name))]
     UnknownTable {
         /// The name of the table.
         name: String,
@@ -52,8 +49,8 @@ pub enum RequestError {
         /// The name of the table.
         name: String,
     },
-    /// The table was dropped while the request was in progress.
-    #[error("table {id} was dropped")]
+    /// The table was dropped or replaced while the request was in progress.
+    #[error("table {id} was dropped or replaced")]
     TableDropped {
         /// The id of the dropped table.
         id: TableId,
@@ -123,6 +120,18 @@ pub enum RequestError {
     /// The cursor was not returned by this scan.
     #[error("the cursor is not valid for this scan; restart the scan without a cursor")]
     InvalidCursor,
+    /// A change feed no longer has, or never had, the changes that follow a cursor or a time.
+    #[error("{reason}; start again with an initial copy of the table")]
+    CursorTooOld {
+        /// The changes that the feed has.
+        reason: String,
+    },
+    /// The change feed that a cursor or a stream belongs to has ended.
+    #[error("{reason}; start again with an initial copy of the table")]
+    FeedChanged {
+        /// What has ended the feed.
+        reason: String,
+    },
     /// An argument is not valid, and no more specific error applies.
     #[error("{argument}{}{reason}", if argument.is_empty() { "" } else { " is not valid: " })]
     InvalidArgument {
@@ -265,6 +274,22 @@ pub enum RequestError {
     },
 }
 
+fn unknown_table(name: &str) -> String {
+    match live_name(name) {
+        Some(live) if name.ends_with(STAGED_SUFFIX) => format!(
+            "table {live:?} has no staged copy; create one with `breccia table stage {live}`"
+        ),
+        Some(live) => format!(
+            "{name:?} cannot be used; if `breccia table list` shows it, `breccia table rollback \
+             {live}` brings it back"
+        ),
+        None => format!(
+            "table {name:?} does not exist; create it with `breccia table create {name}`, or list \
+             the tables with `breccia table list`"
+        ),
+    }
+}
+
 /// These denials come before the keys of a request are examined, so no prefix is known. A user
 /// without any permission on a table is denied `read` on it, whatever the request was.
 fn not_permitted(user: &str, right: Right, table: Option<&str>) -> String {
@@ -374,6 +399,8 @@ impl RequestError {
             Self::CrossSlot => "cross-slot",
             Self::InvalidOperand { .. } => "invalid-operand",
             Self::InvalidCursor => "invalid-cursor",
+            Self::CursorTooOld { .. } => "cursor-too-old",
+            Self::FeedChanged { .. } => "feed-changed",
             Self::InvalidArgument { .. } => "invalid-argument",
             Self::UnfitRow { .. } => "unfit-row",
             Self::InvalidQuery { .. } => "invalid-query",

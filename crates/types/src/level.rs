@@ -63,8 +63,12 @@ impl Level {
     /// Level 17: Redis clients can load Lua libraries, let hash fields expire and track keys, and
     /// long bitmaps are stored in pages.
     pub const REDIS_FUNCTIONS: Self = Self(17);
+    /// Level 18: tables can have change feeds, and can be staged, published and rolled back.
+    pub const TABLE_RULES: Self = Self(18);
+    /// Level 19: tables can have the monoid `countmin`, and queries the function `frequency`.
+    pub const COUNT_MIN: Self = Self(19);
     /// The highest level that this build supports.
-    pub const KNOWN: Self = Self::REDIS_FUNCTIONS;
+    pub const KNOWN: Self = Self::COUNT_MIN;
 
     /// Creates a level from its number.
     #[must_use]

@@ -19,6 +19,7 @@ pub mod table;
 
 pub mod access;
 pub mod authority;
+pub mod changes;
 pub mod column;
 pub mod date;
 pub mod decimal;
@@ -40,9 +41,10 @@ pub mod monoid {
     //! operand for a merge, and [`Monoid::present`] decodes the value of a row.
 
     pub use breccia_monoid::{
-        Accumulator, Distinct, Integers, LastValue, LgK, MeanValue, MergeError, MomentsValue,
-        Monoid, Number, NumberType, OperandError, ParseMonoidError, Presented, QuantilesValue,
-        RelativeError, Scalar, ScalarType, Scored, StateError, TopLength,
+        Accumulator, Distinct, Frequencies, Integers, LastValue, LgK, LgWidth, MeanValue,
+        MergeError, MomentsValue, Monoid, Number, NumberType, OperandError, ParseMonoidError,
+        Presented, QuantilesValue, RelativeError, Scalar, ScalarType, Scored, StateError,
+        TopLength,
     };
 }
 

@@ -19,6 +19,16 @@ pub const TABLE_NAME_BYTES_MAX: usize = 128;
 /// The maximum number of tables in a cluster.
 pub const TABLES_MAX: usize = 10_000;
 
+/// The shortest retention of a change feed.
+pub const FEED_RETENTION_MIN: Duration = Duration::from_secs(1);
+/// The longest retention of a change feed, and the longest time for which a replaced table is kept.
+pub const KEPT_FOR_MAX: Duration = Duration::from_secs(3_660 * 24 * 60 * 60);
+/// The default time for which a replaced table is kept for a rollback.
+pub const PREVIOUS_KEPT_DEFAULT: Duration = Duration::from_secs(24 * 60 * 60);
+
+/// How often a request is retried because its table was replaced or rolled back meanwhile.
+pub const SWITCHES_MAX: usize = 20;
+
 /// The default number of rows in a page of a scan or history.
 pub const PAGE_ROWS_DEFAULT: usize = 1_000;
 /// The maximum number of rows in a page.

@@ -11,6 +11,7 @@ use thiserror::Error;
 use crate::RequestError;
 pub use crate::column::{Column, ColumnType};
 use crate::id::{Slot, TableId};
+use crate::level::Level;
 use crate::limits::{KEY_BYTES_MAX, TABLE_NAME_BYTES_MAX};
 use crate::wire::{DecodeError, Reader, Writer};
 
@@ -24,8 +25,27 @@ pub const CALLS_TABLE_ID: TableId = TableId::new(2);
 pub const MEMBERS_TABLE_ID: TableId = TableId::new(3);
 /// The id of the unnamed table that lists the Redis keys whose expiry causes a notification.
 pub const EXPIRIES_TABLE_ID: TableId = TableId::new(4);
+/// The id of the unnamed table that stores the change feeds of all tables.
+pub const CHANGES_TABLE_ID: TableId = TableId::new(5);
 /// The lowest id of a user-created table.
 pub const FIRST_USER_TABLE_ID: TableId = TableId::new(16);
+
+/// The end of the name of a table's staged copy, which a publish makes live.
+pub const STAGED_SUFFIX: &str = ":next";
+/// The end of the name of a table's previous copy, which a rollback makes live again.
+pub const PREVIOUS_SUFFIX: &str = ":previous";
+
+/// Returns the name of a table's staged copy.
+#[must_use]
+pub fn staged_name(live: &str) -> String {
+    format!("{live}{STAGED_SUFFIX}")
+}
+
+/// Returns the name of the live table, if `name` is that of its staged or previous copy.
+#[must_use]
+pub fn live_name(name: &str) -> Option<&str> {
+    name.strip_suffix(STAGED_SUFFIX).or_else(|| name.strip_suffix(PREVIOUS_SUFFIX))
+}
 
 /// A table as the catalog describes it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -79,6 +99,15 @@ impl TableKind {
             Self::Plain => RowKind::Plain,
             Self::Versioned => RowKind::Versioned,
             Self::Monoid(_) => RowKind::Monoid,
+        }
+    }
+
+    /// Returns the feature level from which a table can have this kind.
+    #[must_use]
+    pub const fn level(&self) -> Level {
+        match self {
+            Self::Monoid(Monoid::CountMin(_)) => Level::COUNT_MIN,
+            _ => Level::INITIAL,
         }
     }
 
@@ -418,20 +447,18 @@ impl FromStr for Partition {
 }
 
 /// Stores a type by its `Display` and `FromStr`.
-mod as_text {
+#[doc(hidden)]
+pub mod as_text {
     use std::fmt::Display;
     use std::str::FromStr;
 
     use serde::{Deserialize, Deserializer, Serializer, de};
 
-    pub(super) fn serialize<T: Display, S: Serializer>(
-        value: &T,
-        to: S,
-    ) -> Result<S::Ok, S::Error> {
+    pub fn serialize<T: Display, S: Serializer>(value: &T, to: S) -> Result<S::Ok, S::Error> {
         to.collect_str(value)
     }
 
-    pub(super) fn deserialize<'de, T, D>(from: D) -> Result<T, D::Error>
+    pub fn deserialize<'de, T, D>(from: D) -> Result<T, D::Error>
     where
         T: FromStr<Err: Display>,
         D: Deserializer<'de>,

@@ -5,11 +5,11 @@ mod writer;
 use std::path::PathBuf;
 
 use anyhow::Result;
-use breccia_client::{Code, Members, Request, Row, Table, TableKind, TableOptions};
+use breccia_client::{Code, Members, Part, Request, Row, Scan, Table, TableKind, TableOptions};
 use bytes::Bytes;
 use clap::{Args, ValueEnum};
 
-pub(crate) use self::writer::RowWriter;
+pub(crate) use self::writer::{RowWriter, Summary};
 use crate::client::{Server, ServerArgs, set};
 use crate::collection::omits_members;
 use crate::commands::s3::S3Args;
@@ -62,6 +62,10 @@ pub(crate) struct ExportArgs {
     /// Write the rows in any order, which is faster in a cluster with more than 16 shards
     #[arg(long)]
     unordered: bool,
+    /// Write only one of N equal shares of the keys, such as 2/8, so that several machines can
+    /// export a table together. Each needs its own --to
+    #[arg(long, value_name = "I/N")]
+    part: Option<Part>,
     #[command(flatten)]
     server: ServerArgs,
 }
@@ -121,6 +125,10 @@ pub(crate) async fn run(args: ExportArgs) -> Result<Exit> {
     let range = Range { prefix: args.selection.prefix()?, ..Range::default() };
     let server = args.server.connect().await?;
     let table = server.ask(server.table(&args.table)).await?;
+    if args.part.is_some() {
+        // A node that does not know this call would ignore the part, and return all rows.
+        server.ask(server.feeds()).await?;
+    }
     let options = &table.description().options;
     let scan = |prefix: &[u8]| {
         let scan = match args.selection.format {
@@ -129,11 +137,13 @@ pub(crate) async fn run(args: ExportArgs) -> Result<Exit> {
             ExportFormat::Csv | ExportFormat::Parquet => table.scan().exact_keys(),
         };
         let scan = if args.unordered { scan.unordered() } else { scan };
+        let scan = set(scan, args.part, Request::<Scan>::part);
         scan.prefix(prefix).page_rows(PAGE_ROWS).deadline(args.server.page_timeout())
     };
     // The scan starts first, so that an export which is denied writes nothing.
     let begin = || {
-        let writer = RowWriter::new(&args.selection, &args.table, options)?;
+        let mut writer = RowWriter::new(&args.selection, &args.table, options)?;
+        writer.part = args.part;
         anyhow::Ok((writer, progress::spinner(&format!("exporting {}", args.table))))
     };
     let progress = |rows, what| format!("exporting {}: {rows} {what}", args.table);

@@ -1,21 +1,22 @@
-//! `table`: creates, lists, describes, alters and drops tables.
+//! `table`: creates, lists, describes, alters, replaces and drops tables.
+
+mod show;
 
 use std::time::Duration;
 
-use anyhow::Result;
-use breccia_client::{
-    Column, ColumnType, Partition, Retention, TableDescription, TableKind, TableOptions,
-};
+use anyhow::{Context, Result};
+use breccia_client::{Column, ColumnType, Partition, Request, Retention, TableKind, TableOptions};
+use breccia_types::limits::{FEED_RETENTION_MIN, KEPT_FOR_MAX};
 use breccia_types::table::TableError;
 use clap::{Args, Subcommand, ValueEnum};
-use serde_json::{Value, json};
 
-use crate::client::{Server, ServerArgs};
-use crate::commands::import::{fixed_columns, set_columns};
+pub(super) use self::show::document;
+use crate::client::{Server, ServerArgs, set};
+use crate::commands::import::{existing, fixed_columns, set_columns};
+use crate::commands::replace::{self, show_published, switch_document};
 use crate::exit::{Exit, Failure};
 use crate::output::write_line;
-use crate::table_view::TableView;
-use crate::units::{parse_duration, show_duration};
+use crate::units::parse_duration;
 
 /// Arguments of `table`.
 #[derive(Debug, Args)]
@@ -41,7 +42,7 @@ enum TableCommand {
         #[arg(long)]
         count: bool,
     },
-    /// Declare new columns, or change the types of existing ones
+    /// Declare new columns, change the types of existing ones, or turn the change feed on or off
     ///
     /// Existing rows are not changed. The type json accepts values of any type. An import never
     /// changes a type that you declare.
@@ -51,10 +52,47 @@ enum TableCommand {
         /// A field of the JSON values and its type, such as size:json; may be repeated. The types
         /// are those of `table create`
         #[arg(long = "column", value_name = "NAME:TYPE", value_parser = parse_column)]
-        #[arg(required = true)]
+        #[arg(required_unless_present = "changes")]
         columns: Vec<Column>,
+        /// Keep the table's changes this long, such as 24h, for `breccia changes` and `breccia
+        /// backup restore --at`; never turns the feed off and deletes them
+        #[arg(long, value_name = "D|never", value_parser = parse_retention)]
+        changes: Option<FeedSetting>,
     },
-    /// Drop a table with all its rows
+    /// Create the empty copy NAME:next, to be loaded and then published
+    ///
+    /// The copy has the options and columns of the live table, except for those that you specify.
+    /// The live table need not exist. `breccia import --replace` stages, loads and publishes in one
+    /// step.
+    Stage {
+        /// The table
+        name: String,
+        #[command(flatten)]
+        options: OptionArgs,
+        /// Take no options or columns from the live table
+        #[arg(long)]
+        fresh: bool,
+        /// Drop an existing staged copy
+        #[arg(long)]
+        discard: bool,
+    },
+    /// Replace all rows of a table with those of its staged copy, at once
+    Publish {
+        /// The table
+        name: String,
+        /// Keep the replaced rows this long for a rollback; 0s drops them now [default: 1d]
+        #[arg(long, value_name = "D", value_parser = parse_duration)]
+        keep_previous: Option<Duration>,
+        /// Publish the copy even if it has no rows
+        #[arg(long)]
+        allow_empty: bool,
+    },
+    /// Bring back the rows that the last publish replaced, and drop the live ones
+    Rollback {
+        /// The table
+        name: String,
+    },
+    /// Drop a table with all its rows, or its copy NAME:next or NAME:previous
     Drop {
         /// The table
         name: String,
@@ -69,6 +107,20 @@ enum TableCommand {
 struct CreateArgs {
     /// The table name: a letter, followed by letters, digits, _, - and periods
     name: String,
+    #[command(flatten)]
+    options: OptionArgs,
+    /// Keep the table's changes this long, such as 24h, for `breccia changes` and `breccia backup
+    /// restore --at` [default: never]
+    #[arg(long, value_name = "D|never", value_parser = parse_retention)]
+    changes: Option<FeedSetting>,
+}
+
+/// The retention of a change feed, or `None` for no feed.
+#[derive(Debug, Clone, Copy)]
+struct FeedSetting(Option<Duration>);
+
+#[derive(Debug, Args)]
+struct OptionArgs {
     /// The kind of table [default: plain]
     #[arg(long, value_enum)]
     kind: Option<Kind>,
@@ -105,8 +157,9 @@ enum Kind {
     Monoid,
 }
 
-impl CreateArgs {
-    fn options(&self) -> Result<TableOptions, Failure> {
+impl OptionArgs {
+    /// Returns `base` with the options that were given.
+    fn apply_to(&self, mut base: TableOptions) -> Result<TableOptions, Failure> {
         let kind = match (self.kind, &self.monoid) {
             (None | Some(Kind::Monoid), Some(monoid)) => {
                 let kind = format!("monoid:{monoid}").parse();
@@ -122,16 +175,41 @@ impl CreateArgs {
                 return Err(Failure::usage("--monoid can only be used with --kind monoid"));
             }
             (Some(Kind::Versioned), None) => TableKind::Versioned,
-            (None | Some(Kind::Plain), None) => TableKind::Plain,
+            (Some(Kind::Plain), None) => TableKind::Plain,
+            (None, None) => base.kind.clone(),
         };
+        if kind != base.kind {
+            base.retention = Retention::default();
+        }
+        let inherited = base.columns.len();
+        for new in &self.columns {
+            match base.columns.iter_mut().take(inherited).find(|column| column.name == new.name) {
+                Some(column) => column.column_type = new.column_type,
+                None => base.columns.push(new.clone()),
+            }
+        }
         Ok(TableOptions {
             kind,
-            partition: self.partition.unwrap_or_default(),
-            ttl: self.ttl,
-            retention: Retention { keep_versions: self.keep, keep_for: self.keep_for },
-            columns: self.columns.clone(),
-            key_template: None,
+            partition: self.partition.unwrap_or(base.partition),
+            ttl: self.ttl.or(base.ttl),
+            retention: Retention {
+                keep_versions: self.keep.or(base.retention.keep_versions),
+                keep_for: self.keep_for.or(base.retention.keep_for),
+            },
+            ..base
         })
+    }
+}
+
+fn parse_retention(text: &str) -> Result<FeedSetting, String> {
+    if text == "never" {
+        return Ok(FeedSetting(None));
+    }
+    match parse_duration(text).map_err(|error| format!("{error}; or use never"))? {
+        retention if (FEED_RETENTION_MIN..=KEPT_FOR_MAX).contains(&retention) => {
+            Ok(FeedSetting(Some(retention)))
+        }
+        _ => Err("use a duration between one second and ten years, or never".to_owned()),
     }
 }
 
@@ -150,24 +228,58 @@ pub(crate) async fn run(args: TableArgs) -> Result<Exit> {
     let json = args.server.json;
     // Report an invalid command line before connecting.
     let options = match &args.command {
-        TableCommand::Create(create) => create.options()?,
+        TableCommand::Create(create) => create.options.apply_to(TableOptions::default())?,
         _ => TableOptions::default(),
     };
     let server = args.server.connect().await?;
     match args.command {
         TableCommand::Create(create) => {
             let table = server.ask(server.create_table(&create.name, options)).await?;
+            if let Some(FeedSetting(retention @ Some(_))) = create.changes {
+                let set = server.ask(server.set_feed(&create.name, retention)).await;
+                set.context("the table was created, but without a change feed")?;
+            }
             if json {
                 write_line(&document(table.description()).to_string())?;
             }
         }
-        TableCommand::List => list(&server, json).await?,
-        TableCommand::Describe { name, count } => describe(&server, &name, count, json).await?,
-        TableCommand::Alter { name, columns } => {
-            let table = alter(&server, &name, columns).await?;
-            if json {
-                write_line(&document(&table).to_string())?;
+        TableCommand::List => show::list(&server, json).await?,
+        TableCommand::Describe { name, count } => {
+            show::describe(&server, &name, count, json).await?
+        }
+        TableCommand::Alter { name, columns, changes } => {
+            if !columns.is_empty() {
+                alter(&server, &name, columns).await?;
             }
+            if let Some(FeedSetting(retention)) = changes {
+                server.ask(server.set_feed(&name, retention)).await?;
+            }
+            if json {
+                show::describe(&server, &name, false, json).await?;
+            }
+        }
+        TableCommand::Stage { name, options, fresh, discard } => {
+            let live = if fresh { None } else { existing(&server, &name).await? };
+            let options = options.apply_to(live.unwrap_or_default())?;
+            let staged = replace::stage(&server, &name, Some(&options), discard).await?;
+            let text =
+                format!("created {name}:next; load it, then run `breccia table publish {name}`");
+            write_line(&if json { document(staged.description()).to_string() } else { text })?;
+        }
+        TableCommand::Publish { name, keep_previous, allow_empty } => {
+            let publish = set(server.publish_table(&name), keep_previous, Request::keep_previous);
+            let done =
+                server.ask(if allow_empty { publish.allow_empty() } else { publish }).await?;
+            write_line(&if json {
+                switch_document(&done).to_string()
+            } else {
+                show_published(&done)
+            })?;
+        }
+        TableCommand::Rollback { name } => {
+            let done = server.ask(server.roll_back_table(&name)).await?;
+            let text = format!("rolled back {name} in {} ms", done.pause.as_millis());
+            write_line(&if json { switch_document(&done).to_string() } else { text })?;
         }
         TableCommand::Drop { name, service: None } => server.ask(server.drop_table(&name)).await?,
         TableCommand::Drop { name, service: Some(service) } => {
@@ -177,73 +289,7 @@ pub(crate) async fn run(args: TableArgs) -> Result<Exit> {
     Ok(Exit::Done)
 }
 
-async fn list(server: &Server, json: bool) -> Result<()> {
-    let tables = server.ask(server.tables()).await?;
-    let indexes = server.ask_if_offered(server.indexes()).await?.names;
-    if json {
-        let documents: Vec<Value> = tables.iter().map(|it| marked_document(it, &indexes)).collect();
-        return write_line(&Value::from(documents).to_string());
-    }
-    let mut view = TableView::new(&["name", "kind", "partition", "ttl", "columns"]);
-    for TableDescription { name, options, .. } in tables {
-        let kind = shown_kind(&name, &options.kind, &indexes);
-        view.row([
-            name,
-            kind,
-            options.partition.to_string(),
-            options.ttl.map(show_duration).unwrap_or_default(),
-            options.columns.len().to_string(),
-        ]);
-    }
-    write_line(&view.to_string())
-}
-
-async fn describe(server: &Server, name: &str, count: bool, json: bool) -> Result<()> {
-    let table = server.ask(server.table(name)).await?;
-    let rows = if count { Some(server.ask(table.count()).await?) } else { None };
-    let table = table.description();
-    let indexes = server.ask_if_offered(server.indexes()).await?.names;
-    if json {
-        let mut document = marked_document(table, &indexes);
-        if let (Some(rows), Some(members)) = (rows, document.as_object_mut()) {
-            members.insert("rows".to_owned(), rows.into());
-        }
-        return write_line(&document.to_string());
-    }
-    let TableOptions { kind, partition, ttl, retention, columns, key_template } = &table.options;
-    let mut view = TableView::new(&["table", &table.name]);
-    view.row(["id".to_owned(), table.id.get().to_string()]);
-    view.row(["kind".to_owned(), shown_kind(name, kind, &indexes)]);
-    view.row(["partition".to_owned(), partition.to_string()]);
-    let optional = [
-        ("ttl", ttl.map(show_duration)),
-        ("keep", retention.keep_versions.map(|versions| format!("{versions} versions"))),
-        ("keep for", retention.keep_for.map(show_duration)),
-        ("key template", key_template.clone()),
-        ("rows", rows.map(|rows| rows.to_string())),
-    ];
-    for (name, value) in optional {
-        if let Some(value) = value {
-            view.row([name.to_owned(), value]);
-        }
-    }
-    write_line(&view.to_string())?;
-    if !columns.is_empty() {
-        let mut view = TableView::new(&["column", "type", "missing values"]);
-        for column in columns {
-            let missing = if column.nullable { "yes" } else { "no" };
-            view.row([column.name.as_str(), &column.column_type.to_string(), missing]);
-        }
-        write_line(&format!("\n{view}"))?;
-    }
-    Ok(())
-}
-
-async fn alter(
-    server: &Server,
-    name: &str,
-    columns: Vec<Column>,
-) -> Result<TableDescription, Failure> {
+async fn alter(server: &Server, name: &str, columns: Vec<Column>) -> Result<(), Failure> {
     let described = server.ask(server.table(name)).await?;
     let TableOptions { columns: mut all, key_template, .. } =
         described.description().options.clone();
@@ -255,42 +301,5 @@ async fn alter(
             None => all.push(new),
         }
     }
-    server.ask(set_columns(server, name, &all, &fixed, key_template)).await?;
-    Ok(server.ask(server.table(name)).await?.description().clone())
-}
-
-fn shown_kind(name: &str, kind: &TableKind, indexes: &[String]) -> String {
-    if indexes.iter().any(|index| index == name) { "index".to_owned() } else { kind.to_string() }
-}
-
-/// A table as a JSON document that has the member `index` if the table is one of `indexes`.
-fn marked_document(table: &TableDescription, indexes: &[String]) -> Value {
-    let mut document = document(table);
-    if let Some(members) = document.as_object_mut().filter(|_| indexes.contains(&table.name)) {
-        members.insert("index".to_owned(), true.into());
-    }
-    document
-}
-
-/// A table as a JSON document.
-pub(super) fn document(table: &TableDescription) -> Value {
-    let TableOptions { kind, partition, ttl, retention, columns, key_template } = &table.options;
-    let columns = columns.iter().map(|column| {
-        json!({
-            "name": column.name,
-            "type": column.column_type,
-            "nullable": column.nullable,
-        })
-    });
-    json!({
-        "id": table.id.get(),
-        "name": table.name,
-        "kind": kind.to_string(),
-        "partition": partition.to_string(),
-        "ttl_ms": ttl.map(|ttl| ttl.as_millis()),
-        "keep_versions": retention.keep_versions,
-        "keep_for_ms": retention.keep_for.map(|keep_for| keep_for.as_millis()),
-        "key_template": key_template,
-        "columns": columns.collect::<Vec<_>>(),
-    })
+    server.ask(set_columns(server, name, &all, &fixed, key_template)).await
 }

@@ -23,7 +23,7 @@ use breccia_types::limits::{
     MEMORY_BYTES_DEFAULT, MEMORY_BYTES_MIN, REPLICAS_MAX, SHARDS_MAX, THREADS_MAX,
 };
 
-pub(crate) use self::backup::{BackupSettings, NO_KEY, open_store};
+pub(crate) use self::backup::{BackupSettings, NO_KEY, open_store, parse_bandwidth};
 pub(crate) use self::join::{belongs_to_cluster, cluster_of};
 pub(crate) use self::settings::{HTTP_ADDRESS_DEFAULT, Settings};
 pub(crate) use self::value::LogFormat;
@@ -182,11 +182,8 @@ impl Settings {
                 .map_err(|error| Failure::usage(format!("--disk-reserve: {error}")))?,
             query_disk_bytes: parse_size(&self.query_disk()?)
                 .map_err(|error| Failure::usage(format!("--query-disk: {error}")))?,
-            copy_bytes_per_second: backup::parse_bandwidth(
-                "--copy-bandwidth",
-                &self.copy_bandwidth()?,
-            )?
-            .unwrap_or(u64::MAX),
+            copy_bytes_per_second: parse_bandwidth("--copy-bandwidth", &self.copy_bandwidth()?)?
+                .unwrap_or(u64::MAX),
             fsync: fsync.map_err(|error| Failure::usage(format!("--fsync: {error}")))?,
             backup: BackupSettings::of(&self)?,
             log: self.log()?,

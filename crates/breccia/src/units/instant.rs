@@ -1,8 +1,12 @@
 //! Timestamps: RFC 3339, a date, or microseconds since 1970.
 
+use breccia_types::time::{Clock, SystemClock};
 use breccia_types::{Timestamp, instant};
 
-use super::UnitError;
+use super::{UnitError, parse_duration};
+
+/// The year 2001. An earlier moment is a number that lacks its unit, or is not in microseconds.
+const MOMENT_MIN: Timestamp = Timestamp::from_micros(1_000_000_000_000_000);
 
 /// Parses a timestamp: RFC 3339 (`2013-01-01T10:00:00Z`), a date with or without a time (in UTC),
 /// or a whole number of microseconds since 1970-01-01T00:00:00Z.
@@ -19,6 +23,24 @@ pub(crate) fn parse_instant(text: &str) -> Result<Timestamp, UnitError> {
         quantity: "timestamp",
         examples: "2013-01-01T10:00:00Z, 2013-01-01, or microseconds since 1970",
     })
+}
+
+/// Parses a timestamp as [`parse_instant`] does, or a duration before now, such as `10m` or
+/// `10m ago`.
+///
+/// # Errors
+/// [`UnitError`] if the text is neither.
+pub(crate) fn parse_moment(text: &str) -> Result<Timestamp, UnitError> {
+    let trimmed = text.trim();
+    match parse_duration(trimmed.strip_suffix("ago").unwrap_or(trimmed)) {
+        Ok(ago) => Ok(SystemClock.wall().saturating_sub(ago)),
+        Err(_) => parse_instant(text).ok().filter(|at| *at >= MOMENT_MIN).ok_or_else(|| UnitError {
+            text: text.to_owned(),
+            quantity: "time",
+            examples: "2026-12-01T14:00:00Z, microseconds since 1970, or a time before now, such \
+                       as 10m or 1h30m",
+        }),
+    }
 }
 
 /// Formats a timestamp as RFC 3339 in UTC, or as microseconds if it is outside the calendar's

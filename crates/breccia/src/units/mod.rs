@@ -6,7 +6,7 @@ mod instant;
 mod size;
 
 pub(crate) use duration::{parse_duration, show_duration};
-pub(crate) use instant::{parse_instant, show_instant, show_second};
+pub(crate) use instant::{parse_instant, parse_moment, show_instant, show_second};
 pub(crate) use size::{parse_size, show_size};
 
 use thiserror::Error;

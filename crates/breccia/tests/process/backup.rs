@@ -1,5 +1,6 @@
 //! Backups from the command line: made by `dev`, read without a cluster, and restored.
 
+mod moments;
 mod tables;
 
 use std::fs;

@@ -24,6 +24,7 @@ mod memory;
 mod monitoring;
 mod observing;
 mod peers;
+mod pipelines;
 mod power;
 mod redis_clients;
 mod released;

@@ -126,6 +126,8 @@ fn the_commands_of_the_manual_print_what_it_shows() {
         "docs/sql-clients.md",
         "docs/statistics.md",
         "docs/functions.md",
+        "docs/changes.md",
+        "docs/replacement.md",
     ];
     check(&pages, NODES);
 }

@@ -25,7 +25,7 @@ fn fixtures() -> Vec<(String, Monoid, Vec<Vec<u8>>)> {
     let ids: Vec<String> = (1..=6000).map(|i| format!("{}", i * i * 3 % 200_000)).collect();
     let operands = |text: &str| match text {
         "count" => vec!["1".into(), "41".into(), String::new()],
-        "last" | "top:5" | "hll" | "hll:4" | "hll:14" => items.clone(),
+        "last" | "top:5" | "hll" | "hll:4" | "hll:14" | "countmin:6" => items.clone(),
         "bitmap" => ids.clone(),
         _ if text.ends_with(":i64") => integers.clone(),
         _ => numbers.clone(),
@@ -52,6 +52,7 @@ fn fixtures() -> Vec<(String, Monoid, Vec<Vec<u8>>)> {
         "quantiles",
         "quantiles:0.1",
         "bitmap",
+        "countmin:6",
     ] {
         let name = text.replace(':', "-");
         let operands: Vec<_> = operands(text).into_iter().map(String::into_bytes).collect();

@@ -43,7 +43,7 @@ fn tagged_noise() -> impl Strategy<Value = (Monoid, Vec<u8>)> {
         let identity = monoid.identity();
         let tag = match monoid {
             Monoid::Top(_) => 4,
-            Monoid::Distinct(_) => 3,
+            Monoid::Distinct(_) | Monoid::CountMin(_) => 3,
             Monoid::Quantiles(_) => 6,
             _ => 2,
         };

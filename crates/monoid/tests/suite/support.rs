@@ -4,7 +4,7 @@ use breccia_monoid::Monoid;
 use proptest::prelude::*;
 
 /// One text per kind of monoid, and further parameters where they matter.
-pub(crate) const MONOIDS: [&str; 21] = [
+pub(crate) const MONOIDS: [&str; 23] = [
     "count",
     "sum:i64",
     "sum:f64",
@@ -26,6 +26,8 @@ pub(crate) const MONOIDS: [&str; 21] = [
     "quantiles:0.1",
     "quantiles:0.001",
     "bitmap",
+    "countmin",
+    "countmin:4",
 ];
 
 pub(crate) fn monoid(text: &str) -> Monoid {

@@ -17,6 +17,7 @@ use std::time::{Duration, Instant};
 
 use breccia_redis::messages::events::KeyspaceEvents;
 use breccia_service::meta::backups::BackupChange;
+use breccia_service::meta::rules::RulesChange;
 use breccia_service::meta::{MetaReply, MetaWrite};
 use breccia_types::redis::Database;
 use breccia_types::{Actor, MemberStatus, RequestError, UserChange};
@@ -280,6 +281,24 @@ fn action(write: &MetaWrite) -> String {
         MetaWrite::SetAccess { mode } => format!("set access to {mode}"),
         MetaWrite::SetAuthorities { .. } => "rotate the CA".to_owned(),
         MetaWrite::Backup { change } => of_backups(change),
+        MetaWrite::Rules { change } => of_rules(change),
+    }
+}
+
+fn of_rules(change: &RulesChange) -> String {
+    match change {
+        RulesChange::SetFeed { name, retention: Some(retention) } => {
+            format!("keep the changes of table {name} for {} s", retention.as_secs())
+        }
+        RulesChange::SetFeed { name, .. } => format!("turn off the change feed of table {name}"),
+        RulesChange::Stage { name, discard: false, .. } => format!("stage table {name}"),
+        RulesChange::Stage { name, .. } => {
+            format!("stage table {name}, discarding any staged copy")
+        }
+        RulesChange::Publish { name, .. } => format!("publish table {name}"),
+        RulesChange::Rollback { name, .. } => format!("roll back table {name}"),
+        RulesChange::Expire => "drop the expired copies of tables".to_owned(),
+        RulesChange::Installed { .. } => "install the rules of tables".to_owned(),
     }
 }
 

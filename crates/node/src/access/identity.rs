@@ -13,6 +13,7 @@ use breccia_types::access::{Denial, Keys, PasswordHash, TokenId};
 use breccia_types::kv::KvWrite;
 use breccia_types::redis::{Database, KeyPrefixes};
 use breccia_types::strings::StringWrite;
+use breccia_types::table::live_name;
 use breccia_types::{AccessMode, RequestError, Right, ShardId, Table, Timestamp, User};
 use bytes::Bytes;
 
@@ -270,9 +271,14 @@ impl Node {
     }
 
     /// Rejects a caller who is not signed in where that is required, or is missing one of `rights`.
+    /// The copies of a table have its permissions, and also need `manage`.
     fn judge(&self, rights: &[Right], on: Option<(&str, Keys<'_>)>) -> Result<(), RequestError> {
         if matches!(self.identity, Identity::Internal) {
             return Ok(());
+        }
+        if let Some((live, keys)) = on.and_then(|(table, keys)| Some((live_name(table)?, keys))) {
+            self.judge(&[Right::Manage], Some((live, Keys::ALL)))?;
+            return self.judge(rights, Some((live, keys)));
         }
         let only_observes = matches!(rights, [] | [Right::Observe]);
         let state = self.inner.shared.view.present();

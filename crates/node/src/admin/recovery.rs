@@ -57,4 +57,8 @@ impl Caller for Node {
     fn remove_rows<'a>(&'a self, table: &'a Table) -> BoxFuture<'a, Result<(), RequestError>> {
         Box::pin(Self::remove_rows(self, table))
     }
+
+    fn install_rules(&self) -> BoxFuture<'_, Result<(), RequestError>> {
+        Box::pin(Self::install_rules(self))
+    }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use breccia_ring::Role;
 use breccia_service::meta::ClusterState;
-use breccia_types::table::{CALLS_TABLE_ID, EXPIRIES_TABLE_ID, MEMBERS_TABLE_ID};
+use breccia_types::table::{CALLS_TABLE_ID, CHANGES_TABLE_ID, EXPIRIES_TABLE_ID, MEMBERS_TABLE_ID};
 use breccia_types::{Member, ReplicaId, RequestError, Right, ShardId, TableId};
 use futures::future::{BoxFuture, join_all};
 
@@ -17,10 +17,11 @@ use crate::node::Node;
 use crate::requests::context;
 
 /// The tables that are not in the catalog, and the names under which a check lists them.
-const INTERNAL_TABLES: [(TableId, &str); 3] = [
+const INTERNAL_TABLES: [(TableId, &str); 4] = [
     (CALLS_TABLE_ID, "(service calls)"),
     (MEMBERS_TABLE_ID, "(members of Redis collections)"),
     (EXPIRIES_TABLE_ID, "(Redis expiry notifications)"),
+    (CHANGES_TABLE_ID, "(change feeds)"),
 ];
 /// How far a learner may be behind its leader and still be compared.
 const BEHIND_MILLIS_MAX: u64 = 2_000;
@@ -166,7 +167,7 @@ fn tables_of(state: &ClusterState) -> (Vec<TableLayout>, BTreeMap<TableId, Strin
         layouts.push(TableLayout::plain(id));
         names.insert(id, name.to_owned());
     }
-    for table in state.tables.values() {
+    for table in state.kept_tables() {
         layouts.push(TableLayout::of(table));
         names.insert(table.id, table.name.clone());
     }

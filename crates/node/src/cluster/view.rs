@@ -10,6 +10,7 @@ use arc_swap::{ArcSwapOption, Guard};
 use breccia_ring::{Placement, PlacementError};
 use breccia_router::{PlacementWatch, Placements};
 use breccia_service::meta::ClusterState;
+use breccia_service::rules::FeedRule;
 use breccia_store::{Reader, RetentionRules};
 use breccia_types::{
     Epoch, LogIndex, Member, NodeId, RequestError, ShardId, Slot, Table, TableId, TableKind,
@@ -30,6 +31,15 @@ pub(crate) struct ClusterView {
     /// Signals changes of the state.
     changes: watch::Sender<()>,
     placed: watch::Sender<Placements>,
+}
+
+/// A step that makes all shards reject a table whose name has passed to another table.
+#[derive(Debug, PartialEq)]
+pub(crate) enum Fence {
+    /// The drop of this table.
+    Drop(Box<Table>),
+    /// The installation of the table rules with this revision.
+    Rules(u64),
 }
 
 impl ClusterView {
@@ -122,7 +132,7 @@ impl ClusterView {
         match ClusterState::load(meta) {
             Ok(Some(state)) if state.applied.get() < self.floor.load(Ordering::Relaxed) => {}
             Ok(Some(state)) => {
-                let versioned = state.tables.values().filter(|table| {
+                let versioned = state.kept_tables().filter(|table| {
                     let options = &table.options;
                     options.kind == TableKind::Versioned && !options.retention.keeps_all()
                 });
@@ -190,10 +200,19 @@ impl ClusterView {
         self.state.load().as_ref()?.owners.get(&table).cloned()
     }
 
-    /// A table that had this name and is being dropped.
-    pub(crate) fn dropping(&self, name: &str) -> Option<Table> {
+    /// The step that must be finished before the table with this name may be used, if any.
+    pub(crate) fn fence(&self, name: &str) -> Option<Fence> {
         let state = self.state.load();
-        state.as_ref()?.dropping.iter().find(|table| table.name == name).cloned()
+        let state = state.as_ref()?;
+        match state.dropping.iter().find(|table| table.name == name) {
+            Some(old) => Some(Fence::Drop(Box::new(old.clone()))),
+            None => state.rules.switches.get(name).copied().map(Fence::Rules),
+        }
+    }
+
+    /// The rule of a table's change feed, if it has one.
+    pub(crate) fn feed(&self, table: TableId) -> Option<FeedRule> {
+        self.state.load().as_ref()?.rules.wanted.feeds.get(&table).copied()
     }
 
     /// All tables, sorted by name.

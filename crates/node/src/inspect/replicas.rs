@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use breccia_service::applied::read_applied;
+use breccia_service::changes;
 use breccia_store::{Bounds, RangeStats, ShardEngine, StatsQuery, StoreError, key};
 use breccia_types::redis::Database;
 use breccia_types::table::{MEMBERS_TABLE_ID, RowKind};
@@ -66,6 +67,7 @@ impl Inspector {
                     let members = engine.stats(&query(members, None))?;
                     stats.add(RangeStats { rows: 0, largest: Vec::new(), ..members });
                 }
+                stats.disk_bytes += engine.disk_bytes(&changes::record::bounds(table.id))?;
                 Ok(stats)
             };
             tables.iter().map(count).collect()
@@ -92,6 +94,7 @@ impl Inspector {
         let _ = tokio::time::timeout(CAUGHT_UP_WITHIN, catching_up).await;
         let mut ranges = vec![rows_of(&table, prefix)];
         ranges.extend(members_of(&table).filter(|_| prefix.is_empty()));
+        ranges.extend(prefix.is_empty().then(|| changes::record::bounds(table.id)));
         on_disk(move || {
             let (_turn, engine) = (turn, replica.data.engine());
             engine.flush()?;

@@ -57,6 +57,8 @@ pub(crate) trait Caller: Send + Sync {
     fn begin_drop<'a>(&'a self, table: &'a Table) -> BoxFuture<'a, Result<(), RequestError>>;
     /// Deletes the rows of a table from every shard.
     fn remove_rows<'a>(&'a self, table: &'a Table) -> BoxFuture<'a, Result<(), RequestError>>;
+    /// Installs the table rules of the catalog in every shard.
+    fn install_rules(&self) -> BoxFuture<'_, Result<(), RequestError>>;
 }
 
 impl Coordinator {

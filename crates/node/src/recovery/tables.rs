@@ -26,6 +26,7 @@ pub(crate) struct TableSurvey {
 impl Coordinator {
     /// Finishes the drops that only some shards know of, and deletes the rows of tables whose
     /// creation was lost. No request can reach those rows, because their table ids were skipped.
+    /// Then gives all shards the table rules of the catalog.
     pub(super) async fn reconcile_tables(&self, nodes: Vec<NodeId>) -> Result<(), RequestError> {
         let request = RecoveryRequest::Tables { catalog: self.catalog().await? };
         let requests = nodes.into_iter().map(|node| (node, request.clone())).collect();
@@ -42,8 +43,8 @@ impl Coordinator {
             let table = Table { id: *id, name: id.to_string(), options: TableOptions::default() };
             self.caller.remove_rows(&table).await?;
         }
-        let tables = self.meta.cluster.tables();
-        for table in tables.iter().filter(|table| found.dropped.contains(&table.id)) {
+        let state = self.meta.cluster.known_state()?;
+        for table in state.kept_tables().filter(|table| found.dropped.contains(&table.id)) {
             // The drop goes by name, which a user may have given to a new table in the meantime.
             if !self.catalog().await?.contains(&table.id) {
                 continue;
@@ -52,13 +53,12 @@ impl Coordinator {
             self.caller.begin_drop(table).await?;
             self.caller.remove_rows(table).await?;
         }
-        Ok(())
+        self.caller.install_rules().await
     }
 
     /// The ids of all tables that exist now.
     async fn catalog(&self) -> Result<BTreeSet<TableId>, RequestError> {
-        self.meta.refresh().await?;
-        Ok(self.meta.cluster.tables().iter().map(|table| table.id).collect())
+        Ok(self.meta.current_state().await?.kept_tables().map(|table| table.id).collect())
     }
 }
 
@@ -72,7 +72,7 @@ impl Survivor {
         let shards = self.replicas.shards.load_full();
         for shard in shards.values().filter(|it| it.id() != ShardId::META && it.is_led_here()) {
             let dropped = shard.data.dropped();
-            survey.dropped.extend(catalog.iter().filter(|table| dropped.contains(**table)));
+            survey.dropped.extend(catalog.iter().filter(|table| dropped.is_gone(**table)));
             survey
                 .unknown
                 .extend(tables_with_rows(shard.data.engine().as_ref())?.difference(catalog));

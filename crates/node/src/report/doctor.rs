@@ -66,6 +66,7 @@ impl Node {
             findings.extend(self.task_findings(&overview).await);
             findings.extend(self.recovery_finding());
             findings.extend(self.backup_findings());
+            findings.extend(self.table_findings());
             findings.extend(self.access_finding());
             findings.extend(self.authority_finding());
             findings.extend(self.clock_findings());

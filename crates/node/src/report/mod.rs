@@ -13,4 +13,5 @@ mod serving;
 mod settings;
 pub mod status;
 mod storage;
+mod tables;
 mod tasks;

@@ -10,7 +10,7 @@ use breccia_router::{
     Consistency, LocalError, LocalRole, LocalShards, Queued, ShardRead, ShardRoute,
 };
 use breccia_service::ReadError as ServiceError;
-use breccia_service::{RowFormats, Services, kv, meta};
+use breccia_service::{RowFormats, Services, kv, meta, rules};
 use breccia_store::{CachedView, LazySnapshot, Lookup, Reader, key, row};
 use breccia_types::kv::Row;
 use breccia_types::read::{KvRead, KvReadReply, ReadOperation};
@@ -98,8 +98,12 @@ impl LocalShards for LocalExecutor {
                 kv::SERVICE_ID => {
                     let request = kv::codec::decode_read(read.request).map_err(malformed)?;
                     let rows = || local.read_rows(shard, &request, read.consistency);
-                    local.read_limits.respond(shard, rows).await
+                    local
+                        .read_limits
+                        .respond(shard, rows, reply_bytes, kv::codec::encode_read_reply)
+                        .await
                 }
+                rules::SERVICE_ID => local.read_feed(shard, read.request).await,
                 _ => local.read_encoded(shard, read).await,
             }
         }
@@ -214,7 +218,7 @@ impl LocalExecutor {
     ) -> Result<KvReadReply, LocalError> {
         let found = self.readable(shard, wanted).await?;
         let reply = self.read_from(&found, read).await?;
-        found.data.check_table(read.table.id)?;
+        found.data.check_table(read.table.id).map_err(|error| found.or_retry(error))?;
         Ok(reply)
     }
 
@@ -369,6 +373,14 @@ impl LocalShard {
     /// Converts the error of a read. If the read has taken this replica out of service and the shard
     /// has other voters, the router retries it on one of them.
     pub(crate) fn or_retry(&self, error: RequestError) -> LocalError {
+        // A follower that serves a stale read may not have applied a rollback yet.
+        if let RequestError::TableDropped { id } = error
+            && !self.data.dropped().is_gone(id)
+            && self.group.leadership() != Leadership::Own
+            && self.group.since_contact().is_some_and(|since| since < LEADER_HEARD_WITHIN)
+        {
+            return LocalError::NotNow { reason: error.to_string() };
+        }
         let has_others = || self.group.group_status().members.voters.len() > 1;
         match self.data.health.quarantined() {
             Some(reason) if has_others() => LocalError::NotNow { reason },
@@ -434,6 +446,6 @@ fn splitting() -> LocalError {
     LocalError::NotNow { reason: "the shard is being split".to_owned() }
 }
 
-fn malformed(reason: impl ToString) -> LocalError {
+pub(super) fn malformed(reason: impl ToString) -> LocalError {
     LocalError::Failed(RequestError::Internal { reason: reason.to_string() })
 }

@@ -3,7 +3,6 @@
 use breccia_resources::memory::{Account, MemoryPool, Reservation, read_within};
 use breccia_resources::read_window::{ReadPermit, ReadWindow};
 use breccia_router::LocalError;
-use breccia_service::kv;
 use breccia_types::kv::{Row, Scanned};
 use breccia_types::read::{KvReadReply, ReadOperation};
 use breccia_types::{RequestError, ShardId};
@@ -53,15 +52,22 @@ impl ReadLimits {
         }
     }
 
-    /// Runs a read for another node, and encodes its result.
-    pub(crate) async fn respond<F: Future<Output = Result<KvReadReply, LocalError>>>(
+    /// Waits until a page of a change feed may be read.
+    pub(crate) async fn enter_feed(&self) -> ReadPermit {
+        self.scans.enter().await
+    }
+
+    /// Runs a read for another node, and encodes its result, whose size `bytes_of` returns.
+    pub(crate) async fn respond<T, F: Future<Output = Result<T, LocalError>>>(
         &self,
         shard: ShardId,
         read: impl Fn() -> F,
+        bytes_of: fn(&T) -> usize,
+        encode: fn(&T) -> Bytes,
     ) -> Result<Bytes, LocalError> {
         let memory = Account::new(&self.peer_responses, PEER_RESPONSE_ALLOWANCE).reservation();
-        let reply = read_within(&memory, read, reply_bytes).await;
-        let bytes = kv::codec::encode_read_reply(&reply.or(Err(RequestError::Busy { shard }))??);
+        let reply = read_within(&memory, read, bytes_of).await;
+        let bytes = encode(&reply.or(Err(RequestError::Busy { shard }))??);
         if bytes.len() <= PEER_RESPONSE_ALLOWANCE {
             return Ok(bytes);
         }

@@ -1,8 +1,10 @@
 //! Request handling: reads, writes, scans, reductions, route methods, functions and tables.
 
+pub(crate) mod changes;
 pub(crate) mod check;
 pub(crate) mod context;
 mod disabled;
+mod fences;
 pub(crate) mod functions;
 pub(crate) mod local;
 pub(crate) mod member_page;
@@ -13,6 +15,7 @@ pub(crate) mod named;
 pub(crate) mod outcome;
 pub(crate) mod read;
 pub(crate) mod reduce;
+pub(crate) mod replace;
 pub(crate) mod route;
 pub(crate) mod scan;
 pub(crate) mod schemas;

@@ -3,11 +3,12 @@
 //! A node learns that a table was dropped, and that another table has taken its name, shortly after
 //! the cluster has committed the change. Until then it sends requests for the dropped table, which
 //! the shards reject, whether they read or write. The node then catches up with the meta shard and
-//! retries on the new table. In all, a request can run up to three times: see [`Node::on_table`].
+//! retries on the new table. See [`Node::on_table`].
 
 use std::future::Future;
 use std::sync::Arc;
 
+use breccia_types::limits::SWITCHES_MAX;
 use breccia_types::{RequestError, RequestId, Table};
 
 use crate::node::Node;
@@ -36,18 +37,18 @@ impl Named {
 }
 
 impl Node {
-    /// Runs a request on the table with this name. The request runs up to three times:
+    /// Runs a request on the table with this name. The request may run several times:
     ///
     /// 1. The first attempt uses the table that this node knows by that name.
     /// 2. If that fails with [`RequestError::TableDropped`] or [`RequestError::RequestIdReused`],
-    ///    and the name now refers to another table, the second attempt uses the new table. The id
+    ///    and the name now refers to another table, the next attempt uses the new table. The id
     ///    may appear reused because an earlier try of the same request went through a node that
-    ///    already knew the new table.
-    /// 3. If that also fails with [`RequestError::TableDropped`], the shard may be repeating the
-    ///    rejection that it stored under the request id. In the third attempt,
+    ///    already knew the new table. Further attempts follow as long as tables are being switched.
+    /// 3. If the new table also fails with [`RequestError::TableDropped`], the shard may be
+    ///    repeating the rejection that it stored under the request id. In the last attempt,
     ///    [`Named::request_id`] therefore returns a different id.
     ///
-    /// An attempt that is retried has written nothing.
+    /// An attempt that is retried has written nothing to the table that has the name now.
     ///
     /// # Errors
     /// [`RequestError::UnknownTable`] if the table does not exist or turns out to be dropped, or
@@ -62,21 +63,45 @@ impl Node {
     {
         let known = self.table(name).await?;
         let first = request(Named { table: Arc::clone(&known), is_refused: false }).await;
-        let may_be_another =
-            matches!(first, Err(RequestError::TableDropped { .. } | RequestError::RequestIdReused));
-        if !may_be_another {
-            return first;
+        let first = match first {
+            Err(error) if is_dropped(&error) || error == RequestError::RequestIdReused => error,
+            result => return result,
+        };
+        let mut tried = (known.id, None);
+        for _ in 0..SWITCHES_MAX {
+            let before = self.rules_revision();
+            let table = self.table_now(name).await?;
+            // After a rollback, the name refers to the same table as before the publish.
+            let is_unchanged = match tried {
+                (id, None) => id == table.id && !is_dropped(&first),
+                (id, Some(revision)) => id == table.id && revision == self.rules_revision(),
+            };
+            match is_unchanged {
+                true if table.id == known.id => break,
+                true => return request(Named { table, is_refused: true }).await,
+                false => tried = (table.id, Some(before)),
+            }
+            match request(Named { table: Arc::clone(&table), is_refused: false }).await {
+                // Some shards have applied a range deletion to the earlier table under this id.
+                Err(RequestError::RequestIdReused)
+                    if is_dropped(&first) && self.has_table_rules() =>
+                {
+                    return request(Named { table, is_refused: true }).await;
+                }
+                Err(error) if is_dropped(&error) => {}
+                result => return result,
+            }
         }
-        let table = self.table_now(name).await?;
-        if table.id == known.id {
-            return first;
-        }
-        match request(Named { table: Arc::clone(&table), is_refused: false }).await {
-            Err(RequestError::TableDropped { .. }) => {}
-            answer => return answer,
-        }
-        request(Named { table, is_refused: true }).await
+        Err(first)
     }
+
+    fn rules_revision(&self) -> u64 {
+        self.inner.shared.view.state().map_or(0, |state| state.rules.wanted.revision)
+    }
+}
+
+const fn is_dropped(error: &RequestError) -> bool {
+    matches!(error, RequestError::TableDropped { .. })
 }
 
 #[cfg(test)]

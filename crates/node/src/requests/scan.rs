@@ -6,8 +6,10 @@ use std::time::Duration;
 
 use breccia_ring::Placement;
 use breccia_router::{MergeLimits, PageSource, Scatter, merged_page, without_margin};
+use breccia_service::changes::cursor::overlap;
 use breccia_service::reduce::Count;
 use breccia_types::access::Keys;
+use breccia_types::changes::Part;
 use breccia_types::kv::{Direction, Page, RowVersion, Scan, ScanPart, Scanned};
 use breccia_types::read::{KvRead, KvReadReply, ReadOperation};
 use breccia_types::reduce::{KeyRange, Scope};
@@ -56,9 +58,23 @@ impl Node {
         scan: Scan,
         part: Option<ScanPart>,
     ) -> BoxFuture<'a, Result<(ScanPart, Page), RequestError>> {
+        self.scan_slots(table, scan, part, Part::ALL)
+    }
+
+    /// Like [`Node::scan_part`], but returns only the rows in a share of the slots.
+    ///
+    /// # Errors
+    /// As [`Node::scan_part`].
+    pub fn scan_slots<'a>(
+        &'a self,
+        table: &'a Table,
+        scan: Scan,
+        part: Option<ScanPart>,
+        share: Part,
+    ) -> BoxFuture<'a, Result<(ScanPart, Page), RequestError>> {
         Box::pin(async move {
             self.check_row_scan(table, &scan)?;
-            self.merge_parts(table, scan, part).await
+            self.merge_parts(table, scan, part, share).await
         })
     }
 
@@ -111,12 +127,26 @@ impl Node {
         scan: Scan,
         part: Option<ScanPart>,
     ) -> BoxFuture<'a, Result<(ScanPart, Page<RowVersion>), RequestError>> {
+        self.scan_versions_slots(table, scan, part, Part::ALL)
+    }
+
+    /// Like [`Node::scan_slots`], for [`Node::scan_versions`].
+    ///
+    /// # Errors
+    /// As these two.
+    pub fn scan_versions_slots<'a>(
+        &'a self,
+        table: &'a Table,
+        scan: Scan,
+        part: Option<ScanPart>,
+        share: Part,
+    ) -> BoxFuture<'a, Result<(ScanPart, Page<RowVersion>), RequestError>> {
         Box::pin(async move {
             needs(table, RowKind::Versioned, "a scan of versions")?;
             check_scan(table, &scan)?;
             self.check_keys(Right::Read, table, range_of(&scan))?;
             let scan = Scan { direction: Direction::Forward, as_of: None, ..scan };
-            self.merge_parts(table, scan, part).await
+            self.merge_parts(table, scan, part, share).await
         })
     }
 
@@ -126,6 +156,7 @@ impl Node {
         table: &Table,
         mut scan: Scan,
         part: Option<ScanPart>,
+        share: Part,
     ) -> Result<(ScanPart, Page<R>), RequestError>
     where
         TablePages: PageSource<R>,
@@ -136,7 +167,11 @@ impl Node {
         }
         let shards = self.shards_to_scan(table, &scan.prefix);
         let placement = self.placement();
-        let slots = |shard| Some((*placement.slots_ever(shard)?.start(), shard));
+        let wanted = share.slots();
+        let slots = |shard| {
+            let slots = placement.slots_ever(shard)?;
+            overlap(&slots, &wanted).map(|_| (*slots.start(), shard))
+        };
         let shards = shards.into_iter().flat_map(|shard| placement.successors(shard));
         let shards: BTreeMap<_, _> = shards.filter_map(slots).collect();
         let part_from = |first| {
@@ -154,6 +189,14 @@ impl Node {
                 page.cursor = page.rows.last().map(Scanned::place);
                 if page.cursor.is_none() {
                     (part, scan.cursor) = (part_from(part.last + 1), None);
+                    continue;
+                }
+            }
+            if share != Part::ALL {
+                page.rows
+                    .retain(|row| wanted.contains(&self.slot(table, &row.place().after).get()));
+                if page.rows.is_empty() && page.cursor.is_some() {
+                    scan.cursor = page.cursor;
                     continue;
                 }
             }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use breccia_router::{Reducer, Router};
 use breccia_service::{RowFormats, Services};
 
+use super::changes::FeedWatches;
 use super::local::{LocalExecutor, readers};
 use super::memory::ReadLimits;
 use super::reduce::LocalReducer;
@@ -25,8 +26,9 @@ pub(crate) struct Handle {
     pub(crate) local: LocalExecutor,
     pub(crate) reducer: Reducer,
     pub(crate) local_reducer: LocalReducer,
-    /// Held by the one request that finishes a drop so that the table's name can be reused.
+    /// Held by the one request that finishes a drop or a switch, so that a name can be used.
     pub(super) fencing: tokio::sync::Mutex<()>,
+    pub(super) feed_watches: FeedWatches,
 }
 
 pub(crate) fn start(shared: &NodeShared, options: Options) -> Handle {
@@ -56,5 +58,12 @@ pub(crate) fn start(shared: &NodeShared, options: Options) -> Handle {
     shared.tasks.spawn("snapshot-leases", Arc::clone(&leases).keep_expiring());
     let local_reducer = LocalReducer::new(local.clone(), reductions, threads, leases);
     let reducer = Reducer::new(router.clone(), Arc::new(local_reducer.clone()), fan_in);
-    Handle { router, local, reducer, local_reducer, fencing: tokio::sync::Mutex::default() }
+    Handle {
+        router,
+        local,
+        reducer,
+        local_reducer,
+        fencing: tokio::sync::Mutex::default(),
+        feed_watches: FeedWatches::default(),
+    }
 }

@@ -1,6 +1,6 @@
 //! Looks up, creates and drops tables. Changes go through the log of the meta shard.
 
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
 use breccia_router::{Consistency, LocalShards};
@@ -9,19 +9,17 @@ use breccia_service::meta::{MetaError, MetaRefusal, MetaReply, MetaWrite};
 use breccia_types::kv::KvWrite;
 use breccia_types::limits::TABLES_MAX;
 use breccia_types::redis::Database;
-use breccia_types::table::check_name;
+use breccia_types::table::{PREVIOUS_SUFFIX, STAGED_SUFFIX, check_name};
 use breccia_types::{Column, Level, Partition, RequestError, Right, ShardId, Table, TableOptions};
 use futures::future::BoxFuture;
-use tokio::time::{timeout, timeout_at};
-use tokio_util::sync::CancellationToken;
+use tokio::time::timeout;
 
 use crate::cluster::meta::unexpected;
-use crate::node::{Node, NodeInner};
+use crate::cluster::upgrade::upgrade_unfinished;
+use crate::node::Node;
 use crate::requests::check::check;
 use crate::requests::context;
 
-/// How long a drop may be in progress before another node finishes it.
-const DROP_PATIENCE: Duration = Duration::from_secs(30);
 /// How long a stale read waits for the leader of the meta shard before it uses a replica.
 const META_LEADER_PATIENCE: Duration = Duration::from_millis(500);
 
@@ -37,6 +35,8 @@ impl Node {
             match self.inner.shared.view.table(name) {
                 Err(RequestError::UnknownTable { .. }) => self.table_now(name).await,
                 Err(error) => Err(error),
+                // No shard would reject a write to a staged copy that has been published since.
+                Ok(_) if name.ends_with(STAGED_SUFFIX) => self.table_now(name).await,
                 Ok(table) => {
                     self.fence_predecessors(name).await?;
                     Ok(table)
@@ -98,7 +98,7 @@ impl Node {
         if self.sees(name) { Ok(()) } else { self.check_right_on(Right::Read, name) }
     }
 
-    fn check_open(&self) -> Result<(), RequestError> {
+    pub(super) fn check_open(&self) -> Result<(), RequestError> {
         if self.inner.shared.health.is_closing() { Err(RequestError::ShuttingDown) } else { Ok(()) }
     }
 
@@ -326,8 +326,8 @@ impl Node {
         })
     }
 
-    /// Drops a table. When this returns, no request finds the table and its rows are deleted. Their
-    /// disk space is reclaimed in the background.
+    /// Drops a table and its previous copy. When this returns, no request finds the table and its
+    /// rows are deleted. Their disk space is reclaimed in the background.
     ///
     /// # Errors
     /// [`RequestError::UnknownTable`], [`RequestError::TableProtected`],
@@ -370,110 +370,36 @@ impl Node {
                 }
                 let write = MetaWrite::BeginDrop { name: name.clone() };
                 let table = node.change_table(&name, &write).await?;
-                node.remove_rows(&table).await
+                node.remove_rows(&table).await?;
+                node.drop_previous(&name).await
             }));
             dropping.await.map_err(RequestError::internal)?
         })
     }
 
-    /// Deletes the rows of tables that are being dropped. Failures are only logged and are retried
-    /// later, because clients no longer see these tables anyway.
-    pub(crate) async fn finish_drops(&self) {
-        for table in self.dropping() {
-            match self.remove_rows(&table).await {
-                Ok(()) => tracing::info!(table = %table.name, "removed a dropped table's rows"),
-                Err(error) => {
-                    tracing::warn!(
-                        table = %table.name, %error,
-                        "cannot remove a dropped table's rows; will retry"
-                    )
-                }
-            }
+    /// Drops the previous copy of a table, if it has one.
+    async fn drop_previous(&self, name: &str) -> Result<(), RequestError> {
+        let name = format!("{name}{PREVIOUS_SUFFIX}");
+        if !self.inner.shared.view.known_state()?.previous.contains_key(&name) {
+            return Ok(());
+        }
+        match self.change_table(&name, &MetaWrite::BeginDrop { name: name.clone() }).await {
+            Err(RequestError::UnknownTable { .. }) => Ok(()),
+            previous => self.remove_rows(previous?.as_ref()).await,
         }
     }
 
-    /// Ensures that no shard accepts or returns rows of a dropped table that had this name.
-    ///
-    /// A node that is behind still resolves the name to the dropped table. A table is therefore not
-    /// used until every shard rejects requests on its predecessors. Otherwise, such a node could
-    /// acknowledge writes that are then lost, or return wrong rows.
-    async fn fence_predecessors(&self, name: &str) -> Result<(), RequestError> {
-        let deadline = context::deadline();
-        while let Some(old) = self.inner.shared.view.dropping(name) {
-            // One request finishes the drop, and the others wait for it.
-            let Ok(_fencing) = timeout_at(deadline, self.inner.requests.fencing.lock()).await
-            else {
-                return Err(RequestError::DeadlineExceeded);
-            };
-            if self.inner.shared.view.dropping(name).is_none_or(|left| left.id != old.id) {
-                continue;
-            }
-            self.remove_rows(&old).await.map_err(|error| match error {
-                RequestError::ShardUnavailable { shard, reason } => {
-                    let reason = format!(
-                        "the shard must first record that the previous table named {name:?} was \
-                         dropped; retry when it is available again: {reason}"
-                    );
-                    RequestError::ShardUnavailable { shard, reason }
-                }
-                error => error,
-            })?;
-        }
-        Ok(())
-    }
-
-    /// The tables that are being dropped.
-    fn dropping(&self) -> Vec<Table> {
-        self.inner.shared.view.state().map(|state| state.dropping.clone()).unwrap_or_default()
-    }
-
-    /// Finishes abandoned drops until the node stops. Drops that were unfinished at startup are
-    /// finished at once. While this node leads the meta shard, it also finishes drops that have
-    /// been in progress for too long.
-    pub(crate) async fn keep_finishing_drops(node: Weak<NodeInner>, stop: CancellationToken) {
-        let mut seen = Vec::new();
-        let mut is_start = true;
-        loop {
-            let Some(inner) = node.upgrade() else { return };
-            let node = Node::of(inner);
-            let dropping: Vec<_> = node.dropping().iter().map(|table| table.id).collect();
-            let is_late = dropping.iter().any(|table| seen.contains(table));
-            let is_left = is_start && !dropping.is_empty();
-            if (is_left || is_late && node.leads(ShardId::META))
-                && stop.run_until_cancelled(node.finish_drops()).await.is_none()
-            {
-                return;
-            }
-            (seen, is_start) = (dropping, false);
-            drop(node);
-            if stop.run_until_cancelled(tokio::time::sleep(DROP_PATIENCE)).await.is_none() {
-                return;
-            }
-        }
-    }
-
-    pub(crate) async fn remove_rows(&self, table: &Table) -> Result<(), RequestError> {
-        let drop = KvWrite::DropTable { table: table.to_ref() };
-        self.write_everywhere(table, &drop, None).await?;
-        let range = breccia_store::key::bounds_of_prefix(table.id, table.to_ref().kind, &[]);
-        let shards = self.shards();
-        // Deliberately detached: the space may be reclaimed after the reply.
-        tokio::task::spawn_blocking(move || {
-            for shard in shards {
-                shard.data.engine().compact(&range);
-            }
-        });
-        self.inner.cluster.meta.change(&MetaWrite::FinishDrop { table: table.id }).await.map(|_| ())
-    }
-
-    async fn change_table(
+    pub(super) async fn change_table(
         &self,
         name: &str,
         write: &MetaWrite,
     ) -> Result<Arc<Table>, RequestError> {
         self.check_not_recovering()?;
-        if self.cluster_level() < write.column_level() {
+        if self.cluster_level() < write.column_level().max(write.kind_level()) {
             self.refresh().await?;
+        }
+        if self.cluster_level() < write.kind_level() {
+            return Err(upgrade_unfinished());
         }
         if self.cluster_level() < write.column_level() {
             let reason = "date and decimal columns are not available until you run `breccia \
@@ -491,6 +417,7 @@ impl Node {
                 MetaRefusal::TableExists => RequestError::TableExists { name: name() },
                 MetaRefusal::TableProtected => RequestError::TableProtected { name: name() },
                 MetaRefusal::TooManyTables => RequestError::TooManyTables { max: TABLES_MAX },
+                MetaRefusal::Superseded => RequestError::Busy { shard: ShardId::META },
                 other => unexpected(&other),
             }),
             other => Err(unexpected(&other)),
@@ -521,56 +448,4 @@ fn check_confirmed(
         _ => return Ok(()),
     };
     Err(RequestError::InvalidArgument { argument, reason })
-}
-
-#[cfg(test)]
-mod tests {
-    use bytes::Bytes;
-
-    use super::*;
-    use crate::config::NodeConfig;
-
-    /// A review found that a table could be made while the old one of its name still took
-    /// writes, from nodes which did not know yet, and lost them later.
-    #[tokio::test]
-    async fn a_table_that_is_made_after_an_unfinished_drop_leaves_none_that_takes_writes() {
-        let node = Node::open(NodeConfig::in_memory()).await.expect("opens");
-        let key = || Bytes::from_static(b"k");
-        let mut old = node.create_table("t", TableOptions::default()).await.expect("creates");
-        for _ in 0..3 {
-            node.write(&old, old.put(key(), key()), None).await.expect("writes");
-            let begin = MetaWrite::BeginDrop { name: "t".to_owned() };
-            node.inner.cluster.meta.change(&begin).await.expect("begins");
-            // Whoever began the drop died here.
-            let new = node.create_table("t", TableOptions::default()).await.expect("creates");
-            assert_ne!(new.id, old.id);
-            let late = node.write(&old, old.put(key(), key()), None).await;
-            let dropped = RequestError::TableDropped { id: old.id };
-            assert_eq!(late, Err(dropped.clone()));
-            assert_eq!(node.get(&old, b"k").await, Err(dropped));
-            assert_eq!(node.get(&new, b"k").await, Ok(None));
-            old = new;
-        }
-    }
-
-    /// As above, when the drop begins after whoever makes the table has looked for one.
-    #[tokio::test]
-    async fn a_table_is_used_only_once_the_one_that_had_its_name_is_refused_everywhere() {
-        let node = Node::open(NodeConfig::in_memory()).await.expect("opens");
-        let key = || Bytes::from_static(b"k");
-        let old = node.create_table("t", TableOptions::default()).await.expect("creates");
-        node.write(&old, old.put(key(), key()), None).await.expect("writes");
-        for write in [
-            MetaWrite::BeginDrop { name: "t".to_owned() },
-            MetaWrite::CreateTable { name: "t".to_owned(), options: TableOptions::default() },
-        ] {
-            node.inner.cluster.meta.change(&write).await.expect("changes");
-        }
-        assert_eq!(node.count(&old).await, Ok(1), "nobody has told the shards yet");
-        let lookups = futures::future::join_all((0..50).map(|_| node.table("t"))).await;
-        assert!(lookups.iter().all(Result::is_ok), "{lookups:?}");
-        let dropped = RequestError::TableDropped { id: old.id };
-        assert_eq!(node.count(&old).await, Err(dropped));
-        assert_eq!(node.dropping(), []);
-    }
 }

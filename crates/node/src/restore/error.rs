@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use breccia_service::meta::MetaError;
 use breccia_store::StoreError;
-use breccia_types::{ClusterId, Level, ShardId};
+use breccia_types::{ClusterId, Level, ShardId, Timestamp, instant};
 use thiserror::Error;
 
 use crate::access::keys::KeysError;
@@ -66,6 +66,24 @@ pub enum RestoreError {
         backup: u64,
         /// The table's name.
         name: String,
+    },
+    /// The backups do not have the changes that lead up to the requested moment.
+    #[error("cannot restore to {}: {reason}", instant::show(*moment))]
+    NotCovered {
+        /// The requested moment.
+        moment: Timestamp,
+        /// The cause, and the nearest backups.
+        reason: String,
+    },
+    /// No backup has been made since the requested moment.
+    #[error(
+        "no backup has the changes up to {} yet; run `breccia backup now` after that moment, and \
+         try again",
+        instant::show(*moment)
+    )]
+    NoLaterBackup {
+        /// The requested moment.
+        moment: Timestamp,
     },
     /// Versions were requested from a table that is not versioned.
     #[error("table {name} is not versioned; read its rows instead")]

@@ -2,7 +2,7 @@
 //!
 //! - [`restore`] turns a backup into the data directory of a new single-node cluster.
 //! - [`verify`] reads every row of a backup, or of one of its shards.
-//! - [`BackupTable`] returns the rows of one table.
+//! - [`BackupTable`] returns the rows of one table, at the time of a backup or between two.
 //!
 //! All three take a [`BackupSource`], and fetch one shard at a time. With a [`ClusterRestore`], the
 //! nodes of a new cluster each fetch their own shards.
@@ -17,6 +17,7 @@ mod restoring;
 mod cluster;
 mod fetching;
 
+mod moment;
 mod table;
 mod verifying;
 

@@ -58,14 +58,8 @@ impl BackupSource {
 
     /// Opens the backup, and checks its format, its key and its feature level.
     pub(super) async fn open(self) -> Result<Fetcher, RestoreError> {
-        let Self { repository, number, cluster } = self;
-        let cluster = match cluster {
-            Some(cluster) => cluster,
-            None => repository.only_cluster().await.map_err(|cause| RestoreError::Backup {
-                message: cause.to_string(),
-                cause: Box::new(cause),
-            })?,
-        };
+        let cluster = self.cluster().await?;
+        let Self { repository, number, .. } = self;
         let backup = match repository.open(cluster, number).await {
             Ok(backup) => backup,
             Err(cause) => return Err(explained(&repository, cluster, cause).await),
@@ -85,6 +79,22 @@ impl BackupSource {
         };
         Ok(Fetcher { repository, backup, progress: Progress::default(), report, on_progress: None })
     }
+
+    /// Lists the cluster's complete backups that can be opened.
+    pub(super) async fn list(&self) -> Result<Vec<Summary>, RestoreError> {
+        Ok(self.repository.list(self.cluster().await?).await.map_err(unexplained)?.backups)
+    }
+
+    async fn cluster(&self) -> Result<ClusterId, RestoreError> {
+        match self.cluster {
+            Some(cluster) => Ok(cluster),
+            None => self.repository.only_cluster().await.map_err(unexplained),
+        }
+    }
+}
+
+fn unexplained(cause: breccia_backup::Error) -> RestoreError {
+    RestoreError::Backup { message: cause.to_string(), cause: Box::new(cause) }
 }
 
 /// An open backup, and the progress of fetching it.

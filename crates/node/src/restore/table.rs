@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use breccia_backup::Summary;
 use breccia_redis::batch;
@@ -12,12 +13,13 @@ use breccia_store::Engine;
 use breccia_types::kv::{Page, Row, RowVersion, Scan};
 use breccia_types::read::{KvRead, KvReadReply, ReadOperation};
 use breccia_types::redis::Database;
-use breccia_types::{ShardId, Table, TableKind};
+use breccia_types::{ShardId, Table, TableKind, Timestamp};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 
 use super::blocking::Blocking;
 use super::error::RestoreError;
+use super::moment::{Interval, Replay};
 use super::scratch::Scratch;
 use super::source::{BackupSource, Fetcher, OnProgress};
 use crate::requests::member_page::MemberPage;
@@ -34,6 +36,8 @@ pub struct BackupTable {
     scratch: Blocking<Scratch>,
     table: Arc<Table>,
     service: Option<String>,
+    feed_retention: Option<Duration>,
+    replay: Option<Box<Replay>>,
 }
 
 /// Tables, each with the service that owns it, if any.
@@ -73,26 +77,81 @@ impl BackupTable {
         name: &str,
         scratch_dir: impl Into<PathBuf>,
     ) -> BoxFuture<'static, Result<Self, RestoreError>> {
+        Box::pin(Self::open_in(source, None, name.to_owned(), scratch_dir.into()))
+    }
+
+    /// Opens a table as it was at a moment, which may lie between two backups if the table had a
+    /// change feed. If the source has a number, that backup is used as the earlier one. The disk of
+    /// `scratch_dir` needs room for two shards.
+    ///
+    /// # Errors
+    /// [`RestoreError::NoLaterBackup`], [`RestoreError::NotCovered`], or as [`BackupTable::open`].
+    /// Reading a page can also fail with [`RestoreError::NotCovered`].
+    pub fn open_at(
+        source: BackupSource,
+        name: &str,
+        moment: Timestamp,
+        scratch_dir: impl Into<PathBuf>,
+    ) -> BoxFuture<'static, Result<Self, RestoreError>> {
         let (name, scratch_dir) = (name.to_owned(), scratch_dir.into());
         Box::pin(async move {
-            let mut fetcher = source.open().await?;
-            let (backup, shards) = (fetcher.summary().number, fetcher.data_shards());
-            let scratch = Blocking::with_room_for(scratch_dir, &fetcher, &shards, Some(0)).await?;
-            let found = scratch.load_state(&mut fetcher).await.and_then(|mut state| {
-                // Every Redis database exists, even before its table is first used.
-                let database = || Database::named(&name).map(|database| database.table().into());
-                let table = state.tables.remove(&name).or_else(database);
-                let table = table.ok_or(RestoreError::UnknownTable { backup, name })?;
-                Ok((state.owners.remove(&table.id), table))
-            });
-            match found {
-                Ok((service, table)) => Ok(Self { fetcher, scratch, table, service }),
-                Err(error) => {
-                    scratch.close().await;
-                    Err(error)
-                }
-            }
+            let interval = Interval::find(&source, moment).await?;
+            let source = BackupSource { number: Some(interval.earlier.number), ..source };
+            // The moment of a backup needs no changes.
+            let interval = Some(interval).filter(|it| it.earlier.taken_at != moment);
+            Self::open_in(source, interval, name, scratch_dir).await
         })
+    }
+
+    async fn open_in(
+        source: BackupSource,
+        interval: Option<Interval>,
+        name: String,
+        scratch_dir: PathBuf,
+    ) -> Result<Self, RestoreError> {
+        let mut fetcher = source.clone().open().await?;
+        let (backup, shards) = (fetcher.summary().number, fetcher.data_shards());
+        let scratch =
+            Blocking::with_room_for(scratch_dir.clone(), &fetcher, &shards, Some(0)).await?;
+        let finding = async {
+            let state = scratch.load_state(&mut fetcher).await?;
+            // Every Redis database exists, even before its table is first used.
+            let database = || Database::named(&name).map(|database| database.table().into());
+            let table = state.tables.get(&name).cloned().or_else(database);
+            let table = table.ok_or_else(|| match &interval {
+                Some(interval) => interval.not_covered(&format!(
+                    "the last backup before that moment has no table named {name}"
+                )),
+                None => RestoreError::UnknownTable { backup, name: name.clone() },
+            })?;
+            let mut replay = None;
+            if let Some(interval) = interval {
+                let opening =
+                    Replay::open((source, interval), &state, Arc::clone(&table), scratch_dir);
+                replay = Some(Box::new(opening.await?));
+            }
+            Ok((
+                state.owners.get(&table.id).cloned(),
+                state.rules.retention(table.id),
+                table,
+                replay,
+            ))
+        };
+        match finding.await {
+            Ok((service, feed_retention, table, replay)) => {
+                Ok(Self { fetcher, scratch, table, service, feed_retention, replay })
+            }
+            Err(error) => {
+                scratch.close().await;
+                Err(error)
+            }
+        }
+    }
+
+    /// Returns the retention of the table's change feed at the time of the backup, if it had one.
+    #[must_use]
+    pub const fn feed_retention(&self) -> Option<Duration> {
+        self.feed_retention
     }
 
     /// Returns the table's description at the time of the backup.
@@ -162,11 +221,14 @@ impl BackupTable {
         operation: fn(Scan) -> ReadOperation,
         page_of: fn(KvReadReply) -> Option<Page<R>>,
     ) -> BackupPages<R> {
-        let Self { mut fetcher, scratch, table, .. } = self;
+        let Self { mut fetcher, scratch, table, replay, .. } = self;
         // The meta shard was read when the table was opened.
         fetcher.finish_shard();
         BackupPages {
-            shards: fetcher.data_shards().into(),
+            shards: replay.as_ref().map_or_else(|| fetcher.data_shards(), |it| it.shards()).into(),
+            at: replay.as_ref().map_or(fetcher.summary().taken_at, |it| it.interval.moment),
+            replay,
+            ends_fetched_shard: true,
             loaded: None,
             scan: Scan { prefix, limit: PAGE_ROWS, ..Scan::default() },
             scratch: Some(scratch),
@@ -187,6 +249,11 @@ pub struct BackupPages<R> {
     /// `None` after the last page.
     scratch: Option<Blocking<Scratch>>,
     table: Arc<Table>,
+    /// The time as of which rows have expired.
+    at: Timestamp,
+    replay: Option<Box<Replay>>,
+    /// Whether the loaded shard has the last slots of the shard that was fetched for it.
+    ends_fetched_shard: bool,
     /// The shards that have not been read completely.
     shards: VecDeque<ShardId>,
     /// The shard in the scratch database, from which the last page was read.
@@ -208,12 +275,18 @@ impl<R: Send + 'static> BackupPages<R> {
             while let (Some(&shard), Some(scratch)) = (self.shards.front(), &self.scratch) {
                 if self.loaded != Some(shard) {
                     self.loaded = None;
-                    scratch.load(&mut self.fetcher, shard).await?;
+                    match &mut self.replay {
+                        Some(replay) => {
+                            let loading = replay.load(scratch, &mut self.fetcher, shard);
+                            self.ends_fetched_shard = loading.await?;
+                        }
+                        None => scratch.load(&mut self.fetcher, shard).await?,
+                    }
                     self.loaded = Some(shard);
                 }
                 let operation = (self.operation)(self.scan.clone());
                 let read = KvRead { table: self.table.view(), operation };
-                let (of, at) = (self.fetcher.shard(shard), self.fetcher.summary().taken_at);
+                let (of, at) = (self.fetcher.shard(shard), self.at);
                 let reading = scratch.run(move |scratch| {
                     let data = scratch.engine.open_shard(shard)?;
                     kv::read(data.as_ref(), at, &read).map_err(|error| of.store_error(error))
@@ -223,7 +296,9 @@ impl<R: Send + 'static> BackupPages<R> {
                 self.scan.cursor = page.cursor;
                 if self.scan.cursor.is_none() {
                     self.shards.pop_front();
-                    self.fetcher.finish_shard();
+                    if self.ends_fetched_shard {
+                        self.fetcher.finish_shard();
+                    }
                 }
                 if !page.rows.is_empty() {
                     return Ok(Some(page.rows));
@@ -231,6 +306,9 @@ impl<R: Send + 'static> BackupPages<R> {
             }
             if let Some(scratch) = self.scratch.take() {
                 scratch.close().await;
+            }
+            if let Some(replay) = self.replay.take() {
+                replay.close().await;
             }
             Ok(None)
         })
@@ -256,7 +334,7 @@ impl BackupPages<Row> {
                 return Ok(None);
             };
             let command = export_command(database, key, cursor, PART_MEMBERS_MAX);
-            let (of, at) = (self.fetcher.shard(shard), self.fetcher.summary().taken_at);
+            let (of, at) = (self.fetcher.shard(shard), self.at);
             let reading = scratch.run(move |scratch| {
                 let data = scratch.engine.open_shard(shard)?;
                 batch::read(data.as_ref(), at, &command).map_err(|error| of.store_error(error))

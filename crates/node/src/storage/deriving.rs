@@ -3,8 +3,6 @@
 //! A child's replica is either derived or opened empty, once, before it exchanges any message. An
 //! empty one is filled by a snapshot, like any new replica.
 
-use std::sync::Arc;
-
 use breccia_replication::raft::founding_position;
 use breccia_ring::{ReplicaPlace, Role, Split};
 use breccia_service::applied::read_position;
@@ -90,5 +88,5 @@ pub(super) fn split_founding(
 
 /// The partition rules of all tables that may have rows.
 pub(crate) fn slot_rules(state: &ClusterState) -> SlotRules {
-    SlotRules::of(state.tables.values().map(Arc::as_ref).chain(&state.dropping))
+    SlotRules::of(state.kept_tables().chain(&state.dropping))
 }

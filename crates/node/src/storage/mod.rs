@@ -4,6 +4,7 @@ pub(crate) mod databases;
 pub(crate) mod deriving;
 pub(crate) mod directory;
 pub(crate) mod disk_health;
+mod feed_progress;
 pub(crate) mod local;
 mod log_floor;
 mod log_scrub;

@@ -18,6 +18,7 @@ use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
 
+use super::feed_progress::FeedProgress;
 use crate::cluster::view::ClusterView;
 use crate::health::{NodeHealth, RESTART, ShardHealth};
 
@@ -30,6 +31,7 @@ pub(crate) struct ShardData {
     pub(crate) health: ShardHealth,
     /// The marks on the rows of all shards of this node, which therefore survive a split.
     pub(crate) marks: Arc<RowMarks>,
+    pub(crate) feeds: FeedProgress,
     engine: Arc<ArcSwap<Arc<dyn ShardEngine>>>,
     /// The tables that the shard knows to be dropped. A table is added before its rows are deleted.
     dropped: ArcSwap<DroppedTables>,
@@ -64,6 +66,7 @@ impl ShardData {
             id,
             health: ShardHealth::new(Arc::clone(&engine)),
             marks,
+            feeds: FeedProgress::default(),
             engine,
             dropped: ArcSwap::default(),
             commits: ArcSwap::default(),
@@ -240,6 +243,7 @@ impl MachineSource for LocalMachines {
         let opened = ShardMachine::open(data.engine(), self.services.clone());
         let machine = opened.map_err(|error| on_read_error(&data, &error))?;
         data.publish(&machine);
+        data.feeds.reset(machine.applied().stamp);
         let (engine, health) = (Arc::clone(&self.engine), Arc::clone(&self.health));
         let replica = LocalMachine {
             store: Arc::new(LocalStore { data, engine, health }),
@@ -324,8 +328,14 @@ impl ReplicaMachine for LocalMachine {
         let written = data.marks.around_write(batch, || engine.write(&write, Durability::Volatile));
         written.map_err(|error| self.store.on_write_error(&error))?;
         data.fuel_at_risk.fetch_add(prepared.fuel_used(), Ordering::Relaxed);
+        let changed = prepared.take_changed();
         let outcomes = self.machine.commit(prepared);
         data.publish(&self.machine);
+        match self.machine.is_sealed() {
+            // Readers that wait here must move on to the children.
+            true => data.feeds.reset(self.machine.applied().stamp),
+            false => data.feeds.on_applied(changed, self.machine.applied().stamp),
+        }
         let commands: usize = outcomes.iter().map(Vec::len).sum();
         let commands = u64::try_from(commands).unwrap_or(u64::MAX);
         if data.id != ShardId::META {
@@ -351,6 +361,7 @@ impl ReplicaMachine for LocalMachine {
         // use the new generation.
         data.marks.around_replacement(|| data.engine.store(Arc::new(imported)));
         self.machine = machine?;
+        data.feeds.reset(self.machine.applied().stamp);
         self.publish();
         Ok(())
     }

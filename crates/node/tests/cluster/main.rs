@@ -8,6 +8,7 @@
 )]
 
 mod backups;
+mod changes;
 mod checking;
 mod clocks;
 mod corruption;
@@ -23,6 +24,7 @@ mod preferences;
 mod recovery;
 mod reducing;
 mod repair;
+mod replacing;
 mod restoring;
 mod routing;
 mod serving;

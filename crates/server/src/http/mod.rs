@@ -19,6 +19,7 @@ mod starting;
 
 mod admin;
 mod backups;
+mod changes;
 mod command;
 mod consistency;
 mod importer;

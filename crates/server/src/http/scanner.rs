@@ -11,7 +11,9 @@ use std::time::Duration;
 use breccia_node::Node;
 use breccia_resources::memory::{Account, MemoryPool, RESULT_COPIES, Reservation, charge_reads_to};
 use breccia_service::RowFormats;
+use breccia_types::changes::Part;
 use breccia_types::kv::{Cursor, Page, Row, Scan, ScanPart, Scanned, page_rows};
+use breccia_types::limits::SWITCHES_MAX;
 use breccia_types::{RequestError, Table};
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -31,12 +33,13 @@ const PAGE_KEPT_MIN: Duration = Duration::from_millis(50);
 /// How long a page is kept otherwise.
 const PAGE_KEPT_MAX: Duration = Duration::from_secs(2);
 
-/// Reads a page: [`Node::scan_part`] or [`Node::scan_versions_part`].
+/// Reads a page: [`Node::scan_slots`] or [`Node::scan_versions_slots`].
 type Pager<R> = for<'a> fn(
     &'a Node,
     &'a Table,
     Scan,
     Option<ScanPart>,
+    Part,
 ) -> BoxFuture<'a, Result<(ScanPart, Page<R>), RequestError>>;
 
 /// Reads one page at a time, and holds no more than one.
@@ -49,6 +52,8 @@ pub(crate) struct Scanner<R = Row> {
     next: Option<Scan>,
     /// The part that the last rows came from; `None` at the start of an unordered scan.
     part: Option<ScanPart>,
+    /// The share of the slots whose rows are returned.
+    share: Part,
     has_begun: bool,
     bounds: ScanBounds,
     page: Option<CurrentPage<R>>,
@@ -100,6 +105,7 @@ impl<R: Scanned + Send + 'static> Scanner<R> {
             table,
             next: Some(scan),
             part: Some(ScanPart::ALL),
+            share: Part::ALL,
             has_begun: false,
             bounds,
             page: None,
@@ -115,6 +121,11 @@ impl<R: Scanned + Send + 'static> Scanner<R> {
     /// Makes the scan unordered: it continues in this part or, with `None`, begins.
     pub(crate) fn in_part(self, part: Option<ScanPart>) -> Self {
         Self { part, ..self }
+    }
+
+    /// Restricts the scan to a share of the slots.
+    pub(crate) fn in_share(self, share: Part) -> Self {
+        Self { share, ..self }
     }
 
     /// The part to which the cursor of the last page refers.
@@ -182,9 +193,9 @@ impl<R: Scanned + Send + 'static> Scanner<R> {
         let scan = Scan { limit: self.page_rows.min(left.unwrap_or(usize::MAX)), ..scan.clone() };
         let (node, pager, table) = (self.node.clone(), self.pager, Arc::clone(&self.table));
         let (deadline, part, has_begun) = (self.bounds.deadline, self.part, self.has_begun);
-        let memory = Arc::new(self.bounds.account.reservation());
+        let (share, memory) = (self.share, Arc::new(self.bounds.account.reservation()));
         let reading = tokio::spawn(async move {
-            let reading = read_page(&node, pager, table, (scan, part), has_begun);
+            let reading = read_page(&node, pager, table, (scan, part, share), has_begun);
             let (table, (part, page)) =
                 deadline.limit(charge_reads_to(Arc::clone(&memory), reading)).await??;
             Ok::<_, RequestError>((table, part, CurrentPage::start(page, chunk_rows_max, memory)))
@@ -201,17 +212,18 @@ impl<R: Scanned + Send + 'static> Scanner<R> {
 async fn read_page<R>(
     node: &Node,
     pager: Pager<R>,
-    table: Arc<Table>,
-    (scan, part): (Scan, Option<ScanPart>),
+    mut table: Arc<Table>,
+    (scan, part, share): (Scan, Option<ScanPart>, Part),
     has_begun: bool,
 ) -> Result<(Arc<Table>, (ScanPart, Page<R>)), RequestError> {
-    match pager(node, &table, scan.clone(), part).await {
-        Err(RequestError::TableDropped { .. }) if !has_begun => {
-            let table = node.table_now(&table.name).await?;
-            let page = pager(node, &table, scan, part).await?;
-            Ok((table, page))
+    let mut retries = 0..if has_begun { 0 } else { SWITCHES_MAX };
+    loop {
+        match pager(node, &table, scan.clone(), part, share).await {
+            Err(RequestError::TableDropped { .. }) if retries.next().is_some() => {
+                table = node.table_now(&table.name).await?;
+            }
+            page => return Ok((table, page?)),
         }
-        page => Ok((table, page?)),
     }
 }
 

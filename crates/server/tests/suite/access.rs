@@ -44,14 +44,16 @@ const FOR_ALL_USERS: [&str; 11] = [
 ];
 /// What a user with any permission needs in order to find leaders.
 const FOR_ROUTING: [&str; 2] = ["GET /v1/nodes", "GET /v1/shards"];
-const METHODS_FOR_ALL_USERS: [&str; 8] = [
+const METHODS_FOR_ALL_USERS: [&str; 10] = [
     "/breccia.v1.Access/Authority",
     "/breccia.v1.Access/WhoAmI",
     "/breccia.v1.Admin/Nodes",
     "/breccia.v1.Admin/Shards",
+    "/breccia.v1.Changes/ListFeeds",
     "/breccia.v1.Functions/List",
     "/breccia.v1.Inventory/Indexes",
     "/breccia.v1.Multiplex/Calls",
+    "/breccia.v1.Replacement/ListPrevious",
     "/breccia.v1.Tables/List",
 ];
 const COMMANDS_FOR_STRANGERS: &str = "auth quit reset";
@@ -75,12 +77,15 @@ const UNFLAGGED_READS: &str = "\
     select ssubscribe subscribe watch";
 /// What the right to read adds to these.
 const FOR_READERS: &str = "\
-    GET /v1/tables/{table}, GET /v1/tables/{table}/count, GET /v1/tables/{table}/rows, \
+    GET /v1/tables/{table}, GET /v1/tables/{table}/changes, GET /v1/tables/{table}/count, \
+    GET /v1/tables/{table}/rows, \
     GET /v1/tables/{table}/rows/{key}, GET /v1/tables/{table}/rows/{key}/history, \
     GET /v1/tables/{table}/rows/{key}/members, POST /v1/sql, \
-    POST /v1/tables/{table}/call/{function}, POST /v1/tables/{table}/multi-get, POST /v1/tables/{table}/reduce";
-const METHODS_FOR_READERS: &str =
-    "Call Count Describe Get GetInferred History Members MultiGet Query Reduce Scan ScanVersions";
+    POST /v1/tables/{table}/call/{function}, POST /v1/tables/{table}/changes, \
+    POST /v1/tables/{table}/multi-get, POST /v1/tables/{table}/reduce";
+const METHODS_FOR_READERS: &str = "\
+    Call Count Describe Follow Get GetInferred History Members MultiGet Query \
+    Reduce Scan ScanVersions";
 
 /// A server whose users must sign in, and the headers of some.
 struct Secured {
@@ -222,6 +227,8 @@ async fn each_way_to_a_row_asks_for_a_right_on_its_key() {
             ("POST /rows/{key}/merge", json!({ "operand": "1" })),
             ("GET /rows/{key}/history", json!({})),
             ("GET /rows/{key}/members", json!({})),
+            ("GET /changes?prefix={key}", json!({})),
+            ("POST /changes", json!({ "prefix": key })),
             ("POST /multi-get", json!({ "keys": ["a/0", key] })),
             ("POST /batch", json!({ "commands": [{ "op": "put", "key": key, "value": "1" }] })),
             ("POST /reduce", json!({ "reduction": "count", "prefix": key })),
@@ -258,6 +265,7 @@ async fn each_way_to_a_row_asks_for_a_right_on_its_key() {
         ("GET /rows", json!({})),
         ("DELETE /rows?from=a/", json!({})),
         ("GET /count", json!({})),
+        ("GET /changes", json!({})),
         ("POST /reduce", json!({ "reduction": "count" })),
     ] {
         let (method, path) = path_of(route, "orders", "");
@@ -268,11 +276,17 @@ async fn each_way_to_a_row_asks_for_a_right_on_its_key() {
     let known = secured.routes().await;
     let to_rows = known.iter().filter_map(|route| {
         let (method, path) = route.split_once(" /v1/tables/{table}/")?;
-        let is_other = ["columns", "compact"].contains(&path) || path.starts_with("call/");
+        let is_other = ["columns", "compact", "feed", "stage", "publish", "rollback"]
+            .contains(&path)
+            || path.starts_with("call/");
         (!is_other).then(|| format!("{method} /{path}"))
     });
     assert_eq!(asked_for, to_rows.collect());
+}
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_query_needs_the_permission_to_read_its_keys() {
+    let secured = Secured::start().await;
     for (sql, expected) in [
         ("select count(*) from orders where _key like 'a/%'", ""),
         ("select count(*) from orders", "not-permitted"),

@@ -15,6 +15,7 @@ use bytes::Bytes;
 mod read;
 
 pub use read::{decode_read, decode_read_reply, encode_read, encode_read_reply};
+pub(crate) use read::{put_row, take_row};
 
 const VERSION: u8 = 1;
 /// The minimum size of a command within a batch, in bytes: operation, table and kind.

@@ -76,7 +76,12 @@ pub fn apply(
     dropped: &mut DroppedTables,
     command: &KvWrite,
 ) -> Result<KvReply, StoreError> {
-    if tables_of(command).any(|table| dropped.contains(table.id)) {
+    let is_rejected = |table: TableRef| match command {
+        // A retired table still has its rows.
+        KvWrite::DropTable { .. } => dropped.is_gone(table.id),
+        _ => dropped.contains(table.id),
+    };
+    if tables_of(command).any(is_rejected) {
         return Ok(KvReply::TableDropped);
     }
     match command {

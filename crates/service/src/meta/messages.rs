@@ -8,6 +8,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::backups::BackupChange;
+use super::rules::RulesChange;
 use super::{DisabledMethod, Settings, StoredSchema, base64_text};
 
 /// A change to the cluster's state. Commands and replies are encoded as a version byte and JSON,
@@ -195,6 +196,11 @@ pub enum MetaWrite {
         /// All libraries.
         libraries: breccia_types::redis::Libraries,
     },
+    /// Changes the feed of a table, or stages, publishes or rolls back a table.
+    Rules {
+        /// The change.
+        change: RulesChange,
+    },
 }
 
 impl MetaWrite {
@@ -202,13 +208,26 @@ impl MetaWrite {
     #[must_use]
     pub fn column_level(&self) -> Level {
         let columns = match self {
-            Self::CreateTable { options, .. } | Self::CreateServiceTable { options, .. } => {
-                options.columns.as_slice()
-            }
-            Self::DescribeColumns { columns, .. } => columns,
-            _ => &[],
+            Self::DescribeColumns { columns, .. } => columns.as_slice(),
+            _ => self.new_table().map_or(&[][..], |options| &options.columns),
         };
         columns.iter().map(|column| column.column_type.level()).max().unwrap_or_default()
+    }
+
+    /// Returns the feature level that the kind of the table which this change creates requires.
+    #[must_use]
+    pub fn kind_level(&self) -> Level {
+        self.new_table().map(|options| options.kind.level()).unwrap_or_default()
+    }
+
+    const fn new_table(&self) -> Option<&TableOptions> {
+        match self {
+            Self::CreateTable { options, .. } | Self::CreateServiceTable { options, .. } => {
+                Some(options)
+            }
+            Self::Rules { change: RulesChange::Stage { options, .. } } => options.as_ref(),
+            _ => None,
+        }
     }
 }
 
@@ -294,6 +313,6 @@ pub enum MetaRefusal {
     /// The CAs have changed in the meantime.
     OtherAuthorities,
     /// Another coordinator has begun or ended a backup or a drill in the meantime, or another node
-    /// has changed the schema or the Lua libraries.
+    /// has changed the schema or the Lua libraries, or is switching the table.
     Superseded,
 }

@@ -9,6 +9,7 @@ use breccia_ring::{Placement, Role};
 use breccia_store::{Reader, Transaction};
 use breccia_types::limits::{FUNCTIONS_MAX, TABLES_MAX};
 use breccia_types::redis::Database;
+use breccia_types::table::PREVIOUS_SUFFIX;
 use breccia_types::{
     Column, Function, FunctionKind, FunctionLimits, Level, LogIndex, Member, MemberStatus,
     ModuleDigest, NodeId, Partition, ServiceId, Table, TableId, TableOptions, Timestamp,
@@ -23,6 +24,7 @@ mod messages;
 mod preferences;
 mod records;
 pub mod restore;
+pub mod rules;
 mod schemas;
 mod state;
 mod users;
@@ -87,6 +89,8 @@ impl Service for MetaService {
 
     fn level(&self, command: &Bytes) -> Level {
         match decode(command) {
+            Ok(write) if write.kind_level() > Level::INITIAL => write.kind_level(),
+            Ok(MetaWrite::Rules { .. }) => Level::TABLE_RULES,
             Ok(write) if write.column_level() > Level::INITIAL => write.column_level(),
             Ok(MetaWrite::RecordSchema { .. }) => Level::DURABLE_CALLS,
             Ok(
@@ -180,7 +184,7 @@ fn decode<T: for<'de> Deserialize<'de>>(bytes: &[u8]) -> Result<T, MetaError> {
 
 /// Applies one change. A rejected change writes nothing.
 fn apply(transaction: &mut Transaction<'_>, write: MetaWrite) -> Result<MetaReply, MetaError> {
-    let transaction_timestamp = transaction.timestamp();
+    let (now, level) = (transaction.timestamp(), level_in(transaction)?);
     let mut records = Records::new(transaction);
     let refusal = match write {
         MetaWrite::Register { member } => register(&mut records, member)?,
@@ -218,8 +222,7 @@ fn apply(transaction: &mut Transaction<'_>, write: MetaWrite) -> Result<MetaRepl
         }
         MetaWrite::BeginDrop { name } => return begin_drop(&mut records, &name),
         MetaWrite::DeployFunction { name, kind, digest, limits, module } => {
-            let deployed_at = transaction_timestamp;
-            let new = NewFunction { name, kind, digest, limits, module, deployed_at };
+            let new = NewFunction { name, kind, digest, limits, module, deployed_at: now };
             return deploy(&mut records, new);
         }
         MetaWrite::RemoveFunction { name } => return remove_function(&mut records, &name),
@@ -229,10 +232,9 @@ fn apply(transaction: &mut Transaction<'_>, write: MetaWrite) -> Result<MetaRepl
         MetaWrite::SetAccess { mode } => users::set_access(&mut records, mode)?,
         MetaWrite::SetUser { name, changes } => users::set(&mut records, name, changes)?,
         MetaWrite::SetAuthorities { from, to } => users::set_ca(&mut records, from.as_ref(), &to)?,
-        MetaWrite::Ban { members } => ban(&mut records, &members)?,
-        MetaWrite::Backup { change } => {
-            return backups::change(&mut records, change, transaction_timestamp);
-        }
+        MetaWrite::Ban { members } => ban(&mut records, &members, (now, level)).map(|()| None)?,
+        MetaWrite::Rules { change } => return rules::change(&mut records, change, now),
+        MetaWrite::Backup { change } => return backups::change(&mut records, change, now),
         MetaWrite::RecordSchema { schema } => schemas::record(&mut records, &schema)?,
         MetaWrite::OpenDatabase { number } => return open_database(&mut records, number),
         MetaWrite::SetKeyspaceEvents { events } => {
@@ -246,7 +248,7 @@ fn apply(transaction: &mut Transaction<'_>, write: MetaWrite) -> Result<MetaRepl
         }
         MetaWrite::FinishDrop { table } => {
             records.delete_dropping(table);
-            None
+            rules::on_dropped(&mut records, table, now).map(|()| None)?
         }
     };
     Ok(refusal.map_or(MetaReply::Done, refused))
@@ -301,14 +303,18 @@ fn mark(
     Ok(None)
 }
 
-fn ban(records: &mut Records<'_, '_>, lost: &[Member]) -> Result<Option<MetaRefusal>, MetaError> {
+fn ban(
+    records: &mut Records<'_, '_>,
+    lost: &[Member],
+    (now, level): (Timestamp, Level),
+) -> Result<(), MetaError> {
     let mut is_new = false;
     for member in lost {
         is_new |= !records.is_banned(member.node)?;
         records.put_banned(member);
     }
     if !is_new {
-        return Ok(None);
+        return Ok(());
     }
     // Surviving shards may contain ids that only the lost replicas of the meta shard had recorded.
     let mut cluster = records.cluster()?;
@@ -318,7 +324,7 @@ fn ban(records: &mut Records<'_, '_>, lost: &[Member]) -> Result<Option<MetaRefu
         let next = records.placement(of)?.after_skipping_ids(u64::from(IDS_SKIPPED));
         records.put_placement(of, &next);
     }
-    Ok(None)
+    if level >= Level::TABLE_RULES { rules::on_recovery(records, now) } else { Ok(()) }
 }
 
 fn holds_replicas(placement: &Placement, node: NodeId) -> bool {
@@ -437,6 +443,11 @@ fn remove_function(records: &mut Records<'_, '_>, name: &str) -> Result<MetaRepl
 }
 
 fn begin_drop(records: &mut Records<'_, '_>, name: &str) -> Result<MetaReply, MetaError> {
+    if let Some(live) = name.strip_suffix(PREVIOUS_SUFFIX)
+        && let Some(table) = rules::drop_previous(records, live)?
+    {
+        return Ok(MetaReply::Table { table });
+    }
     let Some(table) = records.table(name)? else {
         return Ok(refused(MetaRefusal::UnknownTable));
     };

@@ -9,6 +9,8 @@
 //! md | table id, u32 BE  -> a table that was dropped, with rows left in some shards
 //! mo | table id, u32 BE  -> the service that owns the table
 //! mi | table id, u32 BE  -> the columns whose types an import chose
+//! mP | table name        -> the table that the last publish has replaced
+//! mr          -> the table rules: change feeds and retired tables
 //! mS | service name      -> the stored schema of a service
 //! mf | function name                        -> a function
 //! mw | function name | 0 | version, u64 BE  -> its module, as it was deployed
@@ -38,6 +40,7 @@ use serde::{Deserialize, Serialize};
 use super::backups::BackupRecord;
 use super::disabled::{self, DisabledMethod};
 use super::restore::RestoreRecord;
+use super::rules::{PreviousTable, RulesRecord};
 use super::state::{MetaError, Settings};
 use super::{MetaRefusal, NodePreferences, PlacementOf, StoredSchema, decode, encode};
 
@@ -50,6 +53,8 @@ pub(super) const TABLES: &[u8] = b"mt";
 pub(super) const DROPPING: &[u8] = b"md";
 pub(super) const OWNERS: &[u8] = b"mo";
 pub(super) const INFERRED: &[u8] = b"mi";
+pub(super) const PREVIOUS: &[u8] = b"mP";
+pub(super) const RULES: &[u8] = b"mr";
 pub(super) const SCHEMAS: &[u8] = b"mS";
 pub(super) const FUNCTIONS: &[u8] = b"mf";
 pub(super) const USERS: &[u8] = b"mu";
@@ -162,6 +167,10 @@ impl<'r, 't> Records<'r, 't> {
         self.put(&owner(table), &service);
     }
 
+    pub(super) fn has_owner(&self, table: TableId) -> Result<bool, MetaError> {
+        Ok(self.0.get_own(&owner(table))?.is_some())
+    }
+
     pub(super) fn delete_owner(&mut self, table: TableId) {
         self.0.delete_own(&owner(table));
     }
@@ -172,6 +181,38 @@ impl<'r, 't> Records<'r, 't> {
 
     pub(super) fn delete_inferred(&mut self, table: TableId) {
         self.0.delete_own(&inferred(table));
+    }
+
+    pub(super) fn copy_inferred(&mut self, from: TableId, to: TableId) -> Result<(), MetaError> {
+        if let Some(stored) = self.0.get_own(&inferred(from))? {
+            self.0.put_own(&inferred(to), stored.to_vec());
+        }
+        Ok(())
+    }
+
+    pub(super) fn rules(&self) -> Result<Option<RulesRecord>, MetaError> {
+        self.get(RULES)
+    }
+
+    pub(super) fn put_rules(&mut self, rules: &RulesRecord) {
+        self.put(RULES, rules);
+    }
+
+    pub(super) fn previous(&self, name: &str) -> Result<Option<PreviousTable>, MetaError> {
+        self.get(&previous(name))
+    }
+
+    pub(super) fn all_previous(&self) -> Result<Vec<PreviousTable>, MetaError> {
+        let stored = self.0.own_first(PREVIOUS, usize::MAX)?;
+        stored.iter().map(|(_, stored)| decode(stored)).collect()
+    }
+
+    pub(super) fn put_previous(&mut self, name: &str, of: &PreviousTable) {
+        self.put(&previous(name), of);
+    }
+
+    pub(super) fn delete_previous(&mut self, name: &str) {
+        self.0.delete_own(&previous(name));
     }
 
     pub(super) fn schema(&self, service: &str) -> Result<Option<StoredSchema>, MetaError> {
@@ -300,6 +341,10 @@ fn banned(node: NodeId) -> Vec<u8> {
 
 pub(super) fn table(name: &str) -> Vec<u8> {
     [TABLES, name.as_bytes()].concat()
+}
+
+fn previous(name: &str) -> Vec<u8> {
+    [PREVIOUS, name.as_bytes()].concat()
 }
 
 pub(super) fn dropping(table: TableId) -> Vec<u8> {

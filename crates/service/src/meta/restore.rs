@@ -14,9 +14,11 @@ use super::records::{self, ClusterRecord};
 use super::{Founding, MetaError, decode, encode};
 
 /// The name prefixes of the records that are copied unchanged.
-const KEPT: [&[u8]; 12] = [
+const KEPT: [&[u8]; 14] = [
     records::TABLES,
     records::DROPPING,
+    records::PREVIOUS,
+    records::RULES,
     records::OWNERS,
     records::INFERRED,
     records::SCHEMAS,

@@ -22,6 +22,7 @@ use thiserror::Error;
 use super::backups::BackupRecord;
 use super::records::{self, ClusterRecord};
 use super::restore::RestoreRecord;
+use super::rules::{PreviousTable, RulesRecord};
 use super::{DisabledMethod, NodePreferences, PlacementOf, StoredSchema, decode, encode};
 use crate::machine::read_applied;
 use crate::service::WriteError;
@@ -54,6 +55,10 @@ pub struct ClusterState {
     pub schemas: BTreeMap<String, Arc<StoredSchema>>,
     /// Tables that were dropped but whose rows may still be in some shards.
     pub dropping: Vec<Table>,
+    /// The tables that were replaced and can be brought back, by their names with `:previous`.
+    pub previous: BTreeMap<String, PreviousTable>,
+    /// The change feeds and the retired tables.
+    pub rules: RulesRecord,
     /// The functions, by name.
     pub functions: BTreeMap<String, Arc<Function>>,
     /// Whether users must sign in.
@@ -239,7 +244,11 @@ impl ClusterState {
         let preferences = load_all::<NodePreferences>(shard, records::PREFERENCES)?;
         let disabled = shard.get(&key::own(records::DISABLED))?;
         let libraries = shard.get(&key::own(records::LIBRARIES))?;
+        let rules = shard.get(&key::own(records::RULES))?;
+        let previous = load_all::<PreviousTable>(shard, records::PREVIOUS)?;
         Ok(Some(Self {
+            rules: rules.map(|stored| decode(&stored)).transpose()?.unwrap_or_default(),
+            previous: previous.into_iter().map(|it| (it.table.name.clone(), it)).collect(),
             libraries: Arc::new(libraries.map(|it| decode(&it)).transpose()?.unwrap_or_default()),
             disabled: disabled.map(|stored| decode(&stored)).transpose()?.unwrap_or_default(),
             preferences: preferences.into_iter().map(|it| (it.node, it)).collect(),
@@ -266,6 +275,12 @@ impl ClusterState {
             meta_placement: load_placement(shard, PlacementOf::Meta)?,
             backups: backups.map(|stored| decode(&stored)).transpose()?.unwrap_or_default(),
         }))
+    }
+
+    /// The tables whose rows must be kept: the live and staged ones, and the previous copies.
+    pub fn kept_tables(&self) -> impl Iterator<Item = &Table> {
+        let previous = self.previous.values().map(|previous| &previous.table);
+        self.tables.values().map(Arc::as_ref).chain(previous)
     }
 
     /// The weight that a node has reported, if it has.

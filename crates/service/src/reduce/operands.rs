@@ -218,7 +218,8 @@ impl Scalars {
             | Monoid::Min(ScalarType::Bytes)
             | Monoid::Max(ScalarType::Bytes)
             | Monoid::Last
-            | Monoid::Distinct(_) => Self::Texts,
+            | Monoid::Distinct(_)
+            | Monoid::CountMin(_) => Self::Texts,
         }
     }
 }

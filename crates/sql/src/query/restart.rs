@@ -1,8 +1,10 @@
-//! Starts a query again if it loses a snapshot before it has returned any rows.
+//! Starts a query again if it loses a snapshot or a table before it has returned any rows.
 
 use std::sync::Arc;
 
 use breccia_node::{RequestContext, Snapshots};
+use breccia_types::RequestError;
+use breccia_types::limits::SWITCHES_MAX;
 use datafusion::arrow::array::RecordBatch;
 use futures::stream::{self, StreamExt, TryStreamExt};
 use tokio::time::Instant;
@@ -24,7 +26,7 @@ struct Restartable {
 impl Sql {
     pub(super) async fn start_restartable(self, request: Request) -> Result<Answer, SqlError> {
         let (context, began) = (RequestContext::current(), Instant::now());
-        let mut answer = self.clone().start(request.clone()).await?;
+        let mut answer = self.start_on_live_tables(request.clone()).await?;
         let (schema, report) = (Arc::clone(&answer.schema), answer.report.clone());
         let query = Restartable { sql: self, request, context, began };
         let batches = stream::once(async move {
@@ -34,14 +36,32 @@ impl Sql {
         });
         Ok(Answer { schema, batches: batches.try_flatten().boxed(), report })
     }
+
+    /// Starts a query, and plans it again if one of its tables is replaced meanwhile.
+    async fn start_on_live_tables(&self, mut request: Request) -> Result<Answer, SqlError> {
+        for _ in 0..SWITCHES_MAX {
+            match self.clone().start(request.clone()).await {
+                Err(SqlError::Request(RequestError::TableDropped { .. })) => {}
+                started => return started,
+            }
+            request.account = self.memory.account(Role::Query, request.asked.within);
+        }
+        self.clone().start(request).await
+    }
 }
 
 impl Restartable {
     /// Returns the first batch. After a restart, `answer` continues with the new attempt.
     async fn first_rows(self, answer: &mut Answer) -> Result<Option<RecordBatch>, SqlError> {
-        for _ in 0..RESTARTS_MAX {
+        let mut losses = 0..RESTARTS_MAX;
+        for _ in 0..SWITCHES_MAX {
             let lost = match answer.batches.try_next().await {
-                Err(SqlError::Request(error)) if Snapshots::is_lost(&error) => error,
+                Err(SqlError::Request(error @ RequestError::TableDropped { .. })) => error,
+                Err(SqlError::Request(error))
+                    if Snapshots::is_lost(&error) && losses.next().is_some() =>
+                {
+                    error
+                }
                 first => return first,
             };
             tracing::debug!(error = %lost, "restarting a query");
@@ -65,7 +85,9 @@ impl Restartable {
         }
         request.account = self.sql.memory.account(Role::Query, request.asked.within);
         // In a task, because this future is polled at the pace of a client.
-        let starting = tokio::spawn(self.context.scope(self.sql.clone().start(request)));
+        let sql = self.sql.clone();
+        let starting = async move { sql.start_on_live_tables(request).await };
+        let starting = tokio::spawn(self.context.scope(starting));
         AbortOnDropHandle::new(starting).await.map_err(|error| SqlError::failed(&error))?.map(Some)
     }
 }

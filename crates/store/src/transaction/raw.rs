@@ -1,13 +1,17 @@
-//! Access to a transaction by raw keys and stored values, and savepoints. Redis collections are
-//! built on these methods, which are not part of the supported API.
+//! Access to a transaction by raw keys and stored values, savepoints, and the capture of writes.
+//! Redis collections and change feeds are built on these methods, which are not part of the
+//! supported API.
 
+use std::collections::BTreeSet;
 use std::ops::ControlFlow;
+use std::sync::Arc;
 
+use breccia_types::TableId;
 use breccia_types::kv::Direction;
 use bytes::Bytes;
 
 use super::{Transaction, merged};
-use crate::batch::{BatchMark, Pending};
+use crate::batch::{BatchMark, Captured, Pending};
 use crate::engine::Bounds;
 use crate::error::StoreError;
 use crate::marks::RowMarks;
@@ -120,6 +124,16 @@ impl Transaction<'_> {
                 (_, false, _) => {}
             }
         }
+    }
+
+    /// Lists the later writes to these tables for [`Transaction::take_captured`], or stops to.
+    pub fn capture(&mut self, tables: Option<Arc<BTreeSet<TableId>>>) {
+        self.batch.capture(tables);
+    }
+
+    /// Returns the captured writes since the last call that were not undone, if there are any.
+    pub fn take_captured(&mut self) -> Option<Captured> {
+        self.batch.take_captured()
     }
 
     /// Returns the current state. Writes can be undone until [`Transaction::release_savepoints`].

@@ -1,10 +1,10 @@
 //! The kinds of mergeable values. Each type is one of the cluster's monoids, with Rust types for
 //! its operands and values.
 
-use breccia_monoid::{LgK, Monoid, Number, NumberType, Presented, RelativeError};
+use breccia_monoid::{LgK, LgWidth, Monoid, Number, NumberType, Presented, RelativeError};
 
 pub use breccia_monoid::{
-    Distinct as DistinctValue, MomentsValue, QuantilesValue, Scored, TopLength,
+    Distinct as DistinctValue, Frequencies, MomentsValue, QuantilesValue, Scored, TopLength,
 };
 
 /// A monoid that defines how the values of a [`Merged`](crate::Merged) table are merged.
@@ -88,6 +88,13 @@ mergeable!(
     Distinct, &'o [u8] => DistinctValue,
     |_distinct| Monoid::Distinct(LgK::default()), |item| item.to_vec(),
     Presented::Distinct(distinct) => Some(distinct)
+);
+mergeable!(
+    /// How often each item has occurred. An estimate is never too low, and in 99 % of cases too
+    /// high by at most 0.14 % of all occurrences.
+    CountMin, &'o [u8] => Frequencies,
+    |_count_min| Monoid::CountMin(LgWidth::default()), |item| item.to_vec(),
+    Presented::Frequencies(frequencies) => Some(frequencies)
 );
 mergeable!(
     /// The items with the highest scores, up to the given number of items.

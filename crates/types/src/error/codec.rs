@@ -56,6 +56,8 @@ impl RequestError {
             | Self::TableExists { name: text }
             | Self::TableProtected { name: text }
             | Self::InvalidOperand { reason: text }
+            | Self::CursorTooOld { reason: text }
+            | Self::FeedChanged { reason: text }
             | Self::InvalidQuery { reason: text }
             | Self::UnknownFunction { name: text }
             | Self::InvalidModule { reason: text }
@@ -132,6 +134,8 @@ impl RequestError {
             "request-id-reused" => Self::RequestIdReused,
             "invalid-operand" => Self::InvalidOperand { reason: from.take_text()? },
             "invalid-cursor" => Self::InvalidCursor,
+            "cursor-too-old" => Self::CursorTooOld { reason: from.take_text()? },
+            "feed-changed" => Self::FeedChanged { reason: from.take_text()? },
             "invalid-argument" => {
                 Self::InvalidArgument { argument: take_word(from)?, reason: from.take_text()? }
             }

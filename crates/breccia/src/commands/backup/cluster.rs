@@ -20,20 +20,22 @@ const STATUS_WITHIN: Duration = Duration::from_secs(2 * 60);
 
 /// Requests a backup, and waits until it has completed or failed.
 pub(super) async fn now(args: &ServerArgs) -> Result<Exit> {
-    let server = args.connect().await?;
+    print(args.json, &make_backup(&args.connect().await?).await?, report::completed)?;
+    Ok(Exit::Done)
+}
+
+pub(super) async fn make_backup(server: &Server) -> Result<CompletedBackup, Failure> {
     let number = server.ask(server.start_backup()).await?.number;
     let bar = progress::spinner(&format!("waiting for backup {number} to begin"));
-    let outcome = poll(&server, |status| {
+    let outcome = poll(server, |status| {
         show_progress(&bar, &status);
         outcome(status, number)
     });
     let outcome = outcome.await;
     bar.finish_and_clear();
-    let backup = outcome?.map_err(|FailedBackup { number, reason, .. }| {
+    outcome?.map_err(|FailedBackup { number, reason, .. }| {
         Failure::new(Exit::Operator, format!("backup {number} failed: {reason}"))
-    })?;
-    print(args.json, &backup, report::completed)?;
-    Ok(Exit::Done)
+    })
 }
 
 /// The result of the request for the backup `number`, which any later backup also satisfies.

@@ -12,7 +12,7 @@ use breccia_node::restore::{
     RestoreError, VerifyOptions,
 };
 use breccia_server::http::backup_list;
-use breccia_types::{TableKind, kv};
+use breccia_types::{TableKind, Timestamp, kv};
 use bytes::Bytes;
 use clap::Args;
 use indicatif::ProgressBar;
@@ -26,7 +26,7 @@ use crate::exported::csv::Versions;
 use crate::progress;
 use crate::serve::config::{Settings, open_store};
 use crate::serve::{Signals, layered};
-use crate::units::{show_second, show_size};
+use crate::units::{parse_moment, show_second, show_size};
 
 /// The options that select a store.
 #[derive(Debug, Args)]
@@ -74,6 +74,10 @@ pub(super) struct ExportArgs {
     backup: Option<u64>,
     /// The table
     table: String,
+    /// Write the rows as they were at this time, such as 2026-12-01T14:02:59Z, or this long ago,
+    /// such as 10m. The table must have had a change feed, and there must be a backup after it
+    #[arg(long, value_name = "TIME", value_parser = parse_moment)]
+    at: Option<Timestamp>,
     #[command(flatten)]
     selection: Selection,
     #[command(flatten)]
@@ -154,19 +158,20 @@ pub(super) async fn verify(args: VerifyArgs, is_json: bool) -> Result<Exit> {
 pub(super) async fn export(args: ExportArgs) -> Result<Exit> {
     let source = BackupSource::new(args.store.open()?, args.backup);
     let bar = progress::spinner(&format!("exporting {}", args.table));
-    let written = until_signal(write_table(source, &args.table, &args.selection, &bar)).await;
+    let written =
+        until_signal(write_table(source, (&args.table, args.at), &args.selection, &bar)).await;
     bar.finish_and_clear();
     written.map(|()| Exit::Done)
 }
 
 async fn write_table(
     source: BackupSource,
-    name: &str,
+    (name, at): (&str, Option<Timestamp>),
     selection: &Selection,
     bar: &ProgressBar,
 ) -> Result<()> {
     let prefix = selection.prefix()?;
-    let table = open_table(&source, name).await?;
+    let table = open_table(&source, name, at).await?;
     let options = table.description().options.clone();
     if options.kind == TableKind::Versioned {
         bar.suspend(|| {
@@ -208,9 +213,17 @@ async fn write_table(
     writer.finish(bar)
 }
 
-/// Opens a table of a backup, with its temporary directory in `TMPDIR`.
-pub(super) async fn open_table(source: &BackupSource, name: &str) -> Result<BackupTable, Failure> {
-    match BackupTable::open(source.clone(), name, std::env::temp_dir()).await {
+/// Opens a table as it was in a backup or at a moment, with its temporary directory in `TMPDIR`.
+pub(super) async fn open_table(
+    source: &BackupSource,
+    name: &str,
+    at: Option<Timestamp>,
+) -> Result<BackupTable, Failure> {
+    let opening = match at {
+        Some(moment) => BackupTable::open_at(source.clone(), name, moment, std::env::temp_dir()),
+        None => BackupTable::open(source.clone(), name, std::env::temp_dir()),
+    };
+    match opening.await {
         Err(error @ RestoreError::UnknownTable { backup, .. }) => Err(Failure::fix(format!(
             "{error}; see `breccia backup tables {backup}`, or choose another backup from \
              `breccia backup list`"
@@ -237,7 +250,7 @@ async fn write_collection(
 
 /// Cancels `work` at a signal. The signal would otherwise end the process and leave decrypted rows
 /// in the temporary directory.
-pub(super) async fn until_signal<T>(work: impl Future<Output = Result<T>>) -> Result<T> {
+pub(crate) async fn until_signal<T>(work: impl Future<Output = Result<T>>) -> Result<T> {
     let mut signals = Signals::listen()?;
     tokio::select! {
         result = work => result,
@@ -296,6 +309,8 @@ pub(crate) fn failure(error: RestoreError) -> Failure {
         RestoreError::Backup { cause, .. } => store_exit(cause),
         RestoreError::Level { .. }
         | RestoreError::UnknownTable { .. }
+        | RestoreError::NotCovered { .. }
+        | RestoreError::NoLaterBackup { .. }
         | RestoreError::ClusterExists
         | RestoreError::SourceRequired
         | RestoreError::SourcesDiffer { .. }

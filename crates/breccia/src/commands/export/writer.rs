@@ -7,7 +7,7 @@ use breccia_client::{Row, RowVersion, TableKind, TableOptions, Timestamp};
 use breccia_files::{Part, Target, parquet};
 use bytes::Bytes;
 use indicatif::ProgressBar;
-use serde_json::json;
+use serde::{Deserialize, Serialize};
 
 use super::{ExportFormat, Selection};
 use crate::collection::{self, is_redis};
@@ -29,8 +29,19 @@ pub(crate) struct RowWriter {
     names: Vec<String>,
     is_monoid: bool,
     pub(crate) rows: u64,
+    /// The share of the table that is exported, unless that is all of it.
+    pub(crate) part: Option<breccia_client::Part>,
     /// The number of rows that the declared columns do not describe.
     irregular_rows: u64,
+}
+
+/// The contents of the file `_SUCCESS`.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Summary {
+    files: Vec<String>,
+    pub(crate) rows: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) part: Option<String>,
 }
 
 enum Form {
@@ -91,6 +102,7 @@ impl RowWriter {
             names: Vec::new(),
             is_monoid,
             rows: 0,
+            part: None,
             irregular_rows: 0,
         };
         // Even an empty export has a file, with its header or schema.
@@ -141,7 +153,9 @@ impl RowWriter {
             _ => {}
         }
         if let Some((target, name)) = &self.target {
-            let summary = json!({ "files": self.names, "rows": self.rows }).to_string() + "\n";
+            let part = self.part.map(|part| part.to_string());
+            let summary = Summary { files: self.names.clone(), rows: self.rows, part };
+            let summary = serde_json::to_string(&summary)? + "\n";
             target.complete(summary.as_bytes()).map_err(|error| unwritable(name, &error))?;
             let files = self.names.len();
             let plural = if files == 1 { "" } else { "s" };

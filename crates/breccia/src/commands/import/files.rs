@@ -91,7 +91,7 @@ pub(super) fn list(import: &Import) -> Result<Vec<Input>, Failure> {
         }
         let is_part =
             |input: &Input| input.relative.as_ref().is_some_and(|it| it.starts_with("part-"));
-        if import.key.is_none() && inputs.iter().any(|it| is_part(it) && !it.is_marked_complete) {
+        if import.key.is_none() && inputs.iter().any(|it| is_part(it) && it.marker.is_none()) {
             let name = argument.display();
             eprintln!("warning: {name} has no file _SUCCESS, so the export may be incomplete");
         }

@@ -18,6 +18,7 @@ mod lines;
 mod open;
 mod parquet;
 mod redis;
+mod replacement;
 mod report;
 mod rocksdb;
 mod rule;
@@ -31,11 +32,12 @@ mod tests;
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 use breccia_client::Column;
 use breccia_files::Input;
+use breccia_types::table::live_name;
 use clap::Args;
 use encoding_rs::Encoding;
 
@@ -47,6 +49,7 @@ use self::files::{Files, Names};
 use self::format::{Decimal, Format};
 use self::inference::COLUMNS_MAX;
 use self::lines::Numbered;
+use self::replacement::Replacement;
 use self::report::Report;
 use self::rocksdb::Databases;
 use self::schema::Schema;
@@ -55,11 +58,15 @@ pub(crate) use self::send::{MESSAGE_BYTES, MESSAGE_ROWS_MAX};
 use self::table::RowForm;
 pub(crate) use self::table::{existing, fixed_columns, set_columns};
 use crate::client::{Server, ServerArgs};
+use crate::commands::backup::store::until_signal;
+use crate::commands::replace;
 use crate::commands::s3::S3Args;
 use crate::exit::Exit;
 use crate::exported::ExportedRow;
 use crate::output::write_line;
 use crate::progress;
+use crate::serve::config::parse_bandwidth;
+use crate::units::parse_duration;
 
 /// The context for every failure that occurs before rows are sent.
 const NOTHING: &str = "nothing was written";
@@ -92,6 +99,10 @@ redis://[[USER]:PASSWORD@]HOST[:PORT][/DB], or rediss://… for TLS. The passwor
 REDISCLI_AUTH. The table must be empty, and must be redis or one of redis:0 to redis:15. The import \
 copies all keys with their expiry times, and then compares the table with the source. If keys were \
 left out or differ, the exit code is 4.
+
+With --replace, the rows are loaded into the copy TABLE:next, which then replaces the table at \
+once. Nothing is replaced if the import fails, skips a line or has no rows. Writes to the table \
+during the import are lost. `breccia table rollback` brings back the previous rows.
 
 Creating a table and declaring columns require the permission manage. Without it, the import \
 writes the rows into an existing table and prints the command that declares their columns.
@@ -178,6 +189,19 @@ struct Import {
     /// input ends
     #[arg(long)]
     follow: bool,
+    /// Replace all rows of the table at once, when the import is complete
+    #[arg(long, conflicts_with_all = ["overwrite", "follow"])]
+    replace: bool,
+    /// Drop the staged copy that an earlier --replace has left
+    #[arg(long, requires = "replace")]
+    discard: bool,
+    /// Keep the replaced rows this long for a rollback; 0s drops them at once [default: 1d]
+    #[arg(long, value_name = "D", value_parser = parse_duration, requires = "replace")]
+    keep_previous: Option<Duration>,
+    /// Send at most this many bytes of keys and values per second, such as 20MiB/s [default:
+    /// unlimited]
+    #[arg(long, value_name = "SIZE/s")]
+    bandwidth: Option<String>,
     #[command(flatten)]
     s3: S3Args,
 }
@@ -270,8 +294,15 @@ impl Import {
         let (name, key, started) = (self.table.clone(), self.key.clone(), Instant::now());
         // An export must be restored completely.
         let future_versions = self.allow_future_versions || key.is_none();
-        let allowed = Allowed { future_versions, overwrite: self.overwrite };
+        let bandwidth = self.bandwidth.as_ref().map(|text| parse_bandwidth("--bandwidth", text));
+        let bandwidth = bandwidth.transpose()?.flatten();
+        let allowed = Allowed { future_versions, overwrite: self.overwrite, bandwidth };
+        let replacement = Replacement::of(&self, &sources)?;
         let existing = existing(server, &name).await?;
+        let target = match live_name(&name) {
+            Some(_) => server.ask(server.table(&name)).await?,
+            None => server.rows_of(&name),
+        };
         let options = existing.clone().unwrap_or_default();
         let has_service = table::has_service(server, &name, &options).await?;
         let mut schema = self.schema(options.columns.clone());
@@ -291,11 +322,24 @@ impl Import {
         });
         let rows = opening.await.context(send::THREAD_FAILED)?.context(NOTHING)?;
         let new = table::to_create(&name, existing.as_ref(), rows.kind()).context(NOTHING)?;
+        if let Some(replacement) = replacement {
+            table::check_may_write(server, &name).await.context(NOTHING)?;
+            let staged = replace::stage(server, &name, new.as_ref(), replacement.discard).await?;
+            let loading = until_signal(async {
+                let (report, columns) =
+                    send::send(server, &staged, (rows, None), &bar, allowed).await?;
+                if let Some(columns) = columns.filter(|_| report.rows > 0) {
+                    table::declare(server, &staged.description().name, &columns, key).await?;
+                }
+                Ok(report.after(started.elapsed()))
+            });
+            return replacement.finish(server, &staged, loading.await).await;
+        }
         if let Some(new) = new {
             table::check_may_write(server, &name).await.context(NOTHING)?;
             server.ask(server.create_table(&name, new)).await?;
         }
-        let sent = send::send(server, &name, (rows, erasure), &bar, allowed).await;
+        let sent = send::send(server, &target, (rows, erasure), &bar, allowed).await;
         if existing.is_none() && !sent.as_ref().is_ok_and(|(report, _)| report.rows > 0) {
             let dropped = table::drop_if_empty(server, &name).await;
             // The first failure is the one to report.

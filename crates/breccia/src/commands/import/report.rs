@@ -3,11 +3,12 @@
 use std::fmt;
 use std::time::Duration;
 
-use breccia_client::{ImportFailure, ImportSummary};
+use breccia_client::{ImportFailure, ImportSummary, Switched};
 use indicatif::ProgressBar;
-use serde::Serialize;
+use serde::{Serialize, Serializer};
 
 use super::files::Names;
+use crate::commands::replace::{show_published, switch_document};
 use crate::payload::{self, Key};
 
 /// The maximum number of invalid lines, and of rejected rows, that are printed. The rest are only
@@ -30,6 +31,9 @@ pub(crate) struct Report {
     first_refused_rows: Vec<RefusedRow>,
     seconds: f64,
     rows_per_second: f64,
+    /// The publish that ended an import with `--replace`.
+    #[serde(skip_serializing_if = "Option::is_none", serialize_with = "serialize_switch")]
+    pub(super) published: Option<Switched>,
     /// Whether there should have been rows, and there was none.
     #[serde(skip)]
     pub(super) lacks_rows: bool,
@@ -115,8 +119,15 @@ impl fmt::Display for Report {
         for (count, what) in counts.into_iter().filter(|(count, _)| *count > 0) {
             write!(out, "; {count} {what}")?;
         }
+        if let Some(published) = &self.published {
+            write!(out, "\n{}", show_published(published))?;
+        }
         if self.lacks_rows { write!(out, "; the {noun} has no valid rows") } else { Ok(()) }
     }
+}
+
+fn serialize_switch<S: Serializer>(switched: &Option<Switched>, to: S) -> Result<S::Ok, S::Error> {
+    switched.as_ref().map(switch_document).serialize(to)
 }
 
 fn say_more(count: u64, shown: usize, what: &str) {

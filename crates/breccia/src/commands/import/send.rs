@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use breccia_client::{Column, Expiry, ImportRow, Request};
+use breccia_client::{Column, Expiry, ImportRow, Request, Table};
 use breccia_types::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use breccia_types::time::{Clock, SystemClock};
 use breccia_types::version::too_far_ahead;
@@ -40,20 +40,22 @@ const KEYS_REMEMBERED_MAX: usize = 4 << 20;
 
 pub(super) const THREAD_FAILED: &str = "the thread that reads the file failed";
 
-/// What an import may do that nodes reject by default.
+/// What an import may do.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Allowed {
     /// Write versions that are more than 366 days in the future.
     pub(super) future_versions: bool,
     /// Write to a service's table that already has rows.
     pub(super) overwrite: bool,
+    /// Send at most this many bytes of keys and values per second.
+    pub(super) bandwidth: Option<u64>,
 }
 
 /// Sends all rows to a table, and returns their columns. If the file cannot be read to its end,
 /// or the node ends the import early, the rows sent before may have been written.
 pub(super) async fn send(
     server: &Server,
-    table: &str,
+    table: &Table,
     (mut rows, erasure): (Box<dyn AllRows>, Option<ErasureCheck>),
     bar: &ProgressBar,
     allowed: Allowed,
@@ -61,23 +63,30 @@ pub(super) async fn send(
     let (sender, receiver) = mpsc::channel(MESSAGES_WAITING_MAX);
     let draft = Arc::<Mutex<Draft>>::default();
     let (messages, shown) = (messages(receiver, Arc::clone(&draft)), bar.clone());
-    let is_redis = is_redis(table);
+    let name = &table.description().name;
+    let is_redis = is_redis(name);
     let reading = tokio::task::spawn_blocking(move || {
         let mut report = Report::new(rows.names());
-        let read = read((&mut *rows, erasure), is_redis, (&draft, &sender), &mut report, &shown);
+        let read = read(
+            (&mut *rows, erasure),
+            (is_redis, allowed.bandwidth),
+            (&draft, &sender),
+            &mut report,
+            &shown,
+        );
         let last = std::mem::take(&mut *draft.lock());
         // If the node has ended the import, it says why.
         let _ = sender.blocking_send(last.rows);
         (report, read.map(|()| rows.columns()))
     });
-    let import = set(server.rows_of(table).import(messages), server.timeout, Request::deadline);
+    let import = set(table.import(messages), server.timeout, Request::deadline);
     let import = if allowed.future_versions { import.allow_future_versions() } else { import };
     let import = if allowed.overwrite { import.overwrite() } else { import };
     let summary = server.ask(import).await;
     let (report, read) = reading.await.context(THREAD_FAILED)?;
     bar.finish_and_clear();
     match (summary, read) {
-        (Ok(summary), Ok(columns)) => Ok((report.answered(table, summary), columns)),
+        (Ok(summary), Ok(columns)) => Ok((report.answered(name, summary), columns)),
         // The read error ended the import, so it is reported as the cause.
         (Ok(summary), Err(error)) => Err(error.context(format!(
             "the import stopped after writing {} rows and rejecting {} lines",
@@ -118,13 +127,14 @@ impl Hasher for Unhashed {
 /// dropped.
 fn read(
     (rows, mut erasure): (&mut dyn AllRows, Option<ErasureCheck>),
-    is_redis: bool,
+    (is_redis, bandwidth): (bool, Option<u64>),
     (draft, sender): (&Mutex<Draft>, &mpsc::Sender<Vec<ImportRow>>),
     report: &mut Report,
     bar: &ProgressBar,
 ) -> Result<()> {
     let (mut keys, digester) = (Digests::default(), RandomState::new());
     let (now, mut has_warned) = (SystemClock.wall(), false);
+    let mut sent_at = Instant::now();
     while let Some((line, row)) = rows.next()? {
         let row = match row.and_then(within_limits) {
             Ok(row) => row,
@@ -157,6 +167,13 @@ fn read(
             let full = std::mem::take(&mut *open);
             drop(open);
             let Ok(()) = sender.blocking_send(full.rows) else { return Ok(()) };
+            if let Some(bandwidth) = bandwidth {
+                let share = Duration::from_secs_f64(full.bytes as f64 / bandwidth as f64);
+                while sent_at.elapsed() < share && !sender.is_closed() {
+                    std::thread::sleep(share.saturating_sub(sent_at.elapsed()).min(PAUSE));
+                }
+                sent_at = Instant::now();
+            }
         }
     }
     if let Some(warning) = erasure.and_then(|check| check.finish(rows.fields()?)) {

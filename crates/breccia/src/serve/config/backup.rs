@@ -55,7 +55,7 @@ pub(crate) fn open_store(
     Ok((location, key.map_err(|error| Failure::usage(format!("--backup-key: {error}")))?))
 }
 
-pub(super) fn parse_bandwidth(flag: &str, text: &str) -> Result<Option<u64>, Failure> {
+pub(crate) fn parse_bandwidth(flag: &str, text: &str) -> Result<Option<u64>, Failure> {
     match parse_size(text.strip_suffix("/s").unwrap_or(text)) {
         _ if text == "unlimited" => Ok(None),
         Ok(bytes @ 1..) => Ok(Some(bytes)),

@@ -20,39 +20,40 @@ fn configured() -> TempDir {
     folder
 }
 
-fn start() -> (TempDir, Node) {
+pub(super) fn start() -> (TempDir, Node) {
     let folder = configured();
     let node = Node::start_with(folder.path(), &["--shards", "2"]);
     (folder, node)
 }
 
 #[track_caller]
-fn run(node: &Node, line: &str) -> Said {
+pub(super) fn run(node: &Node, line: &str) -> Said {
     node.run(&line.split(' ').collect::<Vec<_>>())
 }
 
 #[track_caller]
-fn run_all(node: &Node, lines: &[&str]) {
+pub(super) fn run_all(node: &Node, lines: &[&str]) {
     for line in lines {
         run(node, line).ok();
     }
 }
 
 #[track_caller]
-fn json(node: &Node, line: &str) -> Value {
+pub(super) fn json(node: &Node, line: &str) -> Value {
     serde_json::from_str(&run(node, &format!("{line} --json")).ok()).expect("JSON")
 }
 
 #[track_caller]
-fn assert_fails(said: &Said, code: i32, texts: &[&str]) {
+pub(super) fn assert_fails(said: &Said, code: i32, texts: &[&str]) {
     assert!(said.code == code && texts.iter().all(|text| said.err.contains(text)), "{said:?}");
 }
 
 /// A table's options, and its rows with their versions and expiry times.
 #[track_caller]
-fn contents(node: &Node, table: &str) -> (Value, String) {
+pub(super) fn contents(node: &Node, table: &str) -> (Value, String) {
     let mut description = json(node, &format!("table describe {table}"));
     (description["id"], description["name"]) = (Value::Null, Value::Null);
+    description["previous_kept_until_micros"] = Value::Null;
     (description, node.run(&["export", table, "--versions"]).ok())
 }
 
@@ -190,7 +191,9 @@ fn replace_keeps_the_table_if_the_backup_is_damaged_or_a_permission_is_missing()
     }
     run(&node, "backup tables").ok();
     assert_fails(&run(&node, "backup restore t --replace"), 6, &["nothing was changed"]);
-    assert_fails(&run(&node, "backup restore t --as copy"), 6, &["incomplete", "--replace"]);
+    assert_fails(&run(&node, "backup restore t --as copy"), 6, &["nothing was changed"]);
+    let tables = run(&node, "table list").ok();
+    assert!(!tables.contains("copy") && !tables.contains(":next"), "{tables}");
 
     run_all(
         &node,

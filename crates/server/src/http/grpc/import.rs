@@ -5,8 +5,8 @@ use std::sync::Arc;
 use breccia_api::v1::import_response::Event;
 use breccia_api::v1::import_row::Content as Wire;
 use breccia_api::v1::import_server::Import;
-use breccia_api::{OVERWRITE_METADATA, v1};
-use breccia_types::{RequestError, Table, Timestamp};
+use breccia_api::{OVERWRITE_METADATA, TABLE_ID_METADATA, v1};
+use breccia_types::{RequestError, Table, TableId, Timestamp};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout};
 use tokio_stream::wrappers::ReceiverStream;
@@ -46,9 +46,13 @@ async fn import(
             return Err(wire::invalid(OVERWRITE_METADATA, "the only valid value is `allow`"));
         }
     };
-    let messages = request.into_inner();
+    let table_id = request.metadata().get(TABLE_ID_METADATA).map(|value| {
+        let id = value.to_str().ok().and_then(|text| text.parse().ok());
+        id.map(TableId::new).ok_or_else(|| wire::invalid(TABLE_ID_METADATA, "it must be a number"))
+    });
+    let (options, messages) = ((may_overwrite, table_id.transpose()?), request.into_inner());
     tokio::spawn(async move {
-        let import = deadline.limit(run(app, messages, may_overwrite, body.clone(), &events));
+        let import = deadline.limit(run(app, messages, options, body.clone(), &events));
         let result = tokio::select! {
             result = import => result.map_err(|error| status_of(&error)).flatten(),
             // The client has disconnected.
@@ -64,7 +68,7 @@ async fn import(
 async fn run(
     app: App,
     mut messages: Streaming<v1::ImportRequest>,
-    may_overwrite: bool,
+    (may_overwrite, table_id): (bool, Option<TableId>),
     body: HeldBody,
     events: &Events,
 ) -> Result<v1::ImportSummary, Status> {
@@ -73,6 +77,9 @@ async fn run(
     let first = timeout(IMPORT_SILENCE_MAX, messages.message()).await.map_err(late)??;
     let Some(first) = first else { return Ok(v1::ImportSummary::default()) };
     let table = app.node.table_now(&first.table).await.map_err(refuse)?;
+    if let Some(id) = table_id.filter(|id| *id != table.id) {
+        return Err(refuse(RequestError::TableDropped { id }));
+    }
     let importer = Importer::start(&app, Arc::clone(&table), may_overwrite, body);
     let importer = importer.await.map_err(refuse)?;
     let mut intake = GrpcImport { importer, table, mode: first.mode(), rows: 0 };

@@ -1,10 +1,11 @@
 //! The gRPC service `KeyValue`.
 
 use breccia_api::v1::key_value_server::KeyValue;
-use breccia_api::{EXACT_METADATA, ORDER_METADATA, v1};
+use breccia_api::{EXACT_METADATA, ORDER_METADATA, PART_METADATA, v1};
 use breccia_node::{Named, Node};
 use breccia_service::RowFormats;
 use breccia_toolkit::Exact;
+use breccia_types::changes::Part;
 use breccia_types::kv::{KvWrite, Page, ScanPart, Scanned};
 use breccia_types::limits::MULTI_GET_KEYS_MAX;
 use breccia_types::{RequestError, Table, Timestamp};
@@ -134,9 +135,10 @@ async fn scan(
     let table = app.node.table(&request.get_ref().table).await?;
     let formats = row_formats(&app, &table, request.metadata()).await?;
     let part = scan_part(request.metadata(), &request.get_ref().cursor)?;
+    let share = share(request.metadata())?;
     let scan = wire::scan(request.into_inner())?;
-    let scanner = Scanner::new(app.node.clone(), Node::scan_part, table, scan, bounds);
-    Ok(messages_of(scanner.with_formats(formats).in_part(part), wire::scan_pages))
+    let scanner = Scanner::new(app.node.clone(), Node::scan_slots, table, scan, bounds);
+    Ok(messages_of(scanner.with_formats(formats).in_part(part).in_share(share), wire::scan_pages))
 }
 
 async fn scan_versions(
@@ -147,9 +149,13 @@ async fn scan_versions(
     let table = app.node.table(&request.get_ref().table).await?;
     let formats = row_formats(&app, &table, request.metadata()).await?;
     let part = scan_part(request.metadata(), &request.get_ref().cursor)?;
+    let share = share(request.metadata())?;
     let scan = wire::version_scan(request.into_inner())?;
-    let scanner = Scanner::new(app.node.clone(), Node::scan_versions_part, table, scan, bounds);
-    Ok(messages_of(scanner.with_formats(formats).in_part(part), wire::version_pages))
+    let scanner = Scanner::new(app.node.clone(), Node::scan_versions_slots, table, scan, bounds);
+    Ok(messages_of(
+        scanner.with_formats(formats).in_part(part).in_share(share),
+        wire::version_pages,
+    ))
 }
 
 /// The part in which a scan continues, or `None` if an unordered scan begins.
@@ -161,8 +167,18 @@ fn scan_part(metadata: &MetadataMap, cursor: &[u8]) -> Result<Option<ScanPart>> 
     }
 }
 
+/// The share of the slots that a scan reads.
+fn share(metadata: &MetadataMap) -> Result<Part> {
+    let given = metadata.get(PART_METADATA).map(|value| value.to_str().unwrap_or_default());
+    given.map_or(Ok(Part::ALL), str::parse)
+}
+
 /// The formats in which a scan returns the rows of a service's table.
-async fn row_formats(app: &App, table: &Table, metadata: &MetadataMap) -> Result<RowFormats> {
+pub(super) async fn row_formats(
+    app: &App,
+    table: &Table,
+    metadata: &MetadataMap,
+) -> Result<RowFormats> {
     let exact = match metadata.get(EXACT_METADATA) {
         None => return Ok(app.node.row_formats().clone()),
         Some(value) if value == "rows" => Exact::Rows,

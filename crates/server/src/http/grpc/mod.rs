@@ -33,6 +33,7 @@ macro_rules! methods {
 mod access;
 mod admin;
 mod backups;
+mod changes;
 #[cfg(feature = "functions")]
 mod functions;
 mod health;
@@ -43,6 +44,7 @@ mod multiplex;
 #[cfg(feature = "sql")]
 mod parameterized_sql;
 mod reflection;
+mod replacement;
 mod service_admin;
 mod services;
 #[cfg(feature = "sql")]
@@ -59,6 +61,7 @@ use breccia_api::v1::access_server::AccessServer;
 use breccia_api::v1::admin_server::AdminServer;
 use breccia_api::v1::backup_control_server::BackupControlServer;
 use breccia_api::v1::backups_server::BackupsServer;
+use breccia_api::v1::changes_server::ChangesServer;
 #[cfg(feature = "functions")]
 use breccia_api::v1::functions_server::FunctionsServer;
 use breccia_api::v1::import_server::ImportServer;
@@ -70,6 +73,7 @@ use breccia_api::v1::maintenance_server::MaintenanceServer;
 use breccia_api::v1::operations_server::OperationsServer;
 #[cfg(feature = "sql")]
 use breccia_api::v1::parameterized_sql_server::ParameterizedSqlServer;
+use breccia_api::v1::replacement_server::ReplacementServer;
 use breccia_api::v1::service_admin_server::ServiceAdminServer;
 use breccia_api::v1::service_calls_server::ServiceCallsServer;
 use breccia_api::v1::splits_server::SplitsServer;
@@ -135,6 +139,8 @@ pub(crate) fn router(app: &App) -> Router {
         .add_service(bounded!(KeyValueServer::new(app.clone())))
         .add_service(bounded!(TablesServer::new(app.clone())))
         .add_service(bounded!(ImportServer::new(app.clone())))
+        .add_service(bounded!(ChangesServer::new(app.clone())))
+        .add_service(bounded!(ReplacementServer::new(app.clone())))
         .add_service(bounded!(AccessServer::new(app.clone())))
         .add_service(bounded!(AdminServer::new(app.clone())))
         .add_service(bounded!(InferredColumnsServer::new(app.clone())))

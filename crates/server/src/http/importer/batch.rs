@@ -7,7 +7,7 @@ use breccia_node::Node;
 use breccia_toolkit::{ImportedRow, ServiceImport};
 use breccia_types::kv::KvWrite;
 use breccia_types::redis::Database;
-use breccia_types::table::RowKind;
+use breccia_types::table::{RowKind, live_name};
 use breccia_types::{Actor, RequestError, Right, Table};
 use bytes::Bytes;
 
@@ -48,12 +48,17 @@ impl Destination {
     /// Writes rows. A row is retried if its shard is busy or loses its leader.
     ///
     /// # Errors
-    /// [`RequestError::ReadOnly`] or [`RequestError::ShuttingDown`], because no later row could be
-    /// written either.
+    /// [`RequestError::ReadOnly`], [`RequestError::ShuttingDown`] or an error that says that the
+    /// table is gone, because no later row could be written either.
     pub(super) async fn write(
         self: Arc<Self>,
         mut rows: Vec<PendingRow>,
     ) -> Result<ImportOutcome, RequestError> {
+        // A load that is still running when its copy is published must not write to the live table.
+        let name = &self.table.name;
+        if live_name(name).is_some() && self.node.table(name).await?.id != self.table.id {
+            return Err(RequestError::TableDropped { id: self.table.id });
+        }
         let (mut outcome, mut pause) = (ImportOutcome::default(), BUSY_PAUSE_FIRST);
         for attempt in 0..=IMPORT_BUSY_RETRIES_MAX {
             let may_retry = attempt < IMPORT_BUSY_RETRIES_MAX;
@@ -112,5 +117,10 @@ fn may_repeat(write: &KvWrite, error: &RequestError) -> bool {
 }
 
 const fn is_fatal(error: &RequestError) -> bool {
-    matches!(error, RequestError::ReadOnly { .. } | RequestError::ShuttingDown)
+    matches!(
+        error,
+        RequestError::ReadOnly { .. }
+            | RequestError::ShuttingDown
+            | RequestError::TableDropped { .. }
+    )
 }

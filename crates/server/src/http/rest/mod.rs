@@ -6,6 +6,7 @@
 mod admin;
 mod backups;
 mod batch;
+mod changes;
 mod events;
 mod extract;
 #[cfg(feature = "functions")]
@@ -21,6 +22,7 @@ mod pages;
 mod problem;
 mod query;
 mod reduce;
+mod replacement;
 mod route;
 mod rows;
 mod scan;

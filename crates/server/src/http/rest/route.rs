@@ -14,8 +14,8 @@ use super::functions;
 #[cfg(feature = "sql")]
 use super::sql;
 use super::{
-    admin, backups, batch, history, import, members, methods, openapi, pages, reduce, rows, scan,
-    service_admin, statistics, tables, users,
+    admin, backups, batch, changes, history, import, members, methods, openapi, pages, reduce,
+    replacement, rows, scan, service_admin, statistics, tables, users,
 };
 use crate::http::access::{Rights, permit};
 use crate::http::app::App;
@@ -89,6 +89,13 @@ fn data_routes() -> Vec<Route> {
         Route::at("/v1/tables/{table}/batch").post(Write, batch::batch),
         Route::at("/v1/tables/{table}/reduce").post(Read, reduce::reduce),
         Route::at("/v1/tables/{table}/import").post(Write, import::import),
+        Route::at("/v1/tables/{table}/changes").get(Read, changes::get).post(Read, changes::post),
+        Route::at("/v1/tables/{table}/feed")
+            .put(Manage, changes::set_feed)
+            .delete(Manage, changes::remove_feed),
+        Route::at("/v1/tables/{table}/stage").post(Manage, replacement::stage),
+        Route::at("/v1/tables/{table}/publish").post(Manage, replacement::publish),
+        Route::at("/v1/tables/{table}/rollback").post(Manage, replacement::rollback),
         #[cfg(feature = "functions")]
         Route::at("/v1/functions").get(None, functions::list),
         #[cfg(feature = "functions")]

@@ -10,7 +10,7 @@ use breccia_toolkit::Exact;
 use breccia_types::kv::{Cursor, Direction, Page, Scan};
 use breccia_types::{RequestError, Table, Timestamp};
 use bytes::Bytes;
-use futures::stream::unfold;
+use futures::stream::{BoxStream, StreamExt, iter, try_unfold};
 use serde::{Deserialize, Serialize};
 
 use super::extract::{Idempotency, Params, PathParts, Reading, accepts, invalid};
@@ -106,7 +106,7 @@ pub(super) async fn scan(
         };
         let table = app.node.table(&table).await?;
         let scanner =
-            Scanner::new(app.node.clone(), breccia_node::Node::scan_part, table, scan, bounds);
+            Scanner::new(app.node.clone(), breccia_node::Node::scan_slots, table, scan, bounds);
         return Ok(stream(scanner.with_formats(formats.clone())));
     }
     scan.limit = limit.map_or(0, |limit| usize::try_from(limit).unwrap_or(usize::MAX));
@@ -122,13 +122,6 @@ pub(super) async fn scan(
     Ok(Json(body.await?).into_response())
 }
 
-/// The state of an NDJSON response.
-enum ScanStreamState {
-    Rows(Box<Scanner>),
-    /// The last line was an error: the stream must not end as if it were complete.
-    Broken,
-}
-
 /// The last line of a stream that failed.
 #[derive(Debug, Serialize)]
 pub(super) struct ErrorLine {
@@ -137,26 +130,31 @@ pub(super) struct ErrorLine {
 
 /// Aborts a stream after its last line, `{"error": ...}`.
 #[derive(Debug, thiserror::Error)]
-#[error("the scan failed")]
-struct ScanFailed;
+#[error("the stream failed")]
+struct StreamFailed;
 
 fn stream(scanner: Scanner) -> Response {
-    let lines = unfold(Some(ScanStreamState::Rows(Box::new(scanner))), |lines| async {
-        match lines? {
-            ScanStreamState::Broken => Some((Err(ScanFailed), None)),
-            ScanStreamState::Rows(mut scanner) => match next_lines(&mut scanner).await {
-                Ok(None) => None,
-                Ok(Some(lines)) => Some((Ok(lines), Some(ScanStreamState::Rows(scanner)))),
-                Err(error) => {
-                    let error = Problem::from(error).into_body(String::new());
-                    let line = line(&ErrorLine { error }).unwrap_or_default();
-                    Some((Ok(Bytes::from(line)), Some(ScanStreamState::Broken)))
-                }
-            },
-        }
+    let lines = try_unfold(scanner, |mut scanner| async move {
+        Ok(next_lines(&mut scanner).await?.map(|lines| (lines, scanner)))
+    });
+    ndjson(lines.boxed())
+}
+
+/// Responds with a stream of lines, which must end after an error. The error becomes the last line,
+/// and the response is then aborted, so that it does not look complete.
+pub(super) fn ndjson(lines: BoxStream<'static, Result<Bytes, RequestError>>) -> Response {
+    let chunks = lines.flat_map(|lines| {
+        let (lines, failure) = match lines {
+            Ok(lines) => (lines, None),
+            Err(error) => {
+                let error = Problem::from(error).into_body(String::new());
+                (line(&ErrorLine { error }).unwrap_or_default().into(), Some(Err(StreamFailed)))
+            }
+        };
+        iter([Ok(lines)].into_iter().chain(failure))
     });
     let content_type = [(header::CONTENT_TYPE, HeaderValue::from_static(NDJSON))];
-    (content_type, Body::from_stream(lines)).into_response()
+    (content_type, Body::from_stream(chunks)).into_response()
 }
 
 async fn next_lines(scanner: &mut Scanner) -> Result<Option<Bytes>, RequestError> {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use axum::Json;
 use axum::http::StatusCode;
 use breccia_api::millis;
-use breccia_node::Named;
+use breccia_node::{Named, Node};
 use breccia_types::{Column, RequestError, Retention, Table, TableOptions};
 use serde::{Deserialize, Serialize};
 
@@ -29,6 +29,18 @@ pub(super) struct TableBody {
     columns: Vec<ColumnBody>,
     #[serde(skip_serializing_if = "Option::is_none")]
     key_template: Option<String>,
+    /// The retention of the change feed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    changes_ms: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    previous: Option<PreviousBody>,
+}
+
+/// The copy of a table that a rollback would bring back.
+#[derive(Debug, Serialize)]
+struct PreviousBody {
+    id: u32,
+    kept_until_micros: i64,
 }
 
 /// A column as JSON.
@@ -41,8 +53,11 @@ pub(super) struct ColumnBody {
     nullable: bool,
 }
 
-impl From<&Table> for TableBody {
-    fn from(table: &Table) -> Self {
+impl TableBody {
+    pub(super) fn of(node: &Node, table: &Table) -> Self {
+        let previous = node.previous_table(&table.name).map(|(previous, kept_until)| {
+            PreviousBody { id: previous.id.get(), kept_until_micros: kept_until.as_micros() }
+        });
         let options = &table.options;
         Self {
             id: table.id.get(),
@@ -54,6 +69,8 @@ impl From<&Table> for TableBody {
             keep_for_ms: options.retention.keep_for.map(millis),
             columns: options.columns.iter().map(ColumnBody::from).collect(),
             key_template: options.key_template.clone(),
+            changes_ms: node.feed_retention(table).map(millis),
+            previous,
         }
     }
 }
@@ -70,10 +87,11 @@ impl From<ColumnBody> for Column {
     }
 }
 
+/// The options of a new table. Only the request that creates a table has a name among them.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct CreateBody {
-    name: String,
+pub(super) struct OptionsBody<Name = Option<()>> {
+    name: Name,
     kind: Option<String>,
     partition: Option<String>,
     ttl_ms: Option<u64>,
@@ -84,8 +102,8 @@ pub(super) struct CreateBody {
     key_template: Option<String>,
 }
 
-impl CreateBody {
-    fn into_options(self) -> Result<TableOptions, RequestError> {
+impl<Name> OptionsBody<Name> {
+    pub(super) fn into_options(self) -> Result<TableOptions, RequestError> {
         let kind = self.kind.map(|kind| kind.parse()).transpose()?;
         let partition = self.partition.map(|partition| partition.parse()).transpose()?;
         Ok(TableOptions {
@@ -109,23 +127,25 @@ pub(super) struct TablesBody {
 
 pub(super) async fn list(Reading(app): Reading) -> Result<Json<TablesBody>, Problem> {
     let tables = app.node.tables().await?;
-    Ok(Json(TablesBody { tables: tables.iter().map(|table| TableBody::from(&**table)).collect() }))
+    Ok(Json(TablesBody {
+        tables: tables.iter().map(|table| TableBody::of(&app.node, table)).collect(),
+    }))
 }
 
 pub(super) async fn create(
     app: App,
-    JsonBody(body): JsonBody<CreateBody>,
+    JsonBody(body): JsonBody<OptionsBody<String>>,
 ) -> Result<(StatusCode, Json<TableBody>), Problem> {
     let name = body.name.clone();
     let table = app.node.create_table(&name, body.into_options()?).await?;
-    Ok((StatusCode::CREATED, Json(TableBody::from(&*table))))
+    Ok((StatusCode::CREATED, Json(TableBody::of(&app.node, &table))))
 }
 
 pub(super) async fn describe(
     Reading(app): Reading,
     PathParts(name): PathParts<String>,
 ) -> Result<Json<TableBody>, Problem> {
-    Ok(Json(TableBody::from(&*app.node.table_now(&name).await?)))
+    Ok(Json(TableBody::of(&app.node, &*app.node.table_now(&name).await?)))
 }
 
 #[derive(Debug, Serialize)]
@@ -166,7 +186,7 @@ pub(super) async fn set_columns(
 ) -> Result<Json<TableBody>, Problem> {
     let columns = body.columns.into_iter().map(Column::from).collect();
     let table = app.node.describe_columns(&name, columns, body.key_template).await?;
-    Ok(Json(TableBody::from(&*table)))
+    Ok(Json(TableBody::of(&app.node, &table)))
 }
 
 #[derive(Debug, Serialize)]

@@ -275,14 +275,14 @@ fn take_partition(from: &mut Reader) -> Result<Partition, DecodeError> {
     }
 }
 
-fn put_row(to: &mut Writer<'_>, row: &Row) {
+pub(crate) fn put_row(to: &mut Writer<'_>, row: &Row) {
     to.put_bytes(&row.key);
     to.put_bytes(&row.value);
     put_version(to, row.expires_at);
     put_version(to, row.version);
 }
 
-fn take_row(from: &mut Reader) -> Result<Row, DecodeError> {
+pub(crate) fn take_row(from: &mut Reader) -> Result<Row, DecodeError> {
     Ok(Row {
         key: from.take_bytes()?,
         value: from.take_bytes()?,

@@ -8,23 +8,27 @@ mod rows;
 mod sender;
 mod target;
 
-use anyhow::Result;
+use anyhow::{Context, Result};
+use breccia_client::{Request, Table};
 use breccia_node::restore::{BackupSource, BackupTable, Summary};
-use breccia_types::{Right, TableKind};
+use breccia_types::time::{Clock, SystemClock};
+use breccia_types::{Right, TableKind, Timestamp};
 use clap::Args;
 use indicatif::{ProgressBar, ProgressFinish};
 use serde_json::json;
 
-use self::plan::{Definition, Plan};
+use self::plan::{Definition, Plan, Preparation};
 use self::rows::Copied;
 use self::sender::Sender;
+use super::cluster::make_backup;
 use super::print;
 use super::store::{StoreArgs, open_table, show_progress, until_signal};
-use crate::client::{Server, ServerArgs};
+use crate::client::{Server, ServerArgs, set};
+use crate::commands::replace;
 use crate::confirm::confirm;
 use crate::exit::{Exit, Failure, exit_of};
 use crate::progress;
-use crate::units::show_second;
+use crate::units::{parse_moment, show_instant, show_second};
 
 /// Arguments of `backup restore`.
 #[derive(Debug, Args)]
@@ -34,8 +38,14 @@ use crate::units::show_second;
 The table is restored with its options, columns, expiry times and versions. The command reads the \
 store itself, one shard at a time, so the directory TMPDIR needs room for the largest shard.
 
-A restore is not atomic, so stop the clients of the table first. After an interruption, run the \
-command again with the same backup number and --replace.
+The rows are loaded into the copy NAME:next, which then replaces the table at once. A Redis \
+database, a service's table and an existing empty table are written directly instead, so stop their \
+clients first.
+
+With --at, the table is restored from the last backup before that moment, and the changes in the \
+next one. The table must have had a change feed since the earlier backup: see `breccia table alter \
+--changes`. If there is no later backup, the command makes one, which needs the permission operate. \
+TMPDIR then needs room for two shards.
 
 The command needs the permissions read, write and manage on the table, or admin for a service's \
 table."
@@ -46,12 +56,19 @@ pub(super) struct RestoreArgs {
     backup: Option<u64>,
     /// The table in the backup
     table: String,
+    /// Restore the table as it was at this time, such as 2026-12-01T14:02:59Z, or this long ago,
+    /// such as 10m
+    #[arg(long, value_name = "TIME", value_parser = parse_moment)]
+    at: Option<Timestamp>,
     /// Restore the table under this name
     #[arg(long = "as", value_name = "NAME")]
     name: Option<String>,
-    /// Discard the existing table's rows and options, after checking that the backup is readable
+    /// Replace the existing table's rows and options
     #[arg(long)]
     replace: bool,
+    /// Drop the staged copy that an earlier restore or import has left
+    #[arg(long)]
+    discard: bool,
     /// Do not ask for confirmation on a terminal
     #[arg(long)]
     yes: bool,
@@ -61,21 +78,46 @@ pub(super) struct RestoreArgs {
 
 pub(super) async fn run(args: RestoreArgs, server_args: &ServerArgs) -> Result<Exit> {
     let server = server_args.connect().await?;
-    let mut advice = "nothing was changed".to_owned();
+    let (at, discard) = (args.at, args.discard);
+    let (mut advice, mut staged) = ("nothing was changed".to_owned(), None);
     let restored = until_signal(async {
         let (table, plan) = prepare(args, &server).await?;
-        let backup = table.backup().clone();
+        let (backup, name) = (table.backup().clone(), &plan.name);
+        if !plan.is_staged {
+            let same = at.map_or(format!("the backup number {}", backup.number), |moment| {
+                format!("--at {}", show_instant(moment))
+            });
+            advice = format!(
+                "table {name} may be missing or incomplete: run the command again with {same} and \
+                 --replace"
+            );
+            let target = target::prepare(&server, &plan).await?;
+            return Ok((copy_into(&server, table, &plan, &target).await?, plan, backup));
+        }
+        let retention = table.feed_retention().filter(|_| {
+            plan.preparation == Preparation::Create && table.description().name == *name
+        });
+        let target = replace::stage(&server, name, Some(&plan.options), discard).await?;
+        let copied = copy_into(&server, table, &plan, staged.insert(target)).await?;
         advice = format!(
-            "table {} may be missing or incomplete: run the command again with the backup number \
-             {} and --replace",
-            plan.name, backup.number
+            "the rows are loaded: if `breccia table list` still shows {name}:next, run `breccia \
+             table publish {name}`"
         );
-        Ok((carry_out(&server, table, &plan).await?, plan, backup))
+        let id = staged.take().map(|staged| staged.description().id);
+        server.ask(set(server.publish_table(name).allow_empty(), id, Request::staged)).await?;
+        if retention.is_some() {
+            advice = "the table was restored, but has no change feed".to_owned();
+            server.ask(server.set_feed(name, retention)).await?;
+        }
+        Ok((copied, plan, backup))
     });
-    let (copied, plan, backup) = restored
-        .await
-        .map_err(|error| Failure::new(exit_of(&error), format!("{error:#}; {advice}")))?;
-    print_result(&copied, &plan, &backup, server_args.json)?;
+    let restored = restored.await;
+    if let Some(staged) = staged {
+        replace::abandon(&server, &staged).await;
+    }
+    let (copied, plan, backup) =
+        restored.map_err(|error| Failure::new(exit_of(&error), format!("{error:#}; {advice}")))?;
+    print_result(&copied, &plan, (&backup, at), server_args.json)?;
     Ok(Exit::Done)
 }
 
@@ -83,8 +125,11 @@ pub(super) async fn run(args: RestoreArgs, server_args: &ServerArgs) -> Result<E
 async fn prepare(args: RestoreArgs, server: &Server) -> Result<(BackupTable, Plan)> {
     let is_store_given = args.store.is_given();
     let mut source = BackupSource::new(args.store.open()?, args.backup);
+    if let Some(moment) = args.at {
+        back_up_changes(server, &source, moment).await?;
+    }
     let bar = spinner("opening the backup");
-    let mut table = open_table(&source, &args.table).await?;
+    let mut table = open_table(&source, &args.table, args.at).await?;
     let name = args.name.as_ref().unwrap_or(&args.table);
     let original = Definition {
         name: args.table.clone(),
@@ -103,37 +148,74 @@ async fn prepare(args: RestoreArgs, server: &Server) -> Result<(BackupTable, Pla
         return Err(Failure::fix(message).into());
     }
     let existing = target::inspect(server, name).await?;
-    let plan = Plan::new(&original, name, existing.as_ref(), args.replace)?;
+    let mut plan = Plan::new(&original, name, existing.as_ref(), args.replace)?;
+    if server.ask_if_offered(server.previous_copies()).await?.is_some() {
+        plan.stage_if_possible();
+    }
     target::check_permissions(server, &plan).await?;
     drop(bar);
     if !plan.is_destructive() {
         return Ok((table, plan));
     }
     if !args.yes {
-        let (number, taken) =
-            (table.backup().number, show_second(table.backup().taken_at.as_micros()));
-        confirm(&format!("Discard all rows of {name}, and restore backup {number} of {taken}?"))
-            .await?;
+        let origin = show_origin(table.backup(), args.at);
+        confirm(&format!("Replace all rows of {name} with those {origin}?")).await?;
+    }
+    if plan.is_staged {
+        return Ok((table, plan));
     }
     // A newer backup may complete while this one is being checked.
     (source.cluster, source.number) = (Some(table.backup().cluster), Some(table.backup().number));
     table.report_to(show_progress(&spinner("checking the backup"), "checking"));
     rows::copy(table, &mut Sender::discarding()).await?;
-    Ok((open_table(&source, &args.table).await?, plan))
+    Ok((open_table(&source, &args.table, args.at).await?, plan))
 }
 
-async fn carry_out(server: &Server, mut table: BackupTable, plan: &Plan) -> Result<Copied> {
+/// Makes a backup if the store has backups of this cluster, but none from after the moment.
+async fn back_up_changes(server: &Server, source: &BackupSource, moment: Timestamp) -> Result<()> {
+    if moment > SystemClock.wall() {
+        let moment = show_instant(moment);
+        Err(Failure::fix(format!("{moment} is in the future; a time without a zone is in UTC")))?;
+    }
+    // Opening the table reports any problem with the store.
+    let Ok(cluster) = source.repository.only_cluster().await else { return Ok(()) };
+    let Ok(listing) = source.repository.list(cluster).await else { return Ok(()) };
+    let newest = listing.backups.iter().map(|backup| backup.taken_at).max();
+    if newest.is_some_and(|newest| newest <= moment)
+        && server.ask(server.nodes()).await?.cluster == cluster.to_string()
+    {
+        let backup = make_backup(server).await.context("cannot back up the latest changes")?;
+        eprintln!("made backup {}, which has the latest changes", backup.number);
+    }
+    Ok(())
+}
+
+async fn copy_into(
+    server: &Server,
+    mut table: BackupTable,
+    plan: &Plan,
+    target: &Table,
+) -> Result<Copied> {
     let bar = spinner(&format!("preparing {}", plan.name));
     let inferred = table.inferred_columns().await?;
-    let target = target::prepare(server, plan).await?;
+    // A staged copy starts with the inferred columns of the live table.
+    let inferred =
+        inferred.or((plan.is_staged && plan.options.key_template.is_none()).then(Vec::new));
     if let Some(names) = inferred.filter(|_| plan.rights.contains(&Right::Manage)) {
         let (columns, key) = (&plan.options.columns, plan.options.key_template.clone());
-        server.ask_if_offered(server.set_inferred_columns(&plan.name, columns, key, names)).await?;
+        let name = &target.description().name;
+        server.ask_if_offered(server.set_inferred_columns(name, columns, key, names)).await?;
     }
     table.report_to(show_progress(&bar, "restoring from"));
-    let copied = rows::copy(table, &mut Sender::new(server, &target)).await?;
-    target::check_undisturbed(server, &target, &copied.collections).await?;
+    let copied = rows::copy(table, &mut Sender::new(server, target)).await?;
+    target::check_undisturbed(server, target, &copied.collections).await?;
     Ok(copied)
+}
+
+fn show_origin(backup: &Summary, at: Option<Timestamp>) -> String {
+    let from =
+        format!("from backup {} of {}", backup.number, show_second(backup.taken_at.as_micros()));
+    at.map_or(from.clone(), |at| format!("{from} and the changes until {}", show_instant(at)))
 }
 
 /// Returns a spinner that disappears when it is dropped, as it is after an error or a signal.
@@ -141,13 +223,19 @@ fn spinner(label: &str) -> ProgressBar {
     progress::spinner(label).with_finish(ProgressFinish::AndClear)
 }
 
-fn print_result(copied: &Copied, plan: &Plan, backup: &Summary, is_json: bool) -> Result<()> {
+fn print_result(
+    copied: &Copied,
+    plan: &Plan,
+    (backup, at): (&Summary, Option<Timestamp>),
+    is_json: bool,
+) -> Result<()> {
     let Copied { rows, expired, .. } = copied;
     let document = json!({
         "table": plan.name,
         "number": backup.number,
         "cluster": backup.cluster.to_string(),
         "taken_at_micros": backup.taken_at.as_micros(),
+        "at_micros": at.map(Timestamp::as_micros),
         "rows": rows,
         "expired_rows": expired,
         "replaced": plan.is_destructive(),
@@ -155,11 +243,8 @@ fn print_result(copied: &Copied, plan: &Plan, backup: &Summary, is_json: bool) -
     });
     print(is_json, &document, |_| {
         let unit = if plan.options.kind == TableKind::Versioned { "versions" } else { "rows" };
-        let (number, taken) = (backup.number, show_second(backup.taken_at.as_micros()));
-        let mut lines = vec![format!(
-            "restored {rows} {unit} into {} from backup {number} of {taken}",
-            plan.name
-        )];
+        let origin = show_origin(backup, at);
+        let mut lines = vec![format!("restored {rows} {unit} into {} {origin}", plan.name)];
         if *expired > 0 {
             lines.push(format!("note: {expired} other {unit} have expired since the backup"));
         }

@@ -31,7 +31,7 @@ pub(super) enum Preparation {
     Keep,
     /// Deletes each row, because a client cannot create a Redis database or a service's table.
     Clear,
-    /// Drops the table and creates it again.
+    /// Replaces the table with a new one.
     Recreate,
 }
 
@@ -43,6 +43,8 @@ pub(super) struct Plan {
     /// The options that the target has after the restore.
     pub(super) options: TableOptions,
     pub(super) preparation: Preparation,
+    /// Whether the rows are loaded into a staged copy, which is then published.
+    pub(super) is_staged: bool,
     /// The permissions that the user needs on the whole target.
     pub(super) rights: Vec<Right>,
     /// The ways in which the result differs from the original.
@@ -73,7 +75,15 @@ impl Plan {
         if !has_options || preparation == Preparation::Recreate {
             rights.push(Right::Manage);
         }
-        Ok(Self { name: name.to_owned(), options, preparation, rights, notes })
+        Ok(Self { name: name.to_owned(), options, preparation, is_staged: false, rights, notes })
+    }
+
+    /// Uses a staged copy if the target is a new table.
+    pub(super) fn stage_if_possible(&mut self) {
+        self.is_staged = matches!(self.preparation, Preparation::Create | Preparation::Recreate);
+        if self.preparation == Preparation::Recreate {
+            self.notes.push("for one day, `breccia table rollback` brings back the replaced rows");
+        }
     }
 
     pub(super) const fn is_destructive(&self) -> bool {

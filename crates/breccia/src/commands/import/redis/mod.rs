@@ -77,6 +77,8 @@ pub(super) fn url_of(import: &Import) -> Result<Option<&str>, Failure> {
         || import.format.is_some()
         || import.column_family.is_some()
         || import.overwrite
+        || import.replace
+        || import.bandwidth.is_some()
         || import.allow_future_versions;
     if import.files.len() > 1 || has_file_option {
         return Err(Failure::usage(

@@ -1,0 +1,267 @@
+//! `changes`: follows the change feed of a table.
+
+use std::fs;
+use std::io::{self, BufWriter, ErrorKind, IsTerminal, Stdout, Write};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::Result;
+use breccia_client::{
+    Change, ChangePage, Changes, Code, Error, Event, Part, Request, TableKind, Timestamp,
+};
+use clap::Args;
+use futures::stream::{BoxStream, TryStreamExt};
+use serde_json::{Map, json};
+use tokio::time::{Instant, sleep, sleep_until};
+
+use crate::client::{Server, ServerArgs, set};
+use crate::exit::{Exit, Failure};
+use crate::exported::{Content, ExportedRow};
+use crate::payload::{self, to_base64};
+use crate::serve::Signals;
+use crate::units::parse_moment;
+
+/// The shortest interval between two cursors that are saved or printed.
+const CURSOR_EVERY: Duration = Duration::from_millis(200);
+const RECONNECT_PAUSE: Duration = Duration::from_secs(1);
+
+/// Arguments of `changes`.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+The table needs a feed: `breccia table alter TABLE --changes 24h`. Every change is printed once, \
+and in order for each key. The lines are those of `breccia export`, with the timestamp \"at\" and \
+the \"slot\" of the key:
+
+  {\"at\":1798243200000017,\"slot\":77,\"key\":\"a\",\"value\":\"1\"}
+  {\"at\":1798243200410233,\"slot\":77,\"key\":\"a\",\"deleted\":true}
+  {\"at\":1798243200410234,\"slots\":[0,2047],\"deleted_from\":\"a\",\"deleted_to\":\"b\"}
+  {\"cursor\":\"AQ…\",\"caught_up\":true,\"complete_until\":1798243200410235}
+
+The third line deletes the rows that are both in a range of slots and in a range of keys. Cursor \
+lines are omitted with --cursor-file, and on a terminal unless --json is given. To process each \
+change exactly once, store a cursor together with the effects of the lines before it, and resume \
+with --cursor.
+
+The command runs until it is stopped, and reconnects if its node restarts. It exits with code 4 if \
+changes after the cursor have expired, or the table was replaced. Start again with --initial then.")]
+pub(crate) struct ChangesArgs {
+    /// The table
+    table: String,
+    /// Restrict to keys with this prefix
+    #[arg(long, value_name = "P", allow_hyphen_values = true)]
+    prefix: Option<String>,
+    /// Decode --prefix from base64
+    #[arg(long, requires = "prefix")]
+    key_base64: bool,
+    /// Restrict to one of N equal shares of the keys, such as 2/8
+    #[arg(long, value_name = "I/N")]
+    part: Option<Part>,
+    /// Start with a copy of all rows [default: start with the next change]
+    #[arg(long, conflicts_with_all = ["since", "cursor"])]
+    initial: bool,
+    /// Start at this time, such as 2026-12-01T14:00:00Z, or this long ago, such as 10m
+    #[arg(long, value_name = "TIME", value_parser = parse_moment, conflicts_with = "cursor")]
+    since: Option<Timestamp>,
+    /// Continue after this cursor
+    #[arg(long, value_name = "CURSOR", allow_hyphen_values = true)]
+    cursor: Option<String>,
+    /// Continue after the cursor in this file if it exists, and keep the latest cursor in it
+    #[arg(long, value_name = "FILE")]
+    cursor_file: Option<PathBuf>,
+    /// Exit once all changes that were committed before the command began are printed
+    #[arg(long)]
+    until_current: bool,
+    #[command(flatten)]
+    server: ServerArgs,
+}
+
+/// Prints changes, and records the cursor that follows them.
+struct Printer<'a> {
+    args: &'a ChangesArgs,
+    out: BufWriter<Stdout>,
+    is_monoid: bool,
+    /// The cursor after the changes that were printed.
+    cursor: Option<String>,
+    /// The last page, without its changes, if its cursor has not been recorded.
+    unrecorded: Option<ChangePage>,
+    record_at: Instant,
+}
+
+/// Prints the changes of a table.
+pub(crate) async fn run(args: ChangesArgs) -> Result<Exit> {
+    let prefix = payload::read(args.prefix.as_deref().unwrap_or_default(), args.key_base64)?;
+    let saved = args.cursor_file.as_deref().map(read_cursor).transpose()?.flatten();
+    let server = args.server.connect().await?;
+    let table = server.ask(server.table(&args.table)).await?;
+    let request = set(table.changes().exact().prefix(prefix), args.part, Request::<Changes>::part);
+    let request = set(request, args.since, Request::since);
+    let request = if args.initial { request.initial() } else { request };
+    let mut printer = Printer {
+        args: &args,
+        out: BufWriter::new(io::stdout()),
+        is_monoid: matches!(table.description().options.kind, TableKind::Monoid(_)),
+        cursor: saved.or_else(|| args.cursor.clone()),
+        unrecorded: None,
+        record_at: Instant::now(),
+    };
+    let mut signals = Signals::listen()?;
+    let followed = tokio::select! {
+        followed = printer.follow(&server, &request) => followed,
+        () = signals.next() => Ok(()),
+    };
+    followed.and(printer.record()).map(|()| Exit::Done)
+}
+
+impl Printer<'_> {
+    async fn follow(&mut self, server: &Server, request: &Request<Changes>) -> Result<()> {
+        let open = |cursor| set(request.clone(), cursor, Request::<Changes>::after).pages();
+        let mut pages: BoxStream<'static, _> = open(self.cursor.clone());
+        let (mut has_begun, mut is_connected) = (false, true);
+        loop {
+            let page = tokio::select! {
+                biased;
+                () = sleep_until(self.record_at), if self.unrecorded.is_some() => {
+                    self.record()?;
+                    continue;
+                }
+                page = pages.try_next() => page,
+            };
+            match page.map_err(|error| self.with_advice(error, server)) {
+                Ok(None) => return Ok(()),
+                Ok(Some(page)) => {
+                    let is_done = page.is_caught_up && self.args.until_current;
+                    self.print(page)?;
+                    if is_done {
+                        return Ok(());
+                    }
+                    (has_begun, is_connected) = (true, true);
+                }
+                // A script that waits for the end must learn that its node is gone.
+                Err(failure)
+                    if matches!(failure.exit(), Exit::Retry | Exit::Unreachable)
+                        && has_begun
+                        && !self.args.until_current =>
+                {
+                    if std::mem::take(&mut is_connected) {
+                        eprintln!("warning: {failure}; reconnecting");
+                    }
+                    self.record()?;
+                    sleep(RECONNECT_PAUSE).await;
+                    pages = open(self.cursor.clone());
+                }
+                Err(failure) => return Err(failure.into()),
+            }
+        }
+    }
+
+    /// Adds the options that a rejected start calls for.
+    fn with_advice(&self, error: Error, server: &Server) -> Failure {
+        let (code, failure) = (error.code(), server.failed(error));
+        let again = match &self.args.cursor_file {
+            Some(file) => format!("delete {} and use --initial", file.display()),
+            None => "use --initial".to_owned(),
+        };
+        let advice = match (code, &self.cursor) {
+            (Some(Code::CursorTooOld), None) => {
+                "use --initial, or give --since a later time".into()
+            }
+            (Some(Code::CursorTooOld | Code::FeedChanged), _) => again,
+            (Some(Code::InvalidArgument), Some(_))
+                if failure.to_string().contains("returned for") =>
+            {
+                "repeat the --prefix and --part of the earlier run".to_owned()
+            }
+            (Some(Code::InvalidArgument), Some(_)) => format!("to start again, {again}"),
+            _ => return failure,
+        };
+        Failure::new(failure.exit(), format!("{failure} ({advice})"))
+    }
+
+    fn print(&mut self, mut page: ChangePage) -> Result<()> {
+        for change in std::mem::take(&mut page.changes) {
+            write_change(change, self.is_monoid, &mut self.out)?;
+        }
+        self.out.flush()?;
+        self.cursor = Some(page.cursor.clone());
+        self.unrecorded = Some(page);
+        Ok(())
+    }
+
+    /// Saves or prints the latest cursor.
+    fn record(&mut self) -> Result<()> {
+        let Some(page) = self.unrecorded.take() else { return Ok(()) };
+        self.record_at = Instant::now() + CURSOR_EVERY;
+        if let Some(file) = &self.args.cursor_file {
+            return Ok(save_cursor(file, &page.cursor).map_err(|error| unusable(file, &error))?);
+        }
+        if self.args.server.json || !io::stdout().is_terminal() {
+            let line = json!({
+                "cursor": page.cursor,
+                "caught_up": page.is_caught_up,
+                "complete_until": page.complete_until.map(Timestamp::as_micros),
+            });
+            writeln!(self.out, "{line}")?;
+        }
+        Ok(self.out.flush()?)
+    }
+}
+
+fn write_change(Change { at, event }: Change, is_monoid: bool, out: &mut impl Write) -> Result<()> {
+    match event {
+        Event::Put { slot, row } => {
+            let content =
+                if is_monoid { Content::State(row.value) } else { Content::Value(row.value) };
+            let (key, version, expires_at) = (row.key, row.version, row.expires_at);
+            ExportedRow { key, content, version, expires_at }.write_change(Some((at, slot)), out)
+        }
+        Event::Delete { slot, key, version } => {
+            let row = ExportedRow { key, content: Content::Deleted, version, expires_at: None };
+            row.write_change(Some((at, slot)), out)
+        }
+        Event::DeleteRange { slots, from, to } => {
+            let mut line = Map::new();
+            line.insert("at".to_owned(), at.as_micros().into());
+            line.insert("slots".to_owned(), json!([slots.start(), slots.end()]));
+            for (name, key) in [("deleted_from", Some(from)), ("deleted_to", to)] {
+                line.extend(key.map(|key| match std::str::from_utf8(&key) {
+                    Ok(text) => (name.to_owned(), text.into()),
+                    Err(_) => (format!("{name}_base64"), to_base64(&key).into()),
+                }));
+            }
+            Ok(writeln!(out, "{}", json!(line))?)
+        }
+    }
+}
+
+fn read_cursor(file: &Path) -> Result<Option<String>, Failure> {
+    match fs::read(file) {
+        // A byte-order mark selects UTF-16.
+        Ok(bytes) => Ok(Some(encoding_rs::UTF_8.decode(&bytes).0.into_owned())),
+        Err(error) if error.kind() == ErrorKind::NotFound => {
+            // Changes must not be printed if their cursor cannot be saved.
+            let probe = tempfile::NamedTempFile::new_in(directory_of(file));
+            let cause = io::Error::other("its directory does not exist, or is not writable");
+            probe.map(|_| None).map_err(|_| unusable(file, &cause))
+        }
+        Err(error) => Err(unusable(file, &error)),
+    }
+}
+
+/// Replaces the file atomically, so that a crash leaves the old cursor or the new one.
+fn save_cursor(file: &Path, cursor: &str) -> io::Result<()> {
+    let file = fs::canonicalize(file).unwrap_or_else(|_| file.to_owned());
+    let mut name = file.as_os_str().to_owned();
+    name.push(".new");
+    let mut new = fs::File::create(&name)?;
+    writeln!(new, "{cursor}")?;
+    new.sync_data()?;
+    fs::rename(name, file)
+}
+
+fn directory_of(file: &Path) -> &Path {
+    file.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
+}
+
+fn unusable(file: &Path, error: &io::Error) -> Failure {
+    Failure::fix(format!("cannot keep the cursor in {}: {error}", file.display()))
+}

@@ -1,0 +1,154 @@
+//! `import --replace`: decides whether a load is complete enough to be published.
+
+use std::collections::BTreeMap;
+use std::io::Read;
+use std::time::Duration;
+
+use anyhow::Result;
+use breccia_client::{Part, Request, Table};
+use breccia_files::{Input, Opened};
+
+use super::report::Report;
+use super::{Import, Sources};
+use crate::client::{Server, set};
+use crate::commands::export::Summary;
+use crate::commands::replace::abandon;
+use crate::exit::{Exit, Failure, exit_of};
+
+/// The most bytes that are read of a file `_SUCCESS`.
+const MARKER_BYTES_MAX: u64 = 16 << 20;
+
+/// The replacement of a table by an import.
+pub(super) struct Replacement {
+    table: String,
+    key: Option<String>,
+    pub(super) discard: bool,
+    keep_previous: Option<Duration>,
+    /// The number of rows that the sources should have, if they are exports.
+    exported_rows: Option<u64>,
+}
+
+impl Replacement {
+    /// Returns `None` without `--replace`, and rejects sources that may be incomplete.
+    pub(super) fn of(import: &Import, sources: &Sources) -> Result<Option<Self>, Failure> {
+        let Import { table, key, discard, keep_previous, .. } = import;
+        let exported_rows = match sources {
+            _ if !import.replace => return Ok(None),
+            Sources::Databases(_) => None,
+            Sources::Files(inputs) => check_complete(inputs).map_err(|problem| {
+                Failure::fix(format!(
+                    "{problem}; to load it anyway, run `breccia table stage {table}`, import into \
+                     {table}:next without --replace, and run `breccia table publish {table}`"
+                ))
+            })?,
+        };
+        let (table, key) = (table.clone(), key.clone());
+        Ok(Some(Self {
+            table,
+            key,
+            discard: *discard,
+            keep_previous: *keep_previous,
+            exported_rows,
+        }))
+    }
+
+    /// Publishes the staged copy if the load was complete. A copy that lacks only some lines is
+    /// kept for the user to decide.
+    pub(super) async fn finish(
+        &self,
+        server: &Server,
+        staged: &Table,
+        loaded: Result<Report>,
+    ) -> Result<Report> {
+        let name = &self.table;
+        let mut report = match loaded {
+            Ok(report) if report.rows > 0 => report,
+            failed => {
+                abandon(server, staged).await;
+                let (exit, cause) = match failed {
+                    Ok(_) => (Exit::Fix, "the import has no valid rows".to_owned()),
+                    Err(error) => (exit_of(&error), format!("{error:#}")),
+                };
+                return Err(
+                    Failure::new(exit, format!("{cause}; table {name} is unchanged")).into()
+                );
+            }
+        };
+        if !report.is_complete() {
+            eprintln!(
+                "table {name} is unchanged, because some lines were skipped; to publish the other \
+                 rows, run `breccia table publish {name}`, or import again with --discard"
+            );
+            return Ok(report);
+        }
+        if let Some(doubt) = self.doubt(&report, staged) {
+            return Err(Failure::fix(format!(
+                "table {name} is unchanged, because {doubt}; to publish the rows anyway, run \
+                 `breccia table publish {name}`, or import again with --discard"
+            ))
+            .into());
+        }
+        let publish = server.publish_table(name).staged(staged.description().id);
+        let published = server.ask(set(publish, self.keep_previous, Request::keep_previous)).await;
+        report.published = Some(published.map_err(|failure| {
+            let advice = format!(
+                "the rows are loaded: if `breccia table list` still shows {name}:next, run \
+                 `breccia table publish {name}`"
+            );
+            Failure::new(failure.exit(), format!("{failure}; {advice}"))
+        })?);
+        Ok(report)
+    }
+
+    /// Returns the reason to suspect a load in which every line became a row, if there is one.
+    fn doubt(&self, report: &Report, staged: &Table) -> Option<String> {
+        let Report { rows, repeated_keys, .. } = report;
+        match (self.exported_rows, &staged.description().options.key_template, &self.key) {
+            (Some(exported), ..) if exported != *rows => {
+                Some(format!("the export had {exported} rows, but its files have {rows}"))
+            }
+            (_, Some(old), Some(new)) if old != new && *repeated_keys > 0 => Some(format!(
+                "its keys were {old}, and with {new}, {repeated_keys} of {rows} rows replaced an \
+                 earlier one"
+            )),
+            _ => None,
+        }
+    }
+}
+
+/// Checks that the producer of the files has finished. Returns the number of their rows, if all of
+/// them come from `breccia export`.
+fn check_complete(inputs: &[Input]) -> Result<Option<u64>, String> {
+    let mut summaries = BTreeMap::new();
+    for input in inputs {
+        let is_part = input.name.rsplit('/').next().is_some_and(|name| name.starts_with("part-"));
+        if input.is_pipe() {
+            return Err(format!("{} is a pipe, whose producer may fail unnoticed", input.name));
+        }
+        if is_part && input.marker.is_none() {
+            return Err(format!(
+                "found no file _SUCCESS for {}, so the job that writes it may not have finished \
+                 (if it has, create that file, and import its directory)",
+                input.name
+            ));
+        }
+        let marker = input.marker.as_deref().filter(|_| is_part);
+        summaries.entry(marker.map(|it| &it.name)).or_insert_with(|| marker.and_then(read_summary));
+    }
+    let parts = summaries.values().flatten().filter_map(|it| it.part.as_ref()?.parse().ok());
+    let mut parts: Vec<Part> = parts.collect();
+    parts.sort_by_key(|part| *part.slots().start());
+    if !parts.is_empty() && !parts.iter().flat_map(|part| part.slots()).eq(Part::ALL.slots()) {
+        let parts: Vec<_> = parts.iter().map(Part::to_string).collect();
+        return Err(format!("the export is incomplete: it has the parts {}", parts.join(", ")));
+    }
+    Ok(summaries.values().map(|summary| summary.as_ref().map(|it| it.rows)).sum())
+}
+
+/// Returns `None` for the marker of another program, which is usually empty.
+fn read_summary(marker: &Input) -> Option<Summary> {
+    let Opened::Blob(blob) = marker.open().ok()? else { return None };
+    let mut json = Vec::new();
+    blob.take(MARKER_BYTES_MAX).read_to_end(&mut json).ok()?;
+    serde_json::from_slice(&json).ok()
+}

@@ -1,0 +1,53 @@
+//! The steps of replacing a table, which `table`, `import` and `backup restore` share.
+
+use breccia_client::{Code, Switched, Table, TableOptions};
+use serde_json::{Value, json};
+
+use crate::client::{Server, set};
+use crate::exit::Failure;
+use crate::units::show_second;
+
+/// Creates the staged copy of a table. Without options, it has those of the live table.
+pub(crate) async fn stage(
+    server: &Server,
+    name: &str,
+    options: Option<&TableOptions>,
+    discard: bool,
+) -> Result<Table, Failure> {
+    let request = set(server.stage_table(name), options, |it, options| it.options(options));
+    server.ask(if discard { request.discard() } else { request }).await
+}
+
+/// Drops the staged copy of a load that has failed, unless another load has taken its place.
+pub(crate) async fn abandon(server: &Server, staged: &Table) {
+    let staged = staged.description();
+    let dropping = async {
+        match server.table(&staged.name).await?.description().id == staged.id {
+            true => server.drop_table(&staged.name).await,
+            false => Ok(()),
+        }
+    };
+    if dropping.await.is_err_and(|error| error.code() != Some(Code::UnknownTable)) {
+        eprintln!("the incomplete copy {} remains; the next load needs --discard", staged.name);
+    }
+}
+
+/// Describes a publish.
+pub(crate) fn show_published(switched: &Switched) -> String {
+    let (name, pause) = (&switched.table.name, switched.pause.as_millis());
+    let undo = switched.kept_until.map(|until| {
+        let until = show_second(until.as_micros());
+        format!("; until {until}, `breccia table rollback {name}` brings back the previous rows")
+    });
+    format!("published {name} in {pause} ms{}", undo.unwrap_or_default())
+}
+
+/// A publish or a rollback as a JSON document.
+pub(crate) fn switch_document(switched: &Switched) -> Value {
+    json!({
+        "table": switched.table.name,
+        "id": switched.table.id.get(),
+        "pause_ms": switched.pause.as_millis(),
+        "previous_kept_until_micros": switched.kept_until.map(|until| until.as_micros()),
+    })
+}

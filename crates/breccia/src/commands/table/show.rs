@@ -1,0 +1,150 @@
+//! Lists and describes tables, as text and as JSON.
+
+use std::time::Duration;
+
+use anyhow::Result;
+use breccia_client::{Feed, PreviousCopy, TableDescription, TableKind, TableOptions, Timestamp};
+use breccia_types::table::live_name;
+use serde_json::{Value, json};
+
+use crate::client::Server;
+use crate::output::write_line;
+use crate::table_view::TableView;
+use crate::units::{show_duration, show_second};
+
+/// The facts about tables that their descriptions lack.
+struct Details {
+    indexes: Vec<String>,
+    feeds: Vec<Feed>,
+    previous: Vec<PreviousCopy>,
+}
+
+pub(super) async fn list(server: &Server, json: bool) -> Result<()> {
+    let mut tables = server.ask(server.tables()).await?;
+    let details = Details::of(server).await?;
+    if json {
+        let documents: Vec<Value> = tables.iter().map(|it| details.document(it)).collect();
+        return write_line(&Value::from(documents).to_string());
+    }
+    tables.extend(details.previous.iter().map(|copy| copy.table.clone()));
+    tables.sort_by(|one, other| one.name.cmp(&other.name));
+    let mut headings = vec!["name", "kind", "partition", "ttl", "columns"];
+    headings.extend((!details.feeds.is_empty()).then_some("changes"));
+    let mut view = TableView::new(&headings);
+    for TableDescription { name, options, .. } in tables {
+        let (kind, retention) = (details.kind(&name, &options.kind), details.retention(&name));
+        let ttl = options.ttl.map(show_duration).unwrap_or_default();
+        let cells =
+            [name, kind, options.partition.to_string(), ttl, options.columns.len().to_string()];
+        view.row(cells.into_iter().chain(retention.map(show_duration)));
+    }
+    write_line(&view.to_string())
+}
+
+pub(super) async fn describe(server: &Server, name: &str, count: bool, json: bool) -> Result<()> {
+    let table = server.ask(server.table(name)).await?;
+    let rows = if count { Some(server.ask(table.count()).await?) } else { None };
+    let table = table.description();
+    let details = Details::of(server).await?;
+    if json {
+        let mut document = details.document(table);
+        if let (Some(rows), Some(members)) = (rows, document.as_object_mut()) {
+            members.insert("rows".to_owned(), rows.into());
+        }
+        return write_line(&document.to_string());
+    }
+    let TableOptions { kind, partition, ttl, retention, columns, key_template } = &table.options;
+    let mut view = TableView::new(&["table", &table.name]);
+    view.row(["id".to_owned(), table.id.get().to_string()]);
+    view.row(["kind".to_owned(), details.kind(name, kind)]);
+    view.row(["partition".to_owned(), partition.to_string()]);
+    let optional = [
+        ("ttl", ttl.map(show_duration)),
+        ("keep", retention.keep_versions.map(|versions| format!("{versions} versions"))),
+        ("keep for", retention.keep_for.map(show_duration)),
+        ("key template", key_template.clone()),
+        ("changes", details.retention(name).map(show_duration)),
+        ("rollback until", details.kept_until(name).map(|it| show_second(it.as_micros()))),
+        ("rows", rows.map(|rows| rows.to_string())),
+    ];
+    for (name, value) in optional {
+        if let Some(value) = value {
+            view.row([name.to_owned(), value]);
+        }
+    }
+    write_line(&view.to_string())?;
+    if !columns.is_empty() {
+        let mut view = TableView::new(&["column", "type", "missing values"]);
+        for column in columns {
+            let missing = if column.nullable { "yes" } else { "no" };
+            view.row([column.name.as_str(), &column.column_type.to_string(), missing]);
+        }
+        write_line(&format!("\n{view}"))?;
+    }
+    Ok(())
+}
+
+impl Details {
+    async fn of(server: &Server) -> Result<Self> {
+        Ok(Self {
+            indexes: server.ask_if_offered(server.indexes()).await?.names,
+            feeds: server.ask_if_offered(server.feeds()).await?,
+            previous: server.ask_if_offered(server.previous_copies()).await?.unwrap_or_default(),
+        })
+    }
+
+    fn is_index(&self, name: &str) -> bool {
+        self.indexes.iter().any(|index| index == name)
+    }
+
+    fn kind(&self, name: &str, kind: &TableKind) -> String {
+        if self.is_index(name) { "index".to_owned() } else { kind.to_string() }
+    }
+
+    fn retention(&self, name: &str) -> Option<Duration> {
+        self.feeds.iter().find(|feed| feed.table == name).map(|feed| feed.retention)
+    }
+
+    fn kept_until(&self, name: &str) -> Option<Timestamp> {
+        let copy = self.previous.iter().find(|copy| live_name(&copy.table.name) == Some(name));
+        copy.map(|copy| copy.kept_until)
+    }
+
+    /// A table as a JSON document, with a member for each detail that applies to it.
+    fn document(&self, table: &TableDescription) -> Value {
+        let (mut document, name) = (document(table), &table.name);
+        let details = [
+            ("index", self.is_index(name).then(|| json!(true))),
+            ("changes_ms", self.retention(name).map(|it| json!(it.as_millis()))),
+            ("previous_kept_until_micros", self.kept_until(name).map(|it| json!(it.as_micros()))),
+        ];
+        if let Some(members) = document.as_object_mut() {
+            members
+                .extend(details.into_iter().filter_map(|(name, it)| Some((name.to_owned(), it?))));
+        }
+        document
+    }
+}
+
+/// A table as a JSON document.
+pub(crate) fn document(table: &TableDescription) -> Value {
+    let TableOptions { kind, partition, ttl, retention, columns, key_template } = &table.options;
+    let columns = columns.iter().map(|column| {
+        json!({
+            "name": column.name,
+            "type": column.column_type,
+            "nullable": column.nullable,
+        })
+    });
+    json!({
+        "id": table.id.get(),
+        "name": table.name,
+        "kind": kind.to_string(),
+        "partition": partition.to_string(),
+        "ttl_ms": ttl.map(|ttl| ttl.as_millis()),
+        "keep_versions": retention.keep_versions,
+        "keep_for_ms": retention.keep_for.map(|keep_for| keep_for.as_millis()),
+        "key_template": key_template,
+        "columns": columns.collect::<Vec<_>>(),
+    })
+}

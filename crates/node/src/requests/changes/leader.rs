@@ -1,0 +1,69 @@
+//! Serves the reads of change feeds on the leader of a shard.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use breccia_replication::ShardConsensus;
+use breccia_router::{Consistency, LocalError};
+use breccia_service::ReadError;
+use breccia_service::changes::read::{PageRequest, ShardPage};
+use breccia_service::changes::wire::{FeedRead, FeedRequest};
+use breccia_types::ShardId;
+use bytes::Bytes;
+
+use crate::requests::local::{LocalExecutor, malformed};
+use crate::storage::local::LocalShard;
+
+/// The longest time for which a leader waits for a change before it responds.
+pub(super) const WAIT_MAX: Duration = Duration::from_secs(2);
+/// How long a read waits for its heartbeat to be committed.
+const HEARTBEAT_PATIENCE: Duration = Duration::from_millis(500);
+
+impl LocalExecutor {
+    /// Serves an encoded [`FeedRequest`].
+    pub(in crate::requests) async fn read_feed(
+        &self,
+        shard: ShardId,
+        request: Bytes,
+    ) -> Result<Bytes, LocalError> {
+        let FeedRequest { heartbeat, read } = FeedRequest::decode(request).map_err(malformed)?;
+        let found = self.readable(shard, Consistency::Linearizable).await?;
+        if found.data.feeds.applied().saturating_add(heartbeat) < self.clock.now()
+            && let Some(proposal) = found.data.unless_sealing(|| found.group.propose(Vec::new()))
+        {
+            // Without the entry, for example on a full disk, the cursor merely stands still.
+            let _ = tokio::time::timeout(HEARTBEAT_PATIENCE, proposal).await;
+        }
+        match read {
+            FeedRead::Wait { table, seen } => {
+                Ok(found.data.feeds.wait(table, seen, heartbeat.min(WAIT_MAX)).await.encode())
+            }
+            FeedRead::Page(request) => {
+                let page = || self.read_page(&found, &request);
+                self.read_limits.respond(shard, page, ShardPage::bytes, ShardPage::encode).await
+            }
+        }
+    }
+
+    async fn read_page(
+        &self,
+        found: &LocalShard,
+        request: &PageRequest,
+    ) -> Result<ShardPage, LocalError> {
+        let permit = self.read_limits.enter_feed().await;
+        let (shard, owned, clock) = (found.clone(), request.clone(), Arc::clone(&self.clock));
+        let reading = tokio::task::spawn_blocking(move || {
+            let engine = shard.data.engine();
+            (owned.read((shard.id(), engine.snapshot().as_ref()), || clock.now()), permit)
+        });
+        let (page, permit) = reading.await.map_err(malformed)?;
+        found.data.check_table(request.table.id)?;
+        let page = page.map_err(|error| match error {
+            ReadError::Store(error) => found.or_retry(found.on_read_error(&error)),
+            ReadError::Refused(error) => LocalError::Failed(error),
+            error => malformed(error),
+        })?;
+        permit.finish(page.bytes());
+        Ok(page)
+    }
+}

@@ -1,0 +1,269 @@
+//! Finishes the changes to tables that every shard must record: drops, and new table rules.
+//!
+//! The meta shard records such a change first. Any node can finish it, so a change survives the
+//! node that began it.
+
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use breccia_service::meta::MetaWrite;
+use breccia_service::meta::rules::RulesChange;
+use breccia_service::rules::TableRules;
+use breccia_types::kv::KvWrite;
+use breccia_types::{RequestError, ShardId, Table, TableId};
+use futures::future::BoxFuture;
+use tokio::time::{sleep, timeout_at};
+use tokio_util::sync::CancellationToken;
+
+use crate::cluster::view::Fence;
+use crate::node::{Node, NodeInner};
+use crate::requests::context;
+use crate::requests::outcome::applied;
+
+/// How long a change may be in progress before the leader of the meta shard finishes it.
+const CHANGE_PATIENCE: Duration = Duration::from_secs(30);
+
+/// The changes that are in progress.
+#[derive(Default)]
+struct Unfinished {
+    drops: Vec<TableId>,
+    has_rules: bool,
+}
+
+impl Node {
+    /// Ensures that no shard accepts or returns rows of an earlier table that had this name.
+    ///
+    /// A node that is behind still resolves the name to that table. A table is therefore not used
+    /// until every shard rejects requests on its predecessors. Otherwise, such a node could
+    /// acknowledge writes that are then lost, or return wrong rows.
+    pub(super) async fn fence_predecessors(&self, name: &str) -> Result<(), RequestError> {
+        match self.inner.shared.view.fence(name) {
+            None => Ok(()),
+            Some(_) => self.finish_fences(name).await,
+        }
+    }
+
+    fn finish_fences<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<(), RequestError>> {
+        Box::pin(async move {
+            let deadline = context::deadline();
+            while self.inner.shared.view.fence(name).is_some() {
+                // One request finishes the step, and the others wait for it.
+                let locking = timeout_at(deadline, self.inner.requests.fencing.lock());
+                let _fencing = locking.await.or(Err(RequestError::DeadlineExceeded))?;
+                let (finished, fate) = match self.inner.shared.view.fence(name) {
+                    Some(Fence::Drop(old)) => (self.remove_rows(&old).await, "dropped"),
+                    Some(Fence::Rules(_)) => (self.install_rules().await, "replaced"),
+                    None => break,
+                };
+                finished.map_err(|error| match error {
+                    RequestError::ShardUnavailable { shard, reason } => {
+                        let reason = format!(
+                            "the shard must first record that the previous table named {name:?} \
+                             was {fate}; retry when it is available again: {reason}"
+                        );
+                        RequestError::ShardUnavailable { shard, reason }
+                    }
+                    error => error,
+                })?;
+            }
+            Ok(())
+        })
+    }
+
+    /// Finishes the replacement of those among these tables whose names are used. A caller that
+    /// takes tables from [`Node::tables`] must call this before it reads them.
+    ///
+    /// # Errors
+    /// As [`Node::table`].
+    #[doc(hidden)]
+    pub fn settle_tables<'a>(
+        &'a self,
+        tables: &'a [Arc<Table>],
+        is_used: &'a (dyn Fn(&str) -> bool + Sync),
+    ) -> BoxFuture<'a, Result<(), RequestError>> {
+        Box::pin(async move {
+            for table in tables {
+                if self.inner.shared.view.fence(&table.name).is_some() && is_used(&table.name) {
+                    self.finish_fences(&table.name).await?;
+                }
+            }
+            Ok(())
+        })
+    }
+
+    /// Installs the table rules that this node knows in every shard, unless that has been done.
+    pub(crate) async fn install_rules(&self) -> Result<(), RequestError> {
+        let state = self.inner.shared.view.known_state()?;
+        let revision = state.rules.wanted.revision;
+        if state.rules.installed >= revision {
+            return Ok(());
+        }
+        self.send_rules(&state.rules.wanted).await?;
+        let write = MetaWrite::Rules { change: RulesChange::Installed { revision } };
+        self.inner.cluster.meta.change(&write).await.map(drop)
+    }
+
+    pub(super) async fn send_rules(&self, rules: &TableRules) -> Result<(), RequestError> {
+        let written = self.command_everywhere(&rules.command()).await;
+        written.into_iter().try_for_each(|(shard, outcomes)| {
+            applied(shard, outcomes?.into_iter().next()).map(drop)
+        })
+    }
+
+    pub(crate) async fn remove_rows(&self, table: &Table) -> Result<(), RequestError> {
+        let drop = KvWrite::DropTable { table: table.to_ref() };
+        self.write_everywhere(table, &drop, None).await?;
+        let range = breccia_store::key::bounds_of_prefix(table.id, table.to_ref().kind, &[]);
+        let shards = self.shards();
+        // Deliberately detached: the space may be reclaimed after the reply.
+        tokio::task::spawn_blocking(move || {
+            for shard in shards {
+                shard.data.engine().compact(&range);
+            }
+        });
+        self.inner.cluster.meta.change(&MetaWrite::FinishDrop { table: table.id }).await.map(|_| ())
+    }
+
+    /// Drops the previous copies whose time is up, and finishes all changes that are in progress.
+    /// Failures are only logged, because a request that depends on a change finishes it itself.
+    pub(crate) async fn finish_changes(&self) {
+        let expire = MetaWrite::Rules { change: RulesChange::Expire };
+        if self.has_expired_copy()
+            && let Err(error) = self.inner.cluster.meta.change(&expire).await
+        {
+            tracing::warn!(%error, "cannot drop the previous copy of a table; will retry");
+        }
+        let Some(state) = self.inner.shared.view.state() else { return };
+        for table in &state.dropping {
+            match self.remove_rows(table).await {
+                Ok(()) => tracing::info!(table = %table.name, "removed a dropped table's rows"),
+                Err(error) => {
+                    tracing::warn!(
+                        table = %table.name, %error,
+                        "cannot remove a dropped table's rows; will retry"
+                    )
+                }
+            }
+        }
+        if let Err(error) = self.install_rules().await {
+            tracing::warn!(%error, "cannot install the rules of tables in all shards; will retry");
+        }
+    }
+
+    /// Finishes abandoned changes until the node stops. Changes that were unfinished at startup are
+    /// finished at once. While this node leads the meta shard, it also finishes changes that have
+    /// been in progress for too long.
+    pub(crate) async fn keep_finishing_changes(node: Weak<NodeInner>, stop: CancellationToken) {
+        let mut seen: Option<Unfinished> = None;
+        loop {
+            let Some(inner) = node.upgrade() else { return };
+            let node = Node::of(inner);
+            let unfinished = node.unfinished();
+            let is_due = match &seen {
+                None => unfinished.has_rules || !unfinished.drops.is_empty(),
+                Some(seen) => {
+                    let is_late = unfinished.has_rules && seen.has_rules
+                        || unfinished.drops.iter().any(|table| seen.drops.contains(table));
+                    node.leads(ShardId::META) && (is_late || node.has_expired_copy())
+                }
+            };
+            if is_due && stop.run_until_cancelled(node.finish_changes()).await.is_none() {
+                return;
+            }
+            seen = Some(unfinished);
+            drop(node);
+            if stop.run_until_cancelled(sleep(CHANGE_PATIENCE)).await.is_none() {
+                return;
+            }
+        }
+    }
+
+    fn unfinished(&self) -> Unfinished {
+        let Some(state) = self.inner.shared.view.state() else { return Unfinished::default() };
+        Unfinished {
+            drops: state.dropping.iter().map(|table| table.id).collect(),
+            has_rules: state.rules.installed < state.rules.wanted.revision,
+        }
+    }
+
+    fn has_expired_copy(&self) -> bool {
+        let (state, now) = (self.inner.shared.view.state(), self.clock().now());
+        state.is_some_and(|state| state.previous.values().any(|copy| copy.kept_until <= now))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use breccia_types::TableOptions;
+    use bytes::Bytes;
+
+    use super::*;
+    use crate::config::NodeConfig;
+
+    /// A review found that a table could be made while the old one of its name still took
+    /// writes, from nodes which did not know yet, and lost them later.
+    #[tokio::test]
+    async fn a_table_that_is_made_after_an_unfinished_drop_leaves_none_that_takes_writes() {
+        let node = Node::open(NodeConfig::in_memory()).await.expect("opens");
+        let key = || Bytes::from_static(b"k");
+        let mut old = node.create_table("t", TableOptions::default()).await.expect("creates");
+        for _ in 0..3 {
+            node.write(&old, old.put(key(), key()), None).await.expect("writes");
+            let begin = MetaWrite::BeginDrop { name: "t".to_owned() };
+            node.inner.cluster.meta.change(&begin).await.expect("begins");
+            // Whoever began the drop died here.
+            let new = node.create_table("t", TableOptions::default()).await.expect("creates");
+            assert_ne!(new.id, old.id);
+            let late = node.write(&old, old.put(key(), key()), None).await;
+            let dropped = RequestError::TableDropped { id: old.id };
+            assert_eq!(late, Err(dropped.clone()));
+            assert_eq!(node.get(&old, b"k").await, Err(dropped));
+            assert_eq!(node.get(&new, b"k").await, Ok(None));
+            old = new;
+        }
+    }
+
+    /// As above, when the drop begins after whoever makes the table has looked for one.
+    #[tokio::test]
+    async fn a_table_is_used_only_once_the_one_that_had_its_name_is_refused_everywhere() {
+        let node = Node::open(NodeConfig::in_memory()).await.expect("opens");
+        let key = || Bytes::from_static(b"k");
+        let old = node.create_table("t", TableOptions::default()).await.expect("creates");
+        node.write(&old, old.put(key(), key()), None).await.expect("writes");
+        for write in [
+            MetaWrite::BeginDrop { name: "t".to_owned() },
+            MetaWrite::CreateTable { name: "t".to_owned(), options: TableOptions::default() },
+        ] {
+            node.inner.cluster.meta.change(&write).await.expect("changes");
+        }
+        assert_eq!(node.count(&old).await, Ok(1), "nobody has told the shards yet");
+        let lookups = futures::future::join_all((0..50).map(|_| node.table("t"))).await;
+        assert!(lookups.iter().all(Result::is_ok), "{lookups:?}");
+        let dropped = RequestError::TableDropped { id: old.id };
+        assert_eq!(node.count(&old).await, Err(dropped));
+        assert_eq!(node.inner.shared.view.fence("t"), None);
+    }
+
+    #[tokio::test]
+    async fn an_abandoned_publish_or_rollback_is_finished_by_the_next_lookup() {
+        let node = Node::open(NodeConfig::in_memory()).await.expect("opens");
+        let key = || Bytes::from_static(b"k");
+        let old = node.create_table("t", TableOptions::default()).await.expect("creates");
+        node.write(&old, old.put(key(), key()), None).await.expect("writes");
+        let new = node.stage_table("t", None, false).await.expect("stages");
+        let (name, keep) = (|| "t".to_owned(), Duration::from_secs(3_600));
+        for (change, live, rows, replaced) in [
+            (RulesChange::Publish { name: name(), staged: new.id, keep }, &new, 0, &old),
+            (RulesChange::Rollback { name: name(), previous: old.id }, &old, 1, &new),
+        ] {
+            node.inner.cluster.meta.change(&MetaWrite::Rules { change }).await.expect("switches");
+            assert!(node.count(replaced).await.is_ok(), "no shard knows of the switch yet");
+            assert_eq!(node.table("t").await.map(|table| table.id), Ok(live.id));
+            assert_eq!(node.count(live).await, Ok(rows));
+            assert_eq!(
+                node.count(replaced).await,
+                Err(RequestError::TableDropped { id: replaced.id })
+            );
+        }
+    }
+}

@@ -1,0 +1,253 @@
+//! Brings the shards of a backup forward to a moment, with the changes in the next backup.
+//!
+//! Changes are rows, so the first backup after a moment contains those that lead up to it. Shards
+//! never merge, so each shard of that backup has its slots within one shard of the earlier one.
+
+use std::ops::{ControlFlow, RangeInclusive};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use breccia_backup::Summary;
+use breccia_service::changes::Feed;
+use breccia_service::changes::record::{self, Recorded, Sequence};
+use breccia_service::machine::read_applied;
+use breccia_service::meta::ClusterState;
+use breccia_store::{
+    Bounds, Durability, Engine, Reader, ShardBatch, SlotFilter, SlotRules, StoreError,
+};
+use breccia_types::{ShardId, Table, TableId, Timestamp, instant};
+
+use super::blocking::Blocking;
+use super::error::RestoreError;
+use super::scratch::Scratch;
+use super::source::{BackupSource, Fetcher};
+
+/// The most by which the timestamp of a command after a backup can precede the backup's own.
+const CLOCK_MARGIN: Duration = Duration::from_secs(2 * 60);
+/// The size of the changes that are applied at a time, in bytes.
+const BATCH_BYTES: usize = 4 << 20;
+
+/// A moment, and the backups before and after it.
+#[derive(Clone)]
+pub(super) struct Interval {
+    pub(super) moment: Timestamp,
+    pub(super) earlier: Summary,
+    later: Summary,
+}
+
+/// The later backup, from which changes are applied to the earlier one.
+pub(super) struct Replay {
+    pub(super) interval: Interval,
+    later: Fetcher,
+    scratch: Blocking<Scratch>,
+    table: Arc<Table>,
+    feed: u64,
+    /// The shard of the earlier backup that is loaded and unchanged.
+    parent: Option<ShardId>,
+}
+
+/// Consecutive changes of a shard.
+#[derive(Default)]
+struct Step {
+    batch: ShardBatch,
+    /// The first change that did not fit.
+    next: Option<Sequence>,
+    /// Whether the table was dropped or replaced, and when.
+    ended_at: Option<Timestamp>,
+}
+
+impl Interval {
+    /// Finds the backups around a moment. If the source names a backup, that is the earlier one.
+    pub(super) async fn find(
+        source: &BackupSource,
+        moment: Timestamp,
+    ) -> Result<Self, RestoreError> {
+        let mut backups = source.list().await?;
+        backups.sort_by_key(|backup| backup.taken_at);
+        let (before, after) = backups.split_at(backups.partition_point(|it| it.taken_at <= moment));
+        let earlier =
+            before.iter().rfind(|it| source.number.is_none_or(|given| given == it.number));
+        let reason = match (earlier, after.first(), source.number) {
+            (Some(earlier), Some(later), _) => {
+                return Ok(Self { moment, earlier: earlier.clone(), later: later.clone() });
+            }
+            (Some(_), None, _) => return Err(RestoreError::NoLaterBackup { moment }),
+            (None, _, Some(number)) => format!("the store has no backup {number} from before it"),
+            (None, Some(first), None) => format!("the oldest backup is {}", show(first)),
+            (None, None, None) => "the store has no backup that this key can open".to_owned(),
+        };
+        Err(RestoreError::NotCovered { moment, reason })
+    }
+
+    pub(super) fn not_covered(&self, cause: &str) -> RestoreError {
+        let (earlier, later) = (show(&self.earlier), show(&self.later));
+        let reason = format!("{cause}; the nearest backups are {earlier} and {later}");
+        RestoreError::NotCovered { moment: self.moment, reason }
+    }
+}
+
+impl Replay {
+    /// Opens the later backup. `state` is that of the earlier one.
+    pub(super) async fn open(
+        (source, interval): (BackupSource, Interval),
+        state: &ClusterState,
+        table: Arc<Table>,
+        scratch_dir: PathBuf,
+    ) -> Result<Self, RestoreError> {
+        let Some(feed) = state.rules.wanted.feeds.get(&table.id).map(|feed| feed.id) else {
+            return Err(interval.not_covered(&format!(
+                "table {} had no change feed in the last backup before that moment (`breccia table \
+                 alter {0} --changes 24h` turns it on)",
+                table.name
+            )));
+        };
+        let later = BackupSource { number: Some(interval.later.number), ..source }.open().await?;
+        let shards = later.data_shards();
+        let scratch = Blocking::with_room_for(scratch_dir, &later, &shards, Some(0)).await?;
+        Ok(Self { interval, later, scratch, table, feed, parent: None })
+    }
+
+    /// The shards of the later backup, in the order of their slots.
+    pub(super) fn shards(&self) -> Vec<ShardId> {
+        let mut shards = self.later.data_shards();
+        shards.sort_by_key(|shard| slots_of(&self.interval.later, *shard).map(|it| *it.start()));
+        shards
+    }
+
+    /// Puts a shard of the later backup into `into` as it was at the moment. Returns whether the
+    /// shard is the last one that needs its shard of the earlier backup.
+    pub(super) async fn load(
+        &mut self,
+        into: &Blocking<Scratch>,
+        earlier: &mut Fetcher,
+        shard: ShardId,
+    ) -> Result<bool, RestoreError> {
+        let is_last = self.load_base(into, earlier, shard).await?;
+        self.scratch.load(&mut self.later, shard).await?;
+        let applied = into.run(move |it| Ok(read_applied(it.engine.open_shard(shard)?.as_ref())?));
+        let applied = applied.await?.stamp;
+        self.check_feed(shard, applied).await?;
+        let (table, moment, of) = (self.table.id, self.interval.moment, self.later.shard(shard));
+        let (mut next, mut ended_at) = (Some(Sequence::first_at(applied)), None);
+        while let Some(from) = next {
+            let reading = self.scratch.run(move |scratch| {
+                let mut step = Step { ended_at, ..Step::default() };
+                let read =
+                    step.read(scratch.engine.open_shard(shard)?.as_ref(), table, from, moment);
+                read.map(|()| step).map_err(|error| of.store_error(error))
+            });
+            let step = reading.await?;
+            (next, ended_at) = (step.next, step.ended_at);
+            let batch = [(shard, step.batch)];
+            into.run(move |it| Ok(it.engine.write(&batch, Durability::Volatile)?)).await?;
+        }
+        match ended_at.map(instant::show) {
+            None => Ok(is_last),
+            Some(at) => Err(self.interval.not_covered(&format!(
+                "table {} was dropped or replaced at {at}, so choose an earlier moment",
+                self.table.name
+            ))),
+        }
+    }
+
+    pub(super) async fn close(self) {
+        self.scratch.close().await;
+    }
+
+    /// Puts the rows that the earlier backup has in the slots of `shard` into `into`.
+    async fn load_base(
+        &mut self,
+        into: &Blocking<Scratch>,
+        earlier: &mut Fetcher,
+        shard: ShardId,
+    ) -> Result<bool, RestoreError> {
+        let found = slots_of(&self.interval.later, shard).and_then(|slots| {
+            self.interval.earlier.shards.iter().find_map(|parent| {
+                let own = parent.slots.as_ref()?;
+                (own.contains(slots.start()) && own.contains(slots.end()))
+                    .then(|| (parent.id, slots.clone(), own.end() == slots.end()))
+            })
+        });
+        let unrelated = || self.interval.not_covered("the backups have unrelated shards");
+        let (parent, slots, is_last) = found.ok_or_else(unrelated)?;
+        if self.parent.take() != Some(parent) {
+            into.load(earlier, parent).await?;
+        }
+        if parent != shard {
+            let filter = SlotFilter::new(slots, SlotRules::of([self.table.as_ref()]));
+            let deriving = into.run(move |Scratch { engine, .. }| {
+                let mut others = engine.shards().into_iter().filter(|other| *other != parent);
+                others.try_for_each(|other| engine.remove_shard(other))?;
+                Ok(engine.derive_shard((parent, shard), filter, ShardBatch::default())?)
+            });
+            deriving.await?;
+            self.parent = Some(parent);
+        }
+        Ok(is_last)
+    }
+
+    /// Checks that a shard of the later backup has every change from `applied` on.
+    async fn check_feed(&self, shard: ShardId, applied: Timestamp) -> Result<(), RestoreError> {
+        let table = self.table.id;
+        let reading = self.scratch.run(move |scratch| {
+            let data = scratch.engine.open_shard(shard)?;
+            Ok((Feed::read(data.as_ref(), table)?, read_applied(data.as_ref())?.stamp))
+        });
+        let (feed, now) = reading.await?;
+        // An idle shard has an old timestamp, but no commands between that and the backup.
+        let needed = applied.max(self.interval.earlier.taken_at.saturating_sub(CLOCK_MARGIN));
+        let problem = match feed.filter(|feed| feed.rule.id == self.feed) {
+            Some(feed) if feed.oldest(now) <= needed => return Ok(()),
+            Some(_) => "kept its changes for less time than passed between two backups",
+            None => "was turned off, restarted or had expired before the next backup",
+        };
+        Err(self.interval.not_covered(&format!("the feed of table {} {problem}", self.table.name)))
+    }
+}
+
+impl Step {
+    /// Reads the changes from `from` up to and including `moment`, as many as fit.
+    fn read(
+        &mut self,
+        shard: &dyn Reader,
+        table: TableId,
+        from: Sequence,
+        moment: Timestamp,
+    ) -> Result<(), StoreError> {
+        let mut bytes = 0;
+        record::visit(shard, table, from, |record| {
+            if record.sequence.at > moment || bytes >= BATCH_BYTES {
+                self.next = Some(record.sequence).filter(|next| next.at <= moment);
+                return Ok(ControlFlow::Break(()));
+            }
+            match record.change {
+                Recorded::Put { raw, stored } => {
+                    bytes += raw.len() + stored.len();
+                    self.batch.put(raw.to_vec(), stored.to_vec());
+                }
+                Recorded::Delete { raw } => {
+                    bytes += raw.len();
+                    self.batch.delete(raw.to_vec());
+                }
+                Recorded::DeleteRange { lower, upper } => {
+                    // Ends the batch, in which each deletion of a range must examine all rows.
+                    bytes = BATCH_BYTES;
+                    self.batch
+                        .delete_range(Bounds { lower: lower.to_vec(), upper: upper.to_vec() });
+                }
+                Recorded::Ended => self.ended_at = self.ended_at.or(Some(record.sequence.at)),
+                Recorded::Resumed => self.ended_at = None,
+            }
+            Ok(ControlFlow::Continue(()))
+        })
+    }
+}
+
+fn slots_of(backup: &Summary, shard: ShardId) -> Option<RangeInclusive<u16>> {
+    backup.shards.iter().find(|found| found.id == shard)?.slots.clone()
+}
+
+fn show(backup: &Summary) -> String {
+    format!("{} ({})", backup.number, instant::show(backup.taken_at))
+}

@@ -1,0 +1,158 @@
+//! Replacing tables. Several tests reproduce bugs that other systems have had.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::time::Duration;
+
+use breccia_node::{Named, Node, NodeConfig, PublishOptions};
+use breccia_testkit::cluster::{Cluster, alone, open_again, single, split_all, trimmed};
+use breccia_testkit::waiting::wait_until;
+use breccia_types::kv::Scan;
+use breccia_types::{RequestError, Table, TableOptions};
+
+use crate::support::key;
+
+/// The number of rows in a load.
+pub(crate) const ROWS: u32 = 40;
+
+/// Stages the table `t`, with rows whose values are all `number`.
+async fn stage(node: &Node, number: u32) -> Arc<Table> {
+    let staged = node.stage_table("t", None, true).await.expect("stages");
+    let writes = (0..ROWS).map(|row| staged.put(key(row), number.to_string().into())).collect();
+    assert!(node.write_many(&staged, writes).await.iter().all(Result::is_ok));
+    staged
+}
+
+pub(crate) async fn load(node: &Node, number: u32) {
+    stage(node, number).await;
+    node.publish_table("t", PublishOptions::default()).await.expect("publishes");
+}
+
+/// Returns the number of the load that a scan sees, which must have all its rows and no others.
+async fn live_load(node: &Node) -> u32 {
+    let page = node.on_table("t", async |on: Named| node.scan(&on.table, Scan::default()).await);
+    let rows = page.await.expect("scans").rows;
+    assert!(rows.iter().map(|row| &row.key).eq(&(0..ROWS).map(key).collect::<Vec<_>>()));
+    assert!(rows.iter().all(|row| row.value == rows[0].value), "{rows:?}");
+    String::from_utf8_lossy(&rows[0].value).parse().expect("a number")
+}
+
+fn names(node: &Node) -> Vec<String> {
+    let live = node.known_tables().into_iter().map(|table| table.name.clone());
+    live.chain(node.previous_tables().into_iter().map(|(table, _)| table.name)).collect()
+}
+
+/// ClickHouse#52225 and ClickHouse#67646.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn scans_through_all_nodes_never_fail_mix_loads_or_go_back_during_publishes() {
+    let cluster = Cluster::start(3).await;
+    cluster.spread().await;
+    load(&cluster.nodes[0], 0).await;
+    let (newest_seen, is_done) = (Arc::new(AtomicU32::new(0)), Arc::new(AtomicBool::new(false)));
+    let readers = cluster.nodes.iter().cloned().map(|node| {
+        let (newest_seen, is_done) = (Arc::clone(&newest_seen), Arc::clone(&is_done));
+        tokio::spawn(async move {
+            while !is_done.load(Ordering::SeqCst) {
+                let before = newest_seen.load(Ordering::SeqCst);
+                let seen = live_load(&node).await;
+                assert!(seen >= before, "load {seen} was seen after load {before}");
+                newest_seen.fetch_max(seen, Ordering::SeqCst);
+            }
+        })
+    });
+    let readers: Vec<_> = readers.collect();
+    for (number, node) in (1..=30).zip(cluster.nodes.iter().cycle()) {
+        load(node, number).await;
+        newest_seen.fetch_max(number, Ordering::SeqCst);
+    }
+    is_done.store(true, Ordering::SeqCst);
+    for reader in readers {
+        reader.await.expect("the reader succeeds");
+    }
+    cluster.shut_down().await;
+}
+
+/// venice#2173 and venice#1084.
+#[tokio::test]
+async fn the_good_rows_are_served_after_two_bad_loads_and_no_table_is_left_over() {
+    let node = Node::open(NodeConfig::in_memory()).await.expect("opens");
+    load(&node, 1).await;
+    for bad in [2, 3] {
+        stage(&node, 99).await;
+        load(&node, bad).await;
+        assert_eq!(names(&node), ["redis", "t", "t:previous"]);
+        node.roll_back_table("t", None).await.expect("rolls back");
+        assert_eq!(live_load(&node).await, 1);
+    }
+    let again = node.roll_back_table("t", None).await.expect_err("has nothing to bring back");
+    assert!(again.to_string().contains("no previous copy"), "{again}");
+    assert_eq!(names(&node), ["redis", "t"]);
+    load(&node, 4).await;
+    node.drop_table("t").await.expect("drops");
+    assert_eq!(names(&node), ["redis"]);
+}
+
+#[tokio::test]
+async fn a_request_that_spans_a_publish_and_its_rollback_is_retried() {
+    let node = Node::open(NodeConfig::in_memory()).await.expect("opens");
+    load(&node, 1).await;
+    let is_first = AtomicBool::new(true);
+    let counted = node.on_table("t", async |on: Named| {
+        if !is_first.swap(false, Ordering::SeqCst) {
+            return node.count(&on.table).await;
+        }
+        load(&node, 2).await;
+        let rejected = node.count(&on.table).await;
+        assert_eq!(rejected, Err(RequestError::TableDropped { id: on.table.id }));
+        node.roll_back_table("t", None).await?;
+        rejected
+    });
+    assert_eq!(counted.await, Ok(ROWS.into()));
+}
+
+#[tokio::test]
+async fn only_the_intended_copy_is_published_and_only_if_it_has_rows() {
+    let node = Node::open(NodeConfig::in_memory()).await.expect("opens");
+    load(&node, 1).await;
+    let publish = async |staged: Option<&Table>| {
+        let mut options = PublishOptions::default();
+        options.staged = staged.map(|staged| staged.id);
+        node.publish_table("t", options).await.map(drop).map_err(|error| error.to_string())
+    };
+    assert!(publish(None).await.is_err_and(|error| error.contains("no staged copy")));
+    let empty = node.stage_table("t", None, false).await.expect("stages");
+    assert!(publish(None).await.is_err_and(|error| error.contains("no rows")));
+    assert!(node.stage_table("t", None, false).await.is_err());
+    let full = stage(&node, 2).await;
+    assert!(publish(Some(&empty)).await.is_err_and(|error| error.contains("another load")));
+    assert_eq!(live_load(&node).await, 1);
+    for _ in 0..2 {
+        assert_eq!(publish(Some(&full)).await, Ok(()));
+    }
+    node.roll_back_table("t", None).await.expect("rolls back");
+    assert_eq!(live_load(&node).await, 1);
+    assert!(node.stage_table("redis", Some(TableOptions::default()), false).await.is_err());
+}
+
+/// pegasus#1964.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_previous_copy_survives_splits_and_a_restart_until_its_time_is_up() {
+    let (directory, node) = alone().await;
+    load(&node, 1).await;
+    load(&node, 2).await;
+    split_all(&node).await;
+    trimmed(&node).await;
+    node.shutdown().await;
+    drop(node);
+    let node = open_again(|| single(directory.path())).await;
+    assert_eq!(live_load(&node).await, 2);
+    let table = node.roll_back_table("t", None).await.expect("rolls back").table;
+    assert_eq!((live_load(&node).await, node.count(&table).await), (1, Ok(ROWS.into())));
+
+    stage(&node, 3).await;
+    let mut options = PublishOptions::default();
+    options.keep_previous = Duration::from_secs(1);
+    node.publish_table("t", options).await.expect("publishes");
+    wait_until("the previous copy is dropped", async || names(&node) == ["redis", "t"]).await;
+    node.shutdown().await;
+}

@@ -1,0 +1,63 @@
+//! The gRPC service `Replacement`.
+
+use std::time::Duration;
+
+use breccia_api::v1::replacement_server::Replacement;
+use breccia_api::{millis, v1};
+use breccia_node::{PublishOptions, Switched};
+use breccia_types::{RequestError, TableId, TableOptions, Timestamp};
+use tonic::Request;
+
+use crate::http::app::App;
+
+type Result<T> = std::result::Result<T, RequestError>;
+
+impl Replacement for App {
+    methods! {
+        stage [Manage]: v1::StageRequest => v1::Table,
+        publish [Manage]: v1::PublishRequest => v1::SwitchResponse,
+        rollback [Manage]: v1::RollbackRequest => v1::SwitchResponse,
+        list_previous []: v1::ListPreviousRequest => v1::ListPreviousResponse,
+    }
+}
+
+async fn stage(app: App, request: Request<v1::StageRequest>) -> Result<v1::Table> {
+    let v1::StageRequest { table, options, discard } = request.into_inner();
+    let options = options.map(TableOptions::try_from).transpose()?;
+    Ok(v1::Table::from(&*app.node.stage_table(&table, options, discard).await?))
+}
+
+async fn publish(app: App, request: Request<v1::PublishRequest>) -> Result<v1::SwitchResponse> {
+    let v1::PublishRequest { table, keep_previous_ms, allow_empty, staged_id } =
+        request.into_inner();
+    let mut options = PublishOptions::default();
+    options.keep_previous = keep_previous_ms.map_or(options.keep_previous, Duration::from_millis);
+    (options.allow_empty, options.staged) = (allow_empty, staged_id.map(TableId::new));
+    Ok(response(&app.node.publish_table(&table, options).await?))
+}
+
+async fn rollback(app: App, request: Request<v1::RollbackRequest>) -> Result<v1::SwitchResponse> {
+    let v1::RollbackRequest { table, previous_id } = request.into_inner();
+    Ok(response(&app.node.roll_back_table(&table, previous_id.map(TableId::new)).await?))
+}
+
+fn response(switched: &Switched) -> v1::SwitchResponse {
+    v1::SwitchResponse {
+        table: Some(v1::Table::from(&*switched.table)),
+        pause_ms: millis(switched.pause),
+        previous_kept_until_micros: switched.kept_until.map(Timestamp::as_micros),
+    }
+}
+
+async fn list_previous(
+    app: App,
+    _: Request<v1::ListPreviousRequest>,
+) -> Result<v1::ListPreviousResponse> {
+    // This brings the node's catalog up to date.
+    app.node.tables().await?;
+    let copies = app.node.previous_tables().into_iter().map(|(table, kept_until)| {
+        let table = Some(v1::Table::from(&table));
+        v1::PreviousCopy { table, kept_until_micros: kept_until.as_micros() }
+    });
+    Ok(v1::ListPreviousResponse { copies: copies.collect(), available: app.node.has_table_rules() })
+}

@@ -1,0 +1,162 @@
+//! Table rules: the facts about tables that replicas need to apply commands.
+//!
+//! Replicas must not consult the catalog, because their views of it differ. The rules are therefore
+//! installed by a command in each shard's own log. The command carries the rules of all tables, so
+//! a shard may miss a revision, and ignores one that is not newer than its own.
+//!
+//! ```text
+//! command   version u8 = 1 | the rules as JSON
+//! `rules`   u64 BE: the installed revision
+//! ```
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use breccia_store::{StoreError, Transaction};
+use breccia_types::table::as_text;
+use breccia_types::{Command, Level, Partition, ServiceId, TableId};
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use crate::changes::record::Recorded;
+use crate::changes::{Feeds, capture};
+use crate::machine::{put_retired, remove_retired};
+use crate::service::{Service, ServiceContext, WriteError};
+
+/// The id of this service in log entries.
+pub const SERVICE_ID: ServiceId = ServiceId::new(9);
+
+const VERSION: u8 = 1;
+const REVISION: &[u8] = b"rules";
+
+/// The rules of all tables.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct TableRules {
+    /// A number that increases with every change.
+    pub revision: u64,
+    /// The tables that were replaced. They keep their rows, but reject requests as if dropped.
+    pub retired: BTreeSet<TableId>,
+    /// The tables that have a change feed.
+    pub feeds: BTreeMap<TableId, FeedRule>,
+}
+
+/// The settings of a table's change feed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct FeedRule {
+    /// The revision that started the feed. A cursor is valid only for a feed with the same id.
+    pub id: u64,
+    /// How long a change is kept.
+    pub retention: Duration,
+    /// The table's partition rule.
+    #[serde(with = "as_text")]
+    pub partition: Partition,
+    /// Whether the table is versioned.
+    pub is_versioned: bool,
+}
+
+/// The service that installs table rules in a shard.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct RulesService;
+
+impl Service for RulesService {
+    fn id(&self) -> ServiceId {
+        SERVICE_ID
+    }
+
+    fn write(
+        &self,
+        context: &mut ServiceContext<'_, '_>,
+        command: Bytes,
+    ) -> Result<Bytes, WriteError> {
+        let reason = || "it does not contain table rules".to_owned();
+        let rules = decode(&command).ok_or_else(|| WriteError::Malformed { reason: reason() })?;
+        if rules.revision > installed_revision(context.transaction)? {
+            rules.install(context)?;
+        }
+        Ok(Bytes::new())
+    }
+
+    fn knows(&self, command: &Bytes) -> bool {
+        decode(command).is_some()
+    }
+
+    fn level(&self, _: &Bytes) -> Level {
+        Level::TABLE_RULES
+    }
+
+    /// Rules are small, and turning a feed off must be possible when the disk is full.
+    fn frees_space(&self, _: &Bytes) -> bool {
+        true
+    }
+}
+
+impl TableRules {
+    /// Returns the command that installs these rules in a shard.
+    #[must_use]
+    pub fn command(&self) -> Command {
+        Command { service: SERVICE_ID, request_id: None, payload: encode(self).into() }
+    }
+
+    fn install(&self, context: &mut ServiceContext<'_, '_>) -> Result<(), StoreError> {
+        let ServiceContext { transaction, dropped, .. } = context;
+        transaction.put_own(REVISION, self.revision.to_be_bytes().to_vec());
+        Feeds::of(transaction)?.change_to(&self.feeds, transaction, dropped);
+        for table in dropped.retired().filter(|it| !self.retired.contains(it)).collect::<Vec<_>>() {
+            remove_retired(transaction, table);
+            dropped.resume(table);
+            self.record(transaction, table, &Recorded::Resumed);
+        }
+        for &table in &self.retired {
+            if !dropped.contains(table) {
+                put_retired(transaction, table);
+                dropped.retire(table);
+                self.record(transaction, table, &Recorded::Ended);
+            }
+        }
+        Ok(())
+    }
+
+    fn record(&self, transaction: &mut Transaction<'_>, table: TableId, event: &Recorded<'_>) {
+        if let Some(rule) = self.feeds.get(&table) {
+            capture::append(transaction, (table, rule), 0, None, event);
+        }
+    }
+}
+
+/// Returns the revision of the rules that a shard has installed, or 0 if it has none.
+pub(crate) fn installed_revision(transaction: &Transaction<'_>) -> Result<u64, StoreError> {
+    let stored = transaction.get_own(REVISION)?.unwrap_or_default();
+    Ok(stored.first_chunk().copied().map_or(0, u64::from_be_bytes))
+}
+
+/// Encodes a command or a record as a version byte followed by JSON.
+pub(crate) fn encode(value: &impl Serialize) -> Vec<u8> {
+    // Serialization fails only for map keys that are neither strings nor numbers.
+    [vec![VERSION], serde_json::to_vec(value).unwrap_or_default()].concat()
+}
+
+fn decode(command: &[u8]) -> Option<TableRules> {
+    decode_record(command).ok()
+}
+
+pub(crate) fn decode_record<T: for<'de> Deserialize<'de>>(stored: &[u8]) -> Result<T, StoreError> {
+    let (&found, json) = stored.split_first().unwrap_or((&0, &[]));
+    let unknown = StoreError::UnknownFormat { what: "the rules of a table", found, known: VERSION };
+    serde_json::from_slice(json).ok().filter(|_| found == VERSION).ok_or(unknown)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_command_has_a_stable_format_and_rejects_unknown_rules() {
+        let json = r#"{"revision":7,"retired":[16],"feeds":{"17":{"id":5,"retention":{"secs":60,"nanos":0},"partition":"before:/","is_versioned":false}}}"#;
+        let command = Bytes::from(format!("\x01{json}"));
+        assert_eq!(decode(&command).expect("decodes").command().payload, command);
+        let newer = format!("\x01{}", json.replace("\"retired\"", "\"mirrored\":[],\"retired\""));
+        assert!(!RulesService.knows(&newer.into()));
+    }
+}
