@@ -30,6 +30,8 @@ mod tickets;
 
 mod redis;
 
+mod pipelines;
+
 pub mod nemesis;
 
 pub mod run;

@@ -41,8 +41,8 @@ struct Arguments {
     /// Also buy seats in the `tickets` example, and audit the orders; --binary must be that example
     #[arg(long, conflicts_with_all = ["service", "wallet"])]
     tickets: bool,
-    /// Omit the queues, transfers and counters, for a binary that lacks Redis collections,
-    /// transactions or scripts
+    /// Omit the queues, transfers, counters, feeds and publishes, for an older binary that lacks
+    /// them
     #[arg(long)]
     strings_only: bool,
     /// Use TLS between nodes, and rotate their CA continuously
@@ -193,7 +193,7 @@ fn prove(arguments: &Arguments) -> Result<ExitCode> {
     let mut workloads = Workloads::default();
     let wallet = arguments.wallet.then_some(Example::Wallet);
     workloads.example = wallet.or(arguments.tickets.then_some(Example::Tickets));
-    workloads.redis = !arguments.strings_only;
+    (workloads.redis, workloads.pipelines) = (!arguments.strings_only, !arguments.strings_only);
     let schedule = if arguments.once { Schedule::EachOnce } else { Schedule::Random };
     let running = run_drills(config, workloads, schedule, arguments.drills()?, say);
     let ended = runtime.block_on(async {

@@ -16,6 +16,7 @@ use crate::history::{Key, Operation, Protocol};
 use crate::nemesis::{
     AdviceCounts, Drill, Drills, Fault, Happened, Incident, Patience, Planner, check_room, inject,
 };
+use crate::pipelines::Pipelines;
 use crate::redis::RedisWorkloads;
 use crate::workload::{Counts, Workload, WorkloadConfig};
 
@@ -127,7 +128,7 @@ pub struct Extras {
     /// run, and a mock bank. The accounts are audited at the end and in every backup.
     pub wallet: bool,
     /// Whether clients run queues, transfers and counters on Redis collections, transactions and
-    /// scripts, which the nodes must support.
+    /// scripts, follow a change feed and replace a table. The nodes must support all of these.
     pub redis: bool,
 }
 
@@ -137,8 +138,10 @@ pub struct Extras {
 pub struct Workloads {
     /// The example that the nodes run, which is audited at the end and in every backup.
     pub example: Option<Example>,
-    /// See [`Extras::redis`].
+    /// Whether clients run the Redis workloads of [`Extras::redis`].
     pub redis: bool,
+    /// Whether clients follow a change feed, and read a table that is being replaced.
+    pub pipelines: bool,
 }
 
 /// How the faults of a run are chosen.
@@ -176,8 +179,11 @@ pub async fn run_scheduled(
     schedule: Schedule,
     say: impl FnMut(&str),
 ) -> Result<Report> {
-    let workloads =
-        Workloads { example: extras.wallet.then_some(Example::Wallet), redis: extras.redis };
+    let workloads = Workloads {
+        example: extras.wallet.then_some(Example::Wallet),
+        redis: extras.redis,
+        pipelines: extras.redis,
+    };
     Ok(run_drills(config, workloads, schedule, Drills::default(), say).await?.report)
 }
 
@@ -214,6 +220,7 @@ pub async fn run_drills(
         config: &config,
         workload,
         redis: None,
+        pipelines: None,
         findings: Findings::default(),
         happened: Vec::new(),
         pairs: Vec::new(),
@@ -229,14 +236,12 @@ pub async fn run_drills(
             Err(error) => running.trouble(format!("cannot start the clients: {error:#}")),
         }
     }
-    if workloads.redis {
-        running.start_redis(&cluster).await;
-    }
+    running.start_extras(&cluster, workloads).await;
     match schedule {
         Schedule::Random => running.until_the_end(&mut cluster, drills).await,
         Schedule::EachOnce => running.inject_each_once(&mut cluster, drills).await,
     }
-    running.check_redis().await;
+    running.check_extras().await;
     running.audit().await;
     running.judge(&mut cluster).await;
     let Running { workload, mut findings, happened, pairs, advice, .. } = running;
@@ -258,6 +263,7 @@ struct Running<'a> {
     config: &'a RunConfig,
     workload: Workload,
     redis: Option<RedisWorkloads>,
+    pipelines: Option<Pipelines>,
     findings: Findings,
     happened: Vec<Happened>,
     pairs: Vec<(Fault, Fault)>,
@@ -269,6 +275,21 @@ impl Running<'_> {
     fn trouble(&mut self, trouble: String) {
         (self.say)(&format!("PROBLEM: {trouble}"));
         self.findings.troubles.push(trouble);
+    }
+
+    async fn start_extras(&mut self, cluster: &Cluster, workloads: Workloads) {
+        if workloads.redis {
+            self.start_redis(cluster).await;
+        }
+        if workloads.pipelines {
+            let RunConfig { workload, patience, faults, .. } = self.config;
+            let may_recover = faults.contains(&Fault::Lose);
+            let nodes = cluster.addresses();
+            match Pipelines::start(&nodes, workload.seed, may_recover, patience.whole).await {
+                Ok(pipelines) => self.pipelines = Some(pipelines),
+                Err(error) => self.trouble(format!("{error:#}")),
+            }
+        }
     }
 
     async fn start_redis(&mut self, cluster: &Cluster) {
@@ -367,15 +388,23 @@ impl Running<'_> {
             self.trouble(format!("node {node} exited unexpectedly: {how}"));
         }
         let of_redis = self.redis.as_ref().map(RedisWorkloads::take_unexpected).unwrap_or_default();
-        for unexpected in self.workload.take_unexpected().into_iter().chain(of_redis) {
+        let of_pipelines = self.pipelines.as_ref().map(Pipelines::take_unexpected);
+        let extra = of_redis.into_iter().chain(of_pipelines.unwrap_or_default());
+        for unexpected in self.workload.take_unexpected().into_iter().chain(extra) {
             self.trouble(format!("unexpected response: {unexpected}"));
         }
     }
 
-    /// Stops the Redis workloads, if they run, and checks their final state.
-    async fn check_redis(&mut self) {
-        let Some(redis) = &mut self.redis else { return };
-        for checked in redis.finish(LAST_LOOK_WITHIN).await {
+    /// Stops the Redis and pipeline workloads, if they run, and checks their final state.
+    async fn check_extras(&mut self) {
+        let mut results = Vec::new();
+        if let Some(redis) = &mut self.redis {
+            results.extend(redis.finish(LAST_LOOK_WITHIN).await);
+        }
+        if let Some(pipelines) = &mut self.pipelines {
+            results.extend(pipelines.finish().await);
+        }
+        for checked in results {
             match checked {
                 Ok(summary) => (self.say)(&summary),
                 Err(error) => self.trouble(format!("{error:#}")),

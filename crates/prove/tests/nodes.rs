@@ -180,6 +180,6 @@ fn three_nodes_that_replace_their_ca_all_the_time_are_linearizable() {
 fn every_family_of_the_soak_test_runs() {
     let mut soak = Command::new(env!("CARGO_BIN_EXE_breccia-soak"));
     let report = run(soak.arg("--smoke").arg("--binary").arg(program("ledger")), b"").ok();
-    assert_eq!(report.matches("requests succeeded").count(), 19, "{report}");
+    assert_eq!(report.matches("requests succeeded").count(), 21, "{report}");
     assert_eq!(report.matches("aging: ").count(), 7, "{report}");
 }

@@ -70,6 +70,7 @@ impl Cluster {
             fs::write(directory.path().join("function.wat"), source)?;
             command_line.run(&format!("fn deploy {name} function.wat"), "")?;
         }
+        command_line.run("table create followed --changes 30s", "")?;
         command_line.run("backup every 1d --keep 5s", "")?;
         Ok(Self { nodes, command_line, directory })
     }

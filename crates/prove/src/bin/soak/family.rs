@@ -30,6 +30,8 @@ pub(crate) enum Family {
     Grpc,
     Services,
     Watches,
+    Feeds,
+    Publishes,
     Aging,
     Splits,
 }
@@ -38,8 +40,8 @@ impl Family {
     /// The number of concurrent clients, which are spread over the nodes.
     pub(crate) const fn clients(self) -> usize {
         match self {
-            Self::Backups | Self::Splits => 1,
-            Self::Sql | Self::Connections => 3,
+            Self::Backups | Self::Publishes | Self::Splits => 1,
+            Self::Sql | Self::Connections | Self::Feeds => 3,
             _ => 12,
         }
     }
@@ -56,7 +58,7 @@ impl Family {
 
     /// Whether writes carry request ids, which a shard stores for longer than a family runs.
     pub(crate) const fn stores_request_ids(self) -> bool {
-        matches!(self, Self::Grpc | Self::Services | Self::Watches)
+        matches!(self, Self::Grpc | Self::Services | Self::Watches | Self::Publishes)
     }
 }
 

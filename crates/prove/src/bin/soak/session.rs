@@ -82,6 +82,8 @@ impl Session {
             Family::Grpc => self.grpc(step).await,
             Family::Services => self.call_service(step).await,
             Family::Watches => self.watch(step).await,
+            Family::Feeds => self.follow(step).await,
+            Family::Publishes => self.replace(step).await,
             Family::Splits => self.split(step).await,
         }
     }
@@ -186,6 +188,30 @@ impl Session {
         self.ledger.add(amount).await?;
         balances.try_next().await?.context("a watch ended before the change")?;
         Ok(2)
+    }
+
+    /// Opens a feed, receives a change, and abandons the stream.
+    async fn follow(&self, step: u64) -> Result<u64> {
+        let (table, (key, value)) = (self.client.table("followed").await?, row(step));
+        let mut pages = table.changes().prefix(&key).pages();
+        let first = pages.try_next().await?.context("a feed ended before its first page")?;
+        table.import(stream::iter([vec![ImportRow::put(key.clone(), value)]])).await?;
+        let mut resumed = table.changes().prefix(&key).after(first.cursor).pages();
+        for pages in [&mut pages, &mut resumed] {
+            while pages.try_next().await?.context("a feed has ended")?.changes.is_empty() {}
+        }
+        Ok(4)
+    }
+
+    async fn replace(&self, step: u64) -> Result<u64> {
+        let staged = self.client.stage_table("replaced").await?;
+        let rows = (step..step + 1_000).map(row).map(|(key, value)| ImportRow::put(key, value));
+        staged.import(stream::iter([rows.collect()])).await?;
+        self.client.publish_table("replaced").await?;
+        if step % 3 == 2 {
+            self.client.roll_back_table("replaced").await?;
+        }
+        Ok(3)
     }
 
     async fn split(&mut self, step: u64) -> Result<u64> {
