@@ -39,6 +39,7 @@ pub fn events(seed: u64, count: u64, begin: i64) -> Vec<Event> {
             user: format!("user-{}", random.random_range(0..20_000)),
             tag: country.to_owned(),
             at: instant::show(begin + random.random_range(0..HOUR)),
+            position: None,
         }
     };
     (0..count).map(one).collect()

@@ -25,6 +25,8 @@ pub struct Statistics {
     metrics: Plain<String, Metric>,
     values: Merged<Key, Quantiles>,
     users: Merged<Key, Distinct>,
+    /// The last event of each metric and source.
+    positions: Plain<(String, String), Position>,
 }
 
 impl Statistics {
@@ -33,7 +35,19 @@ impl Statistics {
             metrics: tables.plain("metrics"),
             values: tables.merged("metric_values", Quantiles),
             users: tables.merged("metric_users", Distinct),
+            positions: tables.plain("metric_positions"),
         }
+    }
+
+    /// Whether an event has not been seen yet. Its position is committed together with its counts.
+    fn is_new(&self, tx: &mut Transaction, event: &Event) -> Result<bool> {
+        let Some(position) = &event.position else { return Ok(true) };
+        let key = (&event.metric, &position.source);
+        let is_new = self.positions.get(tx, key)?.is_none_or(|last| last.offset < position.offset);
+        if is_new {
+            self.positions.put(tx, key, position);
+        }
+        Ok(is_new)
     }
 }
 
@@ -46,6 +60,9 @@ impl Metrics for Statistics {
         // What belongs to one row is merged here first.
         let mut rows = BTreeMap::<_, Vec<&Event>>::new();
         for event in &new.events {
+            if !self.is_new(tx, event)? {
+                continue;
+            }
             match time(&event.at, now) {
                 Ok(at) if event.value.is_finite() => {
                     for (by_day, step) in [(false, HOUR), (true, DAY)] {

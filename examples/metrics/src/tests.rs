@@ -13,7 +13,7 @@ const BEGIN: i64 = 1_796_083_200_000_000;
 
 fn event(value: f64, user: &str, at: &str) -> Event {
     let (metric, tag) = ("load".to_owned(), "de".to_owned());
-    Event { metric, value, user: user.into(), tag, at: at.into() }
+    Event { metric, value, user: user.into(), tag, at: at.into(), position: None }
 }
 
 fn day(metric: &str, tag: &str) -> Range {
