@@ -19,7 +19,7 @@ BUILD_UNLESS_GIVEN = $(if $(BINARY),,build)
 # Builds two targets in parallel. make's job server limits their jobs to the number of processors.
 SIDE_BY_SIDE := $(MAKE) --no-print-directory -j$(shell nproc)
 
-.PHONY: help setup build run cluster install package image compose test-examples test-install test-deploy test-spark test format lint soak sanitize prove prove-splits simulate-placement bench bench-latency bench-load bench-growth bench-large bench-builds bench-overhead bench-grpc bench-cluster bench-backup bench-tls bench-service bench-first-build bench-examples bench-questions bench-tpch bench-columns bench-collections example-wallet example-tickets redis-suite redis-py-suite redis-compare redis-libraries sql-compare clean
+.PHONY: help setup build run cluster install package image compose test-examples test-install test-deploy test-spark test format lint soak sanitize prove prove-splits simulate-placement bench bench-latency bench-load bench-pipelines bench-growth bench-large bench-builds bench-overhead bench-grpc bench-cluster bench-backup bench-tls bench-service bench-first-build bench-examples bench-questions bench-tpch bench-columns bench-collections example-wallet example-tickets redis-suite redis-py-suite redis-compare redis-libraries sql-compare clean
 
 help:
 	@sed -nE 's/^## (.*)/\n\1:/p; s/^([a-z%-]+):.*## /  \1\t/p' $(MAKEFILE_LIST) | sed 1d | expand -t 22
@@ -197,6 +197,10 @@ bench-latency: build ## Measure how much the p99 latency of steady writes to thr
 bench-load: build ## Compare redis-cli --pipe, an import and the reads after it with the binary OLD
 	@tools/setup.sh python3-venv redis-tools:redis-cli
 	@tools/bench-load.sh $(OLD)
+
+bench-pipelines: build ## Measure change feeds and publishes; options: OLD (a binary to compare writes with), ONLY
+	@tools/setup.sh python3-venv redis-tools:redis-benchmark
+	@tools/bench-pipelines.sh $(OLD)
 
 bench-growth: build ## Grow a cluster under load from one shard to 32 on six nodes; MODE=reads measures reads of many rows
 	@tools/setup.sh jq:jq vmtouch:vmtouch

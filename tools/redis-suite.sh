@@ -3,10 +3,11 @@
 # downloaded from Debian's source package into the cache, and is not part of this repository.
 # `tools/redis-suite.skip` lists the skipped tests and the reasons.
 #
-#   [NODES=3] [BINARY=path] tools/redis-suite.sh [unit ...]     default: all units that must pass
+#   [NODES=3] [FEEDS=1] [BINARY=path] tools/redis-suite.sh [unit ...]     default: all units that must pass
 #
 # The units run in database 9, as they do on a single Redis server. By default, the units on strings
 # and keys then run again in database 0, as they do on Redis Cluster.
+# With FEEDS, both databases have a change feed.
 # With NODES above 1, the nodes form a cluster of processes, and the suite connects to the last one.
 # Run unit/tracking there only after other units: while a new cluster settles, tracking clients can
 # be told to flush, which that unit does not expect.
@@ -70,6 +71,9 @@ for node in $(seq "${NODES:-1}"); do
   [ "$node" -gt 1 ] || join=(--join "$(sed -n 's/^peer //p' "$log")")
 done
 port=$(sed -n 's/^resp .*:\([0-9]*\)$/\1/p' "$log")
+for table in ${FEEDS:+redis redis:9}; do
+  "$binary" table alter "$table" --changes 1h --server "$(sed -n 's/^http //p' "$log")"
+done
 
 grep -vE '^(#|$)' tools/redis-suite.skip >"$data/skip"
 cp -r "$suite" "$data/suite"

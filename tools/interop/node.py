@@ -3,12 +3,14 @@
 The environment variable BRECCIA names the binary, and BRECCIA_SERVER the node.
 """
 
+import contextlib
 import http.client
 import json
 import os
 import subprocess
+import sys
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any, TypeVar
 
@@ -36,6 +38,35 @@ def query(sql: str) -> list[Row]:
     body = response.read()
     assert response.status == 200, (sql, body)
     return rows_of(pyarrow.ipc.open_stream(body).read_all())
+
+
+def request(method: str, path: str, body: Any = None, status: int = 200) -> Any:
+    """Sends a REST request with a JSON body, and returns the JSON of its response."""
+    connection = http.client.HTTPConnection(os.environ["BRECCIA_SERVER"])
+    encoded = None if body is None else json.dumps(body).encode()
+    connection.request(method, path, encoded, {"content-type": "application/json"})
+    response = connection.getresponse()
+    content = response.read()
+    assert response.status == status, (method, path, response.status, content)
+    return json.loads(content)
+
+
+def wait_until(what: str, is_so: Callable[[], bool]) -> None:
+    deadline = time.monotonic() + 120
+    while not is_so():
+        assert time.monotonic() < deadline, f"timed out waiting until {what}"
+        time.sleep(0.05)
+
+
+@contextlib.contextmanager
+def running(*arguments: str | Path) -> Iterator[subprocess.Popen[bytes]]:
+    """Runs a Python program, and kills it at the end of the block."""
+    with subprocess.Popen([sys.executable, *arguments]) as process:
+        try:
+            yield process
+            assert process.poll() is None, f"{arguments[0]} has exited"
+        finally:
+            process.kill()
 
 
 def rows_of(table: Any) -> list[Row]:

@@ -39,6 +39,17 @@ def main(folder: str) -> None:
     spark.read.parquet(f"{folder}/out").createTempView("exported")
     assert [tuple(row) for row in spark.sql(SUMMARY.format("exported")).collect()] == expected
     print(f"Spark {spark.version} and Breccia read each other's files with equal results")
+
+    run("import", "sales", f"{folder}/in", "--key", "{id}", "--replace")
+    next_day = spark.sql(ROWS).where("id % 4 = 0").repartition(3)
+    next_day.write.parquet(f"{folder}/next")
+    next_day.createTempView("next_day")
+    run("import", "sales", f"{folder}/next", "--key", "{id}", "--replace")
+    replaced = [tuple(row) for row in spark.sql(SUMMARY.format("next_day")).collect()]
+    assert query(SUMMARY.format("sales")) == replaced != expected
+    run("table", "rollback", "sales")
+    assert query(SUMMARY.format("sales")) == expected
+    print("Spark's output replaces a table, and a rollback brings back the previous output")
     spark.stop()
 
 

@@ -1,0 +1,99 @@
+"""Runs examples/kafka against librdkafka's mock cluster, and kills the programs at random.
+
+The node must run examples/metrics.
+"""
+
+import json
+import os
+import random
+import time
+from pathlib import Path
+from typing import Any
+
+from confluent_kafka import OFFSET_BEGINNING, Consumer, Producer, TopicPartition
+
+from node import request, run, running, wait_until
+
+EXAMPLES = Path(__file__).parents[2] / "examples/kafka"
+NODE = os.environ["BRECCIA_SERVER"]
+ROUNDS = 5
+RANGE = {"from": "2026-12-01", "to": "2026-12-02", "by_day": True}
+
+
+def check_feed(kafka: Producer, brokers: str) -> None:
+    partitions = list(kafka.list_topics("changes", timeout=30).topics["changes"].partitions)
+    consumer = Consumer({"bootstrap.servers": brokers, "group.id": "check"})
+    consumer.assign([TopicPartition("changes", number, OFFSET_BEGINNING) for number in partitions])
+    copies: dict[int | None, dict[str, Any]] = {number: {} for number in partitions}
+
+    def is_copied() -> bool:
+        for message in consumer.consume(1000, timeout=0.2):
+            change, copy = json.loads(message.value() or b""), copies[message.partition()]
+            if change["type"] == "put":
+                copy[change["key"]] = change
+            elif change["type"] == "delete":
+                copy.pop(change["key"], None)
+            else:
+                for key, put in list(copy.items()):
+                    is_in_slots = change["first_slot"] <= put["slot"] <= change["last_slot"]
+                    if is_in_slots and change["from"] <= key < change["to"]:
+                        del copy[key]
+        rows = request("GET", "/v1/tables/t/rows")["rows"]
+        copied = {key: put["value"] for copy in copies.values() for key, put in copy.items()}
+        return copied == {row["key"]: row["value"] for row in rows}
+
+    run("table", "create", "t", "--changes", "1h")
+    run("put", "t", "earlier", "row")
+    arguments = [NODE, "t", brokers, "changes", "cursor"]
+    for round_number in range(ROUNDS):
+        with running(EXAMPLES / "feed_to_topic.py", *arguments):
+            if round_number % 2:
+                wait_until("the topic has the rows", is_copied)
+            for step in range(100):
+                request("PUT", f"/v1/tables/t/rows/{random.randrange(100)}", [round_number, step])
+            request("DELETE", f"/v1/tables/t/rows/{random.randrange(100)}")
+            request("DELETE", f"/v1/tables/t/rows?from={round_number}&to={round_number}5")
+    with running(EXAMPLES / "feed_to_topic.py", *arguments):
+        wait_until("the topic has the rows", is_copied)
+    consumer.close()
+
+
+def check_events(kafka: Producer, brokers: str) -> None:
+    def counted() -> int:
+        series = [RANGE | {"metric": f"m{number}"} for number in range(5)]
+        totals = [request("POST", "/metrics.v1.Metrics/Query", it)["total"] for it in series]
+        return sum(int(total.get("events", 0)) for total in totals)
+
+    sent = 0
+    for round_number in range(ROUNDS):
+        before = counted()
+        for number in range(3000):
+            event = {"metric": f"m{number % 5}", "value": number, "at": "2026-12-01 10:00"}
+            kafka.produce("events", json.dumps(event).encode(), partition=number % 4)
+        for malformed in [b"not JSON", b"[]", b'{"metric": "m0", "value": NaN}']:
+            kafka.produce("events", malformed)
+        kafka.flush()
+        sent += 3000
+        # A new group has no offsets, which is the worst that a kill can do: all is sent again.
+        settings = [f"group.id=group-{round_number}"]
+        with running(EXAMPLES / "topic_to_metrics.py", brokers, "events", NODE, *settings):
+            wait_until("events are counted", lambda: counted() > before)  # noqa: B023
+            time.sleep(random.random() / 10)
+            if round_number == ROUNDS - 1:
+                checker = Consumer({"bootstrap.servers": brokers, "group.id": settings[0][9:]})
+                wait_until("the topic is consumed", lambda: is_consumed(checker))  # noqa: B023
+                checker.close()
+    assert counted() == sent, (counted(), sent)
+
+
+def is_consumed(member: Consumer) -> bool:
+    partitions = member.committed([TopicPartition("events", number) for number in range(4)], 30)
+    return all(it.offset == member.get_watermark_offsets(it, 30)[1] for it in partitions)
+
+
+if __name__ == "__main__":
+    random.seed(1)
+    mock = Producer({"test.mock.num.brokers": 3, "log_level": 3})
+    addresses = [f"{it.host}:{it.port}" for it in mock.list_topics(timeout=30).brokers.values()]
+    check_feed(mock, ",".join(addresses))
+    check_events(mock, ",".join(addresses))

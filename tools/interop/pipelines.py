@@ -1,0 +1,148 @@
+"""Checks change feeds and table replacement with DuckDB, stock gRPC and the manual's Python code."""
+
+import contextlib
+import importlib
+import json
+import os
+import shutil
+import sqlite3
+import subprocess
+import sys
+import threading
+import urllib.request
+from pathlib import Path
+from typing import Any
+
+import grpc
+
+from node import open_duckdb, query, request, run, running, wait_until
+
+ROOT = Path(__file__).parents[2]
+NODE = os.environ["BRECCIA_SERVER"]
+SUMMARY = "select min(day), max(day), count(*), sum(price) from {}"
+duck = open_duckdb()
+
+
+def write_day(day: int) -> str:
+    """Writes a directory as a Spark job does. Each day lacks some rows of the day before."""
+    Path(f"day-{day}").mkdir()
+    for part in range(2):
+        rows = f"""
+            select id, {day} as day, (id % 97 + {day})::decimal(9, 2) as price
+            from range({day} * 100, 3000 + {day} * 150) as ids(id) where id % 2 = {part}
+        """
+        duck.execute(f"copy ({rows}) to 'day-{day}/part-0000{part}.parquet'")
+    Path(f"day-{day}/_SUCCESS").touch()
+    return f"day-{day}"
+
+
+def exported_rows() -> dict[str, Any]:
+    shutil.rmtree("exported", ignore_errors=True)
+    run("export", "offers", "--format", "parquet", "--values", "--to", "exported")
+    return dict(duck.sql("select _key, _value::text from 'exported/*.parquet'").fetchall())
+
+
+def has_rows_of_table() -> bool:
+    with contextlib.closing(sqlite3.connect("copy.db", timeout=30)) as copy:
+        exists = copy.execute("select 1 from sqlite_schema where name = 'rows'").fetchone()
+        return bool(exists) and dict(copy.execute("select key, value from rows")) == exported_rows()
+
+
+def check_daily_loads() -> None:
+    """The SQLite copy of the manual follows publishes, a rollback and writes, across kills."""
+    recipe = (ROOT / "docs/changes.md").read_text().split("# sqlite_copy.py\n")[1].split("```")[0]
+    Path("sqlite_copy.py").write_text(recipe)
+    copier = ["sqlite_copy.py", f"http://{NODE}/v1/tables/offers/changes", "copy.db"]
+    run("table", "create", "offers", "--changes", "1h")
+    with running(*copier):
+        for day in [1, 2]:
+            run("import", "offers", write_day(day), "--key", "{id}", "--replace")
+            expected = duck.sql(SUMMARY.format(f"'day-{day}/*.parquet'")).fetchall()
+            assert query(SUMMARY.format("offers")) == expected
+            wait_until("the copy has the load", has_rows_of_table)
+        request("POST", "/v1/tables/offers/rollback", {})
+    expected = duck.sql(SUMMARY.format("'day-1/*.parquet'")).fetchall()
+    assert query(SUMMARY.format("offers")) == expected
+    for number in range(1, 4):
+        with running(*copier):
+            for step in range(100):
+                request("PUT", f"/v1/tables/offers/rows/{step * 37}", {"day": number})
+            request("DELETE", f"/v1/tables/offers/rows?from={number}5&to={number}9")
+            request("DELETE", f"/v1/tables/offers/rows/{number}00")
+    with running(*copier):
+        wait_until("the copy has the writes", has_rows_of_table)
+
+
+def check_grpc() -> None:
+    protos = ROOT / "crates/api/proto"
+    files = [protos / f"breccia/v1/{name}.proto" for name in ["changes", "key_value"]]
+    options = [f"-I{protos}", "--python_out=.", "--grpc_python_out=."]
+    subprocess.run([sys.executable, "-m", "grpc_tools.protoc", *options, *files], check=True)
+    sys.path.insert(0, ".")
+    messages = importlib.import_module("breccia.v1.changes_pb2")
+    stubs = importlib.import_module("breccia.v1.changes_pb2_grpc")
+    with grpc.insecure_channel(NODE) as channel:
+        follow, copy = stubs.ChangesStub(channel).Follow, {}
+        for part in ["1/2", "2/2"]:
+            for page in follow(messages.FollowRequest(table="offers", part=part, initial=True)):
+                for row in (change.put.row for change in page.changes):
+                    assert row.key.decode() not in copy
+                    copy[row.key.decode()] = row.value.decode()
+                if page.caught_up:
+                    break
+        assert copy == exported_rows()
+        try:
+            next(follow(messages.FollowRequest(table="offers", since_micros=1)))
+            raise AssertionError("the changes of 1970 were returned")
+        except grpc.RpcError as error:
+            assert error.code() == grpc.StatusCode.OUT_OF_RANGE, error
+
+
+def check_stream() -> None:
+    url = f"http://{NODE}/v1/tables/offers/changes"
+    streaming = urllib.request.Request(url, headers={"accept": "application/x-ndjson"})
+    with urllib.request.urlopen(streaming, timeout=60) as lines:
+        cursor = json.loads(next(lines))["cursor"]
+        request("PUT", "/v1/tables/offers/rows/new", 1)
+        changes = next(page["changes"] for page in map(json.loads, lines) if page["changes"])
+        assert [(it["type"], it["key"], it["value"]) for it in changes] == [("put", "new", "1")]
+        assert request("GET", f"/v1/tables/offers/changes?cursor={cursor}")["changes"] == changes
+        assert "changes_ms" not in request("DELETE", "/v1/tables/offers/feed")
+        last = next(line for line in map(json.loads, lines) if "error" in line)
+        assert last["error"]["code"] == "feed-changed", last
+    assert request("PUT", "/v1/tables/offers/feed", {"retention_ms": 9000})["changes_ms"] == 9000
+    request("POST", "/v1/tables/offers/changes", {"cursor": cursor}, status=409)
+    request("GET", "/v1/tables/offers/changes?since_micros=1", status=410)
+
+
+def check_queries_during_publishes() -> None:
+    """A self-join never fails or mixes loads, although a column changes its type."""
+    join = "select count(*), count(distinct a.load), count(distinct b.v) from j a join j b on true"
+    results: list[Any] = []
+
+    def publish(number: int) -> None:
+        kind, value = ("integer", number) if number % 2 else ("text", f"v{number}")
+        columns = [{"name": "load", "type": "integer"}, {"name": "v", "type": kind}]
+        request("POST", "/v1/tables/j/stage", {"options": {"columns": columns}}, status=201)
+        for key in range(8):
+            request("PUT", f"/v1/tables/j:next/rows/{key}", {"load": number, "v": value})
+        request("POST", "/v1/tables/j/publish", {})
+
+    def publish_all() -> None:
+        for number in range(1, 25):
+            publish(number)
+        results.append("published")
+
+    publish(0)
+    publisher = threading.Thread(target=publish_all)
+    publisher.start()
+    while publisher.is_alive():
+        assert query(join) == [(64, 1, 1)]
+    assert results == ["published"]
+
+
+if __name__ == "__main__":
+    check_daily_loads()
+    check_grpc()
+    check_stream()
+    check_queries_during_publishes()
