@@ -326,9 +326,11 @@ async fn an_unavailable_shard_delays_only_its_own_slots() {
     let mut cluster = Cluster::start_with(2, |config| config.replicas = Some(1)).await;
     let node = cluster.nodes[0].clone();
     let table = table_with_feed(&node, "plain").await;
-    wait_until("each node leads two shards", async || {
+    // The hash ring gives each node a shard, but not always the same number.
+    wait_until("each node has shards of its own", async || {
+        cluster.at_rest().await;
         let placement = node.placement();
-        cluster.nodes.iter().all(|it| it.led_shards().len() == 2)
+        cluster.nodes.iter().all(|it| !it.led_shards().is_empty())
             && placement.shards().all(|(shard, _)| placement.replicas(shard).len() == 1)
     })
     .await;
@@ -342,7 +344,9 @@ async fn an_unavailable_shard_delays_only_its_own_slots() {
     cluster.nodes.remove(1).shutdown().await;
     sleep(SECOND).await;
     let stopped_at = node.clock().now();
-    for row in (0..20).filter(is_local) {
+    let local_rows: Vec<_> = (0..40).filter(is_local).collect();
+    assert!((1..40).contains(&local_rows.len()));
+    for row in local_rows {
         put(&node, &table, row).await;
         let deadline = Instant::now() + PATIENCE;
         let page = loop {
