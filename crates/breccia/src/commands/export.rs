@@ -9,6 +9,7 @@ use breccia_client::{Code, Members, Part, Request, Row, Scan, Table, TableKind, 
 use bytes::Bytes;
 use clap::{Args, ValueEnum};
 
+use self::writer::Share;
 pub(crate) use self::writer::{RowWriter, Summary};
 use crate::client::{Server, ServerArgs, set};
 use crate::collection::omits_members;
@@ -143,7 +144,11 @@ pub(crate) async fn run(args: ExportArgs) -> Result<Exit> {
     // The scan starts first, so that an export which is denied writes nothing.
     let begin = || {
         let mut writer = RowWriter::new(&args.selection, &args.table, options)?;
-        writer.part = args.part;
+        writer.share = args.part.map(|part| Share {
+            part: part.to_string(),
+            table_id: table.description().id.get(),
+            prefix_base64: payload::to_base64(&range.prefix),
+        });
         anyhow::Ok((writer, progress::spinner(&format!("exporting {}", args.table))))
     };
     let progress = |rows, what| format!("exporting {}: {rows} {what}", args.table);

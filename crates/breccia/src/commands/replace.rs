@@ -18,18 +18,23 @@ pub(crate) async fn stage(
     server.ask(if discard { request.discard() } else { request }).await
 }
 
-/// Drops the staged copy of a load that has failed, unless another load has taken its place.
-pub(crate) async fn abandon(server: &Server, staged: &Table) {
+/// Drops the staged copy of a load that has failed. Returns `false` if another command has already
+/// removed the copy, or has put its own in its place.
+pub(crate) async fn abandon(server: &Server, staged: &Table) -> bool {
     let staged = staged.description();
     let dropping = async {
         match server.table(&staged.name).await?.description().id == staged.id {
-            true => server.drop_table(&staged.name).await,
-            false => Ok(()),
+            true => server.drop_table(&staged.name).await.map(|()| true),
+            false => Ok(false),
         }
     };
-    if dropping.await.is_err_and(|error| error.code() != Some(Code::UnknownTable)) {
-        eprintln!("the incomplete copy {} remains; the next load needs --discard", staged.name);
-    }
+    dropping.await.unwrap_or_else(|error| {
+        let remains = error.code() != Some(Code::UnknownTable);
+        if remains {
+            eprintln!("the incomplete copy {} remains; the next load needs --discard", staged.name);
+        }
+        remains
+    })
 }
 
 /// Describes a publish.

@@ -155,6 +155,8 @@ fn a_load_that_lacks_a_part_or_rows_of_an_export_or_collapses_its_keys_is_not_pu
     write_day(&path("rows.csv"), 1, 0..100);
     run_all(&node, &["import t rows.csv --key {id}", "export t --part 1/2 --to out/1"]);
     assert_fails(&run(&node, "import t out --replace"), "it has the parts 1/2");
+    run(&node, "export t --part 2/2 --prefix 1 --to other").ok();
+    assert_fails(&run(&node, "import t out other --replace"), "different tables or prefixes");
     run_all(&node, &["export t --part 2/2 --to out/2", "import t out --replace"]);
     let part = fs::read_to_string(path("out/2/part-00000.ndjson")).expect("reads");
     fs::write(path("out/2/part-00000.ndjson"), part.split_once('\n').expect("lines").1)

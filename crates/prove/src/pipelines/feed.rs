@@ -157,7 +157,11 @@ impl Consumer {
         match error.code() {
             Some(Code::FeedChanged) if self.may_recover => self.stored = Copy::default(),
             Some(
-                Code::FeedChanged | Code::CursorTooOld | Code::InvalidArgument | Code::Internal,
+                Code::FeedChanged
+                | Code::CursorTooOld
+                | Code::UnknownTable
+                | Code::InvalidArgument
+                | Code::Internal,
             ) => {
                 bail!("the change feed has rejected its consumer: {error}")
             }

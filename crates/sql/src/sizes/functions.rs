@@ -67,7 +67,8 @@ const PROPORTIONAL: &str = "\
     split_part sqrt starts_with strpos substr substr_index tan tanh timezone to_date to_hex \
     to_local_time to_time to_timestamp to_timestamp_micros to_timestamp_millis to_timestamp_nanos \
     to_timestamp_seconds to_unixtime translate trunc try_cast_to_type union_extract union_tag \
-    upper uuid version with_metadata list_to_count list_to_read list_to_search md5 sha256";
+    upper uuid version with_metadata list_to_count list_to_read list_to_search md5 sha256 \
+    frequency";
 
 /// Aggregates whose result contains all their input. In a window, every row has such a result.
 pub(crate) const COLLECTING: [&str; 2] = ["array_agg", "string_agg"];

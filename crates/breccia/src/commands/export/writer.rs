@@ -30,7 +30,7 @@ pub(crate) struct RowWriter {
     is_monoid: bool,
     pub(crate) rows: u64,
     /// The share of the table that is exported, unless that is all of it.
-    pub(crate) part: Option<breccia_client::Part>,
+    pub(crate) share: Option<Share>,
     /// The number of rows that the declared columns do not describe.
     irregular_rows: u64,
 }
@@ -41,7 +41,16 @@ pub(crate) struct Summary {
     files: Vec<String>,
     pub(crate) rows: u64,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) part: Option<String>,
+    pub(crate) share: Option<Share>,
+}
+
+/// One of the parts that together make up an export.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Share {
+    /// The value of `--part`.
+    pub(crate) part: String,
+    pub(crate) table_id: u32,
+    pub(crate) prefix_base64: String,
 }
 
 enum Form {
@@ -102,7 +111,7 @@ impl RowWriter {
             names: Vec::new(),
             is_monoid,
             rows: 0,
-            part: None,
+            share: None,
             irregular_rows: 0,
         };
         // Even an empty export has a file, with its header or schema.
@@ -153,8 +162,8 @@ impl RowWriter {
             _ => {}
         }
         if let Some((target, name)) = &self.target {
-            let part = self.part.map(|part| part.to_string());
-            let summary = Summary { files: self.names.clone(), rows: self.rows, part };
+            let share = self.share.take();
+            let summary = Summary { files: self.names.clone(), rows: self.rows, share };
             let summary = serde_json::to_string(&summary)? + "\n";
             target.complete(summary.as_bytes()).map_err(|error| unwritable(name, &error))?;
             let files = self.names.len();

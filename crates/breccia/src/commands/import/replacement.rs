@@ -1,6 +1,6 @@
 //! `import --replace`: decides whether a load is complete enough to be published.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read;
 use std::time::Duration;
 
@@ -64,7 +64,13 @@ impl Replacement {
         let mut report = match loaded {
             Ok(report) if report.rows > 0 => report,
             failed => {
-                abandon(server, staged).await;
+                if !abandon(server, staged).await {
+                    return Err(Failure::fix(format!(
+                        "the import stopped, because another command has discarded, published or \
+                         dropped {name}:next"
+                    ))
+                    .into());
+                }
                 let (exit, cause) = match failed {
                     Ok(_) => (Exit::Fix, "the import has no valid rows".to_owned()),
                     Err(error) => (exit_of(&error), format!("{error:#}")),
@@ -135,8 +141,12 @@ fn check_complete(inputs: &[Input]) -> Result<Option<u64>, String> {
         let marker = input.marker.as_deref().filter(|_| is_part);
         summaries.entry(marker.map(|it| &it.name)).or_insert_with(|| marker.and_then(read_summary));
     }
-    let parts = summaries.values().flatten().filter_map(|it| it.part.as_ref()?.parse().ok());
-    let mut parts: Vec<Part> = parts.collect();
+    let shares = summaries.values().flatten().filter_map(|summary| summary.share.as_ref());
+    let origins: BTreeSet<_> = shares.clone().map(|it| (it.table_id, &it.prefix_base64)).collect();
+    if origins.len() > 1 {
+        return Err("the parts were exported from different tables or prefixes".to_owned());
+    }
+    let mut parts: Vec<Part> = shares.filter_map(|share| share.part.parse().ok()).collect();
     parts.sort_by_key(|part| *part.slots().start());
     if !parts.is_empty() && !parts.iter().flat_map(|part| part.slots()).eq(Part::ALL.slots()) {
         let parts: Vec<_> = parts.iter().map(Part::to_string).collect();

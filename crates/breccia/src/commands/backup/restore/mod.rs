@@ -39,8 +39,8 @@ The table is restored with its options, columns, expiry times and versions. The 
 store itself, one shard at a time, so the directory TMPDIR needs room for the largest shard.
 
 The rows are loaded into the copy NAME:next, which then replaces the table at once. A Redis \
-database, a service's table and an existing empty table are written directly instead, so stop their \
-clients first.
+database, a service's table, an existing empty table, and any table during an upgrade are written \
+directly instead, so stop their clients first.
 
 With --at, the table is restored from the last backup before that moment, and the changes in the \
 next one. The table must have had a change feed since the earlier backup: see `breccia table alter \
@@ -156,6 +156,12 @@ async fn prepare(args: RestoreArgs, server: &Server) -> Result<(BackupTable, Pla
     drop(bar);
     if !plan.is_destructive() {
         return Ok((table, plan));
+    }
+    if plan.preparation == Preparation::Recreate && !plan.is_staged {
+        eprintln!(
+            "warning: until the cluster's upgrade is finished, a restore drops the table first, \
+             and cannot be rolled back"
+        );
     }
     if !args.yes {
         let origin = show_origin(table.backup(), args.at);
