@@ -4,6 +4,7 @@ use std::time::UNIX_EPOCH;
 
 use breccia_testkit::process::{Node, breccia, serve};
 use breccia_testkit::redis::blocking::Connection;
+use breccia_testkit::waiting::wait_for;
 
 use super::tables::{assert_fails, contents, json, run, run_all, start};
 
@@ -93,7 +94,10 @@ fn a_moment_that_is_not_covered_is_rejected_with_its_cause() {
     run_all(&node, &["table create later --changes 1h", "table alter paused --changes never"]);
     run_all(&node, &["table alter paused --changes 1h", "put brief k live"]);
     let moment = now();
-    std::thread::sleep(std::time::Duration::from_millis(1_100));
+    wait_for("the changes since the moment have expired", || {
+        let followed = run(&node, &format!("changes brief --since {moment} --until-current"));
+        followed.err.contains("but not those since")
+    });
     run(&node, "put brief k live").ok();
     for (arguments, cause) in [
         (format!("plain --at {moment}"), "had no change feed"),
