@@ -91,6 +91,22 @@ async fn two_damaged_replicas_are_rebuilt_from_the_third_after_a_plain_check() {
     cluster.shut_down().await;
 }
 
+/// The driver used to remove the learner from the log and add it again, without end.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_learner_with_a_damaged_file_is_rebuilt() {
+    let (cluster, _) = cluster_with_rows(2).await;
+    let learner = 1 - leader(&cluster).await;
+    damage(cluster.directories[learner].path());
+    let node = &cluster.nodes[0];
+    assert!(!node.check(SHARD, false).await.expect("checks").is_equal());
+    wait_until("both replicas are intact", async || {
+        let check = node.check(SHARD, false).await;
+        check.is_ok_and(|check| check.is_equal() && check.replicas.len() == 2)
+    })
+    .await;
+    cluster.shut_down().await;
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn rebuilding_a_replica_of_the_meta_shard_keeps_the_other_replicas_of_its_node() {
     let (cluster, _) = cluster_with_rows(3).await;

@@ -309,7 +309,13 @@ impl Look {
         let shards = self.led.values().map(|(_, led)| led);
         shards
             .filter(|led| self.damaged.iter().all(|(shard, _)| *shard != led.shard))
-            .filter_map(|led| Some((led.shard, next_rebuild(led, &self.damaged_files, &writable)?)))
+            .filter_map(|led| {
+                let placed = match led.shard {
+                    ShardId::META => self.state.meta_placement.replicas(ShardId::new(0)),
+                    shard => self.state.placement.replicas(shard),
+                };
+                Some((led.shard, next_rebuild(led, placed, &self.damaged_files, &writable)?))
+            })
             .collect()
     }
 

@@ -5,15 +5,16 @@
 
 use std::collections::BTreeSet;
 
-use breccia_ring::{Placement, Plan, Role, Stuck};
+use breccia_ring::{Placement, Plan, ReplicaPlace, Role, Stuck};
 use breccia_types::{NodeId, ReplicaId, ShardId};
 
 use crate::cluster::control::LedShard;
 
-/// Returns the one of the `damaged` replicas of a shard that can be rebuilt now, if any. `writable`
-/// are the nodes that respond and accept writes.
+/// Returns the one of the `damaged` replicas of a shard that can be rebuilt now, if any. `placed`
+/// are its replicas in the placement, and `writable` the nodes that respond and accept writes.
 pub(super) fn next_rebuild(
     led: &LedShard,
+    placed: &[ReplicaPlace],
     damaged: &BTreeSet<(ShardId, ReplicaId)>,
     writable: &BTreeSet<NodeId>,
 ) -> Option<ReplicaId> {
@@ -28,7 +29,9 @@ pub(super) fn next_rebuild(
     };
     let can_spare_voter = voters().count() >= 3 && led.members.voters.iter().all(is_available);
     let learners = led.members.learners.iter().map(|(replica, _)| *replica);
-    learners.chain(voters().filter(|_| can_spare_voter)).find(is_damaged)
+    // A learner leaves the log before the placement. In between, it must not be added again.
+    let removed = placed.iter().map(|place| place.replica).filter(|it| !led.members.has(*it));
+    removed.chain(learners).chain(voters().filter(|_| can_spare_voter)).find(is_damaged)
 }
 
 /// Stops the plan of each shard before a step that would remove or demote an intact replica and
@@ -69,6 +72,7 @@ mod tests {
     use crate::cluster::control::MembersSeen;
 
     /// Decides for replicas 1 to 4, of which the first lead and vote, and the others are learners.
+    /// Replica 5 is a learner that is placed, but not in the log.
     fn decide(voters: u64, damaged: &[u64], behind: u64, read_only: u64) -> Option<u64> {
         let (shard, place) = (ShardId::new(0), |it| (ReplicaId::new(it), NodeId::new(it)));
         let learners = (voters + 1..=4).map(place).collect();
@@ -85,7 +89,9 @@ mod tests {
         };
         let damaged = damaged.iter().map(|it| (shard, ReplicaId::new(*it))).collect();
         let writable = (1..=4).filter(|it| *it != read_only).map(NodeId::new).collect();
-        next_rebuild(&led, &damaged, &writable).map(ReplicaId::get)
+        let ((replica, node), mut placed) = (place(5), led.members.places());
+        placed.push(ReplicaPlace { replica, node, role: Role::Learner });
+        next_rebuild(&led, &placed, &damaged, &writable).map(ReplicaId::get)
     }
 
     #[test]
@@ -98,6 +104,7 @@ mod tests {
         assert_eq!(decide(3, &[2], 3, 0), None, "another voter is behind");
         assert_eq!(decide(3, &[2], 0, 3), None, "another voter has a full disk");
         assert_eq!(decide(1, &[2], 0, 0), Some(2), "a learner");
+        assert_eq!(decide(3, &[2, 5], 3, 0), Some(5), "a learner that has left the log");
         assert_eq!(decide(1, &[1, 2], 0, 0), None);
     }
 }
