@@ -46,7 +46,8 @@ pub const PAGE_TIMEOUT_METADATA: &str = "breccia-page-timeout-ms";
 /// that already has rows.
 pub const OVERWRITE_METADATA: &str = "breccia-overwrite";
 /// Request metadata for an import: the id that the table must have. It keeps a load from continuing
-/// in the staged copy of another load.
+/// in the staged copy of another load. The response to a multi-get has the id of the table that was
+/// read, which tells whether several responses come from the same load.
 pub const TABLE_ID_METADATA: &str = "breccia-table-id";
 /// Request metadata for a scan of a service's table. With the value `rows`, a key or value is
 /// returned as text only if an import would restore it from that text, and as its stored bytes

@@ -2,11 +2,13 @@
 
 use std::collections::HashMap;
 
-use breccia_api::v1;
+use breccia_api::{TABLE_ID_METADATA, v1};
 use breccia_types::limits::MULTI_GET_KEYS_MAX;
 use breccia_types::{RequestError, Slot};
 use bytes::Bytes;
 use futures::future::try_join_all;
+use tokio::time::Instant;
+use tonic::Response;
 
 use crate::error::Error;
 use crate::request::{Caller, Operation, ReadOperation};
@@ -37,14 +39,42 @@ impl Operation for MultiGet {
         let topology = caller.cluster.topology();
         let mut answer = vec![None; self.keys.len()];
         let parts = split(self.keys, |slot| topology.leader_of(slot));
-        let reads = parts.into_iter().map(|part| part.read(&caller, &self.table));
-        for (at, row) in try_join_all(reads).await?.into_iter().flatten() {
-            if let Some(entry) = answer.get_mut(at) {
-                *entry = row;
+        let responses = read_from_one_table(&parts, &caller, &self.table).await?;
+        for (part, response) in parts.into_iter().zip(responses) {
+            for (at, found) in part.positions.into_iter().zip(response.entries) {
+                if let Some(entry) = answer.get_mut(at) {
+                    *entry = found.row.map(Row::from);
+                }
             }
         }
         Ok(answer)
     }
+}
+
+/// Reads all parts, and reads them again if the table was replaced between two of them.
+async fn read_from_one_table(
+    parts: &[Part],
+    caller: &Caller,
+    table: &str,
+) -> Result<Vec<PartResponse>, Error> {
+    let (begun, deadline) = (Instant::now(), caller.reading(None).deadline);
+    let mut attempt = caller.clone();
+    loop {
+        let responses = try_join_all(parts.iter().map(|part| part.read(&attempt, table))).await?;
+        // A node of an earlier version sends no id, but its cluster cannot replace tables.
+        let mut ids = responses.iter().filter_map(|response| response.table_id);
+        if ids.next().is_none_or(|first| ids.all(|id| id == first)) {
+            return Ok(responses);
+        }
+        let left = deadline.checked_sub(begun.elapsed());
+        attempt = caller.within(left.ok_or(Error::DeadlineExceeded { deadline, last: None })?);
+    }
+}
+
+/// The rows of one message, in the order of its keys.
+struct PartResponse {
+    entries: Vec<v1::GetResponse>,
+    table_id: Option<u32>,
 }
 
 /// The keys of one message.
@@ -73,18 +103,19 @@ impl Part {
         self.keys.len() >= PART_KEYS_MAX || self.bytes >= PART_BYTES_MAX
     }
 
-    /// Reads the rows, and returns each with its position in the request.
-    async fn read(self, caller: &Caller, table: &str) -> Result<Vec<(usize, Option<Row>)>, Error> {
-        let message = v1::MultiGetRequest { table: table.to_owned(), keys: self.keys };
-        let response = caller.read(Some(self.slot), message, |node, request| async move {
-            node.key_value().multi_get(request).await
+    async fn read(&self, caller: &Caller, table: &str) -> Result<PartResponse, Error> {
+        let message = v1::MultiGetRequest { table: table.to_owned(), keys: self.keys.clone() };
+        let reading = caller.read(Some(self.slot), message, |node, request| async move {
+            let response = node.key_value().multi_get(request).await?;
+            let id = response.metadata().get(TABLE_ID_METADATA);
+            let table_id = id.and_then(|id| id.to_str().ok()?.parse().ok());
+            Ok(Response::new(PartResponse { entries: response.into_inner().entries, table_id }))
         });
-        let entries = response.await?.entries;
-        if entries.len() != self.positions.len() {
+        let response = reading.await?;
+        if response.entries.len() != self.positions.len() {
             return Err(Error::Unreadable { what: "a multi-get with the wrong number of rows" });
         }
-        let rows = entries.into_iter().map(|entry| entry.row.map(Row::from));
-        Ok(self.positions.into_iter().zip(rows).collect())
+        Ok(response)
     }
 }
 

@@ -74,7 +74,7 @@ impl Table {
     /// Reads up to 100,000 rows, and up to 64 MiB from each node. Keys with the same leader are
     /// read together, and different leaders are queried concurrently. Returns one entry per key, in
     /// the order of the keys. Each read is linearizable by default, but the rows are not read from
-    /// a single snapshot.
+    /// a single snapshot. If the table is replaced meanwhile, all rows come from the same load.
     ///
     /// ```no_run
     /// # async fn example(table: breccia_client::Table) -> Result<(), breccia_client::Error> {

@@ -179,3 +179,12 @@ async fn an_older_node_is_asked_for_a_stream_once_and_gets_unary_calls() {
     }
     assert_eq!((fake.seen().openings, fake.seen().timeouts.len()), (1, 50));
 }
+
+#[tokio::test]
+async fn a_multi_get_whose_messages_span_a_publish_is_read_again() {
+    let (fake, _, table) = start().await;
+    fake.read_from([16, 17, 17, 17]);
+    // These keys need two messages.
+    let rows = table.multi_get((0..10_001).map(|key| key.to_string())).await.expect("reads");
+    assert_eq!(rows.iter().flatten().filter(|row| row.value == "17").count(), 10_001);
+}

@@ -1,7 +1,7 @@
 //! The gRPC service `KeyValue`.
 
 use breccia_api::v1::key_value_server::KeyValue;
-use breccia_api::{EXACT_METADATA, ORDER_METADATA, PART_METADATA, v1};
+use breccia_api::{EXACT_METADATA, ORDER_METADATA, PART_METADATA, TABLE_ID_METADATA, v1};
 use breccia_node::{Named, Node};
 use breccia_service::RowFormats;
 use breccia_toolkit::Exact;
@@ -10,8 +10,8 @@ use breccia_types::kv::{KvWrite, Page, ScanPart, Scanned};
 use breccia_types::limits::MULTI_GET_KEYS_MAX;
 use breccia_types::{RequestError, Table, Timestamp};
 use futures::stream::{self, StreamExt, TryStreamExt, try_unfold};
-use tonic::Request;
 use tonic::metadata::MetadataMap;
+use tonic::{Request, Response};
 
 use super::{CallRejection, Messages, status_of, wire};
 use crate::http::admission::RequestMemory;
@@ -63,7 +63,7 @@ async fn get(app: App, request: Request<v1::GetRequest>) -> Result<v1::GetRespon
 async fn multi_get(
     app: App,
     request: Request<v1::MultiGetRequest>,
-) -> Result<v1::MultiGetResponse> {
+) -> Result<Response<v1::MultiGetResponse>> {
     let (node, asked) = (&app.node, request.get_ref());
     let reading = node.on_table(&asked.table, async |Named { table, .. }| {
         if asked.keys.len() > MULTI_GET_KEYS_MAX {
@@ -71,9 +71,13 @@ async fn multi_get(
         }
         let found = node.multi_get_all(&table, &asked.keys, MULTI_GET_BYTES_MAX).await?.into_iter();
         let rows = found.map(|row| row.map(|row| wire::row((node.row_formats(), &table), row)));
-        rows.map(|row| Ok(v1::GetResponse { row: row.transpose()? })).collect()
+        let entries = rows.map(|row| Ok(v1::GetResponse { row: row.transpose()? }));
+        let entries = entries.collect::<Result<_>>()?;
+        let mut response = Response::new(v1::MultiGetResponse { entries });
+        response.metadata_mut().insert(TABLE_ID_METADATA, table.id.get().into());
+        Ok(response)
     });
-    Ok(v1::MultiGetResponse { entries: reading.await? })
+    reading.await
 }
 
 async fn put(app: App, request: Request<v1::PutRequest>) -> Result<v1::PutResponse> {

@@ -242,8 +242,10 @@ fn admit(
 }
 
 /// Converts a handler's result to tonic's types.
-fn answer<T>(result: Result<T, impl Into<CallRejection>>) -> Result<Response<T>, Status> {
-    result.map(Response::new).map_err(|refusal| match refusal.into() {
+fn answer<T>(
+    result: Result<impl Into<Response<T>>, impl Into<CallRejection>>,
+) -> Result<Response<T>, Status> {
+    result.map(Into::into).map_err(|refusal| match refusal.into() {
         CallRejection::Request(error) => status_of(&error),
         CallRejection::Busy(overload) => busy(overload),
     })
