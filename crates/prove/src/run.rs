@@ -283,9 +283,7 @@ impl Running<'_> {
         }
         if workloads.pipelines {
             let RunConfig { workload, patience, faults, .. } = self.config;
-            let may_recover = faults.contains(&Fault::Lose);
-            let nodes = cluster.addresses();
-            match Pipelines::start(&nodes, workload.seed, may_recover, patience.whole).await {
+            match Pipelines::start(cluster, workload.seed, faults, patience.whole).await {
                 Ok(pipelines) => self.pipelines = Some(pipelines),
                 Err(error) => self.trouble(format!("{error:#}")),
             }
@@ -358,6 +356,11 @@ impl Running<'_> {
             gap.shard,
             self.workload.counts().iter().map(|(_, counts)| counts.answered).sum::<u64>(),
         ));
+        if let Some(pipelines) = &mut self.pipelines
+            && let Err(error) = pipelines.check_after(fault, cluster).await
+        {
+            self.trouble(format!("after {fault}: {error:#}"));
+        }
         if let Some(second) = incident.second {
             // Two faults may leave no majority, so their gap has no limit.
             return self.pairs.push((fault, second.fault));

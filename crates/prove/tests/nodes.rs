@@ -68,7 +68,7 @@ fn a_node_that_is_stopped_slowed_and_ended_is_linearizable_over_all_protocols() 
 
 #[test]
 fn a_node_that_loses_its_data_breaks_its_promises_and_that_is_seen() {
-    let output = prove(&breccia(), "wipe,wipe,wipe", &["--beyond-promises"]);
+    let output = prove(&breccia(), "wipe,wipe,wipe", &["--beyond-promises", "--strings-only"]);
     let said = String::from_utf8_lossy(&output.stdout);
     assert_eq!(output.status.code(), Some(1), "{said}");
     assert!(said.contains("No order of these operations explains"), "{said}");
@@ -80,7 +80,8 @@ fn a_node_that_loses_its_data_breaks_its_promises_and_that_is_seen() {
 
 #[test]
 fn three_nodes_of_which_leaders_are_killed_and_stopped_are_linearizable() {
-    assert_kept("kill,kill-all,pause,terminate", &["--nodes", "3"]);
+    let report = assert_kept_by(&breccia(), "kill,kill-all,pause,terminate", &["--nodes", "3"]);
+    assert!(report.contains("Porcupine agrees") && !report.contains("which 0 in SQL"), "{report}");
 }
 
 #[test]
@@ -143,12 +144,15 @@ fn three_nodes_whose_splits_are_interrupted_are_linearizable() {
 
 #[test]
 fn backups_of_three_nodes_under_load_restore_one_instant_of_all_shards() {
-    assert_kept("backup", &["--nodes", "3"]);
+    let report = assert_kept_by(&breccia(), "backup", &["--nodes", "3"]);
+    assert!(report.contains("2 restores to a moment agreed with the feed"), "{report}");
 }
 
 #[test]
 fn the_rows_and_calls_of_a_service_survive_a_restore_and_a_recovery() {
-    assert_kept_by(&program("examples/register"), "backup,lose", &["--service", "--nodes", "3"]);
+    let arguments = ["--service", "--nodes", "3"];
+    let report = assert_kept_by(&program("examples/register"), "backup,lose", &arguments);
+    assert!(report.contains("1 across a recovery were rejected"), "{report}");
 }
 
 #[test]

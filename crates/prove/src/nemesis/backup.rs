@@ -204,7 +204,7 @@ fn command(binary: &Path, folder: &Path) -> tokio::process::Command {
 }
 
 /// Runs a command of the binary, and returns its standard output.
-async fn output(binary: &Path, folder: &Path, arguments: &[&str]) -> Result<String> {
+pub(crate) async fn output(binary: &Path, folder: &Path, arguments: &[&str]) -> Result<String> {
     let output = command(binary, folder).args(arguments).output().await?;
     let error = String::from_utf8_lossy(&output.stderr);
     ensure!(output.status.success(), "`{}` failed: {}", arguments.join(" "), error.trim());

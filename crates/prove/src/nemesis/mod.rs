@@ -17,6 +17,7 @@ mod shards;
 
 pub use self::advice::AdviceCounts;
 pub use self::backup::BACKUP_ARGUMENTS;
+pub(crate) use self::backup::output;
 pub(crate) use self::drill::Drill;
 pub use self::fault::{Fault, UnknownFault};
 pub use self::inject::{Happened, Patience, inject};

@@ -11,17 +11,18 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail, ensure};
 use breccia_api::v1;
 use breccia_client::service::{Call, Sets};
-use breccia_client::{ChangePage, Client, Code, Error, Event, Row, Table, TableOptions};
-use bytes::Bytes;
+use breccia_client::{ChangePage, Client, Code, Error, Row, Table, TableOptions};
 use futures::TryStreamExt;
+use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::{DEADLINE, Pipelines, Shared};
+use super::record::{Counters, Increment, Record, value};
+use super::{DEADLINE, Shared, Tasks};
 use crate::retry::retry;
 
-const TABLE: &str = "followed";
+pub(super) const TABLE: &str = "followed";
 const KEYS: u32 = 60;
 const WRITERS: u64 = 2;
 const WRITE_PAUSE_MAX: Duration = Duration::from_millis(100);
@@ -32,8 +33,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(200);
 /// The state that a consumer stores.
 #[derive(Debug, Clone, Default)]
 struct Copy {
-    /// The slot and the value of each counter.
-    rows: BTreeMap<Bytes, (u16, i64)>,
+    rows: Counters,
     cursor: Option<String>,
     /// Whether the initial copy is complete, after which a new counter must begin at 1.
     is_complete: bool,
@@ -47,45 +47,52 @@ struct Consumer {
     random: StdRng,
 }
 
+/// Starts the clients, and returns an empty record of their changes.
 pub(super) async fn start(
-    pipelines: &mut Pipelines,
+    tasks: &mut Tasks,
     client: &Client,
     seed: u64,
     may_recover: bool,
-) -> Result<()> {
+) -> Result<Record> {
     let options = TableOptions { kind: "monoid:sum:i64".parse()?, ..TableOptions::default() };
-    let table = retry(pipelines.shared.patience, || async {
+    let table = retry(tasks.shared.patience, || async {
         // An earlier attempt may have created the table.
         let _ = client.create_table(TABLE, options.clone()).await;
         client.set_feed(TABLE, Some(Duration::from_secs(7 * 24 * 60 * 60))).await?;
         Ok(client.table(TABLE).await?)
     });
     let table = table.await?;
+    let increments = Arc::default();
     for writer in 0..WRITERS {
         let random = StdRng::seed_from_u64(seed ^ (writer + 1));
-        pipelines.spawn(|shared| write(shared, client.clone(), table.clone(), random));
+        let target = (client.clone(), table.clone());
+        tasks.spawn(|shared| write(shared, target, Arc::clone(&increments), random));
     }
-    let random = StdRng::seed_from_u64(seed);
-    pipelines.spawn(|shared| {
+    let (record, random) = (Record::new(table.clone(), increments), StdRng::seed_from_u64(seed));
+    tasks.spawn(|shared| {
         Consumer { table, stored: Copy::default(), may_recover, random }.run(shared)
     });
-    Ok(())
+    Ok(record)
 }
 
-/// Outcomes are ignored, because the consumer is compared with the table.
+/// Failures are ignored, because the consumer is compared with the table.
 async fn write(
     shared: Arc<Shared>,
-    client: Client,
-    table: Table,
+    (client, table): (Client, Table),
+    increments: Arc<Mutex<Vec<Increment>>>,
     mut random: StdRng,
 ) -> Result<Option<String>> {
     let key = |number: u32| format!("{number:03}");
     while shared.continues_after(WRITE_PAUSE_MAX, &mut random).await {
         let (number, kind) = (random.random_range(0..KEYS), random.random_range(0..100));
+        let sent = Instant::now().into_std();
         let _ = match kind {
             0 => delete_range(&client, key(number), key(number + 5)).await,
             1..5 => table.delete(key(number)).deadline(DEADLINE).await.map(drop),
-            _ => table.merge(key(number), "1").deadline(DEADLINE).await.map(drop),
+            _ => table.merge(key(number), "1").deadline(DEADLINE).await.map(|at| {
+                let (key, acknowledged) = (key(number).into(), Instant::now().into_std());
+                increments.lock().push(Increment { key, at, sent, acknowledged });
+            }),
         };
     }
     Ok(None)
@@ -111,11 +118,12 @@ impl Consumer {
         let deadline = Instant::now() + shared.patience;
         loop {
             self.live(deadline, true).await?;
-            let copied: Vec<_> =
-                self.stored.rows.iter().map(|(key, it)| (key.clone(), it.1)).collect();
+            let copied = self.stored.rows.values();
             let rows: Result<Vec<Row>, Error> = self.table.scan().rows().try_collect().await;
             let rows = rows.map(|rows| rows.iter().map(|it| (it.key.clone(), value(it))).collect());
-            if rows.as_ref().is_ok_and(|rows: &Vec<_>| *rows == copied) && self.stored.changes > 0 {
+            if rows.as_ref().is_ok_and(|rows: &BTreeMap<_, _>| *rows == copied)
+                && self.stored.changes > 0
+            {
                 let changes = self.stored.changes;
                 return Ok(Some(format!(
                     "the consumer of a feed has the table's rows: {changes} changes, {lives} restarts"
@@ -175,17 +183,9 @@ impl Copy {
     fn apply(&mut self, page: ChangePage) -> Result<()> {
         for change in page.changes {
             self.changes += 1;
-            match change.event {
-                Event::Put { slot, row } => {
-                    let new = value(&row);
-                    let old = self.rows.insert(row.key.clone(), (slot.get(), new)).map(|it| it.1);
-                    let expected = old.or(self.is_complete.then_some(0)).map_or(new, |old| old + 1);
-                    ensure!(new == expected, "counter {:?} went from {old:?} to {new}", row.key);
-                }
-                Event::Delete { key, .. } => drop(self.rows.remove(&key)),
-                Event::DeleteRange { slots, from, to } => self.rows.retain(|key, (slot, _)| {
-                    !(slots.contains(slot) && *key >= from && to.as_ref().is_none_or(|to| key < to))
-                }),
+            if let Some((key, old, new)) = self.rows.apply(&change.event) {
+                let expected = old.or(self.is_complete.then_some(0)).map_or(new, |old| old + 1);
+                ensure!(new == expected, "counter {key:?} went from {old:?} to {new}");
             }
         }
         (self.cursor, self.is_complete) = (Some(page.cursor), page.complete_until.is_some());
@@ -193,23 +193,14 @@ impl Copy {
     }
 }
 
-fn value(row: &Row) -> i64 {
-    row.presented.as_deref().and_then(|text| text.parse().ok()).unwrap_or(i64::MIN)
-}
-
 #[cfg(test)]
 mod tests {
-    use breccia_client::{Change, Slot, Timestamp};
-
     use super::*;
+    use crate::pipelines::record::tests::put;
 
     fn follow(values: &[i64]) -> Result<()> {
         let mut copy = Copy { is_complete: true, ..Copy::default() };
-        let changes = values.iter().map(|value| {
-            let (key, presented) = ("k".into(), Some(value.to_string()));
-            let row = Row { key, value: Bytes::new(), version: None, expires_at: None, presented };
-            Change { at: Timestamp::MIN, event: Event::Put { slot: Slot::from_crc(0), row } }
-        });
+        let changes = values.iter().map(|value| put(0, *value));
         let (changes, cursor) = (changes.collect(), String::new());
         copy.apply(ChangePage { changes, cursor, is_caught_up: true, complete_until: None })
     }

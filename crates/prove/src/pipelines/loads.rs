@@ -2,7 +2,7 @@
 //! all rows together must behave like one linearizable register.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use breccia_client::{Actor, Client, Code, Error, ImportRow, Row, Table, TableId};
@@ -10,45 +10,60 @@ use futures::{TryStreamExt, stream};
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
+use serde_json::Value;
 
-use super::{DEADLINE, Pipelines, Shared};
+use super::register::History;
+use super::{DEADLINE, Shared, Tasks};
 use crate::retry::retry;
 
 const TABLE: &str = "loads";
 const ROWS: u64 = 24;
 const READERS: u64 = 2;
+const QUERY: &str = "select min(load) as low, max(load) as high, count(*) as total from \
+                     (select cast(cast(_value as text) as bigint) as load from loads)";
 const READ_PAUSE_MAX: Duration = Duration::from_millis(100);
 const SWITCH_PAUSE_MAX: Duration = Duration::from_secs(4);
 
 /// The loads in the order in which they became live.
-#[derive(Debug, Default)]
-struct Timeline {
+#[derive(Debug)]
+pub(super) struct Timeline {
     /// A load is added before its switch is requested.
     loads: Vec<u64>,
     /// The index of the newest load that is known to have been live.
     current: usize,
     reads: u64,
+    /// How many of the reads were SQL queries.
+    queries: u64,
+    history: History,
 }
+
+/// The lowest and the highest load in the rows that were read, and the number of rows.
+type Seen = (Option<u64>, Option<u64>, u64);
 
 /// A load's number, and the id of its table.
 type Load = (u64, TableId);
 
-pub(super) async fn start(pipelines: &mut Pipelines, client: &Client, seed: u64) -> Result<()> {
-    let first = retry(pipelines.shared.patience, || async {
+pub(super) async fn start(
+    tasks: &mut Tasks,
+    client: &Client,
+    seed: u64,
+) -> Result<Arc<Mutex<Timeline>>> {
+    let first = retry(tasks.shared.patience, || async {
         let id = stage(client, 0).await?;
         client.publish_table(TABLE).staged(id).await?;
         Ok((0, id))
     });
     let first = first.await?;
     let table = client.table(TABLE).await?;
-    let timeline = Arc::new(Mutex::new(Timeline { loads: vec![0], ..Timeline::default() }));
+    let timeline = Arc::new(Mutex::new(Timeline::of(vec![0])));
     for reader in 0..READERS {
         let random = StdRng::seed_from_u64(seed ^ (reader + 11));
-        pipelines.spawn(|shared| read(shared, table.clone(), Arc::clone(&timeline), random));
+        let source = (client.clone(), table.clone());
+        tasks.spawn(|shared| read(shared, source, Arc::clone(&timeline), random));
     }
     let random = StdRng::seed_from_u64(seed ^ 10);
-    pipelines.spawn(|shared| switch(shared, client.clone(), (timeline, first), random));
-    Ok(())
+    tasks.spawn(|shared| switch(shared, client.clone(), (Arc::clone(&timeline), first), random));
+    Ok(timeline)
 }
 
 async fn stage(client: &Client, number: u64) -> Result<TableId> {
@@ -75,6 +90,7 @@ async fn switch(
             None => continue,
         };
         timeline.lock().loads.push(next.0);
+        let began = Instant::now();
         // With the id, a switch may be repeated until it is known to have happened.
         loop {
             let switched = match returning {
@@ -82,7 +98,10 @@ async fn switch(
                 None => client.publish_table(TABLE).staged(next.1).deadline(DEADLINE).await,
             };
             match switched {
-                Ok(_) => break,
+                Ok(_) => {
+                    timeline.lock().history.add_switch(next.0, began, Some(Instant::now()));
+                    break;
+                }
                 // A request to stage that had timed out has arrived late, and discarded the copy.
                 Err(Error::Refused { actor: Actor::Fix, .. }) if returning.is_none() => {
                     timeline.lock().loads.pop();
@@ -92,7 +111,10 @@ async fn switch(
                     bail!("a rollback failed: {error}")
                 }
                 Err(_) if shared.continues_after(READ_PAUSE_MAX, &mut random).await => {}
-                Err(_) => return Ok(None),
+                Err(_) => {
+                    timeline.lock().history.add_switch(next.0, began, None);
+                    return Ok(None);
+                }
             }
         }
         let mut timeline = timeline.lock();
@@ -101,45 +123,77 @@ async fn switch(
             (previous, live) = (returning.is_none().then_some(live), next);
         }
     }
-    let Timeline { loads, reads, .. } = &*timeline.lock();
-    Ok(Some(format!(
-        "no reader saw two loads at once: {reads} reads, {} switches",
-        loads.len() - 1
-    )))
+    Ok(None)
 }
 
 async fn read(
     shared: Arc<Shared>,
-    table: Table,
+    (client, table): (Client, Table),
     timeline: Arc<Mutex<Timeline>>,
     mut random: StdRng,
 ) -> Result<Option<String>> {
+    let keys: Vec<_> = (0..ROWS).map(|row| row.to_string()).collect();
     while shared.continues_after(READ_PAUSE_MAX, &mut random).await {
-        let before = timeline.lock().current;
-        let (rows, expected): (Result<Vec<Row>, Error>, _) = match random.random_range(0..2 * ROWS)
-        {
-            row @ ..ROWS => {
-                (table.get(row.to_string()).deadline(DEADLINE).await.map(Vec::from_iter), 1)
+        let (before, began) = (timeline.lock().current, Instant::now());
+        let (kind, key) = (random.random_range(0..50), random.random_range(0..ROWS).to_string());
+        let (seen, expected) = match kind {
+            0 => (query(&client).await, ROWS),
+            1..25 => (table.get(key).deadline(DEADLINE).await.map(summarize), 1),
+            25..37 => {
+                let rows = table.multi_get(&keys).deadline(DEADLINE).await;
+                (rows.map(|rows| summarize(rows.into_iter().flatten())), ROWS)
             }
-            _ => (table.scan().deadline(DEADLINE).rows().try_collect().await, ROWS),
+            _ => {
+                let rows = table.scan().deadline(DEADLINE).rows().try_collect::<Vec<_>>().await;
+                (rows.map(summarize), ROWS)
+            }
         };
-        let rows = match rows {
-            Ok(rows) => rows,
+        let load = match seen {
+            Ok((Some(low), Some(high), rows)) if low == high && rows == expected => low,
+            Ok((low, high, rows)) => {
+                bail!("a read found {rows} of {expected} rows, from the loads {low:?} to {high:?}")
+            }
             Err(error) if matches!(error.code(), Some(Code::UnknownTable | Code::TableDropped)) => {
                 bail!("a read of a table that was being replaced failed: {error}")
             }
             Err(_) => continue,
         };
-        let first = rows.first().context("a published table has no row")?;
-        let is_whole =
-            rows.len() as u64 == expected && rows.iter().all(|it| it.value == first.value);
-        ensure!(is_whole, "a scan has mixed loads, or lacks rows: {rows:?}");
-        timeline.lock().on_read(before, std::str::from_utf8(&first.value)?.parse()?)?;
+        let (ended, mut timeline) = (Instant::now(), timeline.lock());
+        timeline.history.add_read(load, began, ended);
+        timeline.queries += u64::from(kind == 0);
+        timeline.on_read(before, load)?;
     }
     Ok(None)
 }
 
+/// Always fails on a node that was built without SQL.
+async fn query(client: &Client) -> Result<Seen, Error> {
+    let row = client.sql(QUERY).deadline(DEADLINE).rows::<Value>().try_next().await?;
+    let number = |column| row.as_ref()?.get(column)?.as_u64();
+    Ok((number("low"), number("high"), number("total").unwrap_or(0)))
+}
+
+fn summarize(rows: impl IntoIterator<Item = Row>) -> Seen {
+    let loads = rows.into_iter().filter_map(|row| str::from_utf8(&row.value).ok()?.parse().ok());
+    let loads: Vec<u64> = loads.collect();
+    (loads.iter().min().copied(), loads.iter().max().copied(), loads.len() as u64)
+}
+
 impl Timeline {
+    fn of(loads: Vec<u64>) -> Self {
+        Self { loads, current: 0, reads: 0, queries: 0, history: History::new() }
+    }
+
+    /// Checks the whole history, after the clients have stopped, and returns a summary.
+    pub(super) fn check(&self) -> Result<String> {
+        self.history.check().context("Porcupine rejects the history of the published table")?;
+        let (Self { reads, queries, .. }, switches) = (self, self.loads.len() - 1);
+        Ok(format!(
+            "no reader saw two loads at once, and Porcupine agrees: {switches} switches, {reads} \
+             reads, of which {queries} in SQL"
+        ))
+    }
+
     /// Checks a read that began when `before` was the current index.
     fn on_read(&mut self, before: usize, load: u64) -> Result<()> {
         let possible = self.loads.get(before..).unwrap_or_default();
@@ -158,7 +212,7 @@ mod tests {
 
     #[test]
     fn a_load_must_not_be_seen_before_its_publish_or_after_its_successor() {
-        let mut timeline = Timeline { loads: vec![0, 1], ..Timeline::default() };
+        let mut timeline = Timeline::of(vec![0, 1]);
         assert!(timeline.on_read(0, 2).is_err());
         assert!(timeline.on_read(0, 1).is_ok() && timeline.on_read(0, 0).is_ok());
         assert!(timeline.on_read(timeline.current, 0).is_err());

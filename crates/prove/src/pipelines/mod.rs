@@ -2,6 +2,9 @@
 
 mod feed;
 mod loads;
+mod moments;
+mod record;
+mod register;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -9,22 +12,34 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use parking_lot::Mutex;
-use rand::RngExt;
 use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use crate::clients::Address;
+use self::loads::Timeline;
+use self::moments::Moments;
+use self::record::Record;
+use crate::cluster::Cluster;
 use crate::example::connect;
+use crate::nemesis::Fault;
 
 /// The time limit for one request.
 const DEADLINE: Duration = Duration::from_secs(10);
 
 /// The running clients of both workloads.
 pub(crate) struct Pipelines {
+    tasks: Tasks,
+    record: Record,
+    /// Absent if the nodes have no backup store.
+    moments: Option<Moments>,
+    timeline: Arc<Mutex<Timeline>>,
+}
+
+struct Tasks {
     shared: Arc<Shared>,
     /// Each task returns a summary of what it has checked, if it checks anything.
-    tasks: JoinSet<Result<Option<String>>>,
+    running: JoinSet<Result<Option<String>>>,
 }
 
 /// The state that all tasks share.
@@ -36,46 +51,74 @@ struct Shared {
 }
 
 impl Pipelines {
-    /// Creates the tables, and starts the clients. A feed may restart only if `may_recover` is set.
+    /// Creates the tables, and starts the clients. `faults` are those that the run may inject.
     pub(crate) async fn start(
-        nodes: &[Address],
+        cluster: &Cluster,
         seed: u64,
-        may_recover: bool,
+        faults: &[Fault],
         patience: Duration,
     ) -> Result<Self> {
         let shared = Shared { is_stopping: false.into(), patience, problems: Mutex::default() };
-        let mut pipelines = Self { shared: Arc::new(shared), tasks: JoinSet::new() };
-        let client = connect(nodes).await?;
-        let started = feed::start(&mut pipelines, &client, seed, may_recover).await;
-        started.context("cannot set up the change feed")?;
-        let started = loads::start(&mut pipelines, &client, seed).await;
-        started.context("cannot publish the first load")?;
+        let mut tasks = Tasks { shared: Arc::new(shared), running: JoinSet::new() };
+        let client = connect(&cluster.addresses()).await?;
+        let record = feed::start(&mut tasks, &client, seed, faults.contains(&Fault::Lose)).await;
+        let record = record.context("cannot set up the change feed")?;
+        let timeline = loads::start(&mut tasks, &client, seed).await;
+        let timeline = timeline.context("cannot publish the first load")?;
+        let has_backups = faults.contains(&Fault::Backup);
+        let moments = has_backups.then(|| Moments::new(StdRng::seed_from_u64(seed ^ 20)));
+        let mut pipelines = Self { tasks, record, moments, timeline };
+        pipelines.check_feed(cluster, true).await?;
         Ok(pipelines)
+    }
+
+    /// Checks the feed once the cluster is healthy again after a fault.
+    pub(crate) async fn check_after(&mut self, fault: Fault, cluster: &Cluster) -> Result<()> {
+        // A recovery restarts the feed, so later moments need a new backup.
+        self.check_feed(cluster, matches!(fault, Fault::Backup | Fault::Lose)).await
     }
 
     /// Returns the violations that were found since the last call.
     pub(crate) fn take_unexpected(&self) -> Vec<String> {
-        std::mem::take(&mut self.shared.problems.lock())
+        std::mem::take(&mut self.tasks.shared.problems.lock())
     }
 
     /// Stops the clients, and returns their summaries and the remaining violations.
     pub(crate) async fn finish(&mut self) -> Vec<Result<String>> {
-        self.shared.is_stopping.store(true, Ordering::SeqCst);
+        self.tasks.shared.is_stopping.store(true, Ordering::SeqCst);
         let mut results = Vec::new();
-        while let Some(ended) = self.tasks.join_next().await {
+        while let Some(ended) = self.tasks.running.join_next().await {
             results.extend(ended.context("a client failed").flatten().transpose());
         }
+        let updated = self.record.update(self.tasks.shared.patience).await;
+        let checked = self.record.checked;
+        results.push(updated.map(|()| format!("the feed agrees with {checked} responses")));
+        results.extend(self.moments.as_ref().map(|moments| Ok(moments.summary())));
+        let timeline = Arc::clone(&self.timeline);
+        let checking = tokio::task::spawn_blocking(move || timeline.lock().check());
+        results.push(checking.await.context("Porcupine has panicked").flatten());
         results.extend(self.take_unexpected().into_iter().map(|it| Err(anyhow::anyhow!(it))));
         results
     }
 
+    async fn check_feed(&mut self, cluster: &Cluster, takes_backup: bool) -> Result<()> {
+        let patience = self.tasks.shared.patience;
+        self.record.update(patience).await?;
+        match self.moments.as_mut().filter(|_| takes_backup) {
+            Some(moments) => moments.check(cluster, &mut self.record, patience).await,
+            None => Ok(()),
+        }
+    }
+}
+
+impl Tasks {
     /// Starts a task, whose error is reported at once.
     fn spawn<F: Future<Output = Result<Option<String>>> + Send + 'static>(
         &mut self,
         task: impl FnOnce(Arc<Shared>) -> F,
     ) {
         let (running, shared) = (task(Arc::clone(&self.shared)), Arc::clone(&self.shared));
-        self.tasks.spawn(async move {
+        self.running.spawn(async move {
             let report = |error| shared.problems.lock().push(format!("{error:#}"));
             Ok(running.await.map_err(report).unwrap_or_default())
         });
