@@ -19,7 +19,7 @@ BUILD_UNLESS_GIVEN = $(if $(BINARY),,build)
 # Builds two targets in parallel. make's job server limits their jobs to the number of processors.
 SIDE_BY_SIDE := $(MAKE) --no-print-directory -j$(shell nproc)
 
-.PHONY: help setup build run cluster install package image compose test-examples test-install test-deploy test-spark test format lint soak sanitize prove prove-splits simulate-placement bench bench-latency bench-load bench-pipelines bench-growth bench-large bench-builds bench-overhead bench-grpc bench-cluster bench-backup bench-tls bench-service bench-first-build bench-examples bench-questions bench-tpch bench-columns bench-collections example-wallet example-tickets redis-suite redis-py-suite redis-compare redis-libraries sql-compare clean
+.PHONY: help setup build run cluster install package image compose test-examples test-install test-deploy test-spark test format lint soak sanitize prove prove-splits simulate-placement bench bench-latency bench-load bench-pipelines bench-growth bench-large bench-builds bench-overhead bench-grpc bench-cluster bench-backup bench-tls bench-service bench-first-build bench-examples bench-questions bench-tpch bench-columns bench-collections example-wallet example-tickets redis-suite redis-py-suite redis-compare redis-libraries moments-compare sql-compare clean
 
 help:
 	@sed -nE 's/^## (.*)/\n\1:/p; s/^([a-z%-]+):.*## /  \1\t/p' $(MAKEFILE_LIST) | sed 1d | expand -t 22
@@ -176,6 +176,9 @@ redis-compare: $(BUILD_UNLESS_GIVEN) ## Compare random commands and Lua programs
 redis-libraries: $(BUILD_UNLESS_GIVEN) ## Test Redis libraries on three nodes, and job queues while leaders are killed; options: JOBS, ONLY
 	@tools/setup.sh python3-venv nodejs:node npm:npm
 	@tools/redis-libraries.sh $(ONLY)
+
+moments-compare: $(BUILD_UNLESS_GIVEN) ## Compare restores to a moment with what Valkey held then; options: MOMENTS (40), SEED
+	@tools/moments-compare.sh
 
 sql-compare: $(BUILD_UNLESS_GIVEN) ## Compare the results of random queries with DuckDB's; options: QUERIES (50000), SEED, SKIP
 	@tools/sql-compare.sh

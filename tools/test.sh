@@ -77,7 +77,8 @@ run_tests() {
 }
 
 lint_scripts() {
-  shellcheck --external-sources .ci/run tools/{lint,sanitize,setup,test,test-{needs,package,target}}.sh &&
+  shellcheck --external-sources .ci/run tools/{lint,moments-compare,sanitize,setup}.sh \
+    tools/{test,test-{needs,package,target}}.sh &&
     tools/console.sh && tools/interop.sh lint && tools/redis-libraries.sh lint
 }
 

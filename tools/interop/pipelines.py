@@ -10,6 +10,7 @@ import subprocess
 import sys
 import threading
 import urllib.request
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
@@ -42,42 +43,65 @@ def exported_rows() -> dict[str, Any]:
     return dict(duck.sql("select _key, _value::text from 'exported/*.parquet'").fetchall())
 
 
-def has_rows_of_table() -> bool:
-    with contextlib.closing(sqlite3.connect("copy.db", timeout=30)) as copy:
+def rows_in(database: str) -> dict[str, Any]:
+    with contextlib.closing(sqlite3.connect(database, timeout=30)) as copy:
         exists = copy.execute("select 1 from sqlite_schema where name = 'rows'").fetchone()
-        return bool(exists) and dict(copy.execute("select key, value from rows")) == exported_rows()
+        return dict(copy.execute("select key, value from rows")) if exists else {}
 
 
-def check_daily_loads() -> None:
-    """The SQLite copy of the manual follows publishes, a rollback and writes, across kills."""
+def wait_for_copies() -> None:
+    rows = exported_rows()
+    wait_until("the copy through REST has the table's rows", lambda: rows_in("rest.db") == rows)
+    wait_until("the copy through gRPC has the table's rows", lambda: rows_in("grpc.db") == rows)
+
+
+def prepare_consumers() -> None:
     recipe = (ROOT / "docs/changes.md").read_text().split("# sqlite_copy.py\n")[1].split("```")[0]
     Path("sqlite_copy.py").write_text(recipe)
-    copier = ["sqlite_copy.py", f"http://{NODE}/v1/tables/offers/changes", "copy.db"]
-    run("table", "create", "offers", "--changes", "1h")
-    with running(*copier):
-        for day in [1, 2]:
-            run("import", "offers", write_day(day), "--key", "{id}", "--replace")
-            expected = duck.sql(SUMMARY.format(f"'day-{day}/*.parquet'")).fetchall()
-            assert query(SUMMARY.format("offers")) == expected
-            wait_until("the copy has the load", has_rows_of_table)
-        request("POST", "/v1/tables/offers/rollback", {})
-    expected = duck.sql(SUMMARY.format("'day-1/*.parquet'")).fetchall()
-    assert query(SUMMARY.format("offers")) == expected
-    for number in range(1, 4):
-        with running(*copier):
-            for step in range(100):
-                request("PUT", f"/v1/tables/offers/rows/{step * 37}", {"day": number})
-            request("DELETE", f"/v1/tables/offers/rows?from={number}5&to={number}9")
-            request("DELETE", f"/v1/tables/offers/rows/{number}00")
-    with running(*copier):
-        wait_until("the copy has the writes", has_rows_of_table)
-
-
-def check_grpc() -> None:
     protos = ROOT / "crates/api/proto"
     files = [protos / f"breccia/v1/{name}.proto" for name in ["changes", "key_value"]]
     options = [f"-I{protos}", "--python_out=.", "--grpc_python_out=."]
     subprocess.run([sys.executable, "-m", "grpc_tools.protoc", *options, *files], check=True)
+
+
+@contextlib.contextmanager
+def consumers() -> Iterator[None]:
+    """Runs the program of the manual, and two gRPC consumers that share the table."""
+    grpc_copy = Path(__file__).with_name("grpc_copy.py")
+    with (
+        running("sqlite_copy.py", f"http://{NODE}/v1/tables/offers/changes", "rest.db"),
+        running(grpc_copy, "offers", "1/2", "grpc.db"),
+        running(grpc_copy, "offers", "2/2", "grpc.db"),
+    ):
+        yield
+
+
+def check_daily_loads() -> None:
+    """The SQLite copies follow publishes, a rollback and writes, across kills."""
+    run("table", "create", "offers", "--changes", "1h")
+    with consumers():
+        for day in [1, 2]:
+            run("import", "offers", write_day(day), "--key", "{id}", "--replace")
+            expected = duck.sql(SUMMARY.format(f"'day-{day}/*.parquet'")).fetchall()
+            assert query(SUMMARY.format("offers")) == expected
+            wait_for_copies()
+        request("POST", "/v1/tables/offers/rollback", {})
+    expected = duck.sql(SUMMARY.format("'day-1/*.parquet'")).fetchall()
+    assert query(SUMMARY.format("offers")) == expected
+    for number in range(1, 4):
+        with consumers():
+            # Later changes then arrive as changes, and not within an initial copy.
+            if number == 1:
+                wait_for_copies()
+            for step in range(100):
+                request("PUT", f"/v1/tables/offers/rows/{step * 37}", {"day": number})
+            request("DELETE", f"/v1/tables/offers/rows?from={number}5&to={number}9")
+            request("DELETE", f"/v1/tables/offers/rows/{number}00")
+    with consumers():
+        wait_for_copies()
+
+
+def check_grpc() -> None:
     sys.path.insert(0, ".")
     messages = importlib.import_module("breccia.v1.changes_pb2")
     stubs = importlib.import_module("breccia.v1.changes_pb2_grpc")
@@ -142,6 +166,7 @@ def check_queries_during_publishes() -> None:
 
 
 if __name__ == "__main__":
+    prepare_consumers()
     check_daily_loads()
     check_grpc()
     check_stream()
