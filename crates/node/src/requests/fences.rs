@@ -195,6 +195,7 @@ impl Node {
 #[cfg(test)]
 mod tests {
     use breccia_types::TableOptions;
+    use breccia_types::changes::{Event, Part, Start};
     use bytes::Bytes;
 
     use super::*;
@@ -265,5 +266,32 @@ mod tests {
                 Err(RequestError::TableDropped { id: replaced.id })
             );
         }
+    }
+
+    #[tokio::test]
+    async fn a_feed_whose_start_was_abandoned_is_started_by_its_first_reader() {
+        let node = Node::open(NodeConfig::in_memory()).await.expect("opens");
+        let table = node.create_table("t", TableOptions::default()).await.expect("creates");
+        let retention = Some(Duration::from_secs(3_600));
+        let change = RulesChange::SetFeed { name: "t".to_owned(), retention };
+        node.inner.cluster.meta.change(&MetaWrite::Rules { change }).await.expect("records");
+        // The node that began the change died here, before any shard knew of it.
+        let since = Start::Since(node.clock().now());
+        node.write(&table, table.put("unrecorded".into(), "v".into()), None).await.expect("writes");
+        let open = async |start| node.changes("t", Bytes::new(), Part::ALL, start).await;
+        let mut reader = open(Start::Now).await.expect("opens");
+        node.write(&table, table.put("recorded".into(), "v".into()), None).await.expect("writes");
+        let patience = Duration::from_secs(10);
+        let mut changes = Vec::new();
+        for _ in 0..3 {
+            if changes.is_empty() {
+                changes = reader.next_page(patience).await.expect("reads").changes;
+            }
+        }
+        let is_recorded =
+            |it: &Event| matches!(it, Event::Put { row, .. } if row.key == "recorded");
+        assert!(matches!(&changes[..], [change] if is_recorded(&change.event)), "{changes:?}");
+        let early = open(since).await.expect("opens").next_page(patience).await;
+        assert!(matches!(early, Err(RequestError::CursorTooOld { .. })), "{early:?}");
     }
 }

@@ -4,11 +4,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Duration;
 
-use breccia_node::{Named, Node, NodeConfig, PublishOptions};
+use breccia_node::{Consistency, Named, Node, NodeConfig, PublishOptions};
 use breccia_testkit::cluster::{Cluster, alone, open_again, single, split_all, trimmed};
 use breccia_testkit::waiting::wait_until;
-use breccia_types::kv::Scan;
-use breccia_types::{RequestError, Table, TableOptions};
+use breccia_types::kv::{KvWrite, Scan};
+use breccia_types::{RequestError, RequestId, Table, TableOptions};
+use futures::future::join_all;
 
 use crate::support::key;
 
@@ -42,7 +43,7 @@ fn names(node: &Node) -> Vec<String> {
     live.chain(node.previous_tables().into_iter().map(|(table, _)| table.name)).collect()
 }
 
-/// ClickHouse#52225 and ClickHouse#67646.
+/// ClickHouse#52225 and ClickHouse#67646. `BRECCIA_PUBLISHES` sets the number of publishes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn scans_through_all_nodes_never_fail_mix_loads_or_go_back_during_publishes() {
     let cluster = Cluster::start(3).await;
@@ -61,7 +62,8 @@ async fn scans_through_all_nodes_never_fail_mix_loads_or_go_back_during_publishe
         })
     });
     let readers: Vec<_> = readers.collect();
-    for (number, node) in (1..=30).zip(cluster.nodes.iter().cycle()) {
+    let publishes = std::env::var("BRECCIA_PUBLISHES").map_or(Ok(30), |given| given.parse());
+    for (number, node) in (1..=publishes.expect("a number")).zip(cluster.nodes.iter().cycle()) {
         load(node, number).await;
         newest_seen.fetch_max(number, Ordering::SeqCst);
     }
@@ -70,6 +72,45 @@ async fn scans_through_all_nodes_never_fail_mix_loads_or_go_back_during_publishe
         reader.await.expect("the reader succeeds");
     }
     cluster.shut_down().await;
+}
+
+/// A follower that had not applied the rollback yet used to reject the table as dropped.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn stale_reads_through_all_nodes_succeed_right_after_a_rollback() {
+    let cluster = Cluster::start(3).await;
+    cluster.spread().await;
+    load(&cluster.nodes[0], 0).await;
+    for node in cluster.nodes.iter().cycle().take(9) {
+        load(node, 1).await;
+        let table = node.roll_back_table("t", None).await.expect("rolls back").table;
+        let stale = node.reading(Consistency::Stale { max: Duration::from_secs(60) });
+        let keys: Vec<_> = (0..ROWS).map(key).collect();
+        for row in join_all(keys.iter().map(|key| stale.get(&table, key))).await {
+            assert_eq!(row.expect("reads").map(|row| row.value), Some("0".into()));
+        }
+    }
+    cluster.shut_down().await;
+}
+
+/// The shards that had applied the deletion to the replaced table used to reject its request id.
+#[tokio::test]
+async fn a_range_deletion_with_a_request_id_is_applied_to_the_table_that_was_published_meanwhile() {
+    let node = Node::open(NodeConfig::in_memory()).await.expect("opens");
+    load(&node, 1).await;
+    let (id, is_first) = (Some(RequestId::new([7; 16])), AtomicBool::new(true));
+    let deleted = node.on_table("t", async |on: Named| {
+        let delete = KvWrite::DeleteRange { table: on.table.to_ref(), from: key(10), to: None };
+        node.write(&on.table, delete, on.request_id(id)).await?;
+        if !is_first.swap(false, Ordering::SeqCst) {
+            return Ok(on.table);
+        }
+        // The publish reaches another shard before the deletion does.
+        load(&node, 2).await;
+        Err(RequestError::TableDropped { id: on.table.id })
+    });
+    let table = deleted.await.expect("deletes");
+    assert_eq!(node.table("t").await.map(|live| live.id), Ok(table.id));
+    assert_eq!(node.count(&table).await, Ok(10));
 }
 
 /// venice#2173 and venice#1084.

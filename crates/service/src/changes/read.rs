@@ -291,3 +291,42 @@ fn check_age(feed: &Feed, from: Timestamp, now: Timestamp) -> Result<(), ReadErr
     let reason = format!("the feed has the changes since {oldest}, but not those since {from}");
     Err(ReadError::Refused(RequestError::CursorTooOld { reason }))
 }
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use breccia_store::{Applied, Durability, Engine, MemoryEngine};
+    use breccia_types::{Level, LogIndex, Partition, Retention, TableId};
+
+    use super::*;
+    use crate::applied;
+    use crate::rules::FeedRule;
+
+    /// Such a consumer used to get a cursor that had expired already.
+    #[test]
+    fn a_new_consumer_waits_for_a_shard_that_has_been_idle_for_longer_than_the_retention() {
+        let (engine, id, table) = (MemoryEngine::default(), ShardId::new(1), TableId::new(16));
+        let shard = engine.open_shard(id).expect("opens");
+        let (stamp, retention) = (Timestamp::from_micros(1_000_000), Duration::from_secs(10));
+        let rule =
+            FeedRule { id: 1, retention, partition: Partition::WholeKey, is_versioned: false };
+        let mut transaction = Transaction::new(shard.as_ref());
+        Feed::new(rule, stamp).put(&mut transaction, table);
+        let (mut batch, index) = (transaction.into_batch(), LogIndex::new(1));
+        applied::put(&mut batch, Applied { index, stamp }, None, [Level::TABLE_RULES; 2]);
+        engine.write(&[(id, batch)], Durability::Buffered).expect("writes");
+
+        let request = PageRequest {
+            table: TableView { id: table, kind: RowKind::Plain, retention: Retention::default() },
+            feed: rule.id,
+            prefix: Bytes::new(),
+            slots: 0..=0,
+            position: Position { next: None, copied: Copied::All },
+        };
+        let read = |idle| request.read((id, shard.as_ref()), || stamp.saturating_add(idle));
+        assert_eq!(read(retention / 2).expect("reads").end, stamp);
+        let late = read(retention * 2);
+        assert!(matches!(late, Err(ReadError::Refused(RequestError::ShardUnavailable { .. }))));
+    }
+}
