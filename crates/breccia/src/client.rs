@@ -234,8 +234,8 @@ fn failure_of(error: Error, address: &str) -> Failure {
             ))
         }
         Error::Refused { code: Code::UnknownMethod, .. } => Failure::fix(format!(
-            "the server at {address} does not know this call: check that it is a Breccia node of \
-             this version, or choose another with --server",
+            "the server at {address} does not know this call: upgrade it if it is older than \
+             this program, or choose another node with --server",
         )),
         Error::Refused { actor, message, .. } => {
             let exit = match actor {

@@ -43,7 +43,7 @@ variable (BRECCIA_...), breccia.toml, the default.";
 
 impl Exit {
     /// The number.
-    const fn code(self) -> u8 {
+    pub(crate) const fn code(self) -> u8 {
         match self {
             Self::Done => 0,
             Self::Negative => 1,

@@ -8,6 +8,7 @@ use anyhow::Result;
 use breccia_client::access::{Token, User};
 use breccia_client::{AccessMode, Grant, Right, Timestamp};
 use breccia_types::RequestError;
+use breccia_types::table::live_name;
 use clap::{Args, Subcommand};
 use console::Term;
 use serde::Serialize;
@@ -208,6 +209,10 @@ fn show_token(token: &Token) -> String {
 
 /// Grants permissions.
 pub(crate) async fn grant(args: GrantArgs) -> Result<Exit> {
+    if let Some(live) = args.on.as_deref().and_then(live_name) {
+        let reason = format!("a copy has the permissions of its table; grant them on {live}");
+        Err(Failure::fix(reason))?;
+    }
     let server = args.server.connect().await?;
     for grant in checked_grants(&args)? {
         server.ask(server.grant(&args.user, grant)).await?;

@@ -9,6 +9,7 @@ use anyhow::Result;
 use breccia_client::{
     Change, ChangePage, Changes, Code, Error, Event, Part, Request, TableKind, Timestamp,
 };
+use breccia_types::time::{Clock, SystemClock};
 use clap::Args;
 use futures::stream::{BoxStream, TryStreamExt};
 use serde_json::{Map, json};
@@ -19,11 +20,15 @@ use crate::exit::{Exit, Failure};
 use crate::exported::{Content, ExportedRow};
 use crate::payload::{self, to_base64};
 use crate::serve::Signals;
-use crate::units::parse_moment;
+use crate::units::{parse_moment, show_instant};
 
 /// The shortest interval between two cursors that are saved or printed.
 const CURSOR_EVERY: Duration = Duration::from_millis(200);
 const RECONNECT_PAUSE: Duration = Duration::from_secs(1);
+/// How far `--since` may be ahead of this machine's clock, which may be behind the cluster's.
+const SINCE_AHEAD_MAX: Duration = Duration::from_secs(5 * 60);
+/// How long after a signal the command may take to write the rest of a page and its cursor.
+const STOP_WITHIN: Duration = Duration::from_secs(3);
 
 /// Arguments of `changes`.
 #[derive(Debug, Args)]
@@ -89,6 +94,10 @@ struct Printer<'a> {
 
 /// Prints the changes of a table.
 pub(crate) async fn run(args: ChangesArgs) -> Result<Exit> {
+    let latest = SystemClock.wall().saturating_add(SINCE_AHEAD_MAX);
+    if let Some(since) = args.since.filter(|since| *since > latest).map(show_instant) {
+        Err(Failure::fix(format!("{since} is in the future; a time without a zone is in UTC")))?;
+    }
     let prefix = payload::read(args.prefix.as_deref().unwrap_or_default(), args.key_base64)?;
     let saved = args.cursor_file.as_deref().map(read_cursor).transpose()?.flatten();
     let server = args.server.connect().await?;
@@ -105,11 +114,21 @@ pub(crate) async fn run(args: ChangesArgs) -> Result<Exit> {
         record_at: Instant::now(),
     };
     let mut signals = Signals::listen()?;
+    tokio::spawn(exit_if_blocked(Signals::listen()?));
     let followed = tokio::select! {
         followed = printer.follow(&server, &request) => followed,
         () = signals.next() => Ok(()),
     };
     followed.and(printer.record()).map(|()| Exit::Done)
+}
+
+/// Ends the process after a signal if it is blocked, usually by a pipe that is not read. The
+/// recorded cursor then precedes the page that was cut off. Prints nothing, because standard error
+/// may be the same pipe.
+async fn exit_if_blocked(mut signals: Signals) {
+    signals.next().await;
+    sleep(STOP_WITHIN).await;
+    std::process::exit(Exit::Retry.code().into());
 }
 
 impl Printer<'_> {

@@ -17,6 +17,7 @@ mod full_disk;
 mod import;
 mod interop;
 mod isolation;
+mod lines;
 mod links;
 mod load;
 mod manual;

@@ -1,8 +1,13 @@
 //! Change feeds and the replacement of tables, from the command line and from other programs.
 
 use std::fs;
+use std::io::Read;
 use std::path::Path;
+use std::process::Stdio;
 
+use breccia_api::TABLE_ID_METADATA;
+use breccia_api::v1::MultiGetRequest;
+use breccia_api::v1::key_value_client::KeyValueClient;
 use breccia_testkit::process::{
     self, Cluster, Node, Process, Said, Signal, breccia, program, serve,
 };
@@ -11,22 +16,11 @@ use breccia_testkit::waiting::wait_for;
 use serde_json::{Value, json};
 
 use crate::interop;
+use crate::lines::{assert_fails, run, run_all};
 
 #[track_caller]
-fn run(node: &Node, line: &str) -> Said {
-    node.run(&line.split(' ').collect::<Vec<_>>())
-}
-
-#[track_caller]
-fn run_all(node: &Node, lines: &[&str]) {
-    for line in lines {
-        run(node, line).ok();
-    }
-}
-
-#[track_caller]
-fn assert_fails(said: &Said, text: &str) {
-    assert!(said.code == 4 && said.err.contains(text), "{said:?}");
+fn assert_rejected(said: &Said, text: &str) {
+    assert_fails(said, 4, &[text]);
 }
 
 /// The changes since the last call for this table, in the order of their timestamps.
@@ -108,6 +102,25 @@ fn a_running_consumer_continues_after_its_node_is_killed_and_saves_its_cursor_at
 }
 
 #[test]
+fn a_consumer_whose_output_is_not_read_exits_at_a_signal_without_skipping_changes() {
+    let (folder, node) = Node::alone();
+    run(&node, "table create t --changes 1h").ok();
+    new_changes(&node, "t");
+    // A pipe holds 64 KiB.
+    node.run_with(&["put", "t", "k", "-"], &[b'v'; 500_000]).ok();
+    let mut command = breccia(folder.path());
+    command.args(["changes", "t", "--cursor-file", "t.cursor", "--server", &node.http]);
+    let mut consumer = Process::start(command.stdout(Stdio::piped())).expect("starts");
+    let mut pipe = consumer.pipes().stdout.take().expect("a pipe");
+    pipe.read_exact(&mut [0]).expect("the line begins");
+    consumer.signal(Signal::TERM).expect("signals");
+    let status = consumer.wait(breccia_testkit::waiting::PATIENCE).expect("waits");
+    assert_eq!(status.and_then(|status| status.code()), Some(5));
+    let again = new_changes(&node, "t");
+    assert!(again.iter().map(|it| it["value"].as_str().map(str::len)).eq([Some(500_000)]));
+}
+
+#[test]
 fn a_wrong_cursor_is_rejected_with_its_cause() {
     let (folder, node) = Node::alone();
     run_all(
@@ -122,10 +135,11 @@ fn a_wrong_cursor_is_rejected_with_its_cause() {
         ("u --cursor-file t.cursor", "another table"),
         ("t --cursor-file t.cursor --prefix a", "repeat the --prefix"),
         ("t --since 2h", "but not those since"),
+        ("t --since 2999-01-01T14:00:00", "in the future"),
         ("t --cursor-file missing/cursor", "cannot keep the cursor"),
         ("v", "table alter v --changes"),
     ] {
-        assert_fails(&run(&node, &format!("changes {arguments} --until-current")), cause);
+        assert_rejected(&run(&node, &format!("changes {arguments} --until-current")), cause);
     }
 }
 
@@ -154,16 +168,16 @@ fn a_load_that_lacks_a_part_or_rows_of_an_export_or_collapses_its_keys_is_not_pu
     let path = |name: &str| folder.path().join(name);
     write_day(&path("rows.csv"), 1, 0..100);
     run_all(&node, &["import t rows.csv --key {id}", "export t --part 1/2 --to out/1"]);
-    assert_fails(&run(&node, "import t out --replace"), "it has the parts 1/2");
+    assert_rejected(&run(&node, "import t out --replace"), "it has the parts 1/2");
     run(&node, "export t --part 2/2 --prefix 1 --to other").ok();
-    assert_fails(&run(&node, "import t out other --replace"), "different tables or prefixes");
+    assert_rejected(&run(&node, "import t out other --replace"), "different tables or prefixes");
     run_all(&node, &["export t --part 2/2 --to out/2", "import t out --replace"]);
     let part = fs::read_to_string(path("out/2/part-00000.ndjson")).expect("reads");
     fs::write(path("out/2/part-00000.ndjson"), part.split_once('\n').expect("lines").1)
         .expect("writes");
-    assert_fails(&run(&node, "import t out --replace"), "had 100 rows, but its files have 99");
+    assert_rejected(&run(&node, "import t out --replace"), "had 100 rows, but its files have 99");
     let collapsed = run(&node, "import t rows.csv --key {day} --replace --discard");
-    assert_fails(&collapsed, "99 of 100 rows replaced");
+    assert_rejected(&collapsed, "99 of 100 rows replaced");
     assert_eq!(summary(&node), "1,1,100");
 }
 
@@ -177,6 +191,23 @@ async fn a_load_whose_copy_was_discarded_cannot_write_to_the_next_one() {
     let error = first.import(rows).await.expect_err("is rejected");
     assert!(error.to_string().contains("dropped or replaced"), "{error}");
     assert_eq!(second.count().await.expect("counts"), 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_response_to_a_multi_get_has_the_id_of_the_load_that_it_read() {
+    let (_folder, node) = Node::alone();
+    let client = breccia_client::Client::connect([&node.http]).await.expect("connects");
+    let mut grpc =
+        KeyValueClient::connect(format!("http://{}", node.http)).await.expect("connects");
+    for _ in 0..2 {
+        let staged = client.stage_table("t").await.expect("stages");
+        staged.put("k", "v").await.expect("puts");
+        client.publish_table("t").await.expect("publishes");
+        let request = MultiGetRequest { table: "t".to_owned(), keys: vec!["k".into()] };
+        let response = grpc.multi_get(request).await.expect("reads");
+        let expected = staged.description().id.get().into();
+        assert_eq!(response.metadata().get(TABLE_ID_METADATA), Some(&expected));
+    }
 }
 
 /// ClickHouse#23175.
@@ -198,7 +229,7 @@ fn an_incomplete_empty_or_killed_load_leaves_the_live_table_unchanged() {
         ("ragged.csv", "table publish t"),
         ("good.csv", "--discard"),
     ] {
-        assert_fails(&replace(source), cause);
+        assert_rejected(&replace(source), cause);
         assert_eq!(summary(&node), "1,1,100");
     }
 
@@ -216,13 +247,34 @@ fn an_incomplete_empty_or_killed_load_leaves_the_live_table_unchanged() {
     });
     interrupted.signal(Signal::INT).expect("signals");
     interrupted.wait(breccia_testkit::waiting::PATIENCE).expect("waits");
-    assert_fails(&run(&node, "table publish t"), "no staged copy");
+    assert_rejected(&run(&node, "table publish t"), "no staged copy");
     assert_eq!(summary(&node), "1,1,100");
     assert!(replace("job --discard").ok().contains("published t"));
     assert_eq!(summary(&node), "2,2,50000");
     assert!(run(&node, "table list").ok().contains("t:previous"));
     run(&node, "table rollback t").ok();
     assert_eq!(summary(&node), "1,1,100");
+}
+
+#[test]
+fn a_load_with_values_of_the_wrong_type_does_not_affect_the_types_of_the_next_one() {
+    let (folder, node) = Node::alone();
+    let load = |rows: &str| {
+        fs::write(folder.path().join("day.csv"), rows).expect("writes");
+        run(&node, "import t day.csv --key {id} --replace")
+    };
+    let good = "id,price,zip\n1,999,01234\n2,1099,10001\n";
+    load(good).ok();
+    assert!(load("id,price,zip\n1,cheap,10001\n").err.contains("column price to json"));
+    assert!(load("id,price,zip\n1,999,10001\n2,1099,10002\n").err.contains("json to integer"));
+    let query = "select max(price), max(zip) = '10002' from t";
+    assert!(node.run(&["sql", "--format", "csv", query]).ok().ends_with("1099,true\n"));
+    assert!(load("id,cost,zip\n1,5,10001\n").err.contains("no values in column price"));
+
+    run(&node, "table alter t --column price:json").ok();
+    assert!(!load(good).err.contains("changed the type"));
+    run(&node, "table alter t --column price:integer").ok();
+    assert_rejected(&load("id,price,zip\n1,cheap,1\n2,5,1\n"), "table t is unchanged");
 }
 
 #[test]
@@ -247,9 +299,9 @@ fn several_loaders_fill_one_copy_through_different_nodes_with_new_options() {
     assert_eq!(summary(&cluster.nodes[1]), "5,5,3000");
     let described = run(&cluster.nodes[0], "table describe t").ok();
     assert!(described.contains("9d") && described.contains("first:2"), "{described}");
-    assert_fails(&run(&cluster.nodes[0], "table rollback t"), "no previous copy");
+    assert_rejected(&run(&cluster.nodes[0], "table rollback t"), "no previous copy");
     let late = format!("import t:next {} --key {{id}}", folder.path().join("part-0.csv").display());
-    assert_fails(&run(&cluster.nodes[0], &late), "no staged copy");
+    assert_rejected(&run(&cluster.nodes[0], &late), "no staged copy");
     run(&cluster.nodes[0], "check").ok();
 }
 
@@ -262,6 +314,7 @@ fn a_consumer_sees_only_its_keys_until_they_are_revoked_and_a_staged_copy_needs_
     );
     run_all(&node, &["user create admin", "grant admin admin", "user create ann"]);
     run_all(&node, &["grant ann read t --prefix ann/", "grant ann write t"]);
+    assert_rejected(&run(&node, "grant ann write t:next"), "grant them on t");
     let [admin, ann] = ["admin", "ann"].map(|user| node.run(&["token", user]).ok());
     let command = |token: &str, line: &str| {
         let mut command = breccia(folder.path());
@@ -274,12 +327,12 @@ fn a_consumer_sees_only_its_keys_until_they_are_revoked_and_a_staged_copy_needs_
     let run_as = |token: &str, line: &str| process::run(&mut command(token, line), b"");
     run_as(&admin, "secure required").ok();
     for line in ["changes t --initial", "changes t --prefix an"] {
-        assert_fails(&run_as(&ann, line), "read");
+        assert_rejected(&run_as(&ann, line), "read");
     }
     for line in
         ["put t:next k v", "get t:next ann/1", "table publish t", "table alter t --changes never"]
     {
-        assert_fails(&run_as(&ann, line), "manage");
+        assert_rejected(&run_as(&ann, line), "manage");
     }
 
     let output = folder.path().join("output");

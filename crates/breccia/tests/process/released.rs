@@ -6,6 +6,7 @@ use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use breccia_testkit::faults::set_wall_clock;
 use breccia_testkit::process::{Node, Signal, breccia, in_folder, program, run, serve};
 use breccia_testkit::redis::blocking::Connection;
 use breccia_testkit::waiting::wait_for;
@@ -15,6 +16,7 @@ use tempfile::TempDir;
 const FIRST: &str = "testdata/released-1";
 const SECOND: &str = "testdata/released-2";
 const THIRD: &str = "testdata/released-3";
+const PIPELINES: &str = "testdata/pipelines-v1";
 const ARGS: [&str; 4] = ["--memory", "64MiB", "--log", "warn"];
 
 /// The binaries of released versions that `BRECCIA_RELEASED` lists. There is at least one.
@@ -99,6 +101,33 @@ fn open_twice(version: &Path, check_more: impl Fn(&Node)) -> (TempDir, Node) {
     let visits = Connection::open(&node.resp).ask(&["FCALL", "visits", "1", "alice"]);
     assert_eq!(visits.as_bytes(), 3_u64.to_le_bytes());
     (folder, node)
+}
+
+/// cockroach#82309. The first build with change feeds stored these files, and was killed.
+#[test]
+fn a_cursor_resumes_and_the_copies_of_a_table_are_kept_after_an_upgrade() {
+    let version = Path::new(PIPELINES);
+    let folder = unpack(version, "data.tar.zst");
+    let mut command = serve(breccia(folder.path()), &ARGS);
+    // An hour after the files were written, when nothing in them has expired.
+    let now = std::time::UNIX_EPOCH + std::time::Duration::from_secs(1_798_724_772);
+    set_wall_clock(&mut command, folder.path(), now).expect("sets the clock");
+    let node = Node::launch(folder.path(), command);
+    let follow =
+        || node.run(&["changes", "t", "--cursor-file", "t.cursor", "--until-current"]).ok();
+    let changes = follow();
+    let mut lines: Vec<_> = changes.lines().collect();
+    lines.sort_unstable();
+    assert_eq!(lines, expected(version, "expected-changes.ndjson").lines().collect::<Vec<_>>());
+    node.run(&["put", "t", "f", "upgraded"]).ok();
+    assert_eq!(json(&follow())["value"], "upgraded");
+
+    let day = || json(&node.run(&["get", "daily", "1"]).ok())["day"].clone();
+    assert_eq!(day(), "tuesday");
+    for (switch, expected) in [("rollback", "monday"), ("publish", "wednesday")] {
+        node.run(&["table", switch, "daily"]).ok();
+        assert_eq!(day(), expected);
+    }
 }
 
 #[test]

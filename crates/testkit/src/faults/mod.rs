@@ -29,6 +29,7 @@ use self::disk::SmallDisk;
 pub use self::network::CLIENTS;
 use self::network::Network;
 use self::node::Node;
+pub use self::node::set_wall_clock;
 pub use self::operator::Operator;
 pub use self::overview::ShardLeader;
 pub use self::syncs::Syncs;

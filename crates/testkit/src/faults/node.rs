@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus, Stdio};
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, Result, bail};
 use tokio::time::sleep;
@@ -30,6 +30,18 @@ fn wrong_clock(folder: &Path) -> Result<PathBuf> {
         made.context("clock faults require a C compiler named cc")?;
     }
     Ok(library)
+}
+
+/// Makes the wall clock of a command start at `now`. The library that does so is kept in `folder`.
+///
+/// # Errors
+/// If the library cannot be compiled, or a time is before 1970.
+pub fn set_wall_clock(command: &mut Command, folder: &Path, now: SystemTime) -> Result<()> {
+    let seconds =
+        |at: SystemTime| anyhow::Ok(i64::try_from(at.duration_since(UNIX_EPOCH)?.as_secs())?);
+    let ahead = seconds(now)? - seconds(SystemTime::now())?;
+    command.env("LD_PRELOAD", wrong_clock(folder)?).env("CLOCK_AHEAD", ahead.to_string());
+    Ok(())
 }
 
 /// What the files of a folder that count take on the disk. What vanishes meanwhile takes nothing.

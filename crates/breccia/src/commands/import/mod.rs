@@ -55,6 +55,7 @@ use self::rocksdb::Databases;
 use self::schema::Schema;
 use self::send::Allowed;
 pub(crate) use self::send::{MESSAGE_BYTES, MESSAGE_ROWS_MAX};
+use self::table::Load;
 use self::table::RowForm;
 pub(crate) use self::table::{existing, fixed_columns, set_columns};
 use crate::client::{Server, ServerArgs};
@@ -310,7 +311,10 @@ impl Import {
         // A service checks the rows of its tables itself.
         if existing.is_some() && !has_service {
             schema.fixed = fixed_columns(server, &name, &options).await?;
-            erasure = ErasureCheck::of(server, &name, &options.columns).await;
+            match replacement {
+                Some(_) => schema.forget_mixed_types(),
+                None => erasure = ErasureCheck::of(server, &name, &options.columns).await,
+            }
         }
         let bar = progress::bytes(None, "reading columns");
         let shown = bar.clone();
@@ -329,7 +333,8 @@ impl Import {
                 let (report, columns) =
                     send::send(server, &staged, (rows, None), &bar, allowed).await?;
                 if let Some(columns) = columns.filter(|_| report.rows > 0) {
-                    table::declare(server, &staged.description().name, &columns, key).await?;
+                    let name = &staged.description().name;
+                    table::declare(server, name, &columns, key, Load::Replacing).await?;
                 }
                 Ok(report.after(started.elapsed()))
             });
@@ -353,7 +358,7 @@ impl Import {
             }
             // A service declares the columns of its tables itself.
             _ if has_service => {}
-            Some(columns) => table::declare(server, &name, &columns, key).await?,
+            Some(columns) => table::declare(server, &name, &columns, key, Load::Adding).await?,
             None if key.is_some() => eprintln!(
                 "the rows have more than {COLUMNS_MAX} fields, so no columns were declared",
             ),

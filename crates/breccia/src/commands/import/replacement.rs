@@ -1,5 +1,6 @@
 //! `import --replace`: decides whether a load is complete enough to be published.
 
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read;
 use std::time::Duration;
@@ -139,7 +140,9 @@ fn check_complete(inputs: &[Input]) -> Result<Option<u64>, String> {
             ));
         }
         let marker = input.marker.as_deref().filter(|_| is_part);
-        summaries.entry(marker.map(|it| &it.name)).or_insert_with(|| marker.and_then(read_summary));
+        if let Entry::Vacant(entry) = summaries.entry(marker.map(|it| &it.name)) {
+            entry.insert(marker.map(read_summary).transpose()?.flatten());
+        }
     }
     let shares = summaries.values().flatten().filter_map(|summary| summary.share.as_ref());
     let origins: BTreeSet<_> = shares.clone().map(|it| (it.table_id, &it.prefix_base64)).collect();
@@ -156,9 +159,12 @@ fn check_complete(inputs: &[Input]) -> Result<Option<u64>, String> {
 }
 
 /// Returns `None` for the marker of another program, which is usually empty.
-fn read_summary(marker: &Input) -> Option<Summary> {
-    let Opened::Blob(blob) = marker.open().ok()? else { return None };
+fn read_summary(marker: &Input) -> Result<Option<Summary>, String> {
     let mut json = Vec::new();
-    blob.take(MARKER_BYTES_MAX).read_to_end(&mut json).ok()?;
-    serde_json::from_slice(&json).ok()
+    let read = marker.open().and_then(|opened| match opened {
+        Opened::Blob(blob) => blob.take(MARKER_BYTES_MAX).read_to_end(&mut json),
+        _ => Ok(0),
+    });
+    read.map_err(|error| format!("cannot read {}: {error}", marker.name))?;
+    Ok(serde_json::from_slice(&json).ok())
 }

@@ -31,6 +31,12 @@ pub(super) struct Schema {
 }
 
 impl Schema {
+    /// Forgets the columns that an import has made `json`, so that their types are inferred again.
+    pub(super) fn forget_mixed_types(&mut self) {
+        let is_mixed = |it: &Column| it.column_type == ColumnType::Json;
+        self.columns.retain(|column| !is_mixed(column) || self.fixed.contains(&column.name));
+    }
+
     pub(super) fn type_in_table(&self, name: &str) -> Option<ColumnType> {
         self.columns.iter().find(|column| column.name == name).map(|column| column.column_type)
     }

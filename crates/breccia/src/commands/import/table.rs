@@ -19,6 +19,15 @@ pub(super) struct RowForm {
     pub(super) has_states: bool,
 }
 
+/// What an import does with the rows that its table had.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Load {
+    /// The rows remain, so the columns must still hold them.
+    Adding,
+    /// The rows are gone, so a column that their values had made `json` gets its own type again.
+    Replacing,
+}
+
 /// The options of the table, if it is there.
 pub(crate) async fn existing(server: &Server, name: &str) -> Result<Option<TableOptions>, Failure> {
     match server.table(name).await {
@@ -160,6 +169,7 @@ pub(super) async fn declare(
     name: &str,
     found: &[Column],
     key: Option<String>,
+    load: Load,
 ) -> Result<(), Failure> {
     // A user or another import may have changed the columns in the meantime.
     let old = server.ask(server.table(name)).await?.description().options.clone();
@@ -168,6 +178,11 @@ pub(super) async fn declare(
     for (new, old) in columns.iter_mut().zip(&old.columns) {
         if fixed.contains(&old.name) {
             new.column_type = old.column_type;
+        } else if load == Load::Replacing
+            && old.column_type == ColumnType::Json
+            && let Some(found) = found.iter().find(|found| found.name == old.name)
+        {
+            new.column_type = found.column_type;
         }
     }
     let mut declared = set_columns(server, name, &columns, &fixed, key.clone()).await;
@@ -194,23 +209,41 @@ pub(super) async fn declare(
         }
         Err(error) => return Err(server.failed(error)),
     }
-    for (Column { name, column_type, .. }, new) in old.columns.iter().zip(&columns) {
-        if *column_type != new.column_type {
-            let (old, new) = (column_type, new.column_type);
-            eprintln!(
-                "changed the type of column {name} to {new}, because it has values that are not \
-                 {old}"
-            );
-            if new == ColumnType::Json && matches!(old, ColumnType::Integer | ColumnType::Float) {
-                eprintln!(
-                    "warning: queries now sort column {name} as text, also in min and max; to \
-                     undo that, correct those values and declare it as {old} with `breccia table \
-                     alter`"
-                );
-            }
-        }
+    report_types(&old.columns, &columns);
+    if load == Load::Replacing {
+        report_missing(&old.columns, found);
     }
     Ok(())
+}
+
+fn report_types(old: &[Column], new: &[Column]) {
+    for (Column { name, column_type: old, .. }, new) in old.iter().zip(new) {
+        let new = new.column_type;
+        match *old {
+            old if old == new => {}
+            ColumnType::Json => eprintln!("changed the type of column {name} from json to {new}"),
+            old => eprintln!(
+                "changed the type of column {name} to {new}, because it has values that are not \
+                 {old}"
+            ),
+        }
+        if new == ColumnType::Json && matches!(old, ColumnType::Integer | ColumnType::Float) {
+            eprintln!(
+                "warning: queries now sort column {name} as text, also in min and max; to undo \
+                 that, correct those values and declare it as {old} with `breccia table alter`"
+            );
+        }
+    }
+}
+
+/// Warns of columns that a replacement lacks, if they were always present or may have been renamed.
+fn report_missing(old: &[Column], found: &[Column]) {
+    let lacks =
+        |columns: &[Column], column: &Column| columns.iter().all(|it| it.name != column.name);
+    let has_new = found.iter().any(|column| lacks(old, column));
+    for column in old.iter().filter(|it| lacks(found, it) && (has_new || !it.nullable)) {
+        eprintln!("warning: the new rows have no values in column {}", column.name);
+    }
 }
 
 /// The command that declares the columns which are new or have another type; `None` if none is.

@@ -6,7 +6,8 @@ use breccia_testkit::process::{Node, breccia, serve};
 use breccia_testkit::redis::blocking::Connection;
 use breccia_testkit::waiting::wait_for;
 
-use super::tables::{assert_fails, contents, json, run, run_all, start};
+use super::tables::{contents, json, start};
+use crate::lines::{assert_fails, run, run_all};
 
 /// The current time in microseconds, as `--at` accepts it.
 fn now() -> u128 {
@@ -110,6 +111,32 @@ fn a_moment_that_is_not_covered_is_rejected_with_its_cause() {
         assert_fails(&run(&node, &format!("backup restore {arguments} --replace")), 4, &[cause]);
     }
     assert_eq!(run(&node, "get brief k").ok().trim(), "live");
+}
+
+#[test]
+fn the_backup_that_a_restore_makes_does_not_cause_the_deletion_of_the_one_that_it_needs() {
+    let (_folder, node) = start();
+    run_all(&node, &["table create t --changes 1h", "put t a 1", "backup now"]);
+    run(&node, "backup every 1d --keep 1s").ok();
+    let expired = now() + 1_000_000;
+    run(&node, "put t b 2").ok();
+    wait_for("the backup is older than the retention", || now() > expired);
+    let (rows, moment) = (contents(&node, "t").1, now());
+    run(&node, "table drop t").ok();
+    let restored = run(&node, &format!("backup restore t --at {moment}"));
+    assert!(restored.code == 0 && restored.err.contains("backup unpin 1"), "{restored:?}");
+    assert_eq!(contents(&node, "t").1, rows);
+}
+
+#[test]
+fn a_restore_to_a_moment_says_that_it_lacks_the_columns_that_were_declared_after_the_backup() {
+    let (_folder, node) = start();
+    run_all(&node, &["table create t --changes 1h --column id:integer", "backup now"]);
+    let restore = |name| run(&node, &format!("backup restore t --at {} --as {name}", now()));
+    let unchanged = restore("before");
+    assert!(!unchanged.err.contains("pinned") && !unchanged.ok().contains("columns"));
+    import(&node, "t", 0..3, 1);
+    assert!(restore("after").ok().contains("the columns are those of the backup"));
 }
 
 /// etcd#14303 and pegasus#1964.

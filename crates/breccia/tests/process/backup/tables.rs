@@ -5,12 +5,13 @@ use std::path::Path;
 use std::process::Command;
 
 use breccia_prove::history::{Answer, Call, Outcome};
-use breccia_testkit::process::{self, Node, Said, breccia, in_folder, program, serve};
+use breccia_testkit::process::{self, Node, breccia, in_folder, program, serve};
 use breccia_testkit::redis::blocking::Connection;
 use serde_json::Value;
 use tempfile::TempDir;
 
 use super::call;
+use crate::lines::{assert_fails, run, run_all};
 
 /// A directory whose configuration file gives nodes and commands the same store.
 fn configured() -> TempDir {
@@ -27,25 +28,8 @@ pub(super) fn start() -> (TempDir, Node) {
 }
 
 #[track_caller]
-pub(super) fn run(node: &Node, line: &str) -> Said {
-    node.run(&line.split(' ').collect::<Vec<_>>())
-}
-
-#[track_caller]
-pub(super) fn run_all(node: &Node, lines: &[&str]) {
-    for line in lines {
-        run(node, line).ok();
-    }
-}
-
-#[track_caller]
 pub(super) fn json(node: &Node, line: &str) -> Value {
     serde_json::from_str(&run(node, &format!("{line} --json")).ok()).expect("JSON")
-}
-
-#[track_caller]
-pub(super) fn assert_fails(said: &Said, code: i32, texts: &[&str]) {
-    assert!(said.code == code && texts.iter().all(|text| said.err.contains(text)), "{said:?}");
 }
 
 /// A table's options, and its rows with their versions and expiry times.

@@ -66,7 +66,12 @@ fn every_format_is_exported_to_s3_and_imported_from_it() {
 
     let said = run(&["import", "one", "s3://backups/small/*/part-00000.parquet"]);
     assert!(said.code == 0 && said.out.contains("imported 2 rows"), "{said:?}");
+    assert!(
+        run(&["import", "one", "s3://backups/small/csv", "--replace"]).ok().contains("published")
+    );
+    run(&["export", "small", "--part", "1/2", "--to", "s3://backups/half"]).ok();
     for (arguments, cause) in [
+        (["import", "one", "s3://backups/half", "--replace"], "it has the parts 1/2"),
         (["export", "small", "--to", "s3://backups/small"], "it already contains"),
         (["export", "small", "--to", "s3://missing/small"], "NoSuchBucket"),
         (["import", "new", "s3://backups/sma", "--json"], "no files were found"),

@@ -1,17 +1,18 @@
 //! `backup restore`: copies one table of a backup into a running cluster.
 //!
 //! `plan` decides whether and how the target can be restored, `target` inspects and prepares it,
-//! `rows` reads the backup, and `sender` writes to the cluster.
+//! `rows` reads the backup, and `sender` writes to the cluster. `moment` has the extra steps of
+//! `--at`.
 
+mod moment;
 mod plan;
 mod rows;
 mod sender;
 mod target;
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 use breccia_client::{Request, Table};
 use breccia_node::restore::{BackupSource, BackupTable, Summary};
-use breccia_types::time::{Clock, SystemClock};
 use breccia_types::{Right, TableKind, Timestamp};
 use clap::Args;
 use indicatif::{ProgressBar, ProgressFinish};
@@ -20,7 +21,6 @@ use serde_json::json;
 use self::plan::{Definition, Plan, Preparation};
 use self::rows::Copied;
 use self::sender::Sender;
-use super::cluster::make_backup;
 use super::print;
 use super::store::{StoreArgs, open_table, show_progress, until_signal};
 use crate::client::{Server, ServerArgs, set};
@@ -125,8 +125,8 @@ pub(super) async fn run(args: RestoreArgs, server_args: &ServerArgs) -> Result<E
 async fn prepare(args: RestoreArgs, server: &Server) -> Result<(BackupTable, Plan)> {
     let is_store_given = args.store.is_given();
     let mut source = BackupSource::new(args.store.open()?, args.backup);
-    if let Some(moment) = args.at {
-        back_up_changes(server, &source, moment).await?;
+    if let Some(at) = args.at {
+        moment::back_up_changes(server, &source, at).await?;
     }
     let bar = spinner("opening the backup");
     let mut table = open_table(&source, &args.table, args.at).await?;
@@ -153,6 +153,9 @@ async fn prepare(args: RestoreArgs, server: &Server) -> Result<(BackupTable, Pla
         plan.stage_if_possible();
     }
     target::check_permissions(server, &plan).await?;
+    if args.at.is_some() {
+        plan.notes.extend(moment::note_on_columns(server, &original).await);
+    }
     drop(bar);
     if !plan.is_destructive() {
         return Ok((table, plan));
@@ -175,25 +178,6 @@ async fn prepare(args: RestoreArgs, server: &Server) -> Result<(BackupTable, Pla
     table.report_to(show_progress(&spinner("checking the backup"), "checking"));
     rows::copy(table, &mut Sender::discarding()).await?;
     Ok((open_table(&source, &args.table, args.at).await?, plan))
-}
-
-/// Makes a backup if the store has backups of this cluster, but none from after the moment.
-async fn back_up_changes(server: &Server, source: &BackupSource, moment: Timestamp) -> Result<()> {
-    if moment > SystemClock.wall() {
-        let moment = show_instant(moment);
-        Err(Failure::fix(format!("{moment} is in the future; a time without a zone is in UTC")))?;
-    }
-    // Opening the table reports any problem with the store.
-    let Ok(cluster) = source.repository.only_cluster().await else { return Ok(()) };
-    let Ok(listing) = source.repository.list(cluster).await else { return Ok(()) };
-    let newest = listing.backups.iter().map(|backup| backup.taken_at).max();
-    if newest.is_some_and(|newest| newest <= moment)
-        && server.ask(server.nodes()).await?.cluster == cluster.to_string()
-    {
-        let backup = make_backup(server).await.context("cannot back up the latest changes")?;
-        eprintln!("made backup {}, which has the latest changes", backup.number);
-    }
-    Ok(())
 }
 
 async fn copy_into(
