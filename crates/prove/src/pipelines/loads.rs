@@ -21,6 +21,8 @@ const ROWS: u64 = 24;
 const READERS: u64 = 2;
 const QUERY: &str = "select min(load) as low, max(load) as high, count(*) as total from \
                      (select cast(cast(_value as text) as bigint) as load from loads)";
+/// Every this many reads, starting with the first, a reader uses SQL.
+const QUERY_EVERY: u64 = 50;
 const READ_PAUSE_MAX: Duration = Duration::from_millis(100);
 const SWITCH_PAUSE_MAX: Duration = Duration::from_secs(4);
 
@@ -133,13 +135,16 @@ async fn read(
     mut random: StdRng,
 ) -> Result<Option<String>> {
     let keys: Vec<_> = (0..ROWS).map(|row| row.to_string()).collect();
+    let mut attempts = 0;
     while shared.continues_after(READ_PAUSE_MAX, &mut random).await {
+        let is_query = attempts % QUERY_EVERY == 0;
+        attempts += 1;
         let (before, began) = (timeline.lock().current, Instant::now());
-        let (kind, key) = (random.random_range(0..50), random.random_range(0..ROWS).to_string());
-        let (seen, expected) = match kind {
-            0 => (query(&client).await, ROWS),
-            1..25 => (table.get(key).deadline(DEADLINE).await.map(summarize), 1),
-            25..37 => {
+        let key = random.random_range(0..ROWS).to_string();
+        let (seen, expected) = match random.random_range(0..4) {
+            _ if is_query => (query(&client).await, ROWS),
+            0 | 1 => (table.get(key).deadline(DEADLINE).await.map(summarize), 1),
+            2 => {
                 let rows = table.multi_get(&keys).deadline(DEADLINE).await;
                 (rows.map(|rows| summarize(rows.into_iter().flatten())), ROWS)
             }
@@ -160,7 +165,7 @@ async fn read(
         };
         let (ended, mut timeline) = (Instant::now(), timeline.lock());
         timeline.history.add_read(load, began, ended);
-        timeline.queries += u64::from(kind == 0);
+        timeline.queries += u64::from(is_query);
         timeline.on_read(before, load)?;
     }
     Ok(None)
