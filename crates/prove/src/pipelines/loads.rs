@@ -137,7 +137,7 @@ async fn read(
     let keys: Vec<_> = (0..ROWS).map(|row| row.to_string()).collect();
     let mut attempts = 0;
     while shared.continues_after(READ_PAUSE_MAX, &mut random).await {
-        let is_query = attempts % QUERY_EVERY == 0;
+        let is_query = shared.uses_sql && attempts % QUERY_EVERY == 0;
         attempts += 1;
         let (before, began) = (timeline.lock().current, Instant::now());
         let key = random.random_range(0..ROWS).to_string();

@@ -47,6 +47,7 @@ struct Shared {
     is_stopping: AtomicBool,
     /// How long the final checks may take.
     patience: Duration,
+    uses_sql: bool,
     problems: Mutex<Vec<String>>,
 }
 
@@ -58,7 +59,10 @@ impl Pipelines {
         faults: &[Fault],
         patience: Duration,
     ) -> Result<Self> {
-        let shared = Shared { is_stopping: false.into(), patience, problems: Mutex::default() };
+        // Unoptimized, the code of a query takes 70 MB of the resident memory that `hog` checks.
+        let uses_sql = !(cfg!(debug_assertions) && faults.contains(&Fault::Hog));
+        let problems = Mutex::default();
+        let shared = Shared { is_stopping: false.into(), patience, uses_sql, problems };
         let mut tasks = Tasks { shared: Arc::new(shared), running: JoinSet::new() };
         let client = connect(&cluster.addresses()).await?;
         let record = feed::start(&mut tasks, &client, seed, faults.contains(&Fault::Lose)).await;
