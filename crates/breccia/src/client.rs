@@ -329,7 +329,7 @@ mod tests {
         for (method, expected) in [
             ("Sql/Query", "without the feature `sql`"),
             ("Functions/List", "without the feature `functions`"),
-            ("Splits/Split", "of this version"),
+            ("Splits/Split", "upgrade it if it is older"),
         ] {
             let message = format!("unknown method /breccia.v1.{method}");
             let error = Error::Refused { code: Code::UnknownMethod, actor: Actor::Fix, message };
