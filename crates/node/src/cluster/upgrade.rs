@@ -168,7 +168,8 @@ pub(crate) async fn follow_level(
     network: Option<TcpTransport>,
     stop: CancellationToken,
 ) {
-    // Levels only increase, so a shard that has reached the level need not be checked again.
+    // A replica's level only increases, so it need not be checked again once it has the level.
+    // A recovery can restart a shard at the initial level, but only with a new replica.
     let mut followed = BTreeMap::new();
     let mut changes = cluster.changes();
     let mut next = async || {
@@ -185,13 +186,14 @@ pub(crate) async fn follow_level(
         let led = shards.values().filter(|shard| shard.group.leadership() == Leadership::Own);
         let mut behind = Vec::new();
         for shard in led {
-            if followed.get(&shard.id()) == Some(&level) {
+            let reached = (shard.group.replica(), level);
+            if followed.get(&shard.id()) == Some(&reached) {
                 continue;
             }
             match level_of(shard.data.engine().as_ref()) {
                 Ok(now) if now < level => behind.push(shard.group.propose(vec![raise_to(level)])),
                 Ok(_) => {
-                    followed.insert(shard.id(), level);
+                    followed.insert(shard.id(), reached);
                 }
                 // The shard's health reports read errors.
                 Err(_) => {}

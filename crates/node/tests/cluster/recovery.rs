@@ -193,8 +193,11 @@ async fn a_shard_without_a_copy_continues_empty_only_on_request_and_the_others_k
     })
     .await;
     let placement = cluster.nodes[0].placement();
-    let holds =
-        |at: &usize| placement.replica_on(ShardId::new(0), cluster.nodes[*at].id()).is_some();
+    // The first node has led every shard, and used to assume that none could fall to a lower level.
+    let mut shards = placement.shards().map(|(shard, _)| shard);
+    let moved = shards.find(|shard| placement.replica_on(*shard, cluster.nodes[0].id()).is_none());
+    let gone = moved.unwrap_or(ShardId::new(0));
+    let holds = |at: &usize| placement.replica_on(gone, cluster.nodes[*at].id()).is_some();
     let holders: Vec<_> = (0..5).rev().filter(holds).collect();
     let lost = stop(&mut cluster, &holders).await;
     let survives =
@@ -202,7 +205,7 @@ async fn a_shard_without_a_copy_continues_empty_only_on_request_and_the_others_k
 
     let survivor = &cluster.nodes[0];
     let plan = survivor.recover(plan_for(&lost)).await.expect("a plan");
-    assert!(plan.shards.iter().any(|it| it.shard == ShardId::new(0) && it.source.is_none()));
+    assert!(plan.shards.iter().any(|it| it.shard == gone && it.source.is_none()));
     assert_rejected(survivor.recover(confirmed(&lost)).await, "--empty");
     let mut options = confirmed(&lost);
     options.allows_empty = true;
