@@ -210,8 +210,7 @@ fn show_token(token: &Token) -> String {
 /// Grants permissions.
 pub(crate) async fn grant(args: GrantArgs) -> Result<Exit> {
     if let Some(live) = args.on.as_deref().and_then(live_name) {
-        let reason = format!("a copy has the permissions of its table; grant them on {live}");
-        Err(Failure::fix(reason))?;
+        eprintln!("warning: a copy has only the permissions of its table; grant them on {live}");
     }
     let server = args.server.connect().await?;
     for grant in checked_grants(&args)? {

@@ -314,7 +314,8 @@ fn a_consumer_sees_only_its_keys_until_they_are_revoked_and_a_staged_copy_needs_
     );
     run_all(&node, &["user create admin", "grant admin admin", "user create ann"]);
     run_all(&node, &["grant ann read t --prefix ann/", "grant ann write t"]);
-    assert_rejected(&run(&node, "grant ann write t:next"), "grant them on t");
+    let on_copy = run(&node, "grant ann write t:next");
+    assert!(on_copy.code == 0 && on_copy.err.contains("grant them on t"), "{on_copy:?}");
     let [admin, ann] = ["admin", "ann"].map(|user| node.run(&["token", user]).ok());
     let command = |token: &str, line: &str| {
         let mut command = breccia(folder.path());
