@@ -1,5 +1,4 @@
-# Prometheus alerting rules for Breccia. See "Monitoring" in docs/operate.md for the setup, and
-# docs/troubleshooting.md for the remedies.
+# Prometheus alerting rules for Breccia. See docs/monitoring.md for the setup and the remedies.
 #
 # The rules expect one scrape job for each cluster. BrecciaNodeDown expects its name to be `breccia`,
 # and BrecciaBackupOverdue expects at least one backup a day.

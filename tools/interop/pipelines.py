@@ -56,8 +56,7 @@ def wait_for_copies() -> None:
 
 
 def prepare_consumers() -> None:
-    recipe = (ROOT / "docs/changes.md").read_text().split("# sqlite_copy.py\n")[1].split("```")[0]
-    Path("sqlite_copy.py").write_text(recipe)
+    shutil.copy(ROOT / "examples/clients/sqlite_copy.py", ".")
     protos = ROOT / "crates/api/proto"
     files = [protos / f"breccia/v1/{name}.proto" for name in ["changes", "key_value"]]
     options = [f"-I{protos}", "--python_out=.", "--grpc_python_out=."]

@@ -1,6 +1,5 @@
 """Runs the Python code of docs/sql-clients.md against a node, and checks what the page says."""
 
-import os
 import runpy
 import subprocess
 import sys
@@ -11,9 +10,13 @@ from pathlib import Path
 from typing import Any
 from unittest import TestCase
 
+import numpy
+import pandas
+
 from node import query, run, values_of
 
 PAGE = (Path(__file__).parents[2] / "docs/sql-clients.md").read_text()
+EXAMPLES = Path(__file__).parents[2] / "examples/clients"
 # Fails on its fourth row.
 LATE_ERROR = """
     with recursive r(n) as (select 3 union all select n - 1 from r where n > 0)
@@ -26,7 +29,7 @@ def between(start: str, end: str) -> str:
 
 
 def check_parameters(recipe: dict[str, Any]) -> None:
-    read_sql, numpy, pandas = recipe["read_sql"], recipe["numpy"], recipe["pandas"]
+    read_sql = recipe["read_sql"]
     for condition, value in [
         ("brand in (?)", numpy.array(["O'Neill", "x"])),
         ("brand not in (?)", {"Acme"}),
@@ -53,7 +56,7 @@ def check_round_trips(recipe: dict[str, Any]) -> None:
     rest = '"tags":"[1]","at":"2026-01-01T00:00:00.123456789+02:00","n":[0.12345678901234567890,""]'
     run("put", "nested", "3", f'{{"id":3,{rest}}}')
     found = run("sql", "--format=ndjson", "select _key, _value, id + 1 as id from nested").stdout
-    merge = [sys.executable, "-c", between("# merge.py\n", "```")]
+    merge = [sys.executable, str(EXAMPLES / "merge.py")]
     Path("merged.ndjson").write_bytes(subprocess.check_output(merge, input=found.encode()))
     run("import", "nested", "merged.ndjson")
     assert run("get", "nested", "3").stdout == f'{{"id":4,{rest}}}\n'
@@ -64,7 +67,8 @@ def main() -> None:
     run("table", "create", "stock", "--column", "price:decimal(9,2)")
     run("import", "stock", "stock.csv", "--key", "{id}")
     code = between("```python\n", "```")
-    Path("recipe.py").write_text(code.replace("localhost:7400", os.environ["BRECCIA_SERVER"]))
+    Path("recipe.py").write_text(code)
+    sys.path.append(str(EXAMPLES))
     recipe = runpy.run_path("recipe.py")
     read_sql = recipe["read_sql"]
 

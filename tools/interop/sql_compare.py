@@ -37,7 +37,7 @@ LONG_TABLE_ROWS = 1_100
 QUERIES_PER_SPILLING_QUERY = 300
 SPILLING_ROUND_QUERIES = 15
 ROWS_SHOWN = 6
-MANUAL = Path(__file__).parents[2] / "docs/sql.md"
+MANUAL = Path(__file__).parents[2] / "docs/internals/compatibility.md"
 
 
 @dataclass
@@ -258,7 +258,7 @@ def main() -> None:
     finally:
         report.show()
     if unlisted := [it for it in report.rules if f"| `{it}` |" not in MANUAL.read_text()]:
-        sys.exit(f"docs/sql.md does not list {unlisted}")
+        sys.exit(f"{MANUAL} does not list {unlisted}")
     if unspilled := [it for it in OPERATORS if not report.counts[f"spilled in a {it}"]]:
         sys.exit(f"no {unspilled[0]} spilled: start the nodes with --memory 64MiB")
     sys.exit(bool(report.classes))

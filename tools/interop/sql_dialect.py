@@ -1,4 +1,4 @@
-"""Judges two answers. Every difference that is tolerated has a name, which docs/sql.md lists."""
+"""Judges two answers. Every difference that is tolerated has a name, which the manual lists."""
 
 import math
 import re

@@ -70,6 +70,16 @@ fn the_service_in_the_readme_is_an_excerpt_of_the_stock_example() {
     assert!(is_excerpt, "the example does not contain these lines:\n{excerpt}");
 }
 
+#[test]
+fn the_table_of_contents_lists_every_page() {
+    let docs = Path::new(ROOT).join("docs");
+    let contents = read(docs.join("README.md"));
+    for page in files(&docs, "md").iter().filter(|page| !page.ends_with("README.md")) {
+        let name = page.strip_prefix(&docs).expect("a page of the manual").display();
+        assert!(contents.contains(&format!("]({name})")), "docs/README.md does not list {name}");
+    }
+}
+
 /// Lists the files with an extension, omitting hidden directories, build output and node data.
 fn files(directory: &Path, extension: &str) -> Vec<PathBuf> {
     let mut found = Vec::new();

@@ -336,7 +336,7 @@ mod tests {
 
     #[test]
     fn the_manual_and_the_packaged_file_have_every_setting_and_its_default() {
-        let page = include_str!("../../../../docs/operate.md");
+        let page = include_str!("../../../../docs/settings.md");
         let file = include_str!("../../../../packaging/breccia.toml");
         let command = Settings::augment_args(clap::Command::new("settings"));
         let keys: Vec<String> = command
@@ -346,7 +346,7 @@ mod tests {
         for key in &keys {
             let row =
                 format!("| `--{}` | `BRECCIA_{}` |", key.replace('_', "-"), key.to_uppercase());
-            assert!(page.contains(&row), "docs/operate.md lacks {row}");
+            assert!(page.contains(&row), "docs/settings.md lacks {row}");
         }
         let uncommented = file.lines().map(|line| line.strip_prefix("# ").unwrap_or(line));
         let settings = uncommented.filter(|line| {

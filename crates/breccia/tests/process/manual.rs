@@ -16,6 +16,13 @@ breccia dev --nodes 3 --sample flights --resp-standalone 127.0.0.1:6379 > dev.lo
 trap 'kill %1; wait' EXIT
 until grep -qx ready dev.log; do kill -0 %1; sleep 0.1; done
 ";
+/// Starts a single node without data.
+const NODE: &str = "
+breccia serve --data breccia-data > node.log 2>&1 &
+trap 'kill %1; wait' EXIT
+until grep -qx ready node.log; do kill -0 %1; sleep 0.1; done
+export HOME=$PWD
+";
 
 /// Commands of a page, and what it shows of their output.
 struct Block {
@@ -61,6 +68,10 @@ pub(crate) fn run(script: &str, folder: &Path) -> Output {
     command.args(isolated).arg("ip link set lo up && exec bash script");
     for (name, _) in std::env::vars().filter(|(name, _)| name.starts_with("BRECCIA_")) {
         command.env_remove(name);
+    }
+    // The default number of shards follows the number of threads, and the pages show eight.
+    if std::thread::available_parallelism().is_ok_and(|cores| cores.get() > 8) {
+        command.env("BRECCIA_THREADS", "8");
     }
     fs::write(folder.join("script"), format!("set -euo pipefail\n{script}")).expect("written");
     command.current_dir(folder).env("PATH", format!("{}:{path}", binary.display()));
@@ -120,9 +131,14 @@ fn the_commands_of_the_manual_print_what_it_shows() {
         "README.md",
         "docs/start.md",
         "docs/tables.md",
+        "docs/modeling.md",
         "docs/redis.md",
+        "docs/redis-types.md",
+        "docs/redis-differences.md",
         "docs/http.md",
         "docs/sql.md",
+        "docs/sql-types.md",
+        "docs/sql-performance.md",
         "docs/sql-clients.md",
         "docs/statistics.md",
         "docs/functions.md",
@@ -139,7 +155,9 @@ fn three_nodes_start_and_recover_from_the_loss_of_two_as_the_manual_says() {
 
 #[test]
 fn a_cluster_is_backed_up_and_restored_after_the_loss_of_all_nodes_as_the_manual_says() {
-    check(&["docs/backup.md"], "trap 'kill $(jobs -pr); wait' EXIT");
+    let pages =
+        ["docs/backup.md", "docs/restore.md", "docs/troubleshooting.md", "docs/restore-cluster.md"];
+    check(&pages, "trap 'kill $(jobs -pr); wait' EXIT");
 }
 
 #[test]
@@ -152,13 +170,22 @@ fn a_wallet_is_run_released_again_and_restored_as_the_tutorial_says() {
 
 #[test]
 fn users_sign_in_as_the_manual_says() {
-    let node = "
-breccia serve --data breccia-data > node.log 2>&1 &
-trap 'kill %1; wait' EXIT
-until grep -qx ready node.log; do kill -0 %1; sleep 0.1; done
-export HOME=$PWD
-";
-    check(&["docs/security.md"], node);
+    check(&["docs/security.md", "docs/tls.md"], NODE);
+}
+
+#[test]
+fn python_node_and_java_write_read_and_query_as_the_manual_says() {
+    let page = fs::read_to_string(checkout().join("docs/clients.md")).expect("the page");
+    let programs = [("python", "shop.py"), ("js", "shop.mjs"), ("java", "Shop.java")];
+    let saved = programs.map(|(language, file)| {
+        let (_, rest) = page.split_once(&format!("```{language}\n")).expect(language);
+        let (code, _) = rest.split_once("```").expect("the end of the block");
+        let example = checkout().join("examples/clients").join(file);
+        assert_eq!(code, fs::read_to_string(example).expect(file), "the page differs from {file}");
+        format!("cat > {file} <<'END'\n{code}END\n")
+    });
+    let lint = "javac -Xlint:all -Werror -d classes Shop.java";
+    check(&["docs/clients.md"], &format!("{}{lint}{NODE}", saved.concat()));
 }
 
 #[test]

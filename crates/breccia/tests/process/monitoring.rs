@@ -7,7 +7,9 @@ use breccia_testkit::process::{Cluster, Node, peak_resident_bytes};
 use breccia_testkit::redis::blocking::Connection;
 use breccia_testkit::waiting::wait_for;
 
-const MANUAL: &str = include_str!("../../../../docs/operate.md");
+const MANUAL: &str = include_str!("../../../../docs/monitoring.md");
+const RESOURCES: &str = include_str!("../../../../docs/operate.md");
+const UPGRADE: &str = include_str!("../../../../docs/upgrade.md");
 const ALERTS: &str = include_str!("../../../../packaging/monitoring/alerts.yaml");
 const DASHBOARD: &str = include_str!("../../../../packaging/monitoring/dashboard.json");
 
@@ -24,9 +26,8 @@ fn every_metric_in_the_manual_the_alerts_and_the_dashboard_exists() {
     let scraped = node.metrics();
     let samples = scraped.lines().filter(|line| !line.starts_with('#'));
     let existing: BTreeSet<_> = samples.flat_map(metrics_in).collect();
-    // The name of the Debian package, in the earlier sections, looks like that of a metric.
-    let (_, manual) = MANUAL.split_once("\n## Monitoring").expect("the section");
-    for used in [manual, ALERTS, DASHBOARD].map(metrics_in) {
+    let manual = [MANUAL, RESOURCES, UPGRADE].concat();
+    for used in [manual.as_str(), ALERTS, DASHBOARD].map(metrics_in) {
         let missing: Vec<_> = used.difference(&existing).collect();
         assert!(used.len() > 15 && missing.is_empty(), "{missing:?} among {used:?}");
     }
@@ -34,17 +35,14 @@ fn every_metric_in_the_manual_the_alerts_and_the_dashboard_exists() {
 
 #[test]
 fn the_rules_watch_the_metrics_that_the_manual_lists() {
-    let rows = MANUAL
-        .lines()
-        .filter(|line| line.starts_with("| `breccia_") || line.starts_with("| `process_"));
+    let rows = MANUAL.lines().filter(|line| line.starts_with("| `Breccia"));
     assert_eq!(rows.flat_map(metrics_in).collect::<BTreeSet<_>>(), metrics_in(ALERTS));
 }
 
 #[test]
 fn every_alert_has_a_remedy_in_the_manual() {
-    let remedies = include_str!("../../../../docs/troubleshooting.md");
     let alerts = ALERTS.lines().filter_map(|line| line.trim().strip_prefix("- alert: "));
-    let listed = remedies.split('`').skip(1).step_by(2).filter(|code| code.starts_with("Breccia"));
+    let listed = MANUAL.split('`').skip(1).step_by(2).filter(|code| code.starts_with("Breccia"));
     assert_eq!(alerts.collect::<BTreeSet<_>>(), listed.collect());
 }
 

@@ -165,7 +165,7 @@ fn every_error_code_has_its_statuses_and_a_remedy() {
         let actor = actor_name(error.actor());
         format!("| `{}` | {} | {:?} | {actor}", error.code(), codes.http.as_u16(), codes.grpc)
     });
-    let page = rows(include_str!("../../../../docs/http.md"), &["Errors"], 4);
+    let page = rows(include_str!("../../../../docs/errors.md"), &["Codes"], 4);
     assert_same(
         page.into_iter()
             .filter(|row| row.matches('|').count() == 4)
