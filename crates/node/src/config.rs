@@ -1,6 +1,6 @@
 //! The configuration of an embedded node.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -28,6 +28,15 @@ pub enum Storage {
     Disk(PathBuf),
     /// In memory only. All data is lost when the node stops.
     Memory,
+}
+
+impl Storage {
+    pub(crate) fn data_dir(&self) -> Option<&Path> {
+        match self {
+            Self::Disk(path) => Some(path),
+            Self::Memory => None,
+        }
+    }
 }
 
 /// How a node finds the other nodes of its cluster, and how they reach it.

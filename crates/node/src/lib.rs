@@ -14,26 +14,33 @@
 //!
 //! # Source layout
 //!
-//! Apart from the node handle, its configuration and its opening, the source has these folders:
+//! The source has these layers, from the bottom up. A module imports only from lower layers, except
+//! within layer 5. The tests in `layers.rs` enforce this order.
 //!
-//! - `storage`: the data directory, the databases and this node's replicas.
-//! - `requests`: reads, writes, scans, reductions, route methods, functions and tables.
-//! - `cluster`: bootstrapping, joining, membership, the placement driver and upgrades.
-//! - `access`: users, permission checks, the keys of the cluster CA and the audit log.
-//! - `report`: status, the cluster overview and `doctor`. It reads the state of the others.
-//! - `admin`: the methods of [`Node`] for the folders below, which it checks permissions for and
-//!   delegates to. Except for `check`, those folders do not depend on [`Node`].
-//! - `inspect`: statistics of tables and requests, and compactions on request.
-//! - `recovery`: continuing from the surviving replicas after a majority is lost.
-//! - `split`: splitting a shard while it serves requests.
-//! - `cut`: a consistent point across shards, on which `backup` and `check` are built.
-//! - `backup`, `restore` and `check`: making and reading backups, and comparing replicas.
+//! 1. `base`: the cluster state, the context of a request, digests and the keys of the cluster CA.
+//! 2. `storage`: the data directory, the databases, this node's replicas and their health.
+//! 3. Features that have their own types, and do not depend on [`Node`]:
+//!    - `cut`: a consistent point across shards, on which `backup` and `check` are built.
+//!    - `feeds`: configuring and reading change feeds.
+//!    - `inspect`: statistics of tables and requests, and compactions on request.
+//!    - `recovery`: continuing from the surviving replicas after a majority is lost.
+//!    - `replace`: staging, publishing and rolling back tables.
+//!    - `restore`: reading backups.
+//!    - `split`: splitting a shard while it serves requests.
+//! 4. `backup`: making backups, which uses `cut` and `restore`.
+//! 5. The node handle, its configuration, its opening, and folders that import each other:
+//!    - `requests`: reads, writes, scans, reductions, route methods, functions and tables.
+//!    - `cluster`: bootstrapping, joining, membership, the placement driver and upgrades.
+//!    - `access`: users, permission checks, the exchange of CA keys and the audit log.
+//!    - `redis`: the node's part in the Redis protocol.
+//!    - `report`: status, the cluster overview and `doctor`. It reads the state of the others.
+//! 6. `admin`, with the methods of [`Node`] that delegate to layers 3 and 4, and `check`, which
+//!    compares replicas.
 //!
-//! The first three are components. The `start.rs` of each defines its options, its startup and its
-//! handle, and [`Node::open`] starts them in the order above, after a first step of `cluster` that
-//! bootstraps a cluster if necessary and creates the transport. The state of `access` is part of
-//! the handle of `cluster`. `shared.rs` holds the state that the components share, including the
-//! health of the node (`health.rs`). The components are not layers: they import each other.
+//! `storage`, `requests` and `cluster` are components. The `start.rs` of each defines its options,
+//! its startup and its handle, and [`Node::open`] starts them in that order, after a first step of
+//! `cluster` that bootstraps a cluster if necessary and creates the transport. The state of
+//! `access` is part of the handle of `cluster`. `shared.rs` holds the state that they share.
 //!
 //! [`Node::write`] checks a write and finds its shard. The shard's `RaftGroup` orders the write and
 //! passes the entry to each replica. There, a service decides what to write and what to reply, and
@@ -53,18 +60,23 @@ pub mod restore;
 
 mod access;
 mod admin;
+mod base;
 mod cluster;
 mod cut;
-mod health;
+mod feeds;
 mod recovery;
 mod redis;
 mod reexports;
+mod replace;
 mod report;
 mod requests;
 mod rpc;
 mod shared;
 mod split;
 mod storage;
+
+#[cfg(test)]
+mod layers;
 
 pub use breccia_membership::Load;
 pub use breccia_replication::FsyncPolicy;
@@ -84,31 +96,31 @@ pub use storage::directory::DirectoryError;
 
 pub use access::authorities::{ClusterKeys, JoinToken};
 pub use access::identity::{Identity, SignedIn};
-pub use access::keys::KeysError;
 pub use access::sign_in::Credentials;
 pub use access::starting::StartingKeys;
 pub use access::users::NewToken;
+pub use base::context::RequestContext;
+pub use base::keys::KeysError;
+pub use base::member_page::MemberPage;
 pub use cluster::driver::preview::{MoveAction, MovePlan, PlanOptions, PlannedMove};
 pub use cluster::founding::FoundingError;
 pub use cluster::join::JoinError;
 pub use cluster::membership::{Heard, Watched};
 pub use cluster::stopping::StopCheck;
 pub use cluster::upgrade::{NodeVersion, UpgradeStatus};
+pub use feeds::ChangeReader;
 pub use node::Node;
 pub use open::OpenError;
 pub use recovery::{RecoverOptions, RecoveredShard, Recovery, RecoveryBackup};
+pub use replace::{PublishOptions, Switched};
 pub use report::overview::{ClusterOverview, NodeOverview, ReplicaOverview, ShardOverview};
 pub use report::programs::NodeDetails;
 pub use report::status::DAMAGE_PREFIX;
 pub use report::status::{NodeMetrics, NodeStatus, ShardRole, ShardStatus};
-pub use requests::changes::ChangeReader;
-pub use requests::context::RequestContext;
 pub use requests::functions::{ModuleStore, NewFunction};
-pub use requests::member_page::MemberPage;
 pub use requests::members::ImportedPart;
 pub use requests::named::Named;
 pub use requests::reduce::{ReduceMetrics, Reduction};
-pub use requests::replace::{PublishOptions, Switched};
 pub use requests::route::{Lead, LeadError, Routes};
 pub use requests::schemas::IndexProgress;
 pub use requests::snapshots::Snapshots;

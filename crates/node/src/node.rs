@@ -70,6 +70,7 @@ pub(crate) struct NodeInner {
     pub(crate) cuts: crate::cut::Cuts,
     pub(crate) backups: Arc<crate::backup::Backups>,
     pub(crate) inspections: crate::inspect::Turns,
+    pub(crate) feed_watches: Arc<crate::feeds::FeedWatches>,
 }
 
 impl Node {

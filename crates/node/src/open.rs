@@ -23,8 +23,8 @@ use breccia_types::table::REDIS_TABLE;
 use breccia_types::{Epoch, NodeClock};
 use futures::future::BoxFuture;
 
+use crate::base::view::ClusterView;
 use crate::cluster::join::JoinError;
-use crate::cluster::view::ClusterView;
 use crate::config::NodeConfig;
 use crate::node::{Node, NodeInner, WeakNode};
 use crate::recovery::bans;
@@ -115,7 +115,7 @@ async fn start(config: NodeConfig) -> Result<NodeInner, OpenError> {
 
     let rules = Arc::default();
     let view = Arc::new(ClusterView::new(Arc::clone(&rules))?);
-    let open = move || open_databases(&config.storage, memory_bytes, threads, &rules);
+    let open = move || open_databases(config.storage.data_dir(), memory_bytes, threads, &rules);
     let opened = tokio::task::spawn_blocking(open).await;
     let mut databases = opened.map_err(|error| OpenError::Thread(error.into()))??;
     view.add_bans(bans::read(databases.engine.as_ref())?);
@@ -153,7 +153,7 @@ async fn start(config: NodeConfig) -> Result<NodeInner, OpenError> {
         copy_bytes_per_second: config.copy_bytes_per_second,
         services,
     };
-    let storage = storage::start(&shared, databases, options)?;
+    let storage = storage::start(&shared.for_storage(), databases, options)?;
 
     let services = storage.options.services.clone();
     let requests =
@@ -175,6 +175,7 @@ async fn start(config: NodeConfig) -> Result<NodeInner, OpenError> {
         cuts,
         backups,
         inspections,
+        feed_watches: Arc::default(),
     })
 }
 

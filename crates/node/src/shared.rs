@@ -11,11 +11,12 @@ use breccia_types::{NodeClock, NodeId};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
+use crate::base::view::ClusterView;
 use crate::cluster::alone::Alone;
-use crate::cluster::view::ClusterView;
-use crate::health::NodeHealth;
 use crate::redis::messenger::Messenger;
 use crate::report::methods::MethodMonitor;
+use crate::storage;
+use crate::storage::health::NodeHealth;
 use crate::storage::replicas::ShardMap;
 
 /// The state that `storage`, `requests` and `cluster` all use.
@@ -73,6 +74,17 @@ impl NodeShared {
             request_memory,
             activity: Arc::default(),
             method_monitor: OnceLock::new(),
+        }
+    }
+
+    pub(crate) fn for_storage(&self) -> storage::Dependencies {
+        storage::Dependencies {
+            id: self.id,
+            clock: Arc::clone(&self.clock),
+            view: Arc::clone(&self.view),
+            shards: Arc::clone(&self.shards),
+            health: Arc::clone(&self.health),
+            transport: Arc::clone(&self.transport),
         }
     }
 }

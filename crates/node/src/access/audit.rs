@@ -26,8 +26,8 @@ use serde::Serialize;
 use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 
+use crate::base::context;
 use crate::node::Node;
-use crate::requests::context;
 
 const CHANGES: &str = "changes.ndjson";
 const REFUSALS: &str = "refusals.ndjson";

@@ -10,7 +10,7 @@ use breccia_types::{Authorities, RequestError, Right, Timestamp};
 use futures::future::BoxFuture;
 use rustls::sign::CertifiedKey;
 
-use crate::cluster::meta::unexpected;
+use crate::base::meta::unexpected;
 use crate::node::Node;
 
 /// How many nodes a join token names: enough to find one that is running.

@@ -17,10 +17,10 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::access::audit::{Audit, Author, Outcome};
-use crate::access::keys::{Keys, KeysError};
+use crate::base::keys::{Keys, KeysError};
+use crate::base::view::ClusterView;
 use crate::cluster::control::{Answer, Ask, ask};
 use crate::cluster::join::{JoinError, PAUSE};
-use crate::cluster::view::ClusterView;
 use crate::open::OpenError;
 
 /// How long another node may take to respond.

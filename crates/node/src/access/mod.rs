@@ -4,7 +4,6 @@ pub(crate) mod audit;
 pub(crate) mod authorities;
 pub(crate) mod identity;
 pub(crate) mod key_exchange;
-pub(crate) mod keys;
 pub(crate) mod permission_sync;
 pub(crate) mod sessions;
 pub(crate) mod sign_in;

@@ -9,7 +9,7 @@ use breccia_types::ShardId;
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 
-use crate::cluster::meta::MetaLog;
+use crate::base::meta::MetaLog;
 use crate::storage::replicas::ShardMap;
 
 const LOOKED_EVERY: Duration = Duration::from_millis(250);

@@ -10,7 +10,7 @@ use breccia_types::{ClusterId, NodeId};
 use rustix::system::uname;
 use rustls::sign::CertifiedKey;
 
-use super::keys::Keys;
+use crate::base::keys::Keys;
 
 /// Issues certificates with the keys in a data directory. A node without keys uses a temporary CA,
 /// which only health checks that do not verify certificates accept.

@@ -12,7 +12,7 @@ use sha2::{Digest, Sha256};
 
 use crate::access::identity::Identity;
 use crate::access::sign_in::{PASSWORD_BYTES, TOKEN_BEGINS, hash, verify};
-use crate::cluster::meta::unexpected;
+use crate::base::meta::unexpected;
 use crate::node::Node;
 
 /// How long to wait for all nodes to have a new CA.

@@ -12,10 +12,10 @@ use crate::backup::{
     BackupConfig, BackupError, BackupListing, BackupProgress, BackupRequest, BackupResponse,
     BackupSchedule, BackupStatus, BackupTimes, CANCELED, Store, Worker,
 };
-use crate::cluster::meta::unexpected;
+use crate::base::context;
+use crate::base::meta::unexpected;
 use crate::cluster::upgrade::upgrade_unfinished;
 use crate::node::Node;
-use crate::requests::context;
 use crate::restore::{BackupSource, RestoreError, Verified, verify};
 
 /// How long the coordinator may take to report its progress.

@@ -1,11 +1,14 @@
-//! The methods of [`Node`](crate::Node) for backups, recoveries, splits and inspections.
+//! The methods of [`Node`](crate::Node) for the features that have their own types.
 //!
-//! They check permissions, and delegate to the types of `backup`, `cut`, `recovery`, `split` and
-//! `inspect`. Those types do not know the node: `wiring.rs` gives each the parts that it needs.
+//! They delegate to `backup`, `cut`, `feeds`, `inspect`, `recovery`, `replace` and `split`. Those
+//! types do not know the node: `wiring.rs` gives each the parts that it needs. Permissions are
+//! checked here, either before the delegation or through `catalog.rs`.
 
 mod audit;
 mod backup_sources;
 mod backups;
+mod catalog;
+mod delegations;
 mod recovery;
 mod requests;
 mod splits;

@@ -9,8 +9,8 @@ use breccia_types::{Level, RequestError, Right, ShardId};
 use futures::future::BoxFuture;
 use tokio::time::{Instant, sleep};
 
+use crate::base::meta::unexpected;
 use crate::cluster::control::{Answer, Ask};
-use crate::cluster::meta::unexpected;
 use crate::cluster::upgrade::upgrade_unfinished;
 use crate::node::Node;
 use crate::report::doctor::{Finding, Severity};

@@ -7,10 +7,10 @@ use breccia_types::{RequestError, Right, ShardId};
 use futures::future::{BoxFuture, FutureExt};
 use futures::stream::{self, StreamExt};
 
+use crate::base::context;
 use crate::inspect::protocol::{InspectRequest, InspectResponse};
 use crate::inspect::{CompactedReplica, Gathered, Missing, TableStats};
 use crate::node::Node;
-use crate::requests::context;
 
 /// The number of shards that are counted at a time.
 const SHARDS_AT_ONCE: usize = 8;

@@ -1,14 +1,18 @@
-//! Assembles the types that carry out backups, cuts, recoveries, splits and inspections.
+//! Assembles the types that carry out backups, cuts, recoveries, splits, inspections, change feeds
+//! and replacements.
 
 use std::sync::Arc;
 
 use super::backup_sources::choose_replicas;
+use super::catalog::NodeCatalog;
 use crate::backup::{self, BackupRequest, BackupResponse};
 use crate::cluster::control::{Answer, Ask};
 use crate::cut::{CutCoordinator, CutParticipant};
+use crate::feeds::ChangeFeeds;
 use crate::inspect::{Collector, Inspector};
 use crate::node::{Node, WeakNode};
 use crate::recovery::{self, Survivor};
+use crate::replace::Replacer;
 use crate::restore::VerifyOptions;
 use crate::rpc::{AskError, Rpc};
 use crate::split::seal::Splitter;
@@ -145,6 +149,22 @@ impl Node {
             view: Arc::clone(&self.inner.shared.view),
             clock: Arc::clone(&self.inner.shared.clock),
             turns: self.inner.inspections.clone(),
+        }
+    }
+
+    pub(super) fn change_feeds(&self) -> ChangeFeeds {
+        ChangeFeeds {
+            view: Arc::clone(&self.inner.shared.view),
+            router: self.inner.requests.router.clone(),
+            watches: Arc::clone(&self.inner.feed_watches),
+            catalog: Arc::new(NodeCatalog { node: self.clone() }),
+        }
+    }
+
+    pub(super) fn replacer(&self) -> Replacer {
+        Replacer {
+            view: Arc::clone(&self.inner.shared.view),
+            catalog: Arc::new(NodeCatalog { node: self.clone() }),
         }
     }
 

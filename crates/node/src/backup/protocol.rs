@@ -9,7 +9,7 @@ use futures::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 
 use super::{BackupProgress, Backups};
-use crate::cluster::view::ClusterView;
+use crate::base::view::ClusterView;
 use crate::cut::{CutId, CutParticipant};
 use crate::restore::VerifyOptions;
 use crate::storage::space::Disk;

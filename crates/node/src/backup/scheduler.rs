@@ -16,7 +16,7 @@ use super::decision::{Work, next_work};
 use super::jobs::LEASE;
 use super::protocol::{BackupRequest, BackupResponse, Job, JobId, JobOutput, Probe};
 use super::{BackupProgress, Backups};
-use crate::cluster::meta::MetaLog;
+use crate::base::meta::MetaLog;
 use crate::cut::CutCoordinator;
 use crate::rpc::{AskError, Rpc};
 use crate::storage::local::LocalShard;

@@ -8,13 +8,13 @@ use breccia_types::table::{CALLS_TABLE_ID, CHANGES_TABLE_ID, EXPIRIES_TABLE_ID, 
 use breccia_types::{Member, ReplicaId, RequestError, Right, ShardId, TableId};
 use futures::future::{BoxFuture, join_all};
 
-use super::digest::{OWN_RECORDS_ID, TableLayout};
 use super::verdicts::{Comparison, Reading};
 use super::{OWN_RECORDS, ReplicaCheck, ShardCheck};
 use crate::access::audit::Outcome;
+use crate::base::context;
+use crate::base::digest::{OWN_RECORDS_ID, TableLayout};
 use crate::cut::{Action, CutPlan, Target};
 use crate::node::Node;
-use crate::requests::context;
 
 /// The tables that are not in the catalog, and the names under which a check lists them.
 const INTERNAL_TABLES: [(TableId, &str); 4] = [

@@ -5,8 +5,6 @@
 //! what a reader would see there, and the node that received the request compares the digests.
 
 mod coordinator;
-pub(crate) mod digest;
-mod shared_cursor;
 mod verdicts;
 
 use breccia_types::{Member, ShardId};

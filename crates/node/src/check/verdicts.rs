@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use breccia_types::TableId;
 
 use super::Verdict;
-use super::digest::TableDigest;
+use crate::base::digest::TableDigest;
 use crate::cut::{Failure, FailureKind};
 
 /// The result of reading one replica.

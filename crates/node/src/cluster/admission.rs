@@ -16,10 +16,10 @@ use breccia_service::meta::{ClusterState, MetaRefusal, MetaReply, MetaWrite};
 use breccia_types::{ClusterId, KeysHeld, Member, NodeId, ReplicaId, ShardId};
 use parking_lot::Mutex;
 
-use crate::access::keys::Keys;
+use crate::base::keys::Keys;
+use crate::base::meta::MetaLog;
+use crate::base::view::ClusterView;
 use crate::cluster::driver::DriverWaker;
-use crate::cluster::meta::MetaLog;
-use crate::cluster::view::ClusterView;
 
 /// How long a member waits for the new node's replica of the meta shard to be placed.
 const PLACED_WITHIN: Duration = Duration::from_secs(10);

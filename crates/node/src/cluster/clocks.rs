@@ -15,8 +15,8 @@ use futures::future::join_all;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+use crate::base::view::ClusterView;
 use crate::cluster::control::{Answer, Ask, AskError, ask};
-use crate::cluster::view::ClusterView;
 use crate::storage::replicas::LocalReplicas;
 
 /// How far a node's clock may differ from the others before it is corrected. This equals the

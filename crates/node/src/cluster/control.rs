@@ -18,7 +18,6 @@ use serde::{Deserialize, Serialize};
 pub(crate) use self::serving::Control;
 use crate::backup::{BackupRequest, BackupResponse};
 use crate::cluster::driver::preview::{MovePlan, PlannedChange};
-pub(crate) use crate::cluster::led::{LedShard, MembersSeen};
 use crate::cluster::probe::Probe;
 use crate::cut::{CutRequest, CutResponse};
 use crate::inspect::protocol::{InspectRequest, InspectResponse};
@@ -31,6 +30,7 @@ use crate::report::status::NodeStatus;
 pub(crate) use crate::rpc::AskError;
 use crate::split::{BlockedSplit, SplitAt, SplitOutcome, SplitStatus};
 use crate::storage::disk_health::DiskReport;
+pub(crate) use crate::storage::led::{LedShard, MembersSeen};
 
 /// The transport method for [`Ask::Join`], which a node may call before it belongs to a cluster.
 pub(crate) const JOIN: Method = Method(0x50);

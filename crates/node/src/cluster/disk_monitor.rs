@@ -15,9 +15,9 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 use crate::cluster::control::{Answer, Ask, ask};
-use crate::cluster::led::LedShard;
-use crate::health::NodeHealth;
 use crate::storage::disk_health::DiskReport;
+use crate::storage::health::NodeHealth;
+use crate::storage::led::LedShard;
 use crate::storage::replicas::LocalReplicas;
 
 const PROBE_PAUSE: Duration = Duration::from_millis(500);

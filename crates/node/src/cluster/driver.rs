@@ -30,10 +30,10 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
-use crate::access::keys::Keys;
+use crate::base::keys::Keys;
+use crate::base::meta::MetaLog;
+use crate::base::view::ClusterView;
 use crate::cluster::control::{Answer, Ask, Control, ask};
-use crate::cluster::meta::MetaLog;
-use crate::cluster::view::ClusterView;
 use crate::storage::replicas::ShardMap;
 
 mod copies;

@@ -17,7 +17,7 @@ use breccia_types::{
 };
 use thiserror::Error;
 
-use crate::access::keys::{Keys, KeysError};
+use crate::base::keys::{Keys, KeysError};
 
 /// Why a cluster cannot be bootstrapped in a data directory, or the existing one cannot be used.
 #[derive(Debug, Error)]

@@ -33,9 +33,9 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::access::key_exchange::{Joining, renew_keys};
-use crate::access::keys::Keys;
+use crate::base::keys::Keys;
+use crate::base::view::ClusterView;
 use crate::cluster::control::{Answer, Ask, ask};
-use crate::cluster::view::ClusterView;
 use crate::open::OpenError;
 use crate::storage::replicas::LocalReplicas;
 

@@ -13,10 +13,10 @@ use breccia_types::{Level, Member, NodeId};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
+use crate::base::meta::MetaLog;
+use crate::base::view::ClusterView;
 use crate::cluster::membership::{Views, address_of};
-use crate::cluster::meta::MetaLog;
-use crate::cluster::view::ClusterView;
-use crate::health::NodeHealth;
+use crate::storage::health::NodeHealth;
 
 /// The pause before a failed registration is retried.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);

@@ -26,8 +26,8 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
+use crate::base::view::ClusterView;
 use crate::cluster::control::{Ask, ask};
-use crate::cluster::view::ClusterView;
 use crate::config::MembershipKind;
 use crate::node::Node;
 use crate::storage::maintenance::disk_space;

@@ -12,11 +12,11 @@ use breccia_transport::{MethodTable, TcpTransport};
 use breccia_types::NodeId;
 use tokio_util::sync::CancellationToken;
 
+use crate::base::view::ClusterView;
 use crate::cluster::join::JoinError;
-use crate::cluster::view::ClusterView;
 use crate::config::Peering;
-use crate::health::NodeHealth;
 use crate::open::OpenError;
+use crate::storage::health::NodeHealth;
 
 /// How long to wait for a connection from an existing cluster. Nodes reconnect at least every two
 /// seconds.

@@ -12,10 +12,8 @@ pub(crate) mod formation;
 pub(crate) mod founding;
 pub(crate) mod join;
 pub(crate) mod leaders;
-pub(crate) mod led;
 pub(crate) mod members;
 pub(crate) mod membership;
-pub(crate) mod meta;
 pub(crate) mod missed;
 pub(crate) mod operating;
 pub(crate) mod probe;
@@ -24,7 +22,6 @@ mod start;
 pub(crate) mod stopping;
 mod tasks;
 pub mod upgrade;
-pub(crate) mod view;
 
 pub(crate) use start::{Handle, Options, Starting};
 pub(crate) use tasks::run;

@@ -6,9 +6,9 @@ use breccia_types::limits::REPLICAS_MAX;
 use breccia_types::{Level, Member, MemberStatus, RequestError, Right};
 use futures::future::BoxFuture;
 
-use crate::cluster::meta::unexpected;
+use crate::base::meta::unexpected;
+use crate::base::view::is_called;
 use crate::cluster::upgrade::upgrade_unfinished;
-use crate::cluster::view::is_called;
 use crate::node::Node;
 
 impl Node {

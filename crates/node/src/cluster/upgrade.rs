@@ -18,13 +18,13 @@ use futures::future::{BoxFuture, join_all};
 use serde::Serialize;
 use tokio_util::sync::CancellationToken;
 
+use crate::base::context;
+use crate::base::outcome::applied;
+use crate::base::view::ClusterView;
 use crate::cluster::probe::Probes;
 pub use crate::cluster::stopping::StopCheck;
-use crate::cluster::view::ClusterView;
 use crate::node::Node;
 use crate::report::overview::ClusterOverview;
-use crate::requests::context;
-use crate::requests::outcome::applied;
 use crate::storage::replicas::ShardMap;
 
 /// How often a node checks whether the shards that it leads are below the cluster's feature level.

@@ -11,8 +11,8 @@ use tokio::runtime::Handle;
 use super::jobs::{COLLECT_WAIT, SETTLED_WITHIN};
 use super::protocol::{Action, CutRequest, CutResponse, Failure, FailureKind, LogEnd, Prepared};
 use super::{Cut, CutId};
-use crate::check::digest::TableDigest;
-use crate::cluster::view::ClusterView;
+use crate::base::digest::TableDigest;
+use crate::base::view::ClusterView;
 use crate::rpc::Rpc;
 
 /// The number of attempts at a cut. With their pauses, they outlast an election.

@@ -20,7 +20,7 @@ use tokio_util::sync::CancellationToken;
 use super::CutId;
 use super::pace::Pace;
 use super::protocol::{Action, CutParticipant, Failure, LogEnd};
-use crate::check::digest::{ShardView, TableDigest, TableLayout};
+use crate::base::digest::{ShardView, TableDigest, TableLayout};
 use crate::storage::replica::ShardData;
 use crate::storage::space::Disk;
 

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use tokio_util::sync::CancellationToken;
 
 use super::{CutId, Cuts};
-use crate::check::digest::{TableDigest, TableLayout};
+use crate::base::digest::{TableDigest, TableLayout};
 use crate::storage::local::LocalShard;
 use crate::storage::replicas::ShardMap;
 use crate::storage::space::Disk;

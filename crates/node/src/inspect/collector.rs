@@ -10,8 +10,8 @@ use futures::future::join_all;
 
 use super::protocol::{InspectRequest, InspectResponse};
 use super::{Gathered, Missing};
-use crate::cluster::view::ClusterView;
-use crate::requests::context;
+use crate::base::context;
+use crate::base::view::ClusterView;
 use crate::rpc::Rpc;
 
 /// How long a node may take to report what it has in memory.

@@ -13,7 +13,7 @@ use tokio::sync::Mutex;
 use tokio_util::sync::CancellationToken;
 
 use super::protocol::InspectResponse;
-use crate::cluster::view::ClusterView;
+use crate::base::view::ClusterView;
 use crate::storage::local::LocalShard;
 use crate::storage::maintenance::reclaim;
 use crate::storage::replicas::ShardMap;

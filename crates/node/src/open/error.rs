@@ -9,10 +9,11 @@ use breccia_transport::tcp::ListenError;
 use breccia_types::limits::{MEMORY_BYTES_MIN, REPLICAS_MAX};
 use thiserror::Error;
 
-use crate::access::keys::KeysError;
+use crate::base::keys::KeysError;
 use crate::cluster::founding::FoundingError;
 use crate::cluster::join::JoinError;
 use crate::restore::RestoreError;
+use crate::storage::StartError;
 use crate::storage::directory::DirectoryError;
 use crate::storage::replicas::HoldError;
 
@@ -79,4 +80,15 @@ pub enum OpenError {
     /// A thread could not be started, or exited prematurely.
     #[error("cannot start a thread: {0}")]
     Thread(#[source] std::io::Error),
+}
+
+impl From<StartError> for OpenError {
+    fn from(error: StartError) -> Self {
+        match error {
+            StartError::Directory(error) => Self::Directory(error),
+            StartError::Store(error) => Self::Store(error),
+            StartError::Replicas(error) => Self::Replicas(error),
+            StartError::Thread(error) => Self::Thread(error),
+        }
+    }
 }

@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
 use super::Survivor;
-use crate::health::NodeHealth;
+use crate::storage::health::NodeHealth;
 use crate::storage::replicas::{HoldError, LocalReplicas};
 
 /// The name of the node's record of its bans: a JSON array of node ids.

@@ -16,9 +16,9 @@ use super::backups::{newest_backup, protect_backups};
 use super::decision::{ClusterSurvey, Step, Verdict};
 use super::protocol::{NodeSurvey, RecoveryRequest, RecoveryResponse};
 use super::{RecoverOptions, RecoveredShard, Recovery};
-use crate::cluster::meta::MetaLog;
-use crate::cluster::view::is_called;
-use crate::requests::context::{self, RequestContext};
+use crate::base::context::{self, RequestContext};
+use crate::base::meta::MetaLog;
+use crate::base::view::is_called;
 use crate::rpc::{AskError, Rpc};
 
 /// How long a node may take to respond to a survey.

@@ -24,7 +24,7 @@ use breccia_types::{Level, RequestError, Right, Slot, Table, Timestamp};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 
-use crate::cluster::meta::unexpected;
+use crate::base::meta::unexpected;
 use crate::node::Node;
 
 /// These methods serve the Redis front end, and are not part of the supported API.

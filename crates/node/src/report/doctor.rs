@@ -14,7 +14,6 @@ use crate::cluster::membership::Heard;
 use crate::cluster::probe::Probes;
 use crate::cluster::replica_health::ReplicaHealth;
 use crate::cluster::upgrade::UpgradeStatus;
-use crate::health::RESTART;
 use crate::node::Node;
 use crate::report::faults::{
     DIVERGENCE_ADVICE, connection_findings, damage_findings, damage_of, disk_findings,
@@ -24,6 +23,7 @@ use crate::report::overview::{ClusterOverview, NodeOverview, ShardOverview};
 use crate::report::settings::setting_findings;
 use crate::report::status::{HUNG, NodeStatus, StrandedShard};
 use crate::report::storage::{is_storage_failure, read_only_advice, stall_finding};
+use crate::storage::health::RESTART;
 
 /// The severity of a finding.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]

@@ -2,8 +2,8 @@
 
 use breccia_store::{WriteStall, transient_remedy};
 
-use crate::health::RESTART;
 use crate::report::doctor::{Finding, Severity};
+use crate::storage::health::RESTART;
 
 /// The advice for a node that rejects writes for this reason.
 pub(super) fn read_only_advice(reason: &str) -> &'static str {

@@ -9,7 +9,7 @@ use breccia_types::table::RowKind;
 use breccia_types::version::too_far_ahead;
 use breccia_types::{NodeClock, RequestError, Slot, Table, TableKind, Timestamp};
 
-use crate::requests::context::RequestContext;
+use crate::base::context::RequestContext;
 
 /// Rejects an operation that needs a table of another kind.
 pub(crate) fn needs(

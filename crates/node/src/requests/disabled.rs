@@ -4,7 +4,7 @@ use breccia_service::meta::{DisabledMethod, MetaReply, MetaWrite};
 use breccia_types::{RequestError, Right};
 use futures::future::BoxFuture;
 
-use crate::cluster::meta::unexpected;
+use crate::base::meta::unexpected;
 use crate::node::{Node, WeakNode};
 
 #[doc(hidden)]

@@ -10,15 +10,17 @@ use breccia_service::meta::MetaWrite;
 use breccia_service::meta::rules::RulesChange;
 use breccia_service::rules::TableRules;
 use breccia_types::kv::KvWrite;
-use breccia_types::{RequestError, ShardId, Table, TableId};
+use breccia_types::table::live_name;
+use breccia_types::{Level, RequestError, Right, ShardId, Table, TableId};
 use futures::future::BoxFuture;
 use tokio::time::{sleep, timeout_at};
 use tokio_util::sync::CancellationToken;
 
-use crate::cluster::view::Fence;
+use crate::base::context;
+use crate::base::outcome::applied;
+use crate::base::view::Fence;
+use crate::cluster::upgrade::upgrade_unfinished;
 use crate::node::{Node, NodeInner};
-use crate::requests::context;
-use crate::requests::outcome::applied;
 
 /// How long a change may be in progress before the leader of the meta shard finishes it.
 const CHANGE_PATIENCE: Duration = Duration::from_secs(30);
@@ -31,12 +33,31 @@ struct Unfinished {
 }
 
 impl Node {
+    /// Whether the cluster's feature level allows change feeds and the replacement of tables.
+    #[must_use]
+    pub fn has_table_rules(&self) -> bool {
+        self.cluster_level() >= Level::TABLE_RULES
+    }
+
+    /// Checks that the caller may change the rules of a live table now, and catches up with the
+    /// meta shard.
+    pub(crate) async fn check_rules_change(&self, name: &str) -> Result<(), RequestError> {
+        self.check_right_on(Right::Manage, name)?;
+        self.check_open()?;
+        if let Some(live) = live_name(name) {
+            let reason = format!("{name:?} is a copy; name the table itself, {live:?}");
+            return Err(RequestError::InvalidArgument { argument: "table", reason });
+        }
+        self.refresh().await?;
+        if self.has_table_rules() { Ok(()) } else { Err(upgrade_unfinished()) }
+    }
+
     /// Ensures that no shard accepts or returns rows of an earlier table that had this name.
     ///
     /// A node that is behind still resolves the name to that table. A table is therefore not used
     /// until every shard rejects requests on its predecessors. Otherwise, such a node could
     /// acknowledge writes that are then lost, or return wrong rows.
-    pub(super) async fn fence_predecessors(&self, name: &str) -> Result<(), RequestError> {
+    pub(crate) async fn fence_predecessors(&self, name: &str) -> Result<(), RequestError> {
         match self.inner.shared.view.fence(name) {
             None => Ok(()),
             Some(_) => self.finish_fences(name).await,
@@ -103,7 +124,7 @@ impl Node {
         self.inner.cluster.meta.change(&write).await.map(drop)
     }
 
-    pub(super) async fn send_rules(&self, rules: &TableRules) -> Result<(), RequestError> {
+    pub(crate) async fn send_rules(&self, rules: &TableRules) -> Result<(), RequestError> {
         let written = self.command_everywhere(&rules.command()).await;
         written.into_iter().try_for_each(|(shard, outcomes)| {
             applied(shard, outcomes?.into_iter().next()).map(drop)

@@ -16,9 +16,9 @@ use futures::future::{BoxFuture, join_all};
 use tokio::runtime::Handle;
 use tokio::time::Instant;
 
-use crate::cluster::meta::unexpected;
+use crate::base::context;
+use crate::base::meta::unexpected;
 use crate::node::{Node, NodeInner, WeakNode};
-use crate::requests::context;
 
 /// A function to deploy. The caller must have checked that the module matches the kind and the
 /// digest.

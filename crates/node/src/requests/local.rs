@@ -19,10 +19,10 @@ use breccia_types::{Command, NodeClock, Rejected, RequestError, ShardId, TableVi
 use bytes::Bytes;
 use futures::future::{BoxFuture, FutureExt, TryFutureExt};
 
-use crate::health::NodeHealth;
 use crate::requests::memory::{ReadLimits, reply_bytes};
 use crate::requests::route::LocalRoutes;
 use crate::requests::workers::WorkerPool;
+use crate::storage::health::NodeHealth;
 use crate::storage::local::LocalShard;
 use crate::storage::replicas::ShardMap;
 

@@ -9,10 +9,10 @@ use breccia_types::{RequestError, Right, Table, Timestamp};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 
+use crate::base::member_page::{MemberPage, rejection};
+use crate::base::outcome::no_reply;
 use crate::node::Node;
 use crate::requests::check::check_key;
-use crate::requests::member_page::{MemberPage, rejection};
-use crate::requests::outcome::no_reply;
 
 /// A part of a Redis collection that is to be imported.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -1,21 +1,18 @@
 //! Request handling: reads, writes, scans, reductions, route methods, functions and tables.
 
-pub(crate) mod changes;
 pub(crate) mod check;
-pub(crate) mod context;
 mod disabled;
+mod feeds;
 mod fences;
 pub(crate) mod functions;
 pub(crate) mod local;
-pub(crate) mod member_page;
 pub(crate) mod members;
 pub(crate) mod memory;
 mod multi_get;
 pub(crate) mod named;
-pub(crate) mod outcome;
 pub(crate) mod read;
+mod records;
 pub(crate) mod reduce;
-pub(crate) mod replace;
 pub(crate) mod route;
 pub(crate) mod scan;
 pub(crate) mod schemas;

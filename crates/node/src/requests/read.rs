@@ -14,9 +14,9 @@ use breccia_types::{RequestError, Right, ShardId, Slot, Table, Timestamp};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 
+use crate::base::context;
 use crate::node::Node;
 use crate::requests::check::{check_key, needs};
-use crate::requests::context;
 use crate::requests::memory::reply_bytes;
 use crate::storage::local::LocalShard;
 

@@ -16,10 +16,10 @@ use thiserror::Error;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+use crate::base::context::write_deadline;
+use crate::base::outcome::no_reply;
 use crate::node::{Node, WeakNode};
-use crate::requests::context::write_deadline;
 use crate::requests::local::LocalExecutor;
-use crate::requests::outcome::no_reply;
 use crate::requests::tenures::{RouteHandler, Tenures, too_long};
 use crate::storage::local::LocalShard;
 use crate::storage::replicas::ShardMap;

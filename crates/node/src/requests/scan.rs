@@ -19,9 +19,9 @@ use bytes::Bytes;
 use futures::future::{BoxFuture, FutureExt, try_join_all};
 use rand::seq::SliceRandom;
 
+use crate::base::context;
 use crate::node::Node;
 use crate::requests::check::{check_key, needs};
-use crate::requests::context;
 use crate::requests::read::unexpected;
 
 /// The maximum number of shards that one request reads concurrently.

@@ -16,7 +16,7 @@ use futures::future::{BoxFuture, join_all};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout_at};
 
-use crate::cluster::meta::unexpected;
+use crate::base::meta::unexpected;
 use crate::node::Node;
 
 /// How far the shards have built an index of a service.

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use breccia_router::{Reducer, Router};
 use breccia_service::{RowFormats, Services};
 
-use super::changes::FeedWatches;
 use super::local::{LocalExecutor, readers};
 use super::memory::ReadLimits;
 use super::reduce::LocalReducer;
@@ -28,7 +27,6 @@ pub(crate) struct Handle {
     pub(crate) local_reducer: LocalReducer,
     /// Held by the one request that finishes a drop or a switch, so that a name can be used.
     pub(super) fencing: tokio::sync::Mutex<()>,
-    pub(super) feed_watches: FeedWatches,
 }
 
 pub(crate) fn start(shared: &NodeShared, options: Options) -> Handle {
@@ -58,12 +56,5 @@ pub(crate) fn start(shared: &NodeShared, options: Options) -> Handle {
     shared.tasks.spawn("snapshot-leases", Arc::clone(&leases).keep_expiring());
     let local_reducer = LocalReducer::new(local.clone(), reductions, threads, leases);
     let reducer = Reducer::new(router.clone(), Arc::new(local_reducer.clone()), fan_in);
-    Handle {
-        router,
-        local,
-        reducer,
-        local_reducer,
-        fencing: tokio::sync::Mutex::default(),
-        feed_watches: FeedWatches::default(),
-    }
+    Handle { router, local, reducer, local_reducer, fencing: tokio::sync::Mutex::default() }
 }

@@ -15,10 +15,10 @@ use breccia_types::{Command, Level, Outcome, RequestError, RequestId, ShardId, j
 use futures::future::{BoxFuture, FutureExt, join_all};
 use tokio::time::{Instant, timeout_at};
 
+use crate::base::context;
+use crate::base::outcome::{applied, no_reply};
 use crate::node::Node;
 use crate::requests::check::check_key;
-use crate::requests::context;
-use crate::requests::outcome::{applied, no_reply};
 use crate::requests::write::ShardCommands;
 
 /// How long a batch waits for this node's replicas one after another, before it also retries the

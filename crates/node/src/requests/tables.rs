@@ -14,11 +14,11 @@ use breccia_types::{Column, Level, Partition, RequestError, Right, ShardId, Tabl
 use futures::future::BoxFuture;
 use tokio::time::timeout;
 
-use crate::cluster::meta::unexpected;
+use crate::base::context;
+use crate::base::meta::unexpected;
 use crate::cluster::upgrade::upgrade_unfinished;
 use crate::node::Node;
 use crate::requests::check::check;
-use crate::requests::context;
 
 /// How long a stale read waits for the leader of the meta shard before it uses a replica.
 const META_LEADER_PATIENCE: Duration = Duration::from_millis(500);
@@ -98,7 +98,7 @@ impl Node {
         if self.sees(name) { Ok(()) } else { self.check_right_on(Right::Read, name) }
     }
 
-    pub(super) fn check_open(&self) -> Result<(), RequestError> {
+    pub(crate) fn check_open(&self) -> Result<(), RequestError> {
         if self.inner.shared.health.is_closing() { Err(RequestError::ShuttingDown) } else { Ok(()) }
     }
 
@@ -389,7 +389,7 @@ impl Node {
         }
     }
 
-    pub(super) async fn change_table(
+    pub(crate) async fn change_table(
         &self,
         name: &str,
         write: &MetaWrite,

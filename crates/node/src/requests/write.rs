@@ -12,10 +12,10 @@ use breccia_types::{
 };
 use futures::future::{BoxFuture, Either, join_all, ready};
 
+use crate::base::context;
+use crate::base::outcome::{applied, no_reply};
 use crate::node::Node;
 use crate::requests::check::{check, slot_of_write};
-use crate::requests::context;
-use crate::requests::outcome::{applied, no_reply};
 
 /// The commands for one shard, and the slot of each, by which it follows a split. A command without
 /// a slot is for the whole shard.

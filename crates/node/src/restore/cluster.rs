@@ -18,7 +18,7 @@ use super::error::RestoreError;
 use super::founding::Layout;
 use super::restoring::check_same_source;
 use super::source::BackupSource;
-use crate::access::keys::Keys;
+use crate::base::keys::Keys;
 use crate::storage::directory::TEMPORARY_DIRECTORY;
 
 /// The backup from which several nodes form a new cluster; see

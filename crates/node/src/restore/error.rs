@@ -8,7 +8,7 @@ use breccia_store::StoreError;
 use breccia_types::{ClusterId, Level, ShardId, Timestamp, instant};
 use thiserror::Error;
 
-use crate::access::keys::KeysError;
+use crate::base::keys::KeysError;
 use crate::storage::replicas::HoldError;
 
 /// Why a backup cannot be restored, verified or read. The message says what to do.

@@ -18,7 +18,7 @@ use breccia_types::{
 use super::directory::{Claim, Record};
 use super::error::{BackupShard, RestoreError};
 use super::scratch::{Scratch, open_engine};
-use crate::access::keys::Keys;
+use crate::base::keys::Keys;
 use crate::storage::directory::DATABASE_DIRECTORY;
 
 /// The identities and placements of the new cluster.

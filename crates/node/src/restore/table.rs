@@ -22,7 +22,7 @@ use super::error::RestoreError;
 use super::moment::{Interval, Replay};
 use super::scratch::Scratch;
 use super::source::{BackupSource, Fetcher, OnProgress};
-use crate::requests::member_page::MemberPage;
+use crate::base::member_page::MemberPage;
 
 /// The maximum number of rows in a page. The usual limit on the bytes of a page also applies.
 const PAGE_ROWS: usize = 5_000;

@@ -19,10 +19,10 @@ use tokio_util::sync::CancellationToken;
 
 use super::point::{HeavySlot, halve, middle};
 use super::{BlockedSplit, SPLIT_WITHIN, SplitAt, SplitOutcome};
-use crate::cluster::led::LedShard;
-use crate::cluster::meta::MetaLog;
+use crate::base::meta::MetaLog;
 use crate::rpc::Rpc;
 use crate::storage::deriving::slot_rules;
+use crate::storage::led::LedShard;
 use crate::storage::local::LocalShard;
 use crate::storage::replicas::LocalReplicas;
 

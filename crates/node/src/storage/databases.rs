@@ -1,7 +1,7 @@
 //! Opens a node's two databases, for the shards and for the log, on disk or in memory.
 
 use std::io::ErrorKind;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,8 +12,7 @@ use breccia_store::{
 };
 use breccia_types::{NodeId, Timestamp};
 
-use crate::config::Storage;
-use crate::open::OpenError;
+use crate::storage::StartError;
 use crate::storage::directory::{Directory, DirectoryError};
 use crate::storage::log_floor;
 use crate::storage::open_files::allow_many_files;
@@ -47,26 +46,28 @@ impl Databases {
     }
 }
 
+/// Opens the databases in `data_dir`, or in memory if it is `None`.
 pub(crate) fn open_databases(
-    storage: &Storage,
+    data_dir: Option<&Path>,
     memory_bytes: usize,
     threads: usize,
     rules: &Arc<RetentionRules>,
-) -> Result<Databases, OpenError> {
+) -> Result<Databases, StartError> {
     // Each attempt reads the identity file again, because the directory's owner may change it.
-    let is_in_use = |error: &OpenError| matches!(error, OpenError::Store(StoreError::InUse { .. }));
-    retry(|| try_open(storage, memory_bytes, threads, rules), is_in_use)
+    let is_in_use =
+        |error: &StartError| matches!(error, StartError::Store(StoreError::InUse { .. }));
+    retry(|| try_open(data_dir, memory_bytes, threads, rules), is_in_use)
 }
 
 fn try_open(
-    storage: &Storage,
+    data_dir: Option<&Path>,
     memory_bytes: usize,
     threads: usize,
     rules: &Arc<RetentionRules>,
-) -> Result<Databases, OpenError> {
-    match storage {
-        Storage::Memory => {
-            let temporary = tempfile::tempdir().map_err(OpenError::Thread)?;
+) -> Result<Databases, StartError> {
+    match data_dir {
+        None => {
+            let temporary = tempfile::tempdir().map_err(StartError::Thread)?;
             Ok(Databases {
                 id: NodeId::new(rand::random()),
                 incarnation: 1,
@@ -77,7 +78,7 @@ fn try_open(
                 directory: None,
             })
         }
-        Storage::Disk(path) => {
+        Some(path) => {
             let mut directory = Directory::open(path)?;
             let new = match directory.is_initialised {
                 true => IfMissing::Refuse,

@@ -17,7 +17,7 @@ use breccia_types::{NodeClock, ShardId, Timestamp};
 use futures::FutureExt;
 use parking_lot::{Condvar, Mutex};
 
-use crate::health::{NodeHealth, RESTART};
+use crate::storage::health::{NodeHealth, RESTART};
 use crate::storage::local::LocalShard;
 use crate::storage::log_floor;
 use crate::storage::log_scrub::LogScrub;

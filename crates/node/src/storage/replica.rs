@@ -19,8 +19,8 @@ use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
 
 use super::feed_progress::FeedProgress;
-use crate::cluster::view::ClusterView;
-use crate::health::{NodeHealth, RESTART, ShardHealth};
+use crate::base::view::ClusterView;
+use crate::storage::health::{NodeHealth, RESTART, ShardHealth};
 
 /// The most fuel that functions should have to spend again after a crash: about half a second.
 const FUEL_AT_RISK_MAX: u64 = 200_000_000;

@@ -20,7 +20,7 @@ use breccia_types::{Member, NodeId, ReplicaId, ShardId};
 use thiserror::Error;
 use tokio_util::sync::CancellationToken;
 
-use crate::cluster::view::ClusterView;
+use crate::base::view::ClusterView;
 use crate::storage::deriving::{Readiness, split_founding};
 use crate::storage::local::LocalShard;
 use crate::storage::replica::LocalMachines;

@@ -8,15 +8,27 @@ use breccia_replication::raft::{LogLimits, Replicas, ReplicasConfig, Timing, Tra
 use breccia_replication::{FsyncPolicy, LogEvent, SharedLog, SharedLogOptions};
 use breccia_service::Services;
 use breccia_store::{Engine, Scratch, StoreError};
+use breccia_transport::Transport;
+use breccia_types::{NodeClock, NodeId};
 
+use super::StartError;
 use super::databases::Databases;
+use super::health::{NodeHealth, RESTART};
 use super::log_floor;
 use super::maintenance::{Maintenance, Watch};
 use super::replica::LocalMachines;
-use super::replicas::LocalReplicas;
-use crate::health::RESTART;
-use crate::open::OpenError;
-use crate::shared::NodeShared;
+use super::replicas::{LocalReplicas, ShardMap};
+use crate::base::view::ClusterView;
+
+/// The parts of the node's shared state that storage uses.
+pub(crate) struct Dependencies {
+    pub(crate) id: NodeId,
+    pub(crate) clock: Arc<NodeClock>,
+    pub(crate) view: Arc<ClusterView>,
+    pub(crate) shards: ShardMap,
+    pub(crate) health: Arc<NodeHealth>,
+    pub(crate) transport: Arc<dyn Transport>,
+}
 
 pub(crate) struct Options {
     /// `None` for an in-memory node.
@@ -45,10 +57,10 @@ pub(crate) struct Handle {
 /// Starts the storage component without opening any replica. The placement determines later which
 /// replicas belong here.
 pub(crate) fn start(
-    shared: &NodeShared,
+    shared: &Dependencies,
     databases: Databases,
     options: Options,
-) -> Result<Handle, OpenError> {
+) -> Result<Handle, StartError> {
     let log = Arc::new(open_log(shared, &databases, &options)?);
     let Databases { engine, snapshots, temporary: _temporary, .. } = databases;
     let commands_applied = Arc::default();
@@ -97,7 +109,7 @@ pub(crate) fn start(
         health: Arc::clone(&shared.health),
         clock: Arc::clone(&shared.clock),
     };
-    let maintenance = Maintenance::start(watch).map_err(OpenError::Thread)?;
+    let maintenance = Maintenance::start(watch).map_err(StartError::Thread)?;
     Ok(Handle { options, replicas, log, engine, commands_applied, maintenance, _temporary })
 }
 
@@ -109,10 +121,10 @@ fn log_limits(memory_bytes: usize) -> LogLimits {
 }
 
 fn open_log(
-    shared: &NodeShared,
+    shared: &Dependencies,
     databases: &Databases,
     options: &Options,
-) -> Result<SharedLog, OpenError> {
+) -> Result<SharedLog, StartError> {
     let options = SharedLogOptions {
         fsync: options.fsync,
         tail_bytes_max: (options.memory_bytes / 20).clamp(4 << 20, 64 << 20),
@@ -128,7 +140,7 @@ fn open_log(
             _ => {}
         }
     });
-    log.map_err(OpenError::Thread)
+    log.map_err(StartError::Thread)
 }
 
 impl Handle {

@@ -16,9 +16,9 @@ use crate::cluster::driver::preview::LatestLook;
 use crate::cluster::driver::splits::DeclinedSplits;
 use crate::cluster::probe::Probe;
 use crate::cluster::replica_health::ReplicaHealth;
-use crate::health::NodeHealth;
 use crate::node::Node;
 use crate::report::status::Reporter;
+use crate::storage::health::NodeHealth;
 use crate::storage::local::LocalShard;
 use crate::storage::replicas::ShardMap;
 

@@ -16,9 +16,9 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::look::Look;
+use crate::base::view::ClusterView;
 use crate::cluster::control::{Answer, Ask, ask};
 use crate::cluster::operating::check_replica_count;
-use crate::cluster::view::ClusterView;
 use crate::node::Node;
 
 /// How long the leader of the meta shard may take to produce a plan. A new leader needs a moment.

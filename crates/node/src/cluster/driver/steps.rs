@@ -237,7 +237,7 @@ impl Driver {
             MetaReply::Done => Ok(true),
             // Another driver has changed the placement, so start a new round.
             MetaReply::Refused { .. } => Ok(true),
-            other => Err(crate::cluster::meta::unexpected(&other)),
+            other => Err(crate::base::meta::unexpected(&other)),
         }
     }
 }

@@ -11,17 +11,16 @@ use breccia_service::changes::wire::{FeedRead, FeedRequest};
 use breccia_types::ShardId;
 use bytes::Bytes;
 
+use crate::feeds::WAIT_MAX;
 use crate::requests::local::{LocalExecutor, malformed};
 use crate::storage::local::LocalShard;
 
-/// The longest time for which a leader waits for a change before it responds.
-pub(super) const WAIT_MAX: Duration = Duration::from_secs(2);
 /// How long a read waits for its heartbeat to be committed.
 const HEARTBEAT_PATIENCE: Duration = Duration::from_millis(500);
 
 impl LocalExecutor {
     /// Serves an encoded [`FeedRequest`].
-    pub(in crate::requests) async fn read_feed(
+    pub(super) async fn read_feed(
         &self,
         shard: ShardId,
         request: Bytes,

@@ -15,10 +15,8 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use tokio_util::task::AbortOnDropHandle;
 
-use super::leader::WAIT_MAX;
-use super::{HEARTBEAT_MAX, heartbeat};
-use crate::cluster::view::ClusterView;
-use crate::node::Node;
+use super::{ChangeFeeds, HEARTBEAT_MAX, WAIT_MAX, heartbeat};
+use crate::base::view::ClusterView;
 
 /// How long a leader may take to respond, in addition to its wait for a change.
 const RESPONSE_PATIENCE: Duration = Duration::from_millis(1_500);
@@ -45,15 +43,15 @@ struct Poller {
     shards: watch::Sender<Shards>,
 }
 
-impl Node {
-    pub(super) fn watch_feed(&self, table: TableId) -> Arc<FeedWatch> {
-        let mut watches = self.inner.requests.feed_watches.0.lock();
+impl ChangeFeeds {
+    pub(super) fn watch(&self, table: TableId) -> Arc<FeedWatch> {
+        let mut watches = self.watches.0.lock();
         if let Some(watch) = watches.get(&table).and_then(Weak::upgrade) {
             return watch;
         }
         let (sender, shards) = watch::channel(Shards::new());
-        let (router, view) =
-            (self.inner.requests.router.clone(), Arc::clone(&self.inner.shared.view));
+        let router = self.router.clone();
+        let view = Arc::clone(&self.view);
         let polling = tokio::spawn(Poller { router, view, table, shards: sender }.run());
         let watch = Arc::new(FeedWatch { shards, _polling: AbortOnDropHandle::new(polling) });
         watches.retain(|_, watch| watch.strong_count() > 0);

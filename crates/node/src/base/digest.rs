@@ -20,7 +20,7 @@ use sha2::{Digest, Sha256};
 use super::shared_cursor::SharedCursor;
 
 /// The table id under which a shard keeps its own records.
-pub(super) const OWN_RECORDS_ID: TableId = TableId::new(0);
+pub(crate) const OWN_RECORDS_ID: TableId = TableId::new(0);
 
 /// A table, and how its rows are read. The coordinator sends this to all replicas, because their
 /// own catalogs may differ while a table is created or dropped.
@@ -42,11 +42,11 @@ enum RowLayout {
 /// The digest of a table that has visible rows in a shard.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct TableDigest {
-    pub(super) table: TableId,
-    pub(super) rows: u64,
-    pub(super) bytes: u64,
+    pub(crate) table: TableId,
+    pub(crate) rows: u64,
+    pub(crate) bytes: u64,
     /// The SHA-256 of the rows, in key order.
-    pub(super) hash: [u8; 32],
+    pub(crate) hash: [u8; 32],
 }
 
 /// One state of a shard. It consists of a single cursor, because compaction filters ignore
@@ -65,14 +65,14 @@ struct TableHasher {
 
 impl TableLayout {
     /// The layout of a shard's own records.
-    pub(super) const OWN_RECORDS: Self = Self { id: OWN_RECORDS_ID, rows: RowLayout::OwnRecords };
+    pub(crate) const OWN_RECORDS: Self = Self { id: OWN_RECORDS_ID, rows: RowLayout::OwnRecords };
 
     /// The layout of a plain table that is not in the catalog.
-    pub(super) const fn plain(id: TableId) -> Self {
+    pub(crate) const fn plain(id: TableId) -> Self {
         Self { id, rows: RowLayout::Plain }
     }
 
-    pub(super) const fn of(table: &Table) -> Self {
+    pub(crate) const fn of(table: &Table) -> Self {
         let rows = match table.options.kind.row_kind() {
             RowKind::Plain => RowLayout::Plain,
             RowKind::Monoid => RowLayout::Monoid,

@@ -1,7 +1,7 @@
 //! The private keys of the cluster, with which its nodes authenticate each other.
 //!
 //! The meta shard identifies the valid keys, but does not store them. The keys are only sent
-//! between nodes over TLS ([`super::key_exchange`]), and never appear in a log, snapshot or export.
+//! between nodes over TLS (`access::key_exchange`), and never appear in a log, snapshot or export.
 //!
 //! ```text
 //! <data>/cluster-keys.json   the private keys; only the owner of the directory can read it

@@ -9,9 +9,9 @@ use breccia_types::{Command, LogIndex, RequestError, RequestId, ShardId};
 use bytes::Bytes;
 use tokio::time::Instant;
 
-use crate::cluster::view::ClusterView;
-use crate::requests::context;
-use crate::requests::outcome::applied;
+use crate::base::context;
+use crate::base::outcome::applied;
+use crate::base::view::ClusterView;
 
 /// How long this node's replica may take to catch up with the meta shard, unless the client has
 /// extended the deadline.

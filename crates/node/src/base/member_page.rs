@@ -5,7 +5,7 @@ use breccia_types::RequestError;
 use breccia_types::strings::StringReply;
 use bytes::Bytes;
 
-use crate::requests::outcome::no_reply;
+use crate::base::outcome::no_reply;
 
 /// One page of the members of a Redis collection.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -36,7 +36,7 @@ impl MemberPage {
 }
 
 /// Converts an error of the Redis protocol, which starts with its code.
-pub(super) fn rejection(argument: &'static str, text: &str) -> RequestError {
+pub(crate) fn rejection(argument: &'static str, text: &str) -> RequestError {
     let reason = match text.split_once(' ') {
         Some(("ERR", "invalid cursor")) => return RequestError::InvalidCursor,
         Some(("ERR", reason)) => reason,

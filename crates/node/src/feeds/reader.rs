@@ -10,21 +10,18 @@ use breccia_service::changes::read::{Copied, PageRequest, Position, ShardPage};
 use breccia_service::changes::record::Sequence;
 use breccia_service::changes::wire::{FeedRead, FeedRequest, Progress};
 use breccia_service::rules::FeedRule;
-use breccia_types::access::Keys;
 use breccia_types::changes::{Change, ChangePage, Part, Start};
 use breccia_types::limits::REQUEST_DEADLINE_DEFAULT;
 use breccia_types::table::live_name;
-use breccia_types::{Actor, Epoch, RequestError, Right, ShardId, Slot, Table, Timestamp};
+use breccia_types::{Actor, Epoch, RequestError, ShardId, Slot, Table, Timestamp};
 use bytes::Bytes;
 use futures::future::{BoxFuture, FutureExt, join_all};
 use tokio::sync::watch::Receiver;
 use tokio::time::{Instant, timeout_at};
 
-use super::heartbeat;
 use super::watch::{self, FeedWatch, Shards};
-use crate::node::Node;
-use crate::requests::check::check_key;
-use crate::requests::context;
+use super::{ChangeFeeds, heartbeat};
+use crate::base::context;
 
 /// The most shards that are read for one page.
 const SHARDS_AT_ONCE: usize = 8;
@@ -41,7 +38,7 @@ const CHECK_EVERY: Duration = Duration::from_secs(1);
 
 /// A consumer's place in the change feed of a table. It holds no changes between pages.
 pub struct ChangeReader {
-    node: Node,
+    feeds: ChangeFeeds,
     table: Arc<Table>,
     feed: FeedRule,
     prefix: Bytes,
@@ -69,59 +66,48 @@ struct Range {
     failures: Option<(u32, Instant)>,
 }
 
-impl Node {
-    /// Opens the change feed of a table, for the keys that have this prefix and are in this part.
-    ///
-    /// # Errors
-    /// [`RequestError::InvalidArgument`] if the table has no feed or the cursor is garbled,
-    /// [`RequestError::FeedChanged`] if the cursor belongs to another feed, or as [`Node::scan`].
-    pub fn changes<'a>(
-        &'a self,
-        name: &'a str,
+impl ChangeFeeds {
+    /// Opens a table's feed for the keys in `part` that have `prefix`, which must be a valid key.
+    pub(crate) async fn open(
+        &self,
+        name: &str,
         prefix: Bytes,
         part: Part,
         start: Start,
-    ) -> BoxFuture<'a, Result<ChangeReader, RequestError>> {
-        Box::pin(async move {
-            check_key(&prefix)?;
-            let table = self.table_now(name).await?;
-            self.check_prefix(&table, &prefix)?;
-            let state = self.inner.shared.view.known_state()?;
-            let feed = state.rules.wanted.feeds.get(&table.id).copied();
-            let feed = feed.ok_or_else(|| no_feed(name, &start))?;
-            let subject = Subject::new(state.id, table.id, feed.id, &prefix);
-            let at = |next, copied| vec![(part.slots(), Position { next, copied })];
-            let positions = match &start {
-                Start::Now => at(None, Copied::All),
-                Start::Since(since) => at(Some(Sequence::first_at(*since)), Copied::All),
-                Start::Initial => at(None, Copied::Nothing),
-                Start::After(cursor) => subject.resume(cursor, &part.slots())?,
-            };
-            if feed.id > state.rules.installed {
-                self.install_rules().await?;
-            }
-            let watch = self.watch_feed(table.id);
-            let mut reader = ChangeReader {
-                node: self.clone(),
-                table,
-                feed,
-                prefix,
-                subject,
-                ranges: positions.into_iter().map(Range::new).collect(),
-                epoch: None,
-                shards: watch.shards.clone(),
-                _watch: watch,
-                reported: None,
-            };
-            if start == Start::Now {
-                reader.find_ends().await?;
-            }
-            Ok(reader)
-        })
-    }
-
-    fn check_prefix(&self, table: &Table, prefix: &[u8]) -> Result<(), RequestError> {
-        self.check_keys(Right::Read, table, Keys::Range { prefix, from: None, to: None })
+    ) -> Result<ChangeReader, RequestError> {
+        let table = self.catalog.table_now(name).await?;
+        self.catalog.check_prefix(&table, &prefix)?;
+        let state = self.view.known_state()?;
+        let feed = state.rules.wanted.feeds.get(&table.id).copied();
+        let feed = feed.ok_or_else(|| no_feed(name, &start))?;
+        let subject = Subject::new(state.id, table.id, feed.id, &prefix);
+        let at = |next, copied| vec![(part.slots(), Position { next, copied })];
+        let positions = match &start {
+            Start::Now => at(None, Copied::All),
+            Start::Since(since) => at(Some(Sequence::first_at(*since)), Copied::All),
+            Start::Initial => at(None, Copied::Nothing),
+            Start::After(cursor) => subject.resume(cursor, &part.slots())?,
+        };
+        if feed.id > state.rules.installed {
+            self.catalog.install_rules().await?;
+        }
+        let watch = self.watch(table.id);
+        let mut reader = ChangeReader {
+            feeds: self.clone(),
+            table,
+            feed,
+            prefix,
+            subject,
+            ranges: positions.into_iter().map(Range::new).collect(),
+            epoch: None,
+            shards: watch.shards.clone(),
+            _watch: watch,
+            reported: None,
+        };
+        if start == Start::Now {
+            reader.find_ends().await?;
+        }
+        Ok(reader)
     }
 }
 
@@ -154,7 +140,7 @@ impl ChangeReader {
                 let is_news = is_caught_up && self.reported != Some(true);
                 if !changes.is_empty() || is_news || Instant::now() >= until {
                     // The permission may have been revoked while the shards were read.
-                    self.node.check_prefix(&self.table, &self.prefix)?;
+                    self.feeds.catalog.check_prefix(&self.table, &self.prefix)?;
                     self.reported = Some(is_caught_up);
                     return Ok(self.page(changes, is_caught_up));
                 }
@@ -201,9 +187,9 @@ impl ChangeReader {
 
     /// Checks that the consumer may continue.
     fn check(&mut self) -> Result<(), RequestError> {
-        self.node.check_open()?;
-        self.node.check_prefix(&self.table, &self.prefix)?;
-        let view = &self.node.inner.shared.view;
+        self.feeds.catalog.check_open()?;
+        self.feeds.catalog.check_prefix(&self.table, &self.prefix)?;
+        let view = &self.feeds.view;
         if !view.table(&self.table.name).is_ok_and(|table| table.id == self.table.id) {
             return Err(table_ended());
         }
@@ -215,7 +201,7 @@ impl ChangeReader {
 
     /// Divides the ranges, so that each is within one shard.
     fn divide(&mut self) {
-        let placement = self.node.placement();
+        let placement = self.feeds.view.placement();
         if self.epoch.replace(placement.epoch()) == Some(placement.epoch()) {
             return;
         }
@@ -303,7 +289,7 @@ impl ChangeReader {
         let doublings = range.failures.map_or(0, |(count, _)| count.min(4));
         let within = REQUEST_DEADLINE_DEFAULT.min(READ_PATIENCE * (1 << doublings));
         let read = || async {
-            let router = &self.node.inner.requests.router;
+            let router = &self.feeds.router;
             let response = watch::read(router, range.shard, &request, within).await?;
             // The response is charged to the leader's pool until it is dropped.
             ShardPage::decode(Bytes::copy_from_slice(&response)).map_err(RequestError::internal)

@@ -1,0 +1,49 @@
+//! The interface through which features below the node look up and change tables.
+
+use std::sync::Arc;
+
+use breccia_service::meta::MetaWrite;
+use breccia_service::rules::TableRules;
+use breccia_types::{RequestError, Table};
+use futures::future::BoxFuture;
+
+/// The cluster's tables, accessed with the permissions of one caller.
+pub(crate) trait Catalog: Send + Sync {
+    /// Fails if the node is shutting down.
+    fn check_open(&self) -> Result<(), RequestError>;
+
+    /// Whether the caller may know that a table exists.
+    fn sees(&self, name: &str) -> bool;
+
+    /// Checks that the caller may read all keys that have this prefix.
+    fn check_prefix(&self, table: &Table, prefix: &[u8]) -> Result<(), RequestError>;
+
+    /// Checks that the caller may change the rules of a live table now, and catches up with the
+    /// meta shard.
+    fn check_rules_change<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<(), RequestError>>;
+
+    /// Returns the table with this name, after catching up with the meta shard.
+    fn table_now<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Arc<Table>, RequestError>>;
+
+    /// Whether a table has no rows. The caller needs no permission to read it.
+    fn is_empty<'a>(&'a self, table: &'a Table) -> BoxFuture<'a, Result<bool, RequestError>>;
+
+    /// Records a change in the meta shard and the audit log. Errors refer to the table as `name`.
+    fn change_table<'a>(
+        &'a self,
+        name: &'a str,
+        write: &'a MetaWrite,
+    ) -> BoxFuture<'a, Result<Arc<Table>, RequestError>>;
+
+    /// Ensures that no shard accepts or returns rows of an earlier table that had this name.
+    fn fence_predecessors<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<(), RequestError>>;
+
+    /// Commits these rules to the log of every shard.
+    fn send_rules<'a>(&'a self, rules: &'a TableRules) -> BoxFuture<'a, Result<(), RequestError>>;
+
+    /// Installs the table rules that this node knows in every shard, unless that has been done.
+    fn install_rules(&self) -> BoxFuture<'_, Result<(), RequestError>>;
+
+    /// Finishes all drops and rule changes that are in progress. Failures are only logged.
+    fn finish_changes(&self) -> BoxFuture<'_, ()>;
+}

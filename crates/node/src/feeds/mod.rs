@@ -1,0 +1,72 @@
+//! Change feeds: turning them on and off, and reading them.
+//!
+//! A [`ChangeReader`] holds a consumer's positions, and reads a page from each shard that has new
+//! changes. It learns which shards have any from the `watch` of its table, which all readers on
+//! the node share. On a shard's leader, `requests/feeds.rs` serves both kinds of request.
+
+mod reader;
+mod watch;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use breccia_router::Router;
+use breccia_service::meta::MetaWrite;
+use breccia_service::meta::rules::RulesChange;
+use breccia_service::rules::FeedRule;
+use breccia_types::limits::{FEED_RETENTION_MIN, KEPT_FOR_MAX};
+use breccia_types::{RequestError, Table};
+
+pub use self::reader::ChangeReader;
+pub(crate) use self::watch::FeedWatches;
+use crate::base::catalog::Catalog;
+use crate::base::context;
+use crate::base::view::ClusterView;
+
+/// The longest time for which the cursors of an idle shard stand still.
+const HEARTBEAT_MAX: Duration = Duration::from_secs(10);
+/// The longest time for which a leader waits for a change before it responds.
+pub(crate) const WAIT_MAX: Duration = Duration::from_secs(2);
+
+/// Configures and opens change feeds on behalf of one caller.
+#[derive(Clone)]
+pub(crate) struct ChangeFeeds {
+    pub(crate) view: Arc<ClusterView>,
+    pub(crate) router: Router,
+    pub(crate) watches: Arc<FeedWatches>,
+    pub(crate) catalog: Arc<dyn Catalog>,
+}
+
+impl ChangeFeeds {
+    /// Turns a table's feed on or changes its retention. `None` turns the feed off.
+    pub(crate) async fn set_retention(
+        &self,
+        name: &str,
+        retention: Option<Duration>,
+    ) -> Result<(), RequestError> {
+        self.catalog.check_rules_change(name).await?;
+        if retention.is_some_and(|it| !(FEED_RETENTION_MIN..=KEPT_FOR_MAX).contains(&it)) {
+            let reason = "it must be between one second and ten years".to_owned();
+            return Err(RequestError::InvalidArgument { argument: "retention", reason });
+        }
+        self.catalog.table_now(name).await?;
+        let catalog = Arc::clone(&self.catalog);
+        let name = name.to_owned();
+        let setting = tokio::spawn(context::detached(async move {
+            let change = RulesChange::SetFeed { name: name.clone(), retention };
+            catalog.change_table(&name, &MetaWrite::Rules { change }).await?;
+            catalog.install_rules().await
+        }));
+        setting.await.map_err(RequestError::internal)?
+    }
+
+    /// Returns how long a table's feed keeps changes, or `None` if it has no feed.
+    pub(crate) fn retention(&self, table: &Table) -> Option<Duration> {
+        self.view.feed(table.id).map(|feed| feed.retention)
+    }
+}
+
+/// The interval at which the cursors of an idle shard advance, so that they never expire.
+fn heartbeat(feed: &FeedRule) -> Duration {
+    HEARTBEAT_MAX.min(feed.retention / 4)
+}

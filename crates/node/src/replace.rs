@@ -1,0 +1,202 @@
+//! Replaces all rows of a table at once: a staged copy is loaded, published, and perhaps rolled
+//! back.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use breccia_service::meta::MetaWrite;
+use breccia_service::meta::rules::RulesChange;
+use breccia_service::rules::TableRules;
+use breccia_types::limits::{KEPT_FOR_MAX, PREVIOUS_KEPT_DEFAULT};
+use breccia_types::redis::Database;
+use breccia_types::table::{PREVIOUS_SUFFIX, check_name, staged_name};
+use breccia_types::{RequestError, Table, TableId, TableOptions, Timestamp};
+use tokio::time::Instant;
+
+use crate::base::catalog::Catalog;
+use crate::base::context;
+use crate::base::view::ClusterView;
+
+/// The options of [`Node::publish_table`](crate::Node::publish_table).
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct PublishOptions {
+    /// How long the replaced rows are kept for a rollback. The default is one day.
+    pub keep_previous: Duration,
+    /// Whether a staged copy without rows may be published.
+    pub allow_empty: bool,
+    /// The id that the staged copy must have. With it, a retry succeeds if the copy is live
+    /// already.
+    pub staged: Option<TableId>,
+}
+
+impl Default for PublishOptions {
+    fn default() -> Self {
+        Self { keep_previous: PREVIOUS_KEPT_DEFAULT, allow_empty: false, staged: None }
+    }
+}
+
+/// The result of a publish or a rollback.
+#[derive(Debug, Clone, PartialEq)]
+#[non_exhaustive]
+pub struct Switched {
+    /// The table that is now live.
+    pub table: Arc<Table>,
+    /// How long the switch took. Requests for the table waited at most about this long.
+    pub pause: Duration,
+    /// Until when the replaced rows are kept, if they are.
+    pub kept_until: Option<Timestamp>,
+}
+
+/// Stages, publishes and rolls back tables on behalf of one caller.
+#[derive(Clone)]
+pub(crate) struct Replacer {
+    pub(crate) view: Arc<ClusterView>,
+    pub(crate) catalog: Arc<dyn Catalog>,
+}
+
+impl Replacer {
+    /// Creates the empty staged copy of a table. With `discard`, an existing one is dropped.
+    pub(crate) async fn stage(
+        &self,
+        name: &str,
+        options: Option<TableOptions>,
+        discard: bool,
+    ) -> Result<Arc<Table>, RequestError> {
+        self.check_replaceable(name).await?;
+        options.as_ref().map(TableOptions::check).transpose()?;
+        let change = RulesChange::Stage { name: name.to_owned(), options, discard };
+        match self.catalog.change_table(name, &MetaWrite::Rules { change }).await {
+            Err(RequestError::TableExists { .. }) => Err(RequestError::rejected(format!(
+                "table {name:?} already has a staged copy, from a load that was interrupted or \
+                 is still running; use --discard to drop it"
+            ))),
+            staged => {
+                let staged = staged?;
+                self.catalog.fence_predecessors(&staged.name).await.map(|()| staged)
+            }
+        }
+    }
+
+    /// Gives a table's name to its staged copy, and keeps the old rows as the previous copy.
+    pub(crate) async fn publish(
+        &self,
+        name: &str,
+        options: PublishOptions,
+    ) -> Result<Switched, RequestError> {
+        self.check_replaceable(name).await?;
+        if options.keep_previous > KEPT_FOR_MAX {
+            let reason = "it must be at most ten years".to_owned();
+            return Err(RequestError::InvalidArgument { argument: "keep_previous", reason });
+        }
+        let live = self.view.table(name).ok();
+        let staged = match live.filter(|live| Some(live.id) == options.staged) {
+            Some(published) => published.id,
+            None => self.check_staged(name, options).await?,
+        };
+        let keep = options.keep_previous;
+        let publish = RulesChange::Publish { name: name.to_owned(), staged, keep };
+        self.switch(name, publish, staged_name(name)).await
+    }
+
+    /// Makes the previous copy of a table live again, and drops the live rows.
+    pub(crate) async fn roll_back(
+        &self,
+        name: &str,
+        previous: Option<TableId>,
+    ) -> Result<Switched, RequestError> {
+        self.check_replaceable(name).await?;
+        let missing = || {
+            RequestError::rejected(format!(
+                "table {name:?} has no previous copy: it was never replaced, is rolled back \
+                 already, or the copy has expired; `breccia backup restore {name}` restores it \
+                 from a backup"
+            ))
+        };
+        let kept = self.previous_copy(name).map(|(copy, _)| copy.id);
+        if kept.is_none() {
+            self.view.table(name)?;
+        }
+        let previous = previous.or(kept).ok_or_else(missing)?;
+        let rollback = RulesChange::Rollback { name: name.to_owned(), previous };
+        match self.switch(name, rollback, name.to_owned()).await {
+            Err(RequestError::UnknownTable { .. }) => Err(missing()),
+            switched => switched,
+        }
+    }
+
+    /// Returns the previous copies that the caller may see, each with its expiry time.
+    pub(crate) fn previous_copies(&self) -> Vec<(Table, Timestamp)> {
+        let state = self.view.state();
+        let copies = state.iter().flat_map(|state| state.previous.values());
+        let seen = copies.filter(|copy| self.catalog.sees(&copy.table.name));
+        seen.map(|copy| (copy.table.clone(), copy.kept_until)).collect()
+    }
+
+    /// Returns the previous copy of a table and its expiry time, if the caller may see it.
+    pub(crate) fn previous_copy(&self, name: &str) -> Option<(Table, Timestamp)> {
+        let state = self.view.state().filter(|_| self.catalog.sees(name))?;
+        let copy = state.previous.get(&format!("{name}{PREVIOUS_SUFFIX}"))?;
+        Some((copy.table.clone(), copy.kept_until))
+    }
+
+    async fn check_replaceable(&self, name: &str) -> Result<(), RequestError> {
+        self.catalog.check_rules_change(name).await?;
+        let live = self.view.table(name).ok();
+        let kind = match live.and_then(|live| self.view.owner(live.id)) {
+            Some(service) => format!("belongs to the service {service}"),
+            None if Database::named(name).is_some() => "is a Redis database".to_owned(),
+            None => {
+                check_name(name)?;
+                return self.catalog.fence_predecessors(name).await;
+            }
+        };
+        Err(RequestError::rejected(format!("table {name:?} {kind}, so it cannot be replaced")))
+    }
+
+    /// Returns the id of the staged copy, if it may be published.
+    async fn check_staged(
+        &self,
+        name: &str,
+        options: PublishOptions,
+    ) -> Result<TableId, RequestError> {
+        let staged = self.view.table(&staged_name(name))?;
+        if options.staged.is_some_and(|id| id != staged.id) {
+            return Err(RequestError::rejected(format!(
+                "another load has discarded and replaced the staged copy of table {name:?}"
+            )));
+        }
+        if !options.allow_empty && self.catalog.is_empty(&staged).await? {
+            return Err(RequestError::rejected(format!(
+                "{:?} has no rows; load it first, or publish it with --allow-empty (allow_empty)",
+                staged.name
+            )));
+        }
+        Ok(staged.id)
+    }
+
+    /// Applies a publish or a rollback. `copy` is the table that errors name.
+    async fn switch(
+        &self,
+        name: &str,
+        change: RulesChange,
+        copy: String,
+    ) -> Result<Switched, RequestError> {
+        // A switch that a shard cannot record would make the whole table unavailable. Every shard
+        // ignores these empty rules, but must commit them.
+        self.catalog.send_rules(&TableRules::default()).await?;
+        let replacer = self.clone();
+        let name = name.to_owned();
+        // Use a separate task, so that a disconnecting client cannot interrupt the switch.
+        let switching = tokio::spawn(context::detached(async move {
+            let began = Instant::now();
+            let table = replacer.catalog.change_table(&copy, &MetaWrite::Rules { change }).await?;
+            replacer.catalog.fence_predecessors(&name).await?;
+            let pause = began.elapsed();
+            replacer.catalog.finish_changes().await;
+            let kept_until = replacer.previous_copy(&name).map(|(_, kept_until)| kept_until);
+            Ok(Switched { table, pause, kept_until })
+        }));
+        switching.await.map_err(RequestError::internal)?
+    }
+}
