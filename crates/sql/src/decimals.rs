@@ -22,6 +22,7 @@ use datafusion::sql::sqlparser::ast;
 use crate::exact::average_of_decimals;
 use crate::instants::CHOOSING;
 use crate::literals::{as_decimal, folded};
+use crate::walk::visit_expressions;
 
 /// The literals of a query that lose digits when they are read as floats.
 pub(crate) struct Rounded(Vec<(f64, String)>);
@@ -34,7 +35,7 @@ impl Rounded {
         };
         let mut rounded = Vec::new();
         if let Statement::Statement(statement) = statement {
-            let _ = ast::visit_expressions(statement.as_ref(), |expr| {
+            let _ = visit_expressions(statement.as_ref(), |expr| {
                 if let ast::Expr::Value(literal) = expr
                     && let ast::Value::Number(text, _) = &literal.value
                     && text.len() > f64::DIGITS as usize

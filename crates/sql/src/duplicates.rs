@@ -11,9 +11,10 @@ use datafusion::sql::parser::Statement;
 use datafusion::sql::sqlparser::ast::helpers::attached_token::AttachedToken;
 use datafusion::sql::sqlparser::ast::{
     CaseWhen, ExcludeSelectItem, Expr, Ident, OrderByKind, PipeOperator, Query, Select, SelectItem,
-    SetExpr, Value, VisitMut, VisitorMut, WildcardAdditionalOptions, visit_expressions,
-    visit_expressions_mut,
+    SetExpr, Value, VisitorMut, WildcardAdditionalOptions,
 };
+
+use crate::walk::{visit_expressions, visit_expressions_mut, walk};
 
 /// Whether planning failed because two expressions have the same name.
 pub(crate) fn is_collision(error: &DataFusionError) -> bool {
@@ -28,7 +29,7 @@ pub(crate) fn is_collision(error: &DataFusionError) -> bool {
 /// removes.
 pub(crate) fn distinguish_casts(statement: &mut Statement) {
     if let Statement::Statement(statement) = statement {
-        let _: ControlFlow<()> = statement.visit(&mut Casts);
+        let _: ControlFlow<()> = walk(statement, &mut Casts);
     }
 }
 
@@ -80,7 +81,7 @@ fn contains(expr: &Expr, test: impl Fn(&Expr) -> bool) -> bool {
 /// Gives repeated columns aliases such as `price_1`.
 pub(crate) fn rename(statement: &mut Statement) {
     if let Statement::Statement(statement) = statement {
-        let _: ControlFlow<()> = statement.visit(&mut Renamer);
+        let _: ControlFlow<()> = walk(statement, &mut Renamer);
     }
 }
 

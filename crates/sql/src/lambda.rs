@@ -8,8 +8,10 @@ use datafusion::logical_expr::Expr;
 use datafusion::logical_expr::expr::Lambda;
 use datafusion::sql::sqlparser::ast::{
     self, BinaryOperator, FunctionArg, FunctionArgExpr, FunctionArguments, Ident, LambdaFunction,
-    LambdaFunctionParameter, LambdaSyntax, OneOrManyWithParens, visit_expressions_mut,
+    LambdaFunctionParameter, LambdaSyntax, OneOrManyWithParens,
 };
+
+use crate::walk::visit_expressions_mut;
 
 /// Turns `x -> body` in the arguments of higher-order functions into lambdas.
 ///

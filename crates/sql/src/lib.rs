@@ -76,6 +76,7 @@ mod truncate;
 mod typing;
 mod using;
 mod view;
+mod walk;
 mod widths;
 mod windows;
 

@@ -4,9 +4,9 @@ use std::ops::ControlFlow;
 
 use datafusion::common::DataFusionError;
 use datafusion::sql::parser::Statement;
-use datafusion::sql::sqlparser::ast::{
-    BinaryOperator, Expr, UnaryOperator, Value, visit_expressions_mut,
-};
+use datafusion::sql::sqlparser::ast::{BinaryOperator, Expr, UnaryOperator, Value};
+
+use crate::walk::visit_expressions_mut;
 
 /// Whether planning failed because an unsigned integer is negated.
 pub(crate) fn is_unsigned(error: &DataFusionError) -> bool {

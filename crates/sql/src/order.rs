@@ -12,13 +12,15 @@ use datafusion::common::tree_node::{Transformed, TransformedResult};
 use datafusion::logical_expr::{LogicalPlan, Projection, Sort};
 use datafusion::sql::sqlparser::ast::{
     Distinct, Expr, GroupByExpr, OrderByKind, Query, Select, SelectItem, SetExpr, Statement, Value,
-    VisitMut, VisitorMut, visit_expressions,
+    VisitorMut,
 };
+
+use crate::walk::{visit_expressions, walk};
 
 /// Rewrites the `ORDER BY` clauses of a statement and its subqueries. `aggregates` returns whether
 /// a function is an aggregate.
 pub(crate) fn name_columns(statement: &mut Statement, aggregates: &dyn Fn(&str) -> bool) {
-    let _: ControlFlow<()> = statement.visit(&mut Columns { aggregates });
+    let _: ControlFlow<()> = walk(statement, &mut Columns { aggregates });
 }
 
 struct Columns<'a> {

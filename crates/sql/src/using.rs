@@ -16,10 +16,11 @@ use datafusion::logical_expr::{Expr, Join, LogicalPlan, Projection};
 use datafusion::sql::parser::Statement;
 use datafusion::sql::sqlparser::ast::{
     self, Ident, JoinConstraint, JoinOperator, Query, Select, SelectItem, TableAlias, TableFactor,
-    TableWithJoins, VisitMut, VisitorMut,
+    TableWithJoins, VisitorMut,
 };
 
 use crate::duplicates::normalized;
+use crate::walk::walk;
 
 /// The table of the merged columns. Its name sorts before those of real tables.
 const MERGED: &str = "#using";
@@ -27,7 +28,7 @@ const MERGED: &str = "#using";
 /// Marks the joins that need merged columns, for [`MergeColumns`].
 pub(crate) fn mark_joins(statement: &mut Statement) {
     if let Statement::Statement(statement) = statement {
-        let _: ControlFlow<()> = statement.visit(&mut Joins);
+        let _: ControlFlow<()> = walk(statement, &mut Joins);
     }
 }
 
@@ -43,7 +44,7 @@ impl VisitorMut for Joins {
             let joins = mark(&mut marked);
             let names = joins.iter().flat_map(|(_, names)| names.clone()).collect();
             let mut bare = BareNames { names, depth: 0, is_found: false };
-            select.selection.visit(&mut bare)?;
+            walk(&mut select.selection, &mut bare)?;
             let is_padded = |(kind, _): &(JoinType, _)| match kind {
                 JoinType::Inner => false,
                 JoinType::Left => has_wildcard,

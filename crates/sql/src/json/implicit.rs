@@ -19,10 +19,11 @@ use datafusion::logical_expr::{
 };
 use datafusion::sql::sqlparser::ast::{
     self, AccessExpr, BinaryOperator, FunctionArg, FunctionArgExpr, FunctionArgumentList,
-    FunctionArguments, Ident, TableFactor, VisitMut, VisitorMut,
+    FunctionArguments, Ident, TableFactor, VisitorMut,
 };
 
 use super::arrays::{array_at, items, parse};
+use crate::walk::walk;
 
 /// What a query does with the items. They are read as text, which would order numbers wrongly.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -52,7 +53,7 @@ impl Purpose {
 
 /// Wraps the columns that a statement uses as lists.
 pub(crate) fn mark_lists(statement: &mut ast::Statement, state: &SessionState) {
-    let _: ControlFlow<()> = statement.visit(&mut Lists(state));
+    let _: ControlFlow<()> = walk(statement, &mut Lists(state));
 }
 
 struct Lists<'a>(&'a SessionState);

@@ -20,6 +20,7 @@ use datafusion::sql::sqlparser::tokenizer::Location;
 use super::{Kind, Parameter, is_number};
 use crate::limits::{PLAN_BYTES, QUERY_BYTES_MAX};
 use crate::memory::scratch;
+use crate::walk::walk;
 
 /// Binds the parameters of a statement. In an `explain`, it only numbers each `?`: the explained
 /// query is printed and parsed again, which can reorder its clauses.
@@ -50,7 +51,7 @@ pub(crate) fn bind(statement: &mut Statement, parameters: &[Parameter]) -> Resul
     if let Some(charge) = scratch::charge(PLAN_BYTES.1 * bytes)? {
         scratch::keep(charge);
     }
-    statement.visit(&mut Binder { parameters }).break_value().map_or(Ok(()), Err)
+    walk(statement, &mut Binder { parameters }).break_value().map_or(Ok(()), Err)
 }
 
 /// Renames each `?` to `$1`, `$2` and so on. Returns the index of the parameter for each placeholder.
@@ -87,7 +88,7 @@ fn for_each_placeholder(node: &mut impl VisitMut, action: impl FnMut(&mut String
             ControlFlow::Continue(())
         }
     }
-    let _ = node.visit(&mut Placeholders(action));
+    let _ = walk(node, &mut Placeholders(action));
 }
 
 fn index_of(placeholder: &str) -> Option<usize> {

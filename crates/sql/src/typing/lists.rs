@@ -5,7 +5,9 @@
 
 use std::ops::ControlFlow;
 
-use datafusion::sql::sqlparser::ast::{BinaryOperator, Expr, Statement, visit_expressions_mut};
+use datafusion::sql::sqlparser::ast::{BinaryOperator, Expr, Statement};
+
+use crate::walk::visit_expressions_mut;
 
 /// Rewrites the comparisons with array literals in a statement.
 pub(super) fn rewrite(statement: &mut Statement) {

@@ -6,9 +6,10 @@ use std::ops::ControlFlow;
 use datafusion::arrow::datatypes::DECIMAL128_MAX_PRECISION;
 use datafusion::common::ScalarValue;
 use datafusion::sql::sqlparser::ast::{
-    CastKind, DataType, ExactNumberInfo, Expr, Query, SetExpr, Statement, Value, VisitMut,
-    VisitorMut, visit_expressions,
+    CastKind, DataType, ExactNumberInfo, Expr, Query, SetExpr, Statement, Value, VisitorMut,
 };
+
+use crate::walk::{visit_expressions, walk};
 
 /// The decimal literals of a statement, by the bits of the floats that stand for them in its plan.
 #[derive(Default)]
@@ -26,7 +27,7 @@ impl Numerals {
             }
             ControlFlow::<()>::Continue(())
         });
-        let _ = statement.visit(&mut numerals);
+        let _ = walk(statement, &mut numerals);
         numerals
     }
 
