@@ -1,5 +1,6 @@
 import java.io.IOException;
 import java.net.URI;
+import java.net.URLEncoder;
 import java.net.http.HttpClient;
 import java.net.http.HttpRequest;
 import java.net.http.HttpResponse;
@@ -20,10 +21,10 @@ public class Shop {
   }
 
   public static void main(String[] args) throws Exception {
-    var row = "/tables/products/rows/acme%2F3";
+    var row = "/tables/products/rows/" + URLEncoder.encode("acme/3", "UTF-8").replace("+", "%20");
     call("PUT", row, "{\"name\":\"mixer\",\"price\":60}");
     System.out.println(call("GET", row, ""));
     System.out.println(call("POST", "/sql", """
-        {"sql": "select name from products where price = ?", "parameters": [60]}"""));
+        {"sql": "select name from products where price = ?", "parameters": [60], "strict": true}"""));
   }
 }
