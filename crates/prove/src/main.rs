@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail};
 use breccia_prove::cluster::ClusterConfig;
-use breccia_prove::nemesis::{BACKUP_ARGUMENTS, Drills, Fault, Patience};
-use breccia_prove::run::{Example, RunConfig, Schedule, Workloads, run_drills};
+use breccia_prove::nemesis::{BACKUP_ARGUMENTS, Drills, Fault, Patience, Planner};
+use breccia_prove::run::{DrillReport, Example, RunConfig, Schedule, Workloads, run_drills};
 use breccia_prove::signals::interrupted;
 use breccia_prove::workload::WorkloadConfig;
 use breccia_testkit::process::allow_many_files;
@@ -60,9 +60,10 @@ struct Arguments {
     /// Inject the listed faults once each, in order, instead of at random for --seconds
     #[arg(long, conflicts_with = "seconds")]
     once: bool,
-    /// Seed for the requests and the faults [default: random]
-    #[arg(long)]
-    seed: Option<u64>,
+    /// Seed for the requests and the faults. Three consecutive seeds each begin with another third
+    /// of the faults [default: random]
+    #[arg(long, default_value_t = rand::random::<u32>().into(), hide_default_value = true)]
+    seed: u64,
     /// Faults, separated by commas: kill, kill-all, terminate, pause, slow, partition, one-way,
     /// link, disk, disks, wipe, clock, big, hog, lose, backup, split, corrupt, slow-disk,
     /// hung-disk, one-way-link, bad-code (with --service), or none [default: all that a cluster of
@@ -136,11 +137,16 @@ impl Arguments {
     }
 
     fn config(&self) -> Result<RunConfig> {
-        let faults = self.faults()?;
+        let mut faults = self.faults()?;
+        // An unoptimized run has either `hog` or SQL queries, so they take turns.
+        let takes_turns = cfg!(debug_assertions) && self.faults.is_none() && !self.once;
+        if takes_turns && Planner::turn_of(Fault::Hog, self.seed) > 0 {
+            faults.retain(|fault| *fault != Fault::Hog);
+        }
         let binary = self.binary.canonicalize();
         let binary =
             binary.with_context(|| format!("cannot find the binary {}", self.binary.display()))?;
-        let mut workload = WorkloadConfig::new(self.seed.unwrap_or_else(rand::random));
+        let mut workload = WorkloadConfig::new(self.seed);
         workload.rate = self.rate;
         workload.clients_per_protocol = self.clients;
         workload.shards = self.shards;
@@ -203,12 +209,26 @@ fn prove(arguments: &Arguments) -> Result<ExitCode> {
             signal = interrupted() => Err(anyhow!("interrupted by {}", signal?)),
         }
     })?;
-    let text = ended.to_string();
+    let text = ended.to_string() + &omissions(arguments.faults()?, &ended);
     println!("\n{text}");
     if let Some(file) = &arguments.report {
         std::fs::write(file, text).with_context(|| format!("cannot write {}", file.display()))?;
     }
     Ok(if ended.report.findings.is_good() { ExitCode::SUCCESS } else { ExitCode::from(1) })
+}
+
+/// A line that names the faults that a run did not reach, if there are any.
+fn omissions(mut faults: Vec<Fault>, ended: &DrillReport) -> String {
+    faults.retain(|fault| ended.report.happened.iter().all(|alone| alone.fault != *fault));
+    faults.retain(|fault| {
+        ended.pairs.iter().all(|(first, second)| ![first, second].contains(&fault))
+    });
+    if faults.is_empty() {
+        return String::new();
+    }
+    let names: Vec<_> = faults.iter().map(Fault::to_string).collect();
+    let next = ended.report.config.workload.seed.wrapping_add(1);
+    format!("\nNot injected in this run: {}. Continue with seed {next}.\n", names.join(", "))
 }
 
 /// Becomes the same command in namespaces of its own, where it may mount disks and connect

@@ -1,9 +1,10 @@
 //! Chooses the next fault, based only on a seed.
 
+use std::cmp::Reverse;
 use std::time::Duration;
 
 use rand::rngs::StdRng;
-use rand::seq::IndexedRandom;
+use rand::seq::{IndexedRandom, SliceRandom};
 use rand::{RngExt, SeedableRng};
 
 use super::fault::Fault;
@@ -11,6 +12,9 @@ use crate::cluster::Fill;
 
 /// How far a wrong clock is off, in seconds: hours and days, ahead and behind.
 const CLOCKS_OFF: [i64; 4] = [2 * 3_600, -2 * 3_600, 3 * 24 * 3_600, -3 * 24 * 3_600];
+
+/// The number of consecutive seeds that together begin with every fault.
+const TURNS: u64 = 3;
 
 /// Whom it happens to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -106,6 +110,8 @@ impl Incident {
 pub struct Planner {
     random: StdRng,
     faults: Vec<Fault>,
+    /// The faults that have not occurred yet, with the next one last.
+    pending: Vec<Fault>,
     nodes: usize,
     shards: usize,
 }
@@ -114,15 +120,22 @@ impl Planner {
     /// A planner of these faults.
     #[must_use]
     pub fn new(seed: u64, faults: Vec<Fault>, nodes: usize, shards: usize) -> Self {
-        Self { random: StdRng::seed_from_u64(seed), faults, nodes, shards }
+        let mut pending = faults.clone();
+        pending.shuffle(&mut StdRng::seed_from_u64(seed));
+        pending.sort_by_key(|fault| Reverse(Self::turn_of(*fault, seed)));
+        Self { random: StdRng::seed_from_u64(seed), faults, pending, nodes, shards }
     }
 
-    /// The next fault, or `None` if there are none.
+    /// The third of the first round, from 0 to 2, in which a run with this seed injects the fault.
+    #[must_use]
+    pub const fn turn_of(fault: Fault, seed: u64) -> u64 {
+        (fault as u64 + seed % TURNS) % TURNS
+    }
+
+    /// The next fault, or `None` if there are none. The first round has each fault once, so that
+    /// short runs cover them in turn. Later faults are chosen at random.
     pub fn next_step(&mut self) -> Option<Step> {
-        if self.faults.is_empty() {
-            return None;
-        }
-        let fault = *self.faults.get(self.random.random_range(0..self.faults.len()))?;
+        let fault = self.pending.pop().or_else(|| self.faults.choose(&mut self.random).copied())?;
         Some(self.step_of(fault))
     }
 
@@ -202,6 +215,21 @@ mod tests {
         };
         assert_eq!(steps(7), steps(7));
         assert_ne!(steps(7), steps(8));
+    }
+
+    #[test]
+    fn three_short_runs_with_consecutive_seeds_inject_every_fault() {
+        for first in [0, 7, u64::MAX - 2] {
+            let mut missing = Fault::ALL.to_vec();
+            for seed in first..=first + 2 {
+                let mut planner = Planner::new(seed, Fault::ALL.to_vec(), 3, 4);
+                for _ in 0..Fault::ALL.len().div_ceil(3) {
+                    let step = planner.next_step().expect("a fault");
+                    missing.retain(|fault| *fault != step.fault);
+                }
+            }
+            assert_eq!(missing, [], "from seed {first}");
+        }
     }
 
     #[test]

@@ -37,6 +37,12 @@ pub(crate) enum Family {
 }
 
 impl Family {
+    /// Whether a run that has time for `families_max` families includes this one.
+    pub(crate) fn has_turn(self, seed: u64, families_max: u64) -> bool {
+        let turns = (Self::value_variants().len() as u64).div_ceil(families_max.max(1));
+        self as u64 % turns == seed % turns
+    }
+
     /// The number of concurrent clients, which are spread over the nodes.
     pub(crate) const fn clients(self) -> usize {
         match self {
@@ -65,5 +71,26 @@ impl Family {
 impl fmt::Display for Family {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.pad(self.to_possible_value().ok_or(fmt::Error)?.get_name())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn consecutive_seeds_run_every_family_once_and_no_run_is_too_long() {
+        let all = Family::value_variants();
+        for families_max in 1..=all.len() + 1 {
+            let mut covered = Vec::new();
+            for seed in (7..).take(all.len().div_ceil(families_max)) {
+                let mut run = all.to_vec();
+                run.retain(|family| family.has_turn(seed, families_max as u64));
+                assert!((1..=families_max).contains(&run.len()), "{run:?}");
+                covered.extend(run);
+            }
+            covered.sort_by_key(|family| *family as u64);
+            assert_eq!(covered, all);
+        }
     }
 }

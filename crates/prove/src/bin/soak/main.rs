@@ -51,9 +51,23 @@ struct Arguments {
     /// The families to run, separated by commas [default: all]
     #[arg(long, value_delimiter = ',', value_name = "FAMILY")]
     only: Vec<Family>,
+    /// Chooses the families if the time is too short for all. Consecutive seeds take them in turn
+    /// [default: random]
+    #[arg(long, default_value_t = rand::random::<u32>().into(), hide_default_value = true)]
+    seed: u64,
     /// Only check that the requests of each family succeed
     #[arg(long)]
     smoke: bool,
+}
+
+impl Arguments {
+    fn includes(&self, family: Family) -> bool {
+        if self.only.is_empty() {
+            family.has_turn(self.seed, self.seconds / PERIOD_MIN.as_secs())
+        } else {
+            self.only.contains(&family)
+        }
+    }
 }
 
 #[tokio::main]
@@ -71,14 +85,15 @@ async fn main() -> ExitCode {
 }
 
 async fn soak(arguments: &Arguments) -> Result<ExitCode> {
-    let is_chosen = |family: &Family| arguments.only.is_empty() || arguments.only.contains(family);
-    let families: Vec<_> = Family::value_variants().iter().copied().filter(is_chosen).collect();
+    let (families, omitted): (Vec<Family>, Vec<Family>) =
+        Family::value_variants().iter().partition(|family| arguments.includes(**family));
     let period = Duration::from_secs(arguments.seconds) / u32::try_from(families.len())?;
     ensure!(period >= PERIOD_MIN, "--seconds must allow at least {PERIOD_MIN:?} for each family");
     let mut cluster = Cluster::start(&arguments.binary)?;
     if arguments.smoke {
         return smoke_test(&cluster, &families).await.map(|()| ExitCode::SUCCESS);
     }
+    println!("seed {}", arguments.seed);
     println!("Each family runs for {} s. {}", period.as_secs(), Trend::LEGEND);
     let (mut problems, mut history) = (Vec::new(), Vec::new());
     for family in families {
@@ -103,6 +118,11 @@ async fn soak(arguments: &Arguments) -> Result<ExitCode> {
     // A leak that depends on time rather than on requests may be too slow to show in one period.
     let overall = Trend::of(&history).problems(Allowance::WholeRun);
     problems.extend(overall.iter().map(|problem| format!("the whole run: {problem}")));
+    if arguments.only.is_empty() && !omitted.is_empty() {
+        let names: Vec<_> = omitted.iter().map(Family::to_string).collect();
+        let next = arguments.seed.wrapping_add(1);
+        println!("\nNot in this run: {}. Continue with seed {next}.", names.join(", "));
+    }
     if problems.is_empty() {
         println!("\nPASSED: no resource kept growing");
         return Ok(ExitCode::SUCCESS);
