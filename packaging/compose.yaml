@@ -9,7 +9,7 @@ x-settings: &settings
   BRECCIA_TLS_NAMES: localhost,127.0.0.1
 
 x-node: &node
-  image: breccia:0.3.0
+  image: breccia:0.4.0
   restart: unless-stopped
   stop_grace_period: 1m
   secrets: [cluster]

@@ -14,7 +14,7 @@ cd "$(dirname "$0")/.."
 rounds=${1:-5}
 target=${CARGO_TARGET_DIR:-target}
 binary=$(realpath "$target/release/breccia")
-cargo build -q --release --locked -p breccia-bench --bin rawscan
+tools/build.sh release rawscan
 rawscan=$(realpath "$target/release/rawscan")
 python=$breccia_cache/datafusion/bin/python
 [ -x "$python" ] || python3 -m venv "$breccia_cache/datafusion"

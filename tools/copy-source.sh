@@ -12,11 +12,13 @@ cd "$(dirname "$0")/.."
 mkdir -p "$out/prebuilt"
 tar -c --exclude=node_modules --exclude=target --exclude='breccia-data*' --mode=u+w,go=rX \
   .cargo Cargo.lock Cargo.toml LICENSE rust-toolchain.toml bench crates data examples \
-  tools/env.sh tools/quick/Cargo.toml | tar -x --no-same-owner -C "$out"
+  tools/env.sh tools/quick | tar -x --no-same-owner -C "$out"
 
 # `breccia new` runs tools/env.sh in the copy, and writes the variables into the project.
 printf '\n# The libraries that were installed with this source.\n' >>"$out/tools/env.sh"
-jemalloc=$(ls -t "${2:-${CARGO_TARGET_DIR:-target}/release}"/build/tikv-jemalloc-sys-*/out/lib/libjemalloc_pic.a | sed -n 1p)
+jemalloc=${JEMALLOC_OVERRIDE:-}
+[ -n "$jemalloc" ] ||
+  jemalloc=$(ls -t "${2:-${CARGO_TARGET_DIR:-target}/release}"/build/tikv-jemalloc-sys-*/out/lib/libjemalloc_pic.a | sed -n 1p)
 install -pm644 "$jemalloc" "$out/prebuilt"
 echo 'export JEMALLOC_OVERRIDE=$PWD/prebuilt/libjemalloc_pic.a' >>"$out/tools/env.sh"
 if [ -f "$rocksdb_cache/librocksdb.a" ]; then

@@ -1,11 +1,13 @@
 # The environment for every build. Source it with `. tools/env.sh`.
 #
-# On x86-64 cargo links the RocksDB that `make setup` compiled into the cache. Elsewhere, and
-# without the cache, the crate compiles RocksDB itself: the build works, but takes far longer.
+# On x86-64 cargo links the RocksDB and jemalloc that `make setup` compiled into the cache. Elsewhere,
+# and without the cache, their crates compile them: the build works, but takes far longer.
 
 breccia_cache=${BRECCIA_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/breccia}
 rocksdb_sys_version=0.49.0+11.12.0
 rocksdb_cache=$breccia_cache/rocksdb-$rocksdb_sys_version-lz4-snappy-zstd-v3
+jemalloc_sys_version=0.7.1
+jemalloc_cache=$breccia_cache/jemalloc-$jemalloc_sys_version-v3
 
 # Debian's versioned libclang (bindgen finds headers through clang's resource folder).
 if [ -z "${LIBCLANG_PATH:-}" ] && [ ! -e /usr/lib/x86_64-linux-gnu/libclang.so ]; then
@@ -18,6 +20,10 @@ fi
 if [ -f "$rocksdb_cache/librocksdb.a" ] || [ -n "${ROCKSDB_FOLLOWS:-}" ] && [ -d "$rocksdb_cache/include" ]; then
   export ROCKSDB_LIB_DIR=$rocksdb_cache
   export ROCKSDB_INCLUDE_DIR=$rocksdb_cache/include
+fi
+
+if [ -f "$jemalloc_cache/libjemalloc_pic.a" ]; then
+  export JEMALLOC_OVERRIDE=${JEMALLOC_OVERRIDE:-$jemalloc_cache/libjemalloc_pic.a}
 fi
 
 # By default, jemalloc builds with full debug information, which takes a quarter longer.

@@ -6,4 +6,4 @@ ROCKSDB_FOLLOWS=1
 . tools/env.sh
 
 cargo clippy --workspace --all-targets --locked --quiet --keep-going -- -D warnings
-RUSTDOCFLAGS=-Dwarnings cargo doc --workspace --no-deps --locked --quiet
+RUSTDOCFLAGS=-Dwarnings cargo doc --workspace --features breccia/shared-build --no-deps --locked --quiet

@@ -157,7 +157,7 @@ as_user make --no-print-directory start PROFILE=quick
 as_user target/quick/breccia new "$work/quick"
 (cd "$work/quick" && as_user cargo add --quiet tokio --features net,io-util && as_user cargo build --color never) 2>&1 |
   tee "$work/quick.log"
-[ "$(awk '$1 == "Compiling" { print $2 }' "$work/quick.log")" = quick ]
+[ "$(awk '$1 == "Compiling" && $2 !~ /^breccia/ { print $2 }' "$work/quick.log")" = quick ]
 first_call "$work/quick/target/debug/quick"
 end
 

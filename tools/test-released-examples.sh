@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Checks that the examples of released commits, with their unit tests, compile against this checkout.
 #
-#   tools/test-target.sh tools/test-released-examples.sh COMMIT...
+#   tools/shared-target.sh tools/test-released-examples.sh COMMIT...
 #
 # The examples join a copy of the workspace, so that Cargo selects the features of the tests and
 # reuses their dependencies. Only their manifests are changed.

@@ -1,3 +1,3 @@
-//! An empty build script, which exists so that Cargo compiles the build dependencies.
+//! An empty build script, which exists so that Cargo resolves the build dependencies.
 
 fn main() {}

@@ -27,7 +27,7 @@ const LAST_LOOK_WITHIN: Duration = Duration::from_secs(30);
 /// How long clients continue after the last of a fixed list of faults.
 const LOAD_AFTER_LAST_FAULT: Duration = Duration::from_secs(1);
 /// The source file of the methods that [`Fault::BadCode`] makes panic.
-const FAULTY_SOURCE: &str = "examples/register/faults.rs";
+const FAULTY_SOURCE: &str = "register/src/faults.rs";
 /// How many violations are told.
 const VIOLATIONS_MAX: usize = 3;
 
@@ -147,7 +147,8 @@ pub struct Workloads {
 /// How the faults of a run are chosen.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Schedule {
-    /// At random, for [`RunConfig::duration`]. A short run may omit some of its faults.
+    /// Each once and then at random, for [`RunConfig::duration`]. A short run may omit some of its
+    /// faults; the next two seeds begin with others.
     Random,
     /// Each of [`RunConfig::faults`] once, in order, however long that takes.
     EachOnce,

@@ -151,14 +151,14 @@ fn backups_of_three_nodes_under_load_restore_one_instant_of_all_shards() {
 #[test]
 fn the_rows_and_calls_of_a_service_survive_a_restore_and_a_recovery() {
     let arguments = ["--service", "--nodes", "3"];
-    let report = assert_kept_by(&program("examples/register"), "backup,lose", &arguments);
+    let report = assert_kept_by(&program("register"), "backup,lose", &arguments);
     assert!(report.contains("1 across a recovery were rejected"), "{report}");
 }
 
 #[test]
 fn the_calls_of_a_service_are_linearizable_while_leaders_are_killed_stopped_and_cut_off() {
     let faults = "kill,pause,partition,terminate";
-    assert_kept_by(&program("examples/register"), faults, &["--service", "--nodes", "3"]);
+    assert_kept_by(&program("register"), faults, &["--service", "--nodes", "3"]);
 }
 
 #[test]

@@ -1,5 +1,7 @@
 //! `new`: creates a project for a custom service, which builds, runs and passes its tests as it is.
 
+mod compiled;
+
 use std::env;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -27,12 +29,10 @@ const FILES: [(&str, &str); 5] = [
     example!("src/shop.rs"),
 ];
 
-/// The manifest of the workspace that `make run` builds.
-const QUICK_MANIFEST: &str = include_str!("../../../../tools/quick/Cargo.toml");
+/// The manifest that has the profile of `make run`.
+const WORKSPACE_MANIFEST: &str = include_str!("../../../../Cargo.toml");
 /// A file that every checkout and every installed source has.
 const CRATE_MANIFEST: &str = "crates/breccia/Cargo.toml";
-/// The directory of a checkout into which `make run` compiles.
-const QUICK_BUILD: &str = "target/quick/cargo/debug";
 /// The directory of compiled C and C++ libraries, which only an installed source has.
 const PREBUILT: &str = "prebuilt";
 /// Cargo's build directories, after which no program may be named.
@@ -89,7 +89,7 @@ pub(crate) fn run(args: &NewArgs) -> Result<Exit> {
     for (file, content) in FILES {
         write(&args.path.join(file), content)?;
     }
-    copy_build(&Path::new(&source).join(QUICK_BUILD), &args.path.join("target"));
+    compiled::copy(Path::new(&source), &args.path.join("target"));
     if is_installed && !args.sql {
         write_line(
             "SQL is omitted; to include it, add the feature \"sql\" to breccia in Cargo.toml",
@@ -196,30 +196,12 @@ fn environment(checkout: &Path) -> Result<String> {
     Ok(format!("\n[env]\n{}", lines.collect::<String>()))
 }
 
-/// Copies the crates that `make run` compiled, if there are any, into a project's `target`.
-///
-/// Projects cannot share one build directory: Cargo would take the output of one project for that
-/// of another with the same name, and `cargo clean` would empty it for all of them.
-fn copy_build(build: &Path, target: &Path) {
-    if !build.is_dir() {
-        return;
-    }
-    let copy = target.join("debug");
-    let parts = [".fingerprint", "build", "deps"].map(|part| build.join(part));
-    // `cp -a` preserves the modification times, from which Cargo decides what is up to date.
-    let copied = fs::create_dir_all(&copy)
-        .and_then(|()| Command::new("cp").arg("-a").arg("--").args(parts).arg(&copy).status());
-    if !copied.is_ok_and(|status| status.success()) {
-        let _ = fs::remove_dir_all(target);
-        eprintln!("cannot copy {}, so the first build compiles every crate", build.display());
-    }
-}
-
-/// The `dev` profile of `make run`. With an installed source there is no build to reuse, so the
-/// profile does not optimize Breccia's own crates, which shortens the first build. The exception is
+/// The settings of `make run` for each package. With an installed source there is no build to reuse,
+/// so they do not optimize Breccia's own crates, which shortens the first build. The exception is
 /// the Lua interpreter, whose unoptimized frames overflow the stack.
 fn profile(is_installed: bool) -> String {
-    let (_, profile) = QUICK_MANIFEST.split_once("\n[profile.dev]").unwrap_or_default();
+    let (_, profile) = WORKSPACE_MANIFEST.split_once("\n[profile.dev.package]").unwrap_or_default();
+    let (profile, _) = profile.split_once("\n[").unwrap_or_default();
     let is_omitted = |line: &str| {
         is_installed
             && line.starts_with("breccia-")
@@ -246,6 +228,8 @@ fn manifest(name: &str, source: &str, features: Option<&str>) -> Result<String> 
     let (mut breccia, build) = (of("breccia")?, of("build")?);
     if let Some(features) = features {
         breccia.push_str(&format!(", default-features = false, features = {features}"));
+    } else if compiled::exists(folder) {
+        breccia.push_str(", features = [\"shared-build\"]");
     }
     Ok(format!(
         "[package]\nname = {name:?}\nversion = \"0.1.0\"\nedition = \"2024\"\n\n\
@@ -253,13 +237,16 @@ fn manifest(name: &str, source: &str, features: Option<&str>) -> Result<String> 
          [build-dependencies]\nbreccia-build = {{ {build} }}\n\n\
          [dev-dependencies]\n\
          tokio = {{ version = \"1\", features = [\"macros\", \"rt-multi-thread\"] }}\n\n\
-         [workspace]\n\n[profile.dev]{profile}",
+         [workspace]\n\n[profile.dev]\ndebug = \"line-tables-only\"\n\n\
+         [profile.dev.package]{profile}",
         profile = profile(features.is_some()),
     ))
 }
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     #[test]
@@ -275,11 +262,12 @@ mod tests {
         let from = dependencies["breccia"]["path"].as_str().expect("a path");
         assert!(from.ends_with("crates/breccia"), "{from}");
         assert!(path.join("proto/stock.proto").is_file());
-        let quick: toml::Table = QUICK_MANIFEST.parse().expect("TOML");
-        assert_eq!(manifest["profile"], quick["profile"]);
+        let workspace: toml::Table = WORKSPACE_MANIFEST.parse().expect("TOML");
+        assert_eq!(manifest["profile"]["dev"]["package"], workspace["profile"]["dev"]["package"]);
         assert_eq!(dependencies["breccia"].as_table().expect("a table").len(), 1, "{written}");
-        for name in dependencies.keys().filter(|name| *name != "breccia") {
-            assert_eq!(dependencies.get(name), quick["dependencies"].get(name), "{name}");
+        for (name, version) in dependencies.iter().filter(|(name, _)| *name != "breccia") {
+            let ours = workspace["workspace"]["dependencies"][name].as_str().expect("a version");
+            assert_eq!(ours.rsplit_once('.').map(|(minor, _)| minor), version.as_str(), "{name}");
         }
         assert_eq!(manifest["profile"].as_table().expect("profiles").len(), 1);
         let again = run(&NewArgs { path, source, sql: false }).expect_err("it exists").to_string();
@@ -305,13 +293,34 @@ mod tests {
     fn a_project_starts_with_a_copy_of_the_quick_build_that_keeps_its_timestamps() {
         let folder = tempfile::tempdir().expect("a folder");
         let (source, path) = (folder.path().join("breccia"), folder.path().join("shop"));
-        let files = [".fingerprint/a/lib-a", "build/a/output", "deps/liba.rlib"];
+        let build = folder.path().join("cache/debug");
+        let files = [
+            ".fingerprint/a-b-01/lib-a_b",
+            "deps/liba_b-01.rlib",
+            "deps/a_b-01.d",
+            "build/a-b-02/output",
+            "build/a-b-03/build-script-build",
+        ];
+        let others = ["deps/libbreccia-04.rlib", "deps/suite-05"];
         let compiled = std::time::UNIX_EPOCH + std::time::Duration::from_secs(1_000_000_000);
-        for file in files.map(|file| source.join(QUICK_BUILD).join(file)) {
+        for file in files.iter().chain(&others).map(|file| build.join(file)) {
             write(&file, "compiled").expect("writes");
             fs::File::open(file).expect("opens").set_modified(compiled).expect("sets the time");
         }
-        create(&path, &source, false);
+        let messages = [
+            json!({"package_id": "registry+a-b", "filenames": [build.join(files[1])]}),
+            json!({"package_id": "registry+a-b", "out_dir": build.join("build/a-b-02/out")}),
+            json!({"package_id": "registry+a-b", "filenames": [build.join(files[4])]}),
+            json!({"package_id": "path+breccia", "filenames": [build.join(others[0])]}),
+            json!({"reason": "build-finished"}),
+        ];
+        let messages = messages.map(|message| message.to_string()).join("\n");
+        write(&source.join(compiled::ARTIFACTS), &messages).expect("writes");
+        let manifest = create(&path, &source, false);
+        assert_eq!(manifest["dependencies"]["breccia"]["features"][0], "shared-build".into());
+        for file in others {
+            assert!(!path.join("target/debug").join(file).exists(), "{file}");
+        }
         for file in files {
             let copy = fs::metadata(path.join("target/debug").join(file)).expect("a copy");
             assert_eq!(copy.modified().expect("a time"), compiled, "{file}");

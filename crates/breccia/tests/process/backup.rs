@@ -174,7 +174,7 @@ fn call(node: &Node, call: &Call) -> Outcome {
 #[test]
 fn a_service_finds_its_tables_after_a_restore() {
     let start = |folder: &Path, more: &[&str]| {
-        let command = in_folder(Command::new(program("examples/register")), folder);
+        let command = in_folder(Command::new(program("register")), folder);
         Node::launch(folder, serve(command, more))
     };
     let [old, new, store] = [(); 3].map(|()| tempfile::tempdir().expect("a folder"));

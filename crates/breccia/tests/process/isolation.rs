@@ -18,7 +18,7 @@ use tonic::transport::Channel;
 use tonic::{Request, Status};
 use tonic_prost::ProstCodec;
 
-/// The request of the methods in `examples/register/faults.rs`.
+/// The request of the methods in `register/src/faults.rs`.
 #[derive(Clone, PartialEq, Message)]
 struct Mistake {
     #[prost(string, tag = "1")]
@@ -30,7 +30,7 @@ struct Mistake {
 }
 
 fn start(folder: &Path, options: &[&str]) -> Node {
-    let mut command = serve(in_folder(Command::new(program("examples/register")), folder), options);
+    let mut command = serve(in_folder(Command::new(program("register")), folder), options);
     let log = File::options().create(true).append(true).open(folder.join("log")).expect("a log");
     command.args(["--memory", "64MiB", "--threads", "2", "--log", "info"]).stderr(log);
     Node::launch(folder, command)

@@ -22,7 +22,7 @@ struct Fault {
 async fn a_traced_send_that_crashes_is_named_until_its_method_is_enabled_again() {
     let folder = tempfile::tempdir().expect("a folder");
     let log = folder.path().join("stderr");
-    let register = in_folder(Command::new(program("examples/register")), folder.path());
+    let register = in_folder(Command::new(program("register")), folder.path());
     let mut command =
         serve(register, &["--shards", "2", "--log", "breccia_toolkit::observed=debug"]);
     command.stderr(File::create(&log).expect("creates"));

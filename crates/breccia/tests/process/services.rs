@@ -9,7 +9,7 @@ use breccia_testkit::waiting::wait_for;
 use serde_json::Value;
 
 fn register(folder: &Path) -> Command {
-    in_folder(Command::new(program("examples/register")), folder)
+    in_folder(Command::new(program("register")), folder)
 }
 
 #[test]

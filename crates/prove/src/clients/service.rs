@@ -1,5 +1,5 @@
 //! A client that performs the same operations through an application-defined service,
-//! `examples/register.rs` in the `breccia` crate. The service's commits are thus checked in the
+//! the package `register` in this crate's folder. The service's commits are thus checked in the
 //! same way as the node's own writes.
 
 use std::time::Duration;

@@ -141,7 +141,7 @@ fn a_redis_database_is_restored_with_its_large_collections() {
 #[test]
 fn the_tables_of_a_service_are_replaced_while_it_runs() {
     let folder = configured();
-    let command = in_folder(Command::new(program("examples/register")), folder.path());
+    let command = in_folder(Command::new(program("register")), folder.path());
     let node = Node::launch(folder.path(), serve(command, &["--shards", "2"]));
     let note =
         |row: &str| node.run_with(&["import", "notes", "-", "--overwrite"], row.as_bytes()).ok();

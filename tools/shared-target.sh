@@ -1,14 +1,19 @@
 #!/usr/bin/env bash
-# Runs a command with the target directory of the tests, which all checkouts share so that
+# Runs a command with the target directory of the quick build, which all checkouts share so that
 # dependencies are compiled once. CARGO_TARGET_DIR selects another directory.
 #
-#   tools/test-target.sh COMMAND [ARGUMENT...]
+#   tools/shared-target.sh COMMAND [ARGUMENT...]
 set -euo pipefail
 cd "$(dirname "$0")/.."
 . tools/env.sh
 
+# The command may itself call this script.
+[ -z "${QUICK_DIR:-}" ] || exec "$@"
+
+# Where tools/build.sh puts this checkout's programs.
+QUICK_DIR=$(realpath -m "${CARGO_TARGET_DIR:-target}/quick")
 CARGO_TARGET_DIR=$(realpath -m "${CARGO_TARGET_DIR:-$breccia_cache/target}")
-export CARGO_TARGET_DIR
+export CARGO_TARGET_DIR QUICK_DIR
 mkdir -p "$CARGO_TARGET_DIR" ||
   { echo "set BRECCIA_CACHE to a directory that you can write to" >&2 && exit 1; }
 

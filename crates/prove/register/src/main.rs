@@ -1,7 +1,6 @@
 //! A service with the operations of `breccia-prove`, which judges by it whether the calls of services are
 //! linearizable: `make prove SERVICE=1`. Its notes test an index and scheduled calls in backups.
 
-#[path = "register/faults.rs"]
 mod faults;
 
 use std::process::ExitCode;

@@ -1,1 +1,0 @@
-//! An empty library, which exists so that Cargo compiles its dependencies.
