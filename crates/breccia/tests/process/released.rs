@@ -1,23 +1,30 @@
 //! What released versions wrote is read as it was written: the data directories of nodes that were
-//! killed while they served, and exports.
+//! killed while they served, backups, cursors and exports.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::{Duration, UNIX_EPOCH};
 
 use breccia_testkit::faults::set_wall_clock;
 use breccia_testkit::process::{Node, Signal, breccia, in_folder, program, run, serve};
 use breccia_testkit::redis::blocking::Connection;
 use breccia_testkit::waiting::wait_for;
-use serde_json::Value;
+use serde_json::{Value, json};
 use tempfile::TempDir;
+
+use crate::lines::assert_fails;
 
 const FIRST: &str = "testdata/released-1";
 const SECOND: &str = "testdata/released-2";
 const THIRD: &str = "testdata/released-3";
+const FOURTH: &str = "testdata/released-4";
 const PIPELINES: &str = "testdata/pipelines-v1";
 const ARGS: [&str; 4] = ["--memory", "64MiB", "--log", "warn"];
+const STANDALONE: [&str; 2] = ["--resp-standalone", "127.0.0.1:0"];
+/// A Unix time shortly after the files of the newest release were written.
+const WRITTEN_BY: Duration = Duration::from_secs(1_798_738_800);
 
 /// The binaries of released versions that `BRECCIA_RELEASED` lists. There is at least one.
 pub(crate) fn binaries() -> Vec<PathBuf> {
@@ -31,14 +38,32 @@ pub(crate) fn binaries() -> Vec<PathBuf> {
 /// Unpacks an archive of a version into a new folder.
 fn unpack(version: &Path, name: &str) -> TempDir {
     let folder = tempfile::tempdir().expect("a folder");
-    let archive = std::fs::read(version.join(name)).expect("the fixture");
-    let archive = zstd::decode_all(archive.as_slice()).expect("zstd");
+    let archive = read_fixture(version, name);
     run(Command::new("tar").args(["-xf", "-"]).current_dir(folder.path()), &archive).ok();
     folder
 }
 
 fn expected(version: &Path, name: &str) -> String {
-    std::fs::read_to_string(version.join(name)).expect("the fixture")
+    String::from_utf8(read_fixture(version, name)).expect("UTF-8")
+}
+
+/// Reads a file of a version, and decompresses it if its extension is `zst`.
+fn read_fixture(version: &Path, name: &str) -> Vec<u8> {
+    let path = version.join(name);
+    let bytes = std::fs::read(&path).expect("the fixture");
+    if path.extension().is_some_and(|extension| extension == "zst") {
+        zstd::decode_all(bytes.as_slice()).expect("zstd")
+    } else {
+        bytes
+    }
+}
+
+/// Starts a node whose clock is some hours after [`WRITTEN_BY`]. With the real clock, the changes,
+/// previous copies and rows in the fixtures would eventually expire.
+fn launch_after(hours: u64, folder: &Path, mut command: Command) -> Node {
+    let now = UNIX_EPOCH + WRITTEN_BY + Duration::from_hours(hours);
+    set_wall_clock(&mut command, folder, now).expect("sets the clock");
+    Node::launch(folder, command)
 }
 
 /// Asserts that a document has all that a released version printed; it may have more members.
@@ -66,7 +91,9 @@ fn assert_tables_and_rows(node: &Node, version: &Path, absent: &[&str]) {
     let mut exports = 0;
     for entry in std::fs::read_dir(version).expect("lists") {
         let name = entry.expect("an entry").file_name().to_string_lossy().into_owned();
-        let table = name.strip_prefix("expected-").and_then(|of| of.strip_suffix(".ndjson"));
+        let uncompressed = name.trim_end_matches(".zst");
+        let table =
+            uncompressed.strip_prefix("expected-").and_then(|of| of.strip_suffix(".ndjson"));
         let Some(table) = table else { continue };
         // File names avoid the colon of `redis:1`.
         let table = &table.replace('+', ":");
@@ -82,21 +109,26 @@ fn assert_tables_and_rows(node: &Node, version: &Path, absent: &[&str]) {
         assert_eq!(rows, expected.lines().filter(is_present).collect::<Vec<_>>(), "{table}");
         exports += 1;
     }
-    assert_eq!(exports, if version == Path::new(THIRD) { 11 } else { 9 });
+    let exports_expected = match version.to_str() {
+        Some(FOURTH) => 15,
+        Some(THIRD) => 11,
+        _ => 9,
+    };
+    assert_eq!(exports, exports_expected);
 }
 
 /// Opens the data of a version twice, as the kill left it and as this version has stored it, and
 /// returns the node of the second time.
 fn open_twice(version: &Path, check_more: impl Fn(&Node)) -> (TempDir, Node) {
     let folder = unpack(version, "data.tar.zst");
-    let open = || {
-        let node = Node::start_with(folder.path(), &ARGS);
+    let open = |hours| {
+        let node = launch_after(hours, folder.path(), serve(breccia(folder.path()), &ARGS));
         assert_tables_and_rows(&node, version, &[]);
         check_more(&node);
         node
     };
-    assert!(open().end_by(Signal::TERM).success());
-    let node = open();
+    assert!(open(1).end_by(Signal::TERM).success());
+    let node = open(2);
     // The function `visits` was called twice. It returns its count in eight bytes.
     let visits = Connection::open(&node.resp).ask(&["FCALL", "visits", "1", "alice"]);
     assert_eq!(visits.as_bytes(), 3_u64.to_le_bytes());
@@ -110,7 +142,7 @@ fn a_cursor_resumes_and_the_copies_of_a_table_are_kept_after_an_upgrade() {
     let folder = unpack(version, "data.tar.zst");
     let mut command = serve(breccia(folder.path()), &ARGS);
     // An hour after the files were written, when nothing in them has expired.
-    let now = std::time::UNIX_EPOCH + std::time::Duration::from_secs(1_798_724_772);
+    let now = UNIX_EPOCH + Duration::from_secs(1_798_724_772);
     set_wall_clock(&mut command, folder.path(), now).expect("sets the clock");
     let node = Node::launch(folder.path(), command);
     let follow =
@@ -146,6 +178,11 @@ fn all_that_version_three_stored_is_read_as_it_was_written_and_its_grants_apply(
     assert_rows_and_grants(Path::new(THIRD));
 }
 
+#[test]
+fn all_that_version_four_stored_is_read_as_it_was_written_and_its_grants_apply() {
+    assert_rows_and_grants(Path::new(FOURTH));
+}
+
 fn assert_rows_and_grants(version: &Path) {
     let (folder, node) = open_twice(version, |node| {
         let users = json(&node.run(&["user", "list", "--json"]).ok());
@@ -165,9 +202,53 @@ fn assert_rows_and_grants(version: &Path) {
 }
 
 #[test]
+fn the_cursor_the_copies_and_the_lua_library_of_version_four_keep_working() {
+    let version = Path::new(FOURTH);
+    let folder = unpack(version, "data.tar.zst");
+    let mut command = serve(breccia(folder.path()), &ARGS);
+    command.args(STANDALONE);
+    let node = launch_after(1, folder.path(), command);
+    std::fs::write(folder.path().join("cursor"), expected(version, "followed.cursor"))
+        .expect("writes");
+    let follow =
+        || node.run(&["changes", "followed", "--cursor-file", "cursor", "--until-current"]).ok();
+    let mut changes: Vec<Value> = follow().lines().map(json).collect();
+    changes.sort_by_key(|change| change["at"].as_i64().expect("a timestamp"));
+    let put = |number: u32| json!({"key": format!("after-{number}"), "value": number.to_string()});
+    let deletion = json!({"key": "before", "deleted": true});
+    assert_includes(&changes.into(), &(1..=30).map(put).chain([deletion]).collect());
+    node.run(&["put", "followed", "new", "upgraded"]).ok();
+    assert_eq!(json(&follow())["value"], "upgraded");
+
+    assert_copies_of_version_four(&node);
+    assert_standalone_redis_of_version_four(&node);
+}
+
+/// Switches the table `daily` to its previous copy, and then to its staged copy.
+fn assert_copies_of_version_four(node: &Node) {
+    let rows = || node.run(&["sql", "--format", "csv", "select id, day from daily order by id"]);
+    assert_eq!(json(&node.run(&["get", "daily:next", "c"]).ok()), json!({"id": "c", "day": 3}));
+    node.run(&["table", "rollback", "daily"]).ok();
+    assert_eq!(rows().ok(), "id,day\na,1\nb,1\n");
+    node.run(&["table", "publish", "daily"]).ok();
+    assert_eq!(rows().ok(), "id,day\nc,3\n");
+}
+
+/// Calls the Lua library, and reads the bitmap, the geo set and the expiring field of `redis:0`.
+fn assert_standalone_redis_of_version_four(node: &Node) {
+    let mut redis = Connection::open(node.resp_standalone.as_ref().expect("an address"));
+    assert_eq!(redis.ask(&["FCALL", "twice", "0", "21"]), ":42");
+    assert_eq!(redis.ask(&["BITPOS", "paged", "1"]), ":9000000");
+    assert_eq!(redis.ask(&["GEOHASH", "places", "Palermo"]), "*1");
+    assert_eq!(redis.reply().expect("an element"), "sqc8b49rny0");
+    assert_eq!(redis.ask(&["HPEXPIRETIME", "session", "FIELDS", "1", "a"]), "*1");
+    assert_eq!(redis.reply().expect("an element"), ":4102444800000");
+}
+
+#[test]
 fn exports_of_released_versions_are_imported_whole() {
     let (_folder, node) = Node::alone();
-    for (number, version) in [FIRST, SECOND, THIRD].map(Path::new).into_iter().enumerate() {
+    for (number, version) in [FIRST, SECOND, THIRD, FOURTH].map(Path::new).into_iter().enumerate() {
         for format in ["csv", "ndjson"] {
             let table = format!("{format}-{number}");
             let export = expected(version, &format!("export.{format}"));
@@ -180,12 +261,29 @@ fn exports_of_released_versions_are_imported_whole() {
 
 #[test]
 fn an_encrypted_backup_of_version_three_is_restored() {
-    let version = Path::new(THIRD);
+    assert_restored(Path::new(THIRD), &[], |_| {});
+}
+
+#[test]
+fn an_encrypted_backup_of_version_four_is_restored_with_its_copies_and_rejects_old_cursors() {
+    let version = Path::new(FOURTH);
+    assert_restored(version, &STANDALONE, |node| {
+        assert_copies_of_version_four(node);
+        assert_standalone_redis_of_version_four(node);
+        let cursor = expected(version, "followed.cursor");
+        let said = node.run(&["changes", "followed", "--cursor", cursor.trim(), "--until-current"]);
+        assert_fails(&said, 4, &["before this one was restored"]);
+    });
+}
+
+fn assert_restored(version: &Path, more_args: &[&str], check_more: impl Fn(&Node)) {
     let folder = unpack(version, "backup.tar.zst");
-    let restore = ["--restore", "backup", "--backup-key", "backup.key"];
-    let node = Node::start_with(folder.path(), &[ARGS, restore].concat());
+    let mut command = serve(breccia(folder.path()), &ARGS);
+    command.args(["--restore", "backup", "--backup-key", "backup.key"]).args(more_args);
+    let node = launch_after(1, folder.path(), command);
     // These two rows were written after the backup.
     assert_tables_and_rows(&node, version, &["scripted", "large"]);
+    check_more(&node);
 }
 
 /// Starts a bank that accepts all orders. Returns its address, and the requests that it receives.
@@ -211,10 +309,10 @@ fn the_timer_and_the_effect_that_a_wallet_of_version_three_left_run_once() {
     let folder = unpack(Path::new(THIRD), "wallet.tar.zst");
     let (bank, requests) = start_bank();
     // The second start replays the log, which has both the pending calls and their results.
-    for _ in 0..2 {
+    for hours in [1, 2] {
         let mut wallet = serve(in_folder(Command::new(program("wallet")), folder.path()), &ARGS);
         wallet.env("WALLET_BANK", &bank);
-        let node = Node::launch(folder.path(), wallet);
+        let node = launch_after(hours, folder.path(), wallet);
         wait_for("no call is pending", || {
             let pending = node.run(&["calls", "--json"]);
             pending.code == 0 && json(&pending.out)["calls"] == json("[]")

@@ -2,6 +2,8 @@
 //!
 //! `BRECCIA_RELEASED` lists the binaries of those versions, separated by colons.
 
+mod feed;
+
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -19,6 +21,7 @@ use breccia_testkit::waiting::wait_for;
 use serde_json::Value;
 use tempfile::TempDir;
 
+use self::feed::Consumer;
 use crate::released;
 
 const NODES: usize = 3;
@@ -172,6 +175,8 @@ fn upgrade_in(order: [usize; NODES], released: &Path) {
     let (mut nodes, old_level) = start_released(released, &folders);
     let has_decimals = old_level >= breccia_types::Level::EXACT_QUERIES.get().into();
     let old_results = has_decimals.then(|| prepare_queries(&nodes[&0]));
+    let has_feeds = old_level >= breccia_types::Level::TABLE_RULES.get().into();
+    let mut consumer = has_feeds.then(|| Consumer::start(released, &nodes[&0]));
     let addresses = Arc::new(parking_lot::Mutex::new(Vec::new()));
     let tell = |nodes: &BTreeMap<usize, Node>| {
         *addresses.lock() = nodes.values().map(|node| node.resp.clone()).collect();
@@ -197,6 +202,10 @@ fn upgrade_in(order: [usize; NODES], released: &Path) {
         if let Some(expected) = old_results.as_ref().filter(|_| step < NODES - 1) {
             nodes.values().for_each(|node| assert_eq!(query_results(node), *expected));
         }
+        // Old and new nodes must continue each other's cursors.
+        if let Some(consumer) = &mut consumer {
+            nodes.values().for_each(|node| consumer.catch_up(node));
+        }
     }
     finish(&nodes, old_level);
     let (acknowledged, unknown) = load.end();
@@ -207,6 +216,9 @@ fn upgrade_in(order: [usize; NODES], released: &Path) {
     let counted: u64 = (0..COUNTERS).map(read).map(|found| found.unwrap_or(0)).sum();
     let possible = acknowledged..=acknowledged + unknown;
     assert!(possible.contains(&counted), "{counted} of {possible:?}");
+    if let Some(consumer) = consumer {
+        consumer.assert_complete(&nodes[&2]);
+    }
     wait_until_whole(&nodes[&0]);
     let [late, other, _] = order;
     assert!(nodes.remove(&late).expect("a node").end_by(Signal::TERM).success());

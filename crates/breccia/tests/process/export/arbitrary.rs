@@ -37,7 +37,7 @@ const BINARY: [&[u8]; 5] = [b"\xff\xfe", b"\xfe\xff", b"\x1f\x8b", b"\x28\xb5\x2
 /// Valid JSON that not every parser can hold.
 const UNUSUAL_JSON: [&str; 4] =
     ["1e999", "123456789012345678901234567890", "[\"\\ud800\"]", "[1,\r\n {\"a\" : null}]"];
-/// The released versions have the first six of these.
+/// All released versions have the first six of these.
 const TYPES: [ColumnType; 8] = [
     ColumnType::Text,
     ColumnType::Json,
@@ -51,9 +51,9 @@ const TYPES: [ColumnType; 8] = [
 
 struct Generator {
     random: StdRng,
-    /// Whether a released version exports the rows. Its CSV does not keep a column name that is
-    /// empty or has spaces around it, and it fails at a member with half of a surrogate pair.
-    is_released: bool,
+    /// Whether a version before 0.3 exports the rows. Its CSV may not keep a column name that is
+    /// empty or has spaces around it, and it may fail at a member with half of a surrogate pair.
+    is_early: bool,
 }
 
 impl Generator {
@@ -62,7 +62,7 @@ impl Generator {
     }
 
     fn column_type(&mut self) -> ColumnType {
-        self.pick(if self.is_released { &TYPES[..6] } else { &TYPES })
+        self.pick(if self.is_early { &TYPES[..6] } else { &TYPES })
     }
 
     fn text(&mut self) -> String {
@@ -94,7 +94,7 @@ impl Generator {
             ColumnType::Json => match self.random.random_range(0..8) {
                 0 => self.pick(&UNUSUAL_JSON).to_owned(),
                 1 => format!("{}{}", "[".repeat(200), "]".repeat(200)),
-                2 if !self.is_released => r#""\ud800""#.to_owned(),
+                2 if !self.is_early => r#""\ud800""#.to_owned(),
                 _ => {
                     let column_type = self.column_type();
                     self.json(column_type)
@@ -107,7 +107,7 @@ impl Generator {
         let mut columns: Vec<Column> = Vec::new();
         for _ in 0..self.random.random_range(1..6) {
             let name: String = self.text().chars().take(20).collect();
-            let name = if self.is_released { format!("<{name}>") } else { name };
+            let name = if self.is_early { format!("<{name}>") } else { name };
             // CSV reserves `_key`.
             if name != "_key" && columns.iter().all(|column| column.name != name) {
                 columns.push(Column { name, column_type: self.column_type(), nullable: true });
@@ -215,7 +215,7 @@ impl Trial<'_> {
     }
 }
 
-fn check_exports_of(exporter: &Path, is_released: bool) {
+fn check_exports_of(exporter: &Path, is_early: bool) {
     let seeds = std::env::var("BRECCIA_EXPORT_SEEDS").map(|seeds| seeds.parse().expect("a number"));
     let folder = tempfile::tempdir().expect("a folder");
     let node = Node::start_with(folder.path(), &["--shards", "2", "--log", "warn"]);
@@ -223,7 +223,7 @@ fn check_exports_of(exporter: &Path, is_released: bool) {
         let client = Client::connect([&node.http]).await.expect("connects");
         let trial = Trial { node: &node, folder: folder.path(), client, exporter };
         for seed in 0..seeds.unwrap_or(SEEDS_DEFAULT) {
-            let mut generator = Generator { random: StdRng::seed_from_u64(seed), is_released };
+            let mut generator = Generator { random: StdRng::seed_from_u64(seed), is_early };
             let monoid = generator.pick(&["monoid:max:bytes", "monoid:hll"]);
             for (kind, has_columns) in [
                 ("plain", false),
@@ -249,6 +249,8 @@ fn arbitrary_rows_come_back_from_every_format() {
 #[test]
 fn arbitrary_rows_come_back_from_the_exports_of_released_versions() {
     for binary in released::binaries() {
-        check_exports_of(&binary, true);
+        let version = run(Command::new(&binary).arg("--version"), b"").ok();
+        let is_early = version.starts_with("breccia 0.1.") || version.starts_with("breccia 0.2.");
+        check_exports_of(&binary, is_early);
     }
 }
