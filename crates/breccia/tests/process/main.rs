@@ -14,6 +14,7 @@ mod disk;
 mod export;
 mod flights;
 mod full_disk;
+mod headlines;
 mod import;
 mod interop;
 mod isolation;
