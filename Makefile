@@ -16,7 +16,7 @@ BUILD_UNLESS_GIVEN = $(if $(BINARY),,build)
 # Builds two targets in parallel. make's job server limits their jobs to the number of processors.
 SIDE_BY_SIDE := $(MAKE) --no-print-directory -j$(shell nproc)
 
-.PHONY: help setup build run cluster install package image compose test-examples test-install test-deploy test-spark test format lint soak sanitize prove prove-splits simulate-placement bench example-wallet example-tickets redis-suite redis-py-suite redis-compare redis-libraries moments-compare sql-compare clean
+.PHONY: help setup build run cluster install package image compose test-examples test-install test-deploy test-spark test format lint soak sanitize prove prove-repetitions prove-splits simulate-placement bench example-wallet example-tickets redis-suite redis-py-suite redis-compare redis-libraries moments-compare sql-compare clean
 
 help:
 	@sed -nE 's/^## (.*)/\n\1:/p; s/^([a-z%-]+):.*## /  \1\t/p' Makefile | sed 1d | expand -t 22
@@ -72,8 +72,8 @@ headers rocksdb: packages
 	@+[ "$$(uname -m)" != x86_64 ] || { $(ENV) $(MAKE) --silent -f tools/rocksdb.mk DIR="$$rocksdb_cache" $@; }
 
 jemalloc: packages
-	@+[ "$$(uname -m)" != x86_64 ] || \
-	  { $(ENV) $(MAKE) --silent -f tools/jemalloc.mk DIR="$$jemalloc_cache" VERSION="$$jemalloc_sys_version"; }
+	@+[ "$$(uname -m)" != x86_64 ] || { $(ENV) mkdir -p "$$breccia_cache"; flock "$$jemalloc_cache.lock" \
+	  $(MAKE) --silent -f tools/jemalloc.mk DIR="$$jemalloc_cache" VERSION="$$jemalloc_sys_version"; }
 
 # The crates of the binary, which compile alongside RocksDB because only the linker needs it.
 crates: jemalloc
@@ -119,16 +119,22 @@ test-examples: headers jemalloc ## Check that the examples of released commits s
 
 # SERVICE=1 makes three runs, of SECONDS each. SERVICE=register, wallet or tickets makes one of them.
 SERVICES = $(if $(SERVICE),$(or $(filter register wallet tickets,$(SERVICE)),register wallet tickets))
+# Nodes start from links in the directory $$held, so that a build during the run does not replace them.
+HOLD = held=$$(mktemp -d $(TARGET)/$(PROFILE)/held.XXXXXX); trap 'rm -r "$$held"' EXIT; \
+  ln -t "$$held" $(addprefix $(TARGET)/$(PROFILE)/,$(1));
 PROVE = $(TARGET)/$(PROFILE)/breccia-prove --nodes $(NODES) --seconds $(SECONDS) --room \
   $(if $(filter-out 1 2,$(NODES)),--gap-max-ms 3000 --advice --overlap) \
   $(if $(TLS),--tls) $(if $(SEED),--seed $(SEED)) $(if $(FAULTS),--faults $(FAULTS)) \
-  --binary $(TARGET)/$(PROFILE)
+  --binary $$held
 
 prove: start ## Inject faults into a cluster under load for SECONDS (300); options: PROFILE, NODES, SEED, FAULTS, SERVICE=1, TLS=1
 	@PATH=$$PATH:/usr/sbin:/sbin tools/setup.sh iproute2:ip
 	@tools/build.sh $(PROFILE) breccia-prove $(SERVICES)
-	@$(if $(SERVICES),,$(PROVE)/breccia)
-	@for service in $(SERVICES); do $(PROVE)/$$service --$${service/register/service}; done
+	@$(call HOLD,breccia $(SERVICES)) $(if $(SERVICES),,$(PROVE)/breccia;) \
+	  for service in $(SERVICES); do $(PROVE)/$$service --$${service/register/service}; done
+
+prove-repetitions: ## Run the full tier with more rounds, seeds and load in its costliest tests; options: CRATE, ONLY
+	@BRECCIA_THOROUGH=1 ALL=1 tools/shared-target.sh tools/test.sh
 
 prove-splits: setup ## Run the long tests of splits, such as a loss of power at every durable step
 	@$(ENV) tools/shared-target.sh cargo test --workspace --exclude breccia-bench --locked \
@@ -136,7 +142,7 @@ prove-splits: setup ## Run the long tests of splits, such as a loss of power at 
 
 soak: start ## Look for leaks under each family of request for SECONDS (300); options: PROFILE, SEED, ONLY=strings,sql
 	@tools/build.sh $(PROFILE) breccia-soak ledger
-	@$(TARGET)/$(PROFILE)/breccia-soak --binary $(TARGET)/$(PROFILE)/ledger --seconds $(SECONDS) \
+	@$(call HOLD,ledger) $(TARGET)/$(PROFILE)/breccia-soak --binary $$held/ledger --seconds $(SECONDS) \
 	  $(if $(SEED),--seed $(SEED)) $(if $(ONLY),--only $(ONLY))
 
 sanitize: setup ## Run Breccia's C++ under the address, leak and thread sanitizers
@@ -144,7 +150,8 @@ sanitize: setup ## Run Breccia's C++ under the address, leak and thread sanitize
 	@tools/sanitize.sh
 
 simulate-placement: ## Simulate the placement of 4,096 shards on 100 nodes
-	@$(ENV) cargo run --release --locked --workspace --example simulate
+	@$(ENV) cargo build --release --locked --workspace --example simulate
+	@$(TARGET)/release/examples/simulate
 
 test-install: build ## Test every installation method in the manual
 	@tools/setup.sh dpkg-dev:dpkg-shlibdeps debootstrap:debootstrap qemu-user:qemu-x86_64 curl:curl

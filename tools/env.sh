@@ -22,7 +22,8 @@ if [ -f "$rocksdb_cache/librocksdb.a" ] || [ -n "${ROCKSDB_FOLLOWS:-}" ] && [ -d
   export ROCKSDB_INCLUDE_DIR=$rocksdb_cache/include
 fi
 
-if [ -f "$jemalloc_cache/libjemalloc_pic.a" ]; then
+# Variables such as JEMALLOC_SYS_WITH_LG_PAGE take effect only if the crate compiles jemalloc.
+if [ -f "$jemalloc_cache/libjemalloc_pic.a" ] && ! env | grep ^JEMALLOC_SYS_ >/dev/null; then
   export JEMALLOC_OVERRIDE=${JEMALLOC_OVERRIDE:-$jemalloc_cache/libjemalloc_pic.a}
 fi
 

@@ -5,6 +5,7 @@
 
 SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
+$(if $(word 2,$(DIR)),$(error set BRECCIA_CACHE to a path without spaces))
 
 crate = $(shell cargo metadata --format-version 1 --locked | \
   grep -o '"manifest_path":"[^"]*/tikv-jemalloc-sys-$(VERSION)+[^"/]*' | sed 's/.*:"//')

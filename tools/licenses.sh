@@ -5,10 +5,10 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 
 declare -A text=() names=()
-cargo tree --locked -p breccia -p breccia-load --edges normal --prefix none --format '{p}: {l}' |
+cargo tree --locked -p breccia -p breccia-load --features breccia/shared-build --edges normal --prefix none --format '{p}: {l}' |
   sed -E 's/ \((\*|\/[^)]*)\)//g' | sort -u
 echo
-crates=$(cargo tree --locked -p breccia -p breccia-load --edges normal --prefix none --format '{p}' | sed 's/ (\*)$//' | sort -u)
+crates=$(cargo tree --locked -p breccia -p breccia-load --features breccia/shared-build --edges normal --prefix none --format '{p}' | sed 's/ (\*)$//' | sort -u)
 while read -r name number _; do
   while read -r file; do
     sum=$(sha256sum <"$file")

@@ -7,6 +7,7 @@
 
 SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
+$(if $(word 2,$(DIR)),$(error set BRECCIA_CACHE to a path without spaces))
 .DELETE_ON_ERROR:
 
 # clang takes three quarters of the time that gcc takes.

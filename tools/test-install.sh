@@ -134,7 +134,7 @@ first_call() {
     -d '{"article": "shoe", "pieces": 2}')" = '{"free":"2"}' ]
 }
 # Runs a command without the variables of the checkout's builds.
-as_user() { env -u CARGO_TARGET_DIR -u ROCKSDB_LIB_DIR -u ROCKSDB_INCLUDE_DIR -u LIBCLANG_PATH -u CFLAGS "$@"; }
+as_user() { env -u CARGO_TARGET_DIR -u JEMALLOC_OVERRIDE -u ROCKSDB_LIB_DIR -u ROCKSDB_INCLUDE_DIR -u LIBCLANG_PATH -u CFLAGS "$@"; }
 
 say "a service in a new project, from the package"
 dpkg-deb --extract "$target/package/breccia_${version}_$(dpkg --print-architecture).deb" "$work/deb"

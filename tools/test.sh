@@ -5,7 +5,7 @@
 #
 #   ALL=1       runs all tests, and the linters.
 #   REST=1      runs what ALL=1 adds to the quick tier; needs nextest.
-#   CRATE=name  builds and runs only the tests of this crate or example, and no linters.
+#   CRATE=name  builds and runs only the tests of this crate or example, without documentation tests.
 #   ONLY=text   runs only the tests, of either tier, whose name contains the text, and no linters.
 #   STRICT=1    fails instead of skipping tests that this machine cannot run; implied by CI.
 #   TIMES=1     records the processor time of every test, and prints the costliest; needs nextest.
@@ -119,6 +119,7 @@ run_quick_tier_with_cargo() {
   local names status=0
   mapfile -t names < <(cargo test "${packages[@]}" --quiet --test process -- --list |
     sed -n 's/: test$//p' | grep -E "$quick_pattern" | grep -vE "$slow_pattern")
+  [ "${#names[@]}" -gt 0 ] || return 1
   cargo test "${packages[@]}" --lib --no-fail-fast || status=1
   cargo test "${packages[@]}" --test process -- --test-threads $((2 * $(nproc))) --exact "${names[@]}" || status=1
   return $status
@@ -153,7 +154,7 @@ check() {
 prepare_quick_tier
 packages=(--locked --workspace --exclude breccia-bench)
 targets=(--tests)
-programs=("${quick_programs[@]}" ledger metrics tickets)
+programs=("${quick_programs[@]}" ledger metrics mock-bank tickets wallet-2)
 filter='all()'
 needs_other_programs=1
 if [ -n "${CRATE:-}" ]; then

@@ -80,7 +80,7 @@ struct Arguments {
     /// Also allow faults that the cluster cannot survive, to verify that violations are detected
     #[arg(long)]
     beyond_promises: bool,
-    /// Operations per second on the shared keys; the queues, transfers and counters scale with it
+    /// Operations per second on the shared keys; the Redis and example workloads scale with it
     #[arg(long, default_value_t = 400)]
     rate: u32,
     /// Number of clients per protocol
@@ -194,6 +194,9 @@ fn prove(arguments: &Arguments) -> Result<ExitCode> {
     }
     allow_many_files();
     println!("seed {}", config.workload.seed);
+    if cfg!(debug_assertions) && config.faults.contains(&Fault::Hog) {
+        println!("this run has no SQL queries, because it is unoptimized and includes `hog`");
+    }
     let runtime = tokio::runtime::Runtime::new()?;
     let say = |line: &str| println!("{line}");
     let mut workloads = Workloads::default();

@@ -226,14 +226,18 @@ fn manifest(name: &str, source: &str, features: Option<&str>) -> Result<String> 
         false => Ok(format!("git = {}", toml::Value::from(source))),
     };
     let (mut breccia, build) = (of("breccia")?, of("build")?);
+    let mut comment = "";
     if let Some(features) = features {
         breccia.push_str(&format!(", default-features = false, features = {features}"));
     } else if compiled::exists(folder) {
         breccia.push_str(", features = [\"shared-build\"]");
+        comment =
+            "# `shared-build` reuses what `make run` compiled. Production builds do not need it.\n";
     }
     Ok(format!(
         "[package]\nname = {name:?}\nversion = \"0.1.0\"\nedition = \"2024\"\n\n\
-         [dependencies]\nbreccia = {{ {breccia} }}\nprost = \"0.14\"\nprost-types = \"0.14\"\n\n\
+         [dependencies]\n{comment}breccia = {{ {breccia} }}\n\
+         prost = \"0.14\"\nprost-types = \"0.14\"\n\n\
          [build-dependencies]\nbreccia-build = {{ {build} }}\n\n\
          [dev-dependencies]\n\
          tokio = {{ version = \"1\", features = [\"macros\", \"rt-multi-thread\"] }}\n\n\

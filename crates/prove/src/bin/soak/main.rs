@@ -63,7 +63,7 @@ struct Arguments {
 impl Arguments {
     fn includes(&self, family: Family) -> bool {
         if self.only.is_empty() {
-            family.has_turn(self.seed, self.seconds / PERIOD_MIN.as_secs())
+            self.smoke || family.has_turn(self.seed, self.seconds / PERIOD_MIN.as_secs())
         } else {
             self.only.contains(&family)
         }
