@@ -53,7 +53,7 @@ impl ExampleClients {
         let client = connect(nodes).await?;
         Ok(match example {
             Example::Wallet => Self::Wallet(Wallet::start(client, bank, config).await?),
-            Example::Tickets => Self::Tickets(Tickets::start(client, bank, config.seed)),
+            Example::Tickets => Self::Tickets(Tickets::start(client, bank, config)),
         })
     }
 

@@ -10,6 +10,7 @@ use std::process::{Command, Output};
 use std::sync::{Mutex, PoisonError};
 
 use breccia_prove::nemesis::{Fault, Planner};
+use breccia_testkit::effort::repetitions;
 use breccia_testkit::process::{program, run};
 
 /// One run at a time: nodes that starve would tell nothing. Under nextest each test is a process,
@@ -41,7 +42,11 @@ fn assert_kept(faults: &str, arguments: &[&str]) {
 /// Asserts that all faults were injected and all guarantees held, and returns the report.
 #[track_caller]
 fn assert_kept_by(binary: &Path, faults: &str, arguments: &[&str]) -> String {
-    let output = prove(binary, faults, arguments);
+    let mut arguments = arguments.to_vec();
+    if !arguments.contains(&"--rate") {
+        arguments.extend(["--rate", repetitions("150", "400")]);
+    }
+    let output = prove(binary, faults, &arguments);
     let said = String::from_utf8_lossy(&output.stdout);
     let complained = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(0), "{said}\n{complained}");

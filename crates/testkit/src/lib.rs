@@ -11,6 +11,8 @@ pub mod cluster;
 
 pub mod data;
 
+pub mod effort;
+
 #[cfg(feature = "faults")]
 pub mod faults;
 

@@ -3,6 +3,8 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use breccia_testkit::data::random_ascii;
+use breccia_testkit::effort::repetitions;
 use breccia_testkit::process::{
     Cluster, Node, Signal, kill_together, run_with, shards, start, start_again, wait_until_whole,
 };
@@ -58,8 +60,9 @@ fn a_node_killed_under_load_loses_nothing_and_the_others_serve_within_seconds() 
     let mut client = Connection::open(&survivor);
     let mut longest = Duration::ZERO;
     let mut acknowledged = Vec::new();
-    for row in 0..2_000 {
-        if row == 500 {
+    let rows = repetitions(600, 2_000);
+    for row in 0..rows {
+        if row == rows / 4 {
             let killed = cluster.nodes.remove(0);
             killed.end_by(Signal::KILL);
         }
@@ -70,7 +73,7 @@ fn a_node_killed_under_load_loses_nothing_and_the_others_serve_within_seconds() 
             acknowledged.push(row);
         }
     }
-    assert!(acknowledged.len() >= 1_990, "{} of 2,000 were acknowledged", acknowledged.len());
+    assert!(acknowledged.len() >= rows - 10, "{} of {rows} were acknowledged", acknowledged.len());
     assert!(longest < Duration::from_secs(10), "a write took {longest:?}");
     let findings = cluster.nodes[1].run(&["doctor"]);
     assert_eq!(findings.code, 6, "{findings:?}");
@@ -243,7 +246,7 @@ fn wait_for_arrival(folder: &Path, bytes: u64) -> bool {
             return true;
         }
         seen = now;
-        std::thread::park_timeout(Duration::from_micros(300));
+        std::thread::park_timeout(Duration::from_micros(if seen == 0 { 2_000 } else { 300 }));
     }
     false
 }
@@ -327,8 +330,7 @@ fn an_emptied_node_that_is_not_heard_for_a_while_still_leaves() {
 /// So many rows of 4 KiB that do not compress well.
 fn put_ballast(node: &Node, rows: u32) {
     let mut client = Connection::open(&node.resp);
-    let part = |row: u32, at: u32| format!("{:08x}", (row * 512 + at).wrapping_mul(2_654_435_761));
-    let value = |row: u32| (0..512).map(|at| part(row, at)).collect();
+    let value = |row: u32| random_ascii(row.into(), 4_096);
     let set = |row: u32| vec!["SET".to_owned(), format!("ballast-{row}"), value(row)];
     for batch in 0..rows / 256 {
         let rows = batch * 256..(batch + 1) * 256;

@@ -4,6 +4,7 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
+use breccia_testkit::effort::repetitions;
 use breccia_testkit::process::{Signal, SmallDisk};
 use breccia_testkit::redis::blocking::Connection;
 use rand::rngs::StdRng;
@@ -106,7 +107,8 @@ fn collections_survive_losses_of_power_during_writes_sweeps_and_rank_building() 
     let (disk, mut random, mut steps) = (Disk::new(), StdRng::seed_from_u64(seed), 0);
     // The short rounds end while the rank index is being built. The long ones end soon after the
     // first sweep has begun, two seconds after the start.
-    for (round, millis) in [0, 0, 0, 2_000, 2_000, 2_000].into_iter().enumerate() {
+    let rounds = [0, 0, 0, 2_000, 2_000, 2_000].into_iter().take(repetitions(4, 6));
+    for (round, millis) in rounds.enumerate() {
         let node = disk.start_node(&[]);
         let end = Instant::now() + Duration::from_millis(millis + random.random_range(0..300));
         let mut client = Client::open(&node.resp, "");

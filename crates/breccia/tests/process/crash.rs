@@ -1,13 +1,12 @@
 //! Kills a node at random moments under load, and compares what it finds again with what it
 //! acknowledged.
 
+use breccia_testkit::effort::repetitions;
 use breccia_testkit::process::{Node, Signal};
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 
 use crate::load::Load;
-
-const ROUNDS: usize = 10;
 
 #[test]
 fn acknowledged_writes_survive_kills_at_any_moment() {
@@ -17,7 +16,7 @@ fn acknowledged_writes_survive_kills_at_any_moment() {
     let dir = tempfile::tempdir().expect("dir");
     let mut load = Load::default();
     let mut node = Node::start_with(dir.path(), &["--memory", "64MiB"]);
-    for _ in 0..ROUNDS {
+    for _ in 0..repetitions(5, 10) {
         let address = [node.resp.clone()];
         load.write_until(&address, 1_500, &mut random, || node.end_by(Signal::KILL));
         node = Node::start_with(dir.path(), &["--memory", "64MiB"]);

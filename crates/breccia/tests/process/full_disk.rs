@@ -5,6 +5,7 @@ mod transient;
 use std::time::{Duration, Instant};
 
 use breccia_testkit::data::random_ascii;
+use breccia_testkit::effort::repetitions;
 use breccia_testkit::process::{Node, Signal, SmallDisk};
 use breccia_testkit::redis::blocking::Connection;
 
@@ -148,7 +149,7 @@ fn a_node_killed_with_a_full_disk_opens_again_however_much_its_log_replays() {
 
 #[test]
 fn a_node_opens_on_a_full_disk_however_little_is_left() {
-    for kibibytes in (8..=96).step_by(8) {
+    for kibibytes in (8..=96).step_by(repetitions(24, 8)) {
         let folder = tempfile::tempdir().expect("a folder");
         let disk = SmallDisk::mount(folder.path(), 40);
         let start = || disk.start_node(&["--disk-reserve", "0", "--memory", "64MiB"]);

@@ -12,6 +12,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use breccia_store::key as raw;
+use breccia_testkit::effort::repetitions;
 use breccia_testkit::process::{
     Cluster, Node, Process, Signal, in_folder, run, serve, wait_until_whole,
 };
@@ -77,6 +78,7 @@ impl Load {
                     Some(reply) if reply.starts_with(':') => {
                         done.fetch_add(1, Ordering::SeqCst);
                         connection = Some(open);
+                        std::thread::park_timeout(Duration::from_millis(repetitions(10, 0)));
                     }
                     // The node is gone, or says why it did not; it may have been done.
                     _ => {

@@ -28,8 +28,6 @@ use crate::workload::WorkloadConfig;
 
 /// A collection with this many members is stored as one row per member.
 const LARGE_MEMBERS: usize = 200;
-/// A client's mean pause at a rate of one operation per second; 100 ms at the default rate.
-const PAUSE_AT_UNIT_RATE: Duration = Duration::from_secs(40);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// The rounds that a client completes even in a short run, so that it sends every kind of request.
 const ROUNDS_MIN: u64 = 12;
@@ -88,7 +86,7 @@ impl RedisWorkloads {
         let scenarios: [Arc<dyn Scenario>; 3] =
             [Arc::<Queues>::default(), Arc::<Transfers>::default(), Arc::<Counters>::default()];
         let shared = Arc::new(Shared {
-            pause_mean: PAUSE_AT_UNIT_RATE / config.rate.max(1),
+            pause_mean: config.pause(),
             unexpected: Mutex::default(),
             is_stopping: AtomicBool::new(false),
         });

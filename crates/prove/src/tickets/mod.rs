@@ -27,6 +27,7 @@ use self::audit::{Audit, Responses, Totals};
 use self::proto::{Id, Order, Purchase, State, TicketsClient};
 use crate::bank::Bank;
 use crate::retry::until_passed;
+use crate::workload::WorkloadConfig;
 
 /// In each round, several concurrent orders choose among the same new seats.
 const ORDERS_PER_ROUND: u32 = 3;
@@ -35,7 +36,6 @@ const SEATS_PER_ORDER_MAX: usize = 4;
 const BUYERS: u64 = 2;
 /// The rounds that a buyer completes even in a short run, so that every outcome occurs.
 const ROUNDS_MIN: u32 = 14;
-const PAUSE: Duration = Duration::from_millis(100);
 const DEADLINE: Duration = Duration::from_secs(5);
 const READS_AT_ONCE: usize = 16;
 
@@ -61,7 +61,7 @@ pub(crate) struct Expected {
 }
 
 impl Tickets {
-    pub(crate) fn start(client: Client, bank: Bank, seed: u64) -> Self {
+    pub(crate) fn start(client: Client, bank: Bank, config: &WorkloadConfig) -> Self {
         let shared = Arc::new(Shared {
             client: TicketsClient(client),
             bank,
@@ -69,8 +69,9 @@ impl Tickets {
             responses: Mutex::default(),
             is_stopping: AtomicBool::new(false),
         });
-        let buyers =
-            (0..BUYERS).map(|buyer| Arc::clone(&shared).keep_buying(buyer, seed)).collect();
+        let buyers = (0..BUYERS)
+            .map(|buyer| Arc::clone(&shared).keep_buying(buyer, config.seed, config.pause()))
+            .collect();
         Self { shared, buyers }
     }
 
@@ -97,7 +98,7 @@ impl Tickets {
 }
 
 impl Shared {
-    async fn keep_buying(self: Arc<Self>, buyer: u64, seed: u64) {
+    async fn keep_buying(self: Arc<Self>, buyer: u64, seed: u64, pause: Duration) {
         let (mut random, mut round) = (StdRng::seed_from_u64(seed ^ buyer), 0);
         while round < ROUNDS_MIN || !self.is_stopping.load(Ordering::SeqCst) {
             round += 1;
@@ -111,7 +112,7 @@ impl Shared {
                 self.buy(Purchase { card: id.clone(), id, seats, cents })
             });
             join_all(orders.collect::<Vec<_>>()).await;
-            sleep(PAUSE).await;
+            sleep(pause).await;
         }
     }
 

@@ -83,7 +83,7 @@ impl Wallet {
         });
         let watch = |account: &String| watcher::watch(Arc::clone(&shared), account.clone());
         let watchers = shared.accounts.iter().map(watch).collect();
-        let pay = |number| payer::pay(Arc::clone(&shared), number, config.seed);
+        let pay = |number| payer::pay(Arc::clone(&shared), number, config.seed, config.pause());
         let payers = (0..PAYERS).map(pay).collect();
         Ok(Self { shared, bank, payers, _watchers: watchers })
     }

@@ -16,7 +16,6 @@ use super::Shared;
 use super::audit::Kind;
 use super::proto::Payment;
 
-const PAUSE: Duration = Duration::from_millis(100);
 const DEADLINE: Duration = Duration::from_secs(5);
 /// The rounds that a payer completes even in a short run, so that it makes every kind of payment.
 const ROUNDS_MIN: u64 = 10;
@@ -28,7 +27,7 @@ const HOLD_MS_MAX: u32 = 100;
 const MISSING: &str = "missing";
 
 /// Makes payments until the wallet stops.
-pub(super) async fn pay(shared: Arc<Shared>, payer: u64, seed: u64) {
+pub(super) async fn pay(shared: Arc<Shared>, payer: u64, seed: u64, pause: Duration) {
     let mut random = StdRng::seed_from_u64(seed ^ payer);
     // Each account starts with an amount that the bank accepts.
     for (number, to) in shared.accounts.iter().enumerate() {
@@ -56,7 +55,7 @@ pub(super) async fn pay(shared: Arc<Shared>, payer: u64, seed: u64) {
             make(&shared, kind, Payment { id, from, to, cents, hold_ms }, delay)
         });
         join_all(payments.collect::<Vec<_>>()).await;
-        sleep(PAUSE).await;
+        sleep(pause).await;
     }
 }
 

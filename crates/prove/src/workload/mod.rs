@@ -84,6 +84,11 @@ impl WorkloadConfig {
             deadline: Duration::from_secs(3),
         }
     }
+
+    /// The pause between two rounds of a client of the further workloads: 100 ms at the default rate.
+    pub(crate) fn pause(&self) -> Duration {
+        Duration::from_secs(40) / self.rate.max(1)
+    }
 }
 
 /// What all clients share.

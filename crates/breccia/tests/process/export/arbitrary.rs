@@ -3,6 +3,7 @@
 //! Rows are written and compared with the Rust client, so only `export` and `import` handle text.
 //! `BRECCIA_EXPORT_SEEDS=N` tries more seeds than the default.
 
+use std::ops::Range;
 use std::path::Path;
 use std::process::Command;
 
@@ -10,6 +11,7 @@ use breccia_client::{
     Client, Column, ColumnType, DecimalType, Expiry, ImportRow, Table, TableKind, TableOptions,
     Timestamp,
 };
+use breccia_testkit::effort::repetitions;
 use breccia_testkit::process::{Node, in_folder, program, run};
 use breccia_types::limits::KEY_BYTES_MAX;
 use futures::{TryStreamExt, stream};
@@ -20,8 +22,6 @@ use serde_json::Value;
 use tokio::runtime::Runtime;
 
 use crate::released;
-
-const SEEDS_DEFAULT: u64 = 4;
 
 /// Texts that mean something to a reader of CSV or JSON, or to the detection of formats.
 #[rustfmt::skip]
@@ -215,14 +215,14 @@ impl Trial<'_> {
     }
 }
 
-fn check_exports_of(exporter: &Path, is_early: bool) {
-    let seeds = std::env::var("BRECCIA_EXPORT_SEEDS").map(|seeds| seeds.parse().expect("a number"));
+fn check_exports_of(exporter: &Path, is_early: bool, seeds: Range<u64>) {
+    let count = std::env::var("BRECCIA_EXPORT_SEEDS").map(|seeds| seeds.parse().expect("a number"));
     let folder = tempfile::tempdir().expect("a folder");
     let node = Node::start_with(folder.path(), &["--shards", "2", "--log", "warn"]);
     Runtime::new().expect("a runtime").block_on(async {
         let client = Client::connect([&node.http]).await.expect("connects");
         let trial = Trial { node: &node, folder: folder.path(), client, exporter };
-        for seed in 0..seeds.unwrap_or(SEEDS_DEFAULT) {
+        for seed in count.map_or(seeds, |count| 0..count) {
             let mut generator = Generator { random: StdRng::seed_from_u64(seed), is_early };
             let monoid = generator.pick(&["monoid:max:bytes", "monoid:hll"]);
             for (kind, has_columns) in [
@@ -243,14 +243,14 @@ fn check_exports_of(exporter: &Path, is_early: bool) {
 
 #[test]
 fn arbitrary_rows_come_back_from_every_format() {
-    check_exports_of(&program("breccia"), false);
+    check_exports_of(&program("breccia"), false, 0..repetitions(2, 4));
 }
 
 #[test]
 fn arbitrary_rows_come_back_from_the_exports_of_released_versions() {
-    for binary in released::binaries() {
+    for (seed, binary) in (0..).zip(released::binaries()) {
         let version = run(Command::new(&binary).arg("--version"), b"").ok();
         let is_early = version.starts_with("breccia 0.1.") || version.starts_with("breccia 0.2.");
-        check_exports_of(&binary, is_early);
+        check_exports_of(&binary, is_early, repetitions(seed..seed + 1, 0..4));
     }
 }
