@@ -149,9 +149,9 @@ fn a_full_or_read_only_store_fails_backups_only_until_it_is_usable_again() {
     run("rm", &["store/filler"]).ok();
     node.run(&["backup", "now"]).ok();
 
-    run("mount", &["-o", "remount,ro", "store"]).ok();
+    run("mount", &["--options-mode=ignore", "-o", "remount,ro", "store"]).ok();
     assert_only_backups_fail(&node, "is read-only");
-    run("mount", &["-o", "remount,rw", "store"]).ok();
+    run("mount", &["--options-mode=ignore", "-o", "remount,rw", "store"]).ok();
     node.run(&["backup", "now"]).ok();
 }
 

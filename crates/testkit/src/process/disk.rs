@@ -32,8 +32,13 @@ impl SmallDisk {
     #[track_caller]
     pub fn enlarge(&self, mebibytes: u32) {
         let size = format!("remount,size={mebibytes}m");
-        let status =
-            self.namespace.command("mount").args(["-o", &size, "data"]).status().expect("runs");
+        // The current options name the owner by an ID that only root has in the namespace.
+        let status = self
+            .namespace
+            .command("mount")
+            .args(["--options-mode=ignore", "-o", &size, "data"])
+            .status()
+            .expect("runs");
         assert!(status.success());
     }
 
