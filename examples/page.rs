@@ -1,4 +1,4 @@
-//! The page of an example in Chromium, as visitors use it. `pages.js` has what they do, and `make test` installs what
+//! The page of an example in Chromium, as visitors use it. `pages.js` has what they do, and `make test ALL=1` installs what
 //! that needs.
 
 use std::path::Path;
@@ -14,6 +14,6 @@ fn the_page_shows_what_the_service_answers() {
         .args([env!("CARGO_PKG_NAME"), program])
         .env("NODE_PATH", modules)
         .status()
-        .unwrap_or_else(|error| panic!("node: {error}; `make test` installs it"));
+        .unwrap_or_else(|error| panic!("node: {error}; `make test ALL=1` installs it"));
     assert!(visited.success(), "the page test failed; see the output above");
 }

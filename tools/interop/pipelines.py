@@ -152,7 +152,7 @@ def check_queries_during_publishes() -> None:
         request("POST", "/v1/tables/j/publish", {})
 
     def publish_all() -> None:
-        for number in range(1, 25):
+        for number in range(1, 25 if "BRECCIA_THOROUGH" in os.environ else 11):
             publish(number)
         results.append("published")
 

@@ -1,7 +1,7 @@
 //! The examples of functions as their compilers make them, run as a node runs them.
 //!
 //! C needs clang and lld. Rust needs a compiler with the target wasm32-unknown-unknown: the one
-//! of this workspace if it has that, else that of the operating system. `make test` installs
+//! of this workspace if it has that, else that of the operating system. `make test ALL=1` installs
 //! both, or reports the tests as skipped.
 
 #![allow(clippy::expect_used, clippy::panic, reason = "tests fail by panicking")]

@@ -80,7 +80,7 @@ struct Arguments {
     /// Also allow faults that the cluster cannot survive, to verify that violations are detected
     #[arg(long)]
     beyond_promises: bool,
-    /// Operations per second on the shared keys; the Redis and example workloads scale with it
+    /// Operations per second on the shared keys; the other workloads scale with it
     #[arg(long, default_value_t = 400)]
     rate: u32,
     /// Number of clients per protocol

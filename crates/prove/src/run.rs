@@ -284,7 +284,7 @@ impl Running<'_> {
         }
         if workloads.pipelines {
             let RunConfig { workload, patience, faults, .. } = self.config;
-            match Pipelines::start(cluster, workload.seed, faults, patience.whole).await {
+            match Pipelines::start(cluster, workload, faults, patience.whole).await {
                 Ok(pipelines) => self.pipelines = Some(pipelines),
                 Err(error) => self.trouble(format!("{error:#}")),
             }

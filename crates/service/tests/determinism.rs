@@ -400,7 +400,14 @@ fn portions() -> impl Strategy<Value = Vec<(usize, Fate)>> {
     prop::collection::vec((1..7_usize, fate), 0..12)
 }
 
+/// `make prove-repetitions` tries all cases.
+fn cases() -> u32 {
+    if std::env::var_os("BRECCIA_THOROUGH").is_some() { 256 } else { 96 }
+}
+
 proptest! {
+    #![proptest_config(ProptestConfig::with_cases(cases()))]
+
     #[test]
     fn replies_and_bytes_depend_on_the_entries_alone(
         entries in entries(),

@@ -14,7 +14,7 @@ fn chromium_calls_and_watches_a_service_from_a_listed_origin() {
     let modules = Path::new(env!("CARGO_TARGET_TMPDIR")).join("clients/node_modules");
     let mut node = Command::new("node");
     let status = node.arg(script).arg(program("wallet")).env("NODE_PATH", modules).status();
-    assert!(status.expect("`make test` installs node").success(), "see the output above");
+    assert!(status.expect("`make test ALL=1` installs node").success(), "see the output above");
 }
 
 #[test]

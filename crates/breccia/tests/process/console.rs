@@ -13,5 +13,5 @@ fn the_console_shows_a_secured_cluster_through_the_loss_and_the_addition_of_a_no
     // The wallet has all commands of `breccia`, and a service.
     node.arg(script).arg(program("wallet")).arg(scratch.join("console"));
     let status = node.env("NODE_PATH", scratch.join("clients/node_modules")).status();
-    assert!(status.expect("`make test` installs node").success(), "see the output above");
+    assert!(status.expect("`make test ALL=1` installs node").success(), "see the output above");
 }

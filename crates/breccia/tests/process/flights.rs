@@ -58,7 +58,7 @@ fn the_published_figures_of_the_flights_come_out_of_the_loaded_sample() {
     queries_give_the_figures(&node);
     let mut figures = Figures::default();
     for line in node.run(&["export", "flights"]).ok().lines() {
-        let row: Value = serde_json::from_str(line).expect("a row a line");
+        let row: Value = line.parse().expect("a row a line");
         figures.add(&row["value"]);
     }
     figures.delays.sort_unstable();
@@ -126,7 +126,7 @@ fn queries_give_the_figures(node: &Node) {
             "{}",
             said.err
         );
-        said.ok().lines().map(|line| serde_json::from_str(line).expect("JSON")).collect()
+        said.ok().lines().map(|line| line.parse().expect("JSON")).collect()
     };
     let one = |sql: &str, expected: Value| assert_eq!(rows(sql), [expected], "{sql}");
     one("select count(*) as n from flights", json!({ "n": 336_776 }));

@@ -1,5 +1,5 @@
 //! The clients that people have, against three nodes: those that know Redis Cluster and those
-//! that do not. `make test` installs them.
+//! that do not. `make test ALL=1` installs them.
 
 use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader};
@@ -29,7 +29,7 @@ const LIBRARIES: [(&str, &str, &str); 3] = [
 fn ran(program: &str, arguments: &[&str]) -> String {
     let run = Command::new(program).args(arguments).output();
     let Output { status, stdout, stderr } =
-        run.unwrap_or_else(|error| panic!("{program}: {error}; `make test` installs it"));
+        run.unwrap_or_else(|error| panic!("{program}: {error}; `make test ALL=1` installs it"));
     let (out, err) = (String::from_utf8_lossy(&stdout), String::from_utf8_lossy(&stderr));
     assert!(status.success(), "{program} {arguments:?} ended with {status}: {out}{err}");
     out.into_owned()
@@ -150,7 +150,7 @@ impl Writer {
             .stdin(Stdio::piped())
             .stdout(Stdio::piped());
         let mut process = Process::start(&mut command)
-            .unwrap_or_else(|error| panic!("{program}: {error}; `make test` installs it"));
+            .unwrap_or_else(|error| panic!("{program}: {error}; `make test ALL=1` installs it"));
         let told = BufReader::new(process.pipes().stdout.take().expect("piped"));
         let acknowledged = Arc::new(AtomicUsize::new(0));
         let count = Arc::clone(&acknowledged);

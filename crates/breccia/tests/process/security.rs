@@ -226,7 +226,7 @@ fn a_cluster_goes_from_open_to_required_under_load_without_a_failed_request() {
             ("breccia cert rotate-ca", "nodes use TLS\n"),
             // For longer than connections from before are kept.
             (
-                "end=$((SECONDS + 22)); while ((SECONDS < end)) && breccia put redis k v; do :; done; ((SECONDS >= end)) && echo fine",
+                "end=$((SECONDS + 22)); while ((SECONDS < end)) && breccia put redis k v; do sleep 0.25; done; ((SECONDS >= end)) && echo fine",
                 "fine",
             ),
             ("unload tls", ANSWERED),

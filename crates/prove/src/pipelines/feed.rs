@@ -25,7 +25,6 @@ use crate::retry::retry;
 pub(super) const TABLE: &str = "followed";
 const KEYS: u32 = 60;
 const WRITERS: u64 = 2;
-const WRITE_PAUSE_MAX: Duration = Duration::from_millis(100);
 /// The longest life of a consumer.
 const LIFE_MAX: Duration = Duration::from_secs(4);
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
@@ -83,7 +82,7 @@ async fn write(
     mut random: StdRng,
 ) -> Result<Option<String>> {
     let key = |number: u32| format!("{number:03}");
-    while shared.continues_after(WRITE_PAUSE_MAX, &mut random).await {
+    while shared.continues_after(shared.pause_max, &mut random).await {
         let (number, kind) = (random.random_range(0..KEYS), random.random_range(0..100));
         let sent = Instant::now().into_std();
         let _ = match kind {

@@ -23,7 +23,6 @@ const QUERY: &str = "select min(load) as low, max(load) as high, count(*) as tot
                      (select cast(cast(_value as text) as bigint) as load from loads)";
 /// Every this many reads, starting with the first, a reader uses SQL.
 const QUERY_EVERY: u64 = 50;
-const READ_PAUSE_MAX: Duration = Duration::from_millis(100);
 const SWITCH_PAUSE_MAX: Duration = Duration::from_secs(4);
 
 /// The loads in the order in which they became live.
@@ -112,7 +111,7 @@ async fn switch(
                 Err(error @ Error::Refused { actor: Actor::Fix, .. }) => {
                     bail!("a rollback failed: {error}")
                 }
-                Err(_) if shared.continues_after(READ_PAUSE_MAX, &mut random).await => {}
+                Err(_) if shared.continues_after(shared.pause_max, &mut random).await => {}
                 Err(_) => {
                     timeline.lock().history.add_switch(next.0, began, None);
                     return Ok(None);
@@ -136,7 +135,7 @@ async fn read(
 ) -> Result<Option<String>> {
     let keys: Vec<_> = (0..ROWS).map(|row| row.to_string()).collect();
     let mut attempts = 0;
-    while shared.continues_after(READ_PAUSE_MAX, &mut random).await {
+    while shared.continues_after(shared.pause_max, &mut random).await {
         let is_query = shared.uses_sql && attempts % QUERY_EVERY == 0;
         attempts += 1;
         let (before, began) = (timeline.lock().current, Instant::now());

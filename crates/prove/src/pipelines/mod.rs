@@ -23,6 +23,7 @@ use self::record::Record;
 use crate::cluster::Cluster;
 use crate::example::connect;
 use crate::nemesis::Fault;
+use crate::workload::WorkloadConfig;
 
 /// The time limit for one request.
 const DEADLINE: Duration = Duration::from_secs(10);
@@ -47,6 +48,8 @@ struct Shared {
     is_stopping: AtomicBool,
     /// How long the final checks may take.
     patience: Duration,
+    /// The longest pause between two reads or writes of a client.
+    pause_max: Duration,
     uses_sql: bool,
     problems: Mutex<Vec<String>>,
 }
@@ -55,14 +58,16 @@ impl Pipelines {
     /// Creates the tables, and starts the clients. `faults` are those that the run may inject.
     pub(crate) async fn start(
         cluster: &Cluster,
-        seed: u64,
+        workload: &WorkloadConfig,
         faults: &[Fault],
         patience: Duration,
     ) -> Result<Self> {
         // Unoptimized, the code of a query takes 70 MB of the resident memory that `hog` checks.
         let uses_sql = !(cfg!(debug_assertions) && faults.contains(&Fault::Hog));
+        let seed = workload.seed;
+        let pause_max = workload.pause();
         let problems = Mutex::default();
-        let shared = Shared { is_stopping: false.into(), patience, uses_sql, problems };
+        let shared = Shared { is_stopping: false.into(), patience, pause_max, uses_sql, problems };
         let mut tasks = Tasks { shared: Arc::new(shared), running: JoinSet::new() };
         let client = connect(&cluster.addresses()).await?;
         let record = feed::start(&mut tasks, &client, seed, faults.contains(&Fault::Lose)).await;

@@ -64,7 +64,8 @@ fn members_that_come_and_go_break_no_promise() {
 
 #[test]
 fn everything_at_once_breaks_no_promise() {
-    run(400, 5, Chaos { network: true, crashes: true, members: true });
+    let count = if std::env::var_os("BRECCIA_THOROUGH").is_some() { 400 } else { 150 };
+    run(count, 5, Chaos { network: true, crashes: true, members: true });
 }
 
 #[test]

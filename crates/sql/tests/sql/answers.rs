@@ -5,6 +5,7 @@ use std::time::Duration;
 use breccia_functions::{Functions, Modules};
 use breccia_node::Node;
 use breccia_sql::{Asked, Limits, Sql, SqlError};
+use breccia_testkit::effort::repetitions;
 use breccia_types::reduce::Misfits;
 use breccia_types::{ColumnType, FunctionLimits, RequestError, TableOptions, Timestamp};
 use bytes::Bytes;
@@ -189,9 +190,13 @@ async fn a_long_constant_stands_beside_few_rows_at_a_time() {
     let query = "select sum(length(repeat('x', 1000000) || origin)) as n from flights \
                  where origin <> repeat('y', 1000000)";
     assert_eq!(rows(&sql(&node), query).await, [json!({ "n": 10_000_030 })]);
-    let query = "select max(length(repeat('x', 1000000) || n)) as n from \
-                 (select sum(value) over () as n from generate_series(1, 20000))";
-    assert_eq!(rows(&sql(&node), query).await, [json!({ "n": 1_000_009 })]);
+    // Both series are longer than a batch of 8,192 rows, and their sums have nine digits.
+    let first = repetitions(11_500, 1);
+    let query = format!(
+        "select max(length(repeat('x', 1000000) || n)) as n from \
+         (select sum(value) over () as n from generate_series({first}, 20000))"
+    );
+    assert_eq!(rows(&sql(&node), &query).await, [json!({ "n": 1_000_009 })]);
 }
 
 /// A query in which a text or list `t` is joined to itself so many times.

@@ -30,8 +30,12 @@ const SAMPLES_PER_PERIOD: u32 = 60;
 /// only until they are full.
 const PERIODS_MAX: u32 = 3;
 const PERIOD_MIN: Duration = Duration::from_secs(20);
-/// How long the commands on an aged collection are measured.
-const AGED_FOR: Duration = Duration::from_secs(10);
+/// The work of the family `aging`, which would outlast a whole run on an unoptimized build.
+const AGING: Effort = if cfg!(debug_assertions) {
+    Effort { members: 50_000, measuring: Duration::from_secs(2) }
+} else {
+    Effort { members: 1_000_000, measuring: Duration::from_secs(10) }
+};
 const STEP_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Runs one family of requests after another on three nodes, with a data set of constant size.
@@ -101,7 +105,7 @@ async fn soak(arguments: &Arguments) -> Result<ExitCode> {
             // Its streams and bitmaps would count as growth in the other families.
             drop(cluster);
             cluster = Cluster::start(&arguments.binary)?;
-            aging::check(&cluster, Effort { members: 1_000_000, measuring: AGED_FOR }).await
+            aging::check(&cluster, AGING).await
         } else if family == Family::Splits {
             // Both children of a split keep all of their parent's request ids, so the ids that
             // earlier families have left would make the data set grow with every split.
