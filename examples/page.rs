@@ -1,5 +1,5 @@
-//! The page of an example in Chromium, as visitors use it. `pages.js` has what they do, and `make test ALL=1` installs what
-//! that needs.
+//! The page of an example in Chromium, as visitors use it. `pages.js` has what they do, and `make test ALL=1`
+//! installs what that needs.
 
 use std::path::Path;
 use std::process::Command;

@@ -164,7 +164,7 @@ function browser() {
   const named = process.env.CHROMIUM, folders = process.env.PATH.split(path.delimiter);
   const found = BROWSERS.flatMap((name) => folders.map((folder) => path.join(folder, name))).find(fs.existsSync);
   if (named || found) return named || found;
-  throw new Error('There is no Chromium on the path. `make test ALL=1` installs it, and so does `apt-get install chromium`; '
+  throw new Error('There is no Chromium on the path. `make test ALL=1` installs it, as does `apt install chromium`; '
     + 'CHROMIUM=/path/to/chromium names one that lies elsewhere.');
 }
 

@@ -140,16 +140,16 @@ async fn read(
         attempts += 1;
         let (before, began) = (timeline.lock().current, Instant::now());
         let key = random.random_range(0..ROWS).to_string();
-        let (seen, expected) = match random.random_range(0..4) {
-            _ if is_query => (query(&client).await, ROWS),
-            0 | 1 => (table.get(key).deadline(DEADLINE).await.map(summarize), 1),
+        let (kind, seen, expected) = match random.random_range(0..4) {
+            _ if is_query => ("query", query(&client).await, ROWS),
+            0 | 1 => ("get", table.get(key).deadline(DEADLINE).await.map(summarize), 1),
             2 => {
                 let rows = table.multi_get(&keys).deadline(DEADLINE).await;
-                (rows.map(|rows| summarize(rows.into_iter().flatten())), ROWS)
+                ("multi-get", rows.map(|rows| summarize(rows.into_iter().flatten())), ROWS)
             }
             _ => {
                 let rows = table.scan().deadline(DEADLINE).rows().try_collect::<Vec<_>>().await;
-                (rows.map(summarize), ROWS)
+                ("scan", rows.map(summarize), ROWS)
             }
         };
         let load = match seen {
@@ -158,7 +158,10 @@ async fn read(
                 bail!("a read found {rows} of {expected} rows, from the loads {low:?} to {high:?}")
             }
             Err(error) if matches!(error.code(), Some(Code::UnknownTable | Code::TableDropped)) => {
-                bail!("a read of a table that was being replaced failed: {error}")
+                let took = began.elapsed();
+                bail!(
+                    "a {kind} of a table that was being replaced failed after {took:.1?}: {error}"
+                )
             }
             Err(_) => continue,
         };
