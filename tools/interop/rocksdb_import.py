@@ -6,6 +6,7 @@ tools/interop.sh rocksdb_import.py [unittest's arguments]
 import base64
 import json
 import random
+import shutil
 import unittest
 from pathlib import Path
 from typing import Any
@@ -75,6 +76,29 @@ class Databases(unittest.TestCase):
         for log in Path("all/one").glob("*.log"):
             log.unlink()
         self.assertIn("has no write-ahead log", run("import", "flushed", "all/one").stderr)
+
+    def test_lost_writes_stop_an_import_and_a_torn_tail_is_a_warning(self) -> None:
+        database = Rdict("damaged", options())
+        for number in range(200):
+            database[bytes([number])] = b"row"
+        # Closing the database would flush its log.
+        shutil.copytree("damaged", "crashed")
+        database.close()
+        [log] = Path("crashed").glob("*.log")
+        records = bytearray(log.read_bytes())
+        log.write_bytes(records[:-1])
+        self.assertIn("incomplete record", run("import", "torn", "crashed", "--replace").stderr)
+        self.assertEqual(len(exported("torn")), 199)
+
+        records[len(records) // 10 + 5] ^= 0x40
+        log.write_bytes(records)
+        self.assertIn(f"in the middle of {log.name}", self.rejected("crashed"))
+        run("import", "salvaged", "crashed", "--allow-incomplete-source")
+        self.assertEqual(len(exported("salvaged")), 20)
+
+        [manifest] = Path("damaged").glob("MANIFEST-*")
+        manifest.write_bytes(manifest.read_bytes()[:-40])
+        self.assertIn("truncated MANIFEST", self.rejected("damaged", "--replace"))
 
     def test_a_database_must_be_closed_and_its_column_family_unambiguous(self) -> None:
         database = Rdict("service", options())

@@ -37,6 +37,7 @@ mod hex;
 mod layout;
 mod limits;
 mod list;
+pub mod s3_retries;
 mod store;
 
 pub use attempt::{Attempt, Completion};

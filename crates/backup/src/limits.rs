@@ -53,11 +53,11 @@ pub(crate) const PROBE_RETRIES_MAX: usize = 5;
 /// The time after which the request that tests an endpoint is no longer retried.
 pub(crate) const PROBE_RETRY_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The time after which a request to S3 is no longer retried.
+/// The time after which a request to S3 is no longer retried. A longer `AWS_TIMEOUT` extends it.
 pub(crate) const RETRY_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// How long an operation on a store may take, including retries. This also bounds the wait for a
-/// network file system that hangs.
+/// network file system that hangs. For S3, a longer `AWS_TIMEOUT` extends it.
 pub(crate) const OPERATION_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// How often a conditional write is tried. The S3 client does not retry it after a timeout.

@@ -5,6 +5,7 @@ mod s3;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Write};
 use std::sync::Arc;
+use std::time::Duration;
 
 use breccia_types::Timestamp;
 use bytes::Bytes;
@@ -27,6 +28,7 @@ use crate::{Error, Location};
 /// while the store is unreachable.
 pub(crate) struct Store {
     pub(crate) location: Location,
+    operation_timeout: Duration,
     backend: OnceCell<Arc<dyn ObjectStore>>,
     /// The client for all writes, once the server has asked for checksums.
     checksummed: OnceCell<Arc<dyn ObjectStore>>,
@@ -50,7 +52,11 @@ pub(crate) struct Entry {
 
 impl Store {
     pub(crate) fn new(location: Location) -> Self {
-        Self { location, backend: OnceCell::new(), checksummed: OnceCell::new() }
+        let operation_timeout = match location.root {
+            Root::Directory(_) => OPERATION_TIMEOUT,
+            Root::S3 { .. } => s3::operation_timeout(location.s3_options.as_deref()),
+        };
+        Self { location, operation_timeout, backend: OnceCell::new(), checksummed: OnceCell::new() }
     }
 
     /// Creates the root if it is a directory that has not been used yet. Reading never creates it.
@@ -278,8 +284,8 @@ impl Store {
     }
 
     async fn in_time<T>(&self, work: impl Future<Output = T>) -> Result<T, Error> {
-        tokio::time::timeout(OPERATION_TIMEOUT, work).await.map_err(|_| {
-            self.unreachable(format!("no response within {} s", OPERATION_TIMEOUT.as_secs()))
+        tokio::time::timeout(self.operation_timeout, work).await.map_err(|_| {
+            self.unreachable(format!("no response within {} s", self.operation_timeout.as_secs()))
         })
     }
 
@@ -404,6 +410,15 @@ pub(crate) fn sync_parent(path: &std::path::Path) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_operation_has_time_for_two_attempts_however_long_they_may_take() {
+        for (setting, seconds) in [("2s", 300), ("10m", 1_380)] {
+            let options = [("AWS_TIMEOUT".to_owned(), setting.to_owned())];
+            let store = Store::new(Location::parse("s3://b").unwrap().with_s3_options(options));
+            assert_eq!(store.operation_timeout.as_secs(), seconds);
+        }
+    }
 
     #[test]
     fn errors_of_a_file_system_say_whether_it_is_full_or_read_only() {

@@ -47,6 +47,11 @@ impl Archive {
         Ok(names.filter(|(name, _)| !name.ends_with('/')).collect())
     }
 
+    /// Whether an entry is a symbolic link, whose contents are only the name of its target.
+    pub(crate) fn is_link(&self, index: usize) -> io::Result<bool> {
+        Ok(self.0.by_index_data(index)?.is_symlink())
+    }
+
     /// Extracts an entry into a file without a name, which disappears however the process exits.
     pub(crate) fn extract(&self, index: usize) -> io::Result<Blob> {
         let mut archive = self.0.clone();

@@ -1,6 +1,6 @@
 //! The files that the command line imports and exports, wherever they are stored.
 //!
-//! [`list`] expands a path, a directory, a glob pattern or an S3 URL into [`Input`]s, including the
+//! [`survey`] expands a path, a directory, a glob pattern or an S3 URL into [`Input`]s, including
 //! entries of ZIP archives. [`parquet`] and [`workbook`] read the binary formats, and a [`Target`]
 //! receives the parts of an export. All functions block, and nodes use none of them.
 //!
@@ -10,12 +10,20 @@
 mod archive;
 mod blob;
 mod input;
+mod lake;
+mod listing;
+mod omission;
 pub mod parquet;
 mod s3;
 mod target;
 pub mod workbook;
 
 pub use blob::Blob;
-pub use input::{Input, Opened, directories, list};
+pub use input::{Input, Opened};
+pub use lake::{LakeFormat, LakeTable};
+pub use listing::{
+    Directories, Listing, directories, finished_name, list, survey, survey_directories,
+};
+pub use omission::{Omission, Reason};
 pub use s3::Credentials;
 pub use target::{Part, Target};

@@ -6,6 +6,7 @@ use std::num::NonZeroUsize;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
+use breccia_backup::s3_retries::{RetryingConnector, added_timeout};
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey, Checksum};
 use object_store::client::HttpError;
 use object_store::path::Path;
@@ -65,7 +66,8 @@ pub(crate) fn connect(
     timeout: Duration,
 ) -> io::Result<Arc<dyn ObjectStore>> {
     let is_set = |name: &str| std::env::var_os(name).is_some();
-    let mut builder = AmazonS3Builder::from_env().with_bucket_name(bucket);
+    let mut builder =
+        AmazonS3Builder::from_env().with_bucket_name(bucket).with_http_connector(RetryingConnector);
     if credentials == Credentials::Anonymous && !CREDENTIAL_VARIABLES.into_iter().any(is_set) {
         builder = builder.with_skip_signature(true);
     }
@@ -83,10 +85,11 @@ pub(crate) fn connect(
         let key = AmazonS3ConfigKey::Client(ClientConfigKey::Timeout);
         builder = builder.with_config(key, format!("{}s", timeout.as_secs()));
     }
+    let added = added_timeout(std::env::var("AWS_TIMEOUT").ok().as_deref(), timeout);
     let retry = RetryConfig {
         backoff: BACKOFF,
         max_retries: retries,
-        retry_timeout: timeout + RETRY_MARGIN,
+        retry_timeout: added.saturating_add(timeout + RETRY_MARGIN),
     };
     Ok(Arc::new(builder.with_retry(retry).build().map_err(|error| failed(&error))?))
 }
@@ -144,11 +147,13 @@ fn failed(error: &object_store::Error) -> io::Error {
         }
         // The client exposes the status of most responses only as text.
         _ if text.contains("403 Forbidden") || text.contains("401 Unauthorized") => {
-            io::Error::other(format!(
+            let message = format!(
                 "{text}; set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or pass \
                  --instance-credentials"
-            ))
+            );
+            io::Error::new(io::ErrorKind::PermissionDenied, message)
         }
+        _ if text.contains("404 Not Found") => io::Error::new(io::ErrorKind::NotFound, text),
         _ => io::Error::other(text),
     }
 }

@@ -3,7 +3,7 @@
 use std::io::{self, Write};
 use std::sync::Arc;
 
-use futures::StreamExt;
+use futures::TryStreamExt;
 use object_store::local::LocalFileSystem;
 use object_store::path::Path;
 use object_store::prefix::PrefixStore;
@@ -52,7 +52,15 @@ impl Target {
             }
         };
         let listed = Arc::clone(&store);
-        match s3::wait(async move { listed.list(None).next().await.transpose() })? {
+        let first = async move {
+            let mut objects = listed.list(None);
+            match objects.try_next().await? {
+                // Consoles create a folder as the object `PREFIX/`, which is listed first.
+                Some(folder) if folder.location.as_ref().is_empty() => objects.try_next().await,
+                first => Ok(first),
+            }
+        };
+        match s3::wait(first)? {
             Some(found) => Err(io::Error::other(format!(
                 "it already contains {}; choose an empty directory or prefix",
                 found.location

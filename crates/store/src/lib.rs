@@ -52,7 +52,9 @@ pub use log::{LogOp, LogRow, LogStore, MemoryLog, RocksLog, RocksLogOptions, Sca
 pub use marks::RowMarks;
 pub use memory::MemoryEngine;
 pub use retention::RetentionRules;
-pub use rocks::{ForeignDatabase, ForeignError, IfMissing, RocksEngine, RocksOptions};
+pub use rocks::{
+    ForeignDamage, ForeignDatabase, ForeignError, IfMissing, RocksEngine, RocksOptions,
+};
 pub use row::StoredRow;
 pub use scratch::{Scratch, ScratchFile};
 pub use segments::{Segments, Storable};
@@ -62,4 +64,4 @@ pub use table::{
     Patch, Piece, RowIter, RowRef, ScanRange, Segment, SegmentScan, TableReader, VersionRef,
 };
 pub use transaction::{NewVersion, Savepoint, Transaction};
-pub use transient::transient_remedy;
+pub use transient::{is_out_of_space, transient_remedy};

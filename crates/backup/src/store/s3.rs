@@ -2,15 +2,17 @@
 
 use std::error::Error as _;
 use std::num::NonZeroUsize;
+use std::time::Duration;
 
 use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey, Checksum};
 use object_store::client::HttpError;
-use object_store::{BackoffConfig, ClientOptions, RetryConfig};
+use object_store::{BackoffConfig, ClientConfigKey, ClientOptions, RetryConfig};
 
 use crate::limits::{
-    PROBE_RETRIES_MAX, PROBE_RETRY_TIMEOUT, REQUEST_TIMEOUT, RETRIES_MAX, RETRY_PAUSE_GROWTH,
-    RETRY_PAUSE_MAX, RETRY_TIMEOUT,
+    OPERATION_TIMEOUT, PROBE_RETRIES_MAX, PROBE_RETRY_TIMEOUT, REQUEST_TIMEOUT, RETRIES_MAX,
+    RETRY_PAUSE_GROWTH, RETRY_PAUSE_MAX, RETRY_TIMEOUT,
 };
+use crate::s3_retries::{RetryingConnector, added_timeout};
 
 /// A setting of Amazon's own tools, which the library does not read.
 const MAX_ATTEMPTS: &str = "AWS_MAX_ATTEMPTS";
@@ -35,6 +37,7 @@ pub(super) fn client(
     let mut retries = RETRIES_MAX;
     let mut builder = AmazonS3Builder::new()
         .with_client_options(ClientOptions::new().with_timeout(REQUEST_TIMEOUT))
+        .with_http_connector(RetryingConnector)
         // Objects are deleted one at a time anyway, and some servers lack bulk deletion.
         .with_disable_bulk_delete(true);
     for (name, value) in options.map_or_else(aws_variables, <[_]>::to_vec) {
@@ -56,8 +59,25 @@ pub(super) fn client(
     {
         builder = builder.with_checksum_algorithm(Checksum::SHA256);
     }
-    let builder = builder.with_bucket_name(bucket).with_retry(retry(purpose, retries));
+    let retry_timeout = RETRY_TIMEOUT.saturating_add(added_per_attempt(options));
+    let builder =
+        builder.with_bucket_name(bucket).with_retry(retry(purpose, retries, retry_timeout));
     builder.build().map_err(|error| error.to_string())
+}
+
+/// Returns how long an operation may take, which suffices for two attempts that time out.
+pub(super) fn operation_timeout(options: Option<&[(String, String)]>) -> Duration {
+    OPERATION_TIMEOUT.saturating_add(added_per_attempt(options).saturating_mul(2))
+}
+
+/// Returns the time that the settings add to [`REQUEST_TIMEOUT`].
+fn added_per_attempt(options: Option<&[(String, String)]>) -> Duration {
+    let settings = options.map_or_else(aws_variables, <[_]>::to_vec);
+    let timeout = settings.iter().rfind(|(name, _)| {
+        let key = name.to_ascii_lowercase().parse::<AmazonS3ConfigKey>();
+        matches!(key, Ok(AmazonS3ConfigKey::Client(ClientConfigKey::Timeout)))
+    });
+    added_timeout(timeout.map(|(_, value)| value.as_str()), REQUEST_TIMEOUT)
 }
 
 fn aws_variables() -> Vec<(String, String)> {
@@ -67,7 +87,7 @@ fn aws_variables() -> Vec<(String, String)> {
         .collect()
 }
 
-fn retry(purpose: Purpose, retries: usize) -> RetryConfig {
+fn retry(purpose: Purpose, retries: usize, retry_timeout: Duration) -> RetryConfig {
     let backoff = BackoffConfig::default();
     if purpose == Purpose::Probe {
         let max_retries = retries.min(PROBE_RETRIES_MAX);
@@ -75,7 +95,7 @@ fn retry(purpose: Purpose, retries: usize) -> RetryConfig {
     }
     let backoff =
         BackoffConfig { max_backoff: RETRY_PAUSE_MAX, base: RETRY_PAUSE_GROWTH, ..backoff };
-    RetryConfig { backoff, max_retries: retries, retry_timeout: RETRY_TIMEOUT }
+    RetryConfig { backoff, max_retries: retries, retry_timeout }
 }
 
 /// Whether a request failed without any response from the server.

@@ -1,13 +1,14 @@
 //! Backup stores from the command line: S3, stores that fail, and stores that clusters share.
 
+use std::collections::HashSet;
 use std::fs;
-use std::io::{BufRead, BufReader, Read, Write};
-use std::net::TcpStream;
+use std::io::{self, BufRead, BufReader, Read, Write};
+use std::net::{TcpListener, TcpStream};
 use std::path::Path;
 use std::process::{Command, Stdio};
 
 use breccia_testkit::process::{
-    self, Namespace, Node, Process, Signal, breccia, in_folder, program, run_with, serve,
+    self, Namespace, Node, Process, Said, Signal, breccia, in_folder, program, run_with, serve,
 };
 use breccia_testkit::waiting::{PATIENCE, wait_for};
 
@@ -20,15 +21,17 @@ pub(crate) fn start_moto() -> (Process, String) {
     BufReader::new(moto.pipes().stdout.take().expect("piped")).read_line(&mut port).expect("reads");
     let port: u16 = port.trim().parse().expect("tools/moto.sh prints its port");
     let address = format!("127.0.0.1:{port}");
-    put(&address, "/backups");
+    put(&address, "/backups", "");
     (moto, format!("http://{address}"))
 }
 
-/// Creates a bucket or an empty object.
-fn put(address: &str, path: &str) {
+/// Creates a bucket or an object.
+fn put(address: &str, path: &str, body: &str) {
     let mut stream = TcpStream::connect(address).expect("connects");
     stream.set_read_timeout(Some(PATIENCE)).expect("a timeout");
-    let request = format!("PUT {path} HTTP/1.1\r\nHost: {address}\r\nContent-Length: 0\r\n\r\n");
+    let length = body.len();
+    let request =
+        format!("PUT {path} HTTP/1.1\r\nHost: {address}\r\nContent-Length: {length}\r\n\r\n{body}");
     stream.write_all(request.as_bytes()).expect("writes");
     let mut status = [0; 12];
     stream.read_exact(&mut status).expect("reads");
@@ -102,7 +105,11 @@ fn a_backup_to_a_stalled_store_skips_used_numbers_delays_splits_and_can_be_cance
     };
     // As after a recovery, the store has a number that the cluster does not know of.
     let cluster = status()["cluster"].as_str().expect("an id").to_owned();
-    put(endpoint.trim_start_matches("http://"), &format!("/backups/{cluster}/backups/7/begun.0"));
+    put(
+        endpoint.trim_start_matches("http://"),
+        &format!("/backups/{cluster}/backups/7/begun.0"),
+        "",
+    );
     node.run(&["backup", "list"]).ok();
     let stall = |meanwhile: &dyn Fn()| {
         moto.signal(Signal::STOP).expect("suspends");
@@ -185,4 +192,125 @@ fn a_restore_needs_the_id_in_a_shared_store_and_rejects_a_newer_format() {
 
     let node = Node::start_with(new.path(), &["--restore", &format!("{url}/{second}")]);
     assert_eq!(node.run(&["get", "redis", "k"]).ok().trim(), "second");
+}
+
+#[test]
+fn markers_folders_jobs_and_lake_tables_in_s3_are_treated_as_on_a_disk() {
+    let (_moto, endpoint) = start_moto();
+    let (folder, node) = Node::alone();
+    let run = |line: &str| {
+        let mut command = breccia_with_s3(folder.path(), &endpoint);
+        process::run(command.args(line.split(' ')).args(["--server", &node.http]), b"")
+    };
+    let create = |key: &str, body: &str| {
+        put(endpoint.trim_start_matches("http://"), &format!("/backups/{key}"), body);
+    };
+    let replace = |key: &str| run(&format!("import t s3://backups/{key} --key {{id}} --replace"));
+    let rejected = |said: Said, cause: &str| {
+        assert!(said.code == 4 && said.err.contains(cause), "{said:?}");
+    };
+    for day in 1..=2 {
+        create(&format!("o/day={day}/part-0.csv"), &format!("id,n\n{day},1\n"));
+        create(&format!("o/day={day}/_SUCCESS"), "");
+    }
+    ["o", "o/", "o/day=1/_temporary/0/"].into_iter().for_each(|directory| create(directory, ""));
+    for (key, rows) in [("o/day=1/part-0.csv", 1), ("o/", 2), ("o", 2), ("o/*/*.csv", 2)] {
+        let said = replace(key);
+        assert!(!said.err.contains("skipped"), "{said:?}");
+        assert!(said.ok().contains(&format!("imported {rows} rows")), "{key}");
+    }
+    create("o/day=1/_temporary/0/part-1.csv", "id,n\n");
+    for key in ["o", "o/*/*.csv", "o/day=1/part-0.csv"] {
+        rejected(replace(key), "o/day=1/_temporary would be missing");
+    }
+    create("o/day=2/part-1.parquet", "");
+    rejected(replace("o/day=2"), "o/day=2/part-1.parquet would be missing");
+
+    for (table, log, format) in [
+        ("d", "_delta_log/0.json", "Delta Lake"),
+        ("i", "metadata/v1.metadata.json", "Iceberg"),
+        ("h", ".hoodie/hoodie.properties", "Hudi"),
+    ] {
+        create(&format!("{table}/t/{log}"), "{}");
+        create(&format!("{table}/t/data/a.parquet"), "PAR1");
+        let cause = format!("s3://backups/{table}/t is a table in the {format} format");
+        for below in ["", "t", "t/data/", "t/data/*.parquet", "t/data/a.parquet"] {
+            rejected(replace(&format!("{table}/{below}")), &cause);
+        }
+    }
+
+    create("folder/", "");
+    run("export t --to s3://backups/folder/").ok();
+    rejected(run("export t --to s3://backups/folder/"), "it already contains _SUCCESS");
+}
+
+/// Starts a proxy for moto, and returns its URL. The proxy reports `RequestTimeout` for the first
+/// attempt of each request, and for every attempt with `stuck` in its URL. It reports a permanent
+/// error for `invalid`, and denies access to the logs of lake tables.
+fn start_failing_proxy(moto: &str) -> String {
+    let moto = moto.trim_start_matches("http://").to_owned();
+    let listener = TcpListener::bind("127.0.0.1:0").expect("binds");
+    let url = format!("http://{}", listener.local_addr().expect("an address"));
+    let mut seen = HashSet::new();
+    let mut respond = move |mut client: &TcpStream| -> io::Result<()> {
+        let mut reader = BufReader::new(client);
+        let mut head = String::new();
+        while !head.ends_with("\r\n\r\n") && reader.read_line(&mut head)? > 0 {}
+        let Some(line) = head.lines().next() else { return Ok(()) };
+        let length = head.lines().find_map(|it| it.strip_prefix("content-length: ")?.parse().ok());
+        let mut body = vec![0; length.unwrap_or(0)];
+        reader.read_exact(&mut body)?;
+        let is_first = !line.starts_with("HEAD") && seen.insert(line.to_owned());
+        let (status, code) = if line.contains("_delta_log") {
+            (403, "AccessDenied")
+        } else if line.contains("invalid") {
+            (400, "InvalidArgument")
+        } else if is_first || line.contains("stuck") {
+            (400, "RequestTimeout")
+        } else {
+            let mut server = TcpStream::connect(&moto)?;
+            server.write_all(&[head.as_bytes(), &body].concat())?;
+            return io::copy(&mut server, &mut client).map(drop);
+        };
+        write!(client, "HTTP/1.1 {status} Error\r\nConnection: close\r\n\r\n<Code>{code}</Code>")
+    };
+    std::thread::spawn(move || {
+        for client in listener.incoming().flatten() {
+            // A client may disconnect at any time.
+            let _ = respond(&client);
+        }
+    });
+    url
+}
+
+#[test]
+fn backups_exports_and_imports_retry_a_request_timeout_for_longer_than_one_attempt() {
+    let (_moto, endpoint) = start_moto();
+    let endpoint = start_failing_proxy(&endpoint);
+    let folder = tempfile::tempdir().expect("a folder");
+    let command = || breccia_with_s3(folder.path(), &endpoint);
+    let settings = ["--shards", "1", "--backup-url", "s3://backups/b", "--backup-key", "none"];
+    let node = Node::launch(folder.path(), serve(command(), &settings));
+    let run = |line: &str| {
+        let variables = [("AWS_TIMEOUT", "10m"), ("BRECCIA_SERVER", node.http.as_str())];
+        process::run(command().args(line.split(' ')).envs(variables), b"")
+    };
+    run("table create t").ok();
+    run("put t k kept").ok();
+    run("backup now").ok();
+    run("export t --format parquet --to s3://backups/out").ok();
+    run("import copy s3://backups/out").ok();
+    assert_eq!(run("get copy k").ok().trim(), "kept");
+
+    for (line, seconds) in [
+        ("import t s3://backups/stuck/", 660),
+        ("export t --to s3://backups/stuck/", 660),
+        ("backup verify --backup-url s3://backups/stuck --backup-key none", 630),
+    ] {
+        let said = run(line);
+        let retries = format!("after 1 retries, max_retries: 1, retry_timeout: {seconds}s");
+        assert!(said.code != 0 && said.err.contains(&retries), "{said:?}");
+    }
+    let said = run("import t s3://backups/invalid/");
+    assert!(said.err.contains("InvalidArgument") && !said.err.contains("retries"), "{said:?}");
 }

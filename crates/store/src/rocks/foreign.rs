@@ -1,5 +1,8 @@
 //! Reads a RocksDB database that another program has created, without changing its directory.
 
+mod damage;
+mod records;
+
 use std::fs::{self, File};
 use std::path::Path;
 use std::sync::Arc;
@@ -13,6 +16,7 @@ use rocksdb::{
 use rustix::process::{Flock, FlockType, fcntl_getlk};
 use thiserror::Error;
 
+pub use self::damage::ForeignDamage;
 use super::Database;
 
 /// Keeps a database with thousands of files below the usual limit on file descriptors.
@@ -211,7 +215,8 @@ fn open_families(
 ) -> Result<Database, ForeignError> {
     let mut options = Options::default();
     options.set_max_open_files(OPEN_FILES_MAX);
-    // The default mode would silently drop every write after a damaged one.
+    // The default mode would silently drop every write after a damaged one. This mode still
+    // accepts some damage, which `ForeignDatabase::damage` finds.
     options.set_wal_recovery_mode(DBRecoveryMode::TolerateCorruptedTailRecords);
     let described = families.iter().map(|name| {
         let (mut options, has_met_operands) = (Options::default(), Arc::clone(has_met_operands));
@@ -237,7 +242,7 @@ fn is_locked(directory: &Path) -> bool {
 fn separate_log(directory: &Path) -> Option<String> {
     let entries = fs::read_dir(directory).ok()?.filter_map(Result::ok);
     let names: Vec<_> = entries.filter_map(|entry| entry.file_name().into_string().ok()).collect();
-    if names.iter().any(|name| name.ends_with(".log")) {
+    if names.iter().any(|name| file_number(name, ".log").is_some()) {
         return None;
     }
     let number = |name: &String| name.strip_prefix("OPTIONS-")?.parse::<u64>().ok();
@@ -247,4 +252,9 @@ fn separate_log(directory: &Path) -> Option<String> {
     // Older versions name the database's own directory, from which a copy may have been made.
     let is_own = named.is_empty() || ForeignDatabase::exists(Path::new(named));
     (!is_own).then(|| named.to_owned())
+}
+
+/// The number in a name such as `000012.log`; `None` if RocksDB does not name its files so.
+fn file_number(name: &str, extension: &str) -> Option<u64> {
+    name.strip_suffix(extension)?.parse().ok()
 }

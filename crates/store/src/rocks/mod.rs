@@ -56,7 +56,7 @@ mod verify;
 mod wal;
 mod wal_check;
 
-pub use foreign::{ForeignDatabase, ForeignError};
+pub use foreign::{ForeignDamage, ForeignDatabase, ForeignError};
 pub use options::{IfMissing, RocksOptions};
 pub use shard::RocksShard;
 

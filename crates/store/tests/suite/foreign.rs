@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use breccia_store::{ForeignDatabase, ForeignError};
+use breccia_store::{ForeignDamage, ForeignDatabase, ForeignError};
 use rocksdb::{DB, DBCompressionType, MergeOperands, Options};
 use tempfile::{TempDir, tempdir};
 
@@ -166,9 +166,99 @@ fn damage_is_an_error_and_never_a_shorter_database() {
 fn a_log_in_another_directory_must_be_copied_first() {
     let logs = tempdir().expect("a directory");
     let directory = database(|options| options.set_wal_dir(logs.path()), put_rows);
+    fs::write(directory.path().join("service.log"), "started").expect("writes");
     let elsewhere = ForeignError::LogElsewhere { directory: logs.path().display().to_string() };
     assert_eq!(read(directory.path(), None), Err(elsewhere));
     let (log, bytes) = file_named(logs.path(), "log");
     fs::write(directory.path().join(log.file_name().expect("a name")), bytes).expect("writes");
     assert_eq!(read(directory.path(), None).map(|rows| rows.len()), Ok(2_000));
+}
+
+fn damage(directory: &Path) -> Vec<ForeignDamage> {
+    ForeignDatabase::open(directory, Some("default")).expect("opens").damage().expect("examines")
+}
+
+fn name_of(path: &Path) -> String {
+    path.file_name().expect("a name").to_string_lossy().into_owned()
+}
+
+#[test]
+fn a_gap_in_a_log_is_told_from_an_interrupted_last_write() {
+    let fill = |it: &DB| (0..200).for_each(|key| it.put([key], "row").expect("writes"));
+    let directory = database(|_| {}, fill);
+    let (log, intact) = file_named(directory.path(), "log");
+    let record = intact.len() / 200;
+    let gap = ForeignDamage::Gap { file: name_of(&log) };
+    let torn = ForeignDamage::TornTail { file: name_of(&log) };
+    let mut too_long = intact.clone();
+    too_long[20 * record + 5] ^= 0x40;
+    let mut zeroed = intact.clone();
+    zeroed[20 * record..][..7].fill(0);
+    for (bytes, rows, expected) in [
+        (&intact[..], 200, None),
+        (&too_long[..], 20, Some(&gap)),
+        (&zeroed[..], 20, Some(&gap)),
+        (&intact[..199 * record + 3], 199, Some(&torn)),
+        (&intact[..200 * record - 1], 199, Some(&torn)),
+    ] {
+        fs::write(&log, bytes).expect("writes");
+        assert_eq!(read(directory.path(), None).map(|rows| rows.len()), Ok(rows));
+        assert_eq!(damage(directory.path()), Vec::from_iter(expected.cloned()));
+    }
+    fs::rename(log, directory.path().join("service.log")).expect("renames");
+    assert_eq!(damage(directory.path()), [ForeignDamage::NoLog]);
+}
+
+#[test]
+fn compressed_and_recycled_logs_and_other_column_families_are_not_damage() {
+    use DBCompressionType::{None, Zstd};
+    for (recycled, compression) in [(0, None), (0, Zstd), (2, None), (2, Zstd)] {
+        let configure = |options: &mut Options| {
+            options.set_recycle_log_file_num(recycled);
+            options.set_wal_compression_type(compression);
+        };
+        let directory = database(configure, |database| {
+            database.create_cf("other", &Options::default()).expect("creates");
+            let other = database.cf_handle("other").expect("exists");
+            database.put_cf(&other, "key", "row").expect("writes");
+            database.flush_cf(&other).expect("flushes");
+            // Each log is shorter than the one whose file it reuses.
+            for rows in [30_000, 25_000, 20_000_usize] {
+                database.flush().expect("flushes");
+                database.put("large", vec![1; 100_000]).expect("writes");
+                for row in 0..rows {
+                    database.put(row.to_string(), vec![1; row % 23]).expect("writes");
+                }
+            }
+        });
+        assert_eq!(damage(directory.path()), [], "{recycled} {compression:?}");
+    }
+}
+
+#[test]
+fn no_truncation_of_the_manifest_loses_rows_unnoticed() {
+    let fill = |database: &DB| {
+        for key in ["first", "second"] {
+            database.put(key, "row").expect("writes");
+            database.flush().expect("flushes");
+        }
+    };
+    let directory = database(|_| {}, fill);
+    let current = fs::read_to_string(directory.path().join("CURRENT")).expect("reads");
+    let manifest = directory.path().join(current.trim());
+    let intact = fs::read(&manifest).expect("reads");
+    let mut proven = 0;
+    // These cuts stay within the records of the two flushes, so the database still opens.
+    for cut in 1..160 {
+        fs::write(&manifest, &intact[..intact.len() - cut]).expect("writes");
+        let rows = read(directory.path(), None).expect("reads").len();
+        match (rows, damage(directory.path()).as_slice()) {
+            (0 | 1, [ForeignDamage::LostTable { .. }]) => proven += 1,
+            // This cut is exactly between two records.
+            (0 | 1, [ForeignDamage::UnlistedTable { .. }]) => {}
+            (2, [] | [ForeignDamage::TornTail { .. }]) => {}
+            other => panic!("without {cut} bytes: {other:?}"),
+        }
+    }
+    assert!(proven > 100, "{proven}");
 }

@@ -13,14 +13,13 @@ use indexmap::IndexMap;
 use indicatif::ProgressBar;
 use serde::Serializer;
 
-use super::format::Format;
 use super::inference::Evidence;
 use super::keys::{FILE, Keys, LINE};
 use super::lines::Numbered;
 use super::schema::Schema;
-use super::source::{Source, unreadable};
-use super::table::{RowForm, merge_columns};
-use super::{AllRows, Import, Rows, rocksdb};
+use super::source::Source;
+use super::table::{RowForm, merge_columns, notes_on_disagreements};
+use super::{AllRows, Import, Rows};
 use crate::collection::{is_part, is_redis};
 use crate::exit::Failure;
 use crate::exported::{Content, ExportedRow};
@@ -63,46 +62,6 @@ struct Current {
     prefix: String,
     /// The members for the partition columns, each followed by a comma.
     members: Vec<u8>,
-}
-
-/// Expands the arguments of an import into its files.
-pub(super) fn list(import: &Import) -> Result<Vec<Input>, Failure> {
-    let mut all = Vec::new();
-    for argument in &import.files {
-        let listed = breccia_files::list(argument, import.s3.credentials());
-        let mut inputs = listed.map_err(|error| {
-            rocksdb::mistaken_for_files(argument, &[])
-                .unwrap_or_else(|| unreadable(&argument.to_string_lossy(), &error))
-        })?;
-        // Directories and archives often contain a description next to the data.
-        let is_data = |input: &Input| {
-            Format::named(&input.name)
-                .is_some_and(|it| import.format.is_none_or(|given| given == it))
-        };
-        if inputs.iter().any(is_data) {
-            for other in inputs.extract_if(.., |input| !is_data(input)) {
-                eprintln!("skipped {}, because of its extension", other.name);
-            }
-        }
-        if import.format.is_none()
-            && let Some(failure) = rocksdb::mistaken_for_files(argument, &inputs)
-        {
-            return Err(failure);
-        }
-        let is_part =
-            |input: &Input| input.relative.as_ref().is_some_and(|it| it.starts_with("part-"));
-        if import.key.is_none() && inputs.iter().any(|it| is_part(it) && it.marker.is_none()) {
-            let name = argument.display();
-            eprintln!("warning: {name} has no file _SUCCESS, so the export may be incomplete");
-        }
-        all.append(&mut inputs);
-    }
-    match all.iter().find(|input| all.len() > 1 && input.is_pipe()) {
-        Some(pipe) => {
-            Err(Failure::usage(format!("{} is a pipe, so it must be the only file", pipe.name)))
-        }
-        None => Ok(all),
-    }
 }
 
 impl Files {
@@ -242,7 +201,11 @@ impl Files {
     /// Ends the current file, and opens the next one if there is one.
     fn open_next(&mut self) -> Result<()> {
         if let Some(Current { rows, prefix, .. }) = self.current.take().filter(|it| it.has_rows) {
-            self.bar.suspend(|| rows.notes().iter().for_each(|note| eprintln!("{prefix}{note}")));
+            let mut notes = rows.notes();
+            if let (Ok(Some(earlier)), Some(own)) = (&self.found, rows.columns()) {
+                notes.extend(notes_on_disagreements(earlier, &own));
+            }
+            self.bar.suspend(|| notes.iter().for_each(|note| eprintln!("{prefix}{note}")));
             self.fields.extend(rows.fields());
             let columns =
                 self.found.clone().and_then(|found| Ok((found, rows.columns().ok_or(())?)));
@@ -331,6 +294,9 @@ fn partition_columns(inputs: &[Input], schema: &Schema) -> Result<Vec<Column>, F
         let declared = schema.type_in_table(&name);
         let evidence = seen.entry(name).or_insert_with(|| Evidence::of_column(declared));
         value.iter().for_each(|value| evidence.observe_text(value, false));
+    }
+    for note in rules.notes() {
+        eprintln!("directory names: {note}");
     }
     let files = inputs.len() as u64;
     let columns = seen.iter().filter_map(|(name, it)| it.column(name, it.type_of_texts(), files));

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::vec;
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 use breccia_client::Column;
 use breccia_files::Input;
 use breccia_store::{ForeignDatabase, ForeignError};
@@ -17,8 +17,9 @@ use indicatif::ProgressBar;
 use super::files::Names;
 use super::format::Format;
 use super::lines::Numbered;
+use super::omissions::{Omissions, Severity};
 use super::table::RowForm;
-use super::{AllRows, Import};
+use super::{AllRows, Import, NOTHING};
 use crate::exit::Failure;
 use crate::exported::{Content, ExportedRow};
 use crate::progress;
@@ -46,7 +47,7 @@ struct Reader {
 }
 
 /// Returns the directories of an import, or `None` if it does not read RocksDB databases.
-pub(super) fn list(import: &Import) -> Result<Option<Vec<PathBuf>>, Failure> {
+pub(super) fn list(import: &Import, omissions: &mut Omissions) -> Result<Option<Vec<PathBuf>>> {
     // Without --format, a pattern stands for files, and it may cover a large tree.
     let is_detected = || import.files.iter().any(|file| ForeignDatabase::exists(file));
     let is_requested = import.format == Some(Format::Rocksdb) || import.column_family.is_some();
@@ -58,16 +59,29 @@ pub(super) fn list(import: &Import) -> Result<Option<Vec<PathBuf>>, Failure> {
         return Err(Failure::usage(
             "the keys and values of a RocksDB database are copied as bytes, so --key and the other \
              options for files do not apply to it",
-        ));
+        )
+        .into());
     }
     let mut all = Vec::new();
     for argument in &import.files {
-        let mut directories = breccia_files::directories(argument);
-        if directories.is_empty() {
+        let mut directories = breccia_files::survey_directories(argument);
+        if directories.paths.is_empty() {
             let name = argument.display();
-            return Err(Failure::fix(format!("cannot read {name}: it is not a local directory")));
+            return Err(
+                Failure::fix(format!("cannot read {name}: it is not a local directory")).into()
+            );
         }
-        all.append(&mut directories);
+        directories.omissions.iter().for_each(|omission| omissions.note_omission(omission));
+        all.append(&mut directories.paths);
+    }
+    for directory in &all {
+        let name = directory.to_string_lossy();
+        let database = ForeignDatabase::open(directory, import.column_family.as_deref());
+        let found = database.and_then(|database| database.damage());
+        for damage in found.map_err(|error| unreadable(directory, &error)).context(NOTHING)? {
+            let severity = if damage.loses_rows() { Severity::Damaged } else { Severity::Suspect };
+            omissions.note(&name, severity, &format!("{name} {damage}"));
+        }
     }
     Ok(Some(all))
 }
@@ -102,10 +116,6 @@ impl Databases {
         for directory in &directories {
             progress::go_on(&bar, None, &format!("checking {}", directory.display()));
             let mut reader = Reader::open(directory, family.as_deref())?;
-            if !has_log(directory) {
-                let problem = "has no write-ahead log (*.log), so unflushed writes are missing";
-                bar.suspend(|| eprintln!("warning: {} {problem}", directory.display()));
-            }
             while let Some((key, value)) = reader.next()? {
                 total += size_of_row(&key, &value);
                 bar.set_position(total);
@@ -177,11 +187,6 @@ impl Reader {
         }
         Ok(self.page.next().inspect(|_| self.rows += 1))
     }
-}
-
-fn has_log(directory: &Path) -> bool {
-    let mut entries = std::fs::read_dir(directory).into_iter().flatten().flatten();
-    entries.any(|entry| entry.path().extension().is_some_and(|extension| extension == "log"))
 }
 
 fn size_of_row(key: &[u8], value: &[u8]) -> u64 {
