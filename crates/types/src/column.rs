@@ -16,7 +16,7 @@ pub struct Column {
     pub name: String,
     /// The type that all present values share.
     pub column_type: ColumnType,
-    /// Whether the column is missing from some rows.
+    /// Whether an import found rows without a value. This is not a constraint.
     pub nullable: bool,
 }
 

@@ -1,19 +1,22 @@
 //! `table`: creates, lists, describes, alters, replaces and drops tables.
 
+mod feed;
+pub(super) mod hidden_rows;
 mod show;
 
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use breccia_client::{Column, ColumnType, Partition, Request, Retention, TableKind, TableOptions};
+use breccia_client::{Column, ColumnType, Partition, Retention, TableKind, TableOptions};
 use breccia_types::limits::{FEED_RETENTION_MIN, KEPT_FOR_MAX};
 use breccia_types::table::TableError;
 use clap::{Args, Subcommand, ValueEnum};
 
+use self::hidden_rows::Extent;
 pub(super) use self::show::document;
-use crate::client::{Server, ServerArgs, set};
+use crate::client::{Server, ServerArgs};
 use crate::commands::import::{existing, fixed_columns, set_columns};
-use crate::commands::replace::{self, show_published, switch_document};
+use crate::commands::replace::{self, PublishArgs, switch_document};
 use crate::exit::{Exit, Failure};
 use crate::output::write_line;
 use crate::units::parse_duration;
@@ -42,18 +45,22 @@ enum TableCommand {
         #[arg(long)]
         count: bool,
     },
-    /// Declare new columns, change the types of existing ones, or turn the change feed on or off
+    /// Declare, retype or remove columns, or turn the change feed on or off
     ///
-    /// Existing rows are not changed. The type json accepts values of any type. An import never
-    /// changes a type that you declare.
+    /// Existing rows are not changed. Queries skip the rows that do not fit a type, so the command
+    /// warns if a sample has any. The type json accepts values of any type. An import never changes
+    /// a type that you declare.
     Alter {
         /// The table
         name: String,
         /// A field of the JSON values and its type, such as size:json; may be repeated. The types
         /// are those of `table create`
         #[arg(long = "column", value_name = "NAME:TYPE", value_parser = parse_column)]
-        #[arg(required_unless_present = "changes")]
+        #[arg(required_unless_present_any = ["changes", "dropped"])]
         columns: Vec<Column>,
+        /// Remove a column, but keep its field in the rows; may be repeated
+        #[arg(long = "drop-column", value_name = "NAME")]
+        dropped: Vec<String>,
         /// Keep the table's changes this long, such as 24h, for `breccia changes` and `breccia
         /// backup restore --at`; never turns the feed off and deletes them
         #[arg(long, value_name = "D|never", value_parser = parse_retention)]
@@ -77,16 +84,7 @@ enum TableCommand {
         discard: bool,
     },
     /// Replace all rows of a table with those of its staged copy, at once
-    Publish {
-        /// The table
-        name: String,
-        /// Keep the replaced rows this long for a rollback; 0s drops them now [default: 1d]
-        #[arg(long, value_name = "D", value_parser = parse_duration)]
-        keep_previous: Option<Duration>,
-        /// Publish the copy even if it has no rows
-        #[arg(long)]
-        allow_empty: bool,
-    },
+    Publish(PublishArgs),
     /// Bring back the rows that the last publish replaced, and drop the live ones
     Rollback {
         /// The table
@@ -247,12 +245,12 @@ pub(crate) async fn run(args: TableArgs) -> Result<Exit> {
         TableCommand::Describe { name, count } => {
             show::describe(&server, &name, count, json).await?
         }
-        TableCommand::Alter { name, columns, changes } => {
-            if !columns.is_empty() {
-                alter(&server, &name, columns).await?;
+        TableCommand::Alter { name, columns, dropped, changes } => {
+            if !columns.is_empty() || !dropped.is_empty() {
+                alter(&server, &name, &columns, &dropped).await?;
             }
             if let Some(FeedSetting(retention)) = changes {
-                server.ask(server.set_feed(&name, retention)).await?;
+                feed::alter(&server, &name, retention).await?;
             }
             if json {
                 show::describe(&server, &name, false, json).await?;
@@ -266,16 +264,7 @@ pub(crate) async fn run(args: TableArgs) -> Result<Exit> {
                 format!("created {name}:next; load it, then run `breccia table publish {name}`");
             write_line(&if json { document(staged.description()).to_string() } else { text })?;
         }
-        TableCommand::Publish { name, keep_previous, allow_empty } => {
-            let publish = set(server.publish_table(&name), keep_previous, Request::keep_previous);
-            let done =
-                server.ask(if allow_empty { publish.allow_empty() } else { publish }).await?;
-            write_line(&if json {
-                switch_document(&done).to_string()
-            } else {
-                show_published(&done)
-            })?;
-        }
+        TableCommand::Publish(publish) => publish.run(&server, json).await?,
         TableCommand::Rollback { name } => {
             let done = server.ask(server.roll_back_table(&name)).await?;
             let text = format!("rolled back {name} in {} ms", done.pause.as_millis());
@@ -289,17 +278,31 @@ pub(crate) async fn run(args: TableArgs) -> Result<Exit> {
     Ok(Exit::Done)
 }
 
-async fn alter(server: &Server, name: &str, columns: Vec<Column>) -> Result<(), Failure> {
+async fn alter(
+    server: &Server,
+    name: &str,
+    columns: &[Column],
+    dropped: &[String],
+) -> Result<(), Failure> {
     let described = server.ask(server.table(name)).await?;
     let TableOptions { columns: mut all, key_template, .. } =
         described.description().options.clone();
     let mut fixed = fixed_columns(server, name, &described.description().options).await?;
+    if let Some(unknown) = dropped.iter().find(|name| all.iter().all(|it| it.name != **name)) {
+        return Err(Failure::fix(format!(
+            "table {name} has no column {unknown:?}: see `breccia table describe {name}`"
+        )));
+    }
+    all.retain(|column| !dropped.contains(&column.name));
     for new in columns {
         fixed.insert(new.name.clone());
         match all.iter_mut().find(|column| column.name == new.name) {
             Some(column) => column.column_type = new.column_type,
-            None => all.push(new),
+            None => all.push(new.clone()),
         }
     }
-    server.ask(set_columns(server, name, &all, &fixed, key_template)).await
+    server.ask(set_columns(server, name, &all, &fixed, key_template)).await?;
+    all.retain(|column| columns.iter().any(|new| new.name == column.name));
+    hidden_rows::warn(server, name, &all, Extent::Sample).await;
+    Ok(())
 }

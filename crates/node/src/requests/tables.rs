@@ -246,7 +246,7 @@ impl Node {
     }
 
     /// Records the columns of a table's JSON values, and the template that its keys were built
-    /// from.
+    /// from. `None` keeps the table's template, and an empty template removes it.
     ///
     /// # Errors
     /// [`RequestError::UnknownTable`], or any error of writing to the meta shard.
@@ -259,13 +259,21 @@ impl Node {
         Box::pin(async move {
             self.check_right_on(Right::Manage, name)?;
             self.check_open()?;
+            let key_template = if key_template.is_some() {
+                key_template.filter(|template| !template.is_empty())
+            } else {
+                self.check_not_recovering()?;
+                self.refresh().await?;
+                self.inner.shared.view.table(name)?.options.key_template.clone()
+            };
             let write = MetaWrite::DescribeColumns { name: name.to_owned(), columns, key_template };
             self.change_table(name, &write).await
         })
     }
 
     /// Like [`Node::describe_columns`], and also records the names of the columns whose types an
-    /// import chose. The names are not recorded while an upgrade is unfinished.
+    /// import chose. The names are not recorded while an upgrade is unfinished. The key template is
+    /// always replaced.
     ///
     /// # Errors
     /// As [`Node::describe_columns`].
@@ -282,6 +290,7 @@ impl Node {
             self.check_not_recovering()?;
             self.refresh().await?;
             if self.cluster_level() < Level::SQL_PARAMETERS {
+                let key_template = Some(key_template.unwrap_or_default());
                 return self.describe_columns(name, columns, key_template).await;
             }
             let write = InferColumns { name: name.to_owned(), columns, key_template, inferred };

@@ -4,6 +4,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use breccia_service::json::{Malformed, Scanner, Value};
+use breccia_service::reduce::Misfit;
 use breccia_types::decimal::DecimalError;
 use breccia_types::{ColumnType, DecimalType, date, instant};
 use datafusion::arrow::array::{
@@ -11,6 +12,7 @@ use datafusion::arrow::array::{
     Int64Builder, StringBuilder, TimestampMicrosecondBuilder,
 };
 
+use crate::monoids::StateColumn;
 use crate::relation::decimal_type;
 
 /// The values of a column so far.
@@ -69,6 +71,9 @@ pub(super) fn read_cell(
     Ok(match (json.value()?, column_type) {
         (Value::Null, _) => Cell::Null,
         (Value::Boolean(value), ColumnType::Boolean) => Cell::Boolean(value),
+        // Nothing is lost, and a column that is retyped to text keeps its rows.
+        (Value::Boolean(value), ColumnType::Text) => keep(texts, &value.to_string()),
+        (Value::Number(number), ColumnType::Text) => keep(texts, number.text()),
         (Value::Boolean(_), _) => Cell::Misfit("a boolean"),
         (Value::Number(number), ColumnType::Integer) if number.is_integer() => number
             .text()
@@ -98,6 +103,24 @@ pub(super) fn read_cell(
         (Value::Text(_), _) => Cell::Misfit("text"),
         (Value::Array, _) => Cell::Misfit("an array"),
         (Value::Object, _) => Cell::Misfit("an object"),
+    })
+}
+
+/// Reads a number from the readable form of a monoid's state.
+pub(super) fn read_state_cell(
+    presented: &serde_json::Value,
+    column: &StateColumn,
+) -> Result<Cell, Misfit> {
+    let value = column.field.as_ref().map_or(Some(presented), |field| presented.get(field));
+    let Some(value) = value.filter(|value| !value.is_null()) else { return Ok(Cell::Null) };
+    let cell = if column.column_type == ColumnType::Integer {
+        value.as_i64().map(Cell::Integer)
+    } else {
+        // NaN and the infinities are strings.
+        value.as_f64().or_else(|| value.as_str()?.parse().ok()).map(Cell::Float)
+    };
+    cell.ok_or_else(|| {
+        Misfit(format!("{} exceeds 64 bits; read _value instead", column.name).into())
     })
 }
 

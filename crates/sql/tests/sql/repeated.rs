@@ -36,7 +36,7 @@ async fn writes_rows_that_do_not_fit_and_other_types_are_seen() {
     assert!(all.iter().map(|row| row["n"].as_u64().unwrap()).eq(expected));
     assert_eq!(all.iter().position(|row| row["word"].is_null()), Some(10_000));
 
-    put(&node, &table, "15000a", r#"{"n":1,"word":7}"#).await;
+    put(&node, &table, "15000a", r#"{"n":1,"word":[7]}"#).await;
     assert_thrice(sum, json!(199_990_005)).await;
     assert_thrice(count, json!(20_001)).await;
     assert_eq!(node.count(&table).await, Ok(20_001));

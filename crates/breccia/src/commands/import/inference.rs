@@ -4,6 +4,8 @@
 //! `007` and a number with twenty digits stay text, because no number would reproduce them. Empty
 //! fields and `NA` are missing values and do not affect the type.
 
+use std::collections::HashSet;
+
 use breccia_types::{Column, ColumnType, date, instant};
 use indexmap::IndexMap;
 use serde_json::{Map, Value};
@@ -31,6 +33,10 @@ pub(super) struct Evidence {
     kinds: Kinds,
     /// The sum of the values, as long as they are numbers.
     sum: Readings,
+    /// The first JSON string or boolean.
+    first_non_number: Option<String>,
+    /// The first JSON integer that only an unsigned type could hold.
+    first_unsigned: Option<u64>,
 }
 
 /// A number in two readings: a single point may stand before decimals, or between thousands.
@@ -95,6 +101,37 @@ impl Evidence {
             Value::Array(_) | Value::Object(_) => Kinds::NESTED,
         };
         self.present += 1;
+        if value.is_string() || value.is_boolean() {
+            self.first_non_number
+                .get_or_insert_with(|| value.to_string().chars().take(40).collect());
+        } else if !value.is_i64() {
+            self.first_unsigned = self.first_unsigned.or(value.as_u64());
+        }
+    }
+
+    /// Returns a note if queries will not treat the JSON numbers of a column as the user expects.
+    fn note_on_numbers(&self, name: &str) -> Option<String> {
+        let column_type = self.type_of_json();
+        if column_type == ColumnType::Float {
+            let number = self.first_unsigned?;
+            return Some(format!(
+                "warning: column {name} is float, so queries round {number}; to read every digit, \
+                 declare it as a decimal with `breccia table alter`"
+            ));
+        }
+        let has_numbers = self.has(Kinds::INTEGER | Kinds::WIDE | Kinds::FLOAT);
+        if column_type != ColumnType::Json || !has_numbers {
+            return None;
+        }
+        let reason = match &self.first_non_number {
+            Some(value) => &format!("{value} is not a number"),
+            None if self.has(Kinds::NESTED) => "it also has arrays or objects",
+            None => "neither integer nor float holds all of its numbers",
+        };
+        Some(format!(
+            "column {name} is json, because {reason}; queries sort it as text, also in min and \
+             max, unless you correct its values and declare its type with `breccia table alter`"
+        ))
     }
 
     /// Whether a number is the sum of those that were seen.
@@ -231,6 +268,12 @@ impl Members {
             }
             _ => self.is_irregular = true,
         }
+    }
+
+    /// Returns notes on the numbers of all columns but those in `known`.
+    pub(super) fn notes_on_numbers(&self, known: &HashSet<String>) -> Vec<String> {
+        let others = self.evidence.iter().filter(|(name, _)| !known.contains(*name));
+        others.filter_map(|(name, seen)| seen.note_on_numbers(name)).collect()
     }
 
     pub(super) fn names(&self) -> Vec<String> {

@@ -3,7 +3,7 @@
 mod layout;
 
 use std::borrow::Cow;
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
 use anyhow::Result;
 use breccia_client::{Column, ColumnType};
@@ -17,6 +17,7 @@ use super::dates::DateSample;
 use super::inference::Members;
 use super::keys::{Keys, Spelling};
 use super::lines::{Line, Lines, Numbered};
+use super::local_days::Days;
 use super::schema::{Rules, Schema};
 use super::source::Text;
 use super::table::RowForm;
@@ -34,6 +35,8 @@ struct Documents {
     keys: Option<Keys>,
     kind: Option<RowForm>,
     members: Members,
+    /// The names of the columns that the table has a type for.
+    known: HashSet<String>,
     notes: Vec<String>,
     spelling: Spelling,
 }
@@ -78,8 +81,7 @@ pub(super) fn open(
             ),
             None => failure,
         };
-    let (rules, notes) = rules_of(&objects, schema);
-    let (keys, kind) = match objects.into_iter().map(exported).collect::<Result<Vec<_>, _>>() {
+    let (keys, kind) = match objects.iter().copied().map(exported).collect::<Result<Vec<_>, _>>() {
         Ok(rows) if keys.is_none() => {
             let has_versions = rows.iter().any(|row| row.version.is_some());
             let has_states = rows.iter().any(|row| matches!(row.content, Content::State(_)));
@@ -93,15 +95,24 @@ pub(super) fn open(
             (Some(keys), Some(kind))
         }
     };
+    let (rules, notes) = rules_of(&objects, keys.as_ref(), schema);
+    let known = schema.columns.iter().map(|column| column.name.clone()).collect();
     let (members, spelling) = (Members::with_rules(rules), Spelling::default());
-    Ok(Box::new(Documents { lines, keys, kind, members, notes, spelling }))
+    Ok(Box::new(Documents { lines, keys, kind, members, known, notes, spelling }))
 }
 
 /// Returns the rules for a file that starts with these objects, and notes on its new columns.
-fn rules_of(first: &[&Line], schema: &Schema) -> (Rules, Vec<String>) {
+fn rules_of(first: &[&Line], keys: Option<&Keys>, schema: &Schema) -> (Rules, Vec<String>) {
     let mut samples = IndexMap::<String, DateSample>::new();
     let objects = first.iter().filter(|_| !schema.is_export).filter_map(|line| object(line).ok());
+    let mut days = HashMap::<String, Days>::new();
     for (name, value) in objects.flatten() {
+        let seen = days.entry(name.clone()).or_default();
+        match &value {
+            Value::Null => {}
+            Value::String(text) => seen.observe(text),
+            _ => *seen = Days::Mixed,
+        }
         let sample = samples.entry(name);
         let sample = sample.or_insert_with_key(|name| DateSample::new(schema.date_format(name)));
         value.as_str().into_iter().filter(|it| !it.is_empty()).for_each(|it| sample.observe(it));
@@ -113,6 +124,11 @@ fn rules_of(first: &[&Line], schema: &Schema) -> (Rules, Vec<String>) {
             notes.push(format!("the field {name} is stored, but SQL reserves its name: rename it"));
         } else if sample.has_given_format() {
             rules.0.push(schema.rule_of_type(name, ColumnType::Date));
+        } else if days.get(name) == Some(&Days::Local)
+            && keys.is_some_and(|keys| !keys.contains(name) && keys.version.as_ref() != Some(name))
+            && let Some(rule) = schema.rule_for_guessed_dates(name)
+        {
+            rules.0.push(rule);
         } else {
             notes.extend(sample.note(name, schema.retyping_step()));
         }
@@ -167,7 +183,9 @@ impl Rows for Documents {
 
     fn notes(&self) -> Vec<String> {
         let notes = self.notes.iter().cloned().chain(self.members.rules.notes());
-        notes.chain(self.spelling.warning()).collect()
+        // An export has the values that its table had.
+        let numbers = self.keys.iter().flat_map(|_| self.members.notes_on_numbers(&self.known));
+        notes.chain(numbers).chain(self.spelling.warning()).collect()
     }
 }
 
@@ -179,8 +197,17 @@ fn object(line: &Line) -> Result<Map<String, Value>, String> {
     match serde_json::from_slice(line.whole()?) {
         Ok(Value::Object(object)) => Ok(object),
         Ok(_) => Err("the line is valid JSON, but not an object".to_owned()),
+        Err(error) => Err(explain(&error, &line.bytes)),
+    }
+}
+
+fn explain(error: &serde_json::Error, line: &[u8]) -> String {
+    let column = error.column();
+    let rest = line.get(column.saturating_sub(1)..).unwrap_or_default();
+    match ["NaN", "Infinity"].into_iter().find(|word| rest.starts_with(word.as_bytes())) {
+        Some(word) => format!("{word} at column {column} is not valid JSON: write null instead"),
         // The position in the message counts from the line's start: its line is always 1.
-        Err(error) => Err(error.to_string().replace(" at line 1 column", " at column")),
+        None => error.to_string().replace(" at line 1 column", " at column"),
     }
 }
 

@@ -93,7 +93,7 @@ impl Keys {
     /// The keys, if they were given and the file has their columns.
     pub(super) fn require(keys: Option<Self>, columns: &[String]) -> Result<Self, Failure> {
         let (all, first) = (columns.join(", "), columns.first().map_or("id", String::as_str));
-        let Some(keys) = keys else {
+        let Some(mut keys) = keys else {
             return Err(match first {
                 KEY => Failure::fix(
                     "there are lines above the header of the export: remove them from the file",
@@ -105,6 +105,7 @@ impl Keys {
                 )),
             });
         };
+        keys.match_case(columns);
         let of_version = keys.version_column().map(|name| ("--version", name));
         let mut named = keys.columns().map(|name| ("--key", name)).chain(of_version);
         match named.find(|(_, name)| !columns.contains(name)) {
@@ -117,6 +118,21 @@ impl Keys {
                 keys.has_line_column = columns.iter().any(|name| name == LINE);
                 keys.constants.retain(|(name, _)| !columns.contains(name));
                 Ok(keys)
+            }
+        }
+    }
+
+    /// Replaces each unknown name with the only known one that differs from it just in case.
+    fn match_case(&mut self, columns: &[String]) {
+        let known = columns.iter().chain(self.constants.iter().map(|(name, _)| name));
+        let names = self.parts.iter_mut().map(|(_, name)| name).chain(&mut self.version);
+        for name in names.filter(|name| name.as_str() != LINE) {
+            let lowercase = name.to_lowercase();
+            let mut similar = known.clone().filter(|other| other.to_lowercase() == lowercase);
+            if let Some(first) = similar.next()
+                && similar.all(|other| other == first)
+            {
+                name.clone_from(first);
             }
         }
     }
@@ -150,7 +166,11 @@ impl Keys {
             let found = text_of(name, &mut |text| key.push_str(text));
             found.ok_or_else(|| format!("the key column {name} has no value"))?;
         }
-        Ok(((key + &self.end).into(), version))
+        key.push_str(&self.end);
+        if let Some((_, name)) = self.parts.first().filter(|_| key.is_empty()) {
+            return Err(format!("the key column {name} has no value"));
+        }
+        Ok((key.into(), version))
     }
 }
 

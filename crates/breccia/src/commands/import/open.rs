@@ -91,6 +91,10 @@ impl Import {
             Format::Tsv => b'\t',
             Format::Csv => b',',
             Format::Xlsx if converted.is_some() => b',',
+            Format::Parquet | Format::Xlsx if first.is_empty() => {
+                let reason = format!("{} is empty: save or download it again", source.name);
+                return Err(Failure::fix(reason).into());
+            }
             Format::Parquet | Format::Xlsx | Format::Rocksdb => {
                 let name = match format {
                     Format::Xlsx => "an Excel workbook",

@@ -42,6 +42,8 @@ struct Table {
     restores: BTreeMap<usize, Restore>,
     /// The columns as the file describes them.
     in_file: Vec<Column>,
+    /// The positions of the table's columns that have been null in every row so far.
+    blank: Vec<usize>,
     spelling: Spelling,
     /// Each stored name as JSON, and a colon.
     labels: Vec<String>,
@@ -80,7 +82,13 @@ pub(super) fn open(
     let (stored, notes) = schema.stored_names(&names);
     let checked = reader.columns().filter_map(|column| {
         let at = names.iter().position(|name| *name == column.name)?;
-        let rule = schema.rule(stored.get(at)?)?;
+        let mut rule = schema.rule(stored.get(at)?)?;
+        if let (ColumnType::Decimal(reset), ColumnType::Decimal(own)) =
+            (rule.column_type, column.column_type)
+            && schema.forgotten.contains(&rule.name)
+        {
+            rule.column_type = ColumnType::Decimal(reset.union(own).unwrap_or(own));
+        }
         // Unsigned integers may turn out to be too large.
         let fits =
             rule.column_type == column.column_type && column.column_type != ColumnType::Integer;
@@ -96,6 +104,8 @@ pub(super) fn open(
         Some((at, Restore::of(column.column_type, schema.type_in_table(name)?)?))
     });
     let restores = restores.collect();
+    let in_table = stored.iter().enumerate().filter(|(_, name)| schema.is_in_table(name));
+    let blank = in_table.map(|(at, _)| at).collect();
     let labels = stored.iter().map(|name| Ok(serde_json::to_string(name)? + ":"));
     let labels = labels.collect::<Result<_>>()?;
     let (name, bar, bytes) = (source.name.clone(), source.bar.clone(), blob.length());
@@ -109,6 +119,7 @@ pub(super) fn open(
         positions,
         restores,
         in_file,
+        blank,
         spelling: Spelling::default(),
         labels,
         form,
@@ -141,6 +152,7 @@ impl Rows for Table {
         // Restoring a value does not change the key.
         let (original, keyed) = (&values, replaced(&values, &fitted));
         let values = replaced(&keyed, &restored);
+        self.blank.retain(|at| values.get(*at).is_some_and(|json| *json == b"null"));
         let row = match &self.form {
             Form::Export(layout) => layout.row_of(&self.labels, &values),
             Form::Keyed(keys) => {
@@ -175,14 +187,20 @@ impl Rows for Table {
     fn columns(&self) -> Option<Vec<Column>> {
         let is_export = matches!(self.form, Form::Export(_));
         let columns = self.reader.columns().filter(|it| !is_export || Layout::is_member(&it.name));
+        let mut columns = columns.peekable();
+        columns.peek()?;
         let columns = columns.filter_map(|column| {
             let at = self.names.iter().position(|name| *name == column.name)?;
+            // A data frame gives an arbitrary type to a column without values.
+            if self.blank.contains(&at) {
+                return None;
+            }
             let name = self.stored.get(at)?.clone();
             let column_type =
                 self.restores.get(&at).map_or(column.column_type, Restore::column_type);
             Some(self.rules.typed(Column { name, column_type, nullable: column.nullable }))
         });
-        Some(columns.collect::<Vec<_>>()).filter(|columns| !columns.is_empty())
+        Some(columns.collect())
     }
 
     fn names(&self) -> Option<Vec<String>> {

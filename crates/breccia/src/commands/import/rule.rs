@@ -7,7 +7,9 @@ use breccia_types::{ColumnType, DecimalType, date, instant};
 use serde_json::Value;
 
 use super::amounts::{Amounts, amount, decimal_type, is_ambiguous, round};
+use super::conversions::{Conversions, without_padding};
 use super::dates::{DateFormat, advice};
+use super::local_days;
 use crate::exported::parquet::text_of;
 use crate::field::{boolean, fits, integer, write_json};
 
@@ -25,8 +27,21 @@ pub(super) struct Rule {
     pub(super) rounds: bool,
     /// Whether the file is an export, whose values are changed only as an option requests.
     pub(super) is_export: bool,
+    pub(super) strictness: Strictness,
     pub(super) format: DateFormat,
     pub(super) changes: Changes,
+}
+
+/// The values that a rule rejects.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum Strictness {
+    /// None, because the import has only guessed that a new column holds dates.
+    GuessedDates,
+    /// Those that cannot be converted.
+    #[default]
+    Converting,
+    /// Also those that would lose leading zeros, or that have another type in their file.
+    Strict,
 }
 
 /// What a rule has done that the user must be told.
@@ -34,6 +49,13 @@ pub(super) struct Rule {
 pub(super) struct Changes {
     amounts: Amounts,
     rounded: u64,
+    /// The numbers that have lost leading zeros or a plus sign.
+    unpadded: Conversions,
+    /// The values that have another type in their file.
+    retyped: Conversions,
+    guessed_dates: Conversions,
+    /// The first value that contradicts the guess that the column holds dates.
+    not_a_date: Option<String>,
     /// The note on the first date whose year did not have four digits.
     implied_year: Option<String>,
     /// The first value of an export that does not fit, and the number of such values.
@@ -71,6 +93,9 @@ impl Rule {
             && json.iter().all(u8::is_ascii_digit)
         {
             return Ok(None);
+        } else if self.strictness == Strictness::GuessedDates && json != b"null" {
+            let text = text_of(json).unwrap_or_else(|| String::from_utf8_lossy(json));
+            return Ok(self.guess_date(&text).map(|iso| format!("\"{iso}\"").into()));
         } else if !self.is_export {
             return self.convert_json(json);
         }
@@ -91,6 +116,7 @@ impl Rule {
         if json == b"null" || is_string && is_text {
             return Ok(None);
         } else if json == b"\"\"" {
+            self.retype(json, b"null")?;
             return Ok(Some(b"null".into()));
         }
         let text = text_of(json).unwrap_or_else(|| String::from_utf8_lossy(json));
@@ -110,12 +136,64 @@ impl Rule {
             return Ok(None);
         }
         let mut out = Vec::new();
-        let is_written = write_json(&mut out, self.column_type, &fitted);
-        is_written.then_some(Some(out)).ok_or_else(|| self.misfit(&text, "is not valid", ""))
+        if !write_json(&mut out, self.column_type, &fitted) {
+            return Err(self.misfit(&text, "is not valid", ""));
+        }
+        let is_retyped = match self.column_type {
+            ColumnType::Integer | ColumnType::Float => is_string,
+            ColumnType::Boolean | ColumnType::Text => true,
+            // JSON has no type of its own for dates and decimals.
+            _ => false,
+        };
+        if is_retyped {
+            self.retype(json, &out)?;
+        }
+        Ok(Some(out))
+    }
+
+    /// Records that a value is stored with another JSON type, or returns the reason to reject it.
+    fn retype(&mut self, original: &[u8], converted: &[u8]) -> Result<(), String> {
+        let original = String::from_utf8_lossy(original);
+        if self.strictness == Strictness::Strict {
+            return Err(self.misfit(&original, "has another type", ""));
+        }
+        if !self.is_export {
+            self.changes.retyped.record(&original, &String::from_utf8_lossy(converted));
+        }
+        Ok(())
+    }
+
+    /// Returns the ISO form of a date that has another spelling.
+    fn guess_date(&mut self, text: &str) -> Option<String> {
+        let iso = local_days::read(text);
+        if let Some(iso) = &iso {
+            self.changes.guessed_dates.record(text, iso);
+        } else if date::parse(text).is_none() {
+            self.changes.not_a_date.get_or_insert_with(|| format!("{text:.40}"));
+        }
+        iso
     }
 
     /// Returns the spelling of a value in the column's type, or the reason to reject its row.
     pub(super) fn fit<'t>(&mut self, text: &'t str) -> Result<Cow<'t, str>, String> {
+        use ColumnType::{Decimal, Float, Integer};
+        if self.strictness == Strictness::GuessedDates {
+            return Ok(self.guess_date(text).map_or(text.into(), Cow::Owned));
+        }
+        let fitted = self.convert(text)?;
+        if matches!(self.column_type, Integer | Float | Decimal(_))
+            && !self.is_export
+            && let Some(number) = without_padding(text)
+        {
+            if self.strictness == Strictness::Strict {
+                return Err(self.misfit(text, &format!("would become {number:.60}"), ""));
+            }
+            self.changes.unpadded.record(text, &number);
+        }
+        Ok(fitted)
+    }
+
+    fn convert<'t>(&mut self, text: &'t str) -> Result<Cow<'t, str>, String> {
         match self.column_type {
             ColumnType::Text | ColumnType::Json => Ok(text.into()),
             ColumnType::Date | ColumnType::Timestamp => self.fit_date(text),
@@ -233,6 +311,23 @@ impl Rule {
             )
         });
         let notes = [changes.amounts.note(name), changes.implied_year.clone(), rounded, misfits];
-        notes.into_iter().flatten()
+        notes.into_iter().chain(self.conversion_notes()).flatten()
+    }
+
+    fn conversion_notes(&self) -> [Option<String>; 3] {
+        const KEEP: &str = "to keep such values as written, declare the column as text with \
+                            `breccia table alter`, and import the file again";
+        const REJECT: &str = "to reject their lines, use --strict-types";
+        let Self { name, column_type, changes, .. } = self;
+        let unpadded =
+            changes.unpadded.describe(name).map(|it| format!("warning: {it}; {KEEP}; {REJECT}"));
+        let retyped = changes.retyped.describe(name).map(|conversion| {
+            format!("warning: {conversion}, because the column is {column_type}; {REJECT}")
+        });
+        let dates = changes.guessed_dates.describe(name).map(|it| match &changes.not_a_date {
+            Some(other) => format!("warning: {it}, but {other:?} is not read as a date; {KEEP}"),
+            None => format!("{it}; {KEEP}"),
+        });
+        [unpadded, retyped, dates]
     }
 }

@@ -3,18 +3,22 @@
 use std::collections::HashSet;
 use std::ops::Range;
 
-use breccia_client::{Column, ColumnType};
+use breccia_client::{Column, ColumnType, DecimalType};
 use bytes::Bytes;
 use serde::de::{Deserializer, MapAccess, Visitor};
 use serde_json::value::RawValue;
 use serde_json::{Map, Value};
 
 use super::dates::{DateFormat, DateOption};
-use super::rule::{Changes, Rule};
+use super::rule::{Changes, Rule, Strictness};
 use crate::exit::Failure;
 
 /// The names that SQL uses for the parts of every row.
 const RESERVED: [&str; 3] = ["_key", "_version", "_value"];
+/// More decimal places than these suggest the rounding error of a float, as in 0.1 + 0.2.
+const USUAL_SCALE_MAX: u8 = 9;
+/// The decimal places from which such a column is inferred again.
+const RESET_SCALE: u8 = 2;
 
 /// What the table and the options specify about columns.
 #[derive(Debug, Clone, Default)]
@@ -25,16 +29,44 @@ pub(super) struct Schema {
     pub(super) fixed: HashSet<String>,
     /// The new columns, with the types on which several files have agreed.
     pub(super) agreed: Vec<Column>,
+    /// The names of the table's columns whose types are inferred again.
+    pub(super) forgotten: HashSet<String>,
     pub(super) dates: Vec<DateOption>,
+    pub(super) strictness: Strictness,
     pub(super) rounds: bool,
     pub(super) is_export: bool,
 }
 
 impl Schema {
-    /// Forgets the columns that an import has made `json`, so that their types are inferred again.
-    pub(super) fn forget_mixed_types(&mut self) {
-        let is_mixed = |it: &Column| it.column_type == ColumnType::Json;
-        self.columns.retain(|column| !is_mixed(column) || self.fixed.contains(&column.name));
+    /// Forgets that an import has made a column `json`, or has given it a long fraction. Other
+    /// types are not narrowed, because clients may write values that the new rows happen to lack.
+    pub(super) fn forget_widened_types(&mut self) {
+        self.columns.retain_mut(|column| {
+            if self.fixed.contains(&column.name) {
+                return true;
+            }
+            if column.column_type == ColumnType::Json {
+                self.forgotten.insert(column.name.clone());
+                return false;
+            }
+            // `--round` must not round to fewer places than the table shows.
+            if let ColumnType::Decimal(long) = column.column_type
+                && has_long_fraction(column.column_type)
+                && !self.rounds
+                && !self.is_export
+                && let Some(short) =
+                    DecimalType::new(long.precision() - long.scale() + RESET_SCALE, RESET_SCALE)
+            {
+                self.forgotten.insert(column.name.clone());
+                column.column_type = ColumnType::Decimal(short);
+            }
+            true
+        });
+    }
+
+    /// Whether the table has a column, even if its type is inferred again.
+    pub(super) fn is_in_table(&self, name: &str) -> bool {
+        self.type_in_table(name).is_some() || self.forgotten.contains(name)
     }
 
     pub(super) fn type_in_table(&self, name: &str) -> Option<ColumnType> {
@@ -99,9 +131,22 @@ impl Schema {
             is_fixed: self.fixed.contains(name),
             rounds: self.rounds,
             is_export: self.is_export,
+            strictness: self.strictness,
             format: self.date_format(name),
             changes: Changes::default(),
         }
+    }
+
+    /// The rule for a new column whose values look like dates, unless another file disagrees.
+    pub(super) fn rule_for_guessed_dates(&self, name: &str) -> Option<Rule> {
+        let may_be_dates = matches!(
+            self.expected_type(name),
+            None | Some(ColumnType::Date | ColumnType::Timestamp)
+        );
+        may_be_dates.then(|| Rule {
+            strictness: Strictness::GuessedDates,
+            ..self.rule_of_type(name, ColumnType::Date)
+        })
     }
 
     pub(super) fn rules(&self) -> Rules {
@@ -132,6 +177,11 @@ impl Schema {
     }
 }
 
+/// Whether a type has so many decimal places that products of its values are likely to overflow.
+pub(super) const fn has_long_fraction(column_type: ColumnType) -> bool {
+    matches!(column_type, ColumnType::Decimal(decimal) if decimal.scale() > USUAL_SCALE_MAX)
+}
+
 /// The rules for the members of JSON objects.
 #[derive(Debug, Default)]
 pub(super) struct Rules(pub(super) Vec<Rule>);
@@ -160,9 +210,10 @@ impl Rules {
         Ok((copied > 0).then(|| [&text, json.get(copied..).unwrap_or_default()].concat().into()))
     }
 
-    /// Gives a column the type of its rule, if it has one.
+    /// Gives a column the type of its rule, if it has one that all values fit.
     pub(super) fn typed(&self, column: Column) -> Column {
         let rule = self.0.iter().find(|rule| rule.name == column.name);
+        let rule = rule.filter(|rule| rule.strictness != Strictness::GuessedDates);
         Column { column_type: rule.map_or(column.column_type, |rule| rule.column_type), ..column }
     }
 

@@ -6,7 +6,9 @@ use breccia_client::{
     Code, Column, ColumnType, DecimalType, Error, Grant, Right, TableKind, TableOptions,
 };
 use breccia_types::RequestError;
+use breccia_types::table::live_name;
 
+use super::schema::has_long_fraction;
 use crate::client::Server;
 use crate::commands::access::signed_in_user;
 use crate::exit::Failure;
@@ -24,7 +26,7 @@ pub(super) struct RowForm {
 pub(super) enum Load {
     /// The rows remain, so the columns must still hold them.
     Adding,
-    /// The rows are gone, so a column that their values had made `json` gets its own type again.
+    /// The rows are gone, so a column that they made `json` or a long decimal is inferred again.
     Replacing,
 }
 
@@ -179,7 +181,7 @@ pub(super) async fn declare(
         if fixed.contains(&old.name) {
             new.column_type = old.column_type;
         } else if load == Load::Replacing
-            && old.column_type == ColumnType::Json
+            && (old.column_type == ColumnType::Json || has_long_fraction(old.column_type))
             && let Some(found) = found.iter().find(|found| found.name == old.name)
         {
             new.column_type = found.column_type;
@@ -211,7 +213,7 @@ pub(super) async fn declare(
     }
     report_types(&old.columns, &columns);
     if load == Load::Replacing {
-        report_missing(&old.columns, found);
+        report_missing(name, &old.columns, found);
     }
     Ok(())
 }
@@ -221,11 +223,20 @@ fn report_types(old: &[Column], new: &[Column]) {
         let new = new.column_type;
         match *old {
             old if old == new => {}
-            ColumnType::Json => eprintln!("changed the type of column {name} from json to {new}"),
+            old if old == ColumnType::Json || has_long_fraction(old) => {
+                eprintln!("changed the type of column {name} from {old} to {new}");
+            }
             old => eprintln!(
                 "changed the type of column {name} to {new}, because it has values that are not \
                  {old}"
             ),
+        }
+        if has_long_fraction(new) && !has_long_fraction(*old) && *old != ColumnType::Json {
+            eprintln!(
+                "warning: products of column {name} can now overflow; if its new decimal places \
+                 are rounding errors, declare it as {old} with `breccia table alter`, and import \
+                 the file with --round"
+            );
         }
         if new == ColumnType::Json && matches!(old, ColumnType::Integer | ColumnType::Float) {
             eprintln!(
@@ -236,14 +247,35 @@ fn report_types(old: &[Column], new: &[Column]) {
     }
 }
 
-/// Warns of columns that a replacement lacks, if they were always present or may have been renamed.
-fn report_missing(old: &[Column], found: &[Column]) {
-    let lacks =
-        |columns: &[Column], column: &Column| columns.iter().all(|it| it.name != column.name);
-    let has_new = found.iter().any(|column| lacks(old, column));
-    for column in old.iter().filter(|it| lacks(found, it) && (has_new || !it.nullable)) {
-        eprintln!("warning: the new rows have no values in column {}", column.name);
+/// Warns of the columns that are absent or null in every row of a replacement.
+fn report_missing(table: &str, old: &[Column], found: &[Column]) {
+    let table = live_name(table).unwrap_or(table);
+    for Column { name, .. } in old {
+        if found.iter().all(|column| column.name != *name) {
+            eprintln!(
+                "warning: the new rows have no values in column {name}; if it is obsolete, remove \
+                 it with `breccia table alter {table} --drop-column='{}'`",
+                name.replace('\'', r"'\''")
+            );
+        }
     }
+}
+
+/// Returns a note on each column that becomes `json` only because a file disagrees with the earlier
+/// ones.
+pub(super) fn notes_on_disagreements(earlier: &[Column], own: &[Column]) -> Vec<String> {
+    let note = |Column { name, column_type, .. }: &Column| {
+        let other = earlier.iter().find(|column| column.name == *name)?.column_type;
+        let becomes_json = ![other, *column_type].contains(&ColumnType::Json)
+            && merge_types(other, *column_type) == ColumnType::Json;
+        becomes_json.then(|| {
+            format!(
+                "column {name} is json, which queries sort as text, because it is {column_type} in \
+                 this file and {other} in an earlier one"
+            )
+        })
+    };
+    own.iter().filter_map(note).collect()
 }
 
 /// The command that declares the columns which are new or have another type; `None` if none is.

@@ -74,10 +74,9 @@ pub(super) async fn describe(server: &Server, name: &str, count: bool, json: boo
     }
     write_line(&view.to_string())?;
     if !columns.is_empty() {
-        let mut view = TableView::new(&["column", "type", "missing values"]);
+        let mut view = TableView::new(&["column", "type"]);
         for column in columns {
-            let missing = if column.nullable { "yes" } else { "no" };
-            view.row([column.name.as_str(), &column.column_type.to_string(), missing]);
+            view.row([column.name.as_str(), &column.column_type.to_string()]);
         }
         write_line(&format!("\n{view}"))?;
     }

@@ -78,7 +78,7 @@ fn thousands_separators_are_recognized_and_a_guess_names_the_line_and_the_option
         ((";", &["3", "1.500"], &[]), "float", json!([3, 1.5]), "line 3: 1.500"),
         ((";", &["3", "1.500"], comma), "integer", json!([3, 1500]), ""),
         ((",", &["3", "\"2,50\""], comma), "float", json!([3, 2.5]), ""),
-        ((",", &["\"1,2\"", "\"1,500\""], &[]), "text", json!(["1,2", "1,500"]), ""),
+        ((",", &["\"1,2\"", "\"1,500\""], &[]), "text", json!(["1,2", "1,500"]), "--decimal comma"),
     ]);
 }
 

@@ -61,14 +61,14 @@ fn a_decimal_column_keeps_every_digit_and_rejects_what_it_cannot_hold() {
 #[test]
 fn dates_in_other_forms_stay_text_with_advice_that_works() {
     let (_dir, node) = Node::alone();
-    let text = "id,day,either,version\n1,15 Jan 2026,1/2/2026,1.2.3\n2,1 Feb 2026,3/4/2026,2.1.7\n";
+    let text = "id,day,either,version\n1,2026.01.15,1/2/2026,1.2.3\n2,2026.02.01,3/4/2026,2.1.7\n";
     let said = import(&node, "t", text, &KEY);
     assert_eq!(types_of(&node, "t")[1..], ["text"; 3]);
     let notes: Vec<_> = said.err.lines().filter(|line| line.contains("--date-format")).collect();
     let [day, either] = notes[..] else { panic!("{said:?}") };
     assert!(day.contains("column day") && day.ends_with("format ymd"), "{day}");
     assert!(either.ends_with("format dmy or mdy"), "{either}");
-    assert_eq!(sql(&node, "select min(to_date(day, '%d %b %Y')) from t"), "2026-01-15");
+    assert_eq!(sql(&node, "select min(to_date(day, '%Y.%m.%d')) from t"), "2026-01-15");
     import(&node, "u", text, &["--key", "{id}", "--date-format", "ymd"]).ok();
     assert_eq!(types_of(&node, "u")[1..], ["date", "text", "text"]);
 }

@@ -10,9 +10,10 @@ use crate::commands::import::amounts::{Amounts, Notation, amount, is_ambiguous};
 use crate::commands::import::dates::{DateFormat, DateSample};
 use crate::commands::import::format::Decimal;
 use crate::commands::import::inference::Evidence;
+use crate::commands::import::local_days::Days;
 use crate::commands::import::rule::Rule;
 use crate::commands::import::schema::Schema;
-use crate::field::{Commas, has_thousands_commas, number, with_point};
+use crate::field::{Commas, has_thousands_commas, marks, number, with_point};
 
 /// The texts that programs and people write for a missing number, boolean or timestamp. In a column
 /// of text, they are values like any other.
@@ -55,11 +56,14 @@ pub(super) struct Surveyed {
     /// The fields that are not numbers, and the number of those that are.
     texts: Tally,
     numbers: u64,
+    /// Those of `texts` that would be numbers with `--decimal comma`.
+    comma_numbers: Tally,
     text_cells: Tally,
     /// The accounting spellings that were stored; `None` if the column has no such field.
     pub(super) amounts: Option<Amounts>,
     notation: Notation,
     dates: DateSample,
+    days: Days,
 }
 
 /// What the other columns and the delimiter indicate about ambiguous separators.
@@ -125,10 +129,12 @@ impl Surveyed {
             placeholders: Tally::default(),
             texts: Tally::default(),
             numbers: 0,
+            comma_numbers: Tally::default(),
             text_cells: Tally::default(),
             amounts: None,
             notation: Notation::default(),
             dates: DateSample::new(schema.date_format(&stored)),
+            days: Days::default(),
             stored,
         })
     }
@@ -155,6 +161,7 @@ impl Surveyed {
             return;
         }
         self.dates.observe(text);
+        self.days.observe(text);
         let is_grouped = self.decimal != Some(Decimal::Comma) && has_thousands_commas(text);
         if is_grouped && self.without_commas.is_none() {
             self.without_commas = Some(self.evidence.clone());
@@ -175,7 +182,12 @@ impl Surveyed {
             match number(&with_point(text, self.possible_commas())) {
                 Some(_) => self.numbers += 1,
                 None if is_digits() => {}
-                None => self.texts.add(line, text),
+                None => {
+                    self.texts.add(line, text);
+                    if self.decimal.is_none() && marks(text).is_some() {
+                        self.comma_numbers.add(line, text);
+                    }
+                }
             }
         }
     }
@@ -295,6 +307,10 @@ impl Surveyed {
         if is_new && self.rule.is_none() && self.dates.has_given_format() {
             self.rule = Some(schema.rule_of_type(&self.stored, ColumnType::Date));
         }
+        // A guess must not change keys, by which clients already read the rows of such files.
+        if is_new && self.rule.is_none() && self.days == Days::Local && !self.is_key {
+            self.rule = schema.rule_for_guessed_dates(&self.stored);
+        }
         if let Some(rule) = &self.rule {
             self.column_type = rule.column_type;
         } else if let Some(Example { line, text }) = &self.text_cells.first
@@ -333,8 +349,12 @@ impl Surveyed {
 
     /// Returns advice if a new column of text appears to be meant as numbers.
     fn note_on_numbers(&self, step: &str) -> Option<String> {
-        let Example { line, text } = self.texts.first.as_ref().filter(|_| !self.is_key)?;
-        let advice = if amount(text).is_some() {
+        let has_decimal_commas = self.comma_numbers.count * 2 > self.texts.count;
+        let texts = if has_decimal_commas { &self.comma_numbers } else { &self.texts };
+        let Example { line, text } = texts.first.as_ref().filter(|_| !self.is_key)?;
+        let advice = if has_decimal_commas {
+            &format!("to read it as one, {step} and import the file with --decimal comma")
+        } else if amount(text).is_some() {
             "to read it as an amount, declare the column as a decimal with `breccia table alter`, \
              and import the file again"
         } else if self.texts.count <= STRAY_TEXTS_MAX.min(self.numbers / 2) {

@@ -43,11 +43,14 @@ impl Dialect {
     /// `names` are the columns that the header should contain, if any are known.
     pub(super) fn of(first: &[Line], expected: u8, names: &[String]) -> Self {
         // The names distinguish the header from any lines above it.
-        let mut delimiters = [expected].into_iter().chain(DELIMITERS);
-        let named = delimiters.find_map(|delimiter| {
-            let split = Split::of(first, delimiter);
-            Some(split.dialect(split.above(names)?))
-        });
+        let find = |is_same: fn(&str, &str) -> bool| {
+            [expected].into_iter().chain(DELIMITERS).find_map(|delimiter| {
+                let split = Split::of(first, delimiter);
+                Some(split.dialect(split.above(names, is_same)?))
+            })
+        };
+        let named = find(|one, other| one == other)
+            .or_else(|| find(|one, other| one.to_lowercase() == other.to_lowercase()));
         named.unwrap_or_else(|| {
             let split = Split::best(first, expected);
             split.dialect(split.titles())
@@ -92,12 +95,12 @@ impl Split {
 
     /// The number of the last line above the first record with all of these names; 0 if nothing
     /// stands there.
-    fn above(&self, names: &[String]) -> Option<u64> {
+    fn above(&self, names: &[String], is_same: fn(&str, &str) -> bool) -> Option<u64> {
         let is_header = |record: &&Record| {
             let fields = record.iter().map(|field| field.trim_matches(|c: char| " \"".contains(c)));
             let found: Vec<String> =
                 fields.enumerate().map(|(position, field)| column_name(position, field)).collect();
-            names.iter().all(|name| found.contains(name))
+            names.iter().all(|name| found.iter().any(|field| is_same(field, name)))
         };
         let header = self.records.iter().find(is_header).filter(|_| !names.is_empty())?;
         let is_first = self.start == Some(header.line);

@@ -87,7 +87,7 @@ impl Table {
         }
         value.push(b'}');
         self.spelling.compare(&self.keys, record.line, &key, |name| {
-            self.survey.field(record, name).map(unconverted_key_part)
+            self.survey.field(record, name).map(other_key_part)
         });
         let content = Content::Value(Bytes::copy_from_slice(&value));
         Ok(ExportedRow { key, content, version, expires_at: None })
@@ -109,11 +109,19 @@ fn key_part<'r>((column, field): (&Surveyed, &'r str)) -> Cow<'r, str> {
     }
 }
 
-/// The text of a field in a key, without the conversions that only the table's types cause.
-fn unconverted_key_part<'r>((column, field): (&Surveyed, &'r str)) -> Cow<'r, str> {
+/// The text of a field in a key, without the conversions that only the table's types cause, and as
+/// an integer if it is a whole number.
+fn other_key_part<'r>((column, field): (&Surveyed, &'r str)) -> Cow<'r, str> {
     let is_implied = |rule: &Rule| rule.is_temporal() && rule.format == DateFormat::Unambiguous;
     let is_converted = column.amounts.is_some() || column.rule.as_ref().is_some_and(is_implied);
-    if is_converted { field.into() } else { key_part((column, field)) }
+    if is_converted {
+        return field.into();
+    }
+    let text = key_part((column, field));
+    match (column.column_type, whole(&text)) {
+        (ColumnType::Float | ColumnType::Decimal(_), Some(digits)) => digits.to_owned().into(),
+        _ => text,
+    }
 }
 
 /// Writes a field as JSON, if its column holds it.

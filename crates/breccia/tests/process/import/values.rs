@@ -1,0 +1,242 @@
+//! No value, key or type changes without a message.
+
+use std::path::Path;
+use std::process::Command;
+use std::time::UNIX_EPOCH;
+
+use breccia_files::parquet::{Cell, Writer};
+use breccia_testkit::process::{Node, Said};
+use serde_json::Value;
+
+use super::{types_of, write};
+use crate::lines::{assert_fails, run, run_all};
+
+/// Writes a file, and imports it with the key `{id}`. `arguments` start with the table.
+fn load(folder: &Path, node: &Node, arguments: &str, file: &str, text: &str) -> Said {
+    write(folder, file, text);
+    run(node, &format!("import {arguments} {file} --key {{id}}"))
+}
+
+/// Imports a Parquet file with one row, whose fields are written like `id:integer:1 v:text:"x"`.
+fn load_parquet(folder: &Path, node: &Node, arguments: &str, fields: &str) -> Said {
+    let mut columns = Vec::new();
+    let mut cells = Vec::new();
+    for field in fields.split(' ') {
+        let parts: Vec<_> = field.split(':').collect();
+        let column_type = parts[1].parse().expect("a type");
+        let value = serde_json::from_str(parts[2]).expect("JSON");
+        cells.push(Cell::of_json(value, column_type).expect("fits"));
+        columns.push((parts[0].to_owned(), column_type));
+    }
+    let mut writer = Writer::new(Vec::new(), &columns).expect("starts");
+    writer.write(&cells).expect("writes");
+    write(folder, "rows.parquet", writer.finish().expect("finishes"));
+    run(node, &format!("import {arguments} rows.parquet --key {{id}}"))
+}
+
+#[track_caller]
+fn assert_notes(said: &Said, text: &str) {
+    assert!(said.code == 0 && said.err.contains(text), "{said:?}");
+}
+
+#[track_caller]
+fn assert_silent(said: &Said) {
+    assert_eq!((said.code, said.err.as_str()), (0, ""));
+}
+
+#[track_caller]
+fn row(node: &Node, table: &str, key: &str) -> Value {
+    serde_json::from_str(&node.run(&["get", table, key]).ok()).expect("JSON")
+}
+
+#[test]
+fn a_conversion_to_a_declared_type_is_reported_or_rejected() {
+    let (dir, node) = Node::alone();
+    let cases = [
+        ("integer", "a.json", r#"{"id":1,"v":"0123"}"#, "0123 in column v is read as 123"),
+        ("integer", "a.json", r#"{"id":1,"v":"5"}"#, r#""5" in column v is read as 5"#),
+        ("integer", "a.json", r#"{"id":1,"v":""}"#, r#""" in column v is read as null"#),
+        ("text", "a.json", r#"{"id":1,"v":123}"#, r#"123 in column v is read as "123""#),
+        ("float", "a.csv", "id,v\n1,+4930123\n", "+4930123 in column v is read as 4930123"),
+        ("decimal(20,0)", "a.csv", "id,v\n1,-007.0\n", "-007.0 in column v is read as -7.0"),
+    ];
+    for (number, (declared, file, text, warning)) in cases.into_iter().enumerate() {
+        let table = format!("t{number}");
+        run(&node, &format!("table create {table} --column v:{declared}")).ok();
+        let strict = load(dir.path(), &node, &format!("{table} --strict-types"), file, text);
+        assert_fails(&strict, 4, &["does not fit column v"]);
+        assert_notes(&load(dir.path(), &node, &table, file, text), &format!("warning: {warning}"));
+    }
+    let fields = r#"id:integer:1 v:text:"0456""#;
+    let strict = load_parquet(dir.path(), &node, "t0 --replace --strict-types", fields);
+    assert_fails(&strict, 4, &["0456 would become 456", "t0 is unchanged"]);
+    assert_notes(
+        &load_parquet(dir.path(), &node, "t0 --replace", fields),
+        "warning: 0456 in column v",
+    );
+    assert_silent(&load(dir.path(), &node, "t0 --strict-types", "a.csv", "id,v\n1,0\n2,5.0\n"));
+
+    std::fs::create_dir_all(dir.path().join("parts/v=01234")).expect("a folder");
+    write(dir.path(), "parts/v=01234/a.csv", "id\n1\n");
+    assert_notes(&run(&node, "import t0 parts --key {id}"), "warning: 01234 in column v");
+}
+
+#[test]
+fn no_format_makes_an_empty_key() {
+    let (dir, node) = Node::alone();
+    for said in [
+        load(dir.path(), &node, "t", "a.csv", "id,p\n\"\",1\n"),
+        load(dir.path(), &node, "t", "a.json", r#"{"id":"","p":1}"#),
+        load_parquet(dir.path(), &node, "t", r#"id:text:"" p:integer:1"#),
+    ] {
+        assert_fails(&said, 4, &["the key column id has no value"]);
+    }
+    run(&node, "import t a.json --key {p}/{id}").ok();
+    assert_eq!(row(&node, "t", "1/")["p"], 1);
+}
+
+#[test]
+fn removing_a_column_keeps_the_key_template() {
+    let (dir, node) = Node::alone();
+    load(dir.path(), &node, "t", "a.csv", "id,p,q\n1,1,x\n2,1,y\n").ok();
+    let put_columns = |body: &str| {
+        let url = format!("http://{}/v1/tables/t/columns", node.http);
+        let arguments = ["-sfX", "PUT", "-H", "content-type: application/json", "-d", body, &url];
+        let output = Command::new("curl").args(arguments).output().expect("curl runs");
+        serde_json::from_slice::<Value>(&output.stdout).expect("a table")
+    };
+    assert_fails(&run(&node, "table alter t --drop-column r"), 4, &["has no column \"r\""]);
+    run(&node, "table alter t --drop-column p").ok();
+    assert_eq!(types_of(&node, "t"), ["integer", "text"]);
+    assert!(!run(&node, "table describe t").ok().contains("missing values"));
+    assert_eq!(put_columns(r#"{"columns":[]}"#)["key_template"], "{id}");
+    assert_fails(&run(&node, "import t a.csv --key {p} --replace"), 4, &["its keys were {id}"]);
+    assert_eq!(put_columns(r#"{"columns":[],"key_template":""}"#)["key_template"], Value::Null);
+}
+
+#[test]
+fn an_unexpected_type_or_key_gets_a_note() {
+    let (dir, node) = Node::alone();
+    let json = |one, other| format!("{{\"id\":1,\"v\":{one}}}\n{{\"id\":2,\"v\":{other}}}\n");
+    let cases = [
+        ("a.json", json("9.5", "\"n/a\""), "column v is json, because \"n/a\" is not a number"),
+        ("a.json", json("9.5", "9007199254740993"), "neither integer nor float"),
+        ("a.json", json("1", "18446744073709551615"), "queries round 18446744073709551615"),
+        ("a.csv", "id,v\n1,\"9,50\"\n2,\"100,25\"\n".to_owned(), "--decimal comma"),
+        ("a.csv", "id\n1001.0\n".to_owned(), "may spell \"1001\""),
+    ];
+    for (number, (file, text, note)) in cases.into_iter().enumerate() {
+        assert_notes(&load(dir.path(), &node, &format!("t{number}"), file, &text), note);
+    }
+    write(dir.path(), "a.json", json("1", "2"));
+    let said = load(dir.path(), &node, "two a.json", "b.json", r#"{"id":3,"v":"n/a"}"#);
+    assert_notes(&said, "b.json: column v is json");
+}
+
+#[test]
+fn a_key_matches_the_only_column_that_differs_in_case() {
+    let (dir, node) = Node::alone();
+    load(dir.path(), &node, "t", "a.csv", "Orders;2026\nID;v\n1;x\n").ok();
+    load(dir.path(), &node, "t", "a.json", r#"{"ID":2,"v":"x"}"#).ok();
+    load_parquet(dir.path(), &node, "t", r#"ID:integer:3 v:text:"x""#).ok();
+    load(dir.path(), &node, "t", "a.csv", "ID,id,v\n9,4,x\n").ok();
+    for key in ["1", "2", "3", "4"] {
+        assert_eq!(row(&node, "t", key)["v"], "x");
+    }
+    assert_fails(&load(dir.path(), &node, "t", "a.csv", "ID,Id\n1,2\n"), 4, &["does not have"]);
+}
+
+#[test]
+fn unambiguous_dates_make_a_new_date_column_without_changing_keys_or_rejecting_lines() {
+    let (dir, node) = Node::alone();
+    let csv = "id,a,b,version,part\n2026/01/05,2026/01/05,5 Jan 2026,2026.1.5,4711/1/2\n";
+    let json = r#"{"id":"2026/01/05","a":"2026/01/05","b":"5 Jan 2026","n":"20260105","m":"x"}"#;
+    for (file, text) in [("a.csv", csv), ("a.json", json)] {
+        let said = load(dir.path(), &node, file, file, text);
+        assert_notes(&said, "5 Jan 2026 in column b is read as 2026-01-05");
+        assert_eq!(types_of(&node, file), ["text", "date", "date", "text", "text"]);
+        assert_eq!(row(&node, file, "2026/01/05")["a"], "2026-01-05");
+        node.run(&["table", "alter", file, "--column", "a:text"]).ok();
+        load(dir.path(), &node, file, file, text).ok();
+        assert_eq!(row(&node, file, "2026/01/05")["a"], "2026/01/05");
+    }
+    write(dir.path(), "a.csv", "id,a\n1,2026/01/05\n");
+    for (table, other, stored) in [("d", "6 Jan 2026", "2026-01-05"), ("t", "soon", "2026/01/05")] {
+        let text = format!("id,a\n2,{other}\n");
+        load(dir.path(), &node, &format!("{table} a.csv"), "b.csv", &text).ok();
+        assert_eq!(row(&node, table, "1")["a"], stored);
+    }
+    let late = "{\"id\":1,\"a\":\"2026/01/05\"}\n".repeat(1_000) + r#"{"id":2,"a":"soon"}"#;
+    assert_notes(&load(dir.path(), &node, "late", "a.json", &late), "\"soon\" is not read as a");
+    assert_eq!(types_of(&node, "late"), ["integer", "text"]);
+}
+
+#[test]
+fn a_nan_and_an_empty_workbook_are_named() {
+    let (dir, node) = Node::alone();
+    for (file, text, reason) in [
+        ("a.json", r#"{"id":1,"v":NaN}"#, "NaN at column 13 is not valid JSON: write null"),
+        ("a.json", r#"{"id":1,"v":-Infinity}"#, "Infinity at column 14"),
+        ("a.xlsx", "", "a.xlsx is empty"),
+    ] {
+        assert_fails(&load(dir.path(), &node, "t", file, text), 4, &[reason]);
+    }
+}
+
+#[test]
+fn every_replacement_without_values_in_a_column_warns_and_keeps_its_type() {
+    let (dir, node) = Node::alone();
+    assert_silent(&load_parquet(dir.path(), &node, "t --replace", r#"id:integer:1 v:text:"x""#));
+    for said in [
+        load_parquet(dir.path(), &node, "t --replace", "id:integer:1 v:float:null"),
+        load(dir.path(), &node, "t --replace", "a.csv", "id,v\n1,\n"),
+    ] {
+        assert_notes(&said, "warning: the new rows have no values in column v");
+    }
+    assert_eq!(types_of(&node, "t"), ["integer", "text"]);
+}
+
+#[test]
+fn a_rounding_error_widens_a_decimal_only_until_the_next_replacement() {
+    let (dir, node) = Node::alone();
+    let replace = |price: &str| {
+        load_parquet(dir.path(), &node, "t --replace", &format!("id:integer:1 price:{price}"))
+    };
+    let noisy = "float:0.30000000000000004";
+    replace("decimal(5,2):199.99").ok();
+    assert_notes(&replace(noisy), "products of column price can now overflow");
+    assert_notes(&replace("decimal(5,2):199.99"), "from decimal(20,17) to decimal(5,2)");
+    replace(noisy).ok();
+    load(dir.path(), &node, "t --replace", "a.csv", "id,price\n1,1.125\n").ok();
+    assert_eq!(types_of(&node, "t")[1], "decimal(6,3)");
+
+    // A long fraction remains if the file or the user declares it.
+    replace(noisy).ok();
+    assert_silent(&replace("decimal(20,17):1.5"));
+    run(&node, "table alter t --column price:decimal(20,17)").ok();
+    assert_silent(&replace("decimal(5,2):1.5"));
+}
+
+#[test]
+fn a_new_type_and_every_restore_warn_of_rows_that_queries_skip() {
+    const WARNING: &str = "warning: queries skip the rows of t";
+    let dir = tempfile::tempdir().expect("a folder");
+    write(dir.path(), "breccia.toml", "backup_url = \"backups\"\nbackup_key = \"none\"\n");
+    let node = Node::start_with(dir.path(), &["--shards", "2"]);
+    let create = "table create t --column P:integer --changes 1h";
+    run_all(&node, &[create, r#"put t a {"P":1,"q":1}"#, "backup now"]);
+    assert_notes(&run(&node, "table alter t --column P:date"), WARNING);
+    assert_silent(&run(&node, "table alter t --column q:float"));
+    assert_silent(&run(&node, "table alter t --column P:text"));
+    let query = r#"select concat("P", '!') as p from t"#;
+    assert_eq!(node.run(&["sql", "--format", "csv", query]).ok(), "p\n1!\n");
+
+    let now = || UNIX_EPOCH.elapsed().expect("after 1970").as_micros();
+    let before = now();
+    run(&node, r#"put t a {"P":"one"}"#).ok();
+    let after = now();
+    for (moment, is_hidden) in [(after, true), (after, true), (before, false)] {
+        let said = run(&node, &format!("backup restore t --replace --at {moment}"));
+        assert_eq!((said.code, said.err.contains(WARNING)), (0, is_hidden), "{said:?}");
+    }
+}
