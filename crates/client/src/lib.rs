@@ -161,7 +161,7 @@ pub use parameter::Parameter;
 pub use read::{Count, Get, History};
 pub use reduce::{Reduce, ReduceEvent, ReduceProgress, ReduceResult};
 pub use replacement::{
-    ListPrevious, PreviousCopy, PublishTable, RollBackTable, StageTable, Switched,
+    ListPrevious, PreviousCopy, PublishTable, RecordLoad, RollBackTable, StageTable, Switched,
 };
 pub use request::{Operation, ReadOperation, Request, WriteOperation};
 pub use row::{Cursor, Page, Row, RowVersion, Swap, Version, VersionPage};

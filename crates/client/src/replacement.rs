@@ -19,7 +19,15 @@ pub struct StageTable(v1::StageRequest);
 
 /// Gives a table's name to its staged copy.
 #[derive(Debug, Clone)]
-pub struct PublishTable(v1::PublishRequest);
+pub struct PublishTable {
+    message: v1::PublishRequest,
+    if_absent: bool,
+    require_finished: bool,
+}
+
+/// Records that a load into a staged copy begins or has finished.
+#[derive(Debug, Clone)]
+pub struct RecordLoad(v1::RecordLoadRequest);
 
 /// Brings back the rows that the last publish replaced.
 #[derive(Debug, Clone)]
@@ -39,6 +47,8 @@ pub struct Switched {
     pub pause: Duration,
     /// Until when the replaced rows are kept, if they are.
     pub kept_until: Option<Timestamp>,
+    /// The loads into the published copy that had not finished, so that it may lack rows.
+    pub unfinished_loads: Vec<String>,
 }
 
 /// The rows that a publish has replaced.
@@ -69,8 +79,23 @@ impl Client {
 
     /// Gives a table's name to its staged copy. Every request sees the old rows or the new ones.
     pub fn publish_table(&self, name: &str) -> Request<PublishTable> {
-        let table = name.to_owned();
-        self.request(PublishTable(v1::PublishRequest { table, ..Default::default() }))
+        let message = v1::PublishRequest { table: name.to_owned(), ..Default::default() };
+        self.request(PublishTable { message, if_absent: false, require_finished: false })
+    }
+
+    /// Records that a load into the staged copy of the table `name` begins. A publish lists the
+    /// load in [`Switched::unfinished_loads`], unless the request is repeated with `finished`.
+    /// `load` names the load in at most 256 bytes.
+    ///
+    /// The result is `false` until the cluster's upgrade from a release that does not record loads
+    /// is finished.
+    pub fn record_load(&self, name: &str, staged: TableId, load: &str) -> Request<RecordLoad> {
+        self.request(RecordLoad(v1::RecordLoadRequest {
+            table: name.to_owned(),
+            staged_id: staged.get(),
+            load: load.to_owned(),
+            ..Default::default()
+        }))
     }
 
     /// Brings back the rows that the last publish replaced, and drops the live ones.
@@ -103,19 +128,52 @@ impl Request<StageTable> {
 impl Request<PublishTable> {
     /// Sets how long the replaced rows are kept for a rollback. The default is one day.
     pub fn keep_previous(mut self, duration: Duration) -> Self {
-        self.operation.0.keep_previous_ms = Some(millis(duration));
+        self.operation.message.keep_previous_ms = Some(millis(duration));
         self
     }
 
     /// Publishes the staged copy even if it has no rows.
     pub const fn allow_empty(mut self) -> Self {
-        self.operation.0.allow_empty = true;
+        self.operation.message.allow_empty = true;
         self
     }
 
     /// Publishes only the staged copy with this id. The client can then retry the request.
     pub const fn staged(mut self, id: TableId) -> Self {
-        self.operation.0.staged_id = Some(id.get());
+        self.operation.message.staged_id = Some(id.get());
+        self
+    }
+
+    /// Publishes the staged copy even if the load of all its rows has not finished.
+    pub const fn allow_unfinished(mut self) -> Self {
+        self.operation.message.allow_unfinished = true;
+        self
+    }
+
+    /// Fails if any load into the copy has not finished, even one of only a part of its rows.
+    pub const fn require_finished(mut self) -> Self {
+        self.operation.require_finished = true;
+        self
+    }
+
+    /// Fails with [`Code::TableExists`](crate::Code::TableExists) instead of replacing a table.
+    pub const fn if_absent(mut self) -> Self {
+        self.operation.if_absent = true;
+        self
+    }
+}
+
+impl Request<RecordLoad> {
+    /// Declares that the load writes all rows of the copy. A publish is then rejected until a load
+    /// has finished.
+    pub const fn whole(mut self) -> Self {
+        self.operation.0.whole = true;
+        self
+    }
+
+    /// Records the end of the load instead of its beginning.
+    pub const fn finished(mut self) -> Self {
+        self.operation.0.finished = true;
         self
     }
 }
@@ -144,7 +202,25 @@ impl Operation for PublishTable {
     type Answer = Switched;
 
     async fn run(self, caller: Caller) -> Result<Switched, Error> {
-        switch(&caller, "/breccia.v1.Replacement/Publish", self.0.staged_id, self.0).await
+        let Self { message, if_absent, require_finished } = self;
+        let staged = message.staged_id;
+        if !if_absent && !require_finished {
+            return switch(&caller, "/breccia.v1.Replacement/Publish", staged, message).await;
+        }
+        let message = v1::PublishIfRequest { publish: Some(message), if_absent, require_finished };
+        switch(&caller, "/breccia.v1.Replacement/PublishIf", staged, message).await
+    }
+}
+
+impl Operation for RecordLoad {
+    type Answer = bool;
+
+    async fn run(self, caller: Caller) -> Result<bool, Error> {
+        let response = caller.ask(Repetition::Harmless, self.0, |node, request| async move {
+            node.unary("/breccia.v1.Replacement/RecordLoad", request).await
+        });
+        let v1::RecordLoadResponse { recorded } = response.await?;
+        Ok(recorded)
     }
 }
 
@@ -173,6 +249,7 @@ async fn switch(
         table: described(response.table.unwrap_or_default())?,
         pause: Duration::from_millis(response.pause_ms),
         kept_until: response.previous_kept_until_micros.map(Timestamp::from_micros),
+        unfinished_loads: response.unfinished_loads,
     })
 }
 

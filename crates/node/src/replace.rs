@@ -5,12 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use breccia_service::meta::MetaWrite;
-use breccia_service::meta::rules::RulesChange;
+pub use breccia_service::meta::rules::LoadStep;
+use breccia_service::meta::rules::{LOAD_NAME_BYTES_MAX, RulesChange};
 use breccia_service::rules::TableRules;
 use breccia_types::limits::{KEPT_FOR_MAX, PREVIOUS_KEPT_DEFAULT};
 use breccia_types::redis::Database;
 use breccia_types::table::{PREVIOUS_SUFFIX, check_name, staged_name};
-use breccia_types::{RequestError, Table, TableId, TableOptions, Timestamp};
+use breccia_types::{Level, RequestError, Table, TableId, TableOptions, Timestamp};
 use tokio::time::Instant;
 
 use crate::base::catalog::Catalog;
@@ -28,11 +29,24 @@ pub struct PublishOptions {
     /// The id that the staged copy must have. With it, a retry succeeds if the copy is live
     /// already.
     pub staged: Option<TableId>,
+    /// Whether a copy may be published although the load of all its rows has not finished.
+    pub allow_unfinished: bool,
+    /// Whether any unfinished load prevents the publish, even one of only a part of the rows.
+    pub require_finished: bool,
+    /// Whether the publish fails with [`RequestError::TableExists`] instead of replacing a table.
+    pub if_absent: bool,
 }
 
 impl Default for PublishOptions {
     fn default() -> Self {
-        Self { keep_previous: PREVIOUS_KEPT_DEFAULT, allow_empty: false, staged: None }
+        Self {
+            keep_previous: PREVIOUS_KEPT_DEFAULT,
+            allow_empty: false,
+            staged: None,
+            allow_unfinished: false,
+            require_finished: false,
+            if_absent: false,
+        }
     }
 }
 
@@ -46,6 +60,9 @@ pub struct Switched {
     pub pause: Duration,
     /// Until when the replaced rows are kept, if they are.
     pub kept_until: Option<Timestamp>,
+    /// The loads into the published copy that had not finished, so that it may lack rows. The
+    /// retry of a publish that has already happened lists none.
+    pub unfinished_loads: Vec<String>,
 }
 
 /// Stages, publishes and rolls back tables on behalf of one caller.
@@ -78,6 +95,32 @@ impl Replacer {
         }
     }
 
+    /// Records a step of a load. Returns `false` if the cluster's feature level is too low.
+    pub(crate) async fn record_load(
+        &self,
+        name: &str,
+        staged: TableId,
+        load: String,
+        step: LoadStep,
+    ) -> Result<bool, RequestError> {
+        self.catalog.check_rules_change(name).await?;
+        if !(1..=LOAD_NAME_BYTES_MAX).contains(&load.len()) || load.contains(char::is_control) {
+            let reason =
+                format!("it must have 1 to {LOAD_NAME_BYTES_MAX} bytes, and no control characters");
+            return Err(RequestError::InvalidArgument { argument: "load", reason });
+        }
+        if !self.has_guards()? {
+            return Ok(false);
+        }
+        let change = RulesChange::RecordLoad { name: name.to_owned(), staged, load, step };
+        match self.catalog.change_table(name, &MetaWrite::Rules { change }).await {
+            Err(RequestError::UnknownTable { .. }) => {
+                Err(RequestError::TableDropped { id: staged })
+            }
+            recorded => recorded.map(|_| true),
+        }
+    }
+
     /// Gives a table's name to its staged copy, and keeps the old rows as the previous copy.
     pub(crate) async fn publish(
         &self,
@@ -89,14 +132,28 @@ impl Replacer {
             let reason = "it must be at most ten years".to_owned();
             return Err(RequestError::InvalidArgument { argument: "keep_previous", reason });
         }
+        if (options.if_absent || options.require_finished) && !self.has_guards()? {
+            return Err(RequestError::rejected(
+                "a publish cannot have this condition until you run `breccia upgrade finish`",
+            ));
+        }
         let live = self.view.table(name).ok();
         let staged = match live.filter(|live| Some(live.id) == options.staged) {
             Some(published) => published.id,
             None => self.check_staged(name, options).await?,
         };
-        let keep = options.keep_previous;
-        let publish = RulesChange::Publish { name: name.to_owned(), staged, keep };
-        self.switch(name, publish, staged_name(name)).await
+        let unfinished_loads = self.check_loads(name, staged, options)?;
+        let publish = if options.if_absent {
+            RulesChange::PublishIfAbsent { name: name.to_owned(), staged }
+        } else {
+            RulesChange::Publish { name: name.to_owned(), staged, keep: options.keep_previous }
+        };
+        match self.switch(name, publish, staged_name(name)).await {
+            Err(RequestError::TableExists { .. }) => {
+                Err(RequestError::TableExists { name: name.to_owned() })
+            }
+            switched => Ok(Switched { unfinished_loads, ..switched? }),
+        }
     }
 
     /// Makes the previous copy of a table live again, and drops the live rows.
@@ -140,6 +197,10 @@ impl Replacer {
         Some((copy.table.clone(), copy.kept_until))
     }
 
+    fn has_guards(&self) -> Result<bool, RequestError> {
+        Ok(self.view.known_state()?.level >= Level::GUARDED_LOADS)
+    }
+
     async fn check_replaceable(&self, name: &str) -> Result<(), RequestError> {
         self.catalog.check_rules_change(name).await?;
         let live = self.view.table(name).ok();
@@ -175,6 +236,33 @@ impl Replacer {
         Ok(staged.id)
     }
 
+    /// Returns the unfinished loads of a staged copy, if it may be published in spite of them.
+    fn check_loads(
+        &self,
+        name: &str,
+        staged: TableId,
+        options: PublishOptions,
+    ) -> Result<Vec<String>, RequestError> {
+        let loads = self.view.known_state()?.rules.loads.get(&staged).cloned().unwrap_or_default();
+        let Some(first) = loads.names.first() else { return Ok(Vec::new()) };
+        let remedy = if options.require_finished {
+            "without --require-finished (require_finished)"
+        } else if loads.is_incomplete && !options.allow_unfinished {
+            "with --allow-unfinished (allow_unfinished)"
+        } else {
+            return Ok(loads.names.into_iter().collect());
+        };
+        let others = match loads.names.len() - 1 {
+            0 => String::new(),
+            count => format!(", and {count} more"),
+        };
+        Err(RequestError::rejected(format!(
+            "a load into {:?} has not finished ({first}{others}); wait for it or run it again, or \
+             publish the incomplete copy {remedy}",
+            staged_name(name)
+        )))
+    }
+
     /// Applies a publish or a rollback. `copy` is the table that errors name.
     async fn switch(
         &self,
@@ -195,7 +283,7 @@ impl Replacer {
             let pause = began.elapsed();
             replacer.catalog.finish_changes().await;
             let kept_until = replacer.previous_copy(&name).map(|(_, kept_until)| kept_until);
-            Ok(Switched { table, pause, kept_until })
+            Ok(Switched { table, pause, kept_until, unfinished_loads: Vec::new() })
         }));
         switching.await.map_err(RequestError::internal)?
     }

@@ -32,6 +32,7 @@ pub fn codes_of(error: &RequestError) -> Codes {
     let (grpc, http, title) = match error {
         E::UnknownTable { .. } => (NotFound, Http::NOT_FOUND, "No such table"),
         E::TableDropped { .. } => (NotFound, Http::NOT_FOUND, "Table dropped"),
+        E::ScanOutdated { .. } => (NotFound, Http::NOT_FOUND, "Table dropped"),
         E::TableExists { .. } => (AlreadyExists, Http::CONFLICT, "Table exists"),
         E::TableProtected { .. } => (FailedPrecondition, Http::FORBIDDEN, "Table protected"),
         E::TooManyTables { .. } => (ResourceExhausted, Http::CONFLICT, "Too many tables"),

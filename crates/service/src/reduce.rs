@@ -16,7 +16,7 @@ mod rows;
 use breccia_store::StoreError;
 use breccia_types::limits::REDUCE_STATE_BYTES_MAX;
 use breccia_types::wire::DecodeError;
-use breccia_types::{ReductionId, RequestError};
+use breccia_types::{ReductionId, RequestError, TableId};
 use bytes::Bytes;
 use thiserror::Error;
 
@@ -76,6 +76,13 @@ pub trait Reduce: Send + Sync + Sized + 'static {
     /// Whether combining two small partials is fast enough for a thread that must not block.
     fn combines_at_once(&self) -> bool {
         true
+    }
+
+    /// Whether the caller named this table as a previous copy. Otherwise, a shard rejects the
+    /// reduction of a replaced table, because the caller takes it for the live one.
+    #[doc(hidden)]
+    fn reads_previous_copy(&self, _table: TableId) -> bool {
+        false
     }
 
     /// Encodes a partial.

@@ -11,7 +11,7 @@ use breccia_functions::Modules;
 use breccia_service::reduce::{Pause, Reduce, ReduceError, Reductions, Rows, unversioned};
 use breccia_types::limits::REDUCE_STATE_BYTES_MAX;
 use breccia_types::wire::{DecodeError, Reader, Writer};
-use breccia_types::{Level, ReductionId};
+use breccia_types::{Level, ReductionId, TableId};
 use bytes::Bytes;
 use datafusion::arrow::array::RecordBatch;
 use datafusion::arrow::datatypes::SchemaRef;
@@ -292,6 +292,10 @@ impl Reduce for Stage {
     /// Decodes a stage without user-defined functions; see [`with_stages`].
     fn decode(request: Bytes) -> Result<Self, DecodeError> {
         Self::of(&request, Arc::default())
+    }
+
+    fn reads_previous_copy(&self, table: TableId) -> bool {
+        self.request.query.names_previous_copy(table)
     }
 
     fn combines_at_once(&self) -> bool {

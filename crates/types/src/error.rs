@@ -55,6 +55,18 @@ pub enum RequestError {
         /// The id of the dropped table.
         id: TableId,
     },
+    /// A scan cannot continue, because its table was dropped or replaced. The code is that of
+    /// [`RequestError::TableDropped`].
+    #[error(
+        "table {name:?} was dropped or replaced since the scan began; restart the scan without a \
+         cursor"
+    )]
+    ScanOutdated {
+        /// The id of the dropped table.
+        id: TableId,
+        /// The name of the table.
+        name: String,
+    },
     /// The cluster already has the maximum number of tables.
     #[error("the cluster already has the maximum of {max} tables")]
     TooManyTables {
@@ -280,8 +292,8 @@ fn unknown_table(name: &str) -> String {
             "table {live:?} has no staged copy; create one with `breccia table stage {live}`"
         ),
         Some(live) => format!(
-            "{name:?} cannot be used; if `breccia table list` shows it, `breccia table rollback \
-             {live}` brings it back"
+            "{name:?} cannot be used here; if `breccia table list` shows it, SQL can query it, and \
+             `breccia table rollback {live}` brings it back"
         ),
         None => format!(
             "table {name:?} does not exist; create it with `breccia table create {name}`, or list \
@@ -293,6 +305,14 @@ fn unknown_table(name: &str) -> String {
 /// These denials come before the keys of a request are examined, so no prefix is known. A user
 /// without any permission on a table is denied `read` on it, whatever the request was.
 fn not_permitted(user: &str, right: Right, table: Option<&str>) -> String {
+    if let Some(copy) = table
+        && let Some(live) = live_name(copy)
+    {
+        return format!(
+            "{user} may not use {copy:?}: the copies of a table are only for users who may manage \
+             it, which includes dropping it; use {live:?} itself, or ask such a user"
+        );
+    }
     let (what, on) = match table {
         Some(table) => (format!("{right} {table:?}"), format!(" {table}")),
         None if right.is_of_tables() => (format!("{right} any table"), " TABLE".to_owned()),
@@ -388,7 +408,7 @@ impl RequestError {
             Self::UnknownTable { .. } => "unknown-table",
             Self::TableExists { .. } => "table-exists",
             Self::TableProtected { .. } => "table-protected",
-            Self::TableDropped { .. } => "table-dropped",
+            Self::TableDropped { .. } | Self::ScanOutdated { .. } => "table-dropped",
             Self::TooManyTables { .. } => "too-many-tables",
             Self::InvalidTable(_) => "invalid-table",
             Self::WrongKind { .. } => "wrong-kind",

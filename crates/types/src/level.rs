@@ -67,8 +67,11 @@ impl Level {
     pub const TABLE_RULES: Self = Self(18);
     /// Level 19: tables can have the monoid `countmin`, and queries the function `frequency`.
     pub const COUNT_MIN: Self = Self(19);
+    /// Level 20: publishes and imports can have conditions, and queries have JSON operators and
+    /// typed columns of monoid tables.
+    pub const GUARDED_LOADS: Self = Self(20);
     /// The highest level that this build supports.
-    pub const KNOWN: Self = Self::COUNT_MIN;
+    pub const KNOWN: Self = Self::GUARDED_LOADS;
 
     /// Creates a level from its number.
     #[must_use]

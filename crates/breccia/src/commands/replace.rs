@@ -1,11 +1,17 @@
 //! The steps of replacing a table, which `table`, `import` and `backup restore` share.
 
+mod guards;
+mod load;
+mod publish;
+
 use breccia_client::{Code, Switched, Table, TableOptions};
 use serde_json::{Value, json};
 
+pub(crate) use self::guards::{Guards, count_stored};
+pub(crate) use self::load::{StagedLoad, import_name};
+pub(crate) use self::publish::{PublishArgs, Published};
 use crate::client::{Server, set};
 use crate::exit::Failure;
-use crate::units::show_second;
 
 /// Creates the staged copy of a table. Without options, it has those of the live table.
 pub(crate) async fn stage(
@@ -35,16 +41,6 @@ pub(crate) async fn abandon(server: &Server, staged: &Table) -> bool {
         }
         remains
     })
-}
-
-/// Describes a publish.
-pub(crate) fn show_published(switched: &Switched) -> String {
-    let (name, pause) = (&switched.table.name, switched.pause.as_millis());
-    let undo = switched.kept_until.map(|until| {
-        let until = show_second(until.as_micros());
-        format!("; until {until}, `breccia table rollback {name}` brings back the previous rows")
-    });
-    format!("published {name} in {pause} ms{}", undo.unwrap_or_default())
 }
 
 /// A publish or a rollback as a JSON document.

@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 
 use breccia_redis::messages::events::KeyspaceEvents;
 use breccia_service::meta::backups::BackupChange;
-use breccia_service::meta::rules::RulesChange;
+use breccia_service::meta::rules::{LoadStep, RulesChange};
 use breccia_service::meta::{MetaReply, MetaWrite};
 use breccia_types::redis::Database;
 use breccia_types::{Actor, MemberStatus, RequestError, UserChange};
@@ -295,7 +295,13 @@ fn of_rules(change: &RulesChange) -> String {
         RulesChange::Stage { name, .. } => {
             format!("stage table {name}, discarding any staged copy")
         }
-        RulesChange::Publish { name, .. } => format!("publish table {name}"),
+        RulesChange::Publish { name, .. } | RulesChange::PublishIfAbsent { name, .. } => {
+            format!("publish table {name}")
+        }
+        RulesChange::RecordLoad { name, step: LoadStep::Finish, .. } => {
+            format!("finish a load of table {name}")
+        }
+        RulesChange::RecordLoad { name, .. } => format!("begin a load of table {name}"),
         RulesChange::Rollback { name, .. } => format!("roll back table {name}"),
         RulesChange::Expire => "drop the expired copies of tables".to_owned(),
         RulesChange::Installed { .. } => "install the rules of tables".to_owned(),

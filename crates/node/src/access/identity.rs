@@ -157,6 +157,12 @@ impl Node {
             KvWrite::Batch(writes) => {
                 writes.iter().try_for_each(|write| self.check_write(table, write))
             }
+            KvWrite::Conditional { condition, write } => {
+                if let Some(key) = write.key().filter(|_| condition.has_tags()) {
+                    check(Right::Read, Keys::One(key))?;
+                }
+                self.check_write(table, write)
+            }
             KvWrite::DropTable { .. } => check(Right::Manage, Keys::ALL),
         }
     }
@@ -276,9 +282,16 @@ impl Node {
         if matches!(self.identity, Identity::Internal) {
             return Ok(());
         }
-        if let Some((live, keys)) = on.and_then(|(table, keys)| Some((live_name(table)?, keys))) {
-            self.judge(&[Right::Manage], Some((live, Keys::ALL)))?;
-            return self.judge(rights, Some((live, keys)));
+        if let Some((copy, keys)) = on
+            && let Some(live) = live_name(copy)
+        {
+            self.judge(rights, Some((live, keys)))?;
+            return match self.judge(&[Right::Manage], Some((live, Keys::ALL))) {
+                Err(RequestError::NotPermitted { user, right, .. }) => {
+                    Err(RequestError::NotPermitted { user, right, table: Some(copy.to_owned()) })
+                }
+                judged => judged,
+            };
         }
         let only_observes = matches!(rights, [] | [Right::Observe]);
         let state = self.inner.shared.view.present();

@@ -10,7 +10,7 @@ use futures::future::BoxFuture;
 
 use crate::feeds::ChangeReader;
 use crate::node::Node;
-use crate::replace::{PublishOptions, Switched};
+use crate::replace::{LoadStep, PublishOptions, Switched};
 use crate::requests::check::check_key;
 
 impl Node {
@@ -109,4 +109,21 @@ impl Node {
     pub fn previous_table(&self, name: &str) -> Option<(Table, Timestamp)> {
         self.replacer().previous_copy(name)
     }
+}
+
+/// Records a step of a load into the staged copy with the id `staged`, so that a publish notices if
+/// the load does not finish. Returns `false`, and records nothing, while an upgrade from a release
+/// without such records is unfinished.
+///
+/// # Errors
+/// [`RequestError::TableDropped`] if the copy was dropped or published, or as
+/// [`Node::stage_table`].
+pub fn record_load<'a>(
+    node: &'a Node,
+    name: &'a str,
+    staged: TableId,
+    load: String,
+    step: LoadStep,
+) -> BoxFuture<'a, Result<bool, RequestError>> {
+    Box::pin(async move { node.replacer().record_load(name, staged, load, step).await })
 }

@@ -8,7 +8,7 @@ mod audit;
 mod backup_sources;
 mod backups;
 mod catalog;
-mod delegations;
+pub(crate) mod delegations;
 mod recovery;
 mod requests;
 mod splits;

@@ -1,9 +1,11 @@
 //! Coordinates the statistics and the compaction of tables across their shards.
 
 use std::cmp::Reverse;
+use std::sync::Arc;
 
 use breccia_store::RangeStats;
-use breccia_types::{RequestError, Right, ShardId};
+use breccia_types::table::PREVIOUS_SUFFIX;
+use breccia_types::{Level, RequestError, Right, ShardId, Table};
 use futures::future::{BoxFuture, FutureExt};
 use futures::stream::{self, StreamExt};
 
@@ -29,10 +31,7 @@ impl Node {
     ) -> BoxFuture<'a, Result<Gathered<TableStats>, RequestError>> {
         Box::pin(async move {
             self.check_right(Right::Observe)?;
-            let mut tables = match name {
-                Some(name) => vec![self.table(name).await?],
-                None => self.tables().await?,
-            };
+            let mut tables = tables_to_count(self, name).await?;
             tables.retain(|table| self.sees(&table.name));
             let ids: Vec<_> = tables.iter().map(|table| table.id).collect();
             let collector = self.collector();
@@ -113,4 +112,23 @@ impl Node {
             Ok(Gathered { items, missing })
         })
     }
+}
+
+/// Returns the named table, or all tables. Previous copies are included, because they take space.
+async fn tables_to_count(node: &Node, name: Option<&str>) -> Result<Vec<Arc<Table>>, RequestError> {
+    if let Some(name) = name.filter(|name| !name.ends_with(PREVIOUS_SUFFIX)) {
+        return Ok(vec![node.table(name).await?]);
+    }
+    let mut tables = node.tables().await?;
+    // An older node would report a previous copy as empty.
+    if node.cluster_level() >= Level::GUARDED_LOADS {
+        tables.extend(node.previous_tables().into_iter().map(|(copy, _)| Arc::new(copy)));
+    }
+    if let Some(name) = name {
+        tables.retain(|table| table.name == name);
+        if tables.is_empty() {
+            return Err(RequestError::UnknownTable { name: name.to_owned() });
+        }
+    }
+    Ok(tables)
 }

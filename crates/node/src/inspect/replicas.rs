@@ -119,7 +119,8 @@ impl Inspector {
     }
 
     fn table_with(&self, id: TableId) -> Option<Arc<Table>> {
-        self.view.tables().into_iter().find(|table| table.id == id)
+        let state = self.view.state()?;
+        state.kept_tables().find(|table| table.id == id).cloned().map(Arc::new)
     }
 }
 

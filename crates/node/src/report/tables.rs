@@ -23,9 +23,14 @@ impl Node {
             if let Some(live) = live_name(name)
                 && staged_at.is_some_and(|at| at.saturating_add(STAGED_AGE_MAX) < now)
             {
+                let loads = state.rules.loads.get(&table.id);
+                let advice = match loads.and_then(|loads| loads.names.first()) {
+                    Some(_) => "its load has not finished: load it again, or run".to_owned(),
+                    None => format!("run `breccia table publish {live}` or"),
+                };
                 warn(
                     format!("has had a staged copy of table {live} for more than a day"),
-                    format!("run `breccia table publish {live}` or `breccia table drop {name}`"),
+                    format!("{advice} `breccia table drop {name}`"),
                 );
             }
             let interval = state.backups.schedule.map(|schedule| schedule.interval_seconds);

@@ -62,7 +62,7 @@ pub(crate) struct LocalReducer {
     /// One permit per thread that may read at a time.
     threads: Arc<Semaphore>,
     counters: Arc<ReduceCounters>,
-    leases: Arc<Leases>,
+    pub(crate) leases: Arc<Leases>,
 }
 
 #[derive(Default)]
@@ -381,7 +381,10 @@ impl LocalReducer {
             let partial = reduction.partial_bytes(&mut rows);
             let partial = partial.map_err(|error| failed(&found, error));
             let checked = partial.and_then(|partial| {
-                found.data.check_table(order.table.id)?;
+                let id = order.table.id;
+                if !reduction.reads_previous_copy(id) || found.data.dropped().is_gone(id) {
+                    found.data.check_table(id)?;
+                }
                 Ok(Part { partial: Some(partial), read: rows.read() })
             });
             let (name, read) = (reduction.name(), rows.read());

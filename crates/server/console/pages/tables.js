@@ -38,8 +38,13 @@ export function tables(page) {
       'breccia stats',
       live(page, 0, () => list(page)),
     );
+  if (isPrevious(name))
+    return [sizes(page, name), note(`A publish replaced these rows. To read them, query "${name}" in SQL.`)];
   return [sizes(page, name), live(page, 0, () => rows(page, name))];
 }
+
+/** @param {string} name */
+const isPrevious = (name) => name.endsWith(':previous');
 
 /** Marks the figures that are estimates. @param {Schemas['Contents']} contents @param {string} figure */
 const marked = ({ estimated }, figure) => (estimated && !/^0\b/.test(figure) ? `~${figure}` : figure);
@@ -111,7 +116,7 @@ function sizes(page, name) {
     'Size',
     `breccia stats ${quoted(name)}`,
     figures,
-    h('div', { class: 'controls' }, exactly, compact),
+    h('div', { class: 'controls' }, exactly, isPrevious(name) ? null : compact),
     status,
   );
 }

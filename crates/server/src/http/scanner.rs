@@ -222,6 +222,9 @@ async fn read_page<R>(
             Err(RequestError::TableDropped { .. }) if retries.next().is_some() => {
                 table = node.table_now(&table.name).await?;
             }
+            Err(RequestError::TableDropped { id }) => {
+                return Err(RequestError::ScanOutdated { id, name: table.name.clone() });
+            }
             page => return Ok((table, page?)),
         }
     }

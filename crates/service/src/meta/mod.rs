@@ -90,7 +90,7 @@ impl Service for MetaService {
     fn level(&self, command: &Bytes) -> Level {
         match decode(command) {
             Ok(write) if write.kind_level() > Level::INITIAL => write.kind_level(),
-            Ok(MetaWrite::Rules { .. }) => Level::TABLE_RULES,
+            Ok(MetaWrite::Rules { change }) => change.level(),
             Ok(write) if write.column_level() > Level::INITIAL => write.column_level(),
             Ok(MetaWrite::RecordSchema { .. }) => Level::DURABLE_CALLS,
             Ok(

@@ -3,14 +3,17 @@
 //! Both need [table rules](crate::rules) in every shard. The meta shard records the wanted rules, a
 //! node installs them, and the meta shard then records that they are installed.
 
+mod loads;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use breccia_types::redis::Database;
 use breccia_types::table::{PREVIOUS_SUFFIX, RowKind, staged_name};
-use breccia_types::{Table, TableId, TableOptions, Timestamp};
+use breccia_types::{Level, Table, TableId, TableOptions, Timestamp};
 use serde::{Deserialize, Serialize};
 
+pub use self::loads::{LOAD_NAME_BYTES_MAX, LoadStep, UnfinishedLoads};
 use super::records::Records;
 use super::{MetaError, MetaRefusal, MetaReply, begin_drop, create, refused};
 use crate::rules::{FeedRule, TableRules};
@@ -61,6 +64,34 @@ pub enum RulesChange {
         /// The revision.
         revision: u64,
     },
+    /// Gives a name to its staged copy, unless a table has that name.
+    PublishIfAbsent {
+        /// The name of the new table.
+        name: String,
+        /// The id that the staged copy must have.
+        staged: TableId,
+    },
+    /// Records that a load into a staged copy begins or has finished.
+    RecordLoad {
+        /// The name of the live table.
+        name: String,
+        /// The id that the staged copy must have.
+        staged: TableId,
+        /// The name of the load.
+        load: String,
+        /// The step that the load has reached.
+        step: LoadStep,
+    },
+}
+
+impl RulesChange {
+    /// Returns the feature level that this change requires.
+    pub(super) const fn level(&self) -> Level {
+        match self {
+            Self::PublishIfAbsent { .. } | Self::RecordLoad { .. } => Level::GUARDED_LOADS,
+            _ => Level::TABLE_RULES,
+        }
+    }
 }
 
 /// The wanted table rules, and the progress of their installation.
@@ -78,6 +109,9 @@ pub struct RulesRecord {
     returning: BTreeMap<TableId, (TableId, String)>,
     /// When each staged table was created.
     pub staged_at: BTreeMap<TableId, Timestamp>,
+    /// The unfinished loads of staged tables.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub loads: BTreeMap<TableId, UnfinishedLoads>,
 }
 
 /// A table that a publish has replaced, and that a rollback can bring back.
@@ -108,6 +142,12 @@ pub(super) fn change(
         RulesChange::Stage { name, options, discard } => changing.stage(&name, options, discard)?,
         RulesChange::Publish { name, staged, keep } => changing.publish(&name, staged, keep)?,
         RulesChange::Rollback { name, previous } => changing.roll_back(&name, previous)?,
+        RulesChange::PublishIfAbsent { name, staged } => {
+            changing.publish_if_absent(&name, staged)?
+        }
+        RulesChange::RecordLoad { name, staged, load, step } => {
+            changing.record_load(&name, staged, load, step)?
+        }
         RulesChange::Expire => changing.expire()?,
         RulesChange::Installed { revision } => {
             changing.rules.installed = changing.rules.installed.max(revision);
@@ -131,6 +171,7 @@ pub(super) fn on_dropped(
     rules.wanted.retired.remove(&table);
     rules.wanted.feeds.remove(&table);
     rules.staged_at.remove(&table);
+    rules.loads.remove(&table);
     if let Some((returning, name)) = rules.returning.remove(&table) {
         rules.wanted.retired.remove(&returning);
         rules.switch(&name, now);
@@ -236,6 +277,26 @@ impl Changing<'_, '_, '_> {
         Ok(reply)
     }
 
+    fn record_load(
+        &mut self,
+        name: &str,
+        id: TableId,
+        load: String,
+        step: LoadStep,
+    ) -> Result<MetaReply, MetaError> {
+        let staged = self.records.table(&staged_name(name))?.filter(|staged| staged.id == id);
+        let Some(table) = staged else { return Ok(refused(MetaRefusal::UnknownTable)) };
+        self.rules.loads.entry(id).or_default().record(load, step);
+        Ok(MetaReply::Table { table })
+    }
+
+    fn publish_if_absent(&mut self, name: &str, id: TableId) -> Result<MetaReply, MetaError> {
+        if self.records.table(name)?.is_some_and(|live| live.id != id) {
+            return Ok(refused(MetaRefusal::TableExists));
+        }
+        self.publish(name, id, Duration::ZERO)
+    }
+
     fn publish(&mut self, name: &str, id: TableId, keep: Duration) -> Result<MetaReply, MetaError> {
         let live = self.records.table(name)?;
         let staged = self.records.table(&staged_name(name))?.filter(|staged| staged.id == id);
@@ -245,6 +306,7 @@ impl Changing<'_, '_, '_> {
         };
         self.records.delete_table(&staged.name);
         self.rules.staged_at.remove(&id);
+        self.rules.loads.remove(&id);
         drop_previous(self.records, name)?;
         let table = self.make_live(name, staged, live.as_ref());
         let Some(live) = live else { return Ok(MetaReply::Table { table }) };

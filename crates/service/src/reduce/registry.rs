@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use breccia_types::ReductionId;
 use breccia_types::limits::REDUCE_STATE_BYTES_MAX;
 use breccia_types::wire::DecodeError;
+use breccia_types::{ReductionId, TableId};
 use bytes::Bytes;
 
 use super::{Count, CountExpiring, MergeStates, Operands, Reduce, ReduceError, Rows};
@@ -18,6 +18,12 @@ pub trait AnyReduce: Send + Sync {
 
     /// See [`Reduce::combines_at_once`].
     fn combines_at_once(&self) -> bool;
+
+    /// See [`Reduce::reads_previous_copy`].
+    #[doc(hidden)]
+    fn reads_previous_copy(&self, _table: TableId) -> bool {
+        false
+    }
 
     /// The executor of a reduction that must not run on the node's shared threads.
     #[doc(hidden)]
@@ -51,6 +57,10 @@ impl<R: Reduce> AnyReduce for R {
 
     fn combines_at_once(&self) -> bool {
         Reduce::combines_at_once(self)
+    }
+
+    fn reads_previous_copy(&self, table: TableId) -> bool {
+        Reduce::reads_previous_copy(self, table)
     }
 
     fn partial_bytes(&self, rows: &mut Rows<'_>) -> Result<Bytes, ReduceError> {

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use breccia_functions::{FunctionVersion, Modules};
-use breccia_types::{Level, Table, Timestamp};
+use breccia_types::table::PREVIOUS_SUFFIX;
+use breccia_types::{Level, Table, TableId, Timestamp};
 use datafusion::common::Result;
 use serde::{Deserialize, Serialize};
 
@@ -43,6 +44,11 @@ impl Query {
         level: Level,
     ) -> Self {
         Self { sql, at_micros: at.as_micros(), tables, functions, level, parameters }
+    }
+
+    /// Whether the query names the table with this id as a previous copy.
+    pub(super) fn names_previous_copy(&self, id: TableId) -> bool {
+        self.tables.iter().any(|table| table.id == id && table.name.ends_with(PREVIOUS_SUFFIX))
     }
 }
 

@@ -72,7 +72,9 @@ impl RequestError {
             | Self::TooManyKeys { keys: count }
             | Self::GuardFailed { index: count } => to.put_count(*count),
             Self::Busy { shard } | Self::OutcomeUnknown { shard } => put_shard(to, *shard),
-            Self::TableDropped { id } => to.put_varint(u64::from(id.get())),
+            Self::TableDropped { id } | Self::ScanOutdated { id, .. } => {
+                to.put_varint(u64::from(id.get()));
+            }
             Self::InvalidTable(error) => put_table_error(to, error),
             Self::WrongKind { table, kind, operation, needed } => {
                 put_text(to, table);

@@ -6,14 +6,17 @@ use std::io::Read;
 use std::time::Duration;
 
 use anyhow::Result;
-use breccia_client::{Part, Request, Table};
+use breccia_client::{Part, Request, Table, TableKind};
 use breccia_files::{Input, Opened};
+use indicatif::ProgressBar;
 
 use super::report::Report;
-use super::{Import, Sources};
+use super::send::{Allowed, KEYS_REMEMBERED_MAX, send};
+use super::table::{Load, declare};
+use super::{AllRows, Import, Sources};
 use crate::client::{Server, set};
 use crate::commands::export::Summary;
-use crate::commands::replace::abandon;
+use crate::commands::replace::{Guards, Published, StagedLoad, abandon, count_stored};
 use crate::exit::{Exit, Failure, exit_of};
 
 /// The most bytes that are read of a file `_SUCCESS`.
@@ -25,6 +28,8 @@ pub(super) struct Replacement {
     key: Option<String>,
     pub(super) discard: bool,
     keep_previous: Option<Duration>,
+    guards: Guards,
+    unique: bool,
     /// The number of rows that the sources should have, if they are exports.
     exported_rows: Option<u64>,
 }
@@ -43,14 +48,37 @@ impl Replacement {
                 ))
             })?,
         };
+        import.guards.validate(table)?;
         let (table, key) = (table.clone(), key.clone());
         Ok(Some(Self {
             table,
             key,
             discard: *discard,
             keep_previous: *keep_previous,
+            guards: import.guards.clone(),
+            unique: import.unique,
             exported_rows,
         }))
+    }
+
+    /// Fills the staged copy, and declares its columns.
+    pub(super) async fn load(
+        &self,
+        server: &Server,
+        staged: &Table,
+        load_name: &str,
+        rows: Box<dyn AllRows>,
+        bar: &ProgressBar,
+        allowed: Allowed,
+    ) -> Result<Report> {
+        let load = StagedLoad::whole(server, staged, load_name).await?;
+        let (report, columns) = send(server, staged, (rows, None), bar, allowed).await?;
+        if let Some(columns) = columns.filter(|_| report.rows > 0) {
+            let name = &staged.description().name;
+            declare(server, name, &columns, self.key.clone(), Load::Replacing).await?;
+        }
+        load.finish(server).await?;
+        Ok(report)
     }
 
     /// Publishes the staged copy if the load was complete. A copy that lacks only some lines is
@@ -88,22 +116,30 @@ impl Replacement {
             );
             return Ok(report);
         }
-        if let Some(doubt) = self.doubt(&report, staged) {
-            return Err(Failure::fix(format!(
-                "table {name} is unchanged, because {doubt}; to publish the rows anyway, run \
+        let unchanged = |failure: Failure| {
+            let message = format!(
+                "table {name} is unchanged, because {failure}; to publish the rows anyway, run \
                  `breccia table publish {name}`, or import again with --discard"
-            ))
-            .into());
+            );
+            Failure::new(failure.exit(), message)
+        };
+        if let Some(doubt) = self.doubt(&report, staged) {
+            return Err(unchanged(Failure::fix(doubt)).into());
         }
+        if self.unique {
+            check_unique(server, &report, staged).await.map_err(unchanged)?;
+        }
+        let counts = self.guards.run(server, name).await.map_err(unchanged)?;
         let publish = server.publish_table(name).staged(staged.description().id);
         let published = server.ask(set(publish, self.keep_previous, Request::keep_previous)).await;
-        report.published = Some(published.map_err(|failure| {
+        let switched = published.map_err(|failure| {
             let advice = format!(
                 "the rows are loaded: if `breccia table list` still shows {name}:next, run \
                  `breccia table publish {name}`"
             );
             Failure::new(failure.exit(), format!("{failure}; {advice}"))
-        })?);
+        })?;
+        report.published = Some(Published::with_warnings(switched, counts));
         Ok(report)
     }
 
@@ -123,12 +159,35 @@ impl Replacement {
     }
 }
 
+/// Checks that no row has replaced another one.
+async fn check_unique(server: &Server, report: &Report, staged: &Table) -> Result<(), Failure> {
+    let Report { rows, repeated_keys, .. } = *report;
+    if repeated_keys > 0 {
+        return Err(Failure::fix(format!(
+            "{repeated_keys} of {rows} rows have the key of an earlier one, which --unique forbids"
+        )));
+    }
+    // The import remembers neither versions nor all keys of a large load.
+    let staged = staged.description();
+    if staged.options.kind != TableKind::Versioned && rows <= KEYS_REMEMBERED_MAX as u64 {
+        return Ok(());
+    }
+    let stored = count_stored(server, staged).await?;
+    if stored < rows {
+        return Err(Failure::fix(format!(
+            "--unique found only {stored} of {rows} rows: the others were duplicates or \
+             deletions, or have already expired"
+        )));
+    }
+    Ok(())
+}
+
 /// Checks that the producer of the files has finished. Returns the number of their rows, if all of
 /// them come from `breccia export`.
 fn check_complete(inputs: &[Input]) -> Result<Option<u64>, String> {
     let mut summaries = BTreeMap::new();
     for input in inputs {
-        let is_part = input.name.rsplit('/').next().is_some_and(|name| name.starts_with("part-"));
+        let is_part = input.is_part();
         if input.is_pipe() {
             return Err(format!("{} is a pipe, whose producer may fail unnoticed", input.name));
         }
@@ -159,7 +218,7 @@ fn check_complete(inputs: &[Input]) -> Result<Option<u64>, String> {
 }
 
 /// Returns `None` for the marker of another program, which is usually empty.
-fn read_summary(marker: &Input) -> Result<Option<Summary>, String> {
+pub(super) fn read_summary(marker: &Input) -> Result<Option<Summary>, String> {
     let mut json = Vec::new();
     let read = marker.open().and_then(|opened| match opened {
         Opened::Blob(blob) => blob.take(MARKER_BYTES_MAX).read_to_end(&mut json),

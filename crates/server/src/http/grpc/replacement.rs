@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use breccia_api::v1::replacement_server::Replacement;
 use breccia_api::{millis, v1};
-use breccia_node::{PublishOptions, Switched};
+use breccia_node::{LoadStep, PublishOptions, Switched};
 use breccia_types::{RequestError, TableId, TableOptions, Timestamp};
 use tonic::Request;
 
@@ -16,6 +16,8 @@ impl Replacement for App {
     methods! {
         stage [Manage]: v1::StageRequest => v1::Table,
         publish [Manage]: v1::PublishRequest => v1::SwitchResponse,
+        publish_if [Manage]: v1::PublishIfRequest => v1::SwitchResponse,
+        record_load [Manage]: v1::RecordLoadRequest => v1::RecordLoadResponse,
         rollback [Manage]: v1::RollbackRequest => v1::SwitchResponse,
         list_previous []: v1::ListPreviousRequest => v1::ListPreviousResponse,
     }
@@ -28,12 +30,47 @@ async fn stage(app: App, request: Request<v1::StageRequest>) -> Result<v1::Table
 }
 
 async fn publish(app: App, request: Request<v1::PublishRequest>) -> Result<v1::SwitchResponse> {
-    let v1::PublishRequest { table, keep_previous_ms, allow_empty, staged_id } =
-        request.into_inner();
+    let publish = request.into_inner();
+    Ok(response(&app.node.publish_table(&publish.table, options_of(&publish)).await?))
+}
+
+async fn publish_if(
+    app: App,
+    request: Request<v1::PublishIfRequest>,
+) -> Result<v1::SwitchResponse> {
+    let v1::PublishIfRequest { publish, if_absent, require_finished } = request.into_inner();
+    let publish = publish.unwrap_or_default();
+    let mut options = options_of(&publish);
+    options.if_absent = if_absent;
+    options.require_finished = require_finished;
+    Ok(response(&app.node.publish_table(&publish.table, options).await?))
+}
+
+fn options_of(publish: &v1::PublishRequest) -> PublishOptions {
     let mut options = PublishOptions::default();
-    options.keep_previous = keep_previous_ms.map_or(options.keep_previous, Duration::from_millis);
-    (options.allow_empty, options.staged) = (allow_empty, staged_id.map(TableId::new));
-    Ok(response(&app.node.publish_table(&table, options).await?))
+    options.keep_previous =
+        publish.keep_previous_ms.map_or(options.keep_previous, Duration::from_millis);
+    options.allow_empty = publish.allow_empty;
+    options.allow_unfinished = publish.allow_unfinished;
+    options.staged = publish.staged_id.map(TableId::new);
+    options
+}
+
+async fn record_load(
+    app: App,
+    request: Request<v1::RecordLoadRequest>,
+) -> Result<v1::RecordLoadResponse> {
+    let v1::RecordLoadRequest { table, staged_id, load, finished, whole } = request.into_inner();
+    let step = if finished {
+        LoadStep::Finish
+    } else if whole {
+        LoadStep::BeginWhole
+    } else {
+        LoadStep::BeginPart
+    };
+    let staged = TableId::new(staged_id);
+    let recorded = breccia_node::record_load(&app.node, &table, staged, load, step).await?;
+    Ok(v1::RecordLoadResponse { recorded })
 }
 
 async fn rollback(app: App, request: Request<v1::RollbackRequest>) -> Result<v1::SwitchResponse> {
@@ -46,6 +83,7 @@ fn response(switched: &Switched) -> v1::SwitchResponse {
         table: Some(v1::Table::from(&*switched.table)),
         pause_ms: millis(switched.pause),
         previous_kept_until_micros: switched.kept_until.map(Timestamp::as_micros),
+        unfinished_loads: switched.unfinished_loads.clone(),
     }
 }
 

@@ -29,6 +29,12 @@ pub(super) struct PublishBody {
     #[serde(default)]
     allow_empty: bool,
     staged_id: Option<TableId>,
+    #[serde(default)]
+    allow_unfinished: bool,
+    #[serde(default)]
+    require_finished: bool,
+    #[serde(default)]
+    if_absent: bool,
 }
 
 #[derive(Debug, Deserialize)]
@@ -41,6 +47,8 @@ pub(super) struct RollbackBody {
 pub(super) struct SwitchedBody {
     table: TableBody,
     pause_ms: u64,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    unfinished_loads: Vec<String>,
 }
 
 pub(super) async fn stage(
@@ -62,6 +70,9 @@ pub(super) async fn publish(
     options.keep_previous =
         body.keep_previous_ms.map_or(options.keep_previous, Duration::from_millis);
     (options.allow_empty, options.staged) = (body.allow_empty, body.staged_id);
+    options.allow_unfinished = body.allow_unfinished;
+    options.require_finished = body.require_finished;
+    options.if_absent = body.if_absent;
     Ok(response(&app, &app.node.publish_table(&name, options).await?))
 }
 
@@ -75,5 +86,6 @@ pub(super) async fn rollback(
 
 fn response(app: &App, switched: &Switched) -> Json<SwitchedBody> {
     let table = TableBody::of(&app.node, &switched.table);
-    Json(SwitchedBody { table, pause_ms: millis(switched.pause) })
+    let unfinished_loads = switched.unfinished_loads.clone();
+    Json(SwitchedBody { table, pause_ms: millis(switched.pause), unfinished_loads })
 }

@@ -119,7 +119,12 @@ pub(super) async fn scan(
         let cursor = page.cursor.map(|cursor| encode_base64url(&cursor.encode(on.table.id)));
         Ok(PageBody { rows, cursor })
     });
-    Ok(Json(body.await?).into_response())
+    match body.await {
+        Err(RequestError::TableDropped { id }) => {
+            Err(RequestError::ScanOutdated { id, name: table }.into())
+        }
+        body => Ok(Json(body?).into_response()),
+    }
 }
 
 /// The last line of a stream that failed.

@@ -71,7 +71,7 @@ fn after(error: &RequestError) -> Option<RequestError> {
         E::Unauthenticated { .. } => {
             Some(E::NotPermitted { user: text(), right: Right::Write, table: Some(text()) })
         }
-        E::NotPermitted { .. } | E::KeysNotPermitted(_) => None,
+        E::NotPermitted { .. } | E::KeysNotPermitted(_) | E::ScanOutdated { .. } => None,
     }
 }
 

@@ -6,12 +6,13 @@
 
 mod moment;
 mod plan;
+mod publish;
 mod rows;
 mod sender;
 mod target;
 
 use anyhow::Result;
-use breccia_client::{Request, Table};
+use breccia_client::Table;
 use breccia_node::restore::{BackupSource, BackupTable, Summary};
 use breccia_types::{Right, TableKind, Timestamp};
 use clap::Args;
@@ -23,8 +24,9 @@ use self::rows::Copied;
 use self::sender::Sender;
 use super::print;
 use super::store::{StoreArgs, open_table, show_progress, until_signal};
-use crate::client::{Server, ServerArgs, set};
-use crate::commands::replace;
+use crate::client::{Server, ServerArgs};
+use crate::commands::replace::{self, StagedLoad};
+use crate::commands::table::hidden_rows::{self, Extent};
 use crate::confirm::confirm;
 use crate::exit::{Exit, Failure, exit_of};
 use crate::progress;
@@ -79,10 +81,11 @@ pub(super) struct RestoreArgs {
 pub(super) async fn run(args: RestoreArgs, server_args: &ServerArgs) -> Result<Exit> {
     let server = server_args.connect().await?;
     let (at, discard) = (args.at, args.discard);
+    let may_replace = args.replace;
     let (mut advice, mut staged) = ("nothing was changed".to_owned(), None);
     let restored = until_signal(async {
-        let (table, plan) = prepare(args, &server).await?;
-        let (backup, name) = (table.backup().clone(), &plan.name);
+        let (table, mut plan) = prepare(args, &server).await?;
+        let (backup, name) = (table.backup().clone(), &plan.name.clone());
         if !plan.is_staged {
             let same = at.map_or(format!("the backup number {}", backup.number), |moment| {
                 format!("--at {}", show_instant(moment))
@@ -98,14 +101,19 @@ pub(super) async fn run(args: RestoreArgs, server_args: &ServerArgs) -> Result<E
             plan.preparation == Preparation::Create && table.description().name == *name
         });
         let target = replace::stage(&server, name, Some(&plan.options), discard).await?;
-        let copied = copy_into(&server, table, &plan, staged.insert(target)).await?;
+        let id = target.description().id;
+        let target = staged.insert(target);
+        let load_name = format!("restore of backup {}", backup.number);
+        let load = StagedLoad::whole(&server, target, &load_name).await?;
+        let copied = copy_into(&server, table, &plan, target).await?;
+        load.finish(&server).await?;
         advice = format!(
             "the rows are loaded: if `breccia table list` still shows {name}:next, run `breccia \
              table publish {name}`"
         );
-        let id = staged.take().map(|staged| staged.description().id);
-        server.ask(set(server.publish_table(name).allow_empty(), id, Request::staged)).await?;
-        if retention.is_some() {
+        staged = None;
+        publish::publish(&server, &mut plan, id, &load, may_replace).await?;
+        if retention.is_some() && plan.preparation == Preparation::Create {
             advice = "the table was restored, but has no change feed".to_owned();
             server.ask(server.set_feed(name, retention)).await?;
         }
@@ -118,13 +126,16 @@ pub(super) async fn run(args: RestoreArgs, server_args: &ServerArgs) -> Result<E
     let (copied, plan, backup) =
         restored.map_err(|error| Failure::new(exit_of(&error), format!("{error:#}; {advice}")))?;
     print_result(&copied, &plan, (&backup, at), server_args.json)?;
+    // Any row that was written after the backup may be meant for other columns.
+    let extent = if at.is_some() { Extent::AllRows } else { Extent::Sample };
+    hidden_rows::warn(&server, &plan.name, &plan.options.columns, extent).await;
     Ok(Exit::Done)
 }
 
 /// Makes all checks, and changes nothing.
 async fn prepare(args: RestoreArgs, server: &Server) -> Result<(BackupTable, Plan)> {
     let is_store_given = args.store.is_given();
-    let mut source = BackupSource::new(args.store.open()?, args.backup);
+    let mut source = BackupSource::new(args.store.open_for(server).await?, args.backup);
     if let Some(at) = args.at {
         moment::back_up_changes(server, &source, at).await?;
     }
@@ -198,7 +209,7 @@ async fn copy_into(
     }
     table.report_to(show_progress(&bar, "restoring from"));
     let copied = rows::copy(table, &mut Sender::new(server, target)).await?;
-    target::check_undisturbed(server, target, &copied.collections).await?;
+    target::check_undisturbed(server, target).await?;
     Ok(copied)
 }
 
