@@ -107,8 +107,10 @@ impl ExportedRow {
             Content::Deleted => (None, None),
         };
         let text = value.and_then(|value| std::str::from_utf8(value).ok());
+        let embedded =
+            text.filter(|text| change.is_some() || !looks_like_bytes(text)).and_then(inlined);
         let quoted = match text {
-            Some(text) if inlined(text).is_none() => {
+            Some(text) if embedded.is_none() => {
                 Some(RawValue::from_string(serde_json::to_string(text)?)?)
             }
             _ => None,
@@ -119,7 +121,7 @@ impl ExportedRow {
             slot: change.map(|(_, slot)| slot.get()),
             key: key.map(Cow::Borrowed),
             key_base64: key.is_none().then(|| Cow::Owned(to_base64(&self.key))),
-            value: text.and_then(inlined).or(quoted.as_deref()),
+            value: embedded.or(quoted.as_deref()),
             value_base64: encoded.map(|value| Cow::Owned(to_base64(value))),
             state_base64: state.map(|state| Cow::Owned(to_base64(state))),
             deleted: self.content == Content::Deleted,
@@ -173,6 +175,22 @@ fn value_of(value: &RawValue) -> Result<Bytes, String> {
         return Ok(Bytes::from(text));
     }
     Ok(Bytes::copy_from_slice(value.get().as_bytes()))
+}
+
+/// Whether a document has the form in which REST encodes bytes. An export writes such a document
+/// as a string, because the REST import would decode it.
+fn looks_like_bytes(text: &str) -> bool {
+    #[derive(Deserialize)]
+    #[serde(deny_unknown_fields)]
+    struct Encoded {
+        #[serde(rename = "base64")]
+        _text: String,
+    }
+
+    // The search spares most rows the cost of a parse error. A name can be written with escapes.
+    text.starts_with('{')
+        && (text.contains("base64") || text.contains("\\u00"))
+        && serde_json::from_str::<Encoded>(text).is_ok()
 }
 
 /// The text as raw JSON, if it is a single-line object or array that can be embedded in a line.

@@ -10,6 +10,7 @@ use futures::stream::{self, Stream, StreamExt, TryStreamExt};
 use tokio::time::timeout;
 use tonic::metadata::AsciiMetadataValue;
 
+use crate::code::Code;
 use crate::error::Error;
 use crate::events::until_last;
 use crate::request::{Caller, Operation, Request};
@@ -63,6 +64,13 @@ impl ImportRow {
     }
 }
 
+#[doc(hidden)]
+impl AsRef<v1::ImportRow> for ImportRow {
+    fn as_ref(&self) -> &v1::ImportRow {
+        &self.0
+    }
+}
+
 /// Writes many rows, each separately. Returns the number of rows written, and the rows that were
 /// rejected.
 #[derive(Debug, Clone)]
@@ -70,7 +78,8 @@ pub struct Import<S> {
     pub(crate) table: String,
     pub(crate) mode: v1::ImportMode,
     pub(crate) may_overwrite: bool,
-    /// The id of the table, if that is a staged copy.
+    pub(crate) if_absent: bool,
+    /// The id that the table must have. It is always set for a staged copy.
     pub(crate) staged: Option<TableId>,
     pub(crate) rows: S,
 }
@@ -79,6 +88,21 @@ impl<S> Request<Import<S>> {
     /// Merges each row into the existing row of a monoid table, instead of replacing it.
     pub const fn merge(mut self) -> Self {
         self.operation.mode = v1::ImportMode::Merge;
+        self
+    }
+
+    /// Writes only the rows whose keys are absent, and counts the others in
+    /// [`ImportSummary::rows_skipped`]. A concurrent write is never overwritten. Deletions, and rows
+    /// with a version in a versioned table, are rejected.
+    pub const fn if_absent(mut self) -> Self {
+        self.operation.if_absent = true;
+        self
+    }
+
+    /// Fails unless the table still has this id. A staged copy is always checked against the id
+    /// that it was opened with.
+    pub fn table_id(mut self, id: TableId) -> Self {
+        self.operation.staged.get_or_insert(id);
         self
     }
 
@@ -101,7 +125,7 @@ impl<S: Stream<Item = Vec<ImportRow>> + Send + 'static> Operation for Import<S> 
     type Answer = ImportSummary;
 
     async fn run(self, caller: Caller) -> Result<ImportSummary, Error> {
-        let first =
+        let mut first =
             v1::ImportRequest { table: self.table, mode: self.mode.into(), ..Default::default() };
         let rows = self.rows.map(|rows| v1::ImportRequest {
             rows: rows.into_iter().map(|row| row.0).collect(),
@@ -114,6 +138,9 @@ impl<S: Stream<Item = Vec<ImportRow>> + Send + 'static> Operation for Import<S> 
             Ok(node.tables().describe(request).await?.map(|_| node))
         });
         let node = node.await?;
+        if self.if_absent {
+            first.table_if_absent = std::mem::take(&mut first.table);
+        }
         let messages = stream::once(async { first }).chain(rows);
         let mut request = caller.asking(None, Repetition::Harmful).request(messages);
         if self.may_overwrite {
@@ -144,6 +171,18 @@ impl<S: Stream<Item = Vec<ImportRow>> + Send + 'static> Operation for Import<S> 
                 .await
                 .unwrap_or(Err(Error::DeadlineExceeded { deadline, last: None })),
         };
+        // The node has just described the table, so it has not understood `table_if_absent`.
+        if self.if_absent
+            && let Err(Error::Refused { code: Code::UnknownTable, actor, .. }) = ended
+        {
+            let message = "this node cannot import only absent rows, or the table was just \
+                           dropped; upgrade all nodes, and run `breccia upgrade finish`";
+            return Err(Error::Refused {
+                code: Code::UnknownTable,
+                actor,
+                message: message.into(),
+            });
+        }
         // Some of the rows may have been written.
         ended.map_err(|cause| Error::OutcomeUnknown { request_id: None, cause: Box::new(cause) })
     }

@@ -5,7 +5,7 @@ mod raw;
 use std::ops::ControlFlow;
 use std::time::Duration;
 
-use breccia_types::kv::{Direction, Expiry};
+use breccia_types::kv::{Direction, Expiry, Row};
 use breccia_types::table::{RowKind, TableRef};
 use breccia_types::{TableId, Timestamp};
 use bytes::Bytes;
@@ -120,7 +120,32 @@ impl<'a> Transaction<'a> {
         }
     }
 
-    fn decode(&self, mut stored: Bytes) -> Result<Option<StoredRow>, StoreError> {
+    /// Returns a row as a read returns it: with its version in a versioned table, and with its
+    /// revision if it is a collection.
+    ///
+    /// # Errors
+    /// See [`Reader::get`].
+    pub fn get_with_version(
+        &self,
+        table: TableRef,
+        key: &Bytes,
+    ) -> Result<Option<Row>, StoreError> {
+        if table.kind != RowKind::Versioned {
+            let Some(stored) = self.get_raw(&key::row(table.id, key))? else { return Ok(None) };
+            return row::decode_row(key.clone(), self.assemble(stored)?, self.timestamp);
+        }
+        let newest = self.first_raw(&key::bounds_of_versions(table.id, key))?;
+        let Some((raw, stored)) = newest else { return Ok(None) };
+        let version = key::split_version(&raw).map(|(_, instant)| instant);
+        Ok(row::decode_row(key.clone(), stored, self.timestamp)?.map(|row| Row { version, ..row }))
+    }
+
+    fn decode(&self, stored: Bytes) -> Result<Option<StoredRow>, StoreError> {
+        row::decode(self.assemble(stored)?, self.timestamp)
+    }
+
+    /// Joins the pages of a bitmap. Any other row is returned unchanged.
+    fn assemble(&self, mut stored: Bytes) -> Result<Bytes, StoreError> {
         if let Some(assembly) = Assembly::of(&stored, self.timestamp)? {
             stored = assembly.finish(|on_page| {
                 self.scan_raw(&assembly.bounds(), Direction::Forward, |raw, page| {
@@ -129,7 +154,7 @@ impl<'a> Transaction<'a> {
                 })
             })?;
         }
-        row::decode(stored, self.timestamp)
+        Ok(stored)
     }
 
     /// Writes a row of a table that is not versioned. An expiry that is not in the future deletes

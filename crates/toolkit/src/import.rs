@@ -5,6 +5,7 @@
 //!
 //! ```text
 //! request   version u8 = 1 | table name | the write, as in the log
+//! reply     empty, or the byte 1 if the write has a condition that does not hold
 //! ```
 
 mod text;
@@ -40,6 +41,7 @@ use text::TextForm;
 pub use text::Exact;
 
 const VERSION: u8 = 1;
+const CONDITION_FAILED: &[u8] = &[1];
 /// The interval between checks of whether the node's services are open.
 const OPEN_CHECKED_EVERY: Duration = Duration::from_millis(20);
 
@@ -165,21 +167,26 @@ impl Calls {
 }
 
 impl ServiceImport {
-    /// Checks a put or a deletion. Its key and its value can each be stored bytes or text.
+    /// Checks a put or a deletion. Its key and its value can each be stored bytes or text. The
+    /// write can have a condition once the cluster has reached [`Level::GUARDED_LOADS`].
     ///
     /// # Errors
     /// [`RequestError::InvalidArgument`] if the key or the value does not match the table's types,
     /// or the write is of another kind; otherwise as [`Node::write`](breccia_node::Node::write)
     /// for an invalid command.
     pub fn prepare(&self, mut write: KvWrite) -> Result<ImportedRow, RequestError> {
-        if let KvWrite::Put { value, .. } = &mut write {
+        let row = match &mut write {
+            KvWrite::Conditional { write, .. } => write.as_mut(),
+            write => write,
+        };
+        if let KvWrite::Put { value, .. } = row {
             let checked = self.form.stored_value(value).and_then(|stored| {
                 self.declared.check_value(&stored)?;
                 Ok(stored)
             });
             *value = checked.map_err(|reason| invalid("value", reason))?;
         }
-        let (KvWrite::Put { key, .. } | KvWrite::Delete { key, .. }) = &mut write else {
+        let (KvWrite::Put { key, .. } | KvWrite::Delete { key, .. }) = row else {
             let reason = "rows of a service's table can be replaced, but not merged";
             return Err(invalid("mode", reason.to_owned()));
         };
@@ -253,6 +260,9 @@ impl ServiceImport {
 
 fn result_of(answer: Bytes) -> Result<(), RequestError> {
     match Answer::decode(answer).map_err(RequestError::internal)? {
+        Answer::Reply(reply) if reply == CONDITION_FAILED => {
+            Err(RequestError::GuardFailed { index: 0 })
+        }
         Answer::Reply(_) => Ok(()),
         Answer::Refused(status) if status.code() == Code::Unavailable => {
             Err(unavailable(status.message().to_owned()))
@@ -266,10 +276,8 @@ fn result_of(answer: Bytes) -> Result<(), RequestError> {
 
 /// Returns the partition key of the row in a request.
 pub(crate) fn place(request: &Bytes) -> Result<Vec<u8>> {
-    match decode(request.clone())?.1 {
-        KvWrite::Put { key, .. } | KvWrite::Delete { key, .. } => Ok(first_component(&key).into()),
-        _ => Err(not_a_row()),
-    }
+    let (_, write) = decode(request.clone())?;
+    Ok(first_component(write.key().ok_or_else(not_a_row)?).into())
 }
 
 /// Writes the row in a request. The leader may run another release than the node that prepared the
@@ -284,6 +292,15 @@ pub(crate) fn run(registry: &Registry, tx: &mut Transaction<'_>, request: Bytes)
              all nodes run a release that declares the table"
         ))
     })?;
+    let write = match write {
+        KvWrite::Conditional { condition, write } => {
+            if !tx.satisfies(&condition, &write)? {
+                return Ok(Bytes::from_static(CONDITION_FAILED));
+            }
+            *write
+        }
+        write => write,
+    };
     let (key, value) = match &write {
         KvWrite::Put { key, value, expiry, .. } => {
             declared.check_value(value).map_err(Status::invalid_argument)?;

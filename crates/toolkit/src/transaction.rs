@@ -8,6 +8,7 @@ use breccia_service::commit::later::LaterCall;
 use breccia_service::commit::pending::{CallId, PendingCall, TimerName};
 use breccia_service::{DroppedTables, kv};
 use breccia_store::Transaction as Work;
+use breccia_types::condition::Condition;
 use breccia_types::kv::KvWrite;
 use breccia_types::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use breccia_types::version::too_far_ahead;
@@ -128,6 +129,12 @@ impl<'t> Transaction<'t> {
     pub(crate) fn next_instant(&self, table: &Table, key: &[u8]) -> Result<Timestamp> {
         let next = kv::next_instant(&self.work, table.to_ref(), key);
         next.map_err(|error| self.guard.fail(Failure::Store(error)))
+    }
+
+    /// Whether the row that `write` would change satisfies a condition.
+    pub(crate) fn satisfies(&self, condition: &Condition, write: &KvWrite) -> Result<bool> {
+        let holds = kv::condition::holds(&self.work, condition, write);
+        holds.map_err(|error| self.guard.fail(Failure::Store(error)))
     }
 
     /// Removes the entries of a row that cannot be computed from its value, by scanning the whole

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+use crate::condition::Condition;
 use crate::error::RequestError;
 use crate::id::TableId;
 use crate::limits::{PAGE_ROWS_DEFAULT, PAGE_ROWS_MAX};
@@ -96,6 +97,14 @@ pub enum KvWrite {
         /// The table.
         table: TableRef,
     },
+    /// Applies a write if its row satisfies a condition, and otherwise replies with
+    /// [`KvReply::GuardFailed`]. This command cannot be part of a batch.
+    Conditional {
+        /// The condition.
+        condition: Condition,
+        /// A put, a deletion, a compare-and-set or a merge.
+        write: Box<KvWrite>,
+    },
 }
 
 impl KvWrite {
@@ -110,8 +119,28 @@ impl KvWrite {
             | Self::CompareAndSet { table, .. }
             | Self::Merge { table, .. }
             | Self::DropTable { table } => Some(*table),
+            Self::Conditional { write, .. } => write.table(),
             Self::Batch(_) => None,
         }
+    }
+
+    /// Returns the key of a command that writes exactly one row.
+    #[must_use]
+    pub fn key(&self) -> Option<&Bytes> {
+        match self {
+            Self::Put { key, .. }
+            | Self::Delete { key, .. }
+            | Self::CompareAndSet { key, .. }
+            | Self::Merge { key, .. } => Some(key),
+            Self::Conditional { write, .. } => write.key(),
+            Self::DeleteRange { .. } | Self::Batch(_) | Self::DropTable { .. } => None,
+        }
+    }
+
+    /// Wraps the command in a [`KvWrite::Conditional`]. Set its version and expiry first.
+    #[must_use]
+    pub fn only_if(self, condition: Condition) -> Self {
+        Self::Conditional { condition, write: Box::new(self) }
     }
 
     /// Sets the version of a put or delete. Other commands are returned unchanged.
@@ -149,6 +178,7 @@ impl KvWrite {
             }
             Self::Merge { key, operand, .. } => key.len() + operand.len(),
             Self::Batch(commands) => commands.iter().map(Self::bytes).sum(),
+            Self::Conditional { write, .. } => write.bytes(),
             Self::DropTable { .. } => 0,
         }
     }
@@ -221,7 +251,7 @@ pub enum KvReply {
     },
     /// The replies to the commands of a batch, in order.
     Batch(Vec<KvReply>),
-    /// A compare-and-set in a batch failed, so nothing was written.
+    /// A condition or a compare-and-set in a batch failed, so nothing was written.
     GuardFailed {
         /// The zero-based position of the failed command in the batch.
         index: u32,

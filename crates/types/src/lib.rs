@@ -21,6 +21,7 @@ pub mod access;
 pub mod authority;
 pub mod changes;
 pub mod column;
+pub mod condition;
 pub mod date;
 pub mod decimal;
 pub mod entry;

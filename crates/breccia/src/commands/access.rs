@@ -6,14 +6,15 @@ use std::time::Duration;
 
 use anyhow::Result;
 use breccia_client::access::{Token, User};
-use breccia_client::{AccessMode, Grant, Right, Timestamp};
+use breccia_client::{AccessMode, Code, Grant, Right, Timestamp};
 use breccia_types::RequestError;
-use breccia_types::table::live_name;
+use breccia_types::table::{check_name, live_name};
 use clap::{Args, Subcommand};
 use console::Term;
 use serde::Serialize;
 
 use crate::client::{Server, ServerArgs};
+use crate::collection::is_redis;
 use crate::exit::{Exit, Failure};
 use crate::output::write_line;
 use crate::table_view::TableView;
@@ -209,14 +210,51 @@ fn show_token(token: &Token) -> String {
 
 /// Grants permissions.
 pub(crate) async fn grant(args: GrantArgs) -> Result<Exit> {
-    if let Some(live) = args.on.as_deref().and_then(live_name) {
-        eprintln!("warning: a copy has only the permissions of its table; grant them on {live}");
-    }
     let server = args.server.connect().await?;
     for grant in checked_grants(&args)? {
         server.ask(server.grant(&args.user, grant)).await?;
     }
+    if let Some(name) = &args.on
+        && let Some(warning) = warning_about(&server, name).await
+    {
+        eprintln!("{warning}");
+    }
+    if let Some(prefix) = args.prefix.as_ref().filter(|prefix| prefix.ends_with('*')) {
+        eprintln!(
+            "warning: the prefix {prefix} is not a pattern; it matches only keys with that *"
+        );
+    }
     done(&args.server, &format!("granted to {}: {}", args.user, all_of(&args)))
+}
+
+/// Explains why a grant on this name may have no effect.
+async fn warning_about(server: &Server, name: &str) -> Option<String> {
+    if let Some(live) = live_name(name) {
+        return Some(format!(
+            "warning: a copy has only the permissions of its table; grant them on {live}"
+        ));
+    }
+    if is_redis(name) {
+        return None;
+    }
+    // The name of a service can be longer than that of a table, and can start with an underscore.
+    let may_be_service = name.split('.').all(|part| {
+        part.starts_with(|c: char| !c.is_ascii_digit())
+            && part.chars().all(|c| c.is_ascii_alphanumeric() || c == '_')
+    });
+    if check_name(name).is_err() && !may_be_service {
+        return Some(format!(
+            "warning: this grant has no effect, because no table or service can be named \
+             {name:?}; patterns and lists are not supported, so grant each table separately"
+        ));
+    }
+    let error = server.table(name).await.err()?;
+    (error.code() == Some(Code::UnknownTable)).then(|| {
+        format!(
+            "note: there is no table {name} yet; unless that is a service, the grant takes effect \
+             when the table is created"
+        )
+    })
 }
 
 /// Revokes permissions.

@@ -37,6 +37,7 @@ pub(crate) fn slot_of_write(table: &Table, write: &KvWrite) -> Result<Slot, Requ
         | KvWrite::Delete { key, .. }
         | KvWrite::CompareAndSet { key, .. }
         | KvWrite::Merge { key, .. } => slot(key),
+        KvWrite::Conditional { write, .. } => slot_of_write(table, write),
         KvWrite::Batch(writes) => {
             let mut slots = writes.iter().map(|write| slot_of_write(table, write));
             let first = slots.next().unwrap_or_else(|| slot(&[]))?;
@@ -67,7 +68,7 @@ pub(crate) fn check(table: &Table, write: &KvWrite, clock: &NodeClock) -> Result
             let reason = "batches cannot be nested".to_owned();
             return Err(RequestError::InvalidArgument { argument: "batch", reason });
         }
-        return writes.iter().try_for_each(|write| check(table, write, clock));
+        return writes.iter().try_for_each(|write| check_nested(table, write, clock));
     }
     if write.table().is_some_and(|named| named != table.to_ref()) {
         let reason = format!("it refers to a table other than {:?}", table.name);
@@ -113,8 +114,23 @@ pub(crate) fn check(table: &Table, write: &KvWrite, clock: &NodeClock) -> Result
             check_key(from)?;
             to.as_ref().map_or(Ok(()), |to| check_key(to))
         }
+        KvWrite::Conditional { write, .. } if write.key().is_none() => Err(misplaced_condition()),
+        KvWrite::Conditional { write, .. } => check_nested(table, write, clock),
         KvWrite::Batch(_) | KvWrite::DropTable { .. } => Ok(()),
     }
+}
+
+/// Checks a command that is part of another one.
+fn check_nested(table: &Table, write: &KvWrite, clock: &NodeClock) -> Result<(), RequestError> {
+    if matches!(write, KvWrite::Conditional { .. }) {
+        return Err(misplaced_condition());
+    }
+    check(table, write, clock)
+}
+
+fn misplaced_condition() -> RequestError {
+    let reason = "it must apply to a single write of one row, outside a batch".to_owned();
+    RequestError::InvalidArgument { argument: "condition", reason }
 }
 
 /// Rejects a version that would date later writes of its key far in the future, or leave no

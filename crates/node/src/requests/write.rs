@@ -16,6 +16,7 @@ use crate::base::context;
 use crate::base::outcome::{applied, no_reply};
 use crate::node::Node;
 use crate::requests::check::{check, slot_of_write};
+use crate::requests::conditions::check_level;
 
 /// The commands for one shard, and the slot of each, by which it follows a split. A command without
 /// a slot is for the whole shard.
@@ -40,9 +41,9 @@ impl Node {
     ) -> BoxFuture<'a, Result<KvReply, RequestError>> {
         Box::pin(async move {
             self.check_write(table, &write)?;
-            check(table, &write, self.clock())?;
+            check_command(self, table, &write)?;
             self.check_owner(table)?;
-            let _subject = trace::name_later(&table.name, first_key(&write), true);
+            let _subject = trace::name_later(&table.name, write.key().map(|key| &key[..]), true);
             if let KvWrite::DeleteRange { .. } = write {
                 return self.write_everywhere(table, &write, request_id).await;
             }
@@ -69,7 +70,7 @@ impl Node {
             let (owned, placement) = (self.check_owner(table), self.placement());
             for (at, write) in writes.iter().enumerate() {
                 let checked = owned.clone().and_then(|()| self.check_write(table, write));
-                let checked = checked.and_then(|()| check(table, write, self.clock()));
+                let checked = checked.and_then(|()| check_command(self, table, write));
                 match checked.and_then(|()| slot_of_write(table, write)) {
                     Ok(slot) => {
                         let (positions, (commands, slots)) =
@@ -173,14 +174,11 @@ fn reply_of(
     }
 }
 
-fn first_key(write: &KvWrite) -> Option<&[u8]> {
-    match write {
-        KvWrite::Put { key, .. }
-        | KvWrite::Delete { key, .. }
-        | KvWrite::Merge { key, .. }
-        | KvWrite::CompareAndSet { key, .. } => Some(key),
-        _ => None,
+fn check_command(node: &Node, table: &Table, write: &KvWrite) -> Result<(), RequestError> {
+    if matches!(write, KvWrite::Conditional { .. }) {
+        check_level(node)?;
     }
+    check(table, write, node.clock())
 }
 
 fn set<T>(results: &mut [Option<T>], at: usize, result: T) {

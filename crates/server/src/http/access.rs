@@ -18,7 +18,7 @@ use breccia_types::{AccessMode, RequestError, Right};
 
 use super::app::App;
 use super::listener::ClientAddress;
-use super::rest::{Problem, access_token};
+use super::rest::{Problem, access_token, check_preconditions};
 use super::{console, grpc};
 
 /// Path prefixes that need no credentials, because load balancers send none.
@@ -108,6 +108,10 @@ pub(crate) async fn permit(
     if let Some((_, _, Some(right))) = rights.iter().find(is_it)
         && let Err(error) = app.of(request.extensions()).node.check_right(*right)
     {
+        return refuse(&request, error);
+    }
+    // This check shares the layer, because each layer allocates for every request.
+    if let Err(error) = check_preconditions(method, path.unwrap_or_default(), request.headers()) {
         return refuse(&request, error);
     }
     next.run(request).await

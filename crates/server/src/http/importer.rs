@@ -3,6 +3,7 @@
 //! One batch is written while the next one is received. A batch starts only when the previous one
 //! has ended, so the rows of a key keep their order.
 
+mod absent;
 mod batch;
 mod redis;
 
@@ -10,6 +11,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::task::Poll;
 
+use breccia_redis::transfer::Continuity;
 use breccia_types::kv::KvWrite;
 use breccia_types::{RequestError, Right, Table};
 use bytes::Bytes;
@@ -17,6 +19,7 @@ use futures::future::BoxFuture;
 use futures::{FutureExt, poll};
 use tokio::time::timeout;
 
+use self::absent::IfAbsent;
 use self::batch::{Destination, PendingRow};
 use super::admission::HeldBody;
 use super::app::App;
@@ -44,6 +47,15 @@ pub(crate) struct Importer {
     summary: ImportOutcome,
 }
 
+/// How an import treats the rows that its table already has.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct ImportOptions {
+    /// Whether a service's table may have rows.
+    pub(crate) may_overwrite: bool,
+    /// Whether only the rows whose keys are absent are written.
+    pub(crate) if_absent: bool,
+}
+
 /// The place of a row in the input.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct RowOrigin {
@@ -57,6 +69,8 @@ pub(crate) struct RowOrigin {
 #[derive(Debug, Clone, Default)]
 pub(crate) struct ImportOutcome {
     pub(crate) rows_written: u64,
+    /// The rows that were left alone because their keys exist.
+    pub(crate) rows_skipped: u64,
     pub(crate) rows_failed: u64,
     pub(crate) bytes_written: u64,
     pub(crate) failures: Vec<RejectedRow>,
@@ -79,21 +93,35 @@ impl Importer {
     pub(crate) async fn start(
         app: &App,
         table: Arc<Table>,
-        may_overwrite: bool,
+        options: ImportOptions,
         body: HeldBody,
     ) -> Result<Self, RequestError> {
         let node = app.node.clone();
+        let if_absent = if options.if_absent { Some(IfAbsent::start(&node).await?) } else { None };
         let mut service = None;
         if let Some(owner) = node.service_of(&table) {
             node.check_right(Right::Admin)?;
-            let manner = if may_overwrite { ", overwriting its rows" } else { "" };
+            let may_have_rows = options.may_overwrite || options.if_absent;
+            let manner = if options.if_absent {
+                ", adding absent rows"
+            } else if options.may_overwrite {
+                ", overwriting its rows"
+            } else {
+                ""
+            };
             let action = format!("start an import into table {} of {owner}{manner}", table.name);
             let (services, table) = (app.services.clone(), Arc::clone(&table));
-            let starting = async move { services.import(table, may_overwrite).await };
+            let starting = async move { services.import(table, may_have_rows).await };
             service = Some(node.audited(action, starting.boxed()).await?);
         }
         Ok(Self {
-            destination: Arc::new(Destination { node, table, service }),
+            destination: Arc::new(Destination {
+                node,
+                table,
+                service,
+                if_absent,
+                continuity: Continuity::default(),
+            }),
             waiting: Vec::new(),
             waiting_bytes: 0,
             writing: None,
@@ -241,6 +269,7 @@ impl ImportOutcome {
     /// Adds the outcome of a batch, and keeps the earliest failures.
     fn add(&mut self, batch: Self) {
         self.rows_written = self.rows_written.saturating_add(batch.rows_written);
+        self.rows_skipped = self.rows_skipped.saturating_add(batch.rows_skipped);
         self.rows_failed = self.rows_failed.saturating_add(batch.rows_failed);
         self.bytes_written = self.bytes_written.saturating_add(batch.bytes_written);
         self.failures.extend(batch.failures);

@@ -267,6 +267,7 @@ async fn an_import_counts_what_it_wrote_and_names_what_it_refused() {
             table: "m".into(),
             mode: v1::ImportMode::Merge.into(),
             rows: vec![row("1"), row("x")],
+            ..Default::default()
         },
         v1::ImportRequest { rows: vec![row("2")], ..Default::default() },
     ];
@@ -395,4 +396,23 @@ async fn a_query_gives_its_columns_then_rows_and_in_the_end_what_was_read() {
     let status = events.into_iter().find_map(Result::err).expect("there is no such column");
     assert_eq!(metadata(&status, "breccia-code"), Some("invalid-query"));
     assert!(status.message().contains("(line 1, column 8)"), "{}", status.message());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_import_with_an_unknown_mode_or_a_contradictory_condition_is_rejected() {
+    let server = Running::start().await;
+    server.create("t", "plain").await;
+    let mut importer = ImportClient::new(server.channel().await);
+    let plain = v1::ImportRequest { table: "t".into(), ..Default::default() };
+    let if_absent = v1::ImportRequest { table_if_absent: "t".into(), ..Default::default() };
+    for messages in [
+        vec![v1::ImportRequest { mode: 99, ..plain.clone() }],
+        vec![v1::ImportRequest { mode: v1::ImportMode::Merge.into(), ..if_absent.clone() }],
+        vec![plain, if_absent],
+    ] {
+        let response = importer.import(stream::iter(messages)).await.expect("an import");
+        let mut events: Vec<_> = response.into_inner().collect().await;
+        let status = events.pop().expect("an event").expect_err("rejected");
+        assert_eq!(status.code(), Code::InvalidArgument);
+    }
 }

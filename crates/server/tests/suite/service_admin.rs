@@ -301,3 +301,18 @@ async fn a_table_of_a_service_is_dropped_only_if_the_request_names_the_service()
     bank.server.delete("/v1/tables/accounts?service=test.Bank").await.ok();
     bank.server.get("/v1/tables/accounts").await.problem(404, "unknown-table");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_condition_on_a_service_is_evaluated_by_an_import_and_rejected_by_a_call() {
+    let bank = Bank::start().await;
+    bank.import("", r#"{"key":"anna","value":"5"}"#).await.ok();
+    let lines = concat!(r#"{"key":"anna","value":"6"}"#, "\n", r#"{"key":"bert","value":"7"}"#);
+    let summary = bank.import("?mode=if_absent", lines).await.ok();
+    assert_eq!((&summary["rows_written"], &summary["rows_skipped"]), (&json!(1), &json!(1)));
+    assert_eq!(bank.server.get("/v1/tables/accounts/rows/anna").await.ok()["value"], "5");
+    assert_eq!(bank.server.get("/v1/tables/accounts/rows/bert").await.ok()["value"], "7");
+
+    let headers = [NDJSON, ("if-match", "*")];
+    let call = bank.server.send("POST", &format!("/{BANK}/Order"), &headers, b"{}").await;
+    assert!(call.problem(400, "invalid-argument").contains("If-Match"));
+}

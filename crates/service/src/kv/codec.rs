@@ -12,6 +12,8 @@ use breccia_types::table::TableRef;
 use breccia_types::wire::{DecodeError, Reader, Writer};
 use bytes::Bytes;
 
+use super::condition::{put_condition, take_condition};
+
 mod read;
 
 pub use read::{decode_read, decode_read_reply, encode_read, encode_read_reply};
@@ -28,6 +30,7 @@ const COMPARE_AND_SET: u8 = 4;
 const MERGE: u8 = 5;
 const BATCH: u8 = 6;
 const DROP_TABLE: u8 = 7;
+const CONDITIONAL: u8 = 8;
 
 const DONE: u8 = 1;
 const DELETED: u8 = 2;
@@ -61,6 +64,13 @@ pub fn decode_write(bytes: Bytes) -> Result<KvWrite, DecodeError> {
             }
             take_single(from, operation)
         })?)
+    } else if operation == CONDITIONAL {
+        let condition = take_condition(&mut from)?;
+        let operation = from.take_u8()?;
+        if !matches!(operation, PUT | DELETE | COMPARE_AND_SET | MERGE) {
+            return Err(from.unknown("conditional operation", operation));
+        }
+        take_single(&mut from, operation)?.only_if(condition)
     } else {
         take_single(&mut from, operation)?
     };
@@ -135,6 +145,11 @@ pub(crate) fn put_write(to: &mut Writer<'_>, command: &KvWrite) {
             to.put_many(commands, put_write);
         }
         KvWrite::DropTable { table } => put_head(to, DROP_TABLE, *table),
+        KvWrite::Conditional { condition, write } => {
+            to.put_u8(CONDITIONAL);
+            put_condition(to, condition);
+            put_write(to, write);
+        }
     }
 }
 

@@ -12,6 +12,7 @@ use crate::machine::put_dropped;
 use crate::service::{DroppedTables, ReadError, Service, ServiceContext, WriteError};
 
 pub mod codec;
+pub mod condition;
 pub mod read;
 
 pub use read::read;
@@ -63,6 +64,7 @@ pub(crate) fn frees_space(write: &KvWrite) -> bool {
         KvWrite::DeleteRange { .. } | KvWrite::DropTable { .. } => true,
         KvWrite::Delete { table, .. } => table.kind != RowKind::Versioned,
         KvWrite::Batch(writes) => writes.iter().all(frees_space),
+        KvWrite::Conditional { write, .. } => frees_space(write),
         KvWrite::Put { .. } | KvWrite::CompareAndSet { .. } | KvWrite::Merge { .. } => false,
     }
 }
@@ -160,6 +162,12 @@ fn apply_one(transaction: &mut Transaction<'_>, command: &KvWrite) -> Result<KvR
             let expires_at = transaction.resolve(*expiry);
             transaction.merge(*table, key, operand, expires_at)?;
             Ok(done(timestamp))
+        }
+        KvWrite::Conditional { condition, write } => {
+            if !condition::holds(transaction, condition, write)? {
+                return Ok(KvReply::GuardFailed { index: 0 });
+            }
+            apply_one(transaction, write)
         }
         // `apply` handles these commands, and the codec rejects them within a batch.
         KvWrite::Batch(_) | KvWrite::DropTable { .. } => Ok(done(timestamp)),

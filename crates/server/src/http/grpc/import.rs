@@ -17,7 +17,7 @@ use crate::http::admission::HeldBody;
 use crate::http::app::App;
 use crate::http::command::{Content, RowCommand};
 use crate::http::deadline::Deadline;
-use crate::http::importer::{ImportOutcome, Importer, RowOrigin};
+use crate::http::importer::{ImportOptions, ImportOutcome, Importer, RowOrigin};
 use crate::http::limits::{
     IMPORT_PROGRESS_INTERVAL, IMPORT_SILENCE_MAX, STREAM_MESSAGES_WAITING_MAX,
 };
@@ -76,13 +76,17 @@ async fn run(
     let late = |_| refuse(RequestError::DeadlineExceeded);
     let first = timeout(IMPORT_SILENCE_MAX, messages.message()).await.map_err(late)??;
     let Some(first) = first else { return Ok(v1::ImportSummary::default()) };
-    let table = app.node.table_now(&first.table).await.map_err(refuse)?;
+    let if_absent = !first.table_if_absent.is_empty();
+    let mode = mode_of(&first).map_err(refuse)?;
+    let name = if if_absent { &first.table_if_absent } else { &first.table };
+    let table = app.node.table_now(name).await.map_err(refuse)?;
     if let Some(id) = table_id.filter(|id| *id != table.id) {
         return Err(refuse(RequestError::TableDropped { id }));
     }
-    let importer = Importer::start(&app, Arc::clone(&table), may_overwrite, body);
+    let options = ImportOptions { may_overwrite, if_absent };
+    let importer = Importer::start(&app, Arc::clone(&table), options, body);
     let importer = importer.await.map_err(refuse)?;
-    let mut intake = GrpcImport { importer, table, mode: first.mode(), rows: 0 };
+    let mut intake = GrpcImport { importer, table, mode, if_absent, rows: 0 };
     let mut told = Instant::now();
     let mut message = Some(first);
     while let Some(present) = message {
@@ -98,17 +102,34 @@ async fn run(
     intake.importer.finish().await.map(summary).map_err(refuse)
 }
 
+/// Rejects a mode of a later version, which must not be taken for the default.
+fn mode_of(first: &v1::ImportRequest) -> Result<v1::ImportMode, RequestError> {
+    match v1::ImportMode::try_from(first.mode) {
+        Ok(v1::ImportMode::Merge) if !first.table_if_absent.is_empty() => {
+            Err(wire::invalid("mode", "an import of absent rows cannot merge"))
+        }
+        Ok(mode) => Ok(mode),
+        Err(_) => Err(wire::invalid("mode", "this node does not know it")),
+    }
+}
+
 /// An import in progress, with the number of rows received so far.
 struct GrpcImport {
     importer: Importer,
     table: Arc<Table>,
     mode: v1::ImportMode,
+    if_absent: bool,
     rows: u64,
 }
 
 impl GrpcImport {
     async fn take(&mut self, message: v1::ImportRequest) -> Result<(), RequestError> {
-        if !message.table.is_empty() && message.table != self.table.name {
+        let name = if self.if_absent { &message.table_if_absent } else { &message.table };
+        let other = if self.if_absent { &message.table } else { &message.table_if_absent };
+        if !other.is_empty() {
+            return Err(wire::invalid("table", "an import has table or table_if_absent, not both"));
+        }
+        if !name.is_empty() && *name != self.table.name {
             return Err(wire::invalid(
                 "table",
                 "all messages of an import must name the same table",
@@ -150,7 +171,11 @@ const fn event(event: Event) -> v1::ImportResponse {
 }
 
 const fn progress(summary: &ImportOutcome) -> v1::ImportProgress {
-    v1::ImportProgress { rows_written: summary.rows_written, rows_failed: summary.rows_failed }
+    v1::ImportProgress {
+        rows_written: summary.rows_written,
+        rows_skipped: summary.rows_skipped,
+        rows_failed: summary.rows_failed,
+    }
 }
 
 fn summary(summary: ImportOutcome) -> v1::ImportSummary {
@@ -163,6 +188,7 @@ fn summary(summary: ImportOutcome) -> v1::ImportSummary {
     });
     v1::ImportSummary {
         rows_written: summary.rows_written,
+        rows_skipped: summary.rows_skipped,
         rows_failed: summary.rows_failed,
         bytes_written: summary.bytes_written,
         failures: failures.collect(),

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use breccia_node::Node;
+use breccia_redis::transfer::Continuity;
 use breccia_toolkit::{ImportedRow, ServiceImport};
 use breccia_types::kv::KvWrite;
 use breccia_types::redis::Database;
@@ -11,6 +12,7 @@ use breccia_types::table::{RowKind, live_name};
 use breccia_types::{Actor, RequestError, Right, Table};
 use bytes::Bytes;
 
+use super::absent::IfAbsent;
 use super::{ImportOutcome, RowOrigin, redis};
 use crate::http::command::RowCommand;
 use crate::http::limits::IMPORT_BUSY_RETRIES_MAX;
@@ -23,6 +25,9 @@ pub(super) struct Destination {
     pub(super) table: Arc<Table>,
     /// Writes the rows if the table belongs to a service.
     pub(super) service: Option<ServiceImport>,
+    /// Set if only absent rows are written.
+    pub(super) if_absent: Option<IfAbsent>,
+    pub(super) continuity: Continuity,
 }
 
 /// A row that has not been written yet.
@@ -40,9 +45,20 @@ impl Destination {
         &self,
         command: RowCommand,
     ) -> Result<(KvWrite, Option<ImportedRow>), RequestError> {
-        let write = command.into_write(&self.table)?;
+        let mut write = command.into_write(&self.table)?;
+        if self.if_absent.is_some() {
+            write = IfAbsent::guard(&self.table, write)?;
+        }
         let call = self.service.as_ref().map(|service| service.prepare(write.clone()));
         Ok((write, call.transpose()?))
+    }
+
+    /// Counts a row that was not written because its key exists.
+    fn skip(&self, row: PendingRow, outcome: &mut ImportOutcome) {
+        match self.if_absent.as_ref().map_or(Ok(()), |it| it.check_skipped(&row.key)) {
+            Ok(()) => outcome.rows_skipped += 1,
+            Err(error) => outcome.reject(row.origin, row.key, error),
+        }
     }
 
     /// Writes rows. A row is retried if its shard is busy or loses its leader.
@@ -66,6 +82,7 @@ impl Destination {
             for (row, result) in std::mem::take(&mut rows).into_iter().zip(results) {
                 match result {
                     Ok(()) => outcome.count(&row.write),
+                    Err(RequestError::GuardFailed { .. }) => self.skip(row, &mut outcome),
                     Err(error) if is_fatal(&error) => return Err(error),
                     Err(error) if may_retry && may_repeat(&row.write, &error) => rows.push(row),
                     Err(error) => outcome.reject(row.origin, row.key, error),
@@ -92,7 +109,7 @@ impl Destination {
                 service.write(rows.iter().filter_map(|row| row.call.clone()).collect()).await
             }
             None if Database::of_table(self.table.id).is_some() => {
-                redis::write(&self.node, &self.table, writes()).await
+                redis::write(self, writes()).await
             }
             None => {
                 let results = self.node.write_many(&self.table, writes()).await;
@@ -110,6 +127,8 @@ fn may_repeat(write: &KvWrite, error: &RequestError) -> bool {
             KvWrite::Put { table, version, .. } | KvWrite::Delete { table, version, .. } => {
                 version.is_some() || table.kind != RowKind::Versioned
             }
+            // If the first attempt has written the row, the second one counts it as skipped.
+            KvWrite::Conditional { .. } => true,
             _ => false,
         },
         error => error.actor() == Actor::Retry,

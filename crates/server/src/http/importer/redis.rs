@@ -3,30 +3,30 @@
 
 use std::collections::HashMap;
 
-use breccia_node::{ImportedPart, Node};
+use breccia_node::ImportedPart;
+use breccia_types::RequestError;
 use breccia_types::kv::{Expiry, KvWrite};
-use breccia_types::{RequestError, Table};
 use bytes::Bytes;
+
+use super::batch::Destination;
 
 /// Makes one attempt to write the rows, and returns their outcomes in order.
 pub(super) async fn write(
-    node: &Node,
-    table: &Table,
+    destination: &Destination,
     writes: Vec<KvWrite>,
 ) -> Vec<Result<(), RequestError>> {
+    let Destination { node, table, .. } = destination;
     if !writes.iter().any(|write| matches!(write, KvWrite::Put { version: Some(_), .. })) {
+        writes.iter().filter_map(KvWrite::key).for_each(|key| destination.continuity.forget(key));
         return node.write_many(table, writes).await.into_iter().map(|it| it.map(drop)).collect();
     }
     let mut outcomes = Vec::with_capacity(writes.len());
     let mut group = Group::default();
     for write in writes {
-        let (key, is_part) = match &write {
-            KvWrite::Put { key, version, .. } => (key.clone(), version.is_some()),
-            KvWrite::Delete { key, .. } => (key.clone(), false),
-            _ => (Bytes::new(), false),
-        };
+        let key = write.key().cloned().unwrap_or_default();
+        let is_part = matches!(write, KvWrite::Put { version: Some(_), .. });
         if group.keys.get(&key).is_some_and(|has_parts| *has_parts != is_part) {
-            outcomes.extend(std::mem::take(&mut group).write(node, table).await);
+            outcomes.extend(std::mem::take(&mut group).write(destination).await);
         }
         group.keys.insert(key, is_part);
         group.is_part.push(is_part);
@@ -42,7 +42,7 @@ pub(super) async fn write(
             other => group.others.push(other),
         }
     }
-    outcomes.extend(group.write(node, table).await);
+    outcomes.extend(group.write(destination).await);
     outcomes
 }
 
@@ -59,11 +59,19 @@ struct Group {
 }
 
 impl Group {
-    async fn write(self, node: &Node, table: &Table) -> Vec<Result<(), RequestError>> {
-        let (parts, others) = tokio::join!(
-            node.import_parts(table, &self.parts),
-            node.write_many(table, self.others)
-        );
+    async fn write(self, destination: &Destination) -> Vec<Result<(), RequestError>> {
+        let Destination { node, table, if_absent, .. } = destination;
+        self.others
+            .iter()
+            .filter_map(KvWrite::key)
+            .for_each(|key| destination.continuity.forget(key));
+        let parts = async {
+            match if_absent {
+                Some(if_absent) => if_absent.write_parts(table, &self.parts).await,
+                None => node.import_more_parts(table, &self.parts, &destination.continuity).await,
+            }
+        };
+        let (parts, others) = tokio::join!(parts, node.write_many(table, self.others));
         let (mut parts, mut others) = (parts.into_iter(), others.into_iter());
         let outcome = |is_part| if is_part { parts.next() } else { Some(others.next()?.map(drop)) };
         self.is_part.into_iter().filter_map(outcome).collect()

@@ -23,7 +23,7 @@ pub(super) struct BatchBody {
 }
 
 #[derive(Debug, Deserialize)]
-#[serde(tag = "op", rename_all = "snake_case")]
+#[serde(tag = "op", rename_all = "snake_case", expecting = "an object with the field op")]
 enum CommandBody {
     Put(PutBody),
     Delete(DeleteBody),

@@ -107,9 +107,17 @@ impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for JsonBody<T> {
         let RawBody(bytes) = RawBody::from_request(request, state).await?;
         match serde_json::from_slice(&bytes) {
             Ok(value) => Ok(Self(value)),
-            Err(error) => Err(invalid("body", error.to_string()).into()),
+            Err(error) => Err(invalid("body", without_type_name(&error)).into()),
         }
     }
+}
+
+/// Formats an error without the name of the Rust struct that was expected.
+fn without_type_name(error: &serde_json::Error) -> String {
+    let message = error.to_string();
+    let Some((found, rest)) = message.rsplit_once("expected struct ") else { return message };
+    let rest = rest.trim_start_matches(char::is_alphanumeric);
+    format!("{found}expected a JSON object{rest}; /openapi.json lists its fields")
 }
 
 /// A raw body of at most `HTTP_BODY_BYTES_MAX` bytes.

@@ -1,26 +1,27 @@
 //! The REST route for imports, which have one row per line of the body.
 
+mod line;
+
 use axum::Json;
 use axum::body::Body;
 use axum::extract::Request;
+use breccia_types::RequestError;
 use breccia_types::limits::HTTP_BODY_BYTES_MAX;
-use breccia_types::{RequestError, Timestamp};
+use breccia_types::table::RowKind;
 use bytes::Bytes;
 use futures::StreamExt;
-use serde::de::IgnoredAny;
-use serde::{Deserialize, Deserializer, Serialize};
+use serde::{Deserialize, Serialize};
 
+use self::line::RowLine;
 use super::extract::{Params, PathParts, invalid, require_type};
 use super::lines::{Line, Lines};
 use super::octets::Octets;
 use super::problem::{OnlyOnce, Problem};
-use super::rows::{content, expiry};
 use super::scan::NDJSON;
 use crate::http::admission::HeldBody;
 use crate::http::app::App;
-use crate::http::command::RowCommand;
 use crate::http::deadline::Deadline;
-use crate::http::importer::{ImportOutcome, Importer, RejectedRow, RowOrigin};
+use crate::http::importer::{ImportOptions, ImportOutcome, Importer, RejectedRow, RowOrigin};
 
 const MEDIA_TYPES: [&str; 3] = [NDJSON, "application/jsonl", "application/x-jsonlines"];
 
@@ -32,6 +33,9 @@ pub(super) struct ImportParams {
     /// Allows an import into a service's table that already has rows.
     #[serde(default)]
     overwrite: bool,
+    /// Responds with an error if any row was rejected.
+    #[serde(default)]
+    strict: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Deserialize)]
@@ -40,73 +44,16 @@ enum Mode {
     #[default]
     Put,
     Merge,
-}
-
-/// One line of an import.
-#[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-struct RowLine {
-    key: Octets,
-    value: Option<Octets>,
-    encoded_state: Option<Octets>,
-    ttl_ms: Option<u64>,
-    expires_at_micros: Option<i64>,
-    version_micros: Option<i64>,
-    /// Deletes the row. In a versioned table, the row has no value from this version on.
-    #[serde(default)]
-    deleted: bool,
-    /// Whether the line has a `presented` field. Scans of monoid tables write that field, and their
-    /// `value` is then an encoded state.
-    #[serde(default, rename = "presented", deserialize_with = "is_there")]
-    is_presented: bool,
-}
-
-/// Returns true for a field with any value.
-fn is_there<'de, D: Deserializer<'de>>(member: D) -> Result<bool, D::Error> {
-    IgnoredAny::deserialize(member).map(|_| true)
-}
-
-impl RowLine {
-    fn into_command(self, mode: Mode) -> Result<RowCommand, RequestError> {
-        let key = self.key.0;
-        let version = self.version_micros.map(Timestamp::from_micros);
-        if self.deleted {
-            if matches!(mode, Mode::Merge) {
-                return Err(invalid("deleted", "a deletion cannot be merged".to_owned()));
-            }
-            let has_more = self.value.is_some()
-                || self.encoded_state.is_some()
-                || self.ttl_ms.is_some()
-                || self.expires_at_micros.is_some();
-            if has_more {
-                return Err(invalid(
-                    "deleted",
-                    "a deletion may have only a key and a version".to_owned(),
-                ));
-            }
-            return Ok(RowCommand::Delete { key, version });
-        }
-        let (value, state) = match (self.is_presented, self.encoded_state) {
-            (true, None) => (None, self.value),
-            (_, state) => (self.value, state),
-        };
-        let content = content("value", value, state)?;
-        Ok(match mode {
-            Mode::Merge => RowCommand::Merge { key, content },
-            Mode::Put => RowCommand::Put {
-                key,
-                content,
-                expiry: expiry(self.ttl_ms, self.expires_at_micros)?,
-                version,
-            },
-        })
-    }
+    IfAbsent,
 }
 
 /// The outcome of an import.
 #[derive(Debug, Serialize)]
 pub(super) struct SummaryBody {
     rows_written: u64,
+    /// Present only in an import of absent rows.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    rows_skipped: Option<u64>,
     rows_failed: u64,
     bytes_written: u64,
     failures: Vec<FailureBody>,
@@ -132,10 +79,11 @@ impl From<RejectedRow> for FailureBody {
     }
 }
 
-impl From<ImportOutcome> for SummaryBody {
-    fn from(summary: ImportOutcome) -> Self {
+impl SummaryBody {
+    fn new(summary: ImportOutcome, mode: Mode) -> Self {
         Self {
             rows_written: summary.rows_written,
+            rows_skipped: (mode == Mode::IfAbsent).then_some(summary.rows_skipped),
             rows_failed: summary.rows_failed,
             bytes_written: summary.bytes_written,
             failures: summary.failures.into_iter().map(FailureBody::from).collect(),
@@ -156,16 +104,26 @@ pub(super) async fn import(
     let table = app.node.table_now(&table).await?;
     let deadline = Deadline::of(request.extensions());
     let body = HeldBody::of(request.extensions());
-    let importer = Importer::start(&app, table, params.overwrite, body).await?;
-    let intake = RestImport { importer, mode: params.mode, line: 0 };
+    let kind = table.options.kind.row_kind();
+    let options =
+        ImportOptions { may_overwrite: params.overwrite, if_absent: params.mode == Mode::IfAbsent };
+    let importer = Importer::start(&app, table, options, body).await?;
+    let intake = RestImport { importer, mode: params.mode, kind, line: 0 };
     let summary = deadline.limit(intake.run(request.into_body())).await??;
-    Ok(Json(summary.into()))
+    if let Some(first) = summary.failures.first().filter(|_| params.strict) {
+        return Err(Problem::rows_rejected(format!(
+            "{} rows were written and {} were rejected, the first in line {}: {}",
+            summary.rows_written, summary.rows_failed, first.origin.line, first.error
+        )));
+    }
+    Ok(Json(SummaryBody::new(summary, params.mode)))
 }
 
 /// An import in progress, with the number of lines read so far.
 struct RestImport {
     importer: Importer,
     mode: Mode,
+    kind: RowKind,
     line: u64,
 }
 
@@ -190,17 +148,19 @@ impl RestImport {
     async fn take(&mut self, line: Line) -> Result<(), RequestError> {
         self.line += 1;
         let origin = RowOrigin { position: self.line, line: self.line };
-        let row = match line {
+        let row = match &line {
             Line::Whole(text) if text.iter().all(u8::is_ascii_whitespace) => return Ok(()),
             Line::Whole(text) => {
-                serde_json::from_slice::<RowLine>(&text).map_err(|error| error.to_string())
+                serde_json::from_slice::<RowLine<'_>>(text).map_err(|error| error.to_string())
             }
             Line::TooLong => Err(format!("it is longer than {HTTP_BODY_BYTES_MAX} bytes")),
         };
-        let (key, command) = match row {
-            Ok(row) => (row.key.0.clone(), row.into_command(self.mode)),
-            Err(reason) => (Bytes::new(), Err(invalid("line", reason))),
+        let row = row.map_err(|reason| invalid("line", reason));
+        let (key, command) = match row.and_then(|row| Ok((row.key()?, row))) {
+            Ok((key, row)) => (key.clone(), row.into_command(key, self.mode, self.kind)),
+            Err(error) => (Bytes::new(), Err(error)),
         };
+        drop(line);
         self.importer.add(origin, key, command).await
     }
 }

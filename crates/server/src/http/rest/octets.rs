@@ -67,23 +67,29 @@ impl<'de> Visitor<'de> for OctetsVisitor {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Octets, A::Error> {
-        let entry = map.next_entry::<String, String>()?;
-        let Some((name, encoded)) = entry.filter(|(name, _)| name == MEMBER) else {
+        if map.next_key::<String>()?.is_none_or(|name| name != MEMBER) {
             return Err(de::Error::custom(
-                "an object that encodes bytes must have the field base64",
+                "a key or value must be a string, or {\"base64\": \"...\"}; send a JSON document \
+                 as a string, with its quotes escaped",
             ));
-        };
+        }
+        let encoded: String = map.next_value()?;
         if map.next_key::<String>()?.is_some() {
             return Err(de::Error::custom(
                 "an object that encodes bytes may have only the field base64",
             ));
         }
-        let decoded = STANDARD.decode(encoded);
-        decoded.map(|bytes| Octets(bytes.into())).map_err(|error| {
-            de::Error::custom(format!(
-                "{name} is not valid ({error}); use standard base64 with = padding"
-            ))
-        })
+        decode_base64(&encoded).map_err(de::Error::custom)
+    }
+}
+
+/// Decodes the base64 in a JSON body.
+pub(super) fn decode_base64(text: &str) -> Result<Octets, String> {
+    match STANDARD.decode(text) {
+        Ok(bytes) => Ok(Octets(bytes.into())),
+        Err(error) => {
+            Err(format!("base64 is not valid ({error}); use standard base64 with = padding"))
+        }
     }
 }
 

@@ -53,6 +53,23 @@ impl Problem {
         )
     }
 
+    /// The row does not satisfy `If-Match` or `If-None-Match`.
+    pub(super) fn precondition_failed() -> Self {
+        Self::fix(
+            StatusCode::PRECONDITION_FAILED,
+            "precondition-failed",
+            "Precondition failed",
+            "the row does not satisfy If-Match or If-None-Match, so nothing was changed; read the \
+             row again to get its current ETag"
+                .to_owned(),
+        )
+    }
+
+    /// A strict import has rejected some of its rows.
+    pub(super) const fn rows_rejected(detail: String) -> Self {
+        Self::fix(StatusCode::UNPROCESSABLE_ENTITY, "rows-rejected", "Rows rejected", detail)
+    }
+
     /// No route matches this path.
     pub(crate) fn no_such_route(path: &str) -> Self {
         let hint = match path.contains("/rows/") {

@@ -229,6 +229,19 @@ mod tests {
         }
     }
 
+    /// Generators of TypeScript make a field with a default required.
+    #[test]
+    fn no_field_of_the_openapi_document_has_the_keyword_default() {
+        fn check(value: &Value) {
+            for (name, field) in value["properties"].as_object().into_iter().flatten() {
+                assert!(field.get("default").is_none(), "describe the default of {name} in words");
+            }
+            value.as_object().into_iter().flatten().for_each(|(_, member)| check(member));
+            value.as_array().into_iter().flatten().for_each(check);
+        }
+        check(&serde_json::from_str(pages::OPENAPI).expect("openapi.json is JSON"));
+    }
+
     #[test]
     fn every_reference_of_the_openapi_document_leads_somewhere() {
         fn check(document: &Value, value: &Value) {

@@ -1,14 +1,18 @@
 //! The REST routes that read, write and delete one row.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Json;
-use axum::http::{HeaderMap, HeaderName, HeaderValue, header};
+use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use breccia_node::Named;
+use breccia_node::{ConditionalWrites, Named, Node};
 use breccia_service::RowFormats;
-use breccia_types::kv::{self, Expiry};
-use breccia_types::{RequestError, Table, Timestamp};
+use breccia_service::kv::condition::tag_of;
+use breccia_types::condition::{Condition, RowTag};
+use breccia_types::kv::{self, Expiry, KvReply};
+use breccia_types::table::RowKind;
+use breccia_types::{RequestError, RequestId, Table, Timestamp};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -17,9 +21,10 @@ use super::extract::{
     Idempotency, JsonBody, Params, PathParts, RawBody, Reading, accepts, invalid,
 };
 use super::octets::{KeyEncoding, Octets};
+use super::preconditions::{Precondition, Representation, is_not_modified};
 use super::problem::Problem;
 use crate::http::app::App;
-use crate::http::command::{self, Content, RowCommand, write_row};
+use crate::http::command::{self, Content, RowCommand};
 
 const OCTET_STREAM: &str = "application/octet-stream";
 const VERSION_HEADER: HeaderName = HeaderName::from_static("breccia-version-micros");
@@ -46,7 +51,10 @@ impl RowBody {
         (forms, table): (&RowFormats, &Table),
         row: kv::Row,
     ) -> Result<Self, RequestError> {
-        let row = forms.show(table, row);
+        Self::of_shown(table, forms.show(table, row))
+    }
+
+    fn of_shown(table: &Table, row: kv::Row) -> Result<Self, RequestError> {
         Ok(Self {
             presented: table.options.kind.presented(&row.value)?,
             key: Octets(row.key),
@@ -107,11 +115,27 @@ pub(super) async fn get(
         Ok(row.map(|row| (table, row)))
     });
     let (table, row) = found.await?.ok_or_else(Problem::no_such_row)?;
-    if accepts(&headers, OCTET_STREAM) {
-        return Ok(raw(row));
+    let is_raw = accepts(&headers, OCTET_STREAM);
+    let representation = if is_raw { Representation::Raw } else { Representation::Json };
+    let row = if is_raw { row } else { node.row_formats().show(&table, row) };
+    let tag = tag_of(table.options.kind.row_kind(), &row);
+    let response = if is_not_modified(&headers, representation, tag)? {
+        StatusCode::NOT_MODIFIED.into_response()
+    } else if is_raw {
+        raw(row)
+    } else {
+        Json(RowBody::of_shown(&table, row)?.truncated(params.value_bytes_max)).into_response()
+    };
+    let mut response = tagged(response, representation, tag);
+    response.headers_mut().insert(header::VARY, HeaderValue::from_static("accept"));
+    Ok(response)
+}
+
+fn tagged(mut response: Response, representation: Representation, tag: Option<RowTag>) -> Response {
+    if let Some(etag) = tag.and_then(|tag| representation.etag(tag)) {
+        response.headers_mut().insert(header::ETAG, etag);
     }
-    let body = RowBody::new((node.row_formats(), &table), row)?;
-    Ok(Json(body.truncated(params.value_bytes_max)).into_response())
+    response
 }
 
 /// Responds with the raw value, and with the row's timestamps as headers.
@@ -159,19 +183,62 @@ pub(super) async fn put(
     PathParts((table, key)): PathParts<(String, String)>,
     Params(params): Params<PutParams>,
     Idempotency(request_id): Idempotency,
+    Precondition(condition): Precondition,
     RawBody(body): RawBody,
-) -> Result<Json<WrittenBody>, Problem> {
+) -> Result<Response, Problem> {
+    let key = params.key_encoding.decode(key)?;
+    let expiry = expiry(params.ttl_ms, params.expires_at_micros)?;
     let put = RowCommand::Put {
-        key: params.key_encoding.decode(key)?,
+        key: key.clone(),
         content: match params.content {
-            ContentKind::Value => Content::Value(body),
-            ContentKind::EncodedState => Content::EncodedState(body),
+            ContentKind::Value => Content::Value(body.clone()),
+            ContentKind::EncodedState => Content::EncodedState(body.clone()),
         },
-        expiry: expiry(params.ttl_ms, params.expires_at_micros)?,
+        expiry,
         version: params.version_micros.map(Timestamp::from_micros),
     };
-    let version = write_row(&app.node, &table, Ok(put), request_id, command::done).await?;
-    Ok(Json(WrittenBody { version_micros: version.as_micros() }))
+    let (reply, table) = write(&app.node, &table, put, condition, request_id).await?;
+    let written_at = command::done(reply, &table)?;
+    let kind = table.options.kind.row_kind();
+    let expires_at = match expiry.unwrap_or_else(|| table.default_expiry()) {
+        Expiry::Never => None,
+        Expiry::After(ttl) => Some(written_at.saturating_add(ttl)),
+        Expiry::At(at) => Some(at),
+    };
+    let version = (kind == RowKind::Versioned).then_some(written_at);
+    let row = kv::Row { key, value: body, expires_at, version };
+    // A version that the client has dated is not necessarily the newest one.
+    let tag = tag_of(kind, &row).filter(|_| params.version_micros.is_none());
+    let response = Json(WrittenBody { version_micros: written_at.as_micros() }).into_response();
+    // The client has sent the raw value, so that is the representation that it knows.
+    Ok(tagged(response, Representation::Raw, tag))
+}
+
+/// Applies a command if its row satisfies the condition. Returns the reply and the table.
+async fn write(
+    node: &Node,
+    table: &str,
+    command: RowCommand,
+    condition: Option<Condition>,
+    request_id: Option<RequestId>,
+) -> Result<(KvReply, Arc<Table>), Problem> {
+    if condition.is_some() {
+        ConditionalWrites::open(node).await?;
+    }
+    let command = &command;
+    let condition = &condition;
+    let writing = node.on_table(table, async |on: Named| {
+        let mut write = command.clone().into_write(&on.table)?;
+        if let Some(condition) = condition.clone() {
+            write = write.only_if(condition);
+        }
+        let reply = node.write(&on.table, write, on.request_id(request_id)).await?;
+        Ok((reply, on.table))
+    });
+    writing.await.map_err(|error| match error {
+        RequestError::GuardFailed { .. } => Problem::precondition_failed(),
+        error => error.into(),
+    })
 }
 
 #[derive(Debug, Deserialize)]
@@ -193,12 +260,14 @@ pub(super) async fn delete(
     PathParts((table, key)): PathParts<(String, String)>,
     Params(params): Params<DeleteParams>,
     Idempotency(request_id): Idempotency,
+    Precondition(condition): Precondition,
 ) -> Result<Json<DeletedBody>, Problem> {
     let delete = RowCommand::Delete {
         key: params.key_encoding.decode(key)?,
         version: params.version_micros.map(Timestamp::from_micros),
     };
-    let existed = write_row(&app.node, &table, Ok(delete), request_id, command::deleted).await?;
+    let (reply, table) = write(&app.node, &table, delete, condition, request_id).await?;
+    let existed = command::deleted(reply, &table)?;
     Ok(Json(DeletedBody { existed }))
 }
 
@@ -243,15 +312,17 @@ pub(super) async fn compare_and_set(
     PathParts((table, key)): PathParts<(String, String)>,
     Params(params): Params<KeyParams>,
     Idempotency(request_id): Idempotency,
+    Precondition(condition): Precondition,
     JsonBody(body): JsonBody<SwapBody>,
 ) -> Result<Json<SwappedBody>, Problem> {
     let swap = body.into_command(params.key_encoding.decode(key)?)?;
-    let swap = write_row(&app.node, &table, Ok(swap), request_id, command::swapped).await?;
+    let (reply, table) = write(&app.node, &table, swap, condition, request_id).await?;
+    let swap = command::swapped(reply, &table)?;
     Ok(Json(SwappedBody { swapped: swap.swapped, actual: swap.actual.map(Octets) }))
 }
 
 #[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
+#[serde(deny_unknown_fields, expecting = r#"an object such as {"operand":"1"}"#)]
 pub(super) struct MergeBody {
     operand: Option<Octets>,
     encoded_state: Option<Octets>,
@@ -262,13 +333,15 @@ pub(super) async fn merge(
     PathParts((table, key)): PathParts<(String, String)>,
     Params(params): Params<KeyParams>,
     Idempotency(request_id): Idempotency,
+    Precondition(condition): Precondition,
     JsonBody(body): JsonBody<MergeBody>,
 ) -> Result<Json<WrittenBody>, Problem> {
     let merge = RowCommand::Merge {
         key: params.key_encoding.decode(key)?,
         content: content("operand", body.operand, body.encoded_state)?,
     };
-    let version = write_row(&app.node, &table, Ok(merge), request_id, command::done).await?;
+    let (reply, table) = write(&app.node, &table, merge, condition, request_id).await?;
+    let version = command::done(reply, &table)?;
     Ok(Json(WrittenBody { version_micros: version.as_micros() }))
 }
 

@@ -12,7 +12,7 @@ use tonic::Code;
 
 use super::extract::{Idempotency, RawBody, invalid, require_type};
 use super::problem::{OnlyOnce, Problem};
-use super::{events, query};
+use super::{events, preconditions, query};
 use crate::http::app::App;
 use crate::http::consistency;
 use crate::http::deadline::Deadline;
@@ -31,9 +31,9 @@ pub(crate) async fn answer(
     let (mut parts, body) = request.into_parts();
     let Idempotency(id) = Idempotency::from_request_parts(&mut parts, &app).await?;
     let shape = app.services.shape((service, method));
-    if !shape.writes
-        && let Some(once) = parts.extensions.get::<OnlyOnce>()
-    {
+    if shape.writes {
+        preconditions::reject(&parts.headers)?;
+    } else if let Some(once) = parts.extensions.get::<OnlyOnce>() {
         once.clear();
     }
     let asked = parts.headers.get(consistency::HEADER);

@@ -1,4 +1,5 @@
 use breccia_types::TableId;
+use breccia_types::condition::{Condition, RowPattern, RowTag};
 use breccia_types::table::RowKind;
 use proptest::prelude::*;
 
@@ -73,6 +74,20 @@ fn reply() -> impl Strategy<Value = KvReply> {
         Just(KvReply::TableDropped),
     ];
     prop_oneof![single.clone(), prop::collection::vec(single, 0..5).prop_map(KvReply::Batch)]
+}
+
+#[test]
+fn a_conditional_write_keeps_its_format_and_cannot_be_nested() {
+    let table = TableRef { id: TableId::new(16), kind: RowKind::Plain };
+    let delete = KvWrite::Delete { table, key: "k".into(), expiry: Expiry::Never, version: None };
+    let required = Some(RowPattern::Tags(vec![RowTag([7; 16])]));
+    let write = delete.clone().only_if(Condition { required, forbidden: Some(RowPattern::Any) });
+    let expected = [&[1, 8, 2, 1][..], &[7; 16], &[1], &encode_write(&delete)[1..]].concat();
+    assert_eq!(encode_write(&write), expected);
+    assert_eq!(decode_write(expected.into()).as_ref(), Ok(&write));
+    for nested in [KvWrite::Batch(vec![write.clone()]), write.only_if(Condition::ABSENT)] {
+        assert!(decode_write(encode_write(&nested)).is_err());
+    }
 }
 
 proptest! {
