@@ -273,7 +273,8 @@ class Redis(Data):
             yield ["zadd", key, *(word for pair in members.items() for word in reversed(pair))]
         else:
             members = {name + b"-0": value for name, value in members.items()}
-            yield from (["xadd", key, name, "f", value] for name, value in members.items())
+            for name, value in members.items():
+                yield ["xadd", key, name, "f", value]
         for name, value in members.items():
             # The first field keeps the key alive.
             own = self.expiry(0.05) if kind == b"hash" and name != b"1" else NEVER

@@ -1,5 +1,7 @@
 //! The connection of a client command to a node, and the mapping from its errors to exit codes.
 
+mod nodes;
+
 use std::net::SocketAddr;
 use std::ops::Deref;
 use std::time::Duration;
@@ -11,6 +13,7 @@ use breccia_client::{
 use clap::Args;
 use rustls::CertificateError as Invalid;
 
+pub(crate) use self::nodes::addresses;
 use crate::commands::login::{Login, TRUSTED};
 use crate::exit::{Exit, Failure};
 use crate::serve::config::HTTP_ADDRESS_DEFAULT;
@@ -18,6 +21,8 @@ use crate::units::parse_duration;
 
 /// The timeout for connecting to a node.
 const CONNECT_DEADLINE: Duration = Duration::from_secs(5);
+/// The number of attempts at a request, if there are several nodes.
+const ATTEMPTS_MAX: u32 = 20;
 
 /// The default timeout for a page of a scan. Nodes have their own limits, and the network may be
 /// slow.
@@ -29,7 +34,8 @@ const QUERY_WITHIN: Duration = Duration::from_secs(5 * 60);
 #[derive(Debug, Clone, Args)]
 pub(crate) struct ServerArgs {
     /// The node to connect to: the address of any node in the cluster, or the path of admin.sock in
-    /// a data directory
+    /// a data directory. With several addresses, separated by commas, the command continues
+    /// through the next node if its own fails
     #[arg(
         long, global = true, value_name = "HTTP_ADDR", env = "BRECCIA_SERVER",
         default_value = HTTP_ADDRESS_DEFAULT
@@ -83,11 +89,13 @@ pub(crate) fn set<R, T>(request: R, given: Option<T>, option: impl FnOnce(R, T) 
 }
 
 /// A client that sends each request to one node, without retries. The exit code tells the user
-/// whether to retry the command.
+/// whether to retry the command. Given several nodes, the client retries on the next one where that
+/// is safe.
 #[derive(Debug, Clone)]
 pub(crate) struct Server {
     client: Client,
     address: String,
+    can_fail_over: bool,
     /// The value of `--timeout`, which is also the default deadline of the client.
     pub(crate) timeout: Option<Duration>,
 }
@@ -101,7 +109,8 @@ impl Deref for Server {
 }
 
 impl Server {
-    /// Connects to the node at `address`, which is `HOST:PORT` or the path of its `admin.sock`.
+    /// Connects to the node at `address`, which is `HOST:PORT`, a list of such addresses, or the
+    /// path of an `admin.sock`.
     ///
     /// # Errors
     /// [`Failure`] if the address is not valid, or the node is unreachable.
@@ -119,10 +128,25 @@ impl Server {
         login: &Login,
         timeout: Option<Duration>,
     ) -> Result<Self, Failure> {
-        let builder = Client::builder().connect_timeout(CONNECT_DEADLINE).tries_max(1);
-        let builder = set(builder, timeout, ClientBuilder::deadline);
-        let builder = set(builder, login.token.as_ref(), ClientBuilder::token);
-        let builder = set(builder, login.ca.as_ref(), ClientBuilder::trust);
+        let given = addresses(address);
+        if let [only] = given.as_slice() {
+            return Self::connect_to_one(only, login, timeout).await;
+        }
+        let usable: Vec<_> =
+            nodes::usable(&given, login).await?.into_iter().map(Self::plain).collect();
+        let scheme = if login.tls { "https://" } else { "" };
+        let urls = usable.iter().map(|address| format!("{scheme}{address}"));
+        let client = builder(login, timeout).tries_max(ATTEMPTS_MAX).connect_in_turn(urls);
+        let client = client.map_err(|error| failure_of(error, address))?;
+        Ok(Self { client, address: usable.join(","), can_fail_over: true, timeout })
+    }
+
+    async fn connect_to_one(
+        address: &str,
+        login: &Login,
+        timeout: Option<Duration>,
+    ) -> Result<Self, Failure> {
+        let builder = builder(login, timeout).tries_max(1);
         let address = Self::plain(address);
         let scheme = if login.tls { "https://" } else { "" };
         let connected = builder.connect_to(&format!("{scheme}{address}")).await;
@@ -132,7 +156,9 @@ impl Server {
             )));
         }
         match connected {
-            Ok(client) => Ok(Self { client, address: address.to_owned(), timeout }),
+            Ok(client) => {
+                Ok(Self { client, address: address.to_owned(), can_fail_over: false, timeout })
+            }
             Err(error @ Error::InvalidCertificates { .. }) => {
                 Err(Failure::usage(format!("{TRUSTED}: {error}")))
             }
@@ -147,6 +173,11 @@ impl Server {
                 ),
             )),
         }
+    }
+
+    /// Whether several nodes were given, so that requests are retried.
+    pub(crate) const fn can_fail_over(&self) -> bool {
+        self.can_fail_over
     }
 
     /// An address without its scheme.
@@ -193,6 +224,13 @@ impl Server {
     pub(crate) fn failed(&self, error: Error) -> Failure {
         failure_of(error, &self.address)
     }
+}
+
+fn builder(login: &Login, timeout: Option<Duration>) -> ClientBuilder {
+    let builder = Client::builder().connect_timeout(CONNECT_DEADLINE);
+    let builder = set(builder, timeout, ClientBuilder::deadline);
+    let builder = set(builder, login.token.as_ref(), ClientBuilder::token);
+    set(builder, login.ca.as_ref(), ClientBuilder::trust)
 }
 
 /// The cause and a remedy, if the connection failed because of TLS.
@@ -285,7 +323,8 @@ fn about_tls(address: &str) -> String {
     let is_near = address.ends_with(".sock")
         || address.starts_with("localhost:")
         || address.parse::<SocketAddr>().is_ok_and(|address| address.ip().is_loopback());
-    if is_near || Login::at(address).is_ok_and(|login| login.tls) {
+    // The nodes of a list have already responded.
+    if is_near || addresses(address).len() > 1 || Login::at(address).is_ok_and(|login| login.tls) {
         return String::new();
     }
     format!(

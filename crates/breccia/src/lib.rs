@@ -17,6 +17,7 @@ mod serve;
 
 mod client;
 mod once;
+mod upload;
 
 mod exported;
 mod field;

@@ -3,7 +3,7 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use breccia_api::v1;
@@ -34,6 +34,8 @@ const DOUBT_DOUBLINGS_MAX: u32 = 4;
 pub(crate) struct Cluster {
     pub(crate) config: Config,
     given: Vec<Address>,
+    /// The index in `given` of the node that gets all requests, if the nodes take turns.
+    turn: Option<AtomicUsize>,
     known: RwLock<Known>,
     /// At most one entry for each address in `known` and `given`.
     contacts: Mutex<HashMap<Address, Contact>>,
@@ -88,6 +90,7 @@ impl Cluster {
         Self {
             config,
             given,
+            turn: None,
             known: RwLock::new(known),
             contacts: Mutex::default(),
             is_learning: AtomicBool::new(true),
@@ -101,6 +104,12 @@ impl Cluster {
         let contact = Contact { node: node.clone(), doubt: None };
         cluster.contacts.lock().insert(node.address, contact);
         cluster
+    }
+
+    /// Creates a cluster that sends every request to one of these nodes until that node fails, and
+    /// then to the next. The topology is never fetched.
+    pub(crate) fn in_turn(config: Config, given: Vec<Address>) -> Self {
+        Self { turn: Some(AtomicUsize::new(0)), ..Self::new(config, given) }
     }
 
     pub(crate) fn topology(&self) -> Arc<Topology> {
@@ -120,9 +129,13 @@ impl Cluster {
             let doubt = contacts.get(address).and_then(|contact| contact.doubt);
             avoid == Some(address) || doubt.is_some_and(Doubt::holds)
         };
-        let address = topology
-            .choose(target, &self.given, is_doubtful, rand::random_range(0..usize::MAX))
-            .ok_or(Error::NoAddress)?;
+        let address = match &self.turn {
+            Some(turn) => self.given.get(turn.load(Ordering::Relaxed)).cloned(),
+            None => {
+                topology.choose(target, &self.given, is_doubtful, rand::random_range(0..usize::MAX))
+            }
+        };
+        let address = address.ok_or(Error::NoAddress)?;
         if let Some(contact) = contacts.get(&address) {
             return Ok(contact.node.clone());
         }
@@ -147,6 +160,15 @@ impl Cluster {
         }
         if failure.is_of_the_leader() {
             self.known.write().is_in_doubt = true;
+        }
+        if let Some(turn) = &self.turn
+            && (failure.is_of_the_leader() || matches!(failure, Failure::TimedOut))
+        {
+            // Requests that fail together end only one turn.
+            let index = turn.load(Ordering::Relaxed);
+            if self.given.get(index) == Some(&node.address) {
+                turn.store((index + 1) % self.given.len(), Ordering::Relaxed);
+            }
         }
     }
 

@@ -141,4 +141,19 @@ impl ClientBuilder {
         let node = Node::reached(address, &self.0).await?;
         Ok(Client::new(Arc::new(Cluster::of_one(self.0, node))))
     }
+
+    /// Creates a client that sends all requests to the first of these nodes, and moves on to the
+    /// next whenever its node fails. The nodes must belong to one cluster. The client discovers no
+    /// others, and connects at its first request.
+    ///
+    /// # Errors
+    /// [`Error::InvalidAddress`].
+    pub fn connect_in_turn<A: AsRef<str>>(
+        mut self,
+        addresses: impl IntoIterator<Item = A>,
+    ) -> Result<Client, Error> {
+        let given = addresses.into_iter().map(|address| self.0.read_address(address.as_ref()));
+        let given = given.collect::<Result<_, _>>()?;
+        Ok(Client::new(Arc::new(Cluster::in_turn(self.0, given))))
+    }
 }

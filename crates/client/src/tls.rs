@@ -3,6 +3,7 @@
 use std::error::Error as _;
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{WebPkiServerVerifier, verify_server_name};
@@ -13,6 +14,9 @@ use rustls::server::ParsedCertificate;
 use rustls::{CertificateError, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
 use tonic::Status;
 use tonic::transport::{self, Certificate, ClientTlsConfig, Endpoint};
+
+/// The timeout of a handshake. The system still accepts connections for a node that hangs.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The certificates with which the client authenticates nodes.
 #[derive(Debug, Clone)]
@@ -38,9 +42,10 @@ impl Trust {
 
     /// Makes an endpoint use TLS.
     pub(crate) fn apply(&self, endpoint: Endpoint) -> Result<Endpoint, transport::Error> {
+        let config = self.config.clone().timeout(HANDSHAKE_TIMEOUT);
         match self.verifier.clone() {
-            Some(verifier) => endpoint.tls_config_with_verifier(self.config.clone(), verifier),
-            None => endpoint.tls_config(self.config.clone()),
+            Some(verifier) => endpoint.tls_config_with_verifier(config, verifier),
+            None => endpoint.tls_config(config),
         }
     }
 }

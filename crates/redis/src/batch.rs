@@ -117,8 +117,13 @@ pub fn encode(list: &CommandList, conditions: &Conditions) -> Bytes {
 /// rules that the cluster's feature level allows, also when it is replayed after an upgrade.
 #[must_use]
 pub fn encode_at(list: &CommandList, conditions: &Conditions, cluster_level: Level) -> Bytes {
-    let mut levels =
-        [Level::REDIS_FUNCTIONS, Level::STANDALONE_REDIS, Level::REFERENCE_LUA].into_iter();
+    let mut levels = [
+        Level::GUARDED_LOADS,
+        Level::REDIS_FUNCTIONS,
+        Level::STANDALONE_REDIS,
+        Level::REFERENCE_LUA,
+    ]
+    .into_iter();
     let level = levels.find(|it| *it <= cluster_level).unwrap_or(Level::REDIS_COLLECTIONS);
     let mut encoded = Vec::with_capacity(list.encoded.len() + 12);
     let mut to = Writer::new(&mut encoded);

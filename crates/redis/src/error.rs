@@ -75,6 +75,10 @@ pub(crate) enum ReplyError {
     SameObject,
     #[error("ERR {what} is not allowed in cluster mode")]
     NotInClusterMode { what: &'static str },
+    #[error(
+        "ERR {what} is not supported, because databases are in different shards; use DUMP and RESTORE"
+    )]
+    BetweenDatabases { what: &'static str },
     #[error("ERR Bad number of keys provided")]
     BadKeyCount,
     #[error("ERR Number of keys can't be negative")]

@@ -15,7 +15,7 @@ use crate::encoder::Protocol;
 use crate::list_tests::{DATABASE, Shard, shown, single};
 use crate::reply::Reply;
 use crate::tracking::shard::deadlines_list;
-use crate::transfer::{export_command, import_command};
+use crate::transfer::{Continuity, export_command, import_command};
 
 fn pass(shard: &mut Shard, seconds: u64) {
     shard.now = shard.now.saturating_add(Duration::from_secs(seconds));
@@ -59,6 +59,11 @@ fn the_commands_reply_as_in_redis() {
 fn a_hash_whose_last_field_has_expired_is_missing_before_it_is_swept() {
     for (lines, reply) in [
         (&["EXISTS h"][..], ":0"),
+        (&["TYPE h"], "+none"),
+        (&["TTL h"], ":-2"),
+        (&["GET h"], "$-1"),
+        (&["MEMORY USAGE h"], "$-1"),
+        (&["RANDOMKEY"], "$-1"),
         (&["DUMP h"], "$-1"),
         (&["EXPIRE h 5"], ":0"),
         (&["LPUSH h x"], ":1"),
@@ -173,4 +178,44 @@ fn the_deadline_for_tracking_passes_over_fields_that_await_the_sweep() {
     pass(&mut shard, 5);
     let reply = shard.apply(deadlines_list(DATABASE, DATABASE.slot().unwrap(), &["h".into()]));
     assert_eq!(shown(&reply), "*2 $-1 *2 $1 h $16 1800000000000000");
+}
+
+#[test]
+fn only_a_list_of_an_earlier_level_changes_the_revision_in_a_sweep() {
+    for (level, has_earlier_part) in [(Level::GUARDED_LOADS, ":1"), (Level::REDIS_FUNCTIONS, ":0")]
+    {
+        let mut shard = Shard::new();
+        shard.level = level;
+        let continuity = Continuity::default();
+        assert!(import_field(&mut shard, &continuity, "a", 60));
+        assert!(import_field(&mut shard, &continuity, "b", 1));
+        pass(&mut shard, 2);
+        shard.sweep(shard.find_sweeps());
+        assert!(import_field(&mut shard, &continuity, "c", 60));
+        assert_eq!(shard.say("HEXISTS h a"), has_earlier_part);
+    }
+}
+
+#[test]
+fn a_part_fails_if_earlier_fields_are_gone_before_their_time() {
+    for (seconds, line, is_accepted) in
+        [(60, "HLEN h", true), (1, "HLEN h", true), (60, "DEL h", false), (60, "HSET h x 1", false)]
+    {
+        let mut shard = Shard::new();
+        let continuity = Continuity::default();
+        assert!(import_field(&mut shard, &continuity, "a", seconds));
+        pass(&mut shard, 2);
+        shard.say(line);
+        assert_eq!(import_field(&mut shard, &continuity, "b", 60), is_accepted, "{seconds} {line}");
+    }
+}
+
+/// Imports a part of the hash `h`, with one field that lives for some seconds.
+fn import_field(shard: &mut Shard, continuity: &Continuity, name: &str, seconds: i64) -> bool {
+    let millis = shard.now.as_millis() + seconds * 1_000;
+    let field = format!(r#"{{"member":"{name}","value":"v","expires_at":{millis}}}"#);
+    let part = format!(r#"{{"type":"hash","members":[{field}]}}"#);
+    let version = breccia_types::Timestamp::from_micros(7);
+    let reply = shard.apply(import_command(DATABASE, b"h", part.as_bytes(), version, None));
+    continuity.check(b"h", version, Reply::of(&reply).unwrap()) == Reply::Text("OK".into())
 }

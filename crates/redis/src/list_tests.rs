@@ -569,7 +569,8 @@ fn a_command_list_keeps_its_encoding() {
         encoded,
         &b"\x01\x16\x0a\x09\x80\x48\x05\x01\x01\x01r\x00\x00\x00\x02\x00\x02\x04LPOP\x01k"[..]
     );
-    for (cluster, carried) in [(10, 10), (14, 10), (15, 15), (16, 16), (17, 17), (18, 17)] {
+    let levels = [(10, 10), (14, 10), (15, 15), (16, 16), (17, 17), (18, 17), (19, 17), (20, 20)];
+    for (cluster, carried) in levels {
         assert_eq!(
             batch::encode_at(&single("LPOP k"), &conditions, Level::new(cluster))[2],
             carried

@@ -210,6 +210,18 @@ impl<'c, 't> Rows<'c, 't> {
         Ok(live)
     }
 
+    /// Like [`Rows::stored`], but leaves out a hash whose fields have all expired.
+    pub(crate) fn visible(&self, key: &[u8]) -> Outcome<Option<Bytes>> {
+        let Some(stored) = self.stored(key)? else { return Ok(None) };
+        if self.scope.level >= Level::GUARDED_LOADS && row::is_collection(&stored) {
+            let head = Head::decode(stored.slice(row::decode_head(&stored)?.bytes..))?;
+            if has_emptied(self, &head)? {
+                return Ok(None);
+            }
+        }
+        Ok(Some(stored))
+    }
+
     pub(crate) fn exists(&self, key: &[u8]) -> Outcome<bool> {
         Ok(self.entry(key)?.is_some())
     }

@@ -200,7 +200,7 @@ fn dispatch(
             encode_reply(reply, deleted, crate::command::WriteReply::Plain)?;
         }
         Command::Read(key, show) => {
-            let row = rows.stored(&key)?.map(|stored| row::decode_row(key, stored, now));
+            let row = rows.visible(&key)?.map(|stored| row::decode_row(key, stored, now));
             let mut row = row.transpose()?.flatten();
             // Only these commands need the bytes of a string in pages.
             if let Some(row) = row.as_mut().filter(|it| kind_of(it) == Some(Kind::Bitmap))

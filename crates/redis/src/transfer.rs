@@ -8,6 +8,9 @@
 //! All parts of one pass over a collection have the version that the collection had at its start.
 //! An import keeps that version as the revision of the head, and so recognizes the other parts.
 
+pub mod absent;
+mod continuity;
+
 use std::collections::BTreeMap;
 
 use base64::Engine;
@@ -23,6 +26,7 @@ use bytes::Bytes;
 use serde_json::Value as Json;
 use serde_json::value::RawValue;
 
+pub use self::continuity::Continuity;
 use crate::arguments::Arguments;
 use crate::bits::paged::pages_of;
 use crate::collection::elements::{self, End, FIRST_POSITION, position_of};
@@ -42,6 +46,8 @@ pub(crate) const COMMANDS: &[Spec] = commands! { Generic
     "export" 4 [READ] FIRST execute(export), "" "O(N)" "Returns a part of a collection.";
     "import" 5 [WRITE DENY_OOM BLIND] FIRST execute(import),
         "" "O(N)" "Stores a part of a collection.";
+    "import-absent" 5 [WRITE DENY_OOM BLIND] FIRST execute(absent::import_if_absent),
+        "" "O(N)" "Stores a part of a collection, unless its key has another value.";
 };
 
 /// The maximum number of members that can be requested for one part.
@@ -61,7 +67,7 @@ pub fn export_command(database: Database, key: &[u8], cursor: &[u8], count: usiz
 }
 
 /// Creates the command that stores a part. The part replaces the value of the key, unless that
-/// value is a collection of the same type and version.
+/// value is a collection of the same type and version. [`Continuity`] reads the reply.
 #[must_use]
 pub fn import_command(
     database: Database,
@@ -259,6 +265,13 @@ impl Part {
             && members.iter().all(|member| member.get("index").is_none());
         Ok(Self { kind, members, is_whole })
     }
+
+    /// The time at which the last of the members expires.
+    fn last_expiry(&self) -> Timestamp {
+        let expiry = |member: &Json| Timestamp::from_millis(member.get("expires_at")?.as_i64()?);
+        let times = self.members.iter().map(|member| expiry(member).unwrap_or(Timestamp::MAX));
+        times.max().unwrap_or(Timestamp::MIN)
+    }
 }
 
 /// Replaces each numeric score with its text in the part, because `serde_json` does not always
@@ -275,18 +288,41 @@ fn keep_scores_as_text(part: &[u8], members: &mut [Json]) -> Option<()> {
     Some(())
 }
 
-/// `import key part version expiry`, with times in microseconds. The expiry may be empty.
+/// `import key part version expiry`, with times in microseconds. The expiry may be empty. The reply
+/// is OK or, for one of several parts, three integers: whether the part found its collection, the
+/// current time, and the time at which the last of the part's members expires.
 fn import(rows: &mut Rows<'_, '_>, arguments: Arguments<'_>, reply: &mut Encoder) -> Outcome {
     let time = |text| integer(text).map(Timestamp::from_micros);
     let (key, version) = (arguments.bytes(1), time(arguments.get(3))?);
     let expires_at = Some(arguments.get(4)).filter(|at| !at.is_empty()).map(time).transpose()?;
     rows.charge(arguments.get(2).len())?;
     let part = Part::parse(arguments.get(2), rows.scope.level)?;
-    reply.ok();
-    if rows.has_passed(expires_at) {
-        return rows.delete(&key).map(drop);
+    let was_found = store(rows, &key, &part, version, expires_at)?;
+    if part.is_whole || rows.has_passed(expires_at) || rows.scope.level < Level::GUARDED_LOADS {
+        reply.ok();
+    } else {
+        reply.array(3);
+        reply.integer(was_found.into());
+        reply.integer(rows.now().as_micros());
+        reply.integer(part.last_expiry().min(expires_at.unwrap_or(Timestamp::MAX)).as_micros());
     }
-    let mut collection = open_for(rows, &key, &part, version)?;
+    Ok(())
+}
+
+/// Stores a part, and makes `version` the revision of its collection. Returns whether other parts
+/// had started that collection.
+fn store(
+    rows: &mut Rows<'_, '_>,
+    key: &Bytes,
+    part: &Part,
+    version: Timestamp,
+    expires_at: Option<Timestamp>,
+) -> Outcome<bool> {
+    if rows.has_passed(expires_at) {
+        return rows.delete(key).map(|_| false);
+    }
+    let mut collection = open_for(rows, key, part, version)?;
+    let was_found = collection.exists;
     for member in &part.members {
         match part.kind {
             Kind::Stream => streams::import_member(rows, &mut collection, member)?,
@@ -306,15 +342,15 @@ fn import(rows: &mut Rows<'_, '_>, arguments: Arguments<'_>, reply: &mut Encoder
     if part.kind == Kind::Stream {
         collection.make_large(rows)?;
     } else if collection.is_empty() {
-        return Ok(());
+        return Ok(was_found);
     }
     collection.head.revision = version;
-    rows.put_entry(&key, &Entry { value: Value::Collection(collection.head), expires_at })?;
-    rows.notify(EventClass::Generic, "restore", &key);
+    rows.put_entry(key, &Entry { value: Value::Collection(collection.head), expires_at })?;
+    rows.notify(EventClass::Generic, "restore", key);
     if matches!(part.kind, Kind::List | Kind::SortedSet | Kind::Stream) {
-        rows.signal_ready(part.kind, &key);
+        rows.signal_ready(part.kind, key);
     }
-    Ok(())
+    Ok(was_found)
 }
 
 /// Opens the collection that other parts of the same import have started. Any other value of the

@@ -9,7 +9,7 @@ use breccia_store::{Reader, StoreError, Transaction, key};
 use breccia_types::kv::Direction;
 use breccia_types::redis::{CommandList, Database};
 use breccia_types::strings::StringReply;
-use breccia_types::{Slot, Timestamp};
+use breccia_types::{Level, Slot, Timestamp};
 use bytes::Bytes;
 
 use crate::arguments::Arguments;
@@ -188,7 +188,10 @@ fn expire_fields(
     let mut hash = Collection::of(rows.unswept_entry(&key)?, key, Kind::Hash)?;
     hash.remove_expired(rows, rows_per_step(arguments.get(2)))?;
     reply.optional(hash.has_expired_fields(rows).then_some(b"more"));
-    rows.save(hash, "hexpired")
+    // An import in progress relies on the revision. WATCH sees the change in the number of fields.
+    let keeps_revision = rows.scope.level >= Level::GUARDED_LOADS;
+    let revision = if keeps_revision { hash.head.revision } else { rows.now() };
+    rows.save_as(hash, revision, "hexpired")
 }
 
 /// Returns the command that notifies of the keys of a database that have expired in a shard since

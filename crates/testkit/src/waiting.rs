@@ -19,7 +19,7 @@ pub async fn wait_until(what: &str, mut is_so: impl AsyncFnMut() -> bool) {
 /// Like [`wait_until`], for tests without a runtime. Their conditions often start a process, so the
 /// pauses grow with the time that has passed.
 #[track_caller]
-pub fn wait_for(what: &str, is_so: impl Fn() -> bool) {
+pub fn wait_for(what: &str, mut is_so: impl FnMut() -> bool) {
     let start = Instant::now();
     while !is_so() {
         assert!(start.elapsed() < PATIENCE, "timed out waiting until: {what}");

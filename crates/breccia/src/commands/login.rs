@@ -1,6 +1,6 @@
 //! `login` and `logout`, and the saved tokens of the operating system user.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{ErrorKind, Write};
 use std::path::{Path, PathBuf};
 use std::{env, fs};
@@ -10,7 +10,7 @@ use clap::Args;
 use serde::{Deserialize, Serialize};
 use tempfile::NamedTempFile;
 
-use crate::client::{Server, ServerArgs};
+use crate::client::{Server, ServerArgs, addresses};
 use crate::commands::access::{ask_secret, done};
 use crate::exit::{Exit, Failure};
 
@@ -33,7 +33,7 @@ pub(crate) struct LoginArgs {
 }
 
 /// The credentials and TLS settings for connecting to a node.
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Clone, Default, Serialize, Deserialize)]
 pub(crate) struct Login {
     pub(crate) token: Option<String>,
     /// The certificates to trust, if not those of the system.
@@ -48,12 +48,35 @@ pub(crate) struct Login {
 struct Tokens(BTreeMap<String, Login>);
 
 impl Login {
-    /// The login for an address: each part comes from the environment, or else from the saved
-    /// login.
+    /// The login for the addresses of `--server`: each part comes from the environment, or else
+    /// from the saved logins.
     ///
     /// # Errors
-    /// If the file of saved logins is damaged, or the CA file cannot be read.
-    pub(crate) fn at(address: &str) -> Result<Self, Failure> {
+    /// If the file of saved logins is damaged, the CA file cannot be read, or the addresses do not
+    /// have the same token.
+    pub(crate) fn at(server: &str) -> Result<Self, Failure> {
+        let logins = Self::of_each(server)?;
+        let token = logins.first().and_then(|login| login.token.clone());
+        if logins.iter().any(|login| login.token != token) {
+            return Err(Failure::usage(format!(
+                "the nodes do not have the same saved token: run `breccia login --server {server}`"
+            )));
+        }
+        Ok(Self { token, ..Self::without_token(&logins) })
+    }
+
+    fn of_each(server: &str) -> Result<Vec<Self>, Failure> {
+        addresses(server).into_iter().map(Self::of_node).collect()
+    }
+
+    /// Combines the TLS settings of logins. Their CAs differ if a node was down during a rotation.
+    fn without_token(logins: &[Self]) -> Self {
+        let trusted: BTreeSet<_> = logins.iter().filter_map(|login| login.ca.clone()).collect();
+        let ca = trusted.into_iter().reduce(|all, next| format!("{all}\n{next}"));
+        Self { token: None, ca, tls: logins.iter().any(|login| login.tls) }
+    }
+
+    fn of_node(address: &str) -> Result<Self, Failure> {
         let token = env::var(VARIABLE).ok();
         let mut all = match Tokens::read() {
             Err(error) if token.is_none() => return Err(Failure::usage(format!("{error:#}"))),
@@ -80,7 +103,7 @@ fn read_ca(path: &Path) -> Result<String, Failure> {
 /// Saves a token if the node accepts it.
 pub(crate) async fn login(args: LoginArgs) -> Result<Exit> {
     let address = &args.server.server;
-    let mut login = Login::at(address)?;
+    let mut login = Login::without_token(&Login::of_each(address)?);
     if let Some(path) = &args.ca {
         (login.ca, login.tls) = (Some(read_ca(path)?), true);
     }
@@ -94,7 +117,9 @@ pub(crate) async fn login(args: LoginArgs) -> Result<Exit> {
         );
     };
     let mut tokens = Tokens::read()?;
-    tokens.0.insert(Server::plain(address).to_owned(), login);
+    for node in addresses(address) {
+        tokens.0.insert(Server::plain(node).to_owned(), login.clone());
+    }
     let file = tokens.write()?;
     if let Ok(authority) = server.authority().await {
         follow_ca(address, &authority.certificates).await?;
@@ -119,14 +144,17 @@ pub(crate) fn replace_ca(before: &str, now: &str) -> Result<()> {
 /// which that connection has reported. A login keeps its CA unless its node can be verified with
 /// the new one, because the node may present the operator's own certificate.
 pub(crate) async fn follow_ca(address: &str, current: &str) -> Result<()> {
-    let trusted = Login::at(address)?.ca;
-    if trusted.is_none() || trusted.as_deref() == Some(current) || current.is_empty() {
+    let trusted = Login::of_each(address)?.into_iter().filter_map(|login| login.ca);
+    let outdated: Vec<_> = trusted.filter(|ca| ca != current).collect();
+    if outdated.is_empty() || current.is_empty() {
         return Ok(());
     }
     let probe = Login { token: None, ca: Some(current.to_owned()), tls: true };
     // With BRECCIA_TOKEN, commands work although the file is damaged.
     for (address, login) in Tokens::read().unwrap_or_default().0 {
-        if login.ca == trusted && Server::connect_with(&address, &probe).await.is_ok() {
+        if login.ca.is_some_and(|ca| outdated.contains(&ca))
+            && Server::connect_with(&address, &probe).await.is_ok()
+        {
             let mut tokens = Tokens::read()?;
             tokens.0.entry(address).and_modify(|login| login.ca.clone_from(&probe.ca));
             tokens.write()?;
@@ -139,7 +167,11 @@ pub(crate) async fn follow_ca(address: &str, current: &str) -> Result<()> {
 pub(crate) fn logout(args: &ServerArgs) -> Result<Exit> {
     let address = Server::plain(&args.server);
     let mut tokens = Tokens::read()?;
-    if tokens.0.remove(address).is_none() {
+    let saved = tokens.0.len();
+    for node in addresses(&args.server) {
+        tokens.0.remove(Server::plain(node));
+    }
+    if tokens.0.len() == saved {
         return done(args, &format!("there is no saved token for {address}"));
     }
     tokens.write()?;
@@ -174,8 +206,10 @@ impl Tokens {
         let folder = path.parent().context("the path has no parent directory")?;
         let written = (|| {
             fs::create_dir_all(folder)?;
+            // Several commands can write at once, which `atomic_file` does not allow.
             let mut file = NamedTempFile::new_in(folder)?;
             file.write_all(toml::to_string(self)?.as_bytes())?;
+            file.as_file().sync_all()?;
             file.persist(&path)?;
             anyhow::Ok(())
         })();

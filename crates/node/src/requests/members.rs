@@ -1,9 +1,9 @@
 //! The members of Redis collections, read and imported in JSON parts.
 
 use breccia_redis::reply::Reply;
-use breccia_redis::transfer::{PART_MEMBERS_MAX, export_command, import_command};
+use breccia_redis::transfer::{Continuity, PART_MEMBERS_MAX, export_command, import_command};
 use breccia_types::access::Keys;
-use breccia_types::redis::Database;
+use breccia_types::redis::{CommandList, Database};
 use breccia_types::strings::StringWrite;
 use breccia_types::{RequestError, Right, Table, Timestamp};
 use bytes::Bytes;
@@ -26,6 +26,9 @@ pub struct ImportedPart {
     /// When the collection expires.
     pub expires_at: Option<Timestamp>,
 }
+
+/// Creates the command for a database, a key, a part, a version and an expiry time.
+type PartCommand = fn(Database, &[u8], &[u8], Timestamp, Option<Timestamp>) -> CommandList;
 
 impl Node {
     /// Reads about `limit` members of a collection in a Redis database, from a cursor on. The empty
@@ -60,19 +63,47 @@ impl Node {
         table: &'a Table,
         parts: &'a [ImportedPart],
     ) -> BoxFuture<'a, Vec<Result<(), RequestError>>> {
+        Box::pin(async move { self.import_more_parts(table, parts, &Continuity::default()).await })
+    }
+
+    /// Like [`Node::import_parts`], for one of several batches. A part fails if its collection has
+    /// lost the parts that `continuity` has seen.
+    #[doc(hidden)]
+    pub async fn import_more_parts(
+        &self,
+        table: &Table,
+        parts: &[ImportedPart],
+        continuity: &Continuity,
+    ) -> Vec<Result<(), RequestError>> {
+        let replies = self.write_parts(table, parts, import_command).await;
+        let outcomes = parts.iter().zip(replies).map(|(part, reply)| {
+            match continuity.check(&part.key, part.version, reply?) {
+                Reply::Error(text) => Err(rejection("row", &text)),
+                _ => Ok(()),
+            }
+        });
+        outcomes.collect()
+    }
+
+    pub(super) fn write_parts<'a>(
+        &'a self,
+        table: &'a Table,
+        parts: &'a [ImportedPart],
+        command_of: PartCommand,
+    ) -> BoxFuture<'a, Vec<Result<Reply, RequestError>>> {
         Box::pin(async move {
             let mut writes = Vec::new();
             let add = |ImportedPart { key, part, version, expires_at }: &ImportedPart| {
                 check_key(key)?;
                 self.check_keys(Right::Write, table, Keys::One(key))?;
-                let command = import_command(database_of(table)?, key, part, *version, *expires_at);
+                let command = command_of(database_of(table)?, key, part, *version, *expires_at);
                 writes.push(StringWrite::Commands(command));
                 Ok(())
             };
             let checks: Vec<Result<(), RequestError>> = parts.iter().map(add).collect();
             let mut replies = self.write_strings(writes).await.into_iter();
             let mut outcome = || match Reply::of(&replies.next().ok_or_else(no_reply)??) {
-                Some(Reply::Text(_)) => Ok(()),
+                Some(reply @ (Reply::Text(_) | Reply::Integer(_) | Reply::Array(_))) => Ok(reply),
                 Some(Reply::Error(text)) => Err(rejection("value", &text)),
                 _ => Err(no_reply()),
             };

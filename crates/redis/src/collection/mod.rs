@@ -102,7 +102,17 @@ impl Rows<'_, '_> {
 
     /// Stores a collection if it has changed, and then sends the notification `event` unless that
     /// is empty. A collection without members is deleted, unless it is a stream.
-    pub(crate) fn save(&mut self, mut collection: Collection, event: &str) -> Outcome {
+    pub(crate) fn save(&mut self, collection: Collection, event: &str) -> Outcome {
+        self.save_as(collection, self.now(), event)
+    }
+
+    /// Like [`Rows::save`], with a given revision.
+    pub(crate) fn save_as(
+        &mut self,
+        mut collection: Collection,
+        revision: Timestamp,
+        event: &str,
+    ) -> Outcome {
         if !collection.is_changed {
             return Ok(());
         }
@@ -114,7 +124,7 @@ impl Rows<'_, '_> {
             collection.rewrite_if_sparse(self)?
         }
         let Collection { key, mut head, expires_at, exists, .. } = collection;
-        head.revision = self.now();
+        head.revision = revision;
         let entry = Entry { value: Value::Collection(head), expires_at };
         match (is_gone, exists) {
             (false, _) => self.put_entry(&key, &entry)?,

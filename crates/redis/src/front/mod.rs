@@ -6,6 +6,7 @@
 
 mod backend;
 mod connection;
+pub(crate) mod emptied;
 mod endpoint;
 pub mod metrics;
 mod pipeline;

@@ -39,7 +39,7 @@ use crate::connection::clients::Client;
 use crate::connection::transaction::Transaction;
 use crate::connection::{ReadFrom, access};
 use crate::encoder::Encoder;
-use crate::front::{Backend, Endpoint, Front, read};
+use crate::front::{Backend, Endpoint, Front, emptied, read};
 use crate::keys::{dump, keyspace};
 use crate::limits::REPLY_BYTES_HELD_MAX;
 use crate::messages::subscriptions::Subscriber;
@@ -318,7 +318,7 @@ impl Pipeline {
             _ if self.is_muted => {}
             Command::Read(key, show) => {
                 self.before_read([key.as_ref()].into_iter()).await;
-                let result = match read::get(&*self.reader, &key).await {
+                let result = match emptied::get(&*self.reader, self.database, &key).await {
                     Ok(row) => {
                         self.lookups = self.lookups + Lookups::one(row.is_some());
                         show(row.as_ref(), self.front.node.clock(), self.replies.place())
@@ -330,7 +330,9 @@ impl Pipeline {
             Command::ReadMany(read) => return self.read_many(&read, socket).await,
             Command::Keyspace(query) => {
                 self.settle().await;
-                let result = keyspace::execute(&self.front, &query, self.replies.place()).await;
+                let result =
+                    keyspace::execute(&self.front, self.database, &query, self.replies.place())
+                        .await;
                 self.placed(result);
             }
             Command::Answer(answer) => self.replies.encode(answer),

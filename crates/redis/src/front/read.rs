@@ -8,6 +8,7 @@ use breccia_resources::memory::{retain_reads, try_charge_read};
 use breccia_types::RequestError;
 use breccia_types::kv::Row;
 use breccia_types::limits::REQUEST_DEADLINE_DEFAULT;
+use breccia_types::redis::Database;
 use bytes::Bytes;
 use futures::poll;
 use tokio::time::timeout;
@@ -16,7 +17,7 @@ use crate::arguments::Arguments;
 use crate::command::{ReadMany, check_string};
 use crate::encoder::Encoder;
 use crate::error::ReplyError;
-use crate::front::{Backend, Front};
+use crate::front::{Backend, Front, emptied};
 use crate::hyperloglog::sketch;
 use crate::limits::SKETCHES_TOGETHER_MAX;
 use crate::strings::lcs::Lcs;
@@ -45,6 +46,7 @@ pub(crate) fn prefetch<'a>(node: &dyn Backend, commands: impl Iterator<Item = Ar
 pub(crate) async fn several(
     front: &Front,
     node: &dyn Backend,
+    database: Database,
     read: &ReadMany,
     encoder: &mut Encoder,
 ) -> Result<(), ReplyError> {
@@ -52,7 +54,7 @@ pub(crate) async fn several(
         ReadMany::Existing { keys } => {
             let mut count = 0;
             for key in keys {
-                count += usize::from(get(node, key).await?.is_some());
+                count += usize::from(emptied::get(node, database, key).await?.is_some());
                 retain_reads(0);
                 tokio::task::coop::consume_budget().await;
             }

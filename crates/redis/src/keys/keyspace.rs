@@ -3,11 +3,12 @@
 use breccia_resources::memory::retain_reads;
 use breccia_store::collection::Kind;
 use breccia_store::{key, row};
-use breccia_types::Slot;
 use breccia_types::kv::{Cursor, Direction, Scan};
 use breccia_types::limits::PAGE_ROWS_MAX;
+use breccia_types::redis::Database;
 use breccia_types::strings::StringWrite;
 use breccia_types::table::RowKind;
+use breccia_types::{Level, Slot};
 use bytes::Bytes;
 
 use crate::arguments::Arguments;
@@ -15,8 +16,8 @@ use crate::collection::continue_if;
 use crate::command::{Command, Now, Parsed, WriteReply, type_name};
 use crate::encoder::Encoder;
 use crate::error::ReplyError;
-use crate::front::Front;
 use crate::front::read::in_time;
+use crate::front::{Front, emptied};
 use crate::limits::{KEYS_PAGE_ROWS, KEYS_REPLY_BYTES_MAX};
 use crate::number::integer;
 use crate::rows::{Outcome, Rows, reject};
@@ -164,6 +165,7 @@ fn flush(arguments: Arguments<'_>, _: &dyn Now) -> Parsed {
 /// Any error from the node. Nothing is encoded in that case.
 pub(crate) async fn execute(
     front: &Front,
+    database: Database,
     query: &KeyspaceQuery,
     encoder: &mut Encoder,
 ) -> Result<(), ReplyError> {
@@ -178,10 +180,12 @@ pub(crate) async fn execute(
             let count = in_time(front.node.count(front.shared.options.keys_of)).await?;
             encoder.integer(i64::try_from(count).unwrap_or(i64::MAX));
         }
-        KeyspaceQuery::RandomKey => match in_time(front.node.random_key()).await? {
-            Some(key) => encoder.bulk(&key),
-            None => encoder.null(),
-        },
+        KeyspaceQuery::RandomKey => {
+            match in_time(Box::pin(emptied::random_key(front, database))).await? {
+                Some(key) => encoder.bulk(&key),
+                None => encoder.null(),
+            }
+        }
         KeyspaceQuery::CountInSlot { slot } => {
             let slot = Slot::new(*slot).ok_or(ReplyError::InvalidSlot)?;
             let count = in_time(front.node.count_slot(slot)).await?;
@@ -256,7 +260,15 @@ pub(crate) fn execute_in_shard(
     match query {
         KeyspaceQuery::Size => encoder.count(keys.len()),
         KeyspaceQuery::RandomKey => {
-            encoder.optional(keys.get(rows.random_below(keys.len())).map(AsRef::as_ref));
+            let mut index = rows.random_below(keys.len());
+            while rows.scope.level >= Level::GUARDED_LOADS
+                && let Some(key) = keys.get(index)
+                && !rows.exists(key)?
+            {
+                keys.swap_remove(index);
+                index = rows.random_below(keys.len());
+            }
+            encoder.optional(keys.get(index).map(AsRef::as_ref));
         }
         KeyspaceQuery::Scan(_) => {
             encoder.array(2);

@@ -87,7 +87,7 @@ fn encoding_of(value: &[u8]) -> &'static str {
 
 fn usage(rows: &mut Rows<'_, '_>, arguments: Arguments<'_>, reply: &mut Encoder) -> Outcome {
     let key = arguments.get(2);
-    let Some(stored) = rows.stored(key)? else {
+    let Some(stored) = rows.visible(key)? else {
         reply.null();
         return Ok(());
     };

@@ -1,5 +1,6 @@
 //! RENAME, COPY and MOVE.
 
+use breccia_types::Level;
 use breccia_types::redis::Database;
 use breccia_types::strings::{StringRefusal, StringReply, StringWrite};
 
@@ -78,17 +79,28 @@ fn copy(arguments: Arguments<'_>, _: &dyn Now) -> Parsed {
     write(StringWrite::Copy { from, to, replace })
 }
 
-/// Rejects a COPY whose option DB names a database other than the selected one.
+/// Rejects MOVE, SWAPDB, and a COPY whose option DB names a database other than the selected one.
 pub(crate) fn check_database(
+    command: &str,
     arguments: Arguments<'_>,
     selected: Database,
+    level: Level,
 ) -> Result<(), ReplyError> {
     let is_other =
         |at: usize| integer(arguments.get(at)).is_ok_and(|it| it != i64::from(selected.number()));
-    match (3..arguments.len()).any(|at| arguments.is(at, "DB") && is_other(at + 1)) {
-        true => Err(ReplyError::NotInClusterMode { what: "Copying to another database" }),
-        false => Ok(()),
+    let what = match command {
+        "move" => "MOVE",
+        "swapdb" => "SWAPDB",
+        _ if (3..arguments.len()).any(|at| arguments.is(at, "DB") && is_other(at + 1)) => {
+            "Copying to another database"
+        }
+        _ => return Ok(()),
+    };
+    // Only database 0 of the cluster endpoint presents itself as a Redis Cluster.
+    if selected == Database::SPREAD || level < Level::GUARDED_LOADS {
+        return Err(ReplyError::NotInClusterMode { what });
     }
+    Err(ReplyError::BetweenDatabases { what })
 }
 
 pub(crate) fn apply_copy(

@@ -191,8 +191,8 @@ impl Spec {
         database: Database,
         clock: &dyn Now,
     ) -> Parsed {
-        if self.name == "copy" {
-            rename::check_database(arguments, database)?;
+        if matches!(self.name, "copy" | "move" | "swapdb") {
+            rename::check_database(self.name, arguments, database, clock.level())?;
         }
         match &self.run {
             Run::Parse(parse) | Run::Contain(parse, _) => parse(arguments, clock),

@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
+use breccia_client::Timestamp;
 use breccia_client::backup::{
     BackupSchedule, BackupStatusResponse, CompletedBackup, ListBackupsResponse, RestoreDrill,
 };
 
 use crate::table_view::TableView;
-use crate::units::{show_duration, show_second, show_size};
+use crate::units::{show_duration, show_instant, show_second, show_size};
 
 pub(super) fn completed(backup: &CompletedBackup) -> String {
     format!(
@@ -48,7 +49,7 @@ pub(super) fn list(list: &ListBackupsResponse) -> String {
     for backup in &list.backups {
         view.row([
             backup.number.to_string(),
-            show_second(backup.taken_at_micros),
+            show_instant(Timestamp::from_micros(backup.taken_at_micros)),
             show_size(backup.bytes),
             show_size(backup.new_bytes),
             if backup.key_fingerprint.is_some() { "yes" } else { "no" }.to_owned(),
@@ -73,7 +74,11 @@ pub(super) fn status(cluster: Option<&str>, status: &BackupStatusResponse) -> St
         )
     });
     let complete = status.last_complete.map_or_else(none, |backup| {
-        format!("{}, {}", show_second(backup.taken_at_micros), completed(&backup))
+        format!(
+            "{}, {}",
+            show_instant(Timestamp::from_micros(backup.taken_at_micros)),
+            completed(&backup)
+        )
     });
     let failure = status.last_failure.as_ref().map(|backup| {
         format!(

@@ -19,6 +19,7 @@ use indicatif::ProgressBar;
 use serde_json::json;
 
 use super::print;
+use crate::client::Server;
 use crate::collection::omits_members;
 use crate::commands::export::{RowWriter, Selection};
 use crate::exit::{Exit, Failure};
@@ -91,8 +92,30 @@ impl StoreArgs {
     }
 
     pub(super) fn open(self) -> Result<Repository> {
+        Self::repository(self.settings()?)
+    }
+
+    /// Opens the store, which is by default that of the cluster.
+    pub(super) async fn open_for(self, server: &Server) -> Result<Repository> {
+        let mut settings = self.settings()?;
+        if settings.backup_url.is_none()
+            && let Some(url) = server.ask_if_offered(server.backup_status()).await?.url
+        {
+            eprintln!("using the cluster's backup store, {url}; --backup-url names another");
+            // The store may also hold the backups of other clusters.
+            let suffix = format!("/{}", server.ask(server.nodes()).await?.cluster);
+            let store = url.trim_end_matches('/').trim_end_matches(&suffix);
+            settings.backup_url = Some(format!("{store}{suffix}"));
+        }
+        Self::repository(settings)
+    }
+
+    fn settings(self) -> Result<Settings> {
         let Self { backup_url, backup_key, config } = self;
-        let settings = layered(Settings { backup_url, backup_key, ..Settings::default() }, config)?;
+        layered(Settings { backup_url, backup_key, ..Settings::default() }, config)
+    }
+
+    fn repository(settings: Settings) -> Result<Repository> {
         let url = settings.backup_url.ok_or_else(|| {
             Failure::usage(
                 "no backup store given: use --backup-url URL, BRECCIA_BACKUP_URL, or `backup_url` \
@@ -219,9 +242,13 @@ pub(super) async fn open_table(
     name: &str,
     at: Option<Timestamp>,
 ) -> Result<BackupTable, Failure> {
+    let mut exact = source.clone();
+    exact.number = backup_taken_at(source, at).await;
+    let scratch = std::env::temp_dir();
     let opening = match at {
-        Some(moment) => BackupTable::open_at(source.clone(), name, moment, std::env::temp_dir()),
-        None => BackupTable::open(source.clone(), name, std::env::temp_dir()),
+        Some(_) if exact.number.is_some() => BackupTable::open(exact, name, scratch),
+        Some(moment) => BackupTable::open_at(source.clone(), name, moment, scratch),
+        None => BackupTable::open(source.clone(), name, scratch),
     };
     match opening.await {
         Err(error @ RestoreError::UnknownTable { backup, .. }) => Err(Failure::fix(format!(
@@ -230,6 +257,16 @@ pub(super) async fn open_table(
         ))),
         result => explained(&source.repository, result).await,
     }
+}
+
+/// The number of the backup that was taken exactly at a moment, and so needs no changes. Opening
+/// the table reports any problem with the store.
+async fn backup_taken_at(source: &BackupSource, at: Option<Timestamp>) -> Option<u64> {
+    let moment = at?;
+    let cluster = source.repository.only_cluster().await.ok()?;
+    let listing = source.repository.list(cluster).await.ok()?;
+    let backup = listing.backups.iter().find(|backup| backup.taken_at == moment)?;
+    source.number.is_none_or(|given| given == backup.number).then_some(backup.number)
 }
 
 /// Writes the parts of a large Redis collection whose row is on the last page.

@@ -38,7 +38,7 @@ pub(crate) struct RowWriter {
 /// The contents of the file `_SUCCESS`.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Summary {
-    files: Vec<String>,
+    pub(crate) files: Vec<String>,
     pub(crate) rows: u64,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) share: Option<Share>,

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use breccia_client::{Column, Expiry, ImportRow, Request, Table};
+use breccia_client::{Column, Expiry, ImportRow, Table};
 use breccia_types::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use breccia_types::time::{Clock, SystemClock};
 use breccia_types::version::too_far_ahead;
@@ -23,6 +23,7 @@ use super::report::Report;
 use crate::client::{Server, set};
 use crate::collection::is_redis;
 use crate::exported::{Content, ExportedRow};
+use crate::upload::{Upload, UploadOptions};
 
 /// The maximum number of rows in a message.
 pub(crate) const MESSAGE_ROWS_MAX: usize = 2_000;
@@ -36,7 +37,7 @@ const PAUSE: Duration = Duration::from_secs(1);
 /// minutes.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
 /// The maximum number of key digests that are kept to count duplicate keys.
-const KEYS_REMEMBERED_MAX: usize = 4 << 20;
+pub(super) const KEYS_REMEMBERED_MAX: usize = 4 << 20;
 
 pub(super) const THREAD_FAILED: &str = "the thread that reads the file failed";
 
@@ -47,6 +48,8 @@ pub(super) struct Allowed {
     pub(super) future_versions: bool,
     /// Write to a service's table that already has rows.
     pub(super) overwrite: bool,
+    /// Write only the rows whose keys are absent.
+    pub(super) if_absent: bool,
     /// Send at most this many bytes of keys and values per second.
     pub(super) bandwidth: Option<u64>,
 }
@@ -69,7 +72,7 @@ pub(super) async fn send(
         let mut report = Report::new(rows.names());
         let read = read(
             (&mut *rows, erasure),
-            (is_redis, allowed.bandwidth),
+            (is_redis, allowed),
             (&draft, &sender),
             &mut report,
             &shown,
@@ -79,14 +82,20 @@ pub(super) async fn send(
         let _ = sender.blocking_send(last.rows);
         (report, read.map(|()| rows.columns()))
     });
-    let import = set(table.import(messages), server.timeout, Request::deadline);
-    let import = if allowed.future_versions { import.allow_future_versions() } else { import };
-    let import = if allowed.overwrite { import.overwrite() } else { import };
-    let summary = server.ask(import).await;
+    let Allowed { future_versions, overwrite, if_absent, .. } = allowed;
+    let upload =
+        Upload::new(server, table.clone(), UploadOptions { future_versions, overwrite, if_absent });
+    let summary = upload.send(messages).await;
     let (report, read) = reading.await.context(THREAD_FAILED)?;
     bar.finish_and_clear();
     match (summary, read) {
-        (Ok(summary), Ok(columns)) => Ok((report.answered(name, summary), columns)),
+        (Ok(summary), Ok(columns)) => {
+            // A rejected part also leaves its collection incomplete, and is the better explanation.
+            if summary.rows_failed == 0 {
+                upload.check_collections().await?;
+            }
+            Ok((report.answered(name, summary), columns))
+        }
         // The read error ended the import, so it is reported as the cause.
         (Ok(summary), Err(error)) => Err(error.context(format!(
             "the import stopped after writing {} rows and rejecting {} lines",
@@ -127,7 +136,7 @@ impl Hasher for Unhashed {
 /// dropped.
 fn read(
     (rows, mut erasure): (&mut dyn AllRows, Option<ErasureCheck>),
-    (is_redis, bandwidth): (bool, Option<u64>),
+    (is_redis, allowed): (bool, Allowed),
     (draft, sender): (&Mutex<Draft>, &mpsc::Sender<Vec<ImportRow>>),
     report: &mut Report,
     bar: &ProgressBar,
@@ -154,7 +163,7 @@ fn read(
             bar.suspend(|| eprintln!("{warning}"));
         }
         // Versions of a row share its key without replacing each other.
-        if row.version.is_none() {
+        if row.version.is_none() && !allowed.if_absent {
             let digest = digester.hash_one(&row.key);
             let has_room = keys.len() < KEYS_REMEMBERED_MAX;
             let is_known = if has_room { !keys.insert(digest) } else { keys.contains(&digest) };
@@ -167,7 +176,7 @@ fn read(
             let full = std::mem::take(&mut *open);
             drop(open);
             let Ok(()) = sender.blocking_send(full.rows) else { return Ok(()) };
-            if let Some(bandwidth) = bandwidth {
+            if let Some(bandwidth) = allowed.bandwidth {
                 let share = Duration::from_secs_f64(full.bytes as f64 / bandwidth as f64);
                 while sent_at.elapsed() < share && !sender.is_closed() {
                     std::thread::sleep(share.saturating_sub(sent_at.elapsed()).min(PAUSE));

@@ -79,7 +79,7 @@ impl Pipeline {
         }
         self.before_read(read.keys().map(AsRef::as_ref)).await;
         let encoder = self.replies.place();
-        let result = read::several(&self.front, &*self.reader, read, encoder).await;
+        let result = read::several(&self.front, &*self.reader, self.database, read, encoder).await;
         self.placed(result);
         Ok(())
     }

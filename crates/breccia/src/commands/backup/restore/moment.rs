@@ -31,7 +31,7 @@ pub(super) async fn back_up_changes(
     let Ok(cluster) = source.repository.only_cluster().await else { return Ok(()) };
     let Ok(listing) = source.repository.list(cluster).await else { return Ok(()) };
     let newest = listing.backups.iter().max_by_key(|backup| backup.taken_at);
-    if let Some(newest) = newest.filter(|newest| newest.taken_at <= moment)
+    if let Some(newest) = newest.filter(|newest| newest.taken_at < moment)
         && server.ask(server.nodes()).await?.cluster == cluster.to_string()
     {
         let given = listing.backups.iter().find(|backup| Some(backup.number) == source.number);

@@ -22,8 +22,6 @@ pub(super) struct Copied {
     pub(super) rows: u64,
     /// The number of rows that were left out, because they have expired since the backup.
     pub(super) expired: u64,
-    /// The rows of the Redis collections that were sent in several parts.
-    pub(super) collections: Vec<Row>,
 }
 
 impl Copied {
@@ -42,7 +40,7 @@ pub(super) async fn copy(table: BackupTable, sender: &mut Sender<'_>) -> Result<
         TableKind::Versioned => copy_versions(table, sender).await?,
         TableKind::Plain | TableKind::Monoid(_) => copy_rows(table, sender).await?,
     };
-    sender.flush().await?;
+    sender.finish().await?;
     Ok(copied)
 }
 
@@ -78,29 +76,28 @@ async fn copy_rows(table: BackupTable, sender: &mut Sender<'_>) -> Result<Copied
                 sender.add(bytes, ImportRow::put_state(row.key, row.value)).await?;
             } else if row.version.is_none() || has_members(&row.value) {
                 sender.add(bytes, put(&row, row.value.clone())?).await?;
-            } else if copy_collection(&mut pages, &row, sender).await? > 1 {
-                let (key, value) = (row.key.to_vec().into(), row.value.to_vec().into());
-                copied.collections.push(Row { key, value, ..row });
+            } else {
+                copy_collection(&mut pages, &row, sender).await?;
             }
         }
     }
     Ok(copied)
 }
 
-/// Sends a large Redis collection whose row is on the last page. Returns the number of its parts.
+/// Sends a large Redis collection whose row is on the last page.
 async fn copy_collection(
     pages: &mut BackupPages<Row>,
     row: &Row,
     sender: &mut Sender<'_>,
-) -> Result<u64> {
-    let (mut next, mut parts) = (Some(Bytes::new()), 0);
+) -> Result<()> {
+    let mut next = Some(Bytes::new());
     while let Some(cursor) = next {
         let page = pages.members(&row.key, &cursor).await.map_err(failure)?;
         let page = page.context("the backup has a collection without members")?;
         sender.add(row.key.len() + page.part.len(), put(row, page.part)?).await?;
-        (next, parts) = (page.cursor, parts + 1);
+        next = page.cursor;
     }
-    Ok(parts)
+    Ok(())
 }
 
 fn put(row: &Row, value: Bytes) -> Result<ImportRow, Failure> {

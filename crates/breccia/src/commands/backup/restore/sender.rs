@@ -3,13 +3,14 @@
 
 use std::mem::take;
 
-use breccia_client::{ImportRow, Request, Table};
+use breccia_client::{ImportRow, Table};
 use futures::stream;
 
-use crate::client::{Server, set};
+use crate::client::Server;
 use crate::commands::import::{MESSAGE_BYTES, MESSAGE_ROWS_MAX};
 use crate::exit::Failure;
 use crate::payload;
+use crate::upload::{Upload, UploadOptions};
 
 /// The maximum number of messages in one import.
 const IMPORT_MESSAGES_MAX: usize = 32;
@@ -18,7 +19,7 @@ const IMPORT_MESSAGES_MAX: usize = 32;
 #[derive(Default)]
 pub(super) struct Sender<'a> {
     /// `None` if the rows are discarded.
-    target: Option<(&'a Server, &'a Table)>,
+    upload: Option<Upload<'a>>,
     messages: Vec<Vec<ImportRow>>,
     /// The size of the keys and values in the last message.
     message_bytes: usize,
@@ -28,7 +29,8 @@ pub(super) struct Sender<'a> {
 
 impl<'a> Sender<'a> {
     pub(super) fn new(server: &'a Server, table: &'a Table) -> Self {
-        Self { target: Some((server, table)), ..Self::default() }
+        let options = UploadOptions { future_versions: true, overwrite: true, if_absent: false };
+        Self { upload: Some(Upload::new(server, table.clone(), options)), ..Self::default() }
     }
 
     /// Returns a sender that writes nothing, for checking that a backup is readable.
@@ -54,14 +56,26 @@ impl<'a> Sender<'a> {
         if is_full { self.flush().await } else { Ok(()) }
     }
 
+    /// Writes the last rows, and checks that the Redis collections have kept all their parts.
+    pub(super) async fn finish(&mut self) -> Result<(), Failure> {
+        self.flush().await?;
+        let Some(upload) = &self.upload else { return Ok(()) };
+        upload.check_collections().await
+    }
+
+    /// Writes the last rows, for a table whose keys another sender will write again.
+    pub(super) async fn hand_over(&mut self) -> Result<(), Failure> {
+        self.flush().await?;
+        self.upload.as_ref().map_or(Ok(()), Upload::check_settled)
+    }
+
     /// Writes the collected rows. Fails unless the node confirms every one of them.
-    pub(super) async fn flush(&mut self) -> Result<(), Failure> {
+    async fn flush(&mut self) -> Result<(), Failure> {
         let messages = take(&mut self.messages);
         self.bytes = 0;
         let rows: u64 = messages.iter().map(|message| message.len() as u64).sum();
-        let Some((server, table)) = self.target.filter(|_| rows > 0) else { return Ok(()) };
-        let import = table.import(stream::iter(messages)).overwrite().allow_future_versions();
-        let summary = server.ask(set(import, server.timeout, Request::deadline)).await?;
+        let Some(upload) = self.upload.as_ref().filter(|_| rows > 0) else { return Ok(()) };
+        let summary = upload.send(stream::iter(messages)).await?;
         if summary.rows_written == rows {
             return Ok(());
         }

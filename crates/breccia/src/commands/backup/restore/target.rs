@@ -2,17 +2,15 @@
 
 use anyhow::Result;
 use breccia_client::{ImportRow, Table};
-use breccia_types::{RequestError, TableKind, TableOptions, kv};
+use breccia_types::{RequestError, TableKind, TableOptions};
 use futures::TryStreamExt;
-use serde::Deserialize;
 
 use super::plan::{Definition, Existing, Plan, Preparation};
 use super::sender::Sender;
 use crate::client::Server;
 use crate::commands::access::signed_in_user;
-use crate::commands::import::existing;
+use crate::commands::import::{existing, fixed_columns, set_columns};
 use crate::exit::{Exit, Failure};
-use crate::payload;
 
 /// Describes the table with this name, if the cluster has one.
 pub(super) async fn inspect(server: &Server, name: &str) -> Result<Option<Existing>, Failure> {
@@ -52,7 +50,8 @@ pub(super) async fn prepare(server: &Server, plan: &Plan) -> Result<Table, Failu
     let table = server.ask(server.table(name)).await?;
     if table.description().options != *options {
         let TableOptions { columns, key_template, .. } = options;
-        server.ask(server.set_columns(name, columns, key_template.clone())).await?;
+        let fixed = fixed_columns(server, name, options).await?;
+        server.ask(set_columns(server, name, columns, &fixed, key_template.clone())).await?;
     }
     if *preparation == Preparation::Clear {
         let mut sender = Sender::new(server, &table);
@@ -61,40 +60,16 @@ pub(super) async fn prepare(server: &Server, plan: &Plan) -> Result<Table, Failu
             // The key would otherwise keep the values of its whole page in memory.
             sender.add(row.key.len(), ImportRow::delete(row.key.to_vec())).await?;
         }
-        sender.flush().await?;
+        sender.hand_over().await?;
     }
     Ok(table)
 }
 
-/// Detects the actions of other clients that silently discard restored data: replacing the table,
-/// and writing to a Redis collection between two of its parts.
-pub(super) async fn check_undisturbed(
-    server: &Server,
-    table: &Table,
-    collections: &[kv::Row],
-) -> Result<()> {
-    #[derive(Deserialize)]
-    struct Collection {
-        count: u64,
-    }
-    let count = |value: &[u8]| serde_json::from_slice(value).map(|it: Collection| it.count);
-    let disturbed = |action: &str| {
-        Err(Failure::new(Exit::Retry, format!("another client {action} during the restore")).into())
-    };
+/// Fails if another client has replaced the table, and so discarded the restored rows.
+pub(super) async fn check_undisturbed(server: &Server, table: &Table) -> Result<(), Failure> {
     let current = server.ask(server.table(&table.description().name)).await?;
-    if current.description().id != table.description().id {
-        return disturbed("replaced the table");
+    if current.description().id == table.description().id {
+        return Ok(());
     }
-    for original in collections {
-        let is_intact = match server.ask(table.get(&original.key)).await? {
-            Some(row) => {
-                row.version == original.version && count(&row.value)? == count(&original.value)?
-            }
-            None => original.expires_at.is_some(),
-        };
-        if !is_intact {
-            return disturbed(&format!("changed the collection {}", payload::show(&original.key)));
-        }
-    }
-    Ok(())
+    Err(Failure::new(Exit::Retry, "another client replaced the table during the restore"))
 }

@@ -27,6 +27,8 @@ const SAMPLE_KEYS_MAX: usize = 10_000;
 const SHOWN_MAX: usize = 20;
 /// How far two expiry times may be apart. Each includes the latency of reading a time to live.
 const EXPIRY_TOLERANCE: Duration = Duration::from_secs(2);
+/// How often the table is counted again while it may have hashes whose fields have all expired.
+const RECOUNTS_MAX: usize = 5;
 
 /// Compares a table with its source.
 pub(super) struct Comparer<'a> {
@@ -38,11 +40,11 @@ pub(super) struct Comparer<'a> {
 }
 
 /// Summarizes a collection, regardless of the order of its members unless it is a list.
-#[derive(PartialEq, Eq)]
 struct Digest {
     kind: Option<Kind>,
     members: u64,
-    sum: u64,
+    /// The sums of the members' hash values, by the second in which the members expire.
+    sums: BTreeMap<i64, u64>,
 }
 
 impl<'a> Comparer<'a> {
@@ -52,6 +54,14 @@ impl<'a> Comparer<'a> {
 
     pub(super) async fn run(mut self, sources: &mut [Source]) -> Result<Comparison> {
         let before = self.count_table().await?;
+        let has_field_expiries = sources.iter().any(|it| it.connection.reads_field_expiries);
+        let mut recounts = 1;
+        if has_field_expiries {
+            // Both sides count a hash without fields until they get to remove it. The source must
+            // have removed those that the first count has left out.
+            tokio::time::sleep(EXPIRY_TOLERANCE).await;
+            recounts = RECOUNTS_MAX;
+        }
         let sample_max = SAMPLE_KEYS_MAX / sources.len().max(1);
         for source in sources {
             let (count, sample) = count_and_sample(&mut source.connection, sample_max).await?;
@@ -68,9 +78,11 @@ impl<'a> Comparer<'a> {
         // Keys keep expiring on both sides, so the source was counted between two counts of the
         // table, and a copy may expire a little later than its original.
         let mut after = self.count_table().await?;
-        if after > expected {
-            tokio::time::sleep(EXPIRY_TOLERANCE).await;
-            after = self.count_table().await?;
+        for _ in 0..recounts {
+            if after > expected {
+                tokio::time::sleep(EXPIRY_TOLERANCE).await;
+                after = self.count_table().await?;
+            }
         }
         let counts_match = (after..=before).contains(&expected);
         Ok(Comparison { table_keys: after, counts_match, ..self.outcome })
@@ -112,16 +124,30 @@ impl<'a> Comparer<'a> {
     ) -> Result<bool> {
         let expiries = [entry.expires_at, row.as_ref().and_then(|row| row.expires_at)];
         let has_same_content = match (entry.content, row) {
-            (Content::Missing, None) => true,
             (Content::String(value), Some(row)) => row.version.is_none() && row.value == value,
-            (Content::Collection(mut members), Some(row)) if row.version.is_some() => {
-                let mut digest = Digest::of(Some(members.kind));
-                while let Some(page) = members.next(connection).await? {
-                    page.iter().try_for_each(|member| digest.add(&self.hasher, member))?;
+            (Content::String(_) | Content::LeftOut(_), _) => false,
+            (_, Some(row)) if row.version.is_none() => false,
+            (content, row) => {
+                let mut original = Digest::of(None);
+                if let Content::Collection(mut members) = content {
+                    original.kind = Some(members.kind);
+                    while let Some(page) = members.next(connection).await? {
+                        page.iter().try_for_each(|member| original.add(&self.hasher, member))?;
+                    }
                 }
-                digest == self.digest_of(&row).await?
+                let mut copy = match row {
+                    Some(row) => self.digest_of(&row).await?,
+                    None => Digest::of(None),
+                };
+                let now = SystemClock.wall();
+                original.drop_expiring(now);
+                copy.drop_expiring(now);
+                // A hash disappears with its last field, whatever the expiry time of its key.
+                if original.sums.is_empty() && copy.sums.is_empty() {
+                    return Ok(true);
+                }
+                original.kind == copy.kind && original.sums == copy.sums
             }
-            _ => false,
         };
         Ok(is_match(has_same_content, expiries, SystemClock.wall()))
     }
@@ -144,7 +170,13 @@ impl<'a> Comparer<'a> {
 
 impl Digest {
     const fn of(kind: Option<Kind>) -> Self {
-        Self { kind, members: 0, sum: 0 }
+        Self { kind, members: 0, sums: BTreeMap::new() }
+    }
+
+    /// Leaves out the fields that may have expired on either side by now.
+    fn drop_expiring(&mut self, now: Timestamp) {
+        let second = now.saturating_add(EXPIRY_TOLERANCE).as_millis() / 1_000;
+        self.sums.retain(|expires_in, _| *expires_in > second);
     }
 
     fn add_part(&mut self, hasher: &RandomState, part: &[u8]) -> Result<()> {
@@ -157,9 +189,12 @@ impl Digest {
         let mut fields: BTreeMap<&str, &RawValue> = serde_json::from_slice(member)?;
         // The source reports the two times as idle times, which differ with each reading.
         fields.retain(|name, _| !["index", "seen_at", "delivered_at"].contains(name));
+        let millis = fields.get("expires_at").and_then(|at| at.get().parse::<i64>().ok());
+        let second = millis.map_or(i64::MAX, |millis| millis / 1_000);
         let texts: Vec<_> = fields.into_iter().map(|(name, value)| (name, value.get())).collect();
         let position = (self.kind == Some(Kind::List)).then_some(self.members);
-        self.sum = self.sum.wrapping_add(hasher.hash_one((position, texts)));
+        let sum = self.sums.entry(second).or_default();
+        *sum = sum.wrapping_add(hasher.hash_one((position, texts)));
         self.members += 1;
         Ok(())
     }
@@ -211,6 +246,23 @@ fn is_match(has_same_content: bool, expiries: [Option<Timestamp>; 2], now: Times
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_field_that_is_expiring_may_be_missing() {
+        let hasher = RandomState::new();
+        let sums = |expiries: &[i64]| {
+            let mut digest = Digest::of(Some(Kind::Hash));
+            for millis in expiries {
+                let field = format!(r#"{{"member":"f","value":"v","expires_at":{millis}}}"#);
+                digest.add(&hasher, field.as_bytes()).expect("JSON");
+            }
+            digest.drop_expiring(Timestamp::from_micros(10_000_000));
+            digest.sums
+        };
+        assert_eq!(sums(&[9_000, 11_000, 60_000]), sums(&[60_000]));
+        assert_ne!(sums(&[13_000, 60_000]), sums(&[60_000]));
+        assert_ne!(sums(&[60_001]), sums(&[60_000]));
+    }
 
     #[test]
     fn only_a_key_that_is_expiring_may_differ() {

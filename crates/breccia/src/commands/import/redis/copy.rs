@@ -6,7 +6,7 @@ use std::hash::BuildHasher;
 use std::time::Duration;
 
 use anyhow::Result;
-use breccia_client::{Expiry, ImportRow, Request};
+use breccia_client::{Expiry, ImportRow};
 use breccia_types::Timestamp;
 use breccia_types::limits::KEY_BYTES_MAX;
 use breccia_types::time::{Clock, SystemClock};
@@ -21,8 +21,9 @@ use super::keys::{self, Content, Entry, KEYS_TOGETHER_MAX};
 use super::members::Members;
 use super::parts::{MEMBER_BYTES_MAX, Parts};
 use super::report::{LeftOut, shown};
-use crate::client::{Server, set};
+use crate::client::Server;
 use crate::exit::Failure;
+use crate::upload::{Upload, UploadOptions};
 
 /// Bytes of keys and values after which a message is sent.
 const MESSAGE_BYTES: usize = 512 << 10;
@@ -44,8 +45,7 @@ pub(super) enum Selection {
 
 /// The state that lasts from round to round.
 pub(super) struct Copier<'a> {
-    server: &'a Server,
-    table: &'a str,
+    upload: Upload<'a>,
     last_version: Timestamp,
     /// The index in `reasons` for each key that is left out, by the hash value of its name.
     left_out: HashMap<u64, usize>,
@@ -64,7 +64,8 @@ struct Round<'r, 'a> {
 impl<'a> Copier<'a> {
     pub(super) fn new(server: &'a Server, table: &'a str) -> Self {
         let (left_out, reasons) = Default::default();
-        Self { server, table, last_version: Timestamp::MIN, left_out, reasons }
+        let upload = Upload::new(server, server.rows_of(table), UploadOptions::default());
+        Self { upload, last_version: Timestamp::MIN, left_out, reasons }
     }
 
     /// Copies keys, and adds their number to the bar.
@@ -74,12 +75,14 @@ impl<'a> Copier<'a> {
         selection: Selection,
         bar: &ProgressBar,
     ) -> Result<()> {
-        let (server, (sender, mut receiver)) = (self.server, mpsc::channel(MESSAGES_WAITING_MAX));
-        let import = server.rows_of(self.table).import(poll_fn(move |it| receiver.poll_recv(it)));
-        let writing = server.ask(set(import, server.timeout, Request::deadline));
+        let (sender, mut receiver) = mpsc::channel(MESSAGES_WAITING_MAX);
+        let upload = self.upload.clone();
+        let writing = upload.send(poll_fn(move |it| receiver.poll_recv(it)));
         let round = Round { copier: self, bar, sender, rows: Vec::new(), bytes: 0 };
         let (summary, ()) = tokio::try_join!(biased; writing, round.run(source, selection))?;
-        let Some(first) = summary.failures.first() else { return Ok(()) };
+        let Some(first) = summary.failures.first() else {
+            return Ok(upload.check_collections().await?);
+        };
         let (count, key, reason) = (summary.rows_failed, shown(&first.key), &first.message);
         let message =
             format!("the node rejected {count} rows; the first has the key {key}: {reason}");

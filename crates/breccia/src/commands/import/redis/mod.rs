@@ -77,6 +77,7 @@ pub(super) fn url_of(import: &Import) -> Result<Option<&str>, Failure> {
         || import.format.is_some()
         || import.column_family.is_some()
         || import.overwrite
+        || import.if_absent
         || import.replace
         || import.bandwidth.is_some()
         || import.allow_future_versions;

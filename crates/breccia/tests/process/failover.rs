@@ -1,0 +1,165 @@
+//! Commands that are given several nodes, and lose the one that they use.
+
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::{Shutdown, TcpListener, TcpStream};
+use std::path::Path;
+use std::process::Stdio;
+use std::thread;
+
+use breccia_testkit::process::{Cluster, Node, Process, Said, Signal, breccia, run, run_with};
+use breccia_testkit::waiting::{PATIENCE, wait_for};
+
+/// An import from standard input. It starts with 1,100 rows, because the command examines the
+/// first lines before it sends any.
+pub(crate) struct PipedImport(Process);
+
+impl PipedImport {
+    pub(crate) fn start(folder: &Path, server: &str, table: &str) -> Self {
+        let mut command = breccia(folder);
+        command.args(["import", table, "-", "--format", "ndjson", "--server", server]);
+        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        let mut import = Self(Process::start(&mut command).expect("starts"));
+        import.send(&lines(0..1_100));
+        import
+    }
+
+    pub(crate) fn send(&mut self, lines: &str) {
+        self.0.pipes().stdin.as_mut().expect("piped").write_all(lines.as_bytes()).expect("writes");
+    }
+
+    pub(crate) fn end(mut self) -> Said {
+        drop(self.0.pipes().stdin.take());
+        let status = self.0.wait(PATIENCE).expect("waits").expect("the import ends");
+        let out = std::io::read_to_string(self.0.pipes().stdout.take().expect("piped"));
+        let err = std::io::read_to_string(self.0.pipes().stderr.take().expect("piped"));
+        Said {
+            code: status.code().expect("a code"),
+            out: out.expect("text"),
+            err: err.expect("text"),
+        }
+    }
+}
+
+/// Lines of an export, of about 1 KB each.
+fn lines(keys: std::ops::Range<usize>) -> String {
+    keys.map(|key| format!("{{\"key\":\"{key:06}\",\"value\":\"v{key:01000}\"}}\n")).collect()
+}
+
+#[test]
+fn an_export_and_an_import_outlive_a_node_that_hangs_or_dies() {
+    let mut cluster = Cluster::start();
+    let folder = cluster.folders[0].path();
+    let all = Vec::from_iter(cluster.nodes.iter().map(|node| node.http.clone())).join(",");
+    cluster.nodes[1].run_with(&["import", "t", "-"], lines(0..8_000).as_bytes()).ok();
+
+    let mut command = breccia(folder);
+    command.args(["export", "t"]).env("BRECCIA_SERVER", &all).stdout(Stdio::piped());
+    let mut export = Process::start(&mut command).expect("starts");
+    let mut out = BufReader::new(export.pipes().stdout.take().expect("piped"));
+    let mut exported = String::new();
+    out.read_line(&mut exported).expect("reads");
+    cluster.nodes[0].signal(Signal::STOP);
+    out.read_to_string(&mut exported).expect("reads");
+    assert!(export.wait(PATIENCE).expect("waits").expect("ends").success());
+    assert!(exported == lines(0..8_000), "{} lines", exported.lines().count());
+    cluster.nodes[0].signal(Signal::CONT);
+    cluster.wait_until_whole();
+
+    let mut import = PipedImport::start(folder, &all, "copy");
+    wait_for("rows arrive", || cluster.nodes[1].run(&["get", "copy", "000000"]).code == 0);
+    cluster.nodes.remove(0).end_by(Signal::KILL);
+    import.send(&lines(1_100..2_000));
+    assert!(import.end().ok().starts_with("imported 2000 rows"));
+    let copy = run_with(folder, &["export", "copy", "--server", &all], b"");
+    assert!(copy.err.contains("continuing without"), "{}", copy.err);
+    assert!(copy.ok() == lines(0..2_000));
+}
+
+/// Returns the address of a proxy that dies once it has passed 3 MB of a connection to the node.
+fn dying_proxy(node: &Node) -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let address = listener.local_addr().expect("an address").to_string();
+    let target = node.http.clone();
+    thread::spawn(move || {
+        // A command connects once to check the node, and once to use it.
+        for client in listener.incoming().take(2) {
+            let client = client.expect("accepts");
+            let node = TcpStream::connect(&target).expect("connects");
+            for (from, to) in [(&client, &node), (&node, &client)] {
+                let from = from.try_clone().expect("clones");
+                let mut to = to.try_clone().expect("clones");
+                thread::spawn(move || {
+                    let _ = std::io::copy(&mut (&from).take(3_000_000), &mut to);
+                    let _ = from.shutdown(Shutdown::Both);
+                    let _ = to.shutdown(Shutdown::Both);
+                });
+            }
+        }
+    });
+    address
+}
+
+#[test]
+fn unconfirmed_rows_are_sent_again_only_if_that_changes_nothing() {
+    let (folder, node) = Node::alone();
+    let import = |table: &str, rows: &str| {
+        std::fs::write(folder.path().join("rows.ndjson"), rows).expect("writes");
+        let both = format!("{},{}", dying_proxy(&node), node.http);
+        run_with(folder.path(), &["import", table, "rows.ndjson", "--server", &both], b"")
+    };
+    let resend = |table: &str, rows: &str| {
+        let said = import(table, rows);
+        assert!(said.err.contains("unconfirmed rows"), "{said:?}");
+        assert!(said.ok().starts_with("imported 4000 rows"));
+    };
+
+    node.run(&["table", "create", "sums", "--monoid", "sum:i64"]).ok();
+    node.run(&["merge", "sums", "KEY", "5"]).ok();
+    let state = node.run(&["export", "sums"]).ok();
+    let states: String = (0..4_000).map(|n| state.replace("KEY", &format!("{n:01000}"))).collect();
+    resend("sums", &states);
+    assert!(node.run(&["export", "sums", "--prefix", "0"]).ok() == states);
+
+    let element = |index| format!(r#"{{"value":"{index:01000}","index":{index}}}"#);
+    let parts: String = (0..4_000).map(|n| crate::expiry::part("list", &element(n))).collect();
+    resend("redis:1", &parts);
+    let members = node.run(&["get", "redis:1", "list", "--members"]).ok();
+    assert!(members.lines().eq((0..4_000).map(element)));
+
+    node.run(&["table", "create", "history", "--kind", "versioned"]).ok();
+    for (table, rows, reason) in [
+        ("history", lines(0..4_000), "two versions"),
+        ("repeated", lines(0..10).repeat(400), "has several rows"),
+    ] {
+        let said = import(table, &rows);
+        assert!(said.code == 3 && said.err.contains(reason), "{said:?}");
+    }
+}
+
+#[test]
+fn the_nodes_of_a_list_share_their_cluster_and_their_login() {
+    let (folder, node) = Node::alone();
+    let (_other_folder, other) = Node::alone();
+    let ask = |name: &str, server: &str, input: &str| {
+        let mut command = breccia(folder.path());
+        command.args([name, "--server", server]).env("XDG_CONFIG_HOME", folder.path());
+        run(&mut command, input.as_bytes())
+    };
+    let mixed = format!("{},{}", node.http, other.http);
+    let said = ask("nodes", &mixed, "");
+    assert!(said.code == 2 && said.err.contains("different clusters"), "{said:?}");
+
+    node.run(&["user", "create", "anna"]).ok();
+    let token = node.run(&["token", "anna"]).ok();
+    node.run(&["secure", "mixed"]).ok();
+    let alias = node.http.replace("127.0.0.1", "localhost");
+    let both = format!("{},{alias}", node.http);
+    ask("login", &both, &token).ok();
+    for server in [&both, &alias] {
+        assert!(ask("whoami", server, "").ok().contains("anna"));
+    }
+    let said = ask("whoami", &mixed, "");
+    assert!(said.code == 2 && said.err.contains("same saved token"), "{said:?}");
+    ask("logout", &both, "").ok();
+    assert!(!ask("whoami", &both, "").ok().contains("anna"));
+}
