@@ -1,48 +1,49 @@
-"""Publishes the change feed of a table to a Kafka topic, at least once and in order for each key.
+"""Publishes the change feed of a table to a Kafka topic, at least once and in order for each key."""
 
-python feed_to_topic.py NODE TABLE BROKERS TOPIC CURSOR_FILE
-"""
-
+import argparse
 import base64
-import http.client
 import json
 import os
 import sys
-import time
-import urllib.error
-import urllib.request
+from functools import partial
 from pathlib import Path
 from typing import Any
 
-from confluent_kafka import KafkaError, Message, Producer
+from breccia_http import Cluster
+from confluent_kafka import KafkaError, KafkaException, Message, Producer
 
 
-def next_page(url: str, cursor: str | None) -> Any:
-    """Waits for the changes after a cursor. Without one, starts with a copy of all rows."""
-    start = {"cursor": cursor} if cursor else {"initial": True}
-    headers = {"content-type": "application/json"}
-    if token := os.environ.get("BRECCIA_TOKEN"):
-        headers["authorization"] = f"Bearer {token}"
-    request = urllib.request.Request(url, json.dumps(start | {"wait_ms": 5000}).encode(), headers)
-    while True:
-        try:
-            with urllib.request.urlopen(request, timeout=60) as response:
-                return json.load(response)
-        except urllib.error.HTTPError as error:
-            # After a gap in the feed, the topic's consumers must start again too.
-            if error.code < 500:
-                sys.exit(error.read().decode())
-        except (OSError, http.client.HTTPException) as error:
-            print(f"retrying: {error}", file=sys.stderr)
-        time.sleep(1)
+def encode(change: Any, bytes_max: int | None) -> bytes:
+    """Returns the message of a change, without its value if the message would be too large."""
+    message = json.dumps(change).encode()
+    if bytes_max is None or len(message) <= bytes_max or change["type"] != "put":
+        return message
+    print(f"omitted the value of the key {change['key']!r}", file=sys.stderr)
+    kept = ["at_micros", "type", "slot", "key", "version_micros", "expires_at_micros"]
+    reference = {name: change[name] for name in kept if name in change}
+    return json.dumps(reference | {"value_omitted": True}).encode()
 
 
-def publish(producer: Producer, topic: str, partitions: int, changes: list[Any]) -> None:
+def rejection(change: Any, size: int, error: KafkaError) -> str:
+    what = f"the change of the key {change['key']!r}" if "key" in change else "a range deletion"
+    reason = f"Kafka did not accept {what} ({size} bytes): {error.str()}"
+    if error.code() != KafkaError.MSG_SIZE_TOO_LARGE:
+        return reason
+    return (
+        f"{reason}; raise the topic's max.message.bytes and pass message.max.bytes=BYTES, "
+        "or pass --omit-values-over BYTES"
+    )
+
+
+def publish(
+    producer: Producer, topic: str, partitions: int, changes: list[Any], bytes_max: int | None
+) -> None:
     """Returns when Kafka has acknowledged every change."""
-    errors: list[KafkaError] = []
+    errors: list[str] = []
 
-    def on_delivery(error: KafkaError | None, _: Message) -> None:
-        errors.extend([error] if error else [])
+    def on_delivery(change: Any, size: int, error: KafkaError | None, _: Message) -> None:
+        if error:
+            errors.append(rejection(change, size, error))
 
     for change in changes:
         # A range deletion must follow the earlier changes of its slots, in every partition.
@@ -51,32 +52,62 @@ def publish(producer: Producer, topic: str, partitions: int, changes: list[Any])
         else:
             text, targets = change["key"], [change["slot"] % partitions]
             key = text.encode() if isinstance(text, str) else base64.b64decode(text["base64"])
+        value = encode(change, bytes_max)
+        report = partial(on_delivery, change, len(value))
         for partition in targets:
-            value = json.dumps(change).encode()
-            producer.produce(topic, value, key, partition=partition, on_delivery=on_delivery)
+            send = partial(producer.produce, topic, value, key, partition, on_delivery=report)
+            try:
+                send()
+            except BufferError:  # The producer's queue is full.
+                producer.flush()
+                send()
+            except KafkaException as failure:
+                sys.exit(rejection(change, len(value), failure.args[0]))
     producer.flush()
     if errors:
-        sys.exit(f"Kafka did not accept a change: {errors[0]}")
+        sys.exit(errors[0])
 
 
-def main(node: str, table: str, brokers: str, topic: str, cursor_file: str) -> None:
+def save(cursor: str, path: Path) -> None:
+    new = Path(f"{path}.new")
+    with new.open("w") as file:
+        print(cursor, file=file, flush=True)
+        os.fsync(file.fileno())
+    new.replace(path)
+    directory = os.open(path.parent, os.O_RDONLY)
+    os.fsync(directory)
+    os.close(directory)
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    for name in ["nodes", "table", "brokers", "topic"]:
+        parser.add_argument(name)
+    parser.add_argument("cursor_file", type=Path)
+    parser.add_argument("settings", nargs="*", default=[], metavar="KAFKA_SETTING=VALUE")
+    parser.add_argument("--omit-values-over", type=int, metavar="BYTES")
+    args = parser.parse_intermixed_args()
+
+    cluster = Cluster(args.nodes)
+    settings = dict(setting.split("=", 1) for setting in args.settings)
     # Idempotence keeps the messages of a partition in order when the producer retries.
-    producer = Producer({"bootstrap.servers": brokers, "enable.idempotence": True})
-    partitions = len(producer.list_topics(topic, timeout=30).topics[topic].partitions)
+    producer = Producer({"bootstrap.servers": args.brokers, "enable.idempotence": True, **settings})
+    partitions = len(producer.list_topics(args.topic, timeout=30).topics[args.topic].partitions)
     if not partitions:
-        sys.exit(f"the topic {topic} does not exist")
-    saved, new = Path(cursor_file), Path(f"{cursor_file}.new")
-    cursor = saved.read_text() if saved.exists() else None
+        sys.exit(f"the topic {args.topic} does not exist")
+    cursor = args.cursor_file.read_text() if args.cursor_file.exists() else None
     while True:
-        page = next_page(f"http://{node}/v1/tables/{table}/changes", cursor)
-        publish(producer, topic, partitions, page["changes"])
+        start = {"cursor": cursor} if cursor else {"initial": True}
+        # A gap in the feed ends the program, because the topic's consumers must start again too.
+        page = cluster.post(f"/v1/tables/{args.table}/changes", start | {"wait_ms": 5000})
+        if "start_cursor" in page:
+            # A second copy would not say which rows of this page were deleted in between.
+            save(page["start_cursor"], args.cursor_file)
+        publish(producer, args.topic, partitions, page["changes"], args.omit_values_over)
         # A crash before this point publishes the page again, so no change is lost.
         cursor = page["cursor"]
-        with new.open("w") as file:
-            print(cursor, file=file, flush=True)
-            os.fsync(file.fileno())
-        new.replace(saved)
+        save(page["cursor"], args.cursor_file)
 
 
 if __name__ == "__main__":
-    main(*sys.argv[1:])
+    main()

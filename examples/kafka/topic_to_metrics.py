@@ -1,17 +1,13 @@
 """Records the events of a Kafka topic in examples/metrics, each exactly once.
 
-python topic_to_metrics.py BROKERS TOPIC NODE [KAFKA_SETTING=VALUE...]
+python topic_to_metrics.py BROKERS TOPIC NODES [KAFKA_SETTING=VALUE...]
 """
 
-import http.client
 import json
-import os
 import sys
-import time
-import urllib.error
-import urllib.request
 from typing import Any
 
+from breccia_http import Cluster
 from confluent_kafka import Consumer, KafkaException, Message
 
 
@@ -31,28 +27,15 @@ def event_of(message: Message) -> dict[str, Any] | None:
         return None
 
 
-def record(node: str, events: list[dict[str, Any]]) -> None:
+def record(cluster: Cluster, events: list[dict[str, Any]]) -> None:
     """Returns when the service has the events. It skips those that an earlier attempt delivered."""
-    headers = {"content-type": "application/json"}
-    if token := os.environ.get("BRECCIA_TOKEN"):
-        headers["authorization"] = f"Bearer {token}"
-    url, body = f"http://{node}/metrics.v1.Metrics/Record", json.dumps({"events": events}).encode()
-    request = urllib.request.Request(url, body, headers)
-    while True:
-        try:
-            with urllib.request.urlopen(request, timeout=60) as response:
-                for reason in json.load(response).get("reasons", []):
-                    print(f"rejected: {reason}", file=sys.stderr)
-                return
-        except urllib.error.HTTPError as error:
-            if error.code < 500:
-                sys.exit(error.read().decode())
-        except (OSError, http.client.HTTPException) as error:
-            print(f"retrying: {error}", file=sys.stderr)
-        time.sleep(1)
+    response = cluster.post("/metrics.v1.Metrics/Record", {"events": events})
+    for reason in response.get("reasons", []):
+        print(f"rejected: {reason}", file=sys.stderr)
 
 
-def main(brokers: str, topic: str, node: str, *settings: str) -> None:
+def main(brokers: str, topic: str, nodes: str, *settings: str) -> None:
+    cluster = Cluster(nodes)
     consumer = Consumer(
         {
             "bootstrap.servers": brokers,
@@ -69,7 +52,7 @@ def main(brokers: str, topic: str, node: str, *settings: str) -> None:
             print(f"Kafka: {error}", file=sys.stderr)
         messages = [message for message in messages if not message.error()]
         if events := [event for message in messages if (event := event_of(message))]:
-            record(node, events)
+            record(cluster, events)
         # Without this commit, after a crash or a rebalance, the events are merely sent again.
         try:
             if messages:

@@ -6,6 +6,9 @@ The node must run examples/metrics.
 import json
 import os
 import random
+import runpy
+import subprocess
+import sys
 import time
 from pathlib import Path
 from typing import Any
@@ -58,6 +61,52 @@ def check_feed(kafka: Producer, brokers: str) -> None:
     consumer.close()
 
 
+def check_large_rows(kafka: Producer, brokers: str) -> None:
+    """A large row ends the program within its first page, as a crash would."""
+    partitions = kafka.list_topics("large", timeout=30).topics["large"].partitions
+    consumer = Consumer({"bootstrap.servers": brokers, "group.id": "check"})
+    consumer.assign([TopicPartition("large", number, OFFSET_BEGINNING) for number in partitions])
+    latest: dict[str, Any] = {}
+
+    def has(key: str, kind: str) -> bool:
+        for message in consumer.consume(10, timeout=0.2):
+            change = json.loads(message.value() or b"")
+            latest[change["key"]] = change
+        return key in latest and latest[key]["type"] == kind
+
+    run("table", "create", "large", "--changes", "1h", "--partition", "first:1")
+    run("put", "large", "k1", "small")
+    request("PUT", "/v1/tables/large/rows/k2", "v" * 1_100_000)
+    program = [str(EXAMPLES / "feed_to_topic.py"), NODE, "large", brokers, "large", "large.cursor"]
+    command = [sys.executable, *program]
+    ended = subprocess.run(command, capture_output=True, text=True, timeout=120, check=False)
+    assert ended.returncode == 1 and "key 'k2'" in ended.stderr, ended
+    assert "message.max.bytes" in ended.stderr and "Traceback" not in ended.stderr, ended
+
+    run("del", "large", "k1")
+    with running(*program, "--omit-values-over", "900000"):
+        wait_until("the copy is published", lambda: has("k1", "delete") and has("k2", "put"))
+    assert latest["k2"]["value_omitted"] and "value" not in latest["k2"]
+    request("PUT", "/v1/tables/large/rows/k3", "v" * 1_100_000)
+    with running(*program, "message.max.bytes=2000000"):
+        wait_until("the large row is published", lambda: has("k3", "put"))
+    assert json.loads(latest["k3"]["value"]) == "v" * 1_100_000
+    consumer.close()
+
+
+def check_addresses() -> None:
+    url_of = runpy.run_path(str(EXAMPLES / "breccia_http.py"))["url_of"]
+    for node, has_token, has_ca, expected in [
+        ("db:7400", False, False, "http://db:7400"),
+        ("db:7400", True, False, "https://db:7400"),
+        ("http://db:7400/", True, True, "http://db:7400"),
+        ("[::1]:7400", True, False, "http://[::1]:7400"),
+        ("localhost:7400", True, False, "http://localhost:7400"),
+        ("localhost:7400", False, True, "https://localhost:7400"),
+    ]:
+        assert url_of(node, has_token, has_ca) == expected, node
+
+
 def check_events(kafka: Producer, brokers: str) -> None:
     def counted() -> int:
         series = [RANGE | {"metric": f"m{number}"} for number in range(5)]
@@ -96,4 +145,6 @@ if __name__ == "__main__":
     mock = Producer({"test.mock.num.brokers": 3, "log_level": 3})
     addresses = [f"{it.host}:{it.port}" for it in mock.list_topics(timeout=30).brokers.values()]
     check_feed(mock, ",".join(addresses))
+    check_large_rows(mock, ",".join(addresses))
+    check_addresses()
     check_events(mock, ",".join(addresses))

@@ -86,7 +86,8 @@ impl Request<Changes> {
         self
     }
 
-    /// Starts with a copy of all rows.
+    /// Starts with a copy of all rows. The first page has only a cursor: store it before applying
+    /// any row, unless cursors and effects are stored in one transaction.
     pub fn initial(self) -> Self {
         self.starting(Start::Initial(true))
     }

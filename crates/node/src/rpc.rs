@@ -25,24 +25,13 @@ pub(crate) enum AskError {
         /// The reason for the failure.
         reason: String,
     },
+    /// The receiver does not know the request.
+    #[error("the node runs an older version that lacks this feature; upgrade it")]
+    Unsupported,
 }
 
-/// The reason given for a request that its receiver does not know.
-const UNSUPPORTED: &str = "the node runs an older version that lacks this feature; upgrade it";
-
 impl AskError {
-    /// The error for a request that its receiver has rejected without decoding it.
-    pub(crate) fn refused(reason: &str) -> Self {
-        let reason = if reason.starts_with("unknown variant") { UNSUPPORTED } else { reason };
-        Self::NotDone { reason: reason.to_owned() }
-    }
-
     pub(crate) fn unexpected() -> Self {
         Self::NotDone { reason: "the node sent an unexpected response".to_owned() }
-    }
-
-    /// Whether the receiver is too old for the request.
-    pub(crate) fn is_unsupported(&self) -> bool {
-        matches!(self, Self::NotDone { reason } if reason == UNSUPPORTED)
     }
 }

@@ -22,6 +22,7 @@ use crate::changes::record::Recorded;
 use crate::changes::{Feeds, capture};
 use crate::machine::{put_retired, remove_retired};
 use crate::service::{Service, ServiceContext, WriteError};
+use crate::upgrade::level_in;
 
 /// The id of this service in log entries.
 pub const SERVICE_ID: ServiceId = ServiceId::new(9);
@@ -102,26 +103,34 @@ impl TableRules {
     fn install(&self, context: &mut ServiceContext<'_, '_>) -> Result<(), StoreError> {
         let ServiceContext { transaction, dropped, .. } = context;
         transaction.put_own(REVISION, self.revision.to_be_bytes().to_vec());
-        Feeds::of(transaction)?.change_to(&self.feeds, transaction, dropped);
+        let level = level_in(transaction)?;
+        Feeds::of(transaction)?.change_to(&self.feeds, transaction, dropped, level);
         for table in dropped.retired().filter(|it| !self.retired.contains(it)).collect::<Vec<_>>() {
             remove_retired(transaction, table);
             dropped.resume(table);
-            self.record(transaction, table, &Recorded::Resumed);
+            self.record(transaction, table, &Recorded::Resumed)?;
         }
         for &table in &self.retired {
             if !dropped.contains(table) {
                 put_retired(transaction, table);
                 dropped.retire(table);
-                self.record(transaction, table, &Recorded::Ended);
+                self.record(transaction, table, &Recorded::Ended)?;
             }
         }
         Ok(())
     }
 
-    fn record(&self, transaction: &mut Transaction<'_>, table: TableId, event: &Recorded<'_>) {
+    fn record(
+        &self,
+        transaction: &mut Transaction<'_>,
+        table: TableId,
+        event: &Recorded<'_>,
+    ) -> Result<(), StoreError> {
         if let Some(rule) = self.feeds.get(&table) {
             capture::append(transaction, (table, rule), 0, None, event);
+            Feeds::of(transaction)?.on_change(transaction, table);
         }
+        Ok(())
     }
 }
 

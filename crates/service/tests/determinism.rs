@@ -372,12 +372,13 @@ fn command() -> impl Strategy<Value = Command> {
 
 fn entries() -> impl Strategy<Value = Vec<Entry>> {
     let entry = (1..SECONDS, prop::collection::vec(command(), 0..4));
-    (prop::collection::vec(entry, 1..40), any::<bool>()).prop_map(|(mut entries, has_rules)| {
-        if has_rules {
+    let level = prop::option::of(prop_oneof![Just(Level::TABLE_RULES), Just(Level::GUARDED_LOADS)]);
+    (prop::collection::vec(entry, 1..40), level).prop_map(|(mut entries, level)| {
+        if let Some(level) = level {
             // At this level, a replica stops at a command that it does not know.
             let services = services();
             entries.iter_mut().for_each(|(_, commands)| commands.retain(|it| services.know(it)));
-            entries.insert(0, (1, vec![upgrade::raise_to(Level::TABLE_RULES)]));
+            entries.insert(0, (1, vec![upgrade::raise_to(level)]));
         }
         let mut seconds = 0;
         let numbered = (1..).zip(entries).map(|(index, (pause, commands))| {

@@ -43,6 +43,13 @@ pub fn transient_remedy(message: &str) -> Option<&'static str> {
     REMEDIES.iter().find(|(text, _)| message.contains(text)).map(|(_, remedy)| *remedy)
 }
 
+/// Whether a [`transient_reason`](crate::StoreError::transient_reason) stands for a full disk or
+/// quota. The answer does not depend on how the error or its remedy is worded.
+#[must_use]
+pub fn is_out_of_space(reason: &str) -> bool {
+    [FREE_SPACE, FREE_QUOTA].iter().any(|remedy| reason.ends_with(remedy))
+}
+
 /// The C library's text for an error number.
 fn text_of(errno: Errno) -> String {
     let text = io::Error::from(errno).to_string();
@@ -71,6 +78,8 @@ mod tests {
         for (errno, remedy) in table {
             let error = StoreError::from_io(&errno.into(), "write");
             assert_eq!(error.is_transient(), remedy.is_some(), "{error}");
+            let reason = error.transient_reason().unwrap_or_default();
+            assert_eq!(is_out_of_space(&reason), [Errno::NOSPC, Errno::DQUOT].contains(&errno));
             assert_eq!(transient_remedy(&error.to_string()), remedy, "{error}");
         }
     }

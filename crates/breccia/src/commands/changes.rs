@@ -1,7 +1,10 @@
 //! `changes`: follows the change feed of a table.
 
+mod lag;
+
 use std::fs;
-use std::io::{self, BufWriter, ErrorKind, IsTerminal, Stdout, Write};
+use std::io::{self, ErrorKind, IsTerminal, Write};
+use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -9,22 +12,26 @@ use anyhow::Result;
 use breccia_client::{
     Change, ChangePage, Changes, Code, Error, Event, Part, Request, TableKind, Timestamp,
 };
+use breccia_resources::atomic_file::{self, Readers};
 use breccia_types::time::{Clock, SystemClock};
 use clap::Args;
 use futures::stream::{BoxStream, TryStreamExt};
 use serde_json::{Map, json};
 use tokio::time::{Instant, sleep, sleep_until};
 
+use self::lag::{LagWatch, STALL_TIMEOUT, Stall};
 use crate::client::{Server, ServerArgs, set};
 use crate::exit::{Exit, Failure};
 use crate::exported::{Content, ExportedRow};
 use crate::payload::{self, to_base64};
 use crate::serve::Signals;
-use crate::units::{parse_moment, show_instant};
+use crate::units::{parse_duration, parse_moment, show_duration, show_instant};
 
 /// The shortest interval between two cursors that are saved or printed.
 const CURSOR_EVERY: Duration = Duration::from_millis(200);
 const RECONNECT_PAUSE: Duration = Duration::from_secs(1);
+/// The shortest interval between two warnings about the same outage.
+const WARN_EVERY: Duration = Duration::from_secs(30);
 /// How far `--since` may be ahead of this machine's clock, which may be behind the cluster's.
 const SINCE_AHEAD_MAX: Duration = Duration::from_secs(5 * 60);
 /// How long after a signal the command may take to write the rest of a page and its cursor.
@@ -47,8 +54,9 @@ lines are omitted with --cursor-file, and on a terminal unless --json is given. 
 change exactly once, store a cursor together with the effects of the lines before it, and resume \
 with --cursor.
 
-The command runs until it is stopped, and reconnects if its node restarts. It exits with code 4 if \
-changes after the cursor have expired, or the table was replaced. Start again with --initial then.")]
+The command runs until it is stopped. If its node fails, it reconnects, or continues through \
+another address of --server. It exits with code 4 if changes after the cursor have expired, or the \
+table was replaced or rolled back. Discard the copy and start again with --initial then.")]
 pub(crate) struct ChangesArgs {
     /// The table
     table: String,
@@ -76,6 +84,12 @@ pub(crate) struct ChangesArgs {
     /// Exit once all changes that were committed before the command began are printed
     #[arg(long)]
     until_current: bool,
+    /// Exit with an error after trying to reconnect for this long
+    #[arg(
+        long, value_name = "D", value_parser = parse_duration, default_value = "5m",
+        conflicts_with = "until_current"
+    )]
+    retry_for: Duration,
     #[command(flatten)]
     server: ServerArgs,
 }
@@ -83,13 +97,18 @@ pub(crate) struct ChangesArgs {
 /// Prints changes, and records the cursor that follows them.
 struct Printer<'a> {
     args: &'a ChangesArgs,
-    out: BufWriter<Stdout>,
     is_monoid: bool,
     /// The cursor after the changes that were printed.
     cursor: Option<String>,
     /// The last page, without its changes, if its cursor has not been recorded.
     unrecorded: Option<ChangePage>,
     record_at: Instant,
+}
+
+/// A time during which no node has served the feed.
+struct Outage {
+    began: Instant,
+    warn_at: Instant,
 }
 
 /// Prints the changes of a table.
@@ -107,7 +126,6 @@ pub(crate) async fn run(args: ChangesArgs) -> Result<Exit> {
     let request = if args.initial { request.initial() } else { request };
     let mut printer = Printer {
         args: &args,
-        out: BufWriter::new(io::stdout()),
         is_monoid: matches!(table.description().options.kind, TableKind::Monoid(_)),
         cursor: saved.or_else(|| args.cursor.clone()),
         unrecorded: None,
@@ -135,42 +153,79 @@ impl Printer<'_> {
     async fn follow(&mut self, server: &Server, request: &Request<Changes>) -> Result<()> {
         let open = |cursor| set(request.clone(), cursor, Request::<Changes>::after).pages();
         let mut pages: BoxStream<'static, _> = open(self.cursor.clone());
-        let (mut has_begun, mut is_connected) = (false, true);
+        let mut has_begun = false;
+        let mut outage = None;
+        let mut lag = LagWatch::default();
         loop {
-            let page = tokio::select! {
-                biased;
-                () = sleep_until(self.record_at), if self.unrecorded.is_some() => {
-                    self.record()?;
-                    continue;
-                }
-                page = pages.try_next() => page,
-            };
-            match page.map_err(|error| self.with_advice(error, server)) {
+            let asked_at = Instant::now();
+            match self.next_page(&mut pages).await? {
                 Ok(None) => return Ok(()),
                 Ok(Some(page)) => {
                     let is_done = page.is_caught_up && self.args.until_current;
+                    let stall = self.warn_of_stall(&mut lag, &page, asked_at.elapsed());
                     self.print(page)?;
+                    if !has_begun {
+                        // A second start would miss the deletion of rows that were printed.
+                        self.record()?;
+                    }
                     if is_done {
                         return Ok(());
                     }
-                    (has_begun, is_connected) = (true, true);
-                }
-                // A script that waits for the end must learn that its node is gone.
-                Err(failure)
-                    if matches!(failure.exit(), Exit::Retry | Exit::Unreachable)
-                        && has_begun
-                        && !self.args.until_current =>
-                {
-                    if std::mem::take(&mut is_connected) {
-                        eprintln!("warning: {failure}; reconnecting");
+                    has_begun = true;
+                    outage = None;
+                    if stall == Some(Stall::AllShards) {
+                        pages = open(self.cursor.clone());
                     }
+                }
+                Err(error) => {
+                    let failure = self.with_advice(error, server);
+                    let is_transient = matches!(failure.exit(), Exit::Retry | Exit::Unreachable);
+                    let can_repeat = has_begun || self.args.initial;
+                    // A script that waits for the end must learn that its node is gone.
+                    if !is_transient || !can_repeat || self.args.until_current {
+                        return Err(failure.into());
+                    }
+                    let outage = outage.get_or_insert_with(Outage::begin);
+                    outage.on_failure(&failure, self.args.retry_for)?;
                     self.record()?;
                     sleep(RECONNECT_PAUSE).await;
                     pages = open(self.cursor.clone());
                 }
-                Err(failure) => return Err(failure.into()),
             }
         }
+    }
+
+    /// Waits for the feed, and meanwhile records the latest cursor when that is due.
+    async fn next_page(
+        &mut self,
+        pages: &mut BoxStream<'static, Result<ChangePage, Error>>,
+    ) -> Result<Result<Option<ChangePage>, Error>> {
+        loop {
+            tokio::select! {
+                biased;
+                () = sleep_until(self.record_at), if self.unrecorded.is_some() => self.record()?,
+                page = pages.try_next() => return Ok(page),
+            }
+        }
+    }
+
+    fn warn_of_stall(
+        &self,
+        lag: &mut LagWatch,
+        page: &ChangePage,
+        waited: Duration,
+    ) -> Option<Stall> {
+        // A feed that starts in the future stands still until then.
+        if self.args.since > Some(SystemClock.wall()) {
+            return None;
+        }
+        let stall = lag.on_page(page, waited)?;
+        eprintln!(
+            "warning: at least one shard has not advanced for {}, so its changes may be delayed; \
+             `breccia doctor` shows the cause",
+            show_duration(STALL_TIMEOUT)
+        );
+        Some(stall)
     }
 
     /// Adds the options that a rejected start calls for.
@@ -185,22 +240,23 @@ impl Printer<'_> {
                 "use --initial, or give --since a later time".into()
             }
             (Some(Code::CursorTooOld | Code::FeedChanged), _) => again,
-            (Some(Code::InvalidArgument), Some(_))
-                if failure.to_string().contains("returned for") =>
-            {
-                "repeat the --prefix and --part of the earlier run".to_owned()
-            }
-            (Some(Code::InvalidArgument), Some(_)) => format!("to start again, {again}"),
+            (Some(Code::InvalidArgument), Some(_)) => format!(
+                "repeat the --prefix and --part of the earlier run if they differ; to start \
+                 again, {again}"
+            ),
             _ => return failure,
         };
         Failure::new(failure.exit(), format!("{failure} ({advice})"))
     }
 
     fn print(&mut self, mut page: ChangePage) -> Result<()> {
+        // One write for each page makes it unlikely that a kill leaves half a line.
+        let mut lines = Vec::new();
         for change in std::mem::take(&mut page.changes) {
-            write_change(change, self.is_monoid, &mut self.out)?;
+            write_change(change, self.is_monoid, &mut lines)?;
         }
-        self.out.flush()?;
+        io::stdout().write_all(&lines)?;
+        io::stdout().flush()?;
         self.cursor = Some(page.cursor.clone());
         self.unrecorded = Some(page);
         Ok(())
@@ -211,6 +267,7 @@ impl Printer<'_> {
         let Some(page) = self.unrecorded.take() else { return Ok(()) };
         self.record_at = Instant::now() + CURSOR_EVERY;
         if let Some(file) = &self.args.cursor_file {
+            sync_output()?;
             return Ok(save_cursor(file, &page.cursor).map_err(|error| unusable(file, &error))?);
         }
         if self.args.server.json || !io::stdout().is_terminal() {
@@ -219,9 +276,33 @@ impl Printer<'_> {
                 "caught_up": page.is_caught_up,
                 "complete_until": page.complete_until.map(Timestamp::as_micros),
             });
-            writeln!(self.out, "{line}")?;
+            io::stdout().write_all(format!("{line}\n").as_bytes())?;
         }
-        Ok(self.out.flush()?)
+        Ok(io::stdout().flush()?)
+    }
+}
+
+impl Outage {
+    fn begin() -> Self {
+        let began = Instant::now();
+        Self { began, warn_at: began }
+    }
+
+    /// Warns from time to time, and fails once the outage has lasted for `limit`.
+    fn on_failure(&mut self, failure: &Failure, limit: Duration) -> Result<(), Failure> {
+        if self.began.elapsed() >= limit {
+            let message = format!(
+                "{failure}; stopped reconnecting after {}: give --server several addresses, or \
+                 raise --retry-for",
+                show_duration(limit)
+            );
+            return Err(Failure::new(failure.exit(), message));
+        }
+        if Instant::now() >= self.warn_at {
+            eprintln!("warning: {failure}; reconnecting");
+            self.warn_at = Instant::now() + WARN_EVERY;
+        }
+        Ok(())
     }
 }
 
@@ -269,12 +350,17 @@ fn read_cursor(file: &Path) -> Result<Option<String>, Failure> {
 /// Replaces the file atomically, so that a crash leaves the old cursor or the new one.
 fn save_cursor(file: &Path, cursor: &str) -> io::Result<()> {
     let file = fs::canonicalize(file).unwrap_or_else(|_| file.to_owned());
-    let mut name = file.as_os_str().to_owned();
-    name.push(".new");
-    let mut new = fs::File::create(&name)?;
-    writeln!(new, "{cursor}")?;
-    new.sync_data()?;
-    fs::rename(name, file)
+    atomic_file::write(&file, format!("{cursor}\n").as_bytes(), Readers::Default)
+}
+
+/// Syncs standard output if it is a file, so that a power failure cannot keep a cursor and lose
+/// the lines before it.
+fn sync_output() -> io::Result<()> {
+    let output = fs::File::from(io::stdout().as_fd().try_clone_to_owned()?);
+    if output.metadata()?.is_file() {
+        output.sync_data()?;
+    }
+    Ok(())
 }
 
 fn directory_of(file: &Path) -> &Path {

@@ -106,7 +106,7 @@ impl Clocks {
                 let theirs = micros.saturating_add(way);
                 Some(Some(theirs.saturating_sub(self.clock.uncorrected().as_micros())))
             }
-            Ok(_) | Err(AskError::NotDone { .. }) => Some(None),
+            Ok(_) | Err(AskError::NotDone { .. } | AskError::Unsupported) => Some(None),
             Err(AskError::Transport(_)) => None,
         }
     }

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use breccia_tls::{Invitation, Keyring};
-use breccia_transport::{Call, Method, Transport, TransportError};
+use breccia_transport::{Call, Method, Refusal, Transport, TransportError};
 use breccia_types::{ClusterId, KeysHeld, Member, NodeId, ReplicaId, ShardId};
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -42,6 +42,9 @@ pub(crate) const ENTER: Method = Method(0x52);
 
 /// The version of the message format.
 const VERSION: u8 = 1;
+/// The code that starts the refusal of a request which the receiver does not know. It is part of
+/// the protocol: all released versions send these bytes.
+const UNSUPPORTED_CODE: &str = "unknown variant";
 
 /// A control request.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -172,6 +175,9 @@ pub(crate) enum Answer {
         /// The first background task that has failed on the node, and why.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         task_failure: Option<String>,
+        /// Whether the node is about to shut down.
+        #[serde(default)]
+        is_stopping: bool,
         /// Whether the node's clock is wrong.
         #[serde(default)]
         is_off_time: bool,
@@ -310,7 +316,7 @@ pub(crate) async fn ask(
     let answer = match answered {
         Ok(answer) => answer,
         Err(TransportError::Refused { refusal, .. }) => {
-            return Err(AskError::refused(&String::from_utf8_lossy(&refusal.0)));
+            return Err(decode_refusal(&refusal));
         }
         Err(error) => return Err(error.into()),
     };
@@ -364,5 +370,38 @@ fn decode<T: for<'de> Deserialize<'de>>(bytes: &[u8]) -> Result<T, String> {
         Some((&VERSION, json)) => serde_json::from_slice(json).map_err(|error| error.to_string()),
         Some((version, _)) => Err(format!("unknown control message version {version}")),
         None => Err("the control message is empty".to_owned()),
+    }
+}
+
+/// A well-formed message that is not a known request must come from a newer version.
+fn decode_request(bytes: &[u8]) -> Result<Ask, Refusal> {
+    decode(bytes).map_err(|reason| {
+        if decode::<serde::de::IgnoredAny>(bytes).is_ok() {
+            Refusal(format!("{UNSUPPORTED_CODE}: {reason}").into())
+        } else {
+            Refusal(reason.into())
+        }
+    })
+}
+
+fn decode_refusal(refusal: &Refusal) -> AskError {
+    if refusal.0.starts_with(UNSUPPORTED_CODE.as_bytes()) {
+        return AskError::Unsupported;
+    }
+    AskError::NotDone { reason: String::from_utf8_lossy(&refusal.0).into_owned() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_request_of_a_newer_version_is_unsupported_and_a_truncated_one_is_not() {
+        let error = |bytes: &[u8]| decode_refusal(&decode_request(bytes).expect_err("rejects"));
+        assert_eq!(error(b"\x01{\"ask\":\"novelty\"}"), AskError::Unsupported);
+        assert_eq!(error(b"\x01{\"ask\":\"probe\",\"peers\":\"all\"}"), AskError::Unsupported);
+        assert!(matches!(error(b"\x01{\"ask\":"), AskError::NotDone { .. }));
+        let released = Refusal("unknown variant `probe`, expected one of `join`, `keys`".into());
+        assert_eq!(decode_refusal(&released), AskError::Unsupported);
     }
 }

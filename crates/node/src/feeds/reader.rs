@@ -50,6 +50,8 @@ pub struct ChangeReader {
     _watch: Arc<FeedWatch>,
     /// Whether a page has been returned, and whether that page was caught up.
     reported: Option<bool>,
+    /// Whether the start depends on when the reader was opened.
+    is_start_new: bool,
 }
 
 /// Consecutive slots of one shard, in which the consumer has one position.
@@ -58,6 +60,9 @@ struct Range {
     slots: RangeInclusive<u16>,
     shard: ShardId,
     position: Position,
+    /// Whether the range may copy rows. Until its turn, it only follows the changes, which keeps
+    /// its position from expiring.
+    may_copy: bool,
     /// The end of the feed when the range was first read.
     goal: Option<Timestamp>,
     /// The end of the feed when the range was last read from this shard.
@@ -91,6 +96,7 @@ impl ChangeFeeds {
         if feed.id > state.rules.installed {
             self.catalog.install_rules().await?;
         }
+        let is_start_new = positions.iter().any(|(_, position)| position.next.is_none());
         let watch = self.watch(table.id);
         let mut reader = ChangeReader {
             feeds: self.clone(),
@@ -103,8 +109,9 @@ impl ChangeFeeds {
             shards: watch.shards.clone(),
             _watch: watch,
             reported: None,
+            is_start_new,
         };
-        if start == Start::Now {
+        if is_start_new {
             reader.find_ends().await?;
         }
         Ok(reader)
@@ -116,6 +123,24 @@ impl ChangeReader {
     #[must_use]
     pub const fn table(&self) -> &Arc<Table> {
         &self.table
+    }
+
+    /// Returns the cursor of the reader's present position.
+    #[must_use]
+    pub fn cursor(&self) -> String {
+        self.subject.cursor(self.ranges.iter().map(|range| (&range.slots, &range.position)))
+    }
+
+    /// Returns a page that has only the cursor of the start, if the reader starts now or with a
+    /// copy and has returned no page yet. A consumer that stores its cursor apart from the effects
+    /// must store this one first, because a second start would miss the changes in between.
+    pub fn start_page(&mut self) -> Option<ChangePage> {
+        if !self.is_start_new || self.reported.is_some() {
+            return None;
+        }
+        let is_caught_up = self.ranges.iter().all(Range::is_caught_up);
+        self.reported = Some(is_caught_up);
+        Some(self.page(Vec::new(), is_caught_up))
     }
 
     /// Returns the next changes. If there are none within `patience`, the page only has the cursor.
@@ -154,7 +179,7 @@ impl ChangeReader {
         })
     }
 
-    /// Places every range at the end of its shard's feed.
+    /// Places every range that has no position at the end of its shard's feed.
     async fn find_ends(&mut self) -> Result<(), RequestError> {
         let deadline = context::deadline();
         loop {
@@ -163,7 +188,7 @@ impl ChangeReader {
                 .ranges
                 .iter()
                 .enumerate()
-                .filter(|it| it.1.goal.is_none())
+                .filter(|it| it.1.position.next.is_none())
                 .map(|it| it.0)
                 .collect();
             if open.is_empty() {
@@ -233,14 +258,16 @@ impl ChangeReader {
         for (index, range) in self.ranges.iter_mut().enumerate() {
             let is_paused = range.failures.is_some_and(|(_, at)| at.elapsed() < RETRY_PAUSE);
             let progress = shards.get(&range.shard).copied().flatten();
-            if is_paused || !responds(range) || range.skip_idle_time(progress) {
+            if is_paused || !responds(range) {
                 continue;
             }
-            if range.position.copied == Copied::Nothing {
-                if copies >= COPIES_AT_ONCE {
-                    continue;
-                }
+            let has_begun = range.position.copied != Copied::Nothing;
+            range.may_copy = has_begun || copies < COPIES_AT_ONCE;
+            if !has_begun && range.may_copy {
                 copies += 1;
+            }
+            if range.skip_idle_time(progress) {
+                continue;
             }
             due.push((range.position.next, index));
         }
@@ -283,7 +310,7 @@ impl ChangeReader {
             feed: self.feed.id,
             prefix: self.prefix.clone(),
             slots: range.slots.clone(),
-            position: range.position.clone(),
+            position: range.requested_position(),
         };
         let request = FeedRequest { heartbeat: heartbeat(&self.feed), read: FeedRead::Page(page) };
         let doublings = range.failures.map_or(0, |(count, _)| count.min(4));
@@ -299,18 +326,31 @@ impl ChangeReader {
     }
 
     fn page(&self, changes: Vec<Change>, is_caught_up: bool) -> ChangePage {
-        let positions = self.ranges.iter().map(|range| (&range.slots, &range.position));
-        let complete_until = positions.clone().map(|(_, position)| {
+        let complete_until = self.ranges.iter().map(|Range { position, .. }| {
             position.next.filter(|_| position.copied == Copied::All).map(|next| next.at)
         });
         let complete_until = complete_until.min().flatten();
-        ChangePage { changes, cursor: self.subject.cursor(positions), is_caught_up, complete_until }
+        ChangePage { changes, cursor: self.cursor(), is_caught_up, complete_until }
     }
 }
 
 impl Range {
     fn new((slots, position): (RangeInclusive<u16>, Position)) -> Self {
-        Self { slots, shard: ShardId::META, position, goal: None, end: None, failures: None }
+        Self {
+            slots,
+            shard: ShardId::META,
+            position,
+            may_copy: false,
+            goal: None,
+            end: None,
+            failures: None,
+        }
+    }
+
+    /// A shard copies no rows for a position whose copy is complete.
+    fn requested_position(&self) -> Position {
+        let copied = if self.may_copy { self.position.copied.clone() } else { Copied::All };
+        Position { next: self.position.next, copied }
     }
 
     fn is_caught_up(&self) -> bool {
@@ -321,14 +361,19 @@ impl Range {
     /// to which the shard is known to have none.
     fn skip_idle_time(&mut self, progress: Option<Progress>) -> bool {
         let Some(end) = self.end else { return false };
-        let is_idle = self.position.has_reached(progress.map_or(end, |it| it.changed.max(end)));
+        let changed = progress.map_or(end, |it| it.changed.max(end));
+        let is_idle = self.requested_position().has_reached(changed);
         if let Some(progress) = progress.filter(|_| is_idle) {
             self.position.next = self.position.next.max(Some(Sequence::first_at(progress.applied)));
         }
         is_idle
     }
 
-    fn advance(&mut self, page: ShardPage) -> Vec<Change> {
+    fn advance(&mut self, mut page: ShardPage) -> Vec<Change> {
+        if !self.may_copy {
+            page.changes.retain(|change| self.position.copied.needs(&change.event));
+            page.position.copied = self.position.copied.clone();
+        }
         self.goal.get_or_insert(page.end);
         (self.position, self.end, self.failures) = (page.position, Some(page.end), None);
         page.changes

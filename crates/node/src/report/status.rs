@@ -8,6 +8,7 @@ use breccia_replication::raft::{GroupHealth, GroupStatus, Role};
 use breccia_router::RouterMetrics;
 use breccia_service::upgrade::level_of;
 pub use breccia_store::WriteStall;
+use breccia_store::is_out_of_space;
 use breccia_types::{Level, NodeId, ShardId};
 use serde::{Deserialize, Serialize};
 
@@ -357,7 +358,7 @@ fn role_of(group: &GroupStatus) -> ShardRole {
 fn trouble_of(health: &GroupHealth) -> Option<String> {
     match health {
         GroupHealth::Running | GroupHealth::Closed => None,
-        GroupHealth::NoRoom { reason } if reason.starts_with("the disk") => {
+        GroupHealth::NoRoom { reason } if is_out_of_space(reason) => {
             Some(format!("waiting for disk space: {reason}"))
         }
         GroupHealth::NoRoom { reason } => Some(format!("waiting for storage: {reason}")),

@@ -13,12 +13,6 @@ pub(super) fn read_only_advice(reason: &str) -> &'static str {
     transient_remedy(reason).unwrap_or("free disk space, or enlarge the disk of the data directory")
 }
 
-/// Whether a replica was stopped by an I/O error, which does not imply that its data is damaged.
-pub(super) fn is_storage_failure(reason: &str) -> bool {
-    let is_io_error = reason.contains("IO error") || reason.contains("os error");
-    is_io_error && !reason.contains("corrupt")
-}
-
 /// Explains slow writes, if RocksDB is holding back those of a database.
 pub(super) fn stall_finding(database: &str, stall: WriteStall) -> Option<Finding> {
     let effect = match (stall.is_stopped, stall.delayed_bytes_per_second) {
@@ -53,8 +47,6 @@ mod tests {
         for (reason, advice) in table {
             assert!(read_only_advice(reason).contains(advice), "{reason}");
         }
-        assert!(is_storage_failure("storage failed: write failed: IO error: Input/output error"));
-        assert!(!is_storage_failure("s3 is corrupt: IO error: No such file or directory: 9.sst"));
     }
 
     #[test]

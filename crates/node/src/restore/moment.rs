@@ -187,7 +187,7 @@ impl Replay {
         Ok(is_last)
     }
 
-    /// Checks that a shard of the later backup has every change from `applied` on.
+    /// Checks that a shard of the later backup has every change from `applied` to the moment.
     async fn check_feed(&self, shard: ShardId, applied: Timestamp) -> Result<(), RestoreError> {
         let table = self.table.id;
         let reading = self.scratch.run(move |scratch| {
@@ -198,7 +198,7 @@ impl Replay {
         // An idle shard has an old timestamp, but no commands between that and the backup.
         let needed = applied.max(self.interval.earlier.taken_at.saturating_sub(CLOCK_MARGIN));
         let problem = match feed.filter(|feed| feed.rule.id == self.feed) {
-            Some(feed) if feed.oldest(now) <= needed => return Ok(()),
+            Some(feed) if feed.oldest_until(now, self.interval.moment) <= needed => return Ok(()),
             Some(_) => "kept its changes for less time than passed between two backups",
             None => "was turned off, restarted or had expired before the next backup",
         };

@@ -181,6 +181,26 @@ async fn an_initial_copy_that_is_resumed_after_every_page_ends_with_the_rows_of_
     }
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_shard_can_wait_for_its_initial_copy_for_longer_than_the_retention() {
+    let node =
+        Node::open(NodeConfig { shards: Some(5), ..NodeConfig::in_memory() }).await.expect("opens");
+    let table = node.create_table("t", TableOptions::default()).await.expect("creates");
+    // Each row fills a page, and four shards are copied at a time.
+    for row in 0..150 {
+        put_all(&node, &table, row..row + 1, &vec![0; 128 << 10]).await;
+    }
+    node.set_feed("t", Some(6 * SECOND)).await.expect("turns the feed on");
+    let mut reader = open(&node, Start::Initial).await.expect("opens");
+    let mut changes = Vec::new();
+    for _ in 0..14 {
+        changes.extend(reader.next_page(SECOND).await.expect("reads").changes);
+        sleep(SECOND / 2).await;
+    }
+    changes.extend(drain(reader).await.expect("reads").changes);
+    assert_eq!(sorted_keys(&changes), keys(0..150));
+}
+
 #[tokio::test]
 async fn parts_divide_the_changes_and_a_prefix_hides_other_keys_even_in_a_range_deletion() {
     let node = Node::open(NodeConfig::in_memory()).await.expect("opens");
@@ -215,9 +235,9 @@ async fn parts_divide_the_changes_and_a_prefix_hides_other_keys_even_in_a_range_
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_cursor_of_a_quiet_table_stays_valid_while_it_is_followed_and_otherwise_expires() {
     let node = Node::open(NodeConfig::in_memory()).await.expect("opens");
-    let table = table_with_feed(&node, "plain").await;
+    let table = node.create_table("t", TableOptions::default()).await.expect("creates");
     let retention = 6 * SECOND;
-    node.set_feed("t", Some(retention)).await.expect("shortens the retention");
+    node.set_feed("t", Some(retention)).await.expect("turns the feed on");
     let (abandoned, began) = (cursor_now(&node).await, node.clock().now());
     node.write(&table, table.delete(key(0)), None).await.expect("deletes");
     let mut reader = open(&node, Start::Now).await.expect("opens");

@@ -25,12 +25,14 @@ const SHARDS_PATIENCE: Duration = Duration::from_secs(1);
 /// taken the previous one.
 pub(crate) fn stream<W: Send + 'static>(
     app: &App,
-    reader: ChangeReader,
+    mut reader: ChangeReader,
     (deadline, account): (Deadline, Account),
     encode: impl Fn(&Table, ChangePage) -> Result<W, RequestError> + Send + Sync + 'static,
 ) -> BoxStream<'static, Result<W, RequestError>> {
     let (closing, encode) = (app.closing.clone(), Arc::new(encode));
-    let pages = try_unfold((reader, Duration::ZERO), move |(mut reader, patience)| {
+    let start = reader.start_page().map(|page| encode(reader.table(), page));
+    let patience = if start.is_some() { KEEP_ALIVE } else { Duration::ZERO };
+    let pages = try_unfold((reader, patience), move |(mut reader, patience)| {
         let (closing, encode) = (closing.clone(), Arc::clone(&encode));
         let memory = Arc::new(account.reservation());
         // hyper stops polling a response whose client is not reading, and a read that was suspended
@@ -46,7 +48,7 @@ pub(crate) fn stream<W: Send + 'static>(
             Ok(Some((page, (reader, KEEP_ALIVE))))
         }
     });
-    pages.boxed()
+    futures::stream::iter(start).chain(pages).boxed()
 }
 
 /// Reads the changes that are ready in all shards, as far as they fit into a page. If there are

@@ -8,8 +8,8 @@ use breccia_types::redis::Database;
 use breccia_types::table::MEMBERS_TABLE_ID;
 use breccia_types::{Partition, Slot, TableId};
 
-use super::Feeds;
 use super::record::{self, Recorded, Sequence};
+use super::{Feed, Feeds};
 use crate::rules::FeedRule;
 use crate::service::DroppedTables;
 
@@ -17,15 +17,19 @@ impl Feeds {
     /// Stores the changes of the command that has just run: first its range deletions, and then the
     /// final state of each row that it wrote. Adds the tables that have changed to `changed`.
     pub(crate) fn record(
-        &self,
+        &mut self,
         transaction: &mut Transaction<'_>,
         dropped: &DroppedTables,
         changed: &mut BTreeSet<TableId>,
     ) -> Result<(), StoreError> {
         let Some(Captured { ranges, keys }) = transaction.take_captured() else { return Ok(()) };
         let mut numbers = 0..u32::MAX;
+        let mut shortened = BTreeSet::new();
         let mut next_number = |table| {
             changed.insert(table);
+            if self.all.get(&table).is_some_and(Feed::is_shortening) {
+                shortened.insert(table);
+            }
             numbers.next().unwrap_or(u32::MAX)
         };
         for range in &ranges {
@@ -46,6 +50,9 @@ impl Feeds {
                 None => Recorded::Delete { raw },
             };
             append(transaction, (table, rule), next_number(table), slot(rule, raw), &change);
+        }
+        for table in shortened {
+            self.on_change(transaction, table);
         }
         Ok(())
     }

@@ -3,6 +3,7 @@
 //! The initial copy is interleaved with the changes. A page first has the changes to the keys that
 //! are already copied, and only then further rows, from the same snapshot. Each write is therefore
 //! delivered once, as a change or within a copied row, and no key goes back to an older value.
+//! The exceptions are the changes that can remove a row before its copy: see [`Copied::needs`].
 
 use std::ops::{ControlFlow, RangeInclusive};
 
@@ -54,6 +55,23 @@ pub enum Copied {
     UpTo(Bytes),
     /// The copy is complete, or was not requested.
     All,
+}
+
+impl Copied {
+    /// Whether the consumer must receive a change, because the rest of the copy may not show it.
+    ///
+    /// A consumer that has crashed can hold rows beyond its saved cursor. The copy replaces those
+    /// that still exist, so the consumer also needs every deletion and every row that expires.
+    #[must_use]
+    pub fn needs(&self, event: &Event) -> bool {
+        let Event::Put { row, .. } = event else { return true };
+        let is_copied = match self {
+            Self::Nothing => false,
+            Self::UpTo(last) => row.key <= *last,
+            Self::All => true,
+        };
+        is_copied || row.expires_at.is_some()
+    }
 }
 
 /// A request for the next changes in some slots of a shard.
@@ -168,9 +186,15 @@ impl PageRequest {
         shard: &dyn Reader,
         from: Sequence,
         page: &mut Filling,
-    ) -> Result<Option<Sequence>, StoreError> {
+    ) -> Result<Option<Sequence>, ReadError> {
         let (mut unread, mut command, mut size_before) = (None, None, page.size());
+        let mut switched_at = None;
         record::visit(shard, self.table.id, from, |record| {
+            // While another table had the name, its changes went to its own feed.
+            if matches!(record.change, Recorded::Ended | Recorded::Resumed) {
+                switched_at = Some(record.sequence.at);
+                return Ok(ControlFlow::Break(()));
+            }
             let is_same_command = command.replace(record.sequence.at) == Some(record.sequence.at);
             let is_full = match is_same_command {
                 true => page.has_grown(size_before, COMMAND_BYTES_MAX),
@@ -187,14 +211,18 @@ impl PageRequest {
                 Recorded::Put { raw, stored } => raw.len() + stored.len(),
                 _ => 0,
             };
-            let event = self.event_of(&record)?;
+            let event = self.event_of(&record)?.filter(|event| self.position.copied.needs(event));
             page.add(bytes, event.map(|event| Change { at: record.sequence.at, event }));
             Ok(ControlFlow::Continue(()))
         })?;
+        if let Some(at) = switched_at.map(instant::show) {
+            let reason = format!("the table was replaced or rolled back at {at}");
+            return Err(ReadError::Refused(RequestError::FeedChanged { reason }));
+        }
         Ok(unread)
     }
 
-    /// Returns `None` for a change that the consumer must not receive.
+    /// Returns `None` for a change that is outside the request.
     fn event_of(&self, record: &Record<'_>) -> Result<Option<Event>, StoreError> {
         if record.slot.is_some_and(|slot| !self.slots.contains(&slot.get())) {
             return Ok(None);
@@ -221,7 +249,7 @@ impl PageRequest {
         }))
     }
 
-    /// Decodes the key and the version of a row whose changes the consumer receives.
+    /// Decodes the key and the version of a row, if it has the requested prefix.
     fn requested_key(&self, raw: &[u8]) -> Option<(Bytes, Option<Timestamp>)> {
         key::table_of(raw).filter(|table| *table == self.table.id)?;
         let (key, version) = match self.table.kind {
@@ -231,12 +259,7 @@ impl PageRequest {
             }
             RowKind::Plain | RowKind::Monoid => (key::key_of_row(raw)?.to_vec(), None),
         };
-        let is_copied = match &self.position.copied {
-            Copied::Nothing => false,
-            Copied::UpTo(last) => key.as_slice() <= last.as_ref(),
-            Copied::All => true,
-        };
-        (is_copied && key.starts_with(&self.prefix)).then(|| (key.into(), version))
+        key.starts_with(&self.prefix).then(|| (key.into(), version))
     }
 
     /// Restricts a range deletion to the requested keys, so that its bounds reveal no others.

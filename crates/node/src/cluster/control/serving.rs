@@ -9,7 +9,7 @@ use breccia_types::{NodeClock, NodeId, ReplicaId, ShardId};
 use bytes::Bytes;
 use futures::future::{BoxFuture, FutureExt};
 
-use super::{Answer, Ask, Change, LedShard, MembersSeen, StorageReport, decode, encode};
+use super::{Answer, Ask, Change, LedShard, MembersSeen, StorageReport, decode_request, encode};
 use crate::access::key_exchange::KeyIssuer;
 use crate::cluster::admission::Admission;
 use crate::cluster::driver::preview::LatestLook;
@@ -44,7 +44,7 @@ impl Handler for Control {
     ) -> BoxFuture<'static, Result<Bytes, Refusal>> {
         let control = self.clone();
         async move {
-            let question: Ask = decode(&body).map_err(|reason| Refusal(reason.into()))?;
+            let question = decode_request(&body)?;
             if question.method() != method {
                 return Err(Refusal("the request was sent with the wrong transport method".into()));
             }
@@ -165,6 +165,7 @@ impl Control {
             is_read_only: self.health.read_only().is_some(),
             has_failed: self.health.failed().is_some(),
             task_failure: self.health.tasks.failure().map(str::to_owned),
+            is_stopping: self.health.is_stopping(),
             is_off_time: self.clock.correction_micros() != 0,
             keys: self.key_issuer.keys.told(),
             // Read after the keys, so that a later registration sees at least those keys.

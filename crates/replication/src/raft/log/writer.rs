@@ -112,10 +112,9 @@ struct LogWriter {
 impl LogWriter {
     fn run(&mut self) {
         if self.shared.store.is_disk_full() {
-            let found = "the disk was full when the log was opened";
-            self.on_disk_full(&format!(
-                "{found}; free some space, and writes resume automatically"
-            ));
+            let error =
+                StoreError::DiskFull { detail: "it was full when the log was opened".into() };
+            self.on_disk_full(&error.transient_reason().unwrap_or_default());
         }
         loop {
             let waited = self.shared.queue.wait(self.wait_timeout());

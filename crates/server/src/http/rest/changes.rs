@@ -45,6 +45,9 @@ pub(super) struct ChangesParams {
 struct PageBody {
     changes: Vec<ChangeBody>,
     cursor: String,
+    /// The position before the changes, in the single page that answers a request without a cursor.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    start_cursor: Option<String>,
     caught_up: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     complete_until_micros: Option<i64>,
@@ -124,11 +127,14 @@ async fn read(
     }
     let prefix = params.key_encoding.decode(params.prefix.unwrap_or_default())?;
     let part = params.part.map_or(Ok(Part::ALL), |part| part.parse())?;
+    let is_resumed = matches!(start, Start::After(_));
     let mut reader = app.node.changes(table, prefix, part, start).await?;
     let formats = app.node.row_formats().clone();
     if !accepts(headers, NDJSON) {
+        let start_cursor = (!is_resumed).then(|| reader.cursor());
         let page = changes::page(app, &mut reader, Duration::from_millis(params.wait_ms)).await?;
-        return Ok(Json(PageBody::new((&formats, reader.table()), page)?).into_response());
+        let body = PageBody::new((&formats, reader.table()), page)?;
+        return Ok(Json(PageBody { start_cursor, ..body }).into_response());
     }
     let bounds = (Deadline::of(extensions), RequestMemory::account_of(extensions, app));
     let mut lines = changes::stream(app, reader, bounds, move |table, page| {
@@ -148,6 +154,7 @@ impl PageBody {
         Ok(Self {
             changes: changes.collect::<Result<_, _>>()?,
             cursor: page.cursor,
+            start_cursor: None,
             caught_up: page.is_caught_up,
             complete_until_micros: page.complete_until.map(Timestamp::as_micros),
         })
