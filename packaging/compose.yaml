@@ -2,6 +2,8 @@
 # them. See docs/deploy.md.
 
 x-settings: &settings
+  # The default budget assumes one node per machine. With this one, the three use at most 3.4 GiB.
+  BRECCIA_MEMORY: ${BRECCIA_MEMORY:-512MiB}
   BRECCIA_PEER: 0.0.0.0:7401
   BRECCIA_PEERS: breccia-1:7401,breccia-2:7401,breccia-3:7401
   BRECCIA_RESP_STANDALONE: 0.0.0.0:6379
@@ -11,7 +13,7 @@ x-settings: &settings
 x-node: &node
   image: breccia:0.4.0
   restart: unless-stopped
-  stop_grace_period: 1m
+  stop_grace_period: 90s
   secrets: [cluster]
   ulimits:
     nofile: 65536

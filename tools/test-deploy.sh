@@ -34,6 +34,8 @@ image=$(buildah mount "$container")
 
 step "Compose accepts its file"
 docker-compose --file packaging/compose.yaml config --images | grep -cx "breccia:$version" | grep -qx 3
+docker-compose --file packaging/compose.yaml config --format json |
+  jq -e 'all(.services[]; .environment.BRECCIA_MEMORY)' >/dev/null
 
 step "Helm installs and upgrades the chart"
 openssl genrsa -out "$work/accounts.key" 2048 2>/dev/null
@@ -84,6 +86,7 @@ render() { helm template packaging/helm --set image=breccia "$@" 2>&1; }
 [[ $(render --set restore.url=s3://old,restore.backup=seven) = *"restore.backup must be"* ]]
 older=$(render --kube-version 1.29.0 --set backup=null,restore=null,ipv6=null)
 [[ $older != *preStop* ]]
+. tools/test-rollouts.sh
 kill -9 "${servers[@]}"
 wait "${servers[@]}" 2>/dev/null || true
 

@@ -9,6 +9,12 @@ nodes: 3
 memoryMiB: 2048
 # The requested processor time.
 cpu: "1"
+# The node's --threads, which also decides the shards of a new cluster. By default, `cpu` rounded up,
+# and at least 2.
+threads: ""
+
+# With OnDelete, a pod changes only when you delete it: see "Roll out with a pod down" in docs/deploy.md.
+updateStrategy: RollingUpdate
 
 storage:
   # To change this later, see "Grow the volumes" in docs/deploy.md.

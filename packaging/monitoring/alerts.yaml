@@ -1,7 +1,8 @@
 # Prometheus alerting rules for Breccia. See docs/monitoring.md for the setup and the remedies.
 #
-# The rules expect one scrape job for each cluster. BrecciaNodeDown expects its name to be `breccia`,
-# and BrecciaBackupOverdue expects at least one backup a day.
+# The rules expect one scrape job for each cluster, with an interval of at most two minutes.
+# BrecciaNodeDown and BrecciaNodesMissing expect its name to be `breccia`, and BrecciaBackupOverdue
+# expects at least one backup a day.
 groups:
   - name: breccia
     rules:
@@ -12,6 +13,31 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot be scraped"
           description: Check that the process is running, and that Prometheus has a valid token.
+
+      - alert: BrecciaNodesMissing
+        expr: absent(up{job="breccia"})
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: Prometheus knows no Breccia node
+          description: Check that the nodes exist, and that service discovery finds them.
+
+      # After the expiry, Prometheus cannot scrape the node, so this pages a day before it.
+      - alert: BrecciaCertificateExpiresToday
+        expr: (breccia_certificate_expiry_timestamp_seconds > 0) - time() < 86400
+        labels: { severity: critical }
+        annotations:
+          summary: The certificate of {{ $labels.instance }} has expired, or expires within a day
+          description: Renew it, and replace the file of `--tls-cert`.
+
+      - alert: BrecciaCertificateExpiring
+        expr: >-
+          (breccia_certificate_expiry_timestamp_seconds > 0) - time() < 14 * 86400
+          or (breccia_certificate_issuer_expiry_timestamp_seconds > 0) - time() < 14 * 86400
+        labels: { severity: warning }
+        annotations:
+          summary: The certificate of {{ $labels.instance }}, or one of its issuers, expires within 14 days
+          description: Renew it, and replace the file of `--tls-cert`.
 
       - alert: BrecciaNodeNotReady
         expr: breccia_ready == 0
@@ -35,10 +61,13 @@ groups:
           summary: Shard {{ $labels.shard }} on {{ $labels.instance }} is damaged or stuck
           description: Run `breccia doctor`, which reports the cause and what to do.
 
+      # A window with a single sample has no changes either, so the last two samples must also agree.
       - alert: BrecciaShardStalled
         expr: >-
-          changes(breccia_shard_applied_index[1m]) == 0
-          and min_over_time(breccia_shard_waiting_commands[1m]) > 0
+          idelta(breccia_shard_applied_index[5m]) == 0
+          and breccia_shard_waiting_commands > 0
+          and breccia_shard_waiting_commands offset 1m > 0
+          unless changes(breccia_shard_applied_index[1m]) > 0
         for: 1m
         labels: { severity: critical }
         annotations:

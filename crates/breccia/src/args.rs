@@ -20,6 +20,7 @@ use crate::commands::manual::ManArgs;
 use crate::commands::new::NewArgs;
 use crate::commands::operate::{DrainArgs, ReplicasArgs};
 use crate::commands::plan::{PlanArgs, SafeToStopArgs};
+use crate::commands::probe::ProbeArgs;
 use crate::commands::recover::RecoverArgs;
 use crate::commands::reduce::ReduceArgs;
 use crate::commands::rows::{CasArgs, DelArgs, GetArgs, MergeArgs, PutArgs};
@@ -78,6 +79,8 @@ pub(crate) enum Command {
     Plan(PlanArgs),
     /// Check whether every shard keeps its majority if a node is stopped now
     SafeToStop(SafeToStopArgs),
+    /// Check that secured nodes are serving, without credentials
+    Probe(ProbeArgs),
     /// Continue from the surviving nodes after a majority is lost for good
     Recover(RecoverArgs),
     /// Make, schedule, list and test backups, or read a table from one

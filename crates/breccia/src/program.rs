@@ -10,8 +10,8 @@ use clap::{CommandFactory, FromArgMatches};
 use crate::args::{Cli, Command};
 use crate::commands::{
     access, backup, bench, calls, cert, changes, check, cluster, compact, completions, export,
-    function, import, login, manual, new, operate, plan, recover, reduce, rows, scan, service,
-    slow, split, sql, stats, step_down, table, upgrade,
+    function, import, login, manual, new, operate, plan, probe, recover, reduce, rows, scan,
+    service, slow, split, sql, stats, step_down, table, upgrade,
 };
 use crate::exit::{Exit, exit_of};
 use crate::serve::sample::{Sample, Samples};
@@ -120,6 +120,7 @@ impl Program {
             Command::Split(args) => wait(split::run(args)),
             Command::Plan(args) => wait(plan::plan(args)),
             Command::SafeToStop(args) => wait(plan::safe_to_stop(args)),
+            Command::Probe(args) => wait(probe::run(args)),
             Command::Recover(args) => wait(recover::run(args)),
             Command::Backup(args) => wait(backup::run(args)),
             Command::Check(args) => wait(check::run(args)),

@@ -14,6 +14,7 @@ use tokio_util::sync::CancellationToken;
 use crate::base::view::ClusterView;
 use crate::cluster::alone::Alone;
 use crate::redis::messenger::Messenger;
+use crate::report::certificates::Certificates;
 use crate::report::methods::MethodMonitor;
 use crate::storage;
 use crate::storage::health::NodeHealth;
@@ -38,6 +39,7 @@ pub(crate) struct NodeShared {
     pub(crate) request_memory: MemoryPool,
     /// The slow requests and busy keys of this node's clients.
     pub(crate) activity: Arc<Activity>,
+    pub(crate) certificates: Certificates,
     /// Set if the node runs services.
     pub(crate) method_monitor: OnceLock<MethodMonitor>,
 }
@@ -73,6 +75,7 @@ impl NodeShared {
             messenger: Arc::default(),
             request_memory,
             activity: Arc::default(),
+            certificates: Certificates::default(),
             method_monitor: OnceLock::new(),
         }
     }

@@ -52,19 +52,34 @@ pub fn cgroup_limit_bytes() -> Option<usize> {
 fn lowest_limit(memberships: &str, root: &Path) -> Option<usize> {
     let limits = memberships.lines().filter_map(|line| {
         let (controllers, group) = line.split_once(':')?.1.split_once(':')?;
-        let (mount, file) = match controllers {
-            "" => (root.to_owned(), "memory.max"),
-            list if list.split(',').any(|controller| controller == "memory") => {
-                (root.join("memory"), "memory.limit_in_bytes")
-            }
-            _ => return None,
-        };
-        let limit_of = |group: &Path| {
-            fs::read_to_string(mount.join(group).join(file)).ok()?.trim().parse::<usize>().ok()
-        };
-        Path::new(group.trim_start_matches('/')).ancestors().filter_map(limit_of).min()
+        let groups = Path::new(group.trim_start_matches('/')).ancestors();
+        if controllers.is_empty() {
+            groups.filter_map(|group| limit_in_v2(&root.join(group))).min()
+        } else if controllers.split(',').any(|controller| controller == "memory") {
+            groups.filter_map(|group| limit_in_v1(&root.join("memory").join(group))).min()
+        } else {
+            None
+        }
     });
     limits.min()
+}
+
+/// A process is not killed above `memory.high`, but the kernel slows it down severely.
+fn limit_in_v2(group: &Path) -> Option<usize> {
+    ["memory.max", "memory.high"].iter().filter_map(|name| number_in(&group.join(name))).min()
+}
+
+/// The statistics include the limits of ancestors that are outside a container's mount.
+fn limit_in_v1(group: &Path) -> Option<usize> {
+    let statistics = fs::read_to_string(group.join("memory.stat")).unwrap_or_default();
+    let inherited = statistics
+        .lines()
+        .find_map(|line| line.strip_prefix("hierarchical_memory_limit ")?.parse::<usize>().ok());
+    number_in(&group.join("memory.limit_in_bytes")).into_iter().chain(inherited).min()
+}
+
+fn number_in(file: &Path) -> Option<usize> {
+    fs::read_to_string(file).ok()?.trim().parse().ok()
 }
 
 #[cfg(test)]
@@ -93,6 +108,17 @@ mod tests {
     fn a_container_on_cgroup_v1_finds_its_limit_at_the_root() {
         let memberships = "5:cpu,cpuacct:/docker/1\n4:memory:/docker/1\n0::/\n";
         assert_eq!(limit(memberships, &[("memory/memory.limit_in_bytes", "256\n")]), Some(256));
+    }
+
+    #[test]
+    fn a_throttling_limit_and_the_limit_of_a_hidden_parent_apply() {
+        let files = [("a/memory.max", "max\n"), ("a/memory.high", "300\n")];
+        assert_eq!(limit("0::/a\n", &files), Some(300));
+        let files = [
+            ("memory/memory.limit_in_bytes", "9223372036854771712\n"),
+            ("memory/memory.stat", "cache 7\nhierarchical_memory_limit 400\n"),
+        ];
+        assert_eq!(limit("4:memory:/task/1\n", &files), Some(400));
     }
 
     #[test]

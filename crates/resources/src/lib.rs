@@ -1,10 +1,11 @@
 //! Shares the memory and the file descriptors of a process among its clients, so that no client can
 //! take what the others, or the storage engine, need. Also observes the process's usage of those
-//! resources, and its background tasks.
+//! resources, and its background tasks, and replaces small files atomically.
 //!
 //! This crate is internal to Breccia. Items that were added after version 0.1.0 can change in any
 //! release, unless a supported crate re-exports them. See "API stability" in `docs/rust.md`.
 
+pub mod atomic_file;
 pub mod budget;
 pub mod descriptors;
 pub mod memory;

@@ -65,12 +65,15 @@ enum StreamState {
 
 impl Tls {
     /// Creates the settings of a port that offers these ALPN protocols.
-    pub(crate) const fn new(
+    pub(crate) fn new(
         own: Option<Certificate>,
         protocols: &'static [&'static [u8]],
         node: Node,
         refusal: &'static [u8],
     ) -> Self {
+        if let Some(own) = &own {
+            own.report_to(&node);
+        }
         Self { own, protocols, node, refusal }
     }
 

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use breccia_node::{CertificateSource, CertificateStatus, Certificates, Node};
 use parking_lot::Mutex;
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
 use rustls::crypto::aws_lc_rs;
@@ -42,9 +43,11 @@ struct Files {
 
 #[derive(Debug)]
 struct Now {
-    /// The contents that were read last, even if they were invalid.
+    /// The contents from which `shown` was parsed.
     read: Pair,
     shown: Arc<CertifiedKey>,
+    /// Why the last reload failed, if it did.
+    failure: Option<String>,
 }
 
 #[derive(PartialEq, Eq)]
@@ -105,7 +108,7 @@ impl Certificate {
     pub fn read(certificate: &Path, key: &Path) -> Result<Self, CertificateError> {
         let read = Pair::read(certificate, key)?;
         let shown = Arc::new(read.parse(certificate, key)?);
-        let now = Mutex::new(Now { read, shown });
+        let now = Mutex::new(Now { read, shown, failure: None });
         Ok(Self(Arc::new(Files { certificate: certificate.into(), key: key.into(), now })))
     }
 
@@ -125,8 +128,11 @@ impl Certificate {
             match looked {
                 Ok(Ok(true)) => tracing::info!("reloaded the certificate for new connections"),
                 Ok(Err(error)) => {
-                    let error: &dyn std::error::Error = &error;
-                    tracing::warn!(error, "cannot reload the certificate; keeping the old one");
+                    let previous = self.0.now.lock().failure.replace(error.to_string());
+                    if previous != Some(error.to_string()) {
+                        let error: &dyn std::error::Error = &error;
+                        tracing::warn!(error, "cannot reload the certificate; keeping the old one");
+                    }
                 }
                 Ok(Ok(false)) | Err(_) => {}
             }
@@ -138,13 +144,11 @@ impl Certificate {
         let Files { certificate, key, now } = &*self.0;
         let read = Pair::read(certificate, key)?;
         if now.lock().read == read {
+            now.lock().failure = None;
             return Ok(false);
         }
-        let parsed = read.parse(certificate, key);
-        let mut now = now.lock();
-        // Invalid contents are not parsed again.
-        now.read = read;
-        now.shown = Arc::new(parsed?);
+        let shown = Arc::new(read.parse(certificate, key)?);
+        *now.lock() = Now { read, shown, failure: None };
         Ok(true)
     }
 
@@ -169,13 +173,49 @@ impl Certificate {
     pub(crate) fn shown(&self) -> Arc<CertifiedKey> {
         Arc::clone(&self.0.now.lock().shown)
     }
+
+    /// Includes the certificate in the node's findings and metrics.
+    pub(crate) fn report_to(&self, node: &Node) {
+        Certificates::of(node).watch(Arc::<Files>::downgrade(&self.0));
+    }
 }
 
-/// The error that a client without any trusted roots would report `time` from now. Such a client
-/// checks the dates first.
+impl CertificateSource for Files {
+    fn status(&self) -> Option<CertificateStatus> {
+        let now = self.now.lock();
+        let (own, issuers) = now.shown.cert.split_first()?;
+        Some(CertificateStatus {
+            not_before: violated_date(own, Duration::ZERO).unwrap_or(0),
+            not_after: violated_date(own, Duration::MAX)?,
+            issuers_not_after: issuers
+                .iter()
+                .filter_map(|it| violated_date(it, Duration::MAX))
+                .min(),
+            reload_failure: now.failure.clone(),
+        })
+    }
+}
+
+/// The start or end of a certificate's validity that excludes a time, in seconds since 1970. rustls
+/// reveals these dates only in its errors.
+fn violated_date(certificate: &CertificateDer<'_>, since_1970: Duration) -> Option<i64> {
+    match fault_at(certificate, since_1970)? {
+        Invalid::NotValidYetContext { not_before: date, .. }
+        | Invalid::ExpiredContext { not_after: date, .. } => date.as_secs().try_into().ok(),
+        _ => None,
+    }
+}
+
+/// The result of [`fault_at`] for the node's own certificate, `time` from now.
 fn fault_after(shown: &CertifiedKey, time: Duration) -> Option<Invalid> {
-    let own = ParsedCertificate::try_from(shown.cert.first()?).ok()?;
-    let at = UnixTime::since_unix_epoch(Duration::from_secs(UnixTime::now().as_secs()) + time);
+    fault_at(shown.cert.first()?, Duration::from_secs(UnixTime::now().as_secs()) + time)
+}
+
+/// The error that a client without any trusted roots would report at a time. Such a client checks
+/// the dates first.
+fn fault_at(certificate: &CertificateDer<'_>, since_1970: Duration) -> Option<Invalid> {
+    let own = ParsedCertificate::try_from(certificate).ok()?;
+    let at = UnixTime::since_unix_epoch(since_1970);
     match verify_server_cert_signed_by_trust_anchor(&own, &RootCertStore::empty(), &[], at, &[]) {
         Err(rustls::Error::InvalidCertificate(fault)) => Some(fault),
         _ => None,

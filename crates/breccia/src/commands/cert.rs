@@ -32,7 +32,7 @@ pub(crate) struct CertArgs {
 
 #[derive(Debug, Subcommand)]
 enum CertCommand {
-    /// Show the fingerprint of the CA, and whether nodes use TLS
+    /// Show the fingerprint of the CA, whether nodes use TLS, and when --tls-cert expires
     Status,
     /// Print the CA certificate that clients must trust, in PEM format
     Ca,
@@ -56,6 +56,8 @@ struct AuthorityDocument {
     certificates: String,
     nodes_speak_tls: bool,
     is_rotating: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    certificate_expires_at: Option<i64>,
 }
 
 #[derive(Serialize)]
@@ -69,10 +71,12 @@ struct JoinTokenDocument {
 pub(crate) async fn cert(args: CertArgs) -> Result<Exit> {
     let server = args.server.connect().await?;
     let mut told = server.ask(server.authority()).await?;
+    let certificate_expires_at = told.certificate_expires_at_micros;
+    let expiry = certificate_expires_at.map(expiry_line).unwrap_or_default();
     if told.fingerprint.is_empty() {
         let message = "an open cluster has no CA: create one with `breccia secure mixed` or \
                        `breccia secure required`";
-        return Err(Failure::fix(message).into());
+        return Err(Failure::fix(format!("{message}{expiry}")).into());
     }
     // A rotation may have ended since this machine last took part in one.
     if let Err(error) = login::follow_ca(&args.server.server, &told.certificates).await {
@@ -82,7 +86,7 @@ pub(crate) async fn cert(args: CertArgs) -> Result<Exit> {
         told = rotate(&args.server.server, told).await?;
         eprintln!("give clients the new CA (`breccia cert ca`) before the next rotation");
     }
-    let AuthorityResponse { fingerprint, certificates, nodes_speak_tls, is_rotating } = told;
+    let AuthorityResponse { fingerprint, certificates, nodes_speak_tls, is_rotating, .. } = told;
     let state = match (nodes_speak_tls, is_rotating) {
         (false, _) => "nodes use plain text until all of them have received the CA",
         (true, true) => "nodes use TLS; a rotation of the CA is in progress",
@@ -90,14 +94,28 @@ pub(crate) async fn cert(args: CertArgs) -> Result<Exit> {
     };
     write_line(&match args.command {
         _ if args.server.json => {
-            let document =
-                AuthorityDocument { fingerprint, certificates, nodes_speak_tls, is_rotating };
+            let document = AuthorityDocument {
+                fingerprint,
+                certificates,
+                nodes_speak_tls,
+                is_rotating,
+                certificate_expires_at,
+            };
             serde_json::to_string(&document)?
         }
         CertCommand::Ca => certificates.trim_end().to_owned(),
-        CertCommand::Status | CertCommand::RotateCa => format!("CA sha256:{fingerprint}\n{state}"),
+        CertCommand::Status | CertCommand::RotateCa => {
+            format!("CA sha256:{fingerprint}\n{state}{expiry}")
+        }
     })?;
     Ok(Exit::Done)
+}
+
+/// A further line of output for a node that has its own certificate.
+fn expiry_line(micros: i64) -> String {
+    let verb = if micros < jiff::Timestamp::now().as_microsecond() { "expired" } else { "expires" };
+    let time = show_instant(Timestamp::from_micros(micros));
+    format!("\nthis node's certificate (--tls-cert) {verb} at {time}")
 }
 
 /// Starts a rotation unless one is in progress, and waits for its end.

@@ -19,6 +19,7 @@ pub(crate) mod manual;
 pub(crate) mod new;
 pub(crate) mod operate;
 pub(crate) mod plan;
+pub(crate) mod probe;
 pub(crate) mod recover;
 pub(crate) mod reduce;
 pub(crate) mod replace;

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use breccia_client::admin::{PlanRequest, PlanResponse, SafeToStopResponse};
+use breccia_node::Snapshots;
 use clap::Args;
 
 use crate::client::ServerArgs;
@@ -87,6 +88,13 @@ pub(crate) async fn safe_to_stop(args: SafeToStopArgs) -> Result<Exit> {
         write_json(&check)?;
     } else {
         write_line(&verdict(&check))?;
+        if let Some(seconds) = check.longest_query_seconds.filter(|seconds| *seconds > 0) {
+            eprintln!(
+                "note: a query has been reading from this node for {seconds} s; it can fail if it \
+                 still runs {} s after the stop",
+                Snapshots::DRAIN_TIMEOUT.as_secs()
+            );
+        }
     }
     Ok(if check.safe { Exit::Done } else { Exit::Negative })
 }

@@ -1,15 +1,13 @@
 //! Automatically secures a node that other machines can reach: creates the first administrator and
 //! requires authentication.
 
-use std::fs;
-use std::io::Write;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 use breccia_node::{JoinError, Node};
+use breccia_resources::atomic_file::{self, Readers};
 use breccia_types::{AccessMode, Grant, RequestError, Right, User};
-use tempfile::NamedTempFile;
 
 const NAME: &str = "admin";
 /// The file in the data directory that holds the token of the first administrator.
@@ -102,11 +100,5 @@ async fn make_admin(
 
 /// Atomically writes a file that only its owner can read.
 fn keep(token: &str, path: &Path) -> Result<()> {
-    let folder = path.parent().context("the path has no parent directory")?;
-    let mut file = NamedTempFile::new_in(folder)?;
-    writeln!(file, "{token}")?;
-    file.as_file().sync_all()?;
-    file.persist(path)?;
-    fs::File::open(folder)?.sync_all()?;
-    Ok(())
+    Ok(atomic_file::write(path, format!("{token}\n").as_bytes(), Readers::Owner)?)
 }

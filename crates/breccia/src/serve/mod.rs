@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use breccia_node::restore::ClusterRestore;
-use breccia_node::{Node, ShardRole};
+use breccia_node::{Node, ShardRole, Snapshots};
 use breccia_resources::budget;
 use breccia_server::{Certificate, Extensions, http, resp};
 use breccia_types::limits::SHUTDOWN_GRACE;
@@ -360,8 +360,14 @@ impl Running {
         if ended.is_ok() {
             tracing::info!("shutting down; a second signal stops the process immediately");
         }
+        let stopping = async {
+            // The front ends stop first, because their own queries may still need snapshots.
+            self.stop_front_ends().await;
+            Snapshots::drain(&self.node).await;
+            self.node.shutdown().await;
+        };
         tokio::select! {
-            () = self.shut_down() => {}
+            () = stopping => {}
             () = signals.next() => exit_at_once(),
         }
         ended.map(|()| Exit::Done)
@@ -380,6 +386,11 @@ impl Running {
 
     /// Lets the requests in flight finish, within the grace period, and closes the node.
     pub(crate) async fn shut_down(&mut self) {
+        self.stop_front_ends().await;
+        self.node.shutdown().await;
+    }
+
+    async fn stop_front_ends(&mut self) {
         notify(NotifyState::Stopping);
         self.stop.cancel();
         let front_ends = &mut self.front_ends;
@@ -389,7 +400,6 @@ impl Running {
             tracing::warn!("closing connections that did not finish in time");
             self.front_ends.abort_all();
         }
-        self.node.shutdown().await;
     }
 }
 

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use breccia_client::Client;
+use breccia_resources::atomic_file::{self, Readers};
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt, stream};
 use tokio_util::task::AbortOnDropHandle;
@@ -100,7 +101,5 @@ impl Samples {
 
 /// Atomically writes a count to a file.
 fn note(file: &Path, count: u64) -> std::io::Result<()> {
-    let new = file.with_extension("new");
-    std::fs::write(&new, count.to_string())?;
-    std::fs::rename(new, file)
+    atomic_file::write(file, count.to_string().as_bytes(), Readers::Default)
 }

@@ -394,6 +394,7 @@ const steps = {
     const killed = Date.now();
     await visit.sees(`1 of 4 nodes is down: ${nodes[2].http}`);
     console.log(`    the page showed the killed node after ${Date.now() - killed} ms`);
+    await visit.sees(`node ${nodes[2].http}: does not respond`);
     await visit.inspect('overview-degraded');
     await visit.follow('Cluster');
     await visit.sees('Down:');

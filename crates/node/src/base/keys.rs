@@ -12,15 +12,16 @@
 //! therefore be lost only with the node that created it, and the placement driver then creates
 //! another one.
 
-use std::fs::{File, OpenOptions, Permissions};
-use std::io::{self, Write};
+use std::fs::Permissions;
+use std::io;
 use std::net::IpAddr;
-use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use breccia_membership::Sealing;
+use breccia_resources::atomic_file::{self, Readers};
 use breccia_tls::{ClientCertificate, GossipSeal, KeyError, Keyring, PeerTls};
 use breccia_transport::TcpTransport;
 use breccia_transport::tcp::Security;
@@ -269,12 +270,13 @@ impl Keys {
         }
         let secret = serde_json::to_vec(keyring).unwrap_or_default();
         let certificates = keyring.certificates();
-        for (name, bytes, mode) in [
-            (KEYS_FILE, secret.as_slice(), 0o600),
-            (CERTIFICATES_FILE, certificates.as_bytes(), 0o644),
+        for (name, bytes, readers) in [
+            (KEYS_FILE, secret.as_slice(), Readers::Owner),
+            (CERTIFICATES_FILE, certificates.as_bytes(), Readers::All),
         ] {
             let path = folder.join(name);
-            replace(folder, &path, bytes, mode).map_err(|source| KeysError::Io { path, source })?;
+            atomic_file::write(&path, bytes, readers)
+                .map_err(|source| KeysError::Io { path, source })?;
         }
         Ok(())
     }
@@ -284,18 +286,6 @@ impl Keys {
 fn close_to_others(folder: &Path) -> io::Result<()> {
     let mode = std::fs::metadata(folder)?.permissions().mode();
     std::fs::set_permissions(folder, Permissions::from_mode(mode & !0o007))
-}
-
-/// Writes a file so that a crash leaves the old one or the new one.
-fn replace(folder: &Path, path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
-    let unfinished = path.with_extension("new");
-    let mut file = OpenOptions::new();
-    let mut file = file.write(true).create(true).truncate(true).mode(0o600).open(&unfinished)?;
-    file.set_permissions(Permissions::from_mode(mode))?;
-    file.write_all(bytes)?;
-    file.sync_all()?;
-    std::fs::rename(&unfinished, path)?;
-    File::open(folder)?.sync_all()
 }
 
 #[cfg(test)]
@@ -350,7 +340,7 @@ mod tests {
         let data = tempfile::tempdir().expect("a directory");
         let keys = open(data.path());
         let [begun, _, changed] = rotating(&keys);
-        let in_the_way = data.path().join(KEYS_FILE).with_extension("new");
+        let in_the_way = data.path().join(KEYS_FILE).with_extension("json.new");
         std::fs::create_dir(&in_the_way).expect("a directory");
         assert!(keys.follow(&changed, None).expect("goes on"));
         assert_eq!((keys.told().shown, keys.is_kept()), (Some(begun.signing), false));

@@ -11,6 +11,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::cluster::control::{Answer, Ask, AskError, ask};
 use crate::node::NodeInner;
+use crate::report::certificates::CertificateStatus;
 use crate::report::overview::ClusterOverview;
 use crate::storage::disk_health::DiskReport;
 use crate::storage::local::LocalShard;
@@ -32,11 +33,19 @@ pub(crate) struct Probe {
     pub(crate) diverged: BTreeSet<ShardId>,
     /// The shards whose replicas on the node are out of service because of such a conflict.
     pub(crate) contradicted: BTreeSet<ShardId>,
+    /// The shards whose data on the node is known to be damaged.
+    pub(crate) corrupt: BTreeSet<ShardId>,
     /// The damage that the scrub has found in the node's Raft log.
     pub(crate) log_damage: Option<String>,
     pub(crate) disk: DiskReport,
     /// The running backup, if it would fail without the node.
     pub(crate) backup: Option<u64>,
+    /// The age of the oldest snapshot that a query is reading on the node, in seconds.
+    pub(crate) longest_query_seconds: Option<u64>,
+    /// The certificate that an operator has given the node.
+    pub(crate) certificate: Option<CertificateStatus>,
+    /// Whether the node is about to shut down.
+    pub(crate) is_stopping: bool,
     /// Whether the node did not respond to the probe, so that its links are unknown.
     pub(crate) is_silent: bool,
 }
@@ -61,7 +70,15 @@ impl Probe {
         let coordinates = shards.get(&ShardId::META).is_some_and(LocalShard::is_led_here);
         let running = node.view.state().filter(|state| state.backups.running_since.is_some());
         let backup = running.map(|state| state.backups.latest);
+        let corrupt = shards.values().filter(|local| {
+            local.data.health.quarantined().is_some() || local.data.health.damage().is_some()
+        });
+        let longest_query = inner.requests.local_reducer.leases.longest_use();
         Self {
+            corrupt: corrupt.map(LocalShard::id).collect(),
+            longest_query_seconds: longest_query.map(|age| age.as_secs()),
+            certificate: node.certificates.first_to_expire(),
+            is_stopping: node.health.is_stopping(),
             diverged: diverged.map(LocalShard::id).collect(),
             contradicted: contradicted.map(LocalShard::id).collect(),
             log_damage: node.health.log_damage.load().as_deref().cloned(),
@@ -113,6 +130,16 @@ impl Probes {
         self.0.get(&node).is_some_and(|probe| probe.contradicted.contains(&shard))
     }
 
+    /// Whether the data of a replica is known to be damaged.
+    pub(crate) fn is_corrupt(&self, node: NodeId, shard: ShardId) -> bool {
+        self.0.get(&node).is_some_and(|probe| probe.corrupt.contains(&shard))
+    }
+
+    /// Whether a node is about to shut down.
+    pub(crate) fn is_stopping(&self, node: NodeId) -> bool {
+        self.0.get(&node).is_some_and(|probe| probe.is_stopping)
+    }
+
     /// Whether a replica has not caught up since it was opened.
     pub(crate) fn is_starting(&self, node: NodeId, shard: ShardId) -> bool {
         self.0.get(&node).is_some_and(|probe| probe.starting.contains(&shard))
@@ -125,7 +152,7 @@ async fn request(own: &NodeInner, to: NodeId, peers: BTreeSet<NodeId>) -> Option
     }
     match ask(own.shared.transport.as_ref(), to, &Ask::Probe { peers }, PROBE_TIMEOUT).await {
         Ok(Answer::Probe { probe }) => Some(probe),
-        Err(error) if error.is_unsupported() => None,
+        Err(AskError::Unsupported) => None,
         _ => Some(Probe { is_silent: true, ..Probe::default() }),
     }
 }

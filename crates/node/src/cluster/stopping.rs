@@ -23,6 +23,9 @@ pub struct StopCheck {
     pub unavailable: Vec<Member>,
     /// The number of the running backup, if it would fail without the node.
     pub backup: Option<u64>,
+    /// For how many seconds the oldest running query has been reading a snapshot on the node. A
+    /// query does not make a stop unsafe, but a stopping node waits for it only for a limited time.
+    pub longest_query_seconds: Option<u64>,
 }
 
 impl Node {
@@ -73,8 +76,10 @@ impl StopCheck {
         }
         let members = overview.nodes.iter().map(|node| &node.member);
         let unavailable = members.filter(|it| unhealthy.contains(&it.node)).cloned().collect();
-        let backup = probes.0.get(&member.node).and_then(|probe| probe.backup);
-        Self { member, needed_by, unavailable, backup }
+        let probe = probes.0.get(&member.node);
+        let backup = probe.and_then(|probe| probe.backup);
+        let longest_query_seconds = probe.and_then(|probe| probe.longest_query_seconds);
+        Self { member, needed_by, unavailable, backup, longest_query_seconds }
     }
 }
 
@@ -96,6 +101,7 @@ fn obstacles(shard: &ShardOverview, stopping: NodeId, probes: &Probes) -> Option
 /// Whether a replica is intact, in service, and close enough to its leader to take over.
 fn is_healthy(replica: &ReplicaOverview, shard: ShardId, probes: &Probes) -> bool {
     ReplicaHealth::reported(replica).is_healthy()
+        && !probes.is_stopping(replica.node)
         // Until a replica has caught up once, it reports the time since it was opened.
         && (replica.lag == Some(0) || !probes.is_starting(replica.node, shard))
 }

@@ -15,6 +15,7 @@ use crate::cluster::probe::Probes;
 use crate::cluster::replica_health::ReplicaHealth;
 use crate::cluster::upgrade::UpgradeStatus;
 use crate::node::Node;
+use crate::report::certificates::certificate_findings;
 use crate::report::faults::{
     DIVERGENCE_ADVICE, connection_findings, damage_findings, damage_of, disk_findings,
     divergence_finding, link_findings, log_findings,
@@ -22,7 +23,7 @@ use crate::report::faults::{
 use crate::report::overview::{ClusterOverview, NodeOverview, ShardOverview};
 use crate::report::settings::setting_findings;
 use crate::report::status::{HUNG, NodeStatus, StrandedShard};
-use crate::report::storage::{is_storage_failure, read_only_advice, stall_finding};
+use crate::report::storage::{read_only_advice, stall_finding};
 use crate::storage::health::RESTART;
 
 /// The severity of a finding.
@@ -79,6 +80,7 @@ impl Node {
             findings.extend(self.split_findings().await);
             findings.extend(node_list_findings(&overview));
             let probes = Probes::collect(&self.inner, &overview).await;
+            findings.extend(certificate_findings(&overview, &probes, self.clock().now()));
             findings.extend(link_findings(&overview, &probes));
             findings.extend(disk_findings(&overview, &probes));
             findings.extend(log_findings(&overview, &probes));
@@ -401,7 +403,7 @@ fn shard_findings(
                     "fix the cause on that node, such as a full disk or an older version; the \
                      replica then continues automatically",
                 ),
-                (true, _) if is_storage_failure(reason) => RESTART,
+                (true, _) if !probes.is_corrupt(node, ShardId::new(shard.shard)) => RESTART,
                 (true, true) => {
                     "restore the shard from a backup; the other shards are not affected"
                 }
@@ -453,6 +455,8 @@ mod tests {
     use breccia_types::Member;
 
     use super::*;
+    use crate::NodeConfig;
+    use crate::cluster::probe::Probe;
     use crate::report::overview::ReplicaOverview;
 
     fn node(node: u64) -> NodeOverview {
@@ -512,6 +516,20 @@ mod tests {
         let messages: Vec<_> = findings.iter().map(|finding| finding.message.as_str()).collect();
         let named = format!("the replica on {} is 60 s and 2 entries behind", NodeId::new(2));
         assert_eq!(messages, [named]);
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn the_advice_for_a_stopped_replica_does_not_depend_on_the_words_of_its_error() {
+        let node = Node::open(NodeConfig::in_memory()).await.expect("opens");
+        let local = node.shards().remove(0);
+        local.data.health.quarantine(local.id(), "IO error: 9.sst is missing".to_owned());
+        let overview = node.overview().await.expect("an overview");
+        let shard = overview.shards.iter().find(|it| it.shard == local.id().get()).expect("listed");
+        let advice = |probes: &Probes| shard_findings(&overview, shard, probes).remove(0).advice;
+        let probes = Probes::collect(&node.inner, &overview).await;
+        assert!(advice(&probes).starts_with("restore the shard"));
+        assert_eq!(advice(&Probes([(node.id(), Probe::default())].into())), RESTART);
+        node.shutdown().await;
     }
 
     #[test]

@@ -2,6 +2,7 @@
 
 pub(crate) mod backlog;
 mod backups;
+pub(crate) mod certificates;
 pub mod doctor;
 mod faults;
 pub(crate) mod methods;

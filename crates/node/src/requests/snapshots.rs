@@ -27,6 +27,10 @@ use wire::{Lease, REDUCTION, SnapshotRequest};
 /// How long a node holds a snapshot after it last heard from the node that runs the query.
 const LEASE_DURATION: Duration = Duration::from_secs(30);
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(5);
+/// A shutdown does not wait for a lease that has missed two renewals.
+const ABANDONED_AFTER: Duration = Duration::from_secs(12);
+/// How often a stopping node checks whether its snapshots are still in use.
+const DRAIN_POLL: Duration = Duration::from_millis(100);
 /// How long one attempt waits for the last shard. The first leases are not renewed meanwhile.
 const ATTEMPT_DURATION_MAX: Duration = Duration::from_secs(15);
 /// How long a query keeps its snapshots without starting to read any of them.
@@ -46,6 +50,9 @@ pub struct Snapshots {
 }
 
 impl Snapshots {
+    /// How long [`Snapshots::drain`] waits. The stop timeouts in `packaging/` allow for it.
+    pub const DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
+
     /// Takes snapshots of shards, or of their successors, for reading these tables. Only the time
     /// limit and the policy for gaps of `scope` apply. The cluster must have the feature level
     /// [`SQL_PARAMETERS`](breccia_types::Level::SQL_PARAMETERS).
@@ -146,6 +153,31 @@ impl Snapshots {
         Ok((partial.map(|bytes| decode_partial(reduction, bytes)).transpose()?, coverage))
     }
 
+    /// Prepares a node for its shutdown. The node takes no more snapshots, and this waits until
+    /// queries have finished reading those that it holds, or for [`Snapshots::DRAIN_TIMEOUT`].
+    pub fn drain(node: &Node) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let leases = &node.inner.requests.local_reducer.leases;
+            node.inner.shared.health.begin_stopping();
+            leases.close();
+            if leases.longest_use().is_none() {
+                return;
+            }
+            tracing::info!("waiting for the queries that read snapshots on this node");
+            let draining = async {
+                while leases.longest_use().is_some() {
+                    // New queries need other leaders. This is repeated, because an election or an
+                    // older placement driver can bring a leader back.
+                    node.hand_over().await;
+                    sleep(DRAIN_POLL).await;
+                }
+            };
+            if timeout(Self::DRAIN_TIMEOUT, draining).await.is_err() {
+                tracing::warn!("stopping although queries still read snapshots on this node");
+            }
+        })
+    }
+
     /// Whether an error means that a snapshot is lost, so that the query must start again.
     #[must_use]
     pub fn is_lost(error: &RequestError) -> bool {
@@ -194,6 +226,20 @@ mod tests {
 
     use super::*;
     use crate::config::NodeConfig;
+
+    #[tokio::test]
+    async fn a_query_delays_a_shutdown_for_a_limited_time() {
+        let config = NodeConfig { shards: Some(1), ..NodeConfig::in_memory() };
+        let node = Node::open(config).await.expect("opens");
+        let tables = [node.create_table("t", TableOptions::default()).await.expect("creates")];
+        let scope = Scope::default();
+        let _taken =
+            Snapshots::take(&node, &tables, &node.all_shards(), &scope).await.expect("takes");
+        tokio::time::pause();
+        let began = Instant::now();
+        Snapshots::drain(&node).await;
+        assert_eq!(began.elapsed().as_secs(), Snapshots::DRAIN_TIMEOUT.as_secs());
+    }
 
     #[tokio::test]
     async fn snapshots_outlast_their_first_lease_but_not_an_idle_query() {

@@ -28,8 +28,17 @@ use crate::storage::directory::{
 pub(super) const FORMAT: u32 = 1;
 const RECORD_FILE: &str = "restored.json";
 /// The names that an interrupted restore can leave, apart from its marker and scratch directory.
-const LEFTOVERS: [&str; 6] =
-    [DATABASE_DIRECTORY, RECORD_FILE, "cluster-keys.json", "cluster-keys.new", "ca.pem", "ca.new"];
+const LEFTOVERS: [&str; 8] = [
+    DATABASE_DIRECTORY,
+    RECORD_FILE,
+    "cluster-keys.json",
+    "cluster-keys.json.new",
+    "ca.pem",
+    "ca.pem.new",
+    // Versions up to 0.3.0 use these names for unfinished files.
+    "cluster-keys.new",
+    "ca.new",
+];
 
 /// The record of a completed restore.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

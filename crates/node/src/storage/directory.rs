@@ -15,9 +15,10 @@
 //! `node.json`, because a restore into it has not finished.
 
 use std::fs::{self, File};
-use std::io::{self, Write};
+use std::io;
 use std::path::{Path, PathBuf};
 
+use breccia_resources::atomic_file::{self, Readers};
 use breccia_types::{ClusterId, NodeId};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
@@ -150,7 +151,7 @@ impl Directory {
                     joining: false,
                     forming: false,
                 };
-                write_identity(path, &file, &identity).map_err(at(&file))?;
+                write_identity(&file, &identity).map_err(at(&file))?;
                 identity
             }
             Err(source) => return Err(DirectoryError::Io { path: file, source }),
@@ -225,8 +226,7 @@ impl Directory {
             joining: self.is_joining,
             forming: self.is_forming,
         };
-        write_identity(&self.path, &file, &identity)
-            .map_err(|source| DirectoryError::Io { path: file, source })
+        write_identity(&file, &identity).map_err(|source| DirectoryError::Io { path: file, source })
     }
 }
 
@@ -273,13 +273,8 @@ fn read_identity(path: &Path, file: &Path, bytes: &[u8]) -> Result<Identity, Dir
 }
 
 /// Writes the identity file atomically.
-fn write_identity(path: &Path, file: &Path, identity: &Identity) -> io::Result<()> {
-    let unfinished = path.join("node.json.new");
-    let mut out = File::create(&unfinished)?;
-    out.write_all(&serde_json::to_vec(identity)?)?;
-    out.sync_all()?;
-    fs::rename(&unfinished, file)?;
-    File::open(path)?.sync_all()
+fn write_identity(file: &Path, identity: &Identity) -> io::Result<()> {
+    atomic_file::write(file, &serde_json::to_vec(identity)?, Readers::Default)
 }
 
 /// Whether a directory is empty, apart from `lost+found` and the remains of an interrupted first

@@ -27,6 +27,7 @@ pub(crate) struct NodeHealth {
     read_only: ArcSwapOption<String>,
     failed: ArcSwapOption<String>,
     is_banned: AtomicBool,
+    is_stopping: AtomicBool,
     closing: AtomicBool,
     /// The free disk space above the reserve, in bytes; `None` for a node without a disk.
     spare_bytes: ArcSwapOption<u64>,
@@ -79,6 +80,15 @@ impl NodeHealth {
 
     pub(crate) fn is_banned(&self) -> bool {
         self.is_banned.load(Ordering::SeqCst)
+    }
+
+    /// Announces a shutdown to the other nodes, whose requests this node still serves.
+    pub(crate) fn begin_stopping(&self) {
+        self.is_stopping.store(true, Ordering::SeqCst);
+    }
+
+    pub(crate) fn is_stopping(&self) -> bool {
+        self.is_stopping.load(Ordering::SeqCst)
     }
 
     pub(crate) fn close(&self) {

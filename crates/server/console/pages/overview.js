@@ -38,7 +38,7 @@ async function health({ signal }) {
   const down = nodes.filter((node) => node.unreachable);
   const unready = nodes.filter((node) => !node.unreachable && !node.ready);
   const leaderless = shards.filter((shard) => !shard.leader);
-  const named = (/** @type {Schemas['Node'][]} */ some) => some.map((node) => node.address).join(', ');
+  const named = (/** @type {Schemas['Node'][]} */ some) => some.map((node) => node.address || node.peer).join(', ');
   const problems = [
     down.length > 0 &&
       `${down.length} of ${count(nodes.length, 'node')} ${down.length === 1 ? 'is' : 'are'} down: ${named(down)}.`,
@@ -72,7 +72,9 @@ async function health({ signal }) {
 
 /** @param {Page} page */
 async function findings({ signal }) {
-  const { findings } = await get('/v1/doctor', { signal });
+  const [{ findings }, { nodes }] = await Promise.all([get('/v1/doctor', { signal }), get('/v1/nodes', { signal })]);
+  // Findings name a node by its peer address, and the console by the address for clients.
+  const subjects = new Map(nodes.map((node) => [`node ${node.peer}`, `node ${node.address || node.peer}`]));
   const items = findings
     .slice(0, 100)
     .map(({ severity, subject, message, what_to_do }) =>
@@ -83,7 +85,7 @@ async function findings({ signal }) {
           'p',
           {},
           h('strong', { class: severity === 'info' ? 'muted' : severity }, severity),
-          ` ${subject}: `,
+          ` ${subjects.get(subject) ?? subject}: `,
           prose(message),
         ),
         what_to_do && h('p', { class: 'muted' }, prose(what_to_do)),

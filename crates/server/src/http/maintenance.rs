@@ -44,6 +44,7 @@ pub(super) async fn safe_to_stop(
         node: Some(name(&check.member)),
         safe: check.is_safe(),
         backup: check.backup,
+        longest_query_seconds: check.longest_query_seconds,
         needed_by: check.needed_by.iter().map(ToString::to_string).collect(),
         unavailable: check.unavailable.iter().map(name).collect(),
     })

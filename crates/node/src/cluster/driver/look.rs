@@ -140,6 +140,7 @@ impl Answers {
             is_read_only,
             has_failed,
             task_failure,
+            is_stopping,
             is_off_time,
             keys,
             is_registering,
@@ -155,8 +156,11 @@ impl Answers {
             self.answering.insert(node)
         };
         self.damaged.extend(damaged);
-        let should_not_lead =
-            is_read_only || is_off_time || task_failure.is_some() || storage.disk.is_avoided;
+        let should_not_lead = is_read_only
+            || is_stopping
+            || is_off_time
+            || task_failure.is_some()
+            || storage.disk.is_avoided;
         self.storage.insert(node, storage);
         self.passed_over.extend(should_not_lead.then_some(node));
         self.read_only.extend(is_read_only.then_some(node));

@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use breccia_router::LocalError;
 use breccia_store::HeldSnapshot;
@@ -11,7 +12,7 @@ use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
 use super::wire::Lease;
-use super::{LEASE_DURATION, RENEWAL_INTERVAL, SNAPSHOTS_MAX};
+use super::{ABANDONED_AFTER, LEASE_DURATION, RENEWAL_INTERVAL, SNAPSHOTS_MAX};
 use crate::storage::local::LocalShard;
 
 /// A snapshot, and the replica of which it was taken.
@@ -21,18 +22,25 @@ pub(crate) type Leased = (LocalShard, Arc<dyn HeldSnapshot>);
 pub(crate) struct Leases<T = Leased> {
     node: NodeId,
     stop: CancellationToken,
-    /// The snapshots and their expiry times.
-    held: Mutex<HashMap<Lease, (T, Instant)>>,
+    /// Canceled when the node grants no more leases.
+    closed: CancellationToken,
+    held: Mutex<HashMap<Lease, Held<T>>>,
+}
+
+struct Held<T> {
+    snapshot: T,
+    granted: Instant,
+    renewed: Instant,
 }
 
 impl<T: Clone + Send + 'static> Leases<T> {
     pub(crate) fn new(node: NodeId, stop: CancellationToken) -> Self {
-        Self { node, stop, held: Mutex::default() }
+        Self { node, closed: stop.child_token(), stop, held: Mutex::default() }
     }
 
     pub(crate) fn grant(&self, shard: ShardId, snapshot: T) -> Result<Lease, LocalError> {
         let mut held = self.held.lock();
-        if self.stop.is_cancelled() {
+        if self.closed.is_cancelled() {
             return Err(RequestError::ShuttingDown.into());
         }
         if held.len() >= SNAPSHOTS_MAX {
@@ -40,14 +48,15 @@ impl<T: Clone + Send + 'static> Leases<T> {
             return Err(LocalError::NotNow { reason });
         }
         let lease = Lease { shard, node: self.node, token: rand::random() };
-        held.insert(lease, (snapshot, Instant::now() + LEASE_DURATION));
+        let now = Instant::now();
+        held.insert(lease, Held { snapshot, granted: now, renewed: now });
         Ok(lease)
     }
 
     /// Returns the snapshot of a shard that one of these leases identifies.
     pub(crate) fn get(&self, shard: ShardId, leases: &[Lease]) -> Result<T, LocalError> {
         let lease = leases.iter().find(|lease| lease.shard == shard);
-        let found = lease.and_then(|lease| Some(self.held.lock().get(lease)?.0.clone()));
+        let found = lease.and_then(|lease| Some(self.held.lock().get(lease)?.snapshot.clone()));
         found.ok_or_else(|| LocalError::NotNow {
             reason: format!("it has expired, or {} was stopped", self.node),
         })
@@ -56,8 +65,8 @@ impl<T: Clone + Send + 'static> Leases<T> {
     pub(crate) fn renew(&self, leases: &[Lease]) {
         let mut held = self.held.lock();
         for lease in leases {
-            if let Some((_, expiry)) = held.get_mut(lease) {
-                *expiry = Instant::now() + LEASE_DURATION;
+            if let Some(held) = held.get_mut(lease) {
+                held.renewed = Instant::now();
             }
         }
     }
@@ -68,6 +77,18 @@ impl<T: Clone + Send + 'static> Leases<T> {
             // Dropping the last snapshot of a removed replica deletes its files.
             let _ = tokio::task::spawn_blocking(move || drop(released)).await;
         }
+    }
+
+    /// Stops granting leases. The existing ones can still be read and renewed.
+    pub(crate) fn close(&self) {
+        self.closed.cancel();
+    }
+
+    /// The age of the oldest snapshot whose query is still running.
+    pub(crate) fn longest_use(&self) -> Option<Duration> {
+        let held = self.held.lock();
+        let in_use = held.values().filter(|held| held.renewed.elapsed() < ABANDONED_AFTER);
+        in_use.map(|held| held.granted.elapsed()).max()
     }
 
     pub(crate) fn count(&self) -> usize {
@@ -85,7 +106,8 @@ impl<T: Clone + Send + 'static> Leases<T> {
 
     fn expired_by(&self, now: Instant) -> Vec<Lease> {
         let held = self.held.lock();
-        held.iter().filter(|(_, (_, expiry))| *expiry <= now).map(|(lease, _)| *lease).collect()
+        let expired = held.iter().filter(|(_, held)| held.renewed + LEASE_DURATION <= now);
+        expired.map(|(lease, _)| *lease).collect()
     }
 }
 
@@ -110,6 +132,19 @@ mod tests {
         expiring.await.expect("ends");
         assert!(leases.grant(SHARD, 3).is_err());
         assert_eq!(leases.count(), 0);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_stopping_node_serves_only_existing_leases_and_waits_only_for_renewed_ones() {
+        let leases = Leases::new(NodeId::new(1), CancellationToken::new());
+        let lease = leases.grant(SHARD, 1).expect("grants");
+        leases.close();
+        assert!(leases.grant(SHARD, 2).is_err());
+        assert_eq!(leases.get(SHARD, &[lease]).ok(), Some(1));
+        tokio::time::advance(ABANDONED_AFTER).await;
+        assert_eq!(leases.longest_use(), None);
+        leases.renew(&[lease]);
+        assert_eq!(leases.longest_use(), Some(ABANDONED_AFTER));
     }
 
     #[tokio::test]

@@ -80,8 +80,11 @@ async fn authority(app: App, _: Request<v1::AuthorityRequest>) -> Result<v1::Aut
         certificates: keys.certificates,
         nodes_speak_tls: keys.agreed.is_required,
         is_rotating: keys.agreed.trusted.len() > 1,
+        certificate_expires_at_micros: None,
     });
-    Ok(told.unwrap_or_default())
+    let own = breccia_node::Certificates::of(&app.node).first_to_expire();
+    let certificate_expires_at_micros = own.map(|own| own.not_after.saturating_mul(1_000_000));
+    Ok(v1::AuthorityResponse { certificate_expires_at_micros, ..told.unwrap_or_default() })
 }
 
 async fn rotate_authority(

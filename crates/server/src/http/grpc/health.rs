@@ -20,9 +20,13 @@ use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse};
 use crate::http::app::App;
 use crate::http::limits::HEALTH_WATCH_INTERVAL;
 
+/// The name that stands for `/health/ready`.
+const READY: &str = "ready";
+
 /// The built-in services. The empty name stands for all of them.
 const SERVICES: &[&str] = &[
     "",
+    READY,
     KEY_VALUE,
     TABLES,
     IMPORT,
@@ -39,7 +43,8 @@ const SERVICES: &[&str] = &[
 
 type WatchStream = Pin<Box<dyn Stream<Item = Result<HealthCheckResponse, Status>> + Send>>;
 
-/// Reports whether the node accepts reads and writes. The empty name stands for all services.
+/// Reports the same as `/health/serving`, so that one unavailable shard does not take every node
+/// out of a load balancer.
 #[tonic::async_trait]
 impl Health for App {
     type WatchStream = WatchStream;
@@ -81,5 +86,7 @@ fn status(app: &App, service: &str) -> ServingStatus {
     if !is_known {
         return ServingStatus::ServiceUnknown;
     }
-    if app.node.is_ready() { ServingStatus::Serving } else { ServingStatus::NotServing }
+    let is_healthy =
+        if service == READY { app.node.is_ready() } else { app.node.check_serving().is_ok() };
+    if is_healthy { ServingStatus::Serving } else { ServingStatus::NotServing }
 }

@@ -6,8 +6,8 @@ use std::time::Duration;
 use breccia_node::backup::BackupTimes;
 use breccia_node::status::WriteStall;
 use breccia_node::{
-    DAMAGE_PREFIX, DiskSpace, Heard, Node, NodeMetrics, NodeStatus, RouterMetrics, ShardRole,
-    ShardStatus, Watched,
+    Certificates, DAMAGE_PREFIX, DiskSpace, Heard, Node, NodeMetrics, NodeStatus, RouterMetrics,
+    ShardRole, ShardStatus, Watched,
 };
 use breccia_resources::budget::resident_bytes_max;
 use prometheus_client::collector::Collector;
@@ -40,6 +40,7 @@ impl Collector for NodeCollector {
         encode_node(&mut encoder, &status)?;
         encode_disk(&mut encoder, self.node.disk_space())?;
         encode_syncs(&mut encoder, &self.node)?;
+        encode_certificate(&mut encoder, &self.node)?;
         encode_backups(&mut encoder, self.node.backup_times())?;
         encode_blocked_splits(&mut encoder, self.node.blocked_splits())?;
         encode_stalls(&mut encoder, &self.node.write_stalls())?;
@@ -130,6 +131,27 @@ fn encode_syncs(encoder: &mut DescriptorEncoder<'_>, node: &Node) -> fmt::Result
     let (help, unit) = ("Duration of the synced writes of the log", Some(&Unit::Seconds));
     let mut histogram = encoder.encode_descriptor("log_sync", help, unit, MetricType::Histogram)?;
     histogram.encode_histogram::<NoLabelSet>(sum, count, &buckets, None)
+}
+
+fn encode_certificate(encoder: &mut DescriptorEncoder<'_>, node: &Node) -> fmt::Result {
+    let status = Certificates::of(node).first_to_expire().unwrap_or_default();
+    for (name, help, seconds) in [
+        (
+            "certificate_expiry_timestamp",
+            "Unix time at which the certificate of --tls-cert expires; 0 if there is none",
+            status.not_after,
+        ),
+        (
+            "certificate_issuer_expiry_timestamp",
+            "Unix time at which the first of the issuers in --tls-cert expires; 0 if there is none",
+            status.issuers_not_after.unwrap_or(0),
+        ),
+    ] {
+        let unit = Some(&Unit::Seconds);
+        let gauge = ConstGauge::new(seconds);
+        gauge.encode(encoder.encode_descriptor(name, help, unit, MetricType::Gauge)?)?;
+    }
+    Ok(())
 }
 
 fn encode_backups(encoder: &mut DescriptorEncoder<'_>, times: BackupTimes) -> fmt::Result {
