@@ -12,7 +12,7 @@ import pandas
 import pyarrow
 import requests
 
-SERVER = os.environ.get("BRECCIA_SERVER", "localhost:7400")
+SERVER = os.environ.get("BRECCIA_SERVER", "localhost:7400").split(",")[0]
 
 
 def to_parameter(value: Any) -> object:

@@ -234,6 +234,16 @@ class Workbooks(unittest.TestCase):
         run("import", "commas", "cells.xlsx", "--key", "{id}", "--decimal", "comma")
         self.assertEqual(values_of("commas")[1]["Net\nprice"], "1.125")
 
+    def test_text_cells_with_decimal_commas_get_advice_that_works(self) -> None:
+        book = openpyxl.Workbook()
+        for row in [["id", "amount"], [1, "9,50"], [2, "100,25"]]:
+            book.active.append(row)
+        book.save("amounts.xlsx")
+        said = run("import", "text_amounts", "amounts.xlsx", "--key={id}").stderr
+        self.assertIn("--decimal comma", said)
+        run("import", "comma_amounts", "amounts.xlsx", "--key={id}", "--decimal=comma")
+        self.assertEqual(query("select max(amount) from comma_amounts"), [(100.25,)])
+
     def test_a_sheet_is_read_like_its_csv_with_exact_dates_and_numbers(self) -> None:
         book = openpyxl.Workbook()
         sheet = book.active

@@ -25,12 +25,16 @@ from sql_dialect import (
     with_scale,
 )
 from sql_engines import Answer, Breccia, DuckDb, Result
+from sql_features import Features, FeatureTables
 from sql_queries import Queries
+from sql_samples import biased_samples
 from sql_tables import COLUMNS, SPILLING_ROWS, Table
 from sql_tree import Tree, shrink
 
 # The state of the cached columns for each query of a round.
 STATES = ["cold"] * 10 + ["cached"] * 30 + ["changed"] * 10
+# The share of `sql_features` among the queries over ordinary values.
+FEATURE_SHARE = 0.3
 OPERATORS = ["sort", "group", "join"]
 # Enough rows for several pages of a result, and for several blocks in each shard's cache.
 LONG_TABLE_ROWS = 1_100
@@ -89,15 +93,25 @@ class Round:
     def run(self) -> None:
         first = LONG_TABLE_ROWS if self.dice.random() < 0.08 else 30
         self.create([first, self.dice.choice([0, 1, 4, 7, 7, 7]), 10])
+        features = FeatureTables(self.dice, self.breccia, self.duckdb)
         for state in STATES:
             if state == "changed":
                 self.change_rows()
             elif self.state == "cold" and state == "cached":
                 self.cache_columns()
             self.state = state
-            while not self.compare(self.queries().statement()):
-                pass
+            if not self.is_extreme and self.dice.random() < FEATURE_SHARE:
+                self.compare_feature(features)
+            else:
+                while not self.compare(self.queries().statement()):
+                    pass
+        features.drop()
         self.drop()
+
+    def compare_feature(self, tables: FeatureTables) -> None:
+        while not self.compare(query := Features(self.dice, False, self.tables).feature(tables)):
+            pass
+        self.report.counts[f"with {query.kind}"] += 1
 
     def run_spilling(self, count: int) -> None:
         self.state = "large"
@@ -237,6 +251,9 @@ def summary(answer: Answer, other: Answer) -> str:
 
 
 def run_rounds(options: argparse.Namespace, report: Report) -> None:
+    for bias in biased_samples(Breccia(options.servers[-1].split("=")[1])):
+        print(f"\n#{len(report.classes) + 1} {bias}")
+        report.classes["biased sample", frozenset([bias])] += 1
     spilling = max(len(OPERATORS), options.queries // QUERIES_PER_SPILLING_QUERY)
     for seed, left in enumerate(range(spilling, 0, -SPILLING_ROUND_QUERIES), options.seed):
         Round(seed, options, report).run_spilling(min(left, SPILLING_ROUND_QUERIES))

@@ -64,7 +64,7 @@ class Breccia:
         self.connection = http.client.HTTPConnection(address, timeout=RESPONSE_SECONDS_MAX)
 
     def request(self, method: str, path: str, body: str, **headers: str) -> tuple[int, bytes]:
-        content = "application/x-ndjson" if path.endswith("/import") else "application/json"
+        content = "application/x-ndjson" if "/import" in path else "application/json"
         self.connection.request(method, path, body.encode(), {"content-type": content} | headers)
         response = self.connection.getresponse()
         return response.status, response.read()
@@ -78,6 +78,14 @@ class Breccia:
         columns = [{"name": name, "type": it, "nullable": True} for name, it in COLUMNS.items()]
         options = {"name": table.name, "kind": table.kind, "partition": table.partition}
         self.change("POST", "/v1/tables", json.dumps(options | {"columns": columns}))
+
+    def load(self, options: dict[str, str], rows: list[tuple[str, str]], mode: str = "") -> None:
+        """Creates a table without columns, and imports keys and values."""
+        self.change("POST", "/v1/tables", json.dumps(options))
+        body = "\n".join(json.dumps({"key": key, "value": value}) for key, value in rows)
+        path = f"/v1/tables/{options['name']}/import" + (f"?mode={mode}" if mode else "")
+        summary = json.loads(self.change("POST", path, body))
+        assert summary["rows_written"] == len(rows), summary
 
     def drop(self, table: Table) -> None:
         self.change("DELETE", f"/v1/tables/{table.name}")
@@ -117,6 +125,7 @@ class DuckDb:
     def __init__(self) -> None:
         self.database = open_duckdb()
         self.database.execute("set threads = 1")
+        self.database.execute("set timezone = 'UTC'")
         self.database.execute("set default_null_order = 'nulls_last_on_asc_first_on_desc'")
 
     def write(self, table: Table) -> None:

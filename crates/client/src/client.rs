@@ -101,7 +101,8 @@ impl Client {
     }
 
     /// Declares the columns of a table's JSON values, and the template that builds its keys from
-    /// them, such as `{carrier}/{flight}`. Replaces any earlier declaration.
+    /// them, such as `{carrier}/{flight}`. Replaces all earlier columns. `None` keeps the table's
+    /// template, and an empty template removes it.
     ///
     /// # Errors
     /// [`Error::Refused`] with [`Code::UnknownTable`](crate::Code::UnknownTable) or

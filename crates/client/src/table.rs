@@ -208,6 +208,7 @@ impl Table {
             table: self.name(),
             mode: v1::ImportMode::Put,
             may_overwrite: false,
+            if_absent: false,
             rows,
         })
     }

@@ -15,7 +15,8 @@ use datafusion::arrow::array::{ArrayRef, BinaryBuilder, RecordBatch, RecordBatch
 use datafusion::arrow::datatypes::{Schema, SchemaRef};
 use datafusion::error::Result;
 
-use self::cell::{Builder, Cell, read_cell};
+use self::cell::{Builder, Cell, read_cell, read_state_cell};
+use crate::monoids::StateColumn;
 use crate::relation::{Scan, Source};
 
 /// Collects rows into a batch. A row is invalid, and leaves the batch unchanged, if it does not
@@ -48,6 +49,8 @@ enum Place {
     Version,
     Value,
     State,
+    /// A number in a state, with its value in the current row.
+    Number(StateColumn, Cell),
     Member(usize),
     Type,
     Name,
@@ -75,6 +78,9 @@ impl Decoder {
             Source::Score => (Place::Score, Builder::new(ColumnType::Float)),
             Source::Value | Source::Content => (Place::Value, Builder::new(ColumnType::Text)),
             Source::State => (Place::State, Builder::Bytes(BinaryBuilder::new())),
+            Source::Number(column) => {
+                (Place::Number(column.clone(), Cell::Null), Builder::new(column.column_type))
+            }
             Source::Member(column) => {
                 let (name, column_type) = (column.name.clone(), column.column_type);
                 members.push(Member { name, column_type });
@@ -152,11 +158,8 @@ impl Decoder {
     fn push_read(&mut self, row: RowRef<'_>) -> Result<(), Misfit> {
         self.read_members(row.value)?;
         let presented = match self.monoid {
-            Some(monoid) if self.columns.iter().any(|(place, _)| matches!(place, Place::Value)) => {
-                let presented = monoid.present(row.value);
-                Some(presented.map_err(|error| Misfit(error.to_string().into()))?.to_string())
-            }
-            _ => None,
+            Some(monoid) => self.read_state(monoid, row.value)?,
+            None => None,
         };
         // Nothing is appended until the whole row is known to be valid.
         for (place, _) in &self.columns {
@@ -177,6 +180,7 @@ impl Decoder {
                     builder.append_text(presented.as_deref().unwrap_or_else(|| text(row.value)));
                 }
                 Place::State => builder.append_bytes(row.value),
+                Place::Number(_, cell) => builder.append(std::mem::take(cell), &[]),
                 Place::Type => {
                     // Only a collection has a version; a string may look like its JSON form.
                     let kind = row.version.and_then(|_| kind_of(row.value));
@@ -203,6 +207,25 @@ impl Decoder {
         self.rows += 1;
         self.bytes += row.key.len() + row.value.len();
         Ok(())
+    }
+
+    /// Reads the numbers of a state, and returns its readable form if a column needs that.
+    fn read_state(&mut self, monoid: Monoid, state: &[u8]) -> Result<Option<String>, Misfit> {
+        let is_presented = |place: &Place| matches!(place, Place::Value | Place::Number(..));
+        if !self.columns.iter().any(|(place, _)| is_presented(place)) {
+            return Ok(None);
+        }
+        let presented = monoid.present(state).map_err(|error| Misfit(error.to_string().into()))?;
+        let presented = presented.to_json();
+        let mut text = None;
+        for (place, _) in &mut self.columns {
+            match place {
+                Place::Value => text = Some(presented.to_string()),
+                Place::Number(column, cell) => *cell = read_state_cell(&presented, column)?,
+                _ => {}
+            }
+        }
+        Ok(text)
     }
 
     /// Adds a member of the Redis collection with this key to the batch.

@@ -13,7 +13,7 @@ pub(crate) const MEMORY_ADVICE: &str =
     "select fewer rows, columns or groups, add a LIMIT, or give the node more --memory";
 
 /// Parts of DataFusion's messages about forms that it does not support, each with a rewrite.
-const REWRITES: [(&str, &str); 6] = [
+const REWRITES: [(&str, &str); 12] = [
     ("as a sliding accumulator", SLIDING_ADVICE),
     ("over sliding window frames", SLIDING_ADVICE),
     (
@@ -28,7 +28,17 @@ const REWRITES: [(&str, &str); 6] = [
          SELECT list of the LATERAL subquery",
     ),
     ("which would be ambiguous", "give one of the columns another name with AS"),
+    ("Utf8 is not Struct", JSON_ADVICE),
+    ("List(Utf8) is not Struct", JSON_ADVICE),
+    ("Operator #>", JSON_ADVICE),
+    ("Invalid function 'json", JSON_ADVICE),
+    ("Function 'sum' failed to match", NUMBER_ADVICE),
+    ("Function 'avg' failed to match", NUMBER_ADVICE),
 ];
+const JSON_ADVICE: &str =
+    "to read JSON, write value ->> 'name' or json_int(value, 'items.0.count')";
+const NUMBER_ADVICE: &str =
+    "cast text to a number first, or in a monoid table use _number instead of _value";
 const SLIDING_ADVICE: &str = "select the rows of the frame in a subquery instead, as in (SELECT \
                               bit_or(x) FROM t b WHERE b.id BETWEEN t.id - 1 AND t.id)";
 
@@ -136,7 +146,7 @@ impl From<SqlError> for RequestError {
 
 fn with_rewrite(reason: String) -> String {
     match REWRITES.iter().find(|(part, _)| reason.contains(part)) {
-        Some((_, rewrite)) => format!("{reason}; {rewrite}"),
+        Some((_, rewrite)) => format!("{}; {rewrite}", reason.trim_end_matches('.')),
         None => reason,
     }
 }

@@ -18,13 +18,14 @@ use crate::walk::visit_expressions_mut;
 /// The generic dialect reads `->` as a binary operator. The dialects that have lambdas differ from
 /// it in other ways, which would change the meaning of existing queries.
 pub(crate) fn recognize(statement: &mut ast::Statement, is_higher_order: &dyn Fn(&str) -> bool) {
-    // Inner calls are visited first, so that an argument has at most one arrow left.
+    // Inner calls are visited first, so their lambdas are no longer operators.
     let _: ControlFlow<()> = visit_expressions_mut(statement, |expr| {
         if let ast::Expr::Function(call) = expr
             && let FunctionArguments::List(list) = &mut call.args
             && is_higher_order(&call.name.to_string().to_lowercase())
         {
-            for arg in &mut list.args {
+            // The first argument is the list, in which an arrow reads JSON.
+            for arg in list.args.iter_mut().skip(1) {
                 if let FunctionArg::Unnamed(FunctionArgExpr::Expr(arg)) = arg
                     && let Some(lambda) = lambda_of(arg)
                 {
@@ -40,10 +41,14 @@ pub(crate) fn recognize(statement: &mut ast::Statement, is_higher_order: &dyn Fn
 /// Replacing the operation by its right operand leaves the body.
 fn lambda_of(arg: &ast::Expr) -> Option<LambdaFunction> {
     let (text, mut body) = (arg.to_string(), arg.clone());
+    // Any later arrow reads JSON, as in `x -> upper(x -> 'name')`.
+    let first = visit_expressions_mut(&mut body, |expr| ControlFlow::Break(parameter(expr)));
+    let first = first.break_value()??;
     let found = visit_expressions_mut(&mut body, |expr| {
         if let ast::Expr::BinaryOp { left, op: BinaryOperator::Arrow, right } = expr
             && text.starts_with(&format!("{left} -> "))
             && let Some(name) = parameter(left)
+            && name.span == first.span
         {
             *expr = right.as_ref().clone();
             return ControlFlow::Break(name);

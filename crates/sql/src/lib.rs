@@ -13,46 +13,36 @@
 //! accounts for its batches, and `sizes` for the results of functions. Sorts, aggregations and joins
 //! that do not fit in memory `spill` to disk.
 //!
+//! The `corrections` replace those parts of DataFusion that return wrong results.
+//!
 //! This crate is internal to Breccia. Items that were added after version 0.1.0 can change in any
 //! release, unless a supported crate re-exports them. See "API stability" in `docs/rust.md`.
 
 mod admission;
-mod arithmetic;
 mod buffer;
 mod columns;
+mod corrections;
 mod cut;
-mod decimals;
 mod decode;
 mod delivery;
-mod dependencies;
-mod duplicates;
 mod error;
 mod estimate;
-mod exact;
 mod explain;
-mod filter_columns;
 mod function;
 mod gather;
-mod grouping;
 mod guard;
 mod hashes;
-mod instants;
-mod join_keys;
 mod json;
 mod keys;
 mod lambda;
 mod leaf;
 mod limits;
-mod literals;
 mod memory;
-mod mixed;
-mod negation;
+mod monoids;
 mod nesting;
-mod optimizer;
-mod order;
+mod notes;
 mod parameter;
 mod per_node;
-mod percentile;
 mod place;
 mod plans;
 mod pump;
@@ -60,25 +50,17 @@ mod pushdown;
 mod query;
 mod ranges;
 mod relation;
-mod requirements;
 mod running;
 mod session;
-mod set_operations;
 mod sieve;
 mod sizes;
 mod spill;
 mod split;
 mod stage;
 mod states;
-mod subqueries;
-mod sum;
-mod truncate;
-mod typing;
-mod using;
 mod view;
 mod walk;
 mod widths;
-mod windows;
 
 pub mod format;
 

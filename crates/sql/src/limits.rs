@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+/// Notes that are returned with the result of a query.
+pub(crate) const NOTES_MAX: usize = 8;
 /// Rows in a batch that is handed from one operator to the next.
 pub(crate) const BATCH_ROWS: usize = 8_192;
 /// Rows in a batch that is read for a page, if the query may make each row longer.

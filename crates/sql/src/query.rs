@@ -1,5 +1,6 @@
 //! Runs queries and returns their results.
 
+mod copies;
 mod restart;
 
 use std::collections::BTreeSet;
@@ -43,7 +44,7 @@ use crate::spill::Disk;
 use crate::split::with_short_batches;
 use crate::stage::{Query, Stage};
 use crate::view::{self, Used};
-use crate::{guard, nesting, sizes};
+use crate::{guard, nesting, notes, sizes};
 
 /// How long a query that allows partial results or stale reads waits for the list of tables.
 const TABLES_WITHIN: Duration = Duration::from_secs(1);
@@ -102,9 +103,13 @@ pub struct Answer {
     pub report: Report,
 }
 
-/// Statistics on the data that the stages of a query have read and returned so far.
+/// Statistics on the data that the stages of a query have read and returned so far, and the notes
+/// about the query.
 #[derive(Clone)]
-pub struct Report(Arc<parking_lot::Mutex<Arc<StageReports>>>);
+pub struct Report {
+    stages: Arc<parking_lot::Mutex<Arc<StageReports>>>,
+    notes: Vec<String>,
+}
 
 /// Statistics on the data that one stage has read and returned.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -124,10 +129,17 @@ pub struct StageReport {
 }
 
 impl Report {
+    /// Advice about parts of the query that are valid but often mistaken. Each note is one line
+    /// for people to read. The notes are complete before the first row.
+    #[must_use]
+    pub fn notes(&self) -> &[String] {
+        &self.notes
+    }
+
     /// The stages that have returned data, in order.
     #[must_use]
     pub fn stages(&self) -> Vec<StageReport> {
-        self.0.lock().lock().values().cloned().collect()
+        self.stages.lock().lock().values().cloned().collect()
     }
 
     /// All stages together: the shards and rows of a table that is read twice count twice.
@@ -155,6 +167,7 @@ pub(crate) struct Planned {
     pub(crate) job: Job,
     pub(crate) stages: Vec<Stage>,
     pub(crate) gatherer: Arc<Gatherer>,
+    notes: Vec<String>,
 }
 
 /// A query that is about to be planned.
@@ -270,6 +283,7 @@ impl Sql {
         let (this, tables) = (self.clone(), context.scope(self.tables(&request.asked)).await?);
         let words = request.sql.to_lowercase();
         let is_named = |name: &str| words.contains(&name.to_lowercase());
+        let tables = copies::with_previous(&self.node, tables, is_named)?;
         context.scope(self.node.settle_tables(&tables, &is_named)).await?;
         // The stages must end in time to report why a shard could not be read.
         if self.has_deadline {
@@ -359,6 +373,7 @@ impl Sql {
             statement => (request.sql.clone(), statement, None),
         };
         let named = state.resolve_table_references(&statement)?;
+        copies::check_named(&named, tables, level)?;
         let plan = session::plan(&mut state, statement)?;
         // Including an unused function is harmless, but omitting a used one would make planning
         // fail on other nodes.
@@ -409,7 +424,8 @@ impl Sql {
         let (limit, disk) = (self.limits.memory_bytes, self.disk.as_ref());
         let context = session::context(state.config(), account, limit, disk)?;
         let (plan, account) = (guard::guarded(&rest)?, Arc::clone(account));
-        Ok(Planned { job: Job { plan, context, account, plan_memory, turn }, stages, gatherer })
+        let job = Job { plan, context, account, plan_memory, turn };
+        Ok(Planned { job, stages, gatherer, notes: notes::of(state) })
     }
 }
 
@@ -433,7 +449,8 @@ impl Planned {
 
     /// The statistics of the stages, which are updated as they run.
     pub(crate) fn report(&self) -> Report {
-        Report(Arc::new(Arc::clone(&self.gatherer.reports).into()))
+        let stages = Arc::new(Arc::clone(&self.gatherer.reports).into());
+        Report { stages, notes: self.notes.clone() }
     }
 }
 

@@ -3,7 +3,7 @@
 //! Every table has `_key` and `_value`, which hold its key and value as text. In a monoid table,
 //! `_value` is the readable form of the state. A versioned table also has `_version`, the timestamp
 //! of the latest version. The declared columns come before `_value`. The table of a Redis database
-//! ends with `_type`.
+//! ends with `_type`, and a monoid table with the [typed columns](crate::monoids) that a query names.
 
 use std::fmt;
 use std::future::ready;
@@ -20,9 +20,10 @@ use datafusion::execution::TaskContext;
 use datafusion::logical_expr::{Expr, TableProviderFilterPushDown, TableType};
 use datafusion::physical_plan::{ExecutionPlan, SendableRecordBatchStream};
 
-use crate::instants::INSTANT;
+use crate::corrections::instants::INSTANT;
 use crate::keys;
 use crate::leaf::{Leaf, Origin};
+use crate::monoids::StateColumn;
 use crate::session::PARTITIONS;
 use crate::view::View;
 
@@ -61,6 +62,8 @@ pub(crate) enum Source {
     Value,
     /// The value of a monoid table as it is stored.
     State,
+    /// A number in the state of a monoid table.
+    Number(StateColumn),
     /// A member of the JSON value.
     Member(Column),
     /// The type of a Redis key.
@@ -104,6 +107,18 @@ impl Relation {
         Self::of(table, view, sources)
     }
 
+    /// Adds a typed column of a monoid table. Returns `None` if the table cannot have this column,
+    /// or the relation already has it.
+    pub(crate) fn with_state_column(&self, name: &str) -> Option<Self> {
+        let column = StateColumn::named(&self.table, name)?;
+        if self.sources.iter().any(|source| source.name() == name) {
+            return None;
+        }
+        let mut sources = self.sources.clone();
+        sources.push(Source::Number(column));
+        Some(Self::of(Arc::clone(&self.table), self.view, sources))
+    }
+
     fn of(table: Arc<Table>, view: View, sources: Vec<Source>) -> Self {
         let fields: Vec<_> = sources.iter().map(Source::field).collect();
         Self { table, view, schema: Arc::new(Schema::new(fields)), sources }
@@ -137,6 +152,7 @@ impl Source {
             Self::Type => TYPE,
             Self::Name => MEMBER,
             Self::Score => SCORE,
+            Self::Number(column) => &column.name,
             Self::Member(column) => &column.name,
         }
     }
@@ -151,8 +167,9 @@ impl Source {
             Self::Type | Self::Name => Field::new(self.name(), DataType::Utf8, false),
             Self::Content => Field::new(VALUE, DataType::Utf8, true),
             Self::Score => Field::new(SCORE, DataType::Float64, true),
-            Self::Member(column) => {
-                let data_type = match column.column_type {
+            Self::Member(Column { name, column_type, .. })
+            | Self::Number(StateColumn { name, column_type, .. }) => {
+                let data_type = match *column_type {
                     ColumnType::Boolean => DataType::Boolean,
                     ColumnType::Integer => DataType::Int64,
                     ColumnType::Float => DataType::Float64,
@@ -162,7 +179,7 @@ impl Source {
                     ColumnType::Text | ColumnType::Json => DataType::Utf8,
                 };
                 // A row that is written later may omit a column that all imported rows had.
-                Field::new(&column.name, data_type, true)
+                Field::new(name, data_type, true)
             }
         }
     }

@@ -25,11 +25,12 @@ use tokio::runtime::{Builder, Handle, Runtime};
 use tokio_util::sync::CancellationToken;
 
 use crate::admission::Turn;
+use crate::corrections::decimals;
 use crate::delivery::deliver;
 use crate::error::SqlError;
 use crate::limits::{MEMORY_WAIT_MAX, RESULT_BATCH_BYTES};
 use crate::memory::{Account, Charge, Memory, Role, scratch};
-use crate::{decimals, guard, widths};
+use crate::{guard, widths};
 
 /// The stack of each thread.
 const STACK_BYTES: usize = 8 << 20;

@@ -27,31 +27,37 @@ use datafusion::sql::parser::Statement;
 use datafusion::sql::sqlparser::ast;
 use futures::FutureExt;
 
-use crate::dependencies::DiscardInFrom;
-use crate::duplicates;
-use crate::exact;
-use crate::grouping;
+use crate::corrections::dependencies::DiscardInFrom;
+use crate::corrections::duplicates;
+use crate::corrections::exact;
+use crate::corrections::grouping;
+use crate::corrections::join_keys;
+use crate::corrections::negation;
+use crate::corrections::optimizer;
+use crate::corrections::order;
+use crate::corrections::percentile;
+use crate::corrections::set_operations::CountDuplicates;
+use crate::corrections::subqueries::JoinSubqueries;
+use crate::corrections::sum::checked_sum;
+use crate::corrections::ties;
+use crate::corrections::type_names::PlanTypes;
+use crate::corrections::typing;
+use crate::corrections::using;
+use crate::corrections::volatile::{ComputeOnce, samples};
+use crate::corrections::windows;
+use crate::corrections::zones;
 use crate::hashes;
-use crate::join_keys;
 use crate::json;
 use crate::lambda;
 use crate::limits::BATCH_ROWS;
 use crate::memory::Account;
-use crate::negation;
-use crate::optimizer;
-use crate::order;
+use crate::monoids;
+use crate::notes::{self, Notes};
 use crate::parameter::{self, Parameter};
-use crate::percentile;
 use crate::relation::Relation;
-use crate::set_operations::CountDuplicates;
 use crate::sizes;
 use crate::spill::Disk;
 use crate::states;
-use crate::subqueries::JoinSubqueries;
-use crate::sum::checked_sum;
-use crate::typing;
-use crate::using;
-use crate::windows;
 
 /// The number of partitions that a scan declares. With more than one, aggregations and sorts are
 /// planned in two phases. The number of shards does not affect the plan.
@@ -101,22 +107,8 @@ pub(crate) fn open(
     at: Timestamp,
     level: Level,
 ) -> Result<SessionState> {
-    let mut config =
-        SessionConfig::new().with_target_partitions(PARTITIONS).with_batch_size(BATCH_ROWS);
-    for (name, value) in SETTINGS {
-        config.options_mut().set(name, value)?;
-    }
-    let mut props = ExecutionProps::new();
-    props.query_execution_start_time = DateTime::from_timestamp_micros(at.as_micros());
-    let mut state = SessionStateBuilder::new()
-        .with_config(config.with_extension(Arc::new(level)))
-        .with_optimizer_rules(optimizer::rules(level))
-        .with_physical_optimizer_rules(optimizer::physical_rules(level))
-        .with_runtime_env(Arc::new(shared_runtime()?))
-        .with_execution_props(props)
-        .with_default_features()
-        .build();
-    for function in json::functions() {
+    let mut state = configured(at, level)?;
+    for function in json::functions(level) {
         state.register_udf(function)?;
     }
     for function in functions {
@@ -126,7 +118,12 @@ pub(crate) fn open(
         }
     }
     if level >= Level::SQL_PARAMETERS {
-        for function in json::arrays::functions().into_iter().chain(hashes::functions()) {
+        for function in json::arrays::functions(level).into_iter().chain(hashes::functions()) {
+            state.register_udf(function)?;
+        }
+    }
+    if level >= Level::GUARDED_LOADS {
+        for function in json::operators::functions() {
             state.register_udf(function)?;
         }
     }
@@ -140,6 +137,11 @@ pub(crate) fn open(
         state.register_relation_planner(Arc::new(DiscardInFrom::default()))?;
         state.add_analyzer_rule(Arc::new(CountDuplicates));
         state.add_analyzer_rule(Arc::new(JoinSubqueries));
+    }
+    if level >= Level::GUARDED_LOADS {
+        let arrows = json::operators::PlanArrows::new(&state)?;
+        state.register_expr_planner(Arc::new(arrows))?;
+        state.add_analyzer_rule(Arc::new(ComputeOnce));
     }
     state.register_udaf(checked_sum())?;
     percentile::register(&mut state)?;
@@ -163,6 +165,30 @@ pub(crate) fn open(
         catalog.register_schema(SCHEMA, Arc::new(schema))?;
     }
     Ok(state)
+}
+
+/// Returns a session with its settings and optimizer rules, and DataFusion's own functions.
+fn configured(at: Timestamp, level: Level) -> Result<SessionState> {
+    let mut config =
+        SessionConfig::new().with_target_partitions(PARTITIONS).with_batch_size(BATCH_ROWS);
+    for (name, value) in SETTINGS {
+        config.options_mut().set(name, value)?;
+    }
+    let mut props = ExecutionProps::new();
+    props.query_execution_start_time = DateTime::from_timestamp_micros(at.as_micros());
+    let mut builder = SessionStateBuilder::new()
+        .with_config(
+            config.with_extension(Arc::new(level)).with_extension(Arc::new(Notes::default())),
+        )
+        .with_optimizer_rules(optimizer::rules(level))
+        .with_physical_optimizer_rules(optimizer::physical_rules(level))
+        .with_runtime_env(Arc::new(shared_runtime()?))
+        .with_execution_props(props)
+        .with_default_features();
+    if level >= Level::GUARDED_LOADS {
+        builder = builder.with_type_planner(Arc::new(PlanTypes));
+    }
+    Ok(builder.build())
 }
 
 /// Returns the feature level with which a session was opened.
@@ -220,6 +246,11 @@ pub(crate) fn parse(
             inner @ ast::Statement::Query(_) => {
                 let aggregates = |name: &str| state.udaf(name).is_ok();
                 lambda::recognize(inner, &|name| state.higher_order_functions().contains_key(name));
+                if level_of(state)? >= Level::GUARDED_LOADS {
+                    json::operators::bind_tightly(inner);
+                    samples::prepare(inner, state)?;
+                    ties::write_default_frames(inner);
+                }
                 order::name_columns(inner, &aggregates);
                 if level_of(state)? >= Level::SQL_PARAMETERS {
                     json::implicit::mark_lists(inner, state);
@@ -299,6 +330,7 @@ async fn optimized(state: &SessionState, mut statement: Statement) -> Result<Log
     let logical = loop {
         match resolved(state, statement.clone()).await {
             Ok(logical) => break logical,
+            Err(error) if add_missing_column(state, &error).await? => {}
             Err(error) => match repairs.iter().position(|(applies, _)| applies(&error)) {
                 Some(at) => (repairs.remove(at).1)(&mut statement),
                 None => return Err(error),
@@ -310,15 +342,29 @@ async fn optimized(state: &SessionState, mut statement: Statement) -> Result<Log
     windows::precompute_casts(join_keys::precompute(logical)?)
 }
 
+/// Adds the typed column of a monoid table that `error` misses, and returns whether there is one.
+async fn add_missing_column(state: &SessionState, error: &DataFusionError) -> Result<bool> {
+    match state.catalog_list().catalog(CATALOG).and_then(|catalog| catalog.schema(SCHEMA)) {
+        Some(schema) if level_of(state)? >= Level::GUARDED_LOADS => {
+            monoids::add_missing_column(schema.as_ref(), error).await
+        }
+        _ => Ok(false),
+    }
+}
+
 /// Resolves the names and types of a statement, and rejects it unless it is read-only.
 async fn resolved(state: &SessionState, mut statement: Statement) -> Result<LogicalPlan> {
     let rules = typing::Rules::prepare(&mut statement, level_of(state)?);
-    let logical = state.statement_to_plan(statement).await?;
+    let mut logical = state.statement_to_plan(statement).await?;
     let only_reads =
         SQLOptions::new().with_allow_ddl(false).with_allow_dml(false).with_allow_statements(false);
     only_reads.verify_plan(&logical)?;
-    match level_of(state)? >= Level::SQL_PARAMETERS {
-        true => rules.apply(grouping::precompute(using::remove_marks(logical)?)?),
-        false => rules.apply(logical),
+    if level_of(state)? >= Level::SQL_PARAMETERS {
+        logical = grouping::precompute(using::remove_marks(logical)?)?;
     }
+    if level_of(state)? >= Level::GUARDED_LOADS {
+        notes::text_order::check(&logical, state)?;
+        logical = zones::convert_instants(logical, state)?;
+    }
+    rules.apply(logical)
 }

@@ -1,12 +1,15 @@
 //! Files in, files out.
 
+mod guards;
 mod layouts;
 mod numbers;
 mod permissions;
 mod recurring;
 mod redis;
 mod several;
+mod sources;
 mod types;
+mod values;
 
 use std::io::Write;
 use std::path::Path;

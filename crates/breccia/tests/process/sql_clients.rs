@@ -3,7 +3,7 @@
 use std::process::Command;
 
 use breccia_client::{Client, Code, Parameter};
-use breccia_testkit::process::{Cluster, Node, Signal, in_folder, serve};
+use breccia_testkit::process::{self, Cluster, Node, Signal, in_folder, serve};
 use futures::TryStreamExt;
 use serde_json::{Value, json};
 
@@ -40,6 +40,37 @@ fn parameters_reach_the_shards_of_all_nodes() {
         assert_eq!(run(&["--param", "-5", "--param", "7"]).ok(), "n\n5\n");
         assert_eq!(run(&["--params", "[-9, null]"]).ok(), "n\n9\n");
     }
+}
+
+#[test]
+fn sorting_a_counter_as_text_gets_a_note_in_every_interface() {
+    let (_folder, node) = Node::alone();
+    node.run(&["table", "create", "n", "--monoid", "count"]).ok();
+    node.run(&["merge", "n", "a", "9"]).ok();
+    for (query, has_note) in [
+        ("select _key from n order by _value desc", true),
+        ("select max(v) from (select _value v from n) q", true),
+        ("select rank() over (order by n._value) from n, redis", true),
+        ("select _value from n order by _value::bigint, _key", false),
+        ("select max(redis._value) from n, redis", false),
+    ] {
+        let said = node.run(&["sql", query, "--format", "json"]);
+        assert_eq!(said.err.contains("use _number"), has_note, "{said:?}");
+        let rest = |options: &[&str]| {
+            let mut curl = Command::new("curl");
+            curl.args(["--silent", "--fail", "--noproxy", "*"]).args(options);
+            curl.args(["--json", &json!({ "sql": query }).to_string()]);
+            process::run(curl.arg(format!("http://{}/v1/sql", node.http)), b"").ok()
+        };
+        for document in [said.ok(), rest(&[])] {
+            let document: Value = serde_json::from_str(&document).expect("JSON");
+            assert_eq!(document["notes"][0].is_string(), has_note, "{query}: {document}");
+        }
+        let stream = rest(&["--include", "--header", "accept: text/csv"]);
+        assert_eq!(stream.contains(r#"breccia-notes: ["_value is"#), has_note, "{stream}");
+    }
+    let said = node.run(&["sql", "select sum(_value) from n"]);
+    assert!(said.code != 0 && said.err.contains("use _number"), "{said:?}");
 }
 
 #[test]

@@ -33,12 +33,13 @@ export function query(page) {
     fill(result, null);
     const began = performance.now();
     const outcome = await execute(prefix + editor.value, AbortSignal.any([own.signal, page.signal])).then(
-      ({ rows, isComplete, skipped = 0 }) => {
+      ({ rows, isComplete, skipped = 0, notes }) => {
         const extent = isComplete ? count(rows.length, 'row') : `The first ${count(rows.length, 'row')}`;
         const advice = !isComplete && ' The rest is too large for this page: add a limit, or use the command line.';
         const warning = skipped > 0 && ` Skipped ${count(skipped, 'row')} not matching the declared columns.`;
+        const remarks = notes.map((text) => ` Note: ${text}.`).join('');
         return {
-          message: note(`${extent} in ${duration(1000 * (performance.now() - began))}.`, advice, warning),
+          message: note(`${extent} in ${duration(1000 * (performance.now() - began))}.`, advice, warning, remarks),
           rows,
         };
       },
@@ -79,7 +80,10 @@ async function execute(sql, signal) {
   const summary = isComplete ? last : {};
   if (summary.error) throw new Error(summary.error.detail);
   const fitting = rows.slice(0, Math.ceil(CELLS_MAX / Object.keys(rows[0] ?? {}).length));
+  /** @type {string[]} */
+  const notes = JSON.parse(response.headers.get('breccia-notes') ?? '[]');
   return {
+    notes,
     rows: fitting,
     isComplete: isComplete && fitting.length === rows.length,
     skipped: summary.coverage?.skipped,

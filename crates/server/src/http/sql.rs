@@ -28,7 +28,11 @@ pub(crate) struct Query {
 
 /// The events of a query, in the order in which they occur. `Progress` can occur at any time.
 pub(crate) enum Event {
-    Columns(Vec<Column>),
+    /// The notes are repeated at the end.
+    Columns {
+        columns: Vec<Column>,
+        notes: Vec<String>,
+    },
     Rows(Bytes),
     Progress(Progress),
     End(End),
@@ -47,6 +51,7 @@ pub(crate) struct End {
     pub(crate) rows: u64,
     pub(crate) coverage: Coverage,
     pub(crate) bytes_gathered: usize,
+    pub(crate) notes: Vec<String>,
 }
 
 /// Runs a query. Dropping the stream cancels the query on all nodes.
@@ -136,8 +141,9 @@ impl RunningQuery {
             data_type: field.data_type().to_string(),
         });
         let columns = columns.collect();
+        let notes = answer.report.notes().to_vec();
         self.state = QueryState::Reading(Box::new(Reading { answer, encoder, rows: 0 }));
-        Ok(Event::Columns(columns))
+        Ok(Event::Columns { columns, notes })
     }
 
     /// Finishes the encoding, and returns its last bytes.
@@ -155,7 +161,12 @@ impl RunningQuery {
 
 impl End {
     fn new(rows: u64, report: &Report) -> Self {
-        Self { rows, coverage: report.coverage(), bytes_gathered: report.bytes_gathered() }
+        Self {
+            rows,
+            coverage: report.coverage(),
+            bytes_gathered: report.bytes_gathered(),
+            notes: report.notes().to_vec(),
+        }
     }
 }
 

@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use breccia_service::json::{Malformed, Scanner, Value};
+use breccia_types::Level;
 use datafusion::arrow::array::{
     ArrayBuilder, ArrayRef, AsArray, BooleanBuilder, Float64Builder, Int64Builder, ListBuilder,
     StringBuilder,
@@ -15,7 +16,7 @@ use super::{Kind, arguments, boolean, integer, number};
 
 /// `json_text_array(value, path)` and its siblings return the array at a path, or null if there is
 /// none. An item of another type is null, except that any item can be read as text.
-pub(crate) fn functions() -> [Arc<ScalarUDF>; 4] {
+pub(crate) fn functions(level: Level) -> [Arc<ScalarUDF>; 4] {
     let all = [
         ("json_text_array", DataType::Utf8, Kind::Text),
         ("json_int_array", DataType::Int64, Kind::Integer),
@@ -24,7 +25,7 @@ pub(crate) fn functions() -> [Arc<ScalarUDF>; 4] {
     ];
     all.map(|(name, item, kind)| {
         let run = Arc::new(move |args: &[ColumnarValue]| {
-            let (documents, path) = arguments(name, args)?;
+            let (documents, path) = arguments(name, args, level)?;
             Ok(ColumnarValue::Array(read(kind, &documents, &path)))
         });
         let list = DataType::new_list(item, true);
@@ -74,7 +75,7 @@ pub(super) fn items(array: &str) -> Option<impl Iterator<Item = &str>> {
 }
 
 /// Returns the last member with this name, as `json_text` does.
-fn member<'j>(object: &'j str, wanted: &str) -> Result<Option<&'j str>, Malformed> {
+pub(super) fn member<'j>(object: &'j str, wanted: &str) -> Result<Option<&'j str>, Malformed> {
     let mut json = Scanner::new(object.as_bytes())?;
     let (mut rest, mut found) = (json.open_object()?, None);
     while let Some(name) = json.next_name(&mut rest)? {
@@ -91,7 +92,7 @@ pub(super) fn parse(item: &str) -> Option<Value<'_>> {
 }
 
 /// Reads an item like a `json` column: a string loses its quotes, and other values stay JSON.
-fn text(item: &str) -> Option<Cow<'_, str>> {
+pub(super) fn text(item: &str) -> Option<Cow<'_, str>> {
     match parse(item)? {
         Value::Text(text) => text.unescaped().ok(),
         Value::Null => None,

@@ -123,8 +123,18 @@ fn list_arguments(function: &str) -> (usize, Purpose) {
     }
 }
 
+/// Whether an expression is the result of `->` or `->>`.
+fn is_extracted(expr: &ast::Expr) -> bool {
+    match expr {
+        ast::Expr::BinaryOp { op: BinaryOperator::Arrow | BinaryOperator::LongArrow, .. } => true,
+        ast::Expr::Nested(inner) => is_extracted(inner),
+        _ => false,
+    }
+}
+
 fn wrap(expr: &mut ast::Expr, purpose: Purpose) {
-    if !matches!(expr, ast::Expr::Identifier(_) | ast::Expr::CompoundIdentifier(_)) {
+    let is_column = matches!(expr, ast::Expr::Identifier(_) | ast::Expr::CompoundIdentifier(_));
+    if !is_column && !is_extracted(expr) {
         return;
     }
     let args = vec![FunctionArg::Unnamed(FunctionArgExpr::Expr(expr.clone()))];

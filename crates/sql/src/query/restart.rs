@@ -66,9 +66,15 @@ impl Restartable {
             };
             tracing::debug!(error = %lost, "restarting a query");
             // The client may already have the columns, and a table may have been altered since.
-            let again = self.restart().await?.filter(|again| again.schema == answer.schema);
-            let again = again.ok_or(lost)?;
-            *answer.report.0.lock() = Arc::clone(&again.report.0.lock());
+            let again = match self.restart().await? {
+                Some(again) if again.schema == answer.schema => again,
+                // With more time, the query would have read the table that replaced this one.
+                None if matches!(lost, RequestError::TableDropped { .. }) => {
+                    return Err(RequestError::DeadlineExceeded.into());
+                }
+                _ => return Err(lost.into()),
+            };
+            *answer.report.stages.lock() = Arc::clone(&again.report.stages.lock());
             answer.batches = again.batches;
         }
         answer.batches.try_next().await

@@ -7,7 +7,7 @@ use super::estimate::Size;
 
 /// Scalar functions whose result can be much larger than their arguments, or can grow further with
 /// each nested call.
-pub(super) const GROWING: [(&str, Size); 36] = [
+pub(super) const GROWING: [(&str, Size); 38] = [
     ("concat", Size::Sum),
     ("make_array", Size::Sum),
     ("array_append", Size::Sum),
@@ -42,6 +42,8 @@ pub(super) const GROWING: [(&str, Size); 36] = [
     ("to_char", Size::Times(18)),
     // It usually returns a small part of a large document, so it is measured rather than assumed.
     ("json_text", Size::Times(1)),
+    ("json_extract", Size::Times(1)),
+    ("json_extract_string", Size::Times(1)),
     // An item can take two bytes in JSON, and eight in a list.
     ("json_text_array", Size::Times(3)),
     ("json_int_array", Size::Times(5)),

@@ -5,7 +5,7 @@ use serde_json::json;
 
 use crate::support::{loaded, node, rows, sql, text, wide_rows};
 
-async fn tables() -> Sql {
+pub(crate) async fn tables() -> Sql {
     let node = node().await;
     let t = json!([[1, "x"], [1, "x"], [2, "y"], [], [], [4, "x"]]);
     let u = json!([[1, "x"], [2], [2, "y"], [], [2, "x"]]);
@@ -25,7 +25,7 @@ async fn tables() -> Sql {
 }
 
 /// Checks the rows of queries, in any order, and reports all differences.
-async fn check(sql: &Sql, cases: &[(&str, &str)]) {
+pub(crate) async fn check(sql: &Sql, cases: &[(&str, &str)]) {
     let mut wrong = Vec::new();
     for (query, expected) in cases {
         let found = text(sql, query).await.map(|rows| {

@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use crate::support::{batches, filled, flight_options, flights, node, rows, sql};
+use crate::support::{filled, flight_options, flights, node, rows, sql};
 
 #[tokio::test]
 async fn lambdas_extend_to_the_end_of_their_argument_and_can_use_columns() {
@@ -18,11 +18,13 @@ async fn lambdas_extend_to_the_end_of_their_argument_and_can_use_columns() {
         ("array_any_match([1, 5], x -> x between 4 and 6)", json!(true)),
         ("array_first([1, 5, 6], x -> x > flight)", json!(5)),
         ("array_transform([1, 2], x -> array_transform([10], y -> x + y))", json!([[11], [12]])),
+        ("array_transform([crew], x -> x ->> 'lead' || '!')", json!(["p2!"])),
+        ("array_transform([crew], x -> x -> 'pilots')", json!(["2"])),
+        ("array_transform([crew], x -> upper(x -> 'lead'))", json!(["\"P2\""])),
+        ("array_transform([crew -> 'pilots'], x -> x || crew ->> 'lead')", json!(["2p2"])),
     ] {
         let query = format!("select {expression} as lambda from flights where flight = 2");
         assert_eq!(rows(&sql, &query).await, [json!({ "lambda": expected })], "{expression}");
         rows(&sql, &format!("explain {query}")).await;
     }
-    let elsewhere = batches(&sql, "select crew -> 'lead' from flights").await.unwrap_err();
-    assert!(elsewhere.to_string().contains("Operator -> is not yet supported"), "{elsewhere}");
 }

@@ -11,19 +11,23 @@
 
 mod answers;
 mod cluster;
+mod corrections;
 mod decimals;
 mod disk_cache;
 mod equality;
 mod exact;
 mod forms;
 mod joins;
+mod json_paths;
 mod judged;
 mod keys;
 mod lambdas;
 mod memory;
 mod mixed;
+mod monoids;
 mod redis;
 mod repeated;
+mod samples;
 mod scalars;
 mod slow_readers;
 mod snapshots;
@@ -31,3 +35,4 @@ mod spills;
 mod support;
 mod typing;
 mod warm;
+mod zones;

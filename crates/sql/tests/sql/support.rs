@@ -68,13 +68,18 @@ pub(crate) async fn loaded(
 
 /// The rows of a query as CSV without its header, with spaces between the rows.
 pub(crate) async fn text(sql: &Sql, query: &str) -> Result<String, SqlError> {
+    Ok(as_text(&batches(sql, query).await?))
+}
+
+/// Rows as CSV without a header, with spaces between them.
+pub(crate) fn as_text(batches: &[RecordBatch]) -> String {
     let mut lines = Vec::new();
-    for batch in batches(sql, query).await? {
-        let csv = Encoder::new(Format::Csv, &batch.schema()).and_then(|mut it| it.encode(&batch));
+    for batch in batches {
+        let csv = Encoder::new(Format::Csv, &batch.schema()).and_then(|mut it| it.encode(batch));
         let csv = String::from_utf8(csv.expect("encodes")).expect("text");
         lines.extend(csv.lines().skip(1).map(str::to_owned));
     }
-    Ok(lines.join(" "))
+    lines.join(" ")
 }
 
 pub(crate) fn column(name: &str, column_type: ColumnType) -> Column {

@@ -6,6 +6,7 @@
 //! `rocksdb` reads the rows from RocksDB databases instead, and `redis` imports from a Redis server.
 
 mod amounts;
+mod conversions;
 mod csv;
 mod dates;
 mod erasure;
@@ -15,6 +16,9 @@ mod inference;
 mod json;
 mod keys;
 mod lines;
+mod listing;
+mod local_days;
+mod omissions;
 mod open;
 mod parquet;
 mod redis;
@@ -38,7 +42,7 @@ use anyhow::{Context, Result};
 use breccia_client::Column;
 use breccia_files::Input;
 use breccia_types::table::live_name;
-use clap::Args;
+use clap::{ArgGroup, Args};
 use encoding_rs::Encoding;
 
 #[cfg(test)]
@@ -49,9 +53,11 @@ use self::files::{Files, Names};
 use self::format::{Decimal, Format};
 use self::inference::COLUMNS_MAX;
 use self::lines::Numbered;
+use self::omissions::{Omissions, Severity, SourceArgs};
 use self::replacement::Replacement;
 use self::report::Report;
 use self::rocksdb::Databases;
+use self::rule::Strictness;
 use self::schema::Schema;
 use self::send::Allowed;
 pub(crate) use self::send::{MESSAGE_BYTES, MESSAGE_ROWS_MAX};
@@ -60,7 +66,7 @@ use self::table::RowForm;
 pub(crate) use self::table::{existing, fixed_columns, set_columns};
 use crate::client::{Server, ServerArgs};
 use crate::commands::backup::store::until_signal;
-use crate::commands::replace;
+use crate::commands::replace::{self, Guards, StagedLoad};
 use crate::commands::s3::S3Args;
 use crate::exit::Exit;
 use crate::exported::ExportedRow;
@@ -122,6 +128,12 @@ pub(crate) struct ImportArgs {
 }
 
 #[derive(Debug, Default, Args)]
+// The conflicts are repeated, because clap waives a required option that conflicts with a given one.
+#[command(group = ArgGroup::new("guard")
+    .args(["checks", "max_shrink", "unique"])
+    .multiple(true)
+    .requires("replace")
+    .conflicts_with_all(["overwrite", "follow", "if_absent"]))]
 struct Import {
     /// The table
     table: String,
@@ -147,6 +159,9 @@ struct Import {
     /// same keys, and the others remain
     #[arg(long)]
     overwrite: bool,
+    /// Write only the rows whose keys are absent from the table, and leave the others alone
+    #[arg(long, conflicts_with_all = ["replace", "overwrite", "version"])]
+    if_absent: bool,
     /// The encoding of the text, such as windows-1252 or utf-16le; a byte-order mark overrides it
     /// [default: UTF-8]
     #[arg(long, value_name = "NAME", value_parser = encoding_named)]
@@ -174,6 +189,10 @@ struct Import {
     /// Round numbers that have more decimal places than their column, half away from zero
     #[arg(long)]
     round: bool,
+    /// Skip a line if a value would lose leading zeros, or if its type in JSON or Parquet is not
+    /// the one that you declared [default: convert the value, and warn]
+    #[arg(long, requires = "key")]
+    strict_types: bool,
     /// The member of a JSON object that holds the array of rows, such as items or result.rows
     #[arg(long, value_name = "PATH")]
     rows: Option<String>,
@@ -199,10 +218,17 @@ struct Import {
     /// Keep the replaced rows this long for a rollback; 0s drops them at once [default: 1d]
     #[arg(long, value_name = "D", value_parser = parse_duration, requires = "replace")]
     keep_previous: Option<Duration>,
+    #[command(flatten)]
+    guards: Guards,
+    /// Publish only if no two rows have the same key, or the same key and version
+    #[arg(long)]
+    unique: bool,
     /// Send at most this many bytes of keys and values per second, such as 20MiB/s [default:
     /// unlimited]
     #[arg(long, value_name = "SIZE/s")]
     bandwidth: Option<String>,
+    #[command(flatten)]
+    sources: SourceArgs,
     #[command(flatten)]
     s3: S3Args,
 }
@@ -217,6 +243,12 @@ enum Sources {
     Files(Vec<Input>),
     /// The directories of RocksDB databases.
     Databases(Vec<PathBuf>),
+}
+
+impl Sources {
+    fn has_pipe(&self) -> bool {
+        matches!(self, Self::Files(inputs) if inputs.iter().any(Input::is_pipe))
+    }
 }
 
 /// The rows of all sources of an import.
@@ -266,11 +298,14 @@ pub(crate) async fn run(ImportArgs { import, server }: ImportArgs) -> Result<Exi
     if let Some(url) = redis::url_of(&import)? {
         return redis::run(&import, url, &server).await;
     }
-    let sources = match rocksdb::list(&import)? {
+    let mut omissions = Omissions::default();
+    let sources = match rocksdb::list(&import, &mut omissions)? {
         Some(directories) => Sources::Databases(directories),
-        None => Sources::Files(files::list(&import)?),
+        None => Sources::Files(listing::list(&import, &mut omissions)?),
     };
-    let report = import.run(sources, &server.connect().await?).await?;
+    omissions.check(&import)?;
+    let mut report = import.run(sources, &omissions, &server.connect().await?).await?;
+    report.left_out = omissions.into_findings();
     write_line(&if server.json { serde_json::to_string(&report)? } else { report.to_string() })?;
     Ok(if report.is_complete() { Exit::Done } else { Exit::Fix })
 }
@@ -284,26 +319,27 @@ pub(crate) async fn with_key(
 ) -> Result<Report> {
     let (table, files, key) = (table.to_owned(), vec![file.to_owned()], Some(key.to_owned()));
     let import = Import { table, files, key, ..Import::default() };
-    let inputs = files::list(&import)?;
-    import.run(Sources::Files(inputs), server).await
+    let mut omissions = Omissions::default();
+    let inputs = listing::list(&import, &mut omissions)?;
+    import.run(Sources::Files(inputs), &omissions, server).await
 }
 
 impl Import {
     /// Imports the files. Fails before anything is written if a file, the key or the table does not
     /// allow it.
-    async fn run(self, sources: Sources, server: &Server) -> Result<Report> {
+    async fn run(self, sources: Sources, omissions: &Omissions, server: &Server) -> Result<Report> {
         let (name, key, started) = (self.table.clone(), self.key.clone(), Instant::now());
-        // An export must be restored completely.
-        let future_versions = self.allow_future_versions || key.is_none();
-        let bandwidth = self.bandwidth.as_ref().map(|text| parse_bandwidth("--bandwidth", text));
-        let bandwidth = bandwidth.transpose()?.flatten();
-        let allowed = Allowed { future_versions, overwrite: self.overwrite, bandwidth };
+        let allowed = self.allowed()?;
+        let is_source_whole = omissions.objection(&self, Severity::Missing).is_none();
         let replacement = Replacement::of(&self, &sources)?;
+        let load_name = replace::import_name(&self.files, &self.selection(), sources.has_pipe());
         let existing = existing(server, &name).await?;
         let target = match live_name(&name) {
             Some(_) => server.ask(server.table(&name)).await?,
             None => server.rows_of(&name),
         };
+        // Surveying the files can take minutes, and can fail.
+        let load = StagedLoad::part(server, &target, &load_name).await?;
         let options = existing.clone().unwrap_or_default();
         let has_service = table::has_service(server, &name, &options).await?;
         let mut schema = self.schema(options.columns.clone());
@@ -312,7 +348,8 @@ impl Import {
         if existing.is_some() && !has_service {
             schema.fixed = fixed_columns(server, &name, &options).await?;
             match replacement {
-                Some(_) => schema.forget_mixed_types(),
+                Some(_) => schema.forget_widened_types(),
+                None if self.if_absent => {}
                 None => erasure = ErasureCheck::of(server, &name, &options.columns).await,
             }
         }
@@ -329,16 +366,9 @@ impl Import {
         if let Some(replacement) = replacement {
             table::check_may_write(server, &name).await.context(NOTHING)?;
             let staged = replace::stage(server, &name, new.as_ref(), replacement.discard).await?;
-            let loading = until_signal(async {
-                let (report, columns) =
-                    send::send(server, &staged, (rows, None), &bar, allowed).await?;
-                if let Some(columns) = columns.filter(|_| report.rows > 0) {
-                    let name = &staged.description().name;
-                    table::declare(server, name, &columns, key, Load::Replacing).await?;
-                }
-                Ok(report.after(started.elapsed()))
-            });
-            return replacement.finish(server, &staged, loading.await).await;
+            let loading = replacement.load(server, &staged, &load_name, rows, &bar, allowed);
+            let loaded = until_signal(loading).await.map(|report| report.after(started.elapsed()));
+            return replacement.finish(server, &staged, loaded).await;
         }
         if let Some(new) = new {
             table::check_may_write(server, &name).await.context(NOTHING)?;
@@ -353,7 +383,7 @@ impl Import {
         let (mut report, columns) = sent?;
         match columns {
             // A recurring file, or an export, may well have no rows.
-            _ if report.rows == 0 => {
+            _ if report.rows == 0 && report.skipped_rows == 0 => {
                 report.lacks_rows = existing.is_none() || !report.is_complete()
             }
             // A service declares the columns of its tables itself.
@@ -364,7 +394,28 @@ impl Import {
             ),
             None => {}
         }
+        // The publisher of a copy may not see the exit code of each loader.
+        if report.is_complete() && is_source_whole {
+            load.finish(server).await?;
+        }
         Ok(report.after(started.elapsed()))
+    }
+
+    /// The options with which the same files yield other rows.
+    fn selection(&self) -> String {
+        let Self { key, format, rows, sheet, column_family, .. } = self;
+        format!("{key:?} {format:?} {rows:?} {sheet:?} {column_family:?}")
+    }
+
+    fn allowed(&self) -> Result<Allowed> {
+        let bandwidth = self.bandwidth.as_ref().map(|text| parse_bandwidth("--bandwidth", text));
+        Ok(Allowed {
+            // An export must be restored completely.
+            future_versions: self.allow_future_versions || self.key.is_none(),
+            overwrite: self.overwrite,
+            if_absent: self.if_absent,
+            bandwidth: bandwidth.transpose()?.flatten(),
+        })
     }
 
     /// Whether an option is given that says how the contents of a file become rows.
@@ -379,6 +430,8 @@ impl Import {
 
     fn schema(&self, columns: Vec<Column>) -> Schema {
         let (dates, rounds, is_export) = (self.dates.clone(), self.round, self.key.is_none());
-        Schema { columns, dates, rounds, is_export, ..Schema::default() }
+        let strictness =
+            if self.strict_types { Strictness::Strict } else { Strictness::Converting };
+        Schema { columns, dates, strictness, rounds, is_export, ..Schema::default() }
     }
 }

@@ -3,12 +3,13 @@
 use std::fmt;
 use std::time::Duration;
 
-use breccia_client::{ImportFailure, ImportSummary, Switched};
+use breccia_client::{ImportFailure, ImportSummary};
 use indicatif::ProgressBar;
-use serde::{Serialize, Serializer};
+use serde::Serialize;
 
 use super::files::Names;
-use crate::commands::replace::{show_published, switch_document};
+use super::omissions::Finding;
+use crate::commands::replace::Published;
 use crate::payload::{self, Key};
 
 /// The maximum number of invalid lines, and of rejected rows, that are printed. The rest are only
@@ -28,12 +29,17 @@ pub(crate) struct Report {
     refused_rows: u64,
     /// Rows that had the key of an earlier one, and replaced it.
     pub(super) repeated_keys: u64,
+    /// Rows that were left alone because their keys exist.
+    pub(super) skipped_rows: u64,
     first_refused_rows: Vec<RefusedRow>,
+    /// What is, or may be, missing from the sources.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) left_out: Vec<Finding>,
     seconds: f64,
     rows_per_second: f64,
     /// The publish that ended an import with `--replace`.
-    #[serde(skip_serializing_if = "Option::is_none", serialize_with = "serialize_switch")]
-    pub(super) published: Option<Switched>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) published: Option<Published>,
     /// Whether there should have been rows, and there was none.
     #[serde(skip)]
     pub(super) lacks_rows: bool,
@@ -86,7 +92,8 @@ impl Report {
         }
         let (rows, refused_rows) = (summary.rows_written, summary.rows_failed);
         say_more(refused_rows, self.first_refused_rows.len().min(SHOWN_MAX), "rejected rows");
-        Self { table: table.to_owned(), rows, refused_rows, ..self }
+        let skipped_rows = summary.rows_skipped;
+        Self { table: table.to_owned(), rows, refused_rows, skipped_rows, ..self }
     }
 
     /// Adds how long the import took.
@@ -115,19 +122,16 @@ impl fmt::Display for Report {
             (self.bad_lines, "invalid lines"),
             (self.refused_rows, "rows rejected"),
             (self.repeated_keys, "replaced an earlier row with the same key"),
+            (self.skipped_rows, "left alone because their keys exist"),
         ];
         for (count, what) in counts.into_iter().filter(|(count, _)| *count > 0) {
             write!(out, "; {count} {what}")?;
         }
         if let Some(published) = &self.published {
-            write!(out, "\n{}", show_published(published))?;
+            write!(out, "\n{published}")?;
         }
         if self.lacks_rows { write!(out, "; the {noun} has no valid rows") } else { Ok(()) }
     }
-}
-
-fn serialize_switch<S: Serializer>(switched: &Option<Switched>, to: S) -> Result<S::Ok, S::Error> {
-    switched.as_ref().map(switch_document).serialize(to)
 }
 
 fn say_more(count: u64, shown: usize, what: &str) {

@@ -119,6 +119,8 @@ impl Rows {
             coverage: Value,
             bytes_gathered: u64,
             seconds: f64,
+            #[serde(skip_serializing_if = "<[_]>::is_empty")]
+            notes: &'d [String],
         }
         let column = |column: &QueryColumn| json!({ "name": column.name, "type": column.r#type });
         let missing = end.missing.iter();
@@ -138,6 +140,7 @@ impl Rows {
             }),
             bytes_gathered: end.bytes_gathered,
             seconds: took.as_secs_f64(),
+            notes: &end.notes,
         };
         Ok(serde_json::to_string(&document)?)
     }
@@ -151,7 +154,7 @@ fn shown(cell: &&RawValue) -> String {
     }
 }
 
-/// Prints the statistics of a query, and any skipped rows or missing shards.
+/// Prints the statistics of a query, and any skipped rows, notes or missing shards.
 fn tell(end: &QueryEnd, took: Duration) {
     let rows = if end.rows == 1 { "row" } else { "rows" };
     eprintln!(
@@ -167,6 +170,9 @@ fn tell(end: &QueryEnd, took: Duration) {
              to see the first one",
             HumanCount(end.skipped),
         );
+    }
+    for note in &end.notes {
+        eprintln!("note: {note}");
     }
     for missing in &end.missing {
         eprintln!("partial result, without shard s{}: {}", missing.shard, missing.reason);

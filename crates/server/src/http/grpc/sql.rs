@@ -71,7 +71,7 @@ fn response(event: Event, shards: usize) -> v1::QueryResponse {
     use v1::query_response::Event as Wire;
     let count = |count: usize| u64::try_from(count).unwrap_or(u64::MAX);
     let event = match event {
-        Event::Columns(columns) => {
+        Event::Columns { columns, .. } => {
             let columns = columns
                 .into_iter()
                 .map(|Column { name, data_type }| v1::QueryColumn { name, r#type: data_type });
@@ -82,7 +82,7 @@ fn response(event: Event, shards: usize) -> v1::QueryResponse {
             let shards = count(shards);
             Wire::Progress(v1::ReduceProgress { shards_done, shards, rows, bytes })
         }
-        Event::End(End { rows, coverage, bytes_gathered }) => Wire::End(v1::QueryEnd {
+        Event::End(End { rows, coverage, bytes_gathered, notes }) => Wire::End(v1::QueryEnd {
             rows,
             shards_asked: count(coverage.shards_asked),
             shards_answered: count(coverage.shards_answered()),
@@ -91,6 +91,7 @@ fn response(event: Event, shards: usize) -> v1::QueryResponse {
             skipped: coverage.read.skipped,
             bytes_gathered: count(bytes_gathered),
             missing: wire::missing_shards(coverage.missing),
+            notes,
         }),
     };
     v1::QueryResponse { event: Some(event) }

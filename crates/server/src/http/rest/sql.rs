@@ -91,16 +91,16 @@ pub(super) async fn query(
     Ok(response.unwrap_or_else(failure))
 }
 
-/// Responds with one JSON object with `columns`, `rows`, `coverage` and `bytes_gathered`. The
-/// object is sent only when it is complete, so that an error gets its own status.
+/// Responds with one JSON object with `columns`, `rows`, `coverage`, `bytes_gathered` and any
+/// `notes`. The object is sent only when it is complete, so that an error gets its own status.
 async fn document(mut events: Events, mut rows: Buffer) -> Result<Response, SqlError> {
     let mut columns = Vec::new();
-    let End { coverage, bytes_gathered, .. } = loop {
+    let End { coverage, bytes_gathered, notes, .. } = loop {
         let event = events.next().await;
         match event
             .ok_or_else(|| RequestError::internal("the result ended without its last event"))??
         {
-            Event::Columns(named) => {
+            Event::Columns { columns: named, .. } => {
                 let body = |Column { name, data_type }| ColumnBody { name, r#type: data_type };
                 columns = named.into_iter().map(body).collect();
             }
@@ -122,7 +122,9 @@ async fn document(mut events: Events, mut rows: Buffer) -> Result<Response, SqlE
     let coverage = serde_json::to_string(&CoverageBody::new(&coverage));
     let coverage = coverage.map_err(RequestError::internal)?;
     let head = format!(r#"{{"columns":{columns},"rows":["#);
-    let tail = format!(r#"],"coverage":{coverage},"bytes_gathered":{bytes_gathered}}}"#);
+    let notes =
+        if notes.is_empty() { String::new() } else { format!(r#","notes":{}"#, json!(notes)) };
+    let tail = format!(r#"],"coverage":{coverage},"bytes_gathered":{bytes_gathered}{notes}}}"#);
     let length = HeaderValue::from(head.len() + rows.bytes() + tail.len());
     let [head, tail] = [head, tail].map(|text| stream::iter([Ok(Bytes::from(text))]));
     let body = Body::from_stream(head.chain(rows.into_stream()).chain(tail));

@@ -24,6 +24,8 @@ use crate::http::sql::{End, Event};
 
 /// The trailer with the coverage. It is also a header if the whole result was held back.
 const COVERAGE: &str = "breccia-coverage";
+/// The header with the notes about the query, as a JSON array.
+const NOTES: &str = "breccia-notes";
 /// Bytes of a result that are held back, unless it may be partial.
 const HELD_BYTES_MAX: usize = 1 << 20;
 /// How long the first rows are held back, unless the result may be partial.
@@ -53,6 +55,7 @@ impl StreamOptions {
         mut events: Events,
         mut held: Buffer,
     ) -> Result<Response, SqlError> {
+        let notes = notes_of(&mut events).await?;
         let next = self.hold(&mut events, &mut held).await?;
         let mut headers = match &next {
             Some(Event::End(end)) => coverage_of(end),
@@ -64,7 +67,7 @@ impl StreamOptions {
         let frames = stream::unfold(Some(events), move |events| async move {
             let mut events = events?;
             Some(match events.next().await? {
-                Ok(Event::Columns(_) | Event::Progress(_)) => (Vec::new(), Some(events)),
+                Ok(Event::Columns { .. } | Event::Progress(_)) => (Vec::new(), Some(events)),
                 Ok(Event::Rows(rows)) => (vec![Ok(Frame::data(rows))], Some(events)),
                 Ok(Event::End(end)) => match missing_shard(&end).filter(|_| !is_reported) {
                     None => (self.end(&end), None),
@@ -73,6 +76,9 @@ impl StreamOptions {
                 Err(error) => (self.failure(error), None),
             })
         });
+        if let Some(notes) = notes {
+            headers.insert(NOTES, notes);
+        }
         headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(self.media_type));
         headers.insert(header::TRAILER, HeaderValue::from_static(COVERAGE));
         let mut response = Response::new(Body::new(StreamBody::new(frames.flat_map(stream::iter))));
@@ -94,7 +100,7 @@ impl StreamOptions {
                 None => events.next().await,
             };
             match event.transpose()? {
-                Some(Event::Columns(_) | Event::Progress(_)) => {}
+                Some(Event::Columns { .. } | Event::Progress(_)) => {}
                 Some(Event::Rows(rows)) if held.bytes() + rows.len() < bytes_max => {
                     held.push(rows).await?;
                     until = until.or_else(|| time_max.map(|time| Instant::now() + time));
@@ -124,6 +130,19 @@ impl StreamOptions {
         let separator = if self.media_type == ARROW { "\n" } else { "" };
         Frame::data(format!("{separator}{content}\n").into())
     }
+}
+
+/// Waits until the query has been planned, and returns its notes if it has any.
+async fn notes_of(events: &mut Events) -> Result<Option<HeaderValue>, SqlError> {
+    while let Some(event) = events.next().await {
+        match event? {
+            Event::Columns { notes, .. } if notes.is_empty() => break,
+            Event::Columns { notes, .. } => return Ok(json!(notes).to_string().parse().ok()),
+            // Only progress is reported before the columns.
+            _ => {}
+        }
+    }
+    Ok(None)
 }
 
 /// The error for a partial result whose client would not notice that rows are missing.

@@ -17,7 +17,7 @@ use datafusion::logical_expr::expr::{
 use datafusion::logical_expr::expr_rewriter::FunctionRewrite;
 use datafusion::logical_expr::{Expr, ExprSchemable, Operator, ScalarUDF, cast, try_cast};
 
-use crate::truncate::date_trunc;
+use crate::corrections::truncate::date_trunc;
 
 /// Microseconds, without a zone: UTC.
 pub(crate) const INSTANT: DataType = DataType::Timestamp(TimeUnit::Microsecond, None);

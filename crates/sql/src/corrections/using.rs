@@ -19,7 +19,7 @@ use datafusion::sql::sqlparser::ast::{
     TableWithJoins, VisitorMut,
 };
 
-use crate::duplicates::normalized;
+use crate::corrections::duplicates::normalized;
 use crate::walk::walk;
 
 /// The table of the merged columns. Its name sorts before those of real tables.

@@ -17,7 +17,7 @@ use datafusion::logical_expr::{
 
 use super::columns_of;
 use super::shapes::{is_correlated, outer_columns};
-use crate::set_operations::row_number;
+use crate::corrections::set_operations::row_number;
 
 /// Aggregates that return zero for no rows. All others return null.
 const COUNTING: [&str; 3] = ["count", "approx_distinct", "regr_count"];

@@ -19,9 +19,9 @@ use datafusion::logical_expr::{Expr, ExprSchemable, LogicalPlan, Operator, cast,
 use datafusion::sql::parser::Statement;
 use datafusion::sql::sqlparser::ast;
 
-use crate::exact::average_of_decimals;
-use crate::instants::CHOOSING;
-use crate::literals::{as_decimal, folded};
+use crate::corrections::exact::average_of_decimals;
+use crate::corrections::instants::CHOOSING;
+use crate::corrections::literals::{as_decimal, folded};
 use crate::walk::visit_expressions;
 
 /// The literals of a query that lose digits when they are read as floats.

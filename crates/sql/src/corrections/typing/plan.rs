@@ -1,5 +1,6 @@
 //! Applies the rules to each node of a plan, and passes the new column types on to their readers.
 
+use std::collections::HashMap;
 use std::mem::take;
 use std::sync::Arc;
 
@@ -13,16 +14,16 @@ use datafusion::logical_expr::expr_rewriter::{FunctionRewrite, NamePreserver};
 use datafusion::logical_expr::type_coercion::binary::binary_numeric_coercion;
 use datafusion::logical_expr::utils::merge_schema;
 use datafusion::logical_expr::{
-    Distinct, Expr, ExprSchemable, LogicalPlan, LogicalPlanBuilder, Projection, Subquery, Union,
-    Values, cast, lit,
+    Distinct, Expr, ExprSchemable, LogicalPlan, LogicalPlanBuilder, MaterializedCteId,
+    MaterializedCtePlan, Projection, Subquery, Union, Values, cast, lit,
 };
 
 use super::expression::{self, compared_types};
 use super::frames;
 use super::numerals::Numerals;
 use super::operands::{Operands, meet, meet_all};
-use crate::arithmetic::CheckArithmetic;
-use crate::instants::KeepInstants;
+use crate::corrections::arithmetic::CheckArithmetic;
+use crate::corrections::instants::KeepInstants;
 
 /// Gives every expression of a plan its type. The names of the columns do not change.
 pub(super) fn rewrite(plan: LogicalPlan, numerals: &Numerals) -> Result<LogicalPlan> {
@@ -33,6 +34,7 @@ pub(super) fn rewrite(plan: LogicalPlan, numerals: &Numerals) -> Result<LogicalP
         instants: KeepInstants::new(&options),
         options,
         outer: Vec::new(),
+        materialized: HashMap::new(),
     };
     let plan = rewriter.node(plan)?;
     if rewriter.declares_decimals {
@@ -74,6 +76,8 @@ struct Rewriter<'a> {
     options: ConfigOptions,
     /// The columns that a subquery can refer to, with the innermost query last.
     outer: Vec<DFSchemaRef>,
+    /// The new columns of the materialized `WITH` queries.
+    materialized: HashMap<MaterializedCteId, DFSchemaRef>,
 }
 
 impl Rewriter<'_> {
@@ -86,8 +90,15 @@ impl Rewriter<'_> {
     fn inputs(&mut self, plan: LogicalPlan) -> Result<LogicalPlan> {
         let depth = self.outer.len();
         let is_lateral = matches!(&plan, LogicalPlan::Join(join) if is_lateral(&join.right));
+        let mut defined = match &plan {
+            LogicalPlan::MaterializedCte(MaterializedCtePlan::Cte(cte)) => Some(cte.id),
+            _ => None,
+        };
         let plan = plan.map_children(|input| {
             let input = self.node(input)?;
+            if let Some(id) = defined.take() {
+                self.materialized.insert(id, Arc::clone(input.schema()));
+            }
             if is_lateral {
                 self.outer.push(Arc::clone(input.schema()));
             }
@@ -138,6 +149,11 @@ impl Rewriter<'_> {
                 let keys = join.on.iter_mut().map(|(left, right)| (left, right));
                 for (left, right) in keys.chain([closest]) {
                     compare_keys((left, &join.left), (right, &join.right))?;
+                }
+            }
+            LogicalPlan::MaterializedCte(MaterializedCtePlan::Scan(scan)) => {
+                if let Some(schema) = self.materialized.get(&scan.id) {
+                    scan.schema = Arc::clone(schema);
                 }
             }
             LogicalPlan::Subquery(lateral) => self.update_references(lateral),

@@ -16,8 +16,8 @@ use datafusion::logical_expr::{
 
 use super::operands::{LITERAL_SCALE_MAX, Operands, meet, scale_of};
 use super::{dates, frames, unordered};
-use crate::exact::average_of_decimals;
-use crate::instants::{CHOOSING, INSTANT, is_comparison};
+use crate::corrections::exact::average_of_decimals;
+use crate::corrections::instants::{CHOOSING, INSTANT, is_comparison};
 
 /// The functions, aggregates and window functions that lose no digit of a decimal.
 const EXACT: [&str; 14] = [

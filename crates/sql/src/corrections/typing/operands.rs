@@ -11,7 +11,7 @@ use datafusion::logical_expr::{Expr, ExprSchemable, SortExpr, cast, lit};
 
 use super::dates;
 use super::numerals::parse_number;
-use crate::instants::INSTANT;
+use crate::corrections::instants::INSTANT;
 
 /// With more decimal places than this, a 64-bit integer might not fit in a decimal.
 pub(super) const LITERAL_SCALE_MAX: i8 = 18;

@@ -14,9 +14,9 @@ use datafusion::optimizer::{ApplyOrder, Optimizer, OptimizerConfig, OptimizerRul
 use datafusion::physical_optimizer::PhysicalOptimizerRule;
 use datafusion::physical_optimizer::optimizer::PhysicalOptimizer;
 
-use crate::dependencies::{self, DiscardInPlan, ReplaceDistinct};
-use crate::filter_columns::{self, SeparateProjections};
-use crate::requirements::RestoreRequirements;
+use crate::corrections::dependencies::{self, DiscardInPlan, ReplaceDistinct};
+use crate::corrections::filter_columns::{self, SeparateProjections};
+use crate::corrections::requirements::RestoreRequirements;
 
 /// Returns the rules for a cluster at this feature level.
 pub(crate) fn rules(level: Level) -> Vec<Arc<dyn OptimizerRule + Send + Sync>> {

@@ -25,11 +25,11 @@ use datafusion::logical_expr::LogicalPlan;
 use datafusion::logical_expr::registry::FunctionRegistry;
 use datafusion::sql::parser::Statement;
 
-use crate::arithmetic::CheckArithmetic;
-use crate::decimals::{self, Rounded};
-use crate::instants::KeepInstants;
-use crate::literals::FoldDecimals;
-use crate::mixed::CompareMixed;
+use crate::corrections::arithmetic::CheckArithmetic;
+use crate::corrections::decimals::{self, Rounded};
+use crate::corrections::instants::KeepInstants;
+use crate::corrections::literals::FoldDecimals;
+use crate::corrections::mixed::CompareMixed;
 use numerals::Numerals;
 
 /// Registers the rules that DataFusion applies itself, while it plans and analyzes a query.

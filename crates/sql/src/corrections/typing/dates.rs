@@ -20,7 +20,7 @@ use datafusion::physical_expr_common::datum;
 use datafusion::sql::sqlparser::ast::BinaryOperator;
 
 use super::operands::Operands;
-use crate::instants::{CHOOSING, INSTANT};
+use crate::corrections::instants::{CHOOSING, INSTANT};
 
 pub(super) const INTERVAL: DataType = DataType::Interval(IntervalUnit::MonthDayNano);
 /// The type of the difference between two timestamps.

@@ -8,7 +8,7 @@ use datafusion::logical_expr::expr::WindowFunctionParams;
 
 use super::numerals::parse_number;
 use super::operands::{Operands, scale_of};
-use crate::instants::INSTANT;
+use crate::corrections::instants::INSTANT;
 
 /// Casts the sort key of a window to a type that can hold the offsets of its frame.
 pub(super) fn widen_key(window: &mut WindowFunctionParams, operands: Operands<'_>) {
