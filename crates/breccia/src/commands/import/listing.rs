@@ -27,6 +27,9 @@ pub(super) fn list(import: &Import, omissions: &mut Omissions) -> Result<Vec<Inp
             // Even a Parquet file without rows has a footer.
             if omission.reason == Reason::Empty && is_parquet_part(&omission.name) {
                 omissions.note(&omission.name, Severity::Missing, &omission.to_string());
+            } else if omission.reason == Reason::HiddenFile && is_rsync_copy(&omission.name) {
+                let message = format!("skipped {}, which may be an unfinished copy", omission.name);
+                omissions.note(&omission.name, Severity::Suspect, &message);
             } else if !omission.reason.is_routine() || may_have_rows(&omission.name) {
                 omissions.note_omission(omission);
             }
@@ -87,6 +90,20 @@ fn may_have_rows(path: &str) -> bool {
     Format::named(name).is_some() || (name.starts_with(".part-") && !name.ends_with(".crc"))
 }
 
+/// Whether a hidden file is named like data that rsync is copying, such as `.a.csv.Xa81bc`.
+fn is_rsync_copy(path: &str) -> bool {
+    path.rsplit_once('.').is_some_and(|(rest, ending)| ending.len() == 6 && may_have_rows(rest))
+}
+
+/// Whether a file is named like data that is being written, or like Hive's part `000001_0`.
+fn resembles_data(path: &str) -> bool {
+    let name = path.rsplit('/').next().unwrap_or(path);
+    match name.rsplit_once('.') {
+        Some((rest, ending)) => matches!(ending, "part" | "partial" | "tmp") && may_have_rows(rest),
+        None => name.split_once('_').is_some_and(|(task, _)| task.parse::<u32>().is_ok()),
+    }
+}
+
 fn is_parquet_part(path: &str) -> bool {
     let name = path.rsplit('/').next().unwrap_or(path);
     name.starts_with("part-") && Format::named(name) == Some(Format::Parquet)
@@ -109,7 +126,13 @@ fn choose_data(inputs: Vec<Input>, given: Option<Format>, omissions: &mut Omissi
         }
         // The checksum of a part that is read, or the same part in another format, adds no rows.
         let is_lost = other.is_part() && !stems.contains(stem(&other.name));
-        let severity = if is_lost { Severity::Missing } else { Severity::Skipped };
+        let severity = if is_lost {
+            Severity::Missing
+        } else if resembles_data(&other.name) {
+            Severity::Suspect
+        } else {
+            Severity::Skipped
+        };
         let message = format!("skipped {}, because of its extension", other.name);
         omissions.note(&other.name, severity, &message);
     }

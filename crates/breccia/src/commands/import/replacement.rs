@@ -130,6 +130,11 @@ impl Replacement {
             check_unique(server, &report, staged).await.map_err(unchanged)?;
         }
         let counts = self.guards.run(server, name).await.map_err(unchanged)?;
+        if let (Some(old), Some(new)) = (&staged.description().options.key_template, &self.key)
+            && old != new
+        {
+            eprintln!("warning: the keys of {name} change from {old} to {new}");
+        }
         let publish = server.publish_table(name).staged(staged.description().id);
         let published = server.ask(set(publish, self.keep_previous, Request::keep_previous)).await;
         let switched = published.map_err(|failure| {

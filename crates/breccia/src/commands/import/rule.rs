@@ -127,7 +127,8 @@ impl Rule {
             let remedy = "write it as a plain number, or import it from CSV with --decimal";
             return Err(self.misfit(&text, "is ambiguous", remedy));
         }
-        let fitted = self.fit(plain.as_deref().unwrap_or(&text))?;
+        let spelling = plain.as_deref().unwrap_or(&text);
+        let fitted = self.fit(spelling)?;
         if plain.is_some() {
             self.changes.amounts.record(&text, &fitted);
         }
@@ -140,7 +141,10 @@ impl Rule {
             return Err(self.misfit(&text, "is not valid", ""));
         }
         let is_retyped = match self.column_type {
-            ColumnType::Integer | ColumnType::Float => is_string,
+            // A padded number already has a warning of its own.
+            ColumnType::Integer | ColumnType::Float => {
+                is_string && without_padding(spelling).is_none()
+            }
             ColumnType::Boolean | ColumnType::Text => true,
             // JSON has no type of its own for dates and decimals.
             _ => false,

@@ -44,9 +44,11 @@ impl Guards {
     /// Rejects a check that cannot depend on the new rows, because it would pass for any load.
     pub(crate) fn validate(&self, table: &str) -> Result<(), Failure> {
         let staged = staged_name(table);
-        match self.checks.iter().find(|query| !query.contains(&staged)) {
+        let quoted = ['"', '\'', '`'].map(|quote| format!("{quote}{staged}{quote}"));
+        match self.checks.iter().find(|query| !quoted.iter().any(|name| query.contains(name))) {
             Some(query) => Err(Failure::usage(format!(
-                "the check `{query}` does not read the new rows; select from \"{staged}\""
+                "the check `{query}` does not read the new rows; select from \"{staged}\", with \
+                 the quotes"
             ))),
             None => Ok(()),
         }

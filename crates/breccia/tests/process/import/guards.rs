@@ -82,6 +82,8 @@ fn a_check_passes_only_if_it_reads_the_new_rows_and_returns_nothing_but_true() {
     let publish = |check| node.run(&["table", "publish", "t", "--check", check]);
     for (check, code, cause) in [
         ("select min(price) > 0 from t", 2, "does not read the new rows"),
+        (r#"select true from "cart:next""#, 2, "does not read the new rows"),
+        ("select true from t:next", 2, "with the quotes"),
         (r#"select true, min(id) > 0 as b from "t:next" where id > 9"#, 4, "b is null"),
         (r#"select id < 2 as low from "t:next" order by id"#, 4, "low is false"),
         (r#"select count(*) as n from "t:next""#, 4, "n is 3"),

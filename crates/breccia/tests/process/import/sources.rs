@@ -87,6 +87,12 @@ fn harmless_leftovers_and_suspicions_do_not_stop_a_replacement() {
     assert_eq!(replace("in"), skipped(["in/_b.csv", "in/day=1/part-0.csv.md5", "in/latest"]));
     assert_eq!(replace("in/*"), skipped(["in/_b.csv", "in/day=1", "in/latest"]));
 
+    for name in ["more/.b.csv.Xa81bc", "more/b.csv.part", "more/000001_0"] {
+        create(dir.path(), &["more/a.csv", name]);
+        assert_eq!(replace("more"), json!({ name: "suspect" }));
+        fs::remove_file(dir.path().join(name)).expect("removes");
+    }
+
     // The pattern covers neither of these.
     create(dir.path(), &["in/day=2/_temporary/part-0.csv", "in/day=3 -> gone"]);
     let marker = File::open(dir.path().join("in/_SUCCESS")).expect("opens");

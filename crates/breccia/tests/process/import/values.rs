@@ -65,7 +65,9 @@ fn a_conversion_to_a_declared_type_is_reported_or_rejected() {
         run(&node, &format!("table create {table} --column v:{declared}")).ok();
         let strict = load(dir.path(), &node, &format!("{table} --strict-types"), file, text);
         assert_fails(&strict, 4, &["does not fit column v"]);
-        assert_notes(&load(dir.path(), &node, &table, file, text), &format!("warning: {warning}"));
+        let said = load(dir.path(), &node, &table, file, text);
+        assert_notes(&said, &format!("warning: {warning}"));
+        assert_eq!(said.err.matches("--strict-types").count(), 1, "{said:?}");
     }
     let fields = r#"id:integer:1 v:text:"0456""#;
     let strict = load_parquet(dir.path(), &node, "t0 --replace --strict-types", fields);
@@ -111,6 +113,8 @@ fn removing_a_column_keeps_the_key_template() {
     assert!(!run(&node, "table describe t").ok().contains("missing values"));
     assert_eq!(put_columns(r#"{"columns":[]}"#)["key_template"], "{id}");
     assert_fails(&run(&node, "import t a.csv --key {p} --replace"), 4, &["its keys were {id}"]);
+    let rekeyed = run(&node, "import t a.csv --key {q} --replace --discard");
+    assert_notes(&rekeyed, "warning: the keys of t change from {id} to {q}");
     assert_eq!(put_columns(r#"{"columns":[],"key_template":""}"#)["key_template"], Value::Null);
 }
 
