@@ -13,7 +13,7 @@ pub(crate) const MEMORY_ADVICE: &str =
     "select fewer rows, columns or groups, add a LIMIT, or give the node more --memory";
 
 /// Parts of DataFusion's messages about forms that it does not support, each with a rewrite.
-const REWRITES: [(&str, &str); 12] = [
+const REWRITES: [(&str, &str); 14] = [
     ("as a sliding accumulator", SLIDING_ADVICE),
     ("over sliding window frames", SLIDING_ADVICE),
     (
@@ -31,9 +31,11 @@ const REWRITES: [(&str, &str); 12] = [
     ("Utf8 is not Struct", JSON_ADVICE),
     ("List(Utf8) is not Struct", JSON_ADVICE),
     ("Operator #>", JSON_ADVICE),
+    ("operator 'AtArrow'", JSON_ADVICE),
     ("Invalid function 'json", JSON_ADVICE),
     ("Function 'sum' failed to match", NUMBER_ADVICE),
     ("Function 'avg' failed to match", NUMBER_ADVICE),
+    ("Invalid timezone", "zones are case-sensitive, as in 'UTC', 'Europe/Vienna' or '+09:00'"),
 ];
 const JSON_ADVICE: &str =
     "to read JSON, write value ->> 'name' or json_int(value, 'items.0.count')";

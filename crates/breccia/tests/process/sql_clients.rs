@@ -51,6 +51,9 @@ fn sorting_a_counter_as_text_gets_a_note_in_every_interface() {
         ("select _key from n order by _value desc", true),
         ("select max(v) from (select _value v from n) q", true),
         ("select rank() over (order by n._value) from n, redis", true),
+        ("select _key from n where _value > '10'", true),
+        ("select a._key from n a join n b on a._value >= b._value", true),
+        ("select _key from n where _value between 1 and 10", false),
         ("select _value from n order by _value::bigint, _key", false),
         ("select max(redis._value) from n, redis", false),
     ] {

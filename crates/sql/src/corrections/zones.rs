@@ -217,11 +217,12 @@ impl Tracer {
         };
         let has_zone = matches!(operand.get_type(schema), Ok(DataType::Timestamp(_, Some(_))));
         Ok(match meaning {
+            // The clock is already right. The result keeps its `Z`, and a further zone converts it.
+            Meaning::Instant if is_utc && !has_zone => Meaning::Instant,
             Meaning::Instant => {
                 let in_utc = DataType::Timestamp(TimeUnit::Microsecond, Some("+00:00".into()));
                 *operand = cast(take(operand), in_utc);
-                // `x AT TIME ZONE 'UTC' AT TIME ZONE z` is the local time of any timestamp in UTC.
-                if is_utc && !has_zone { Meaning::Instant } else { Meaning::Other }
+                Meaning::Other
             }
             Meaning::Zoned => Meaning::Other,
             Meaning::Stored if !is_utc && !has_next => {

@@ -20,6 +20,8 @@ async fn only_a_single_zone_on_a_timestamp_column_gets_a_note() {
         ("seen at time zone 'Europe/Vienna' at time zone 'UTC'", "2026-07-15T20:30:00", 0),
         ("seen::timestamptz at time zone 'Europe/Vienna'", "2026-07-16T00:30:00", 0),
         ("seen::timestamp at time zone 'Europe/Vienna'", "2026-07-15T22:30:00+02:00", 0),
+        ("seen::timestamptz at time zone 'UTC'", "2026-07-15T22:30:00Z", 0),
+        ("to_char(now() at time zone 'UTC', '%z')", "+0000", 0),
         ("seen::timestamptz", "2026-07-15T22:30:00", 0),
         ("coalesce(seen, now()) at time zone 'Europe/Vienna'", "2026-07-16T00:30:00", 0),
         ("now() at time zone 'UTC' at time zone '+09:00' = now() + interval '9 hours'", "true", 0),
