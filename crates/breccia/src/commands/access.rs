@@ -234,6 +234,9 @@ async fn warning_about(server: &Server, name: &str) -> Option<String> {
             "warning: a copy has only the permissions of its table; grant them on {live}"
         ));
     }
+    if name == "*" {
+        return Some("warning: this grant has no effect; omit the * to grant all tables".into());
+    }
     if is_redis(name) {
         return None;
     }

@@ -88,6 +88,7 @@ fn preconditions_on_rows_follow_rfc_9110() {
             ("If-Match:", 412, 412),
             ("If-Match: *, TAG", 400, 400),
             ("If-None-Match: unquoted", 400, 400),
+            ("If-None-Match: \"*\"", 400, 400),
         ] {
             let header = header.replace("TAG", old.etag());
             assert_eq!(row("GET", &[&header], "").status, of_read, "{header}");
@@ -327,6 +328,7 @@ fn a_grant_without_effect_gets_a_warning_and_a_tag_needs_the_permission_read() {
     for (name, text) in [
         ("day_*", "has no effect"),
         ("catalog,offers", "has no effect"),
+        ("*", "omit the *"),
         ("redis:16", "has no effect"),
         ("ofers", "no table ofers yet"),
         ("offers:next", "grant them on offers"),

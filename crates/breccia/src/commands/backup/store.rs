@@ -27,7 +27,7 @@ use crate::exported::csv::Versions;
 use crate::progress;
 use crate::serve::config::{Settings, open_store};
 use crate::serve::{Signals, layered};
-use crate::units::{parse_moment, show_second, show_size};
+use crate::units::{parse_moment, show_instant, show_size};
 
 /// The options that select a store.
 #[derive(Debug, Args)]
@@ -170,7 +170,7 @@ pub(super) async fn verify(args: VerifyArgs, is_json: bool) -> Result<Exit> {
         format!(
             "backup {} of {} is intact: read {rows} rows in {} shards ({})",
             backup.number,
-            show_second(backup.taken_at.as_micros()),
+            show_instant(backup.taken_at),
             verified.shards.len(),
             show_size(backup.size_bytes),
         )
@@ -330,7 +330,7 @@ async fn several_clusters(store: &Repository, error: &BackupError) -> Option<Fai
     for cluster in clusters {
         let newest = match store.open(*cluster, None).await {
             Ok(backup) => {
-                let taken = show_second(backup.summary().taken_at.as_micros());
+                let taken = show_instant(backup.summary().taken_at);
                 format!("newest backup: {} of {taken}", backup.summary().number)
             }
             Err(error) => error.to_string(),

@@ -14,7 +14,7 @@ use crate::exit::Exit;
 use crate::progress;
 use crate::table_view::TableView;
 use crate::units::show_duration;
-use crate::units::show_second;
+use crate::units::show_instant;
 
 /// Arguments of `backup tables`.
 #[derive(Debug, Args)]
@@ -46,7 +46,7 @@ pub(super) async fn run(args: TablesArgs, is_json: bool) -> Result<Exit> {
         for (table, service) in &tables {
             view.row(cells(table, service.as_deref()));
         }
-        let taken = show_second(backup.taken_at.as_micros());
+        let taken = show_instant(backup.taken_at);
         format!("backup {} of {taken}\n{view}", backup.number)
     })?;
     Ok(Exit::Done)

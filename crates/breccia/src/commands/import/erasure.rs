@@ -10,6 +10,7 @@ use tokio::runtime::Handle;
 use tokio::time::timeout;
 
 use crate::client::Server;
+use crate::collection::is_part;
 use crate::commands::access::signed_in_user;
 use crate::exported::{Content, ExportedRow};
 use crate::payload;
@@ -60,6 +61,10 @@ impl ErasureCheck {
     /// Returns a warning if this row is found to erase fields. Blocks while it reads the old row.
     pub(super) fn examine(&mut self, row: &ExportedRow) -> Option<String> {
         let Content::Value(value) = &row.content else { return None };
+        // A part adds members to its collection, and does not replace the collection's row.
+        if row.version.is_some_and(|version| is_part(value, version)) {
+            return None;
+        }
         self.rows += 1;
         if self.rows > EXAMINED_ROWS && !self.rows.is_power_of_two() {
             return None;

@@ -105,6 +105,13 @@ fn an_import_warns_if_it_erases_fields_of_the_rows_that_it_replaces() {
     assert!(said.code == 0 && said.err.contains("erases id, name from the row 1,"), "{said:?}");
     let said = load(&node, "t", "csv", &["1"; 50], &[]);
     assert!(said.err.contains("erases name from any rows that it replaces"), "{said:?}");
+
+    let part = r#"{"type":"set","version":5,"members":[{"member":"red"}]}"#;
+    let line = format!(r#"{{"key":"colors","value":{part},"version":5}}"#);
+    for _ in 0..2 {
+        let said = node.run_with(&["import", "redis", "-"], line.as_bytes());
+        assert_eq!((said.code, said.err.as_str()), (0, ""));
+    }
 }
 
 #[test]

@@ -141,6 +141,10 @@ fn pattern(
         if !rest.is_empty() && !rest.starts_with(',') {
             return Err(malformed());
         }
+        // No row has this tag, so a write that is meant to create a row would overwrite it.
+        if opaque == "*" {
+            return Err(invalid(name, "write the * without quotes".to_owned()));
+        }
         // If-Match uses the strong comparison, in which a weak tag matches nothing.
         if weak.is_none() || name == IF_NONE_MATCH {
             tags.extend(representations.iter().find_map(|it| it.row_tag(opaque)));

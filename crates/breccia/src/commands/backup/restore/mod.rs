@@ -30,7 +30,7 @@ use crate::commands::table::hidden_rows::{self, Extent};
 use crate::confirm::confirm;
 use crate::exit::{Exit, Failure, exit_of};
 use crate::progress;
-use crate::units::{parse_moment, show_instant, show_second};
+use crate::units::{parse_moment, show_instant};
 
 /// Arguments of `backup restore`.
 #[derive(Debug, Args)]
@@ -108,8 +108,8 @@ pub(super) async fn run(args: RestoreArgs, server_args: &ServerArgs) -> Result<E
         let copied = copy_into(&server, table, &plan, target).await?;
         load.finish(&server).await?;
         advice = format!(
-            "the rows are loaded: if `breccia table list` still shows {name}:next, run `breccia \
-             table publish {name}`"
+            "the rows are loaded: if `breccia table list` still shows {name}:next, `breccia \
+             table publish {name}` replaces the table with them"
         );
         staged = None;
         publish::publish(&server, &mut plan, id, &load, may_replace).await?;
@@ -214,8 +214,7 @@ async fn copy_into(
 }
 
 fn show_origin(backup: &Summary, at: Option<Timestamp>) -> String {
-    let from =
-        format!("from backup {} of {}", backup.number, show_second(backup.taken_at.as_micros()));
+    let from = format!("from backup {} of {}", backup.number, show_instant(backup.taken_at));
     at.map_or(from.clone(), |at| format!("{from} and the changes until {}", show_instant(at)))
 }
 
