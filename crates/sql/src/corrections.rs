@@ -8,7 +8,6 @@ pub(crate) mod dependencies;
 pub(crate) mod duplicates;
 pub(crate) mod exact;
 pub(crate) mod filter_columns;
-pub(crate) mod grouping;
 pub(crate) mod instants;
 pub(crate) mod join_keys;
 pub(crate) mod literals;

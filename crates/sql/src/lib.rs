@@ -30,6 +30,7 @@ mod estimate;
 mod explain;
 mod function;
 mod gather;
+mod grouping;
 mod guard;
 mod hashes;
 mod json;

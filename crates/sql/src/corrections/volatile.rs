@@ -157,7 +157,8 @@ fn precompute(node: LogicalPlan, values: &Values, names: &AliasGenerator) -> Res
     let node = node.map_expressions(|expr| {
         let name = preserver.save(&expr);
         let expr = expr.transform_down(&mut replace)?.data;
-        Ok(Transformed::yes(if is_sort { expr } else { name.restore(expr) }))
+        // A projection that is told of the change looks for the new columns before they exist.
+        Ok(Transformed::no(if is_sort { expr } else { name.restore(expr) }))
     })?;
     if computed.is_empty() {
         return Ok(node.data);

@@ -1,7 +1,7 @@
 //! Computes the expressions of `ROLLUP`, `CUBE` and `GROUPING SETS` before the aggregation.
 //!
-//! If such an expression is rewritten in place, DataFusion 56 loses its name, and `grouping()` no
-//! longer finds it.
+//! If one of Breccia's rules rewrote such an expression in place, the expression would lose its
+//! name, and `grouping()` would no longer find it.
 
 use datafusion::common::Result;
 use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode};
