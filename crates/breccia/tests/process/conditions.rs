@@ -178,7 +178,10 @@ fn fill_redis(node: &Node) -> Connection {
     redis.ask(&["SADD", "small", "old"]);
     redis.ask(&["XADD", "stream", "1-1", "f", "v"]);
     redis.ask(&["XGROUP", "CREATE", "stream", "g", "0"]);
-    redis.ask(&["XREADGROUP", "GROUP", "g", "c", "STREAMS", "stream", ">"]);
+    // This client reads only the first line of an array.
+    let mut consumer = Connection::open(&node.resp);
+    consumer.ask(&["SELECT", "1"]);
+    consumer.ask(&["XREADGROUP", "GROUP", "g", "c", "STREAMS", "stream", ">"]);
     add_members(&mut redis, "HSET", "hash");
     add_members(&mut redis, "RPUSH", "list");
     redis.ask(&["EXPIREAT", "list", "4000000000"]);

@@ -129,7 +129,15 @@ fn may_have_files(directory: &Path) -> bool {
 /// Searches all directories above the inputs, because an argument may name a part of a table.
 fn lake_table(inputs: &[Input]) -> Option<LakeTable> {
     let files = inputs.iter().filter(|input| may_be_table_file(&input.name));
-    let parents: BTreeSet<_> = files.filter_map(|input| Path::new(&input.name).parent()).collect();
+    let mut parents = BTreeSet::new();
+    for file in files.map(|input| Path::new(&input.name)) {
+        parents.extend(file.parent().map(Path::to_owned));
+        if file.is_symlink()
+            && let Ok(target) = file.canonicalize()
+        {
+            parents.extend(target.parent().map(Path::to_owned));
+        }
+    }
     let parents: Vec<_> =
         parents.iter().filter_map(|it| Path::new(".").join(it).canonicalize().ok()).collect();
     let directories: BTreeSet<_> = parents.iter().flat_map(|parent| parent.ancestors()).collect();

@@ -120,7 +120,7 @@ fn the_files_of_a_lake_table_are_rejected_however_they_are_named() {
     create(dir.path(), &["lake/t/notes.csv", "lake/metadata/t.metadata.json"]);
     import(&node, "lake/t/notes.csv", &[]).ok();
     node.run(&["export", "t", "--format", "parquet", "--to", "lake/t/data"]).ok();
-    create(dir.path(), &["link -> lake/t/data"]);
+    create(dir.path(), &["link -> lake/t/data", "a.parquet -> lake/t/data/part-00000.parquet"]);
     for (log, format) in [
         ("lake/t/_delta_log/00000000000000000000.json", "Delta Lake"),
         ("lake/t/metadata/00001-5f2c.metadata.json", "Iceberg"),
@@ -130,7 +130,9 @@ fn the_files_of_a_lake_table_are_rejected_however_they_are_named() {
         create(dir.path(), &[log]);
         let cause = format!("lake/t is a table in the {format} format");
         let file = "lake/t/data/part-00000.parquet";
-        for source in ["lake", "lake/t", "lake/t/data", "lake/*/data/*.parquet", file, "link"] {
+        for source in
+            ["lake", "lake/t", "lake/t/data", "lake/*/data/*.parquet", file, "link", "a.parquet"]
+        {
             let said = node.run(&["import", "copy", source]);
             assert!(said.code == 4 && said.err.contains(&cause), "{source}: {said:?}");
         }
