@@ -153,9 +153,10 @@ impl PageRequest {
         let (mut page, mut position) = (Filling::default(), self.position.clone());
         let mut unread = None;
         if let Some(from) = position.next {
-            unread = self.read_changes(shard, from, &mut page)?;
+            let read = self.read_changes(shard, from, &mut page);
             // Compaction filters ignore snapshots, so the age is checked after the read.
             check_age(&feed, from.at, clock())?;
+            unread = read?;
         } else if end.at < feed.oldest(clock()) {
             // A position at this end would have expired already.
             let reason = "it has been idle, and cannot append to its log now".to_owned();
