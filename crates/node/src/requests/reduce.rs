@@ -362,7 +362,8 @@ impl LocalReducer {
         let given_up = CancelOnDrop::default();
         let is_given_up = Arc::clone(&given_up.0);
         let stop = Stop { deadline: work.deadline.into_std(), is_given_up };
-        let (now, counters) = (self.local.clock.now(), Arc::clone(&self.counters));
+        let clock = Arc::clone(&self.local.clock);
+        let counters = Arc::clone(&self.counters);
         let reading = move || {
             let running = counters.begin();
             let (order, meter) = (&work.order, &work.meter);
@@ -372,7 +373,9 @@ impl LocalReducer {
                 Some(held) => (held.reader(), held.now()),
                 None => {
                     current = engine.snapshot();
-                    (current.as_ref(), now)
+                    // A write that finds its row expired leaves the row's index entries in place.
+                    // At a time from before the snapshot, they could still be visible.
+                    (current.as_ref(), clock.now())
                 }
             };
             let table = TableReader::new(state, order.table, now);
