@@ -70,8 +70,10 @@ impl Level {
     /// Level 20: publishes and imports can have conditions, and queries have JSON operators and
     /// typed columns of monoid tables.
     pub const GUARDED_LOADS: Self = Self(20);
+    /// Level 21: nodes and zones can be in maintenance, and placement follows disk space and load.
+    pub const ZONES: Self = Self(21);
     /// The highest level that this build supports.
-    pub const KNOWN: Self = Self::GUARDED_LOADS;
+    pub const KNOWN: Self = Self::ZONES;
 
     /// Creates a level from its number.
     #[must_use]
