@@ -16,7 +16,7 @@ BUILD_UNLESS_GIVEN = $(if $(BINARY),,build)
 # Builds two targets in parallel. make's job server limits their jobs to the number of processors.
 SIDE_BY_SIDE := $(MAKE) --no-print-directory -j$(shell nproc)
 
-.PHONY: help setup build run cluster install package image compose test-examples test-install test-deploy test-spark test format lint soak sanitize prove prove-repetitions prove-splits simulate-placement bench example-wallet example-tickets redis-suite redis-py-suite redis-compare redis-libraries moments-compare round-trip sql-compare clean
+.PHONY: help setup build run cluster install package image compose test-examples test-install test-deploy test-spark test format lint soak sanitize prove prove-scale prove-repetitions prove-splits simulate-placement bench example-wallet example-tickets redis-suite redis-py-suite redis-compare redis-libraries moments-compare round-trip sql-compare clean
 
 help:
 	@sed -nE 's/^## (.*)/\n\1:/p; s/^([a-z%-]+):.*## /  \1\t/p' Makefile | sed 1d | expand -t 22
@@ -132,6 +132,13 @@ prove: start ## Inject faults into a cluster under load for SECONDS (300); optio
 	@tools/build.sh $(PROFILE) breccia-prove $(SERVICES)
 	@$(call HOLD,breccia $(SERVICES)) $(if $(SERVICES),,$(PROVE)/breccia;) \
 	  for service in $(SERVICES); do $(PROVE)/$$service --$${service/register/service}; done
+
+prove-scale: NODES = 25
+prove-scale: start ## Kill a zone, fill a disk, and drain and add nodes under load; options: PROFILE, NODES (25), SHARDS (16), SEED
+	@tools/build.sh $(PROFILE) breccia-prove
+	@$(call HOLD,breccia) $(TARGET)/$(PROFILE)/breccia-prove --binary $$held/breccia --zones \
+	  --nodes $(NODES) --shards $(or $(SHARDS),16) --rate 40 --clients 2 --serve=--threads=1 \
+	  --gap-max-ms 10000 --patience-seconds 240 $(if $(SEED),--seed $(SEED))
 
 round-trip: $(if $(BINARY),,start) ## Copy random tables in every way, while data expires and commands are killed; options: ROUNDS (24), SEED, NODES=1
 	@NODES=$(NODES) BINARY=$(or $(BINARY),$(TARGET)/$(PROFILE)/breccia) tools/round-trip.sh

@@ -35,6 +35,11 @@ impl Cluster {
         started.map(Self)
     }
 
+    /// See [`faults::Cluster::prepare_in_zones`].
+    pub(crate) fn prepare_in_zones(config: ClusterConfig, zones: &[&str]) -> Result<Self> {
+        faults::Cluster::prepare_in_zones(config, zones).map(Self)
+    }
+
     /// What clients need to know.
     #[must_use]
     pub fn targets(&self, deadline: Duration) -> Targets {

@@ -8,6 +8,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, anyhow, bail};
 use breccia_prove::cluster::ClusterConfig;
 use breccia_prove::nemesis::{BACKUP_ARGUMENTS, Drills, Fault, Patience, Planner};
+use breccia_prove::run::scale::{ScaleTimes, run_scale};
 use breccia_prove::run::{DrillReport, Example, RunConfig, Schedule, Workloads, run_drills};
 use breccia_prove::signals::interrupted;
 use breccia_prove::workload::WorkloadConfig;
@@ -77,6 +78,18 @@ struct Arguments {
     /// Inject a second fault during some lasting faults; with --once, the next one in the list
     #[arg(long)]
     overlap: bool,
+    /// Divide the nodes among three zones. Instead of the usual faults, kill a zone, fill a disk,
+    /// and drain and add nodes
+    #[arg(long, conflicts_with_all = [
+        "faults", "seconds", "once", "advice", "overlap", "tls", "service", "wallet", "tickets",
+    ])]
+    zones: bool,
+    /// With --zones, how soon everything must work again after a zone is killed
+    #[arg(long, default_value_t = 5_000)]
+    recovery_max_ms: u64,
+    /// With --zones, how long the clients work between two events
+    #[arg(long, default_value_t = 10_000)]
+    hold_ms: u64,
     /// Also allow faults that the cluster cannot survive, to verify that violations are detected
     #[arg(long)]
     beyond_promises: bool,
@@ -107,6 +120,7 @@ struct Arguments {
 impl Arguments {
     fn faults(&self) -> Result<Vec<Fault>> {
         let faults = match self.faults.as_deref() {
+            None if self.zones => return Ok(Vec::new()),
             None => {
                 let bad_code = self.service.then_some(Fault::BadCode);
                 Fault::survivable(self.nodes).into_iter().chain(bad_code).collect()
@@ -161,7 +175,7 @@ impl Arguments {
                 nodes: self.nodes,
                 shards: self.shards,
                 has_network: faults.iter().any(|fault| fault.needs_network()),
-                has_small_disks: faults.iter().any(|fault| fault.needs_small_disks()),
+                has_small_disks: self.zones || faults.iter().any(|fault| fault.needs_small_disks()),
                 has_service: self.service,
                 has_tls: self.tls,
                 more,
@@ -198,26 +212,46 @@ fn prove(arguments: &Arguments) -> Result<ExitCode> {
         println!("this run has no SQL queries, because it is unoptimized and includes `hog`");
     }
     let runtime = tokio::runtime::Runtime::new()?;
-    let say = |line: &str| println!("{line}");
-    let mut workloads = Workloads::default();
-    let wallet = arguments.wallet.then_some(Example::Wallet);
-    workloads.example = wallet.or(arguments.tickets.then_some(Example::Tickets));
-    (workloads.redis, workloads.pipelines) = (!arguments.strings_only, !arguments.strings_only);
-    let schedule = if arguments.once { Schedule::EachOnce } else { Schedule::Random };
-    let running = run_drills(config, workloads, schedule, arguments.drills()?, say);
     let ended = runtime.block_on(async {
         tokio::select! {
-            report = running => report,
+            ended = Box::pin(run(arguments, config)) => ended,
             // Dropping the run ends its nodes and removes what they kept.
             signal = interrupted() => Err(anyhow!("interrupted by {}", signal?)),
         }
     })?;
-    let text = ended.to_string() + &omissions(arguments.faults()?, &ended);
+    let Ended { text, is_good } = ended;
     println!("\n{text}");
     if let Some(file) = &arguments.report {
         std::fs::write(file, text).with_context(|| format!("cannot write {}", file.display()))?;
     }
-    Ok(if ended.report.findings.is_good() { ExitCode::SUCCESS } else { ExitCode::from(1) })
+    Ok(if is_good { ExitCode::SUCCESS } else { ExitCode::from(1) })
+}
+
+/// The report of a run, and its verdict.
+struct Ended {
+    text: String,
+    is_good: bool,
+}
+
+async fn run(arguments: &Arguments, config: RunConfig) -> Result<Ended> {
+    let say = |line: &str| println!("{line}");
+    let mut workloads = Workloads::default();
+    let wallet = arguments.wallet.then_some(Example::Wallet);
+    workloads.example = wallet.or(arguments.tickets.then_some(Example::Tickets));
+    workloads.redis = !arguments.strings_only;
+    workloads.pipelines = !arguments.strings_only;
+    if arguments.zones {
+        let times = ScaleTimes {
+            recovery_max: Duration::from_millis(arguments.recovery_max_ms),
+            hold: Duration::from_millis(arguments.hold_ms),
+        };
+        let ended = run_scale(config, workloads, times, say).await?;
+        return Ok(Ended { text: ended.to_string(), is_good: ended.report.findings.is_good() });
+    }
+    let schedule = if arguments.once { Schedule::EachOnce } else { Schedule::Random };
+    let ended = run_drills(config, workloads, schedule, arguments.drills()?, say).await?;
+    let text = ended.to_string() + &omissions(arguments.faults()?, &ended);
+    Ok(Ended { text, is_good: ended.report.findings.is_good() })
 }
 
 /// A line that names the faults that a run did not reach, if there are any.

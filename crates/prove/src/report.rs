@@ -5,11 +5,13 @@ use std::fmt;
 use std::time::Duration;
 
 use crate::nemesis::{AdviceCounts, Fault};
+use crate::run::scale::{ScaleEvent, ScaleReport};
 use crate::run::{DrillReport, Report, RunConfig};
 
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.summary(f)?;
+        self.faults(f)?;
         self.found(f)
     }
 }
@@ -17,6 +19,7 @@ impl fmt::Display for Report {
 impl fmt::Display for DrillReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.report.summary(f)?;
+        self.report.faults(f)?;
         let mut pairs: BTreeMap<_, usize> = BTreeMap::new();
         for pair in &self.pairs {
             *pairs.entry(pair).or_default() += 1;
@@ -38,6 +41,18 @@ impl fmt::Display for DrillReport {
     }
 }
 
+impl fmt::Display for ScaleReport {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.report.summary(f)?;
+        writeln!(f, "\n| event | time (s) | longest time without a write to a shard (s) |")?;
+        writeln!(f, "|---|---|---|")?;
+        for ScaleEvent { summary, took, gap } in &self.events {
+            writeln!(f, "| {summary} | {:.1} | {:.1} |", took.as_secs_f64(), gap.as_secs_f64())?;
+        }
+        self.report.found(f)
+    }
+}
+
 impl Report {
     fn summary(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let RunConfig { cluster, workload, faults, .. } = &self.config;
@@ -51,7 +66,9 @@ impl Report {
             cluster.shards,
             self.took.as_secs_f64()
         )?;
-        writeln!(f, "- faults requested: {}", faults.join(", "))?;
+        if !faults.is_empty() {
+            writeln!(f, "- faults requested: {}", faults.join(", "))?;
+        }
         let (keys, operations) = (self.findings.keys, self.findings.operations);
         writeln!(f, "- {operations} operations on {keys} keys were checked")?;
         if let Some(rotations) = self.findings.rotations {
@@ -60,8 +77,7 @@ impl Report {
         if let Some(kept) = &self.kept {
             writeln!(f, "- logs and data are kept in {}", kept.display())?;
         }
-        self.outcomes(f)?;
-        self.faults(f)
+        self.outcomes(f)
     }
 
     fn outcomes(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

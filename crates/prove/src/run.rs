@@ -1,5 +1,7 @@
 //! A complete run: starts nodes and clients, injects faults, and checks the histories.
 
+pub mod scale;
+
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -217,17 +219,7 @@ pub async fn run_drills(
     ));
     let targets = Arc::new(cluster.targets(config.workload.deadline));
     let workload = Workload::start(targets, config.workload.clone());
-    let mut running = Running {
-        config: &config,
-        workload,
-        redis: None,
-        pipelines: None,
-        findings: Findings::default(),
-        happened: Vec::new(),
-        pairs: Vec::new(),
-        advice: AdviceCounts::default(),
-        say: &mut say,
-    };
+    let mut running = Running::new(&config, workload, &mut say);
     if let Err(error) = starting {
         running.trouble(format!("{error:#}"));
     }
@@ -242,22 +234,7 @@ pub async fn run_drills(
         Schedule::Random => running.until_the_end(&mut cluster, drills).await,
         Schedule::EachOnce => running.inject_each_once(&mut cluster, drills).await,
     }
-    running.check_extras().await;
-    running.audit().await;
-    running.judge(&mut cluster).await;
-    let Running { workload, mut findings, happened, pairs, advice, .. } = running;
-    // Whatever becomes of the data, what was found is told.
-    let kept = match findings.is_good() {
-        true => cluster.discard().await.map(|()| None),
-        false => cluster.keep().await.map(Some),
-    };
-    let kept = kept.unwrap_or_else(|error| {
-        findings.troubles.push(format!("{error:#}"));
-        None
-    });
-    let counts = workload.counts();
-    let report = Report { counts, took: start.elapsed(), happened, findings, kept, config };
-    Ok(DrillReport { report, pairs, advice })
+    Ok(running.finish(cluster, start).await)
 }
 
 struct Running<'a> {
@@ -272,7 +249,43 @@ struct Running<'a> {
     say: &'a mut dyn FnMut(&str),
 }
 
-impl Running<'_> {
+impl<'a> Running<'a> {
+    fn new(config: &'a RunConfig, workload: Workload, say: &'a mut dyn FnMut(&str)) -> Self {
+        Self {
+            config,
+            workload,
+            redis: None,
+            pipelines: None,
+            findings: Findings::default(),
+            happened: Vec::new(),
+            pairs: Vec::new(),
+            advice: AdviceCounts::default(),
+            say,
+        }
+    }
+
+    /// Makes the final checks, and stops the cluster.
+    async fn finish(mut self, mut cluster: Cluster, start: Instant) -> DrillReport {
+        self.check_extras().await;
+        self.audit().await;
+        self.judge(&mut cluster).await;
+        let config = self.config.clone();
+        let Self { workload, mut findings, happened, pairs, advice, .. } = self;
+        let kept = if findings.is_good() {
+            cluster.discard().await.map(|()| None)
+        } else {
+            cluster.keep().await.map(Some)
+        };
+        // The findings are reported even if the data cannot be kept.
+        let kept = kept.unwrap_or_else(|error| {
+            findings.troubles.push(format!("{error:#}"));
+            None
+        });
+        let counts = workload.counts();
+        let report = Report { counts, took: start.elapsed(), happened, findings, kept, config };
+        DrillReport { report, pairs, advice }
+    }
+
     fn trouble(&mut self, trouble: String) {
         (self.say)(&format!("PROBLEM: {trouble}"));
         self.findings.troubles.push(trouble);

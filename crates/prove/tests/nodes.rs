@@ -185,6 +185,20 @@ fn three_nodes_that_replace_their_ca_all_the_time_are_linearizable() {
     assert_kept(faults, &["--tls", "--nodes", "3"]);
 }
 
+/// A sample of `make prove-scale`. It does not time the recovery, as other tests share the cores.
+#[test]
+fn four_nodes_in_three_zones_survive_a_lost_zone_a_full_disk_a_drain_and_a_join() {
+    let _turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut prove = Command::new(env!("CARGO_BIN_EXE_breccia-prove"));
+    prove.arg("--binary").arg(breccia());
+    prove.args(["--zones", "--nodes", "4", "--strings-only", "--rate", "20", "--clients", "1"]);
+    prove.args(["--hold-ms", "0", "--recovery-max-ms", "60000"]);
+    let report = run(&mut prove, b"").ok();
+    for event in ["killed", "restarted", "filled", "drained", "freed", "added", "compared"] {
+        assert!(report.contains(&format!("| {event} ")), "{event} is missing: {report}");
+    }
+}
+
 #[test]
 fn every_family_of_the_soak_test_runs() {
     let mut soak = Command::new(env!("CARGO_BIN_EXE_breccia-soak"));

@@ -160,6 +160,15 @@ impl Workload {
     /// Starts the clients.
     #[must_use]
     pub fn start(drivers: Arc<dyn Drivers>, config: WorkloadConfig) -> Self {
+        Self::start_with_pulse(drivers, config, pulse::EVERY)
+    }
+
+    /// Starts the clients, and measures outages by writing to each shard at a given interval.
+    pub(crate) fn start_with_pulse(
+        drivers: Arc<dyn Drivers>,
+        config: WorkloadConfig,
+        interval: Duration,
+    ) -> Self {
         let shared = Arc::new(Shared {
             keys: Keys::new(config.seed, config.shards, config.operations_per_key),
             progress: Progress::new(config.shards),
@@ -178,7 +187,7 @@ impl Workload {
             }
         }
         for shard in 0..shared.config.shards {
-            running.spawn(pulse::pulse(Arc::clone(&shared), shard));
+            running.spawn(pulse::pulse(Arc::clone(&shared), shard, interval));
         }
         Self { shared, running, example: None }
     }

@@ -11,16 +11,16 @@ use super::Shared;
 use super::keys::key_in_shard;
 use crate::history::{Call, Key, Protocol};
 
-/// How often each shard is written to.
-const EVERY: Duration = Duration::from_millis(100);
+/// How often each shard is written to by default.
+pub(super) const EVERY: Duration = Duration::from_millis(100);
 /// How long one write may take.
 const DEADLINE: Duration = Duration::from_secs(1);
 /// Writes to one key.
 const WRITES_PER_KEY: usize = 200;
 
 /// Writes to one shard until the run stops.
-pub(super) async fn pulse(shared: Arc<Shared>, shard: u32) {
-    let mut beat = interval(EVERY);
+pub(super) async fn pulse(shared: Arc<Shared>, shard: u32, every: Duration) {
+    let mut beat = interval(every);
     beat.set_missed_tick_behavior(MissedTickBehavior::Skip);
     let mut writes = JoinSet::new();
     let mut key = Key::new("");

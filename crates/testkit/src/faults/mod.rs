@@ -13,6 +13,7 @@ mod overview;
 mod recovery;
 mod splits;
 mod syncs;
+mod zones;
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};

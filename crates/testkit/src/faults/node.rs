@@ -71,6 +71,8 @@ pub(super) struct Node {
     joins: bool,
     /// What it joins by, if not by addresses.
     pub(super) token: Option<String>,
+    /// The zone, if the cluster has zones.
+    pub(super) zone: Option<String>,
     /// Additional environment variables.
     environment: Vec<(String, String)>,
     process: Option<Process>,
@@ -97,6 +99,7 @@ impl Node {
             clock_ahead: 0,
             joins: number > 0,
             token: None,
+            zone: None,
             environment,
             process: None,
         }
@@ -159,7 +162,12 @@ impl Node {
         add("--resp", self.address.resp.to_string());
         add("--shards", config.shards.to_string());
         add("--peer", self.peer.to_string());
-        if !peers.is_empty() {
+        if let Some(zone) = &self.zone {
+            add("--zone", zone.clone());
+            if let Some(first) = peers.first().filter(|_| self.joins) {
+                add("--join", first.to_string());
+            }
+        } else if !peers.is_empty() {
             add("--replicas", (peers.len() + 1).to_string());
             self.token.iter().for_each(|token| add("--join", token.clone()));
             for peer in peers.iter().filter(|_| self.joins && self.token.is_none()) {

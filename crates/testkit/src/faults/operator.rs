@@ -51,6 +51,17 @@ impl Operator {
         Ok(self.admin().shards(v1::ShardsRequest::default()).await?.into_inner().shards)
     }
 
+    /// Returns the members of the cluster.
+    pub async fn nodes(&self) -> Result<Vec<v1::NodeSummary>> {
+        Ok(self.admin().nodes(v1::NodesRequest::default()).await?.into_inner().nodes)
+    }
+
+    /// Returns the moves that the placement driver has yet to make.
+    pub async fn plan(&self) -> Result<v1::PlanResponse> {
+        let request = v1::PlanRequest::default();
+        Ok(MaintenanceClient::new(self.0.clone()).plan(request).await?.into_inner())
+    }
+
     /// Returns the findings of `doctor`.
     pub async fn doctor(&self) -> Result<Vec<v1::Finding>> {
         Ok(self.admin().doctor(v1::DoctorRequest::default()).await?.into_inner().findings)
