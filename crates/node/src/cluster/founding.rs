@@ -19,6 +19,9 @@ use thiserror::Error;
 
 use crate::base::keys::{Keys, KeysError};
 
+/// The number of shards that are created between two progress messages.
+const PROGRESS_SHARDS: usize = 64;
+
 /// Why a cluster cannot be bootstrapped in a data directory, or the existing one cannot be used.
 #[derive(Debug, Error)]
 #[non_exhaustive]
@@ -82,7 +85,10 @@ pub(crate) fn found_if_new(
     }
     let shards = shards.unwrap_or(SHARDS_DEFAULT);
     let placement = Placement::founded_by(node, Epoch::new(1), shards)?;
-    for (shard, _) in placement.shards() {
+    for (created, (shard, _)) in placement.shards().enumerate() {
+        if created > 0 && created.is_multiple_of(PROGRESS_SHARDS) {
+            tracing::info!(created, of = shards, "creating shards");
+        }
         if let Some(place) = placement.replica_on(shard, node) {
             found_shard(engine, shard, place.replica, node)?;
         }

@@ -23,6 +23,7 @@ use super::export::{COMPARATOR, LEVELS};
 use super::filter::Obsolete;
 use super::generation::{Family, Generation, Plan, Replica};
 use super::hidden;
+use super::options_file::create_empty_family;
 use super::shard::RocksShard;
 
 /// The name prefix of the directories in which the files of an import are staged.
@@ -56,7 +57,7 @@ impl RocksEngine {
     fn replicas(&self) -> Result<BTreeMap<ShardId, Replica>, StoreError> {
         let from = IteratorMode::From(Replica::RECORD_PREFIX.as_bytes(), Direction::Forward);
         let mut replicas = BTreeMap::new();
-        for record in self.database.iterator_cf(&self.node_family()?, from) {
+        for record in self.database.iterator_cf(&self.node_family, from) {
             let (name, value) = record
                 .map_err(|error| StoreError::from_rocks(&error, "read", ShardId::default()))?;
             if !name.starts_with(Replica::RECORD_PREFIX.as_bytes()) {
@@ -78,9 +79,9 @@ impl RocksEngine {
         let generation = generations.get(&shard).map_or(Generation::FIRST, |last| last.next());
         generations.insert(shard, generation);
         let family = Family { shard, generation };
-        let created = Arc::new(
-            self.create_family(family, |name, options| self.database.create_cf(name, options))?,
-        );
+        let created = Arc::new(self.create_family(family, |name, options| {
+            create_empty_family(&self.database, name, options)
+        })?);
         if generation > Generation::FIRST {
             self.put_replica(shard, Replica::Present(generation))?;
         }
@@ -116,7 +117,9 @@ impl RocksEngine {
         }
         let last = generations.get(&shard).copied().unwrap_or(Generation::FIRST);
         self.put_replica(shard, Replica::Removed(last))?;
-        if let Some(removed) = self.shards.write().remove(&shard) {
+        // Every write needs this lock, so it must be released before the slow drop.
+        let removed = self.shards.write().remove(&shard);
+        if let Some(removed) = removed {
             self.drop_family(removed.family_name());
         }
         Ok(())
@@ -148,7 +151,7 @@ impl RocksEngine {
             self.create_family(family, |name, options| {
                 // RocksDB rejects an import without files.
                 if manifest.files.is_empty() {
-                    return self.database.create_cf(name, options);
+                    return create_empty_family(&self.database, name, options);
                 }
                 let metadata = metadata(manifest, &staging)?;
                 let mut moving = ImportColumnFamilyOptions::new();

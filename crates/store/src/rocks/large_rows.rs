@@ -6,6 +6,7 @@
 //! costs little. Such a shard therefore collects many files before it merges them.
 
 use super::options::LEVEL_0_FILES;
+use super::options_file::set_family_options;
 use super::shard::RocksShard;
 
 /// The average size of the written rows is evaluated whenever this many bytes have been written.
@@ -86,7 +87,7 @@ impl RowSize {
             ("max_bytes_for_level_base", base_bytes.as_str()),
             ("block_based_table_factory", index),
         ];
-        if let Err(error) = shard.database().set_options_cf(shard.family(), &options) {
+        if let Err(error) = set_family_options(shard.database(), shard.family(), &options) {
             let shard = shard.family_name().shard;
             tracing::warn!(%shard, %error, "cannot adapt compaction to the size of the rows");
         }

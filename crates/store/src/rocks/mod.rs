@@ -38,6 +38,7 @@ mod memtable;
 mod old_versions;
 mod open_files;
 mod options;
+mod options_file;
 mod pacing;
 mod page_cache;
 mod prepared;
@@ -50,6 +51,7 @@ mod stats;
 mod steps;
 mod strata;
 mod survey;
+mod table_files;
 mod tombstones;
 mod torn;
 mod verify;
@@ -126,6 +128,8 @@ pub struct RocksEngine {
     // Declared before the database, so that no handle outlives it.
     shards: RwLock<BTreeMap<ShardId, Arc<RocksShard>>>,
     prepared: PreparedSplit,
+    /// Looking this handle up would wait for any import that is running.
+    node_family: Arc<BoundColumnFamily<'static>>,
     database: Arc<OpenDatabase>,
     tuning: Arc<Tuning>,
     rules: Arc<RetentionRules>,
@@ -206,7 +210,18 @@ impl RocksEngine {
             .map_err(|error| open_error(&error, path))?;
         let database = Arc::new(OpenDatabase::new(database, claim.clone()));
         damage.attach(&database);
+        let node_family = database.cf_handle(NODE_FAMILY).ok_or_else(|| StoreError::Io {
+            operation: "opening the database",
+            detail: format!("column family {NODE_FAMILY} is missing"),
+        })?;
+        // SAFETY: the engine never hands the handle out, and drops it before the database.
+        let node_family = unsafe {
+            std::mem::transmute::<Arc<BoundColumnFamily<'_>>, Arc<BoundColumnFamily<'static>>>(
+                node_family,
+            )
+        };
         let engine = Self {
+            node_family,
             damage,
             shards: RwLock::default(),
             tuning,
@@ -228,13 +243,6 @@ impl RocksEngine {
     #[must_use]
     pub fn exists(path: &Path) -> bool {
         path.join("CURRENT").exists()
-    }
-
-    fn node_family(&self) -> Result<Arc<BoundColumnFamily<'_>>, StoreError> {
-        self.database.cf_handle(NODE_FAMILY).ok_or_else(|| StoreError::Io {
-            operation: "opening the database",
-            detail: format!("column family {NODE_FAMILY} is missing"),
-        })
     }
 
     fn fill(
@@ -273,10 +281,10 @@ impl RocksEngine {
 
     /// Saves each shard's estimate of obsolete bytes for the next start.
     fn record_hidden(&self) -> Result<(), StoreError> {
-        let (family, mut records) = (self.node_family()?, WriteBatch::default());
+        let mut records = WriteBatch::default();
         for (shard, opened) in self.shards.read().iter() {
             if let Some(record) = opened.hidden_record() {
-                records.put_cf(&family, hidden::record_name(*shard), record);
+                records.put_cf(&self.node_family, hidden::record_name(*shard), record);
             }
         }
         if records.is_empty() {
@@ -424,7 +432,7 @@ impl Engine for RocksEngine {
     }
 
     fn get_node_record(&self, name: &str) -> Result<Option<Bytes>, StoreError> {
-        let found = self.database.get_cf(&self.node_family()?, name);
+        let found = self.database.get_cf(&self.node_family, name);
         found
             .map(|value| value.map(Bytes::from))
             .map_err(|error| StoreError::from_rocks(&error, "read", ShardId::default()))
@@ -432,7 +440,7 @@ impl Engine for RocksEngine {
 
     fn put_node_record(&self, name: &str, value: &[u8]) -> Result<(), StoreError> {
         let mut batch = WriteBatch::default();
-        batch.put_cf(&self.node_family()?, name, value);
+        batch.put_cf(&self.node_family, name, value);
         self.writer.write(&batch, Durability::Synced)
     }
 }

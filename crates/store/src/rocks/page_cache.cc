@@ -1,6 +1,6 @@
 // A file system whose reads fail instead of waiting for the disk, on request. See page_cache.rs.
-// A database has only one file system, so this one also makes the links of an import durable, and
-// lets flushes pause (see pacing.rs).
+// A database has only one file system, so this one also makes the links of an import durable,
+// lets flushes pause (see pacing.rs), and skips OPTIONS files (see options_file.rs).
 
 #include <fcntl.h>
 #include <sys/stat.h>
@@ -30,6 +30,9 @@ constexpr size_t kBytesWithoutWaitingMax = 64 << 10;
 
 enum class Waiting { kAllowed, kForbidden, kAvoided };
 thread_local Waiting waiting = Waiting::kAllowed;
+
+// If set, this thread fails to create OPTIONS files, with this message.
+thread_local const char* options_file_error = nullptr;
 
 IOStatus WouldWait() {
   waiting = Waiting::kAvoided;
@@ -150,6 +153,9 @@ class FileSystem final : public rocksdb::FileSystemWrapper {
   IOStatus NewWritableFile(const std::string& path, const rocksdb::FileOptions& options,
                            std::unique_ptr<rocksdb::FSWritableFile>* file,
                            IODebugContext* debug) override {
+    if (options_file_error != nullptr && path.substr(path.rfind('/') + 1).starts_with("OPTIONS-")) {
+      return IOStatus::NotSupported(options_file_error);
+    }
     IOStatus status = target()->NewWritableFile(path, options, file, debug);
     if (status.ok() && path.ends_with(".sst")) {
       *file = std::make_unique<WrittenFile>(std::move(*file));
@@ -192,6 +198,9 @@ extern "C" void breccia_register_page_cache() {
 }
 
 extern "C" void breccia_pace_flushes(void (*pause)()) { on_flushed_part = pause; }
+
+// `message` must stay valid until this thread passes a null pointer, which allows the files again.
+extern "C" void breccia_reject_options_files(const char* message) { options_file_error = message; }
 
 extern "C" void breccia_forbid_waiting() { waiting = Waiting::kForbidden; }
 

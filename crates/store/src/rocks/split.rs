@@ -20,6 +20,7 @@ use crate::slots::{self, SlotFilter};
 use super::RocksEngine;
 use super::generation::{Family, Generation, Replica};
 use super::import::STAGING_PREFIX;
+use super::options_file::create_empty_family;
 use super::pacing::LOAD;
 use super::shard::RocksShard;
 use super::strata::{sampling_cursor, scale, strata};
@@ -98,7 +99,7 @@ impl RocksEngine {
         let mut write = self.fill(&[(child, changes), (child, records)], &shards)?;
         // This record makes the family current, so a crash leaves all of the shard or nothing.
         let current = Replica::Present(family.generation).encode();
-        write.put_cf(&self.node_family()?, Replica::record(child), current);
+        write.put_cf(&self.node_family, Replica::record(child), current);
         self.writer.write(&write, Durability::Synced)?;
         self.shards.write().insert(child, derived);
         Ok(())
@@ -123,7 +124,7 @@ impl RocksEngine {
             let exported = checkpoint.export_column_family(source.family(), &staging)?;
             // RocksDB rejects an import without files.
             if exported.get_files().is_empty() {
-                return self.database.create_cf(name, options);
+                return create_empty_family(&self.database, name, options);
             }
             let mut moving = ImportColumnFamilyOptions::new();
             moving.set_move_files(true);

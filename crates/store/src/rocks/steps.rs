@@ -9,17 +9,18 @@
 
 use std::collections::BTreeSet;
 
-use rocksdb::{BottommostLevelCompaction, CompactOptions, CompactionOptions, LiveFile};
+use rocksdb::{BottommostLevelCompaction, CompactOptions, CompactionOptions};
 
 use super::export::LEVELS;
 use super::shard::RocksShard;
+use super::table_files::{TableFile, table_files};
 use crate::engine::Bounds;
 
 /// The size of the input of any compaction, if its files allow. RocksDB also ends a file when it
 /// overlaps this much of the next level, so that the file can later be merged in one such step.
 pub(super) const COMPACTION_BYTES_MAX: u64 = 256 << 20;
 /// The size of the last-level files that are rewritten together. A larger file is its own step.
-const STEP_BYTES: usize = 128 << 20;
+const STEP_BYTES: u64 = 128 << 20;
 /// The size of the files that a step writes, which is RocksDB's default for other compactions.
 const FILE_BYTES: u64 = 64 << 20;
 const LAST_LEVEL: i32 = LEVELS as i32 - 1;
@@ -32,8 +33,8 @@ pub(super) fn compact(shard: &RocksShard, range: &Bounds) {
     loop {
         let mut last: Vec<_> =
             files(shard, range).filter(|file| file.level == LAST_LEVEL).collect();
-        last.sort_unstable_by(|one, other| one.start_key.cmp(&other.start_key));
-        let step = next_step(last.into_iter().map(|file| (file.name, file.size)), &mut remaining);
+        last.sort_unstable_by(|one, other| one.first_key.cmp(&other.first_key));
+        let step = next_step(last.into_iter().map(|file| (file.name, file.bytes)), &mut remaining);
         if step.is_empty() {
             return;
         }
@@ -46,14 +47,10 @@ pub(super) fn compact(shard: &RocksShard, range: &Bounds) {
     }
 }
 
-/// Returns the files that overlap a range, or none if RocksDB cannot list them.
-fn files(shard: &RocksShard, range: &Bounds) -> impl Iterator<Item = LiveFile> {
-    let family = shard.family_name().to_string();
-    shard.database().live_files().unwrap_or_default().into_iter().filter(move |file| {
-        file.column_family_name == family
-            && file.start_key.as_ref().is_none_or(|first| *first < range.upper)
-            && file.end_key.as_ref().is_some_and(|last| *last >= range.lower)
-    })
+/// Returns the files that overlap a range.
+fn files(shard: &RocksShard, range: &Bounds) -> impl Iterator<Item = TableFile> {
+    let all = table_files(shard.database(), &shard.family_name().to_string());
+    all.into_iter().filter(move |file| file.first_key < range.upper && file.last_key >= range.lower)
 }
 
 fn merge_into_last_level(shard: &RocksShard, range: &Bounds) {
@@ -66,7 +63,7 @@ fn merge_into_last_level(shard: &RocksShard, range: &Bounds) {
 
 /// Takes the first adjacent files from `remaining`, given the names and sizes of all in key order.
 fn next_step(
-    files: impl Iterator<Item = (String, usize)>,
+    files: impl Iterator<Item = (String, u64)>,
     remaining: &mut BTreeSet<String>,
 ) -> Vec<String> {
     let (mut step, mut bytes) = (Vec::new(), 0);
@@ -96,7 +93,7 @@ mod tests {
 
     #[test]
     fn a_step_has_a_few_adjacent_files_that_were_not_yet_rewritten() {
-        let sizes = [64, 64, 64, 1, 200, 1, 1, 1];
+        let sizes = [64_u64, 64, 64, 1, 200, 1, 1, 1];
         let files = || ('a'..).map(String::from).zip(sizes.map(|mebibytes| mebibytes << 20));
         let mut remaining = "abcdefh".chars().map(String::from).collect();
         let steps = [(); 6].map(|()| next_step(files(), &mut remaining).concat());

@@ -10,6 +10,7 @@ use breccia_types::ShardId;
 use crate::error::StoreError;
 
 use super::Database;
+use super::table_files::table_files;
 
 const OPERATION: &str = "verifying a file";
 const MESSAGE_BYTES_MAX: usize = 1024;
@@ -44,19 +45,17 @@ pub(crate) fn verify_family(
     shard: ShardId,
     on_file: &mut dyn FnMut(u64) -> ControlFlow<()>,
 ) -> Result<ControlFlow<()>, StoreError> {
-    let live_files =
-        || database.live_files().map_err(|error| StoreError::from_rocks(&error, OPERATION, shard));
-    for file in live_files()?.into_iter().filter(|file| file.column_family_name == family) {
-        let path = database.path().join(file.name.trim_start_matches('/'));
+    for file in table_files(database, family) {
+        let path = database.path().join(&file.name);
         // A file that a compaction has replaced in the meantime no longer matters.
         if let Err(error) = verify_file(shard, &path, ReadFrom::Disk)
-            && live_files()?.iter().any(|current| current.name == file.name)
+            && table_files(database, family).iter().any(|current| current.name == file.name)
         {
             let detail = format!("{} is missing", path.display());
             let is_missing = matches!(path.try_exists(), Ok(false));
             return Err(if is_missing { StoreError::Corrupt { shard, detail } } else { error });
         }
-        if on_file(file.size as u64).is_break() {
+        if on_file(file.bytes).is_break() {
             return Ok(ControlFlow::Break(()));
         }
     }
