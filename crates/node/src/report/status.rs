@@ -331,6 +331,12 @@ impl Node {
         self.inner.storage.log.sync_times()
     }
 
+    /// The bytes of log entries that the node retains for replicas that are behind.
+    #[must_use]
+    pub fn retained_log_bytes(&self) -> u64 {
+        self.inner.shared.health.retained_log_bytes()
+    }
+
     /// Whether RocksDB is holding writes back, for each of the databases `data` and `log`.
     #[must_use]
     pub fn write_stalls(&self) -> [(&'static str, WriteStall); 2] {

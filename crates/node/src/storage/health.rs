@@ -1,7 +1,7 @@
 //! Tracks whether the node accepts writes and whether its shards are in service, and why not.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use arc_swap::{ArcSwap, ArcSwapOption};
 use breccia_resources::tasks::TaskMonitor;
@@ -31,6 +31,7 @@ pub(crate) struct NodeHealth {
     closing: AtomicBool,
     /// The free disk space above the reserve, in bytes; `None` for a node without a disk.
     spare_bytes: ArcSwapOption<u64>,
+    retained_log_bytes: AtomicU64,
 }
 
 /// Whether one shard is in service.
@@ -48,6 +49,16 @@ impl NodeHealth {
 
     pub(crate) fn set_spare_bytes(&self, bytes: u64) {
         self.spare_bytes.store(Some(Arc::new(bytes)));
+    }
+
+    /// The bytes that the log retained a moment ago for replicas that are behind. They are not part
+    /// of the spare bytes, but are freed as the disk fills.
+    pub(crate) fn retained_log_bytes(&self) -> u64 {
+        self.retained_log_bytes.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_retained_log_bytes(&self, bytes: u64) {
+        self.retained_log_bytes.store(bytes, Ordering::Relaxed);
     }
 
     /// Rejects writes that take space, until a full disk or another transient error is over.

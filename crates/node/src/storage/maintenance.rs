@@ -9,17 +9,19 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
+use breccia_replication::raft::LogRetention;
 use breccia_replication::{Proposal, ShardConsensus, SharedLog};
 use breccia_service::machine::{read_applied, read_durable_applied};
 use breccia_store::{Bounds, Engine, Scratch, ShardEngine, StoreError};
 use breccia_types::limits::{DISK_RESERVE_BYTES_MAX, DISK_RESERVE_BYTES_MIN, DISK_RESERVE_DIVISOR};
-use breccia_types::{NodeClock, ShardId, Timestamp};
+use breccia_types::{Level, NodeClock, ShardId, Timestamp};
 use futures::FutureExt;
 use parking_lot::{Condvar, Mutex};
 
 use crate::storage::health::{NodeHealth, RESTART};
 use crate::storage::local::LocalShard;
 use crate::storage::log_floor;
+use crate::storage::log_retention::LogSpace;
 use crate::storage::log_scrub::LogScrub;
 use crate::storage::purges::Purges;
 use crate::storage::replica::LocalMachines;
@@ -46,6 +48,8 @@ pub(crate) struct Watch {
     pub(crate) disk_reserve_bytes: Option<u64>,
     pub(crate) engine: Arc<dyn Engine>,
     pub(crate) machines: Arc<LocalMachines>,
+    pub(crate) memory_bytes: u64,
+    pub(crate) log_retention: Arc<LogRetention>,
     pub(crate) log: Arc<SharedLog>,
     pub(crate) shards: Arc<ArcSwap<BTreeMap<ShardId, LocalShard>>>,
     pub(crate) health: Arc<NodeHealth>,
@@ -69,6 +73,8 @@ impl Maintenance {
     pub(crate) fn start(watch: Watch) -> std::io::Result<Self> {
         let stop = Arc::new(Stop::default());
         watch.check_disk();
+        // Without limits, the replicas would purge what they retained before a restart.
+        watch.limit_log();
         let engine = Arc::clone(&watch.engine);
         let watch = Arc::new(watch);
         let spawn = |name: &'static str, run: fn(&Watch, &Stop)| {
@@ -129,7 +135,26 @@ impl Watch {
                     );
                 }
             }
+            self.limit_log();
         }
+    }
+
+    /// Adapts the retention of the log to the free disk space and the sizes of the shards.
+    fn limit_log(&self) {
+        let Some(spare_bytes) = self.health.spare_bytes() else { return };
+        if self.machines.cluster.state().is_none_or(|state| state.level < Level::ZONES) {
+            return;
+        }
+        let space = LogSpace {
+            // An exhausted quota does not show in the free space.
+            spare_bytes: if self.health.is_disk_full() { 0 } else { spare_bytes },
+            log_bytes: self.log.disk_bytes(),
+            memory_bytes: self.memory_bytes,
+        };
+        let shards = self.shards.load();
+        let sizes = shards.iter().map(|(id, shard)| (*id, shard.data.disk_bytes()));
+        self.log_retention.set_limits(space.limits(sizes));
+        self.health.set_retained_log_bytes(self.log_retention.bytes());
     }
 
     /// Waits for [`DISK_INTERVAL`], and meanwhile keeps checking a nearly full disk that still

@@ -10,6 +10,7 @@ pub(crate) mod health;
 pub(crate) mod led;
 pub(crate) mod local;
 mod log_floor;
+mod log_retention;
 mod log_scrub;
 pub(crate) mod maintenance;
 pub(crate) mod open_files;

@@ -104,6 +104,8 @@ pub(crate) fn start(
         disk_reserve_bytes: options.disk_reserve_bytes,
         engine: Arc::clone(&engine),
         machines: Arc::clone(&replicas.machines),
+        memory_bytes: options.memory_bytes as u64,
+        log_retention: replicas.groups.log_retention(),
         log: Arc::clone(&log),
         shards: Arc::clone(&shared.shards),
         health: Arc::clone(&shared.health),

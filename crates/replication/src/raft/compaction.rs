@@ -3,7 +3,7 @@
 //! Only entries that are durable in the shard can be purged, so the shard is flushed first if
 //! necessary. Half of the budget is kept, so that a replica that was briefly offline catches up
 //! from the log instead of from a snapshot. A leader keeps more, up to a limit, for replicas that
-//! are behind.
+//! are behind. Where the disk has space, all replicas keep far more for them (`retention.rs`).
 //!
 //! While all nodes are online and little is written, no replica needs the older entries. They are
 //! purged, so that an idle node uses little more disk space than its rows need.
@@ -20,12 +20,16 @@ use tokio::time::Instant;
 
 use super::machine::{Position, unreadable};
 use super::replica::Replica;
+use super::retention::Retainer;
 use crate::consensus::ApplyError;
 
 /// Minimum interval between the flushes of a shard that log compaction triggers.
 const FLUSH_PAUSE: Duration = Duration::from_secs(2);
 /// Maximum log size that a leader keeps for replicas that are behind, as a multiple of the budget.
 const KEPT_FOR_OTHERS_MAX: u64 = 4;
+/// The budget divided by this is retained before the floor, because a replica that has crashed may
+/// have lost entries that it had not synced.
+const FLOOR_MARGIN_DIVISOR: u64 = 4;
 /// Number of marks per budget, which sets the granularity of purges.
 const MARKS_PER_BUDGET: u64 = 16;
 /// A log is idle if no more than one mark's worth of bytes was written during this period.
@@ -75,8 +79,11 @@ impl LogBudget {
 impl LogShare {
     fn bytes(&self) -> u64 {
         let LogLimits { shard_bytes_max, node_bytes_max } = self.0.limits;
-        let shares = self.0.shares.load(Ordering::Relaxed).max(1);
-        shard_bytes_max.min(node_bytes_max / shares).max(1)
+        shard_bytes_max.min(self.part_of(node_bytes_max)).max(1)
+    }
+
+    fn part_of(&self, node_bytes: u64) -> u64 {
+        node_bytes / self.0.shares.load(Ordering::Relaxed).max(1)
     }
 
     fn is_one_away(&self) -> bool {
@@ -138,11 +145,23 @@ impl Compaction {
     }
 
     /// Performs the next step. A flush runs in the background.
-    pub(crate) fn perform(&mut self, replica: &Arc<Replica>) {
+    pub(crate) fn perform(&mut self, replica: &Arc<Replica>, retainer: &mut Retainer) {
         let situation = Situation::of(replica);
         replica.exports.on_purged(LogIndex::new(situation.purged));
         self.watch_idle(&situation, Instant::now());
-        match self.decide(&situation) {
+        let is_backlogged = self.is_backlogged(replica, retainer, &situation);
+        replica.is_backlogged.store(is_backlogged, Ordering::Relaxed);
+        let mut step = self.decide(&situation);
+        if let Step::Purge { upto } = step
+            && let Some(floor) = retainer.floor(replica, situation.purged)
+            && let Some(instead) = self.retain(upto, floor, &situation)
+            && retainer.claim(situation.log_bytes.saturating_sub(self.share.bytes()))
+        {
+            step = instead;
+        } else {
+            retainer.release();
+        }
+        match step {
             Step::Nothing => {}
             Step::Flush if self.has_just_flushed() => {}
             Step::Flush => {
@@ -152,6 +171,19 @@ impl Compaction {
             }
             Step::Purge { upto } => replica.purge(LogIndex::new(upto)),
         }
+    }
+
+    /// Whether the replica must apply entries before it catches up further. It can receive a long
+    /// log faster than it applies it, and may have less disk space than the sender.
+    fn is_backlogged(&self, replica: &Replica, retainer: &Retainer, now: &Situation) -> bool {
+        let always_allowed = self.share.bytes().saturating_mul(KEPT_FOR_OTHERS_MAX);
+        if now.log_bytes <= always_allowed {
+            return false;
+        }
+        let Some(node_bytes_max) = retainer.node_bytes_max() else { return false };
+        let committed = replica.inspect(|state| state.raft.committed());
+        let backlog = replica.log.bytes_in(LogIndex::new(now.applied).next()..committed.next());
+        backlog > always_allowed.max(self.share.part_of(node_bytes_max))
     }
 
     fn has_just_flushed(&self) -> bool {
@@ -185,6 +217,34 @@ impl Compaction {
         }
     }
 
+    /// The step that replaces a purge, if that would remove entries which a replica at `floor` may
+    /// need.
+    fn retain(&self, upto: u64, floor: u64, now: &Situation) -> Option<Step> {
+        let budget = self.share.bytes();
+        let with_margin = self.last_before(floor, budget / FLOOR_MARGIN_DIVISOR);
+        let idle = self.idle.upto.filter(|idle| *idle <= floor);
+        let allowed = with_margin.max(idle).unwrap_or(0);
+        if upto <= allowed {
+            None
+        } else if allowed > now.purged {
+            Some(Step::Purge { upto: allowed })
+        } else if self.last_with(budget, now).is_some_and(|old| now.durable < old) {
+            // A restart must not replay the retained entries, and a full disk must not need a flush
+            // to purge them.
+            Some(Step::Flush)
+        } else {
+            Some(Step::Nothing)
+        }
+    }
+
+    /// The last mark that is at least `distance` bytes before the entry `index`.
+    fn last_before(&self, index: u64, distance: u64) -> Option<u64> {
+        let reached = self.marks.partition_point(|(marked, _)| *marked <= index);
+        let mut earlier = self.marks.range(..reached).rev();
+        let (_, end) = earlier.next()?;
+        earlier.find(|(_, bytes)| end.saturating_sub(*bytes) >= distance).map(|(marked, _)| *marked)
+    }
+
     /// The last mark after which at least `bytes_after` bytes were applied.
     fn last_with(&self, bytes_after: u64, now: &Situation) -> Option<u64> {
         let mut old = self.marks.iter().rev();
@@ -209,8 +269,7 @@ impl Compaction {
 
     fn mark(&mut self, now: &Situation, budget: u64) {
         if self.marks.is_empty() {
-            // Also count the entries that the log held when the replica was opened.
-            self.marks.push_back((now.purged, 0));
+            self.mark_restored(now, budget);
         }
         let step = budget / MARKS_PER_BUDGET;
         let is_due = match self.marks.back() {
@@ -219,6 +278,21 @@ impl Compaction {
         };
         if is_due {
             self.marks.push_back((now.applied, now.bytes_applied));
+        }
+    }
+
+    /// Counts the entries that the log held when the replica was opened. A log with retained
+    /// entries gets evenly spaced marks, so that it can be purged even if nothing more is written.
+    fn mark_restored(&mut self, now: &Situation, budget: u64) {
+        self.marks.push_back((now.purged, 0));
+        if now.bytes_applied <= budget.saturating_mul(KEPT_FOR_OTHERS_MAX) {
+            return;
+        }
+        let entries = now.applied.saturating_sub(now.purged);
+        let parts = (now.bytes_applied / budget * MARKS_PER_BUDGET).min(entries);
+        for part in 1..parts {
+            let index = now.purged + entries.saturating_mul(part) / parts;
+            self.marks.push_back((index, now.bytes_applied / parts * part));
         }
     }
 }
@@ -342,6 +416,28 @@ mod tests {
             panic!("the log is not cut");
         };
         assert!(upto > 400, "{upto}");
+    }
+
+    #[test]
+    fn entries_are_retained_from_a_margin_before_the_floor() {
+        // There is a mark at every seventh entry.
+        for (floor, purged, durable, expected) in [
+            (900, 0, 900, None),
+            (70, 0, 900, Some(Step::Purge { upto: 42 })),
+            (70, 42, 900, Some(Step::Nothing)),
+            (70, 42, 700, Some(Step::Flush)),
+            (0, 42, 900, Some(Step::Nothing)),
+        ] {
+            let step = seen(900).retain(700, floor, &situation(900, purged, durable));
+            assert_eq!(step, expected, "{floor}, {purged}, {durable}");
+        }
+    }
+
+    #[test]
+    fn a_long_log_can_be_purged_right_after_a_restart() {
+        let mut compaction = Compaction::new(budget(u64::MAX).share());
+        let step = compaction.decide(&situation(900, 0, 900));
+        assert!(matches!(step, Step::Purge { upto: 840..=860 }), "{step:?}");
     }
 
     #[test]

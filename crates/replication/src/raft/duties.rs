@@ -11,11 +11,13 @@ use tokio::time::Instant;
 use super::clock;
 use super::compaction::{Compaction, LogShare};
 use super::replica::{Replica, ReplicaState};
+use super::retention::Retainer;
 use super::shared::{GroupHealth, ReplicaShared};
 
 /// The tasks that run once per heartbeat interval.
 pub(crate) struct Duties {
     compaction: Compaction,
+    retainer: Retainer,
     stall: StallWatch,
     /// The last entry that this run has recorded as committed.
     saved: LogId,
@@ -31,9 +33,9 @@ struct StallWatch {
 }
 
 impl Duties {
-    pub(crate) fn new(log: LogShare) -> Self {
+    pub(crate) fn new(log: LogShare, retainer: Retainer) -> Self {
         let stall = StallWatch { applied: LogIndex::default(), since: Instant::now(), moved: None };
-        Self { compaction: Compaction::new(log), stall, saved: LogId::default() }
+        Self { compaction: Compaction::new(log), retainer, stall, saved: LogId::default() }
     }
 
     /// Runs the tasks that are due. `disk_full` is the reason why the log is waiting for storage,
@@ -56,7 +58,7 @@ impl Duties {
                 self.stall.move_leadership(shared, state);
             }
         });
-        self.compaction.perform(replica);
+        self.compaction.perform(replica, &mut self.retainer);
     }
 
     /// Records the last committed entry, so that the replica can report its loss even after a crash.

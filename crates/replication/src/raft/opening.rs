@@ -116,6 +116,7 @@ impl NodeContext {
             exports: Arc::new(exports),
             published: PublishedState::default(),
             is_supply_requested: AtomicBool::new(false),
+            is_backlogged: AtomicBool::new(false),
             moved: Notify::new(),
             ended: watch::Sender::new(None),
             state: Mutex::new(ReplicaState::new(raft, position)),

@@ -13,7 +13,7 @@ use parking_lot::{Mutex, RwLock};
 use tokio::sync::Semaphore;
 
 use super::duties::Duties;
-use super::replica::Replica;
+use super::replica::{Replica, ReplicaState};
 use super::transfer::{self, Traffic};
 use super::wire::{self, MessageAddress};
 
@@ -107,6 +107,12 @@ impl PeerReceiver {
         }
     }
 
+    /// Responds to a request for the floor of a log, if the recipient is the leader.
+    fn on_floor_request(&self, request: Bytes) -> Option<Bytes> {
+        let hosted = self.find(MessageAddress::decode(request).ok()?)?;
+        hosted.replica.inspect(ReplicaState::log_floor).map(wire::encode_floor)
+    }
+
     async fn on_snapshot(&self, header: Bytes, duplex: Duplex, is_offer: bool) {
         let address = match MessageAddress::decode(header) {
             Ok(address) => address,
@@ -136,10 +142,15 @@ impl Handler for ReceiverHandler {
         &self,
         from: Peer,
         method: Method,
-        _body: Bytes,
+        body: Bytes,
     ) -> BoxFuture<'static, Result<Bytes, Refusal>> {
-        tracing::warn!(from = %from.node, %method, "rejecting a call from another version");
-        Box::pin(std::future::ready(Err(Refusal(Bytes::new()))))
+        let response = if method == wire::LOG_FLOOR {
+            self.0.on_floor_request(body)
+        } else {
+            tracing::warn!(from = %from.node, %method, "rejecting a call from another version");
+            None
+        };
+        Box::pin(std::future::ready(response.ok_or(Refusal(Bytes::new()))))
     }
 
     fn on_open(

@@ -47,6 +47,8 @@ pub(crate) struct Replica {
     pub(crate) published: PublishedState,
     /// Whether the log writer has been asked to collect this replica's proposals.
     pub(crate) is_supply_requested: AtomicBool,
+    /// Whether the committed entries that are not applied yet take too much disk space.
+    pub(crate) is_backlogged: AtomicBool,
     /// Notified when the leader or the membership changes.
     pub(crate) moved: Notify,
     /// The reason why this run ended, once it has.
@@ -225,7 +227,8 @@ impl Replica {
         if let Some(proof) = proof {
             self.freshness.on_proof(&proof);
         }
-        let is_full = self.log.is_full();
+        let is_full = self.log.is_full()
+            || self.is_backlogged.load(Ordering::Relaxed) && is_catch_up(&message);
         self.on(|state, now| {
             if state.node_of(from) != Some(node) {
                 state.addresses.insert(from, node);
@@ -251,6 +254,12 @@ impl Replica {
             }
         });
     }
+}
+
+/// Whether a message carries entries that were committed without its recipient.
+fn is_catch_up(message: &Message) -> bool {
+    let Message::Append(append) = message else { return false };
+    append.entries.last().is_some_and(|last| last.id.index <= append.committed)
 }
 
 impl ReplicaState {

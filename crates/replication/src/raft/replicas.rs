@@ -19,6 +19,7 @@ use super::peers::Peers;
 use super::pool::ApplyPool;
 use super::proposals::ByteBudget;
 use super::receive::{PeerReceiver, ReceiverHandler};
+use super::retention::LogRetention;
 use super::shared::ReplicaShared;
 use super::supervise::Supervisor;
 use super::ticker;
@@ -55,6 +56,7 @@ pub struct Replicas {
     traffic: Arc<Traffic>,
     budget: Arc<ByteBudget>,
     log_budget: Arc<LogBudget>,
+    log_retention: Arc<LogRetention>,
     groups: RwLock<BTreeMap<ShardId, Arc<RaftGroup>>>,
     ticker: Mutex<Option<JoinHandle<()>>>,
     monitor: TaskMonitor,
@@ -113,6 +115,7 @@ impl Replicas {
             traffic,
             budget: Arc::default(),
             log_budget: LogBudget::new(config.log_limits),
+            log_retention: Arc::default(),
             groups: RwLock::default(),
             ticker,
             monitor,
@@ -150,6 +153,12 @@ impl Replicas {
         self.log_budget.set_one_away(is_one_away);
     }
 
+    /// The space that the logs use for replicas that are behind.
+    #[must_use]
+    pub fn log_retention(&self) -> Arc<LogRetention> {
+        Arc::clone(&self.log_retention)
+    }
+
     /// Whether [`Replicas::handler`] handles this method.
     #[must_use]
     pub fn takes(method: Method) -> bool {
@@ -184,6 +193,7 @@ impl Replicas {
             context: Arc::clone(&self.context),
             receiver: Arc::clone(&self.receiver),
             log_budget: Arc::clone(&self.log_budget),
+            log_retention: self.log_retention(),
         };
         let (group, opened) = RaftGroup::start(supervisor, &self.monitor).await;
         if let Err(error) = opened {

@@ -14,6 +14,7 @@ use super::duties::Duties;
 use super::opening::{NodeContext, OpenError};
 use super::receive::PeerReceiver;
 use super::replica::Replica;
+use super::retention::{LogRetention, Retainer};
 use super::shared::{GroupHealth, ReplicaShared};
 
 /// Number of failures within [`FAILURES_WINDOW`] at which a replica is quarantined.
@@ -31,6 +32,7 @@ pub(crate) struct Supervisor {
     pub(crate) context: Arc<NodeContext>,
     pub(crate) receiver: Arc<PeerReceiver>,
     pub(crate) log_budget: Arc<LogBudget>,
+    pub(crate) log_retention: Arc<LogRetention>,
 }
 
 enum RunOutcome {
@@ -75,7 +77,8 @@ impl Supervisor {
         let replica = self.context.open(&self.shared).await?;
         self.shared.set_replica(Some(Arc::clone(&replica)));
         self.shared.set_health(GroupHealth::Running);
-        self.receiver.host(Arc::clone(&replica), Duties::new(self.log_budget.share()));
+        let retainer = Retainer::new(Arc::clone(&self.log_retention), self.shared.shard);
+        self.receiver.host(Arc::clone(&replica), Duties::new(self.log_budget.share(), retainer));
         // A group of one need not wait for the next tick.
         replica.tick();
         Ok(replica)

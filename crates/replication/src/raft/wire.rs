@@ -47,6 +47,9 @@ pub(crate) const SNAPSHOT: Method = Method(6);
 /// Like [`SNAPSHOT`], but the sender waits until the receiver is ready. Earlier versions close such
 /// a stream without a response.
 pub(crate) const SNAPSHOT_OFFER: Method = Method(5);
+/// The call in which a follower sends a [`MessageAddress`], and its leader responds with the frame
+/// version and the floor of the log as a varint.
+pub(crate) const LOG_FLOOR: Method = Method(4);
 
 /// The shard, sender and recipient of a message or snapshot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -88,6 +91,20 @@ pub(crate) fn encoded(put: impl FnOnce(&mut Writer<'_>)) -> Bytes {
     let mut bytes = Vec::new();
     put(&mut Writer::new(&mut bytes));
     Bytes::from(bytes)
+}
+
+pub(crate) fn encode_floor(floor: u64) -> Bytes {
+    encoded(|to| {
+        to.put_u8(VERSION);
+        to.put_varint(floor);
+    })
+}
+
+pub(crate) fn decode_floor(response: Bytes) -> Result<u64, DecodeError> {
+    let mut from = Reader::versioned(response, VERSION)?;
+    let floor = from.take_varint()?;
+    from.finish()?;
+    Ok(floor)
 }
 
 /// Encodes messages for one node as a frame.

@@ -157,6 +157,12 @@ impl SharedLog {
         self.groups.lock().iter().map(|(key, state)| (*key, state.bytes())).collect()
     }
 
+    /// The size of the log's files in bytes, without the write-ahead files.
+    #[must_use]
+    pub fn disk_bytes(&self) -> u64 {
+        self.shared.store.usage().disk_bytes
+    }
+
     /// Reclaims the disk space of purged entries when that is worthwhile. Call this every few
     /// seconds from a thread that may block.
     ///

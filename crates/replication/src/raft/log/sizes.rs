@@ -37,6 +37,12 @@ impl LogSizes {
         before.map(|segment| segment.share(segment.first, end)).sum()
     }
 
+    /// Bytes of the entries in `start..end`. The search begins at the end of the log.
+    pub(super) fn bytes_between(&self, start: u64, end: u64) -> u64 {
+        let after = self.segments.iter().rev().take_while(|segment| segment.end > start);
+        after.map(|segment| segment.share(start, end)).sum()
+    }
+
     /// Adds an entry at the end of the log.
     pub(super) fn push(&mut self, index: u64, bytes: u64) {
         self.bytes += bytes;
@@ -102,6 +108,7 @@ mod tests {
         let quarter = SEGMENT_BYTES / 4;
         assert_eq!(sizes.bytes(), 100 * quarter);
         assert_eq!(sizes.bytes_before(11), 10 * quarter);
+        assert_eq!(sizes.bytes_between(11, 31), 20 * quarter);
         sizes.purge(11);
         assert_eq!(sizes.bytes(), 90 * quarter);
         sizes.truncate(91);

@@ -1,12 +1,13 @@
 //! Logs are cut, and replicas that are too far behind get the shard's files.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use breccia_types::LogIndex;
 
 use super::support::{Cluster, Options, SHARD, assert_once, replica, wait_for};
-use crate::raft::{ChangeError, GroupHealth, ReplicaChange};
+use crate::raft::{ChangeError, GroupHealth, ReplicaChange, RetentionLimits};
 
 const LOG_BYTES_MAX: u64 = 32 << 10;
 
@@ -96,6 +97,67 @@ async fn a_follower_far_behind_is_caught_up_by_one_snapshot() {
     cluster.write("after").await;
     assert_once(&cluster.agree(&[1, 2, 3]).await, &written);
     assert_eq!(installs(&cluster, behind), before + 1);
+}
+
+fn allow_retention(cluster: &Cluster, node_bytes_max: u64) {
+    for replicas in (1..=3).filter_map(|node| cluster.replicas(node)) {
+        let limits = RetentionLimits { node_bytes_max, shard_bytes_max: BTreeMap::new() };
+        replicas.log_retention().set_limits(limits);
+    }
+}
+
+/// The bytes that each running node retains.
+fn retained(cluster: &Cluster) -> impl Iterator<Item = u64> {
+    let running = (1..=3).filter_map(|node| cluster.replicas(node));
+    running.map(|replicas| replicas.log_retention().bytes())
+}
+
+/// Crashes node 3, and writes until the others retain twice what a leader keeps in any case.
+async fn retain_for_node_3(cluster: &Cluster) -> Vec<String> {
+    allow_retention(cluster, u64::MAX);
+    cluster.crash(3).await;
+    let mut written = Vec::new();
+    wait_for("the entries are retained", async || {
+        let text = format!("{} {:08000}", written.len(), 0);
+        cluster.write(&text).await;
+        written.push(text);
+        retained(cluster).all(|bytes| bytes > 8 * LOG_BYTES_MAX)
+    })
+    .await;
+    written
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_returning_replica_catches_up_from_the_retained_log_of_a_new_leader() {
+    let cluster = cluster().await;
+    let before = installs(&cluster, 3);
+    let written = retain_for_node_3(&cluster).await;
+    let former = cluster.leader().await;
+    cluster.crash(former).await;
+    cluster.start_node(3).await;
+    cluster.write("after").await;
+    cluster.start_node(former).await;
+    let applied = cluster.agree(&[1, 2, 3]).await;
+    assert!(written.iter().all(|text| applied.iter().any(|it| it[..] == *text.as_bytes())));
+    assert_eq!(installs(&cluster, 3), before);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn retained_entries_are_purged_when_the_replica_returns_or_the_space_is_needed() {
+    let cluster = cluster().await;
+    for is_returning in [true, false] {
+        let written = retain_for_node_3(&cluster).await;
+        if is_returning {
+            cluster.start_node(3).await;
+        } else {
+            allow_retention(&cluster, LOG_BYTES_MAX);
+        }
+        wait_for("the leader and the follower purge their logs", async || {
+            let is_short = |node| cluster.log_entries(node) < written.len() as u64;
+            is_short(1) && is_short(2) && retained(&cluster).all(|bytes| bytes <= LOG_BYTES_MAX)
+        })
+        .await;
+    }
 }
 
 /// Nothing was applied until every byte of the shard had been read, and the leader handed over.

@@ -39,6 +39,7 @@ impl Collector for NodeCollector {
         let status = self.node.status();
         encode_node(&mut encoder, &status)?;
         encode_disk(&mut encoder, self.node.disk_space())?;
+        encode_retained(&mut encoder, self.node.retained_log_bytes())?;
         encode_syncs(&mut encoder, &self.node)?;
         encode_certificate(&mut encoder, &self.node)?;
         encode_backups(&mut encoder, self.node.backup_times())?;
@@ -117,6 +118,13 @@ fn encode_disk(encoder: &mut DescriptorEncoder<'_>, space: Option<DiskSpace>) ->
         gauge.encode(encoder.encode_descriptor(name, help, unit, MetricType::Gauge)?)?;
     }
     Ok(())
+}
+
+fn encode_retained(encoder: &mut DescriptorEncoder<'_>, bytes: u64) -> fmt::Result {
+    let help = "Size of the log entries that are retained for replicas that are behind";
+    let unit = Some(&Unit::Bytes);
+    let descriptor = encoder.encode_descriptor("log_retained", help, unit, MetricType::Gauge)?;
+    ConstGauge::new(bytes).encode(descriptor)
 }
 
 fn encode_syncs(encoder: &mut DescriptorEncoder<'_>, node: &Node) -> fmt::Result {

@@ -46,6 +46,11 @@ impl GroupLog {
         self.state.bytes()
     }
 
+    /// The approximate size of the entries in a range near the end of the log, in bytes.
+    pub(crate) fn bytes_in(&self, range: Range<LogIndex>) -> u64 {
+        self.state.bytes_between(range.start.get(), range.end.get())
+    }
+
     /// Queues changes for the writer, and makes them visible to reads immediately. `user` is
     /// notified when they are written.
     ///

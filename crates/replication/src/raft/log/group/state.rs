@@ -119,6 +119,11 @@ impl GroupLogState {
         self.current.lock().sizes.bytes()
     }
 
+    /// The size of the entries in `start..end`, in bytes.
+    pub(super) fn bytes_between(&self, start: u64, end: u64) -> u64 {
+        self.current.lock().sizes.bytes_between(start, end)
+    }
+
     /// The entries from index `first` on, if they are in memory.
     pub(super) fn in_memory(&self, first: u64, bytes_max: usize) -> Option<Vec<LogEntry>> {
         let current = self.current().ok()?;
