@@ -6,6 +6,14 @@ threads() { render --set "$1" | grep BRECCIA_THREADS | tr -dc 0-9; }
 [ "$(threads cpu=500m) $(threads cpu=2500m) $(threads cpu=8) $(threads threads=5)" = "2 3 8 5" ]
 [ "$(threads 'env[0].name=BRECCIA_THREADS,env[0].value=7')" = 7 ]
 
+step "pods get their zones only where Kubernetes can provide them"
+zoned() { render --set zones.enabled=true --kube-version "$@"; }
+[[ $(zoned 1.35.0) = *DoNotSchedule*BRECCIA_ZONE*"metadata.labels['topology.kubernetes.io/zone']"* ]]
+[[ $(zoned 1.34.0) = *"needs Kubernetes 1.35"* ]]
+[[ $(zoned 1.29.0 --set zones.fieldPath=spec.nodeName) = *BRECCIA_ZONE*spec.nodeName* ]]
+unzoned=$(render --set zones=null)
+[[ $unzoned != *BRECCIA_ZONE* ]]
+
 step "an upgrade does not stop a second pod"
 set_ready() { # STATUS POD...
   for pod in "${@:2}"; do

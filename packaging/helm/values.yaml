@@ -25,6 +25,13 @@ storage:
 # Whether two nodes may share a host. One host can then take a majority down with it.
 allowSharedHosts: false
 
+zones:
+  # Whether each node gets the zone of its host as --zone: see "Kubernetes" in docs/zones.md.
+  enabled: false
+  # The pod's label or annotation that has the zone. By default, the label that Kubernetes 1.35 and
+  # later copy from the host: metadata.labels['topology.kubernetes.io/zone'].
+  fieldPath: ""
+
 # An existing Secret whose key `secret` has at least 32 random bytes. By default, the chart creates
 # one. Tools that only render the templates, such as Argo CD, need an existing one.
 existingSecret: ""

@@ -13,6 +13,11 @@
 {{- /* With --reuse-values, a release from an older chart lacks these groups. */}}
 {{- $backup := .Values.backup | default dict }}
 {{- $restore := .Values.restore | default dict }}
+{{- $zones := .Values.zones | default dict }}
+{{- $hasZones := eq (toString $zones.enabled) "true" }}
+{{- if and $hasZones (not $zones.fieldPath) (semverCompare "<1.35.0-0" .Capabilities.KubeVersion.Version) }}
+{{- fail "zones.enabled needs Kubernetes 1.35, or zones.fieldPath: see docs/zones.md" }}
+{{- end }}
 {{- if and $restore.backup (or (not $restore.url) (lt (int64 $restore.backup) 1)) }}
 {{- fail "restore.backup must be the number of a backup, and needs restore.url" }}
 {{- end }}
@@ -47,7 +52,7 @@ spec:
   topologySpreadConstraints:
     - topologyKey: topology.kubernetes.io/zone
       maxSkew: 1
-      whenUnsatisfiable: ScheduleAnyway
+      whenUnsatisfiable: {{ ternary "DoNotSchedule" "ScheduleAnyway" $hasZones }}
       labelSelector:
         matchLabels: {{- include "breccia.selector" . | nindent 10 }}
   containers:
@@ -80,6 +85,12 @@ spec:
           valueFrom: { fieldRef: { fieldPath: metadata.name } }
         {{- if not (contains `"name":"BRECCIA_THREADS"` (toJson .Values.env)) }}
         - { name: BRECCIA_THREADS, value: {{ include "breccia.threads" . | quote }} }
+        {{- end }}
+        {{- if $hasZones }}
+        - name: BRECCIA_ZONE
+          valueFrom:
+            fieldRef:
+              fieldPath: {{ $zones.fieldPath | default "metadata.labels['topology.kubernetes.io/zone']" | quote }}
         {{- end }}
         {{- with $backup.url }}
         - { name: BRECCIA_BACKUP_URL, value: {{ . | quote }} }
