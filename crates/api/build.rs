@@ -25,7 +25,7 @@ const FILES: [&str; 18] = [
 ];
 
 /// The messages that REST and `--json` serialize as JSON, under their protobuf field names.
-const AS_JSON: [&str; 72] = [
+const AS_JSON: [&str; 74] = [
     "NodeStatus",
     "MemoryStatus",
     "ShardStatus",
@@ -44,6 +44,8 @@ const AS_JSON: [&str; 72] = [
     "PlannedMove",
     "StuckShard",
     "SafeToStopResponse",
+    "MaintenanceResponse",
+    "MaintenancePeriod",
     "RecoverResponse",
     "RecoveredShard",
     "RecoveryBackup",

@@ -16,6 +16,7 @@ use crate::commands::export::ExportArgs;
 use crate::commands::function::FnArgs;
 use crate::commands::import::ImportArgs;
 use crate::commands::login::LoginArgs;
+use crate::commands::maintenance::MaintenanceArgs;
 use crate::commands::manual::ManArgs;
 use crate::commands::new::NewArgs;
 use crate::commands::operate::{DrainArgs, ReplicasArgs};
@@ -77,8 +78,10 @@ pub(crate) enum Command {
     Split(SplitArgs),
     /// Show which replicas would move after a change, without changing anything
     Plan(PlanArgs),
-    /// Check whether every shard keeps its majority if a node is stopped now
+    /// Check whether every shard keeps its majority if a node or a zone is stopped now
     SafeToStop(SafeToStopArgs),
+    /// Let a node or a zone be down for a while without rebuilding its replicas
+    Maintenance(MaintenanceArgs),
     /// Check that secured nodes are serving, without credentials
     Probe(ProbeArgs),
     /// Continue from the surviving nodes after a majority is lost for good

@@ -14,6 +14,7 @@ const GROUPS: [(&str, &[&str]); 9] = [
             "join-token",
             "plan",
             "safe-to-stop",
+            "maintenance",
             "probe",
             "step-down",
             "drain",

@@ -10,8 +10,8 @@ use clap::{CommandFactory, FromArgMatches};
 use crate::args::{Cli, Command};
 use crate::commands::{
     access, backup, bench, calls, cert, changes, check, cluster, compact, completions, export,
-    function, import, login, manual, new, operate, plan, probe, recover, reduce, rows, scan,
-    service, slow, split, sql, stats, step_down, table, upgrade,
+    function, import, login, maintenance, manual, new, operate, plan, probe, recover, reduce, rows,
+    scan, service, slow, split, sql, stats, step_down, table, upgrade,
 };
 use crate::exit::{Exit, exit_of};
 use crate::serve::sample::{Sample, Samples};
@@ -119,6 +119,7 @@ impl Program {
             Command::Compact(args) => wait(compact::run(args)),
             Command::Split(args) => wait(split::run(args)),
             Command::Plan(args) => wait(plan::plan(args)),
+            Command::Maintenance(args) => wait(maintenance::run(args)),
             Command::SafeToStop(args) => wait(plan::safe_to_stop(args)),
             Command::Probe(args) => wait(probe::run(args)),
             Command::Recover(args) => wait(recover::run(args)),

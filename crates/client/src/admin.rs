@@ -1,6 +1,8 @@
 //! Inspecting and operating a cluster. The responses are the messages of the gRPC services `Admin`,
 //! `Inventory`, `InferredColumns`, `Operations`, `Maintenance`, `Leadership` and `Splits`.
 
+use std::time::Duration;
+
 use breccia_api::v1;
 
 use crate::client::Client;
@@ -9,18 +11,27 @@ use crate::service::{Call, Repeats, Sets};
 
 pub use breccia_api::v1::{
     BlockedSplit, CheckRequest, CheckResponse, CheckedReplica, ConfigureResponse, DoctorResponse,
-    DrainResponse, Finding, IndexesResponse, MemoryStatus, NewShard, NodeDetail,
-    NodeDetailsResponse, NodeMetrics, NodeName, NodeStatus, NodeSummary, NodeVersion,
-    NodesResponse, PlanRequest, PlanResponse, PlannedMove, RecoverRequest, RecoverResponse,
-    RecoveredShard, RecoveryBackup, Replica, SafeToStopResponse, Severity, Shard, ShardStatus,
-    ShardsResponse, SplitPolicyRequest, SplitResponse, SplitStatusResponse, StepDownResponse,
-    StuckShard, UpgradeResponse,
+    DrainResponse, Finding, IndexesResponse, MaintenancePeriod, MaintenanceResponse, MemoryStatus,
+    NewShard, NodeDetail, NodeDetailsResponse, NodeMetrics, NodeName, NodeStatus, NodeSummary,
+    NodeVersion, NodesResponse, PlanRequest, PlanResponse, PlannedMove, RecoverRequest,
+    RecoverResponse, RecoveredShard, RecoveryBackup, Replica, SafeToStopResponse, Severity, Shard,
+    ShardStatus, ShardsResponse, SplitPolicyRequest, SplitResponse, SplitStatusResponse,
+    StepDownResponse, StuckShard, UpgradeResponse,
 };
 
 /// A request `Q` with the response `A` that is always safe to retry.
 type Question<Q, A> = Request<Call<Q, A, Repeats>>;
 /// An idempotent change `Q` with the response `A`.
 type Order<Q, A> = Request<Call<Q, A, Sets>>;
+
+/// The node or the zone to which a maintenance period applies.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum MaintenanceTarget<'a> {
+    /// A node's id, or one of its addresses.
+    Node(&'a str),
+    /// The name of a zone.
+    Zone(&'a str),
+}
 
 impl Client {
     /// Returns the status of the node that receives the request. To choose that node, create the
@@ -173,6 +184,50 @@ impl Client {
     pub fn safe_to_stop(&self, node: &str) -> Question<v1::SafeToStopRequest, SafeToStopResponse> {
         let message = v1::SafeToStopRequest { node: node.to_owned() };
         Call::new(self, "/breccia.v1.Maintenance/SafeToStop", None, message)
+    }
+
+    /// Reports whether every shard would keep its majority if all nodes of a zone were stopped now.
+    pub fn safe_to_stop_zone(
+        &self,
+        zone: &str,
+    ) -> Question<v1::SafeToStopZoneRequest, SafeToStopResponse> {
+        let message = v1::SafeToStopZoneRequest { zone: zone.to_owned() };
+        Call::new(self, "/breccia.v1.Maintenance/SafeToStopZone", None, message)
+    }
+
+    /// Begins a period of one second to 24 hours during which the replicas of a node or a zone are
+    /// not rebuilt, in place of any earlier period of that target. Returns all active periods.
+    pub fn start_maintenance(
+        &self,
+        target: MaintenanceTarget<'_>,
+        duration: Duration,
+    ) -> Order<v1::StartMaintenanceRequest, MaintenanceResponse> {
+        let mut message =
+            v1::StartMaintenanceRequest { seconds: duration.as_secs(), ..Default::default() };
+        match target {
+            MaintenanceTarget::Node(node) => message.node = node.to_owned(),
+            MaintenanceTarget::Zone(zone) => message.zone = zone.to_owned(),
+        }
+        Call::new(self, "/breccia.v1.Maintenance/StartMaintenance", None, message)
+    }
+
+    /// Ends the maintenance period of a node or a zone, if it has one. Returns those that remain.
+    pub fn end_maintenance(
+        &self,
+        target: MaintenanceTarget<'_>,
+    ) -> Order<v1::EndMaintenanceRequest, MaintenanceResponse> {
+        let mut message = v1::EndMaintenanceRequest::default();
+        match target {
+            MaintenanceTarget::Node(node) => message.node = node.to_owned(),
+            MaintenanceTarget::Zone(zone) => message.zone = zone.to_owned(),
+        }
+        Call::new(self, "/breccia.v1.Maintenance/EndMaintenance", None, message)
+    }
+
+    /// Lists the active maintenance periods.
+    pub fn maintenance(&self) -> Question<v1::ListMaintenanceRequest, MaintenanceResponse> {
+        let message = v1::ListMaintenanceRequest {};
+        Call::new(self, "/breccia.v1.Maintenance/ListMaintenance", None, message)
     }
 
     /// Continues from the surviving replicas after a majority was lost for good, and bans the lost

@@ -97,6 +97,8 @@ pub const SHARDS_DEFAULT_MAX: u32 = 64;
 pub const REPLICAS_DEFAULT: u8 = 3;
 /// The maximum number of replicas of a shard.
 pub const REPLICAS_MAX: u8 = 9;
+/// The longest maintenance period of a node or a zone.
+pub const MAINTENANCE_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// The maximum number of connections to each front end.
 pub const CONNECTIONS_MAX: usize = 10_000;

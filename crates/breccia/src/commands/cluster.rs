@@ -13,7 +13,7 @@ use crate::client::ServerArgs;
 use crate::exit::Exit;
 use crate::output::{write_json, write_line};
 use crate::table_view::TableView;
-use crate::units::{show_duration, show_instant, show_size};
+use crate::units::{show_duration, show_instant, show_second, show_size};
 
 /// Explains the empty columns that a user without the permission sees.
 const DETAILS_HIDDEN: &str = "versions, sizes and counters need the permission `observe`";
@@ -102,9 +102,11 @@ pub(crate) async fn nodes(args: ServerArgs) -> Result<Exit> {
         return Ok(Exit::Done);
     }
     let has_weights = nodes.iter().any(|it| it.weight.is_some());
+    let has_zones = nodes.iter().any(|it| !it.node.zone.is_empty());
     let mut headings = vec!["node", "http", "resp", "peer", "version", "ready"];
     headings.extend(["up", "shards", "leads", "on disk", "release"]);
     headings.extend(has_weights.then_some("weight"));
+    headings.extend(has_zones.then_some("zone"));
     let mut view = TableView::new(&headings);
     let is_hidden = nodes.iter().all(|it| it.node.version.is_empty());
     for ListedNode { node, release, weight, stepped_down } in nodes {
@@ -119,6 +121,10 @@ pub(crate) async fn nodes(args: ServerArgs) -> Result<Exit> {
             (false, None, None) => "no".to_owned(),
         };
         let ready = if stepped_down { format!("{ready}, stepped down") } else { ready };
+        let ready = match node.maintenance_until_micros {
+            Some(until) => format!("{ready}, in maintenance until {}", show_second(until)),
+            None => ready,
+        };
         let weight = has_weights.then(|| weight.unwrap_or(Weight::default().get()).to_string());
         // Only the node itself can report these values.
         let own = match is_silent || is_hidden {
@@ -132,7 +138,7 @@ pub(crate) async fn nodes(args: ServerArgs) -> Result<Exit> {
             ],
         };
         let known = [short_id(&node.id), node.address, node.resp, node.peer, node.version, ready];
-        view.row(known.into_iter().chain(own).chain(weight));
+        view.row(known.into_iter().chain(own).chain(weight).chain(has_zones.then_some(node.zone)));
     }
     write_line(&view.to_string())?;
     if is_hidden {

@@ -3,11 +3,12 @@
 use std::time::Duration;
 
 use anyhow::Result;
-use breccia_client::admin::{PlanRequest, PlanResponse, SafeToStopResponse};
+use breccia_client::admin::{MaintenanceTarget, PlanRequest, PlanResponse, SafeToStopResponse};
 use breccia_node::Snapshots;
 use clap::Args;
 
 use crate::client::ServerArgs;
+use crate::commands::maintenance::TargetArgs;
 use crate::exit::Exit;
 use crate::output::{write_json, write_line};
 use crate::table_view::TableView;
@@ -32,8 +33,8 @@ pub(crate) struct PlanArgs {
 /// Arguments of `safe-to-stop`.
 #[derive(Debug, Args)]
 pub(crate) struct SafeToStopArgs {
-    /// The node: its id in `breccia nodes`, or one of its addresses
-    node: String,
+    #[command(flatten)]
+    target: TargetArgs,
     #[command(flatten)]
     server: ServerArgs,
 }
@@ -80,18 +81,22 @@ fn summary(plan: &PlanResponse) -> String {
     }
 }
 
-/// Exits with 0 if the node can be stopped, and with 1 if a shard or a backup needs it.
+/// Exits with 0 if the node or zone can be stopped, and with 1 if a shard or a backup needs it.
 pub(crate) async fn safe_to_stop(args: SafeToStopArgs) -> Result<Exit> {
     let server = args.server.connect().await?;
-    let check = server.ask(server.safe_to_stop(&args.node)).await?;
+    let check = match args.target.get() {
+        MaintenanceTarget::Node(node) => server.ask(server.safe_to_stop(node)).await?,
+        MaintenanceTarget::Zone(zone) => server.ask(server.safe_to_stop_zone(zone)).await?,
+    };
     if args.server.json {
         write_json(&check)?;
     } else {
         write_line(&verdict(&check))?;
         if let Some(seconds) = check.longest_query_seconds.filter(|seconds| *seconds > 0) {
+            let kind = if check.node.is_some() { "node" } else { "zone" };
             eprintln!(
-                "note: a query has been reading from this node for {seconds} s; it can fail if it \
-                 still runs {} s after the stop",
+                "note: a query has been reading from this {kind} for {seconds} s; it can fail if \
+                 it still runs {} s after the stop",
                 Snapshots::DRAIN_TIMEOUT.as_secs()
             );
         }

@@ -150,7 +150,8 @@ fn the_commands_of_the_manual_print_what_it_shows() {
 
 #[test]
 fn three_nodes_start_and_recover_from_the_loss_of_two_as_the_manual_says() {
-    check(&["docs/cluster.md", "docs/recovery.md"], "trap 'kill $(jobs -pr); wait' EXIT");
+    let pages = ["docs/cluster.md", "docs/zones.md", "docs/recovery.md"];
+    check(&pages, "trap 'kill $(jobs -pr); wait' EXIT");
 }
 
 #[test]

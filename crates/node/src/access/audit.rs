@@ -243,6 +243,10 @@ fn action(write: &MetaWrite) -> String {
         MetaWrite::SetWeight { node, weight } => format!("give node {node} the weight {weight}"),
         MetaWrite::StepDown { node, undo: false } => format!("keep leaders off node {node}"),
         MetaWrite::StepDown { node, undo: true } => format!("let node {node} lead again"),
+        MetaWrite::SetMaintenance { scope, seconds: Some(seconds) } => {
+            format!("put {scope} in maintenance for {seconds} s")
+        }
+        MetaWrite::SetMaintenance { scope, .. } => format!("end the maintenance of {scope}"),
         MetaWrite::DisableMethod { record, undo } => {
             let verb = if *undo { "enable" } else { "disable" };
             format!("{verb} the method {}/{}", record.service, record.method)

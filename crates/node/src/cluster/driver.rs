@@ -25,6 +25,7 @@ use breccia_replication::raft::Leadership;
 use breccia_ring::{Plan, Step, Stuck};
 use breccia_service::meta::{MetaWrite, PlacementOf};
 use breccia_transport::Transport;
+use breccia_types::time::NodeClock;
 use breccia_types::{NodeId, RequestError, ShardId};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -40,6 +41,7 @@ mod copies;
 mod key_rotation;
 mod leaders;
 mod look;
+mod maintenance;
 pub(crate) mod preview;
 mod rebuilds;
 mod restores;
@@ -74,6 +76,7 @@ pub(crate) type StuckShards = Arc<Mutex<BTreeMap<ShardId, Stuck>>>;
 pub(crate) struct Driver {
     pub(crate) node: NodeId,
     pub(crate) cluster: Arc<ClusterView>,
+    pub(crate) clock: Arc<NodeClock>,
     pub(crate) shards: ShardMap,
     pub(crate) meta: MetaLog,
     pub(crate) transport: Arc<dyn Transport>,

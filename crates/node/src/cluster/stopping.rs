@@ -1,4 +1,4 @@
-//! Decides whether a node can be stopped without making a shard unavailable.
+//! Decides whether a node or a zone can be stopped without making a shard unavailable.
 
 use std::collections::BTreeSet;
 
@@ -25,6 +25,22 @@ pub struct StopCheck {
     pub backup: Option<u64>,
     /// For how many seconds the oldest running query has been reading a snapshot on the node. A
     /// query does not make a stop unsafe, but a stopping node waits for it only for a limited time.
+    pub longest_query_seconds: Option<u64>,
+}
+
+/// Whether several nodes, such as those of a zone, can be stopped together.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct GroupStopCheck {
+    /// The nodes.
+    pub members: Vec<Member>,
+    /// The shards that would have no majority without the nodes.
+    pub needed_by: Vec<ShardId>,
+    /// The other nodes whose replicas of those shards are not healthy.
+    pub unavailable: Vec<Member>,
+    /// The number of the running backup, if it needs one of the nodes.
+    pub backup: Option<u64>,
+    /// The largest [`StopCheck::longest_query_seconds`] of the nodes.
     pub longest_query_seconds: Option<u64>,
 }
 
@@ -56,7 +72,23 @@ impl StopCheck {
     }
 
     pub(super) fn new(member: Member, overview: &ClusterOverview, probes: &Probes) -> Self {
-        let (mut needed_by, mut unhealthy) = (Vec::new(), BTreeSet::new());
+        let GroupStopCheck { needed_by, unavailable, backup, longest_query_seconds, .. } =
+            GroupStopCheck::new(vec![member.clone()], overview, probes);
+        Self { member, needed_by, unavailable, backup, longest_query_seconds }
+    }
+}
+
+impl GroupStopCheck {
+    /// Whether neither a shard nor a backup needs the nodes.
+    #[must_use]
+    pub const fn is_safe(&self) -> bool {
+        self.needed_by.is_empty() && self.backup.is_none()
+    }
+
+    pub(crate) fn new(members: Vec<Member>, overview: &ClusterOverview, probes: &Probes) -> Self {
+        let stopping: Vec<_> = members.iter().map(|member| member.node).collect();
+        let mut needed_by = Vec::new();
+        let mut unhealthy = BTreeSet::new();
         let read_only = |node| {
             let found = overview.nodes.iter().find(|it| it.member.node == node);
             found?.status.as_ref()?.read_only.clone()
@@ -64,30 +96,30 @@ impl StopCheck {
         for mut shard in overview.shards.iter().cloned() {
             // A node that rejects writes may be unable to store the next entry. Such nodes can
             // still be stopped in turn, because that may be how their disks are enlarged.
-            if read_only(member.node).is_none() {
+            if stopping.iter().any(|node| read_only(*node).is_none()) {
                 for replica in &mut shard.replicas {
                     replica.trouble = replica.trouble.take().or_else(|| read_only(replica.node));
                 }
             }
-            if let Some(nodes) = obstacles(&shard, member.node, probes) {
+            if let Some(nodes) = obstacles(&shard, &stopping, probes) {
                 needed_by.push(ShardId::new(shard.shard));
                 unhealthy.extend(nodes);
             }
         }
-        let members = overview.nodes.iter().map(|node| &node.member);
-        let unavailable = members.filter(|it| unhealthy.contains(&it.node)).cloned().collect();
-        let probe = probes.0.get(&member.node);
-        let backup = probe.and_then(|probe| probe.backup);
-        let longest_query_seconds = probe.and_then(|probe| probe.longest_query_seconds);
-        Self { member, needed_by, unavailable, backup, longest_query_seconds }
+        let all = overview.nodes.iter().map(|node| &node.member);
+        let unavailable = all.filter(|it| unhealthy.contains(&it.node)).cloned().collect();
+        let reports = || stopping.iter().filter_map(|node| probes.0.get(node));
+        let backup = reports().find_map(|probe| probe.backup);
+        let longest_query_seconds = reports().filter_map(|probe| probe.longest_query_seconds).max();
+        Self { members, needed_by, unavailable, backup, longest_query_seconds }
     }
 }
 
-/// Returns `None` if a shard can elect a leader without the node, and otherwise the nodes of its
-/// other voters that are unhealthy.
-fn obstacles(shard: &ShardOverview, stopping: NodeId, probes: &Probes) -> Option<Vec<NodeId>> {
+/// Returns `None` if a shard can elect a leader without the stopping nodes, and otherwise the nodes
+/// of its other voters that are unhealthy.
+fn obstacles(shard: &ShardOverview, stopping: &[NodeId], probes: &Probes) -> Option<Vec<NodeId>> {
     let voters = || shard.replicas.iter().filter(|replica| replica.votes);
-    let others = || voters().filter(|replica| replica.node != stopping);
+    let others = || voters().filter(|replica| !stopping.contains(&replica.node));
     let healthy = || others().filter(|it| is_healthy(it, ShardId::new(shard.shard), probes));
     let votes_for = |node| healthy().filter(|voter| probes.are_linked(voter.node, node)).count();
     if healthy().any(|candidate| votes_for(candidate.node) * 2 > voters().count()) {
@@ -131,7 +163,9 @@ mod tests {
 
     fn stop(node: u64, shard: &ShardOverview, of_second: &Probe) -> Option<Vec<u64>> {
         let probes = Probes([(NodeId::new(2), of_second.clone())].into());
-        Some(obstacles(shard, NodeId::new(node), &probes)?.into_iter().map(NodeId::get).collect())
+        Some(
+            obstacles(shard, &[NodeId::new(node)], &probes)?.into_iter().map(NodeId::get).collect(),
+        )
     }
 
     #[test]
@@ -149,6 +183,19 @@ mod tests {
         for (lags, expected) in table {
             assert_eq!(stop(1, &shard(&lags), &Probe::default()), expected, "{lags:?}");
             assert_eq!(stop(9, &shard(&lags), &Probe::default()), None, "it has no replica");
+        }
+    }
+
+    #[test]
+    fn nodes_that_may_each_be_stopped_may_not_always_be_stopped_together() {
+        let zone = [1, 2].map(NodeId::new);
+        for (lags, expected) in [
+            (vec![Some(0); 3], Some(vec![])),
+            (vec![Some(0); 5], None),
+            (vec![None, Some(0), Some(0), Some(0), Some(0)], None),
+            (vec![Some(0), Some(0), None, Some(0), Some(0)], Some(vec![NodeId::new(3)])),
+        ] {
+            assert_eq!(obstacles(&shard(&lags), &zone, &Probes::default()), expected, "{lags:?}");
         }
     }
 

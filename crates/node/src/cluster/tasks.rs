@@ -24,6 +24,7 @@ pub(crate) fn run(inner: &Arc<NodeInner>) {
     let driver = Driver {
         node: shared.id,
         cluster: cluster(),
+        clock: Arc::clone(&shared.clock),
         shards: shards(),
         meta: meta.clone(),
         transport: Arc::clone(&shared.transport),

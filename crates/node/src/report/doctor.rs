@@ -20,10 +20,12 @@ use crate::report::faults::{
     DIVERGENCE_ADVICE, connection_findings, damage_findings, damage_of, disk_findings,
     divergence_finding, link_findings, log_findings,
 };
+use crate::report::maintenance::maintenance_findings;
 use crate::report::overview::{ClusterOverview, NodeOverview, ShardOverview};
 use crate::report::settings::setting_findings;
 use crate::report::status::{HUNG, NodeStatus, StrandedShard};
 use crate::report::storage::{read_only_advice, stall_finding};
+use crate::report::zones::zone_findings;
 use crate::storage::health::RESTART;
 
 /// The severity of a finding.
@@ -79,8 +81,11 @@ impl Node {
             findings.extend(self.service_findings(&overview).await);
             findings.extend(self.split_findings().await);
             findings.extend(node_list_findings(&overview));
+            findings.extend(zone_findings(&overview, |it| state.weight(it).unwrap_or_default()));
+            let now = self.clock().now();
+            findings.extend(maintenance_findings(&overview, &state.maintenance, now));
             let probes = Probes::collect(&self.inner, &overview).await;
-            findings.extend(certificate_findings(&overview, &probes, self.clock().now()));
+            findings.extend(certificate_findings(&overview, &probes, now));
             findings.extend(link_findings(&overview, &probes));
             findings.extend(disk_findings(&overview, &probes));
             findings.extend(log_findings(&overview, &probes));

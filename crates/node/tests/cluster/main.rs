@@ -19,6 +19,7 @@ mod flood;
 mod histories;
 mod keys;
 mod leaving;
+mod maintenance;
 mod planning;
 mod preferences;
 mod recovery;

@@ -2,7 +2,7 @@
 
 import { get, send } from '../api.js';
 import { action, confirmed, facts, h, link, live, note, prose, section, table } from '../dom.js';
-import { count, number, quoted, size, span } from '../format.js';
+import { count, number, quoted, size, span, time } from '../format.js';
 import { traffic } from './traffic.js';
 
 /** A replica that is this many entries behind its leader is shown as moving. */
@@ -91,6 +91,9 @@ function card(node, shards) {
     { class: node.unreachable ? 'node down' : 'node' },
     h('h3', {}, link(node.address || node.peer, ['cluster', node.id])),
     state(node),
+    node.maintenance_until_micros
+      ? note(h('span', { class: 'warning' }, `In maintenance until ${time(node.maintenance_until_micros)}`))
+      : null,
     h('ul', { class: 'replicas', 'aria-label': 'Replicas' }, replicas),
   );
 }

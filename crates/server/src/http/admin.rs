@@ -3,10 +3,10 @@
 use breccia_api::v1;
 use breccia_node::status::MemoryStatus;
 use breccia_node::{
-    Finding, Heard, NodeMetrics, NodeOverview, NodeStatus, ReplicaOverview, Severity,
+    Finding, Heard, Maintenance, NodeMetrics, NodeOverview, NodeStatus, ReplicaOverview, Severity,
     ShardOverview, ShardRole, ShardStatus, UpgradeStatus,
 };
-use breccia_types::{Level, MemberStatus, NodeId, RequestError, ShardId};
+use breccia_types::{Level, MemberStatus, NodeId, RequestError, ShardId, Timestamp};
 
 use super::app::App;
 
@@ -20,10 +20,15 @@ pub(super) async fn status(app: &App) -> Result<v1::NodeStatus, RequestError> {
 pub(super) async fn nodes(app: &App) -> Result<v1::NodesResponse, RequestError> {
     let overview = app.node.overview().await?;
     let describe = if app.node.may_observe() { node_summary } else { node_route };
+    let maintenance = Maintenance::new(&app.node);
+    let nodes = overview.nodes.iter().map(|node| v1::NodeSummary {
+        maintenance_until_micros: maintenance.until(&node.member).map(Timestamp::as_micros),
+        ..describe(node)
+    });
     Ok(v1::NodesResponse {
         cluster: overview.cluster.clone(),
         replicas_wanted: u32::from(overview.replicas_wanted),
-        nodes: overview.nodes.iter().map(describe).collect(),
+        nodes: nodes.collect(),
     })
 }
 
@@ -97,6 +102,7 @@ fn node_summary(node: &NodeOverview) -> v1::NodeSummary {
             Some(Heard::Lately) | None => None,
         },
         leaving: member.status == MemberStatus::Draining,
+        maintenance_until_micros: None,
     }
 }
 

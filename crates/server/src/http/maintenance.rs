@@ -1,9 +1,14 @@
-//! Plans, stop checks, recoveries and comparisons of replicas, as the messages that gRPC sends and
-//! REST writes as JSON.
+//! Plans, stop checks, maintenance periods, recoveries and comparisons of replicas, as the messages
+//! that gRPC sends and REST writes as JSON.
+
+use std::time::Duration;
 
 use breccia_api::v1;
 use breccia_node::check::Verdict;
-use breccia_node::{PlanOptions, RecoverOptions};
+use breccia_node::{
+    Maintenance, MaintenancePeriod, MaintenanceScope, MaintenanceTarget, PlanOptions,
+    RecoverOptions,
+};
 use breccia_types::{Member, RequestError, ShardId, Timestamp};
 
 use super::app::App;
@@ -48,6 +53,55 @@ pub(super) async fn safe_to_stop(
         needed_by: check.needed_by.iter().map(ToString::to_string).collect(),
         unavailable: check.unavailable.iter().map(name).collect(),
     })
+}
+
+pub(super) async fn safe_to_stop_zone(
+    app: &App,
+    zone: &str,
+) -> Result<v1::SafeToStopResponse, RequestError> {
+    let check = Maintenance::new(&app.node).check_zone_stop(zone).await?;
+    Ok(v1::SafeToStopResponse {
+        node: None,
+        safe: check.is_safe(),
+        backup: check.backup,
+        longest_query_seconds: check.longest_query_seconds,
+        needed_by: check.needed_by.iter().map(ToString::to_string).collect(),
+        unavailable: check.unavailable.iter().map(name).collect(),
+    })
+}
+
+pub(super) async fn start_period(
+    app: &App,
+    target: MaintenanceTarget,
+    seconds: u64,
+) -> Result<v1::MaintenanceResponse, RequestError> {
+    let periods = Maintenance::new(&app.node).start(target, Duration::from_secs(seconds)).await?;
+    Ok(describe_periods(app, periods))
+}
+
+pub(super) async fn end_period(
+    app: &App,
+    target: MaintenanceTarget,
+) -> Result<v1::MaintenanceResponse, RequestError> {
+    Ok(describe_periods(app, Maintenance::new(&app.node).end(target).await?))
+}
+
+pub(super) async fn list_periods(app: &App) -> Result<v1::MaintenanceResponse, RequestError> {
+    Ok(describe_periods(app, Maintenance::new(&app.node).periods().await?))
+}
+
+fn describe_periods(app: &App, periods: Vec<MaintenancePeriod>) -> v1::MaintenanceResponse {
+    let members = app.node.members();
+    let periods = periods.into_iter().map(|period| v1::MaintenancePeriod {
+        nodes: members.iter().filter(|member| period.scope.covers(member)).map(name).collect(),
+        zone: match period.scope {
+            MaintenanceScope::Zone(zone) => Some(zone),
+            MaintenanceScope::Node(_) => None,
+        },
+        since_micros: period.since.as_micros(),
+        until_micros: period.until.as_micros(),
+    });
+    v1::MaintenanceResponse { periods: periods.collect() }
 }
 
 pub(super) async fn step_down(

@@ -169,3 +169,41 @@ async fn a_shard_is_split_and_the_policy_is_changed() {
     server.get("/v1/tables/t/rows/k").await.ok();
     server.node.shutdown().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn maintenance_periods_are_validated_listed_and_ended() {
+    let mut cluster = Cluster::start_with(1, |config| {
+        config.peering.as_mut().expect("a cluster").zone = "a".to_owned();
+    })
+    .await;
+    let server = Running::serve(cluster.nodes.remove(0), |config| config).await;
+    let start = async |path: &str, seconds: u64| {
+        let body = json!({ "seconds": seconds }).to_string();
+        server.send("PUT", path, &[JSON], body.as_bytes()).await
+    };
+    let until =
+        async || server.get("/v1/nodes").await.ok()["nodes"][0]["maintenance_until_micros"].clone();
+    let zone = "/v1/zones/a/maintenance";
+    let node = format!("/v1/nodes/{}/maintenance", server.node.id());
+    for seconds in [0, 86_401, u64::MAX] {
+        start(zone, seconds).await.problem(400, "invalid-argument");
+    }
+    let unknown = start("/v1/zones/b/maintenance", 60).await.problem(400, "invalid-argument");
+    assert!(unknown.contains("its zones are a"), "{unknown}");
+    server.delete("/v1/nodes/nowhere/maintenance").await.problem(400, "invalid-argument");
+    server.get("/v1/zones/b/safe-to-stop").await.problem(400, "invalid-argument");
+    assert_eq!(server.get("/v1/zones/a/safe-to-stop").await.status, 409);
+
+    start(zone, 3_600).await.ok();
+    let both = start(&node, 86_400).await.ok();
+    assert_eq!(server.get("/v1/maintenance").await.ok(), both);
+    assert_eq!(both["periods"][0]["zone"], "a");
+    assert_eq!(until().await, both["periods"][1]["until_micros"]);
+    server.delete(&node).await.ok();
+    assert_eq!(until().await, both["periods"][0]["until_micros"]);
+    for _ in 0..2 {
+        assert_eq!(server.delete(zone).await.ok(), json!({ "periods": [] }));
+    }
+    assert_eq!(until().await, Value::Null);
+    server.node.shutdown().await;
+}

@@ -108,6 +108,7 @@ fn every_limit_is_the_one_of_the_code() {
         ("tokens per user", grouped(all::TOKENS_MAX)),
         ("shards", grouped(usize::try_from(all::SHARDS_MAX).expect("64 bits"))),
         ("replicas per shard", grouped(all::REPLICAS_MAX.into())),
+        ("maintenance period", format!("{} hours", all::MAINTENANCE_MAX.as_secs() / 3_600)),
         ("queued commands per shard", grouped(all::PROPOSALS_WAITING_MAX)),
         ("size of queued writes per node", size(all::PROPOSAL_BYTES_WAITING_MAX)),
         ("size of requests waiting for other nodes", size(all::FORWARD_BYTES_WAITING_MAX)),

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::backups::BackupChange;
+use super::maintenance::MaintenanceScope;
 use super::rules::RulesChange;
 use super::{DisabledMethod, Settings, StoredSchema, base64_text};
 
@@ -171,6 +172,13 @@ pub enum MetaWrite {
         node: NodeId,
         /// Whether the node may lead again.
         undo: bool,
+    },
+    /// Begins, changes or ends a maintenance period.
+    SetMaintenance {
+        /// The node or the zone.
+        scope: MaintenanceScope,
+        /// The length of the period from the entry's timestamp. `None` ends the period.
+        seconds: Option<u64>,
     },
     /// Records that every shard of a restored cluster has its replicas.
     FinishRestore,

@@ -20,6 +20,7 @@ use serde::{Deserialize, Serialize};
 pub mod backups;
 mod disabled;
 pub mod inferred;
+pub mod maintenance;
 mod messages;
 mod preferences;
 mod records;
@@ -115,6 +116,7 @@ impl Service for MetaService {
             Ok(
                 MetaWrite::SetWeight { .. } | MetaWrite::StepDown { .. } | MetaWrite::FinishRestore,
             ) => Level::NODE_PREFERENCES,
+            Ok(MetaWrite::SetMaintenance { .. }) => Level::ZONES,
             Ok(MetaWrite::SetLibraries { .. }) => Level::REDIS_FUNCTIONS,
             Ok(MetaWrite::DisableMethod { .. }) => Level::WORKFLOWS,
             Ok(MetaWrite::SetSplitPolicy { .. }) => Level::SPLITS,
@@ -200,12 +202,10 @@ fn apply(transaction: &mut Transaction<'_>, write: MetaWrite) -> Result<MetaRepl
             records.disable(record, undo).map(|()| None)?
         }
         MetaWrite::FinishRestore => records.finish_restore().map(|()| None)?,
-        MetaWrite::Configure { settings } => {
-            let mut cluster = records.cluster()?;
-            cluster.settings = settings;
-            records.put_cluster(&cluster);
-            None
+        MetaWrite::SetMaintenance { scope, seconds } => {
+            records.set_maintenance(scope, seconds).map(|()| None)?
         }
+        MetaWrite::Configure { settings } => records.configure(settings).map(|()| None)?,
         MetaWrite::Place { of, from_epoch, placement } => {
             place(&mut records, of, from_epoch, placement.into())?
         }

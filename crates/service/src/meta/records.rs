@@ -22,6 +22,7 @@
 //! mk          -> the CAs that authenticate nodes, without their private keys
 //! mB          -> the schedule of backups, and the latest backups and drills
 //! mR          -> the backup from which several nodes restore or restored the cluster
+//! mM          -> the maintenance periods of nodes and zones
 //! mx          -> the methods that are disabled because they have crashed
 //! mp          -> the placement of the shards, as `breccia-ring` encodes it
 //! mq          -> the placement of the meta shard
@@ -39,6 +40,7 @@ use serde::{Deserialize, Serialize};
 
 use super::backups::BackupRecord;
 use super::disabled::{self, DisabledMethod};
+use super::maintenance::{MaintenanceRecord, MaintenanceScope};
 use super::restore::RestoreRecord;
 use super::rules::{PreviousTable, RulesRecord};
 use super::state::{MetaError, Settings};
@@ -48,6 +50,7 @@ pub(super) const CLUSTER: &[u8] = b"mc";
 pub(super) const MEMBERS: &[u8] = b"mm";
 pub(super) const BANNED: &[u8] = b"mb";
 pub(super) const PREFERENCES: &[u8] = b"mn";
+pub(super) const MAINTENANCE: &[u8] = b"mM";
 pub(super) const RESTORE: &[u8] = b"mR";
 pub(super) const TABLES: &[u8] = b"mt";
 pub(super) const DROPPING: &[u8] = b"md";
@@ -95,6 +98,12 @@ impl<'r, 't> Records<'r, 't> {
         self.put(CLUSTER, cluster);
     }
 
+    pub(super) fn configure(&mut self, settings: Settings) -> Result<(), MetaError> {
+        let cluster = ClusterRecord { settings, ..self.cluster()? };
+        self.put_cluster(&cluster);
+        Ok(())
+    }
+
     pub(super) fn member(&self, node: NodeId) -> Result<Option<Member>, MetaError> {
         self.get(&member(node))
     }
@@ -119,6 +128,17 @@ impl<'r, 't> Records<'r, 't> {
 
     pub(super) fn put_preferences(&mut self, of: &NodePreferences) {
         self.put(&preferences(of.node), of);
+    }
+
+    pub(super) fn set_maintenance(
+        &mut self,
+        scope: MaintenanceScope,
+        seconds: Option<u64>,
+    ) -> Result<(), MetaError> {
+        let mut record: MaintenanceRecord = self.get(MAINTENANCE)?.unwrap_or_default();
+        record.set(scope, seconds, self.0.timestamp());
+        self.put(MAINTENANCE, &record);
+        Ok(())
     }
 
     pub(super) fn disable(&mut self, record: DisabledMethod, undo: bool) -> Result<(), MetaError> {

@@ -2,7 +2,7 @@
 //!
 //! The restored cluster starts with an empty meta shard and copies the records that are listed
 //! here. Everything else describes the original cluster and stays behind: its members, placements,
-//! bans, CAs, backup schedule and remembered requests.
+//! bans, CAs, maintenance periods, backup schedule and remembered requests.
 
 use breccia_ring::Placement;
 use breccia_store::{Bounds, Reader, ShardBatch, key};
@@ -152,7 +152,7 @@ mod tests {
 
     #[test]
     fn every_kind_of_record_is_either_kept_or_describes_the_original_cluster() {
-        let left = ["mB", "mR", "mb", "mc", "mk", "mm", "mn", "mp", "mq", "mx"];
+        let left = ["mB", "mM", "mR", "mb", "mc", "mk", "mm", "mn", "mp", "mq", "mx"];
         let listed = include_str!("records.rs").lines().filter(|line| line.contains(" -> "));
         let prefixes = listed.filter_map(|line| line.strip_prefix("//! ")?.get(..2));
         let mut others: Vec<_> = prefixes.filter(|it| !KEPT.contains(&it.as_bytes())).collect();

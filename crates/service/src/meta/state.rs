@@ -20,6 +20,7 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use super::backups::BackupRecord;
+use super::maintenance::MaintenanceRecord;
 use super::records::{self, ClusterRecord};
 use super::restore::RestoreRecord;
 use super::rules::{PreviousTable, RulesRecord};
@@ -81,6 +82,8 @@ pub struct ClusterState {
     pub backups: BackupRecord,
     /// The placement settings of the nodes that have any.
     pub preferences: BTreeMap<NodeId, NodePreferences>,
+    /// The maintenance periods of nodes and zones.
+    pub maintenance: MaintenanceRecord,
     /// The source of a cluster that is or was restored on several nodes.
     pub restore: Option<RestoreRecord>,
     /// The methods of services that are disabled because they have crashed.
@@ -242,6 +245,7 @@ impl ClusterState {
         let backups = shard.get(&key::own(records::BACKUPS))?;
         let restore = shard.get(&key::own(records::RESTORE))?;
         let preferences = load_all::<NodePreferences>(shard, records::PREFERENCES)?;
+        let periods = shard.get(&key::own(records::MAINTENANCE))?;
         let disabled = shard.get(&key::own(records::DISABLED))?;
         let libraries = shard.get(&key::own(records::LIBRARIES))?;
         let rules = shard.get(&key::own(records::RULES))?;
@@ -252,6 +256,7 @@ impl ClusterState {
             libraries: Arc::new(libraries.map(|it| decode(&it)).transpose()?.unwrap_or_default()),
             disabled: disabled.map(|stored| decode(&stored)).transpose()?.unwrap_or_default(),
             preferences: preferences.into_iter().map(|it| (it.node, it)).collect(),
+            maintenance: periods.map(|stored| decode(&stored)).transpose()?.unwrap_or_default(),
             restore: restore.map(|stored| decode(&stored)).transpose()?,
             level,
             applied: read_applied(shard)?.index,

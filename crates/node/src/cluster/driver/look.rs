@@ -52,7 +52,7 @@ pub(super) struct Look {
     pub(super) led: BTreeMap<ShardId, (NodeId, LedShard)>,
     /// Nodes that responded in this round and whose storage has not failed.
     pub(super) answering: BTreeSet<NodeId>,
-    /// Nodes that have been silent for `replace_after`, or were replaced.
+    /// Nodes that have been silent for `replace_after` and are not in maintenance, or were replaced.
     pub(super) lost: BTreeSet<NodeId>,
     /// Lost nodes that cannot return: a recovery has banned them, or another node has their address.
     pub(super) replaced: BTreeSet<NodeId>,
@@ -119,7 +119,9 @@ impl Driver {
         }
         answers.mark_lagging();
         let heard = watch.note(&answers, &state, now);
-        Look::new((state, answers), watch, (now, self.replace_after, &heard))
+        let mut look = Look::new((state, answers), watch, (now, self.replace_after, &heard));
+        look.wait_for_maintenance(self.clock.now());
+        look
     }
 }
 

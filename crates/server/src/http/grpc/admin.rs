@@ -6,6 +6,7 @@ use breccia_api::v1::leadership_server::Leadership;
 use breccia_api::v1::maintenance_server::Maintenance;
 use breccia_api::v1::operations_server::Operations;
 use breccia_api::v1::splits_server::Splits;
+use breccia_node::MaintenanceTarget;
 use breccia_types::{MemberStatus, RequestError};
 use tonic::Request;
 
@@ -35,6 +36,10 @@ impl Maintenance for App {
     methods! {
         plan [Observe]: v1::PlanRequest => v1::PlanResponse,
         safe_to_stop [Observe]: v1::SafeToStopRequest => v1::SafeToStopResponse,
+        safe_to_stop_zone [Observe]: v1::SafeToStopZoneRequest => v1::SafeToStopResponse,
+        start_maintenance [Operate]: v1::StartMaintenanceRequest => v1::MaintenanceResponse,
+        end_maintenance [Operate]: v1::EndMaintenanceRequest => v1::MaintenanceResponse,
+        list_maintenance [Observe]: v1::ListMaintenanceRequest => v1::MaintenanceResponse,
         recover [Admin]: v1::RecoverRequest => v1::RecoverResponse,
         check [Operate]: v1::CheckRequest => v1::CheckResponse,
     }
@@ -122,6 +127,43 @@ async fn safe_to_stop(
     request: Request<v1::SafeToStopRequest>,
 ) -> Result<v1::SafeToStopResponse> {
     maintenance::safe_to_stop(&app, &request.get_ref().node).await
+}
+
+async fn safe_to_stop_zone(
+    app: App,
+    request: Request<v1::SafeToStopZoneRequest>,
+) -> Result<v1::SafeToStopResponse> {
+    maintenance::safe_to_stop_zone(&app, &request.get_ref().zone).await
+}
+
+async fn start_maintenance(
+    app: App,
+    request: Request<v1::StartMaintenanceRequest>,
+) -> Result<v1::MaintenanceResponse> {
+    let v1::StartMaintenanceRequest { node, zone, seconds } = request.into_inner();
+    maintenance::start_period(&app, maintenance_target(node, zone)?, seconds).await
+}
+
+async fn end_maintenance(
+    app: App,
+    request: Request<v1::EndMaintenanceRequest>,
+) -> Result<v1::MaintenanceResponse> {
+    let v1::EndMaintenanceRequest { node, zone } = request.into_inner();
+    maintenance::end_period(&app, maintenance_target(node, zone)?).await
+}
+
+async fn list_maintenance(
+    app: App,
+    _: Request<v1::ListMaintenanceRequest>,
+) -> Result<v1::MaintenanceResponse> {
+    maintenance::list_periods(&app).await
+}
+
+fn maintenance_target(node: String, zone: String) -> Result<MaintenanceTarget> {
+    if node.is_empty() == zone.is_empty() {
+        return Err(RequestError::rejected("name either a node or a zone"));
+    }
+    Ok(if zone.is_empty() { MaintenanceTarget::Node(node) } else { MaintenanceTarget::Zone(zone) })
 }
 
 async fn step_down(

@@ -3,6 +3,7 @@
 use axum::Json;
 use axum::http::StatusCode;
 use breccia_api::v1;
+use breccia_node::MaintenanceTarget;
 use breccia_types::{MemberStatus, RequestError, Right};
 use serde::{Deserialize, Serialize};
 
@@ -155,6 +156,55 @@ pub(super) async fn safe_to_stop(
 ) -> Result<(StatusCode, Json<v1::SafeToStopResponse>), Problem> {
     let check = maintenance::safe_to_stop(&app, &node).await?;
     Ok((if check.safe { StatusCode::OK } else { StatusCode::CONFLICT }, Json(check)))
+}
+
+pub(super) async fn safe_to_stop_zone(
+    app: App,
+    PathParts(zone): PathParts<String>,
+) -> Result<(StatusCode, Json<v1::SafeToStopResponse>), Problem> {
+    let check = maintenance::safe_to_stop_zone(&app, &zone).await?;
+    Ok((if check.safe { StatusCode::OK } else { StatusCode::CONFLICT }, Json(check)))
+}
+
+/// The length of a maintenance period.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct PeriodBody {
+    seconds: u64,
+}
+
+pub(super) async fn start_node_maintenance(
+    app: App,
+    PathParts(node): PathParts<String>,
+    JsonBody(PeriodBody { seconds }): JsonBody<PeriodBody>,
+) -> Result<Json<v1::MaintenanceResponse>, Problem> {
+    Ok(Json(maintenance::start_period(&app, MaintenanceTarget::Node(node), seconds).await?))
+}
+
+pub(super) async fn end_node_maintenance(
+    app: App,
+    PathParts(node): PathParts<String>,
+) -> Result<Json<v1::MaintenanceResponse>, Problem> {
+    Ok(Json(maintenance::end_period(&app, MaintenanceTarget::Node(node)).await?))
+}
+
+pub(super) async fn start_zone_maintenance(
+    app: App,
+    PathParts(zone): PathParts<String>,
+    JsonBody(PeriodBody { seconds }): JsonBody<PeriodBody>,
+) -> Result<Json<v1::MaintenanceResponse>, Problem> {
+    Ok(Json(maintenance::start_period(&app, MaintenanceTarget::Zone(zone), seconds).await?))
+}
+
+pub(super) async fn end_zone_maintenance(
+    app: App,
+    PathParts(zone): PathParts<String>,
+) -> Result<Json<v1::MaintenanceResponse>, Problem> {
+    Ok(Json(maintenance::end_period(&app, MaintenanceTarget::Zone(zone)).await?))
+}
+
+pub(super) async fn list_maintenance(app: App) -> Result<Json<v1::MaintenanceResponse>, Problem> {
+    Ok(Json(maintenance::list_periods(&app).await?))
 }
 
 /// A request to recover from the loss of nodes.

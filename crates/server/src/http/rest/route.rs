@@ -130,6 +130,14 @@ fn operator_routes() -> Vec<Route> {
         Route::at("/v1/nodes/{node}/step-down")
             .put(Operate, admin::step_down)
             .delete(Operate, admin::undo_step_down),
+        Route::at("/v1/nodes/{node}/maintenance")
+            .put(Operate, admin::start_node_maintenance)
+            .delete(Operate, admin::end_node_maintenance),
+        Route::at("/v1/zones/{zone}/maintenance")
+            .put(Operate, admin::start_zone_maintenance)
+            .delete(Operate, admin::end_zone_maintenance),
+        Route::at("/v1/zones/{zone}/safe-to-stop").get(Observe, admin::safe_to_stop_zone),
+        Route::at("/v1/maintenance").get(Observe, admin::list_maintenance),
         Route::at("/v1/plan").post(Observe, admin::plan),
         Route::at("/v1/splits").get(Observe, admin::split_status).post(Operate, admin::split),
         Route::at("/v1/splits/policy").put(Operate, admin::set_split_policy),
