@@ -11,6 +11,7 @@ use parking_lot::{Mutex, RwLock};
 use tokio::time::Instant;
 
 use crate::call::{Call, send_until_answered};
+use crate::code::Code;
 use crate::config::Config;
 use crate::error::Error;
 use crate::failure::Failure;
@@ -202,11 +203,11 @@ impl Cluster {
         result
     }
 
-    fn take_over(&self, learned: Result<Topology, Error>) -> Result<(), Error> {
+    fn take_over(&self, learned: Result<Arc<Topology>, Error>) -> Result<(), Error> {
         let mut known = self.known.write();
         known.learned_at = Instant::now();
         known.is_in_doubt = learned.is_err();
-        known.topology = Arc::new(learned?);
+        known.topology = learned?;
         let is_known = |address: &Address| {
             known.topology.nodes().contains(address) || self.given.contains(address)
         };
@@ -214,7 +215,7 @@ impl Cluster {
         Ok(())
     }
 
-    async fn ask(self: &Arc<Self>, deadline: Duration) -> Result<Topology, Error> {
+    async fn ask(self: &Arc<Self>, deadline: Duration) -> Result<Arc<Topology>, Error> {
         let call = Call {
             target: Target::Anyone,
             repetition: Repetition::Harmless,
@@ -222,12 +223,28 @@ impl Cluster {
             metadata: None,
             trace: None,
         };
+        let known = self.topology();
+        let request = v1::RoutesRequest { known_digest: known.digest };
+        let routes = send_until_answered(self, &call, request, |node, request| async move {
+            node.admin().routes(request).await
+        });
+        match routes.await {
+            Ok(routes) if routes.digest == known.digest => Ok(known),
+            Ok(routes) => Ok(Arc::new(Topology::of_routes(routes))),
+            Err(Error::Refused { code: Code::UnknownMethod, .. }) => {
+                self.ask_for_lists(&call).await.map(Arc::new)
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    async fn ask_for_lists(self: &Arc<Self>, call: &Call) -> Result<Topology, Error> {
         let nodes = v1::NodesRequest {};
-        let nodes = send_until_answered(self, &call, nodes, |node, request| async move {
+        let nodes = send_until_answered(self, call, nodes, |node, request| async move {
             node.admin().nodes(request).await
         });
         let shards = v1::ShardsRequest {};
-        let shards = send_until_answered(self, &call, shards, |node, request| async move {
+        let shards = send_until_answered(self, call, shards, |node, request| async move {
             node.admin().shards(request).await
         });
         let (nodes, shards) = futures::try_join!(nodes, shards)?;

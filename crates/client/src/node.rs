@@ -30,7 +30,7 @@ use crate::topology::Address;
 
 /// The keepalive interval and timeout of a connection that is waiting for a response. A node that
 /// disappears silently is detected after their sum.
-const PROBES: Probes = Probes { every: Duration::from_secs(3), within: Duration::from_secs(3) };
+const PROBES: Probes = Probes { every: Duration::from_secs(1), within: Duration::from_secs(3) };
 /// The keepalive settings when there is no other node to fail over to.
 const PATIENT_PROBES: Probes =
     Probes { every: Duration::from_secs(10), within: Duration::from_secs(20) };

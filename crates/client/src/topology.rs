@@ -27,6 +27,8 @@ pub(crate) struct Topology {
     nodes: Vec<Address>,
     /// The shards, sorted by first slot.
     shards: Vec<Shard>,
+    /// The digest by which nodes recognize these routes, or 0.
+    pub(crate) digest: u64,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -39,6 +41,21 @@ struct Shard {
 }
 
 impl Topology {
+    pub(crate) fn of_routes(routes: v1::RoutesResponse) -> Self {
+        let nodes: Vec<Address> = routes.addresses.into_iter().map(Address::from).collect();
+        let address_at = |index: u32| nodes.get(usize::try_from(index).ok()?).cloned();
+        let shards = routes.shards.into_iter().map(|shard| Shard {
+            slot_first: shard.slot_first,
+            slot_last: shard.slot_last,
+            leader: shard.leader.and_then(address_at),
+            replicas: shard.replicas.into_iter().filter_map(address_at).collect(),
+        });
+        let mut shards: Vec<Shard> = shards.collect();
+        shards.sort_by_key(|shard| shard.slot_first);
+        Self { nodes, shards, digest: routes.digest }
+    }
+
+    /// Builds the topology from the lists of a node that is too old to provide routes.
     pub(crate) fn new(nodes: v1::NodesResponse, shards: v1::ShardsResponse) -> Self {
         let is_reachable =
             |node: &v1::NodeSummary| node.unreachable.is_none() && !node.address.is_empty();
@@ -62,7 +79,7 @@ impl Topology {
             })
             .collect();
         shards.sort_by_key(|shard| shard.slot_first);
-        Self { nodes: nodes.into_iter().map(|(_, address)| address).collect(), shards }
+        Self { nodes: nodes.into_iter().map(|(_, address)| address).collect(), shards, digest: 0 }
     }
 
     /// The node that leads the shard of a slot, if one is known.
@@ -90,13 +107,14 @@ impl Topology {
         draw: usize,
     ) -> Option<Address> {
         let is_sound = |address: &&Address| !is_doubtful(address);
+        let any_replica = |slot| pick(self.shard_of(slot)?.replicas.iter().filter(is_sound), draw);
         let best = match target {
             Target::Anyone => None,
-            Target::Leader(slot) => self.leader_of(slot).filter(is_sound),
-            Target::Replica(slot) => {
-                let replicas = self.shard_of(slot).map_or(&[][..], |shard| &shard.replicas);
-                pick(replicas.iter().filter(is_sound), draw)
+            // The other replicas are in other zones, and one of them is the next leader.
+            Target::Leader(slot) => {
+                self.leader_of(slot).filter(is_sound).or_else(|| any_replica(slot))
             }
+            Target::Replica(slot) => any_replica(slot),
         };
         let chosen = best
             .or_else(|| pick(self.nodes.iter().filter(is_sound), draw))

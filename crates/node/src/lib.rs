@@ -111,6 +111,7 @@ pub use cluster::driver::preview::{MoveAction, MovePlan, PlanOptions, PlannedMov
 pub use cluster::founding::FoundingError;
 pub use cluster::join::JoinError;
 pub use cluster::membership::{Heard, Watched};
+pub use cluster::route_table::{RouteTable, ShardRoute};
 pub use cluster::stopping::{GroupStopCheck, StopCheck};
 pub use cluster::upgrade::{NodeVersion, UpgradeStatus};
 pub use feeds::ChangeReader;

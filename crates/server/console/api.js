@@ -5,6 +5,24 @@ const TIMEOUT_MS = 10_000;
 /** The timeout of work that reads or rewrites a whole table. */
 export const LONG_TIMEOUT_MS = 3_600_000;
 
+/** The number of nodes up to which every poll is sent. */
+const SMALL_CLUSTER_NODES = 8;
+/** The reports that involve every node, and how long a larger cluster's are reused, in ms per node. */
+const REUSED_MS_PER_NODE = new Map([
+  ['/v1/nodes', 200],
+  ['/v1/shards', 200],
+  ['/v1/doctor', 1000],
+]);
+
+/** @type {Map<string, {text: string, at: number}>} */
+let reports = new Map();
+let nodeCount = 0;
+
+/** Makes the next polls fetch new reports, whatever the requests in flight return. */
+export function forgetReports() {
+  reports = new Map();
+}
+
 /** Emits `unauthenticated` when the user must sign in. */
 export const events = new EventTarget();
 
@@ -47,6 +65,7 @@ export async function send(method, path, { parts = {}, query = {}, headers, body
   }).catch((error) => {
     throw signal?.aborted ? error : new ApiError(0, `The node at ${location.host} does not respond.`);
   });
+  if (method !== 'GET') forgetReports();
   if (response.ok) return response;
   const problem = await response.json().catch(() => ({}));
   // A service may reject a call with the same status.
@@ -60,7 +79,15 @@ export async function send(method, path, { parts = {}, query = {}, headers, body
  * @returns {Promise<Got<Path>>}
  */
 export async function get(path, options) {
-  return (await send('GET', path, options)).json();
+  const known = reports;
+  const report = known.get(path);
+  const reusedMs = nodeCount > SMALL_CLUSTER_NODES ? nodeCount * (REUSED_MS_PER_NODE.get(path) ?? 0) : 0;
+  if (report && performance.now() - report.at < reusedMs) return JSON.parse(report.text);
+  const text = await (await send('GET', path, options)).text();
+  if (reusedMs) known.set(path, { text, at: performance.now() });
+  const result = JSON.parse(text);
+  if (path === '/v1/nodes') nodeCount = result.nodes.length;
+  return result;
 }
 
 /**

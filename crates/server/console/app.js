@@ -1,6 +1,6 @@
 // Starts the console: shows the page that the address names, and watches the connection.
 
-import { ApiError, events, get, send } from './api.js';
+import { ApiError, events, forgetReports, get, send } from './api.js';
 import { action, failure, fill, h, link, note } from './dom.js';
 import { activity } from './pages/activity.js';
 import { backups } from './pages/backups.js';
@@ -41,6 +41,7 @@ let shown = new AbortController();
 /** @param {string} title @param {(signal: AbortSignal) => Content} render */
 function show(title, render) {
   shown.abort();
+  forgetReports();
   shown = new AbortController();
   document.title = `${title} · Breccia`;
   const heading = h('h1', { tabindex: -1 }, title);

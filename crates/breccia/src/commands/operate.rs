@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::Result;
-use breccia_client::admin::{NodeSummary, Shard};
+use breccia_client::admin::{NodeSummary, PlanRequest, Shard};
 use breccia_client::{Code, Error};
 use clap::Args;
 use indicatif::ProgressBar;
@@ -18,6 +18,8 @@ use crate::progress;
 
 /// The interval at which the progress of a drain is polled.
 const POLL: Duration = Duration::from_millis(500);
+/// Each poll involves every node, so the interval grows with the drain's duration, up to this.
+const POLL_MAX: Duration = Duration::from_secs(5);
 /// How long a drain may make no progress before the command reports it.
 const PATIENCE: Duration = Duration::from_secs(60);
 
@@ -75,6 +77,9 @@ pub(crate) async fn drain(args: DrainArgs) -> Result<Exit> {
         tell("stays", format!("{name} stays in the cluster"))?;
         return Ok(Exit::Done);
     }
+    if let Some(obstacle) = obstacle(&server, &node).await {
+        eprintln!("warning: the drain cannot finish at present: {obstacle}");
+    }
     if args.no_wait {
         tell("leaves", format!("{name} is being drained; `breccia doctor` shows the progress"))?;
         return Ok(Exit::Done);
@@ -91,10 +96,12 @@ pub(crate) async fn drain(args: DrainArgs) -> Result<Exit> {
             format!("{name} is empty: stop its process, and the cluster will remove it"),
         )?,
         Left::Shards(shards) => {
+            let cause = obstacle(&server, &node).await.map(|it| format!(": {it}"));
+            let cause = cause.unwrap_or_default();
             let message = format!(
                 "{name} still holds {shards} shards, and the drain has made no progress for a \
-                 minute. It continues in the background: `breccia doctor` shows what is blocking \
-                 it, and `--undo` cancels it",
+                 minute{cause}. It continues in the background: `breccia doctor` shows what is \
+                 blocking it, and `--undo` cancels it",
             );
             return Err(Failure::new(Exit::Operator, message).into());
         }
@@ -102,15 +109,34 @@ pub(crate) async fn drain(args: DrainArgs) -> Result<Exit> {
     Ok(Exit::Done)
 }
 
+/// Describes a shard that the plan leaves on a node. Errors are ignored, because the drain does not
+/// depend on the answer.
+async fn obstacle(server: &Server, node: &str) -> Option<String> {
+    let request = PlanRequest { drain: vec![node.to_owned()], replicas: None };
+    let plan = server.plan(request).await.ok().filter(|plan| !plan.stuck.is_empty())?;
+    let shards = server.shards().await.ok()?.shards;
+    let stays = |shard: &Shard| {
+        let mut removals =
+            plan.moves.iter().filter(|step| step.shard == shard.name && step.action == "remove");
+        shard.replicas.iter().any(|replica| replica.node == node)
+            && !removals.any(|step| step.node.as_ref().is_some_and(|name| name.id == node))
+    };
+    let is_left = |name: &str| shards.iter().any(|shard| shard.name == name && stays(shard));
+    let stuck = plan.stuck.iter().find(|stuck| is_left(&stuck.shard))?;
+    Some(format!("{} cannot move, because {}", stuck.shard, stuck.reason))
+}
+
 async fn until_empty(server: &Server, node: &str, spinner: &ProgressBar) -> Result<Left> {
     let (mut shards_left, mut changed) = (None, Instant::now());
+    let began = Instant::now();
     loop {
+        let pause = (began.elapsed() / 20).clamp(POLL, POLL_MAX);
         let left = what_is_left(server, node).await?;
         if matches!(left, Left::Process)
             && let Some(number) = backup_needing(server, node).await?
         {
             progress::announce(spinner, format!("waiting for backup {number}"));
-            sleep(POLL).await;
+            sleep(pause).await;
             continue;
         }
         let Left::Shards(shards) = left else { return Ok(left) };
@@ -120,7 +146,7 @@ async fn until_empty(server: &Server, node: &str, spinner: &ProgressBar) -> Resu
         } else if changed.elapsed() > PATIENCE {
             return Ok(left);
         }
-        sleep(POLL).await;
+        sleep(pause).await;
     }
 }
 

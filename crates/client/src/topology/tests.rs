@@ -51,6 +51,20 @@ fn choose(target: Target, doubtful: &[&str], draw: usize) -> String {
 }
 
 #[test]
+fn routes_describe_the_same_topology_as_the_lists_and_unknown_indexes_are_skipped() {
+    let shard = |slot_first, slot_last, leader| v1::ShardRoute {
+        slot_first,
+        slot_last,
+        leader: Some(leader),
+        replicas: vec![1, 2, 9],
+    };
+    let addresses = ["a:1", "b:1", "d:1"].map(str::to_owned).to_vec();
+    let shards = vec![shard(8_192, 16_383, 1), shard(0, 8_191, 0)];
+    let routes = v1::RoutesResponse { digest: 7, addresses, shards };
+    assert_eq!(Topology::of_routes(routes), Topology { digest: 7, ..topology() });
+}
+
+#[test]
 fn each_slot_has_the_leader_of_its_shard_and_the_meta_shard_has_no_slots() {
     let topology = topology();
     for (raw, leader) in [(0, "a:1"), (8_191, "a:1"), (8_192, "b:1"), (16_383, "b:1")] {

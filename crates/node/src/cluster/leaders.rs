@@ -8,14 +8,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use breccia_replication::raft::Leadership;
 use breccia_ring::Role;
 use breccia_transport::TransportError;
 use breccia_types::{NodeId, ShardId};
 use futures::future::join_all;
+use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use crate::cluster::control::{Answer, Ask, AskError, ask};
+use crate::cluster::control::{Answer, Ask, AskError};
 use crate::node::Node;
+use crate::storage::led::ANSWERED_WITHIN;
 
 /// How long a node may take to report the shards that it leads.
 const ANSWER_WITHIN: Duration = Duration::from_millis(500);
@@ -41,14 +44,10 @@ impl Node {
         if asked.is_some_and(|at| at.elapsed() < ASKED_EVERY) {
             return;
         }
-        let answers = join_all(self.holders_to_ask().into_iter().map(|node| self.led_by(node)));
-        // A deposed leader that does not know it yet reports an earlier term.
-        let mut leaders: BTreeMap<ShardId, (u64, NodeId)> = BTreeMap::new();
-        for (shard, term, node) in answers.await.into_iter().flatten() {
-            let leader = leaders.entry(shard).or_insert((term, node));
-            *leader = (*leader).max((term, node));
-        }
-        for (shard, (_, node)) in leaders {
+        let holders = self.holders_to_ask().into_iter();
+        let asking = holders.map(|holder| LeaderReport::fetch(self, holder, ANSWER_WITHIN));
+        let reports: Vec<_> = join_all(asking).await.into_iter().flatten().collect();
+        for (shard, node) in latest_leaders(&reports) {
             self.inner.requests.router.on_leader(shard, node);
         }
         *asked = Some(Instant::now());
@@ -63,20 +62,68 @@ impl Node {
         let voters = places.filter(|place| place.role == Role::Voter).map(|place| place.node);
         voters.filter(|node| *node != self.inner.shared.id).collect()
     }
+}
 
-    /// The shards that a node reports leading, with their terms.
-    async fn led_by(&self, node: NodeId) -> Vec<(ShardId, u64, NodeId)> {
-        match ask(self.inner.shared.transport.as_ref(), node, &Ask::Led, ANSWER_WITHIN).await {
-            Ok(Answer::Led { shards, .. }) => {
-                shards.into_iter().map(|led| (led.shard, led.term, node)).collect()
+/// What clients need to know about the replicas of one node.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct LeaderReport {
+    pub(super) node: NodeId,
+    /// The shards that the node leads, with their terms.
+    pub(super) led: Vec<(ShardId, u64)>,
+    /// The shards whose replicas on the node cannot serve reads.
+    pub(super) unavailable: Vec<ShardId>,
+}
+
+impl LeaderReport {
+    pub(super) fn of(node: &Node) -> Self {
+        let mut report = Self { node: node.id(), led: Vec::new(), unavailable: Vec::new() };
+        for local in node.inner.shared.shards.load().values() {
+            let is_confirmed = local.group.since_contact().is_some_and(|it| it < ANSWERED_WITHIN);
+            if local.is_led_here() && is_confirmed {
+                report.led.push((local.id(), local.group.group_status().term));
+            } else if local.data.health.quarantined().is_some()
+                || local.group.leadership() == Leadership::Stopped
+                || local.group.staleness().is_none()
+            {
+                report.unavailable.push(local.id());
             }
+        }
+        report
+    }
+
+    /// Requests the report of `member`. Returns `None` if it does not respond in time.
+    pub(super) async fn fetch(own: &Node, member: NodeId, within: Duration) -> Option<Self> {
+        let mut answer = own.ask_node(member, Ask::Leaders, within).await;
+        if matches!(answer, Err(AskError::Unsupported)) {
+            answer = own.ask_node(member, Ask::Led, within).await;
+        }
+        match answer {
+            Ok(Answer::Leaders { report }) => Some(report),
+            Ok(Answer::Led { shards, damaged, .. }) => Some(Self {
+                node: member,
+                led: shards.iter().map(|led| (led.shard, led.term)).collect(),
+                unavailable: damaged.iter().map(|(shard, _)| *shard).collect(),
+            }),
             Err(AskError::Transport(
                 TransportError::Unreachable { .. } | TransportError::TimedOut { .. },
             )) => {
-                self.inner.requests.router.on_unreachable(node);
-                Vec::new()
+                own.inner.requests.router.on_unreachable(member);
+                None
             }
-            Ok(_) | Err(_) => Vec::new(),
+            Ok(_) | Err(_) => None,
         }
     }
+}
+
+/// The leader of each shard. A deposed leader that does not know it yet reports an earlier term.
+pub(super) fn latest_leaders(reports: &[LeaderReport]) -> BTreeMap<ShardId, NodeId> {
+    let mut leaders: BTreeMap<ShardId, (u64, NodeId)> = BTreeMap::new();
+    for report in reports {
+        for (shard, term) in &report.led {
+            let claim = (*term, report.node);
+            let latest = leaders.entry(*shard).or_insert(claim);
+            *latest = claim.max(*latest);
+        }
+    }
+    leaders.into_iter().map(|(shard, (_, node))| (shard, node)).collect()
 }

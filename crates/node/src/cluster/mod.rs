@@ -18,6 +18,7 @@ pub(crate) mod missed;
 pub(crate) mod operating;
 pub(crate) mod probe;
 pub(crate) mod replica_health;
+pub(crate) mod route_table;
 mod start;
 pub(crate) mod stopping;
 mod tasks;

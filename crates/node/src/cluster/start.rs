@@ -26,6 +26,7 @@ use super::driver::{DriverWaker, StuckShards};
 use super::formation::Formation;
 use super::join::JoinError;
 use super::membership::{FailureDetector, Views};
+use super::route_table::CachedRoutes;
 use super::upgrade::require_level_of;
 use crate::access::audit::Audit;
 use crate::access::key_exchange::{FollowKeys, Joining, KeyIssuer};
@@ -78,6 +79,8 @@ pub(crate) struct Handle {
     pub(crate) views: Option<Views>,
     /// The time of the last query for leaders. The task that runs a query holds the lock.
     pub(super) finding: tokio::sync::Mutex<Option<tokio::time::Instant>>,
+    /// The latest routes for clients. The task that builds new ones holds the lock.
+    pub(super) routes: tokio::sync::Mutex<Option<CachedRoutes>>,
 }
 
 /// The state of the cluster component between the two startup steps.
@@ -191,6 +194,7 @@ impl Starting {
             views: watching.as_ref().map(|watching| watching.membership.watch()),
             watching: watching.into(),
             finding: tokio::sync::Mutex::default(),
+            routes: tokio::sync::Mutex::default(),
         })
     }
 

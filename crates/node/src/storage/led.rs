@@ -69,7 +69,7 @@ impl MembersSeen {
 
 /// How recently a replica must have responded to its leader to count as responding. A leader counts
 /// as leading only if a majority has responded within this time.
-const ANSWERED_WITHIN: Duration = Duration::from_secs(2);
+pub(crate) const ANSWERED_WITHIN: Duration = Duration::from_secs(2);
 
 impl LedShard {
     /// Returns `None` unless this replica leads the shard and a majority has confirmed that

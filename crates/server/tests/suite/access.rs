@@ -44,10 +44,11 @@ const FOR_ALL_USERS: [&str; 11] = [
 ];
 /// What a user with any permission needs in order to find leaders.
 const FOR_ROUTING: [&str; 2] = ["GET /v1/nodes", "GET /v1/shards"];
-const METHODS_FOR_ALL_USERS: [&str; 10] = [
+const METHODS_FOR_ALL_USERS: [&str; 11] = [
     "/breccia.v1.Access/Authority",
     "/breccia.v1.Access/WhoAmI",
     "/breccia.v1.Admin/Nodes",
+    "/breccia.v1.Admin/Routes",
     "/breccia.v1.Admin/Shards",
     "/breccia.v1.Changes/ListFeeds",
     "/breccia.v1.Functions/List",

@@ -308,6 +308,13 @@ async fn the_node_is_told_about_and_tables_are_listed() {
     assert_eq!(shards[0].leader, status.id);
     let nodes = admin.nodes(v1::NodesRequest {}).await.expect("nodes").into_inner().nodes;
     assert_eq!(nodes[0].address, clients.server.address.to_string());
+    let routes = admin.routes(v1::RoutesRequest::default()).await.expect("routes").into_inner();
+    assert_eq!(routes.addresses, [clients.server.address.to_string()]);
+    assert_eq!(routes.shards.len(), status.shards.len());
+    assert!(routes.shards.iter().all(|shard| shard.leader == Some(0)));
+    let known = v1::RoutesRequest { known_digest: routes.digest };
+    let unchanged = admin.routes(known).await.expect("routes").into_inner();
+    assert_eq!(unchanged, v1::RoutesResponse { digest: routes.digest, ..Default::default() });
     let doctor = admin.doctor(v1::DoctorRequest {}).await.expect("findings").into_inner();
     assert!(doctor.findings.iter().all(|finding| !finding.what_to_do.is_empty()));
 

@@ -7,6 +7,7 @@ use breccia_api::v1::maintenance_server::Maintenance;
 use breccia_api::v1::operations_server::Operations;
 use breccia_api::v1::splits_server::Splits;
 use breccia_node::MaintenanceTarget;
+use breccia_node::RouteTable;
 use breccia_types::{MemberStatus, RequestError};
 use tonic::Request;
 
@@ -20,6 +21,7 @@ impl Admin for App {
         status [Observe]: v1::StatusRequest => v1::NodeStatus,
         nodes []: v1::NodesRequest => v1::NodesResponse,
         shards []: v1::ShardsRequest => v1::ShardsResponse,
+        routes []: v1::RoutesRequest => v1::RoutesResponse,
         doctor [Observe]: v1::DoctorRequest => v1::DoctorResponse,
         drain [Operate]: v1::DrainRequest => v1::DrainResponse,
         configure [Observe]: v1::ConfigureRequest => v1::ConfigureResponse,
@@ -87,6 +89,21 @@ async fn nodes(app: App, _: Request<v1::NodesRequest>) -> Result<v1::NodesRespon
 
 async fn shards(app: App, _: Request<v1::ShardsRequest>) -> Result<v1::ShardsResponse> {
     admin::shards(&app).await
+}
+
+async fn routes(app: App, request: Request<v1::RoutesRequest>) -> Result<v1::RoutesResponse> {
+    let table = RouteTable::current(&app.node).await?;
+    let digest = table.digest;
+    if digest == request.get_ref().known_digest {
+        return Ok(v1::RoutesResponse { digest, ..Default::default() });
+    }
+    let shards = table.shards.iter().map(|shard| v1::ShardRoute {
+        slot_first: u32::from(*shard.slots.start()),
+        slot_last: u32::from(*shard.slots.end()),
+        leader: shard.leader,
+        replicas: shard.replicas.clone(),
+    });
+    Ok(v1::RoutesResponse { digest, addresses: table.addresses.clone(), shards: shards.collect() })
 }
 
 async fn doctor(app: App, _: Request<v1::DoctorRequest>) -> Result<v1::DoctorResponse> {
