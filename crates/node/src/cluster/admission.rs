@@ -46,11 +46,15 @@ impl Admission {
         keys: Option<KeysHeld>,
     ) -> Result<(ClusterId, ReplicaId, Vec<Member>), String> {
         let node = member.node;
+        let address = member.peer.clone();
         self.register(member, keys).await?;
         self.waker.wake();
         let is_placed = |state: &ClusterState| meta_replica(state, node).is_some();
         if !self.cluster.wait_until(PLACED_WITHIN, is_placed).await {
-            return Err("the node's replica of the meta shard has not been placed yet".to_owned());
+            return Err(format!(
+                "the node's replica of the meta shard has not been placed yet; the cluster must \
+                 be able to reach the node at {address}"
+            ));
         }
         let state =
             self.cluster.state().ok_or("this node has not received the cluster state yet")?;

@@ -18,6 +18,8 @@ use serde::{Deserialize, Serialize};
 pub(crate) use self::serving::Control;
 use crate::backup::{BackupRequest, BackupResponse};
 use crate::cluster::driver::preview::{MovePlan, PlannedChange};
+use crate::cluster::driver::shortages::SpaceShortage;
+use crate::cluster::leaders::LeaderReport;
 use crate::cluster::probe::Probe;
 use crate::cut::{CutRequest, CutResponse};
 use crate::inspect::protocol::{InspectRequest, InspectResponse};
@@ -65,6 +67,8 @@ pub(crate) enum Ask {
     },
     /// Report the shards that the node leads, and their state.
     Led,
+    /// Report only what clients need to find the leaders.
+    Leaders,
     /// Report the node's status.
     Status,
     /// Report the unfinished work of services in the shards that the node leads.
@@ -136,6 +140,8 @@ pub(crate) enum Ask {
     },
     /// Report on splits, as the placement driver on this node sees them.
     SplitStatus,
+    /// Report the copies that wait for disk space, as the placement driver on this node sees them.
+    Shortages,
     /// Report statistics, or compact a table.
     Inspect {
         /// What to do.
@@ -191,6 +197,8 @@ pub(crate) enum Answer {
         #[serde(default)]
         storage: StorageReport,
     },
+    /// The response to [`Ask::Leaders`].
+    Leaders { report: LeaderReport },
     /// The private keys of the cluster.
     Keys {
         /// All keys that are in use.
@@ -257,6 +265,11 @@ pub(crate) enum Answer {
         /// The report.
         status: SplitStatus,
     },
+    /// The response to [`Ask::Shortages`].
+    Shortages {
+        /// The shortages, the most urgent first.
+        shortages: Vec<SpaceShortage>,
+    },
     /// The response to [`Ask::Inspect`].
     Inspect {
         /// The result.
@@ -279,6 +292,9 @@ pub(crate) enum Change {
     Promote { replicas: BTreeSet<ReplicaId> },
     /// Replaces a voter with a learner.
     Replace { old: ReplicaId, new: ReplicaId },
+    /// Exchanges the roles of a voter and a learner. Only the meta shard's leader requests this, of
+    /// itself.
+    Swap { old: ReplicaId, new: ReplicaId },
     /// Turns voters into learners.
     Demote { replicas: BTreeSet<ReplicaId> },
     /// Removes a learner.
@@ -290,6 +306,12 @@ pub(crate) enum Change {
 pub(crate) struct StorageReport {
     /// The free disk space above the reserve, if the node has a disk.
     pub(crate) spare_bytes: Option<u64>,
+    /// The space that the log gives up as the disk fills.
+    #[serde(default)]
+    pub(crate) retained_log_bytes: u64,
+    /// The size of the rows that are not in files yet, for the replicas that have any.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) buffered_bytes: Vec<(ShardId, u64)>,
     /// The node's replicas that have their data, among the children of unfinished splits.
     pub(crate) filled: Vec<ReplicaId>,
     /// The shards whose replicas on the node are not trimmed yet.

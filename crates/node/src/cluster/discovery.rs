@@ -24,6 +24,9 @@ use crate::open::OpenError;
 
 /// The lifetime of the join token that a member gives to a holder of the secret.
 const TOKEN_LASTS: Duration = Duration::from_secs(10 * 60);
+/// The number of inquiries after which a new node pauses once. Every node asks every peer, so a
+/// fixed pause would let the inquiries grow with the square of their number.
+const INQUIRIES_PER_PAUSE: usize = 10;
 
 /// The settings with which a new node finds its cluster, or bootstraps it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -90,6 +93,7 @@ impl Discovery {
 
     async fn ask_until_decided(&self, run: u64) -> Discovered {
         let mut logged = String::new();
+        let pauses = u32::try_from(self.peers.len().div_ceil(INQUIRIES_PER_PAUSE)).unwrap_or(1);
         loop {
             let answers = join_all(self.peers.iter().map(|peer| self.ask(peer))).await;
             match decide(run, &self.peers, answers) {
@@ -100,7 +104,7 @@ impl Discovery {
                 }
                 Err(_) => {}
             }
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(PAUSE * pauses).await;
         }
     }
 

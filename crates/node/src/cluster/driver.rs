@@ -38,13 +38,17 @@ use crate::cluster::control::{Answer, Ask, Control, ask};
 use crate::storage::replicas::ShardMap;
 
 mod copies;
+mod joins;
 mod key_rotation;
 mod leaders;
 mod look;
+mod meta_voters;
 mod maintenance;
 pub(crate) mod preview;
 mod rebuilds;
 mod restores;
+pub(crate) mod shortages;
+mod space;
 pub(crate) mod splits;
 mod steps;
 
@@ -145,7 +149,7 @@ impl Driver {
         let Some(state) = self.cluster.state() else { return Ok(false) };
         let look = Arc::new(self.look(state, watch).await);
         self.control.latest_look.set(Some(Arc::clone(&look)));
-        if self.follow_the_logs(&look).await? {
+        if self.follow_the_logs(&look).await? || self.admit_nodes(&look).await? {
             return Ok(true);
         }
         let has_placed = match look.state.pending_restore() {

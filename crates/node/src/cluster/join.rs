@@ -6,8 +6,8 @@
 //! 2. The member that receives the request (`admission.rs`) registers the node through the log of
 //!    the meta shard, wakes the placement driver, and waits until a replica of the meta shard is
 //!    placed on the new node.
-//! 3. The placement driver (`driver.rs`), on the leader of the meta shard, places that replica and
-//!    adds it to the shard's log.
+//! 3. The placement driver (`driver/joins.rs`), on the leader of the meta shard, places the
+//!    replicas of all waiting nodes, and adds each to the shard's log once its node responds.
 //! 4. The response tells the new node its replica id. The node records the cluster in its data
 //!    directory, opens the empty replica (`storage/replicas.rs`), and receives the cluster state
 //!    from the leader. The node is then open.
@@ -172,6 +172,7 @@ pub(crate) struct Joined {
     pub(crate) cluster: ClusterId,
     pub(crate) meta_replica: ReplicaId,
     pub(crate) members: Vec<Member>,
+    pub(crate) bans: Vec<NodeId>,
 }
 
 /// Sends a join request to each address in turn until one succeeds. A node that has started to join
@@ -325,8 +326,8 @@ async fn ask_one(
     transport.peers().set(peer.node, address);
     let question = Ask::Join { member: member.clone(), keys: Some(keys) };
     match ask(transport as &dyn Transport, peer.node, &question, ANSWER_WITHIN).await {
-        Ok(Answer::Joined { cluster, meta_replica, members, .. }) => {
-            Ok(Joined { cluster, meta_replica, members })
+        Ok(Answer::Joined { cluster, meta_replica, members, bans }) => {
+            Ok(Joined { cluster, meta_replica, members, bans })
         }
         Ok(_) => Err(Setback::ForNow(format!("unexpected response from {address}"))),
         Err(error) => Err(Setback::ForNow(error.to_string())),

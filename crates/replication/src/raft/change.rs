@@ -48,6 +48,13 @@ pub enum ReplicaChange {
         /// The learner.
         new: ReplicaId,
     },
+    /// Promotes a learner that has caught up, and demotes a voter in the same change.
+    Swap {
+        /// The voter that becomes a learner, which must not be the leader.
+        old: ReplicaId,
+        /// The learner.
+        new: ReplicaId,
+    },
     /// Removes a voter or learner from the group.
     Remove {
         /// The replica to remove, which must not be the leader.
@@ -202,6 +209,14 @@ fn plan(
             stays(old)?;
             is_a("voter", old, voters)?;
             wanted.leave(old);
+            wanted.voters.insert(new);
+        }
+        ReplicaChange::Swap { old, new } => {
+            is_a("learner", new, learners)?;
+            replica.is_close(state, new, PROMOTE_LAG_MAX)?;
+            stays(old)?;
+            is_a("voter", old, voters)?;
+            wanted.voters.remove(&old);
             wanted.voters.insert(new);
         }
         ReplicaChange::Remove { replica } => {

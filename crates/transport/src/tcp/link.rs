@@ -176,7 +176,8 @@ impl LinkState {
     }
 
     /// Treats a short-lived connection as a failed attempt. Otherwise a peer that closes every
-    /// connection immediately would be dialed without a pause.
+    /// connection immediately would be dialed without a pause. Silence counts as a failed attempt
+    /// too, so that the interrupted requests turn to other nodes instead of waiting for this one.
     fn on_closed(
         &mut self,
         timing: &Timing,
@@ -185,7 +186,10 @@ impl LinkState {
     ) {
         let is_ours =
             matches!(reason, CloseReason::Adopted | CloseReason::Idle | CloseReason::Outlived(_));
-        if is_ours || lasted >= timing.backoff_max {
+        if matches!(reason, CloseReason::Silent(_)) {
+            self.failures = 0;
+            self.pause(timing, at, reason.to_string().into());
+        } else if is_ours || lasted >= timing.backoff_max {
             self.failures = 0;
             self.phase = LinkPhase::Idle;
         } else {

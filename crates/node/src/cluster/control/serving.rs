@@ -12,8 +12,9 @@ use futures::future::{BoxFuture, FutureExt};
 use super::{Answer, Ask, Change, LedShard, MembersSeen, StorageReport, decode_request, encode};
 use crate::access::key_exchange::KeyIssuer;
 use crate::cluster::admission::Admission;
-use crate::cluster::driver::preview::LatestLook;
+use crate::cluster::driver::preview::{LatestLook, PlannedChange};
 use crate::cluster::driver::splits::DeclinedSplits;
+use crate::cluster::leaders::LeaderReport;
 use crate::cluster::probe::Probe;
 use crate::cluster::replica_health::ReplicaHealth;
 use crate::node::Node;
@@ -81,6 +82,7 @@ impl Control {
                 Err(reason) => Answer::NotDone { reason },
             },
             Ask::Led => self.report_led(),
+            Ask::Leaders => self.report_leaders().await,
             Ask::Keys { .. } => {
                 Answer::NotDone { reason: "a node cannot request keys from itself".to_owned() }
             }
@@ -107,6 +109,7 @@ impl Control {
                 self.on_node(serve, |()| Answer::Done).await
             }
             Ask::SplitStatus => self.split_status_answer(),
+            Ask::Shortages => self.shortages_answer(),
             Ask::Change { shard, seen, change } => match self.group(shard) {
                 Some(group) => done(change_replicas(&group, &seen, change).await),
                 None => Answer::NotDone { reason: format!("this node has no replica of {shard}") },
@@ -127,12 +130,7 @@ impl Control {
                 let serve = |node: Node| async move { node.serve_inspection(request).await };
                 self.on_node(serve, |response| Answer::Inspect { response }).await
             }
-            Ask::Plan { change } => {
-                match self.latest_look.preview(&self.admission.cluster, &change) {
-                    Ok(plan) => Answer::Plan { plan },
-                    Err(reason) => Answer::NotDone { reason },
-                }
-            }
+            Ask::Plan { change } => self.report_plan(&change),
             Ask::Transfer { shard, to } => match self.group(shard) {
                 Some(group) => done(group.transfer_leader(to).await),
                 None => Answer::NotDone { reason: format!("this node has no replica of {shard}") },
@@ -143,6 +141,18 @@ impl Control {
     async fn probe(&self, peers: BTreeSet<NodeId>) -> Answer {
         let serve = |node: Node| async move { Ok(Probe::run(&node.inner, peers).await) };
         self.on_node(serve, |probe| Answer::Probe { probe }).await
+    }
+
+    fn report_plan(&self, change: &PlannedChange) -> Answer {
+        match self.latest_look.preview(&self.admission.cluster, change) {
+            Ok(plan) => Answer::Plan { plan },
+            Err(reason) => Answer::NotDone { reason },
+        }
+    }
+
+    async fn report_leaders(&self) -> Answer {
+        let serve = |node: Node| async move { Ok(LeaderReport::of(&node)) };
+        self.on_node(serve, |report| Answer::Leaders { report }).await
     }
 
     async fn report_program(&self) -> Answer {
@@ -220,12 +230,21 @@ impl Control {
         let untrimmed = shards.values().filter(|held| !held.data.is_trimmed());
         let damaged = shards.values().filter(|held| held.data.health.damage().is_some());
         let disk = self.health.disk.report();
-        let lagging = shards.values().filter(|held| !ReplicaHealth::local(held, &disk).keeps_up());
+        // A joining node must not vote before the cluster state is on its disk. After a crash, it
+        // would have to join again, which needs a majority.
+        let is_starting = self.reporter.node().is_none();
+        let lagging = shards.values().filter(|held| {
+            is_starting && held.id() == ShardId::META
+                || !ReplicaHealth::local(held, &disk).keeps_up()
+        });
+        let buffered = shards.values().map(|held| (held.id(), held.data.buffered_bytes()));
         StorageReport {
             lagging: lagging.map(|held| (held.id(), held.group.replica())).collect(),
             disk,
             damaged_files: damaged.map(|held| (held.id(), held.group.replica())).collect(),
             spare_bytes: self.health.spare_bytes(),
+            retained_log_bytes: self.health.retained_log_bytes(),
+            buffered_bytes: buffered.filter(|(_, bytes)| *bytes > 0).collect(),
             filled: filled.map(|held| held.group.replica()).collect(),
             untrimmed: untrimmed.map(LocalShard::id).collect(),
         }
@@ -252,6 +271,7 @@ async fn change_replicas(
         Change::AddLearner { replica, node } => ReplicaChange::AddLearner { replica, node },
         Change::Promote { replicas } => ReplicaChange::Promote { replicas },
         Change::Replace { old, new } => ReplicaChange::Replace { old, new },
+        Change::Swap { old, new } => ReplicaChange::Swap { old, new },
         Change::Demote { replicas } => ReplicaChange::Demote { replicas },
         Change::Remove { replica } => ReplicaChange::Remove { replica },
     };

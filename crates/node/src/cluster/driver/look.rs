@@ -5,27 +5,24 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use breccia_ring::{
-    Assignment, Goal, HashRing, Intake, Placement, Plan, RingError, RingNode, Role,
-};
+use breccia_ring::{Assignment, Goal, Placement, Plan, RingError, Role};
 use breccia_service::meta::{ClusterState, PlacementOf};
-use breccia_types::{KeysHeld, Level, Member, MemberStatus, NodeId, ReplicaId, ShardId};
+use breccia_transport::TransportError;
+use breccia_types::{KeysHeld, Member, MemberStatus, NodeId, ReplicaId, ShardId};
 use futures::future::join_all;
 use tokio::time::Instant;
 
 use super::Driver;
+use super::meta_voters::META_VOTERS_MAX;
 use super::rebuilds::{keep_intact_copies, next_rebuild};
-use crate::cluster::control::{Answer, Ask, LedShard, StorageReport};
+use super::space::Space;
+use crate::cluster::control::{Answer, Ask, AskError, LedShard, StorageReport, ask};
 
 /// How long a node may take to report the shards that it leads.
 const REPORT_WITHIN: Duration = Duration::from_secs(1);
 /// How long a node must be silent before it counts as replaced by a node with the same address.
 /// Nodes that return with swapped addresses find each other sooner than this.
 const REPLACED_AFTER: Duration = Duration::from_secs(5);
-/// The maximum number of voters in the meta shard. Additional nodes follow it as learners.
-const META_VOTERS_MAX: usize = 5;
-/// Replicas are balanced by their sizes once a shard has this many bytes, or has been split.
-const LARGE_SHARD_BYTES: u64 = 1 << 30;
 
 /// The state that the driver keeps between rounds, for as long as this node leads the meta shard.
 #[derive(Default)]
@@ -42,6 +39,7 @@ pub(super) struct Watch {
     pub(super) restore_obstacle: String,
     /// The size that each shard's leader last reported.
     bytes: BTreeMap<ShardId, u64>,
+    space: Space,
 }
 
 /// The driver's view of the cluster in one round: the nodes' reports and the conclusions from them.
@@ -87,6 +85,7 @@ pub(super) struct Look {
     pub(super) untrimmed: BTreeSet<ShardId>,
     /// The last known size of each shard.
     pub(super) bytes: BTreeMap<ShardId, u64>,
+    pub(super) space: Space,
 }
 
 /// The nodes' responses in one round.
@@ -107,14 +106,23 @@ impl Driver {
     /// Requests a report from every node, and classifies the nodes.
     pub(super) async fn look(&self, state: Arc<ClusterState>, watch: &mut Watch) -> Look {
         let asked = state.members.keys().map(async |node| {
-            let answer = self.ask(*node, Ask::Led, REPORT_WITHIN).await;
+            let answer = if *node == self.node {
+                Ok(self.control.answer(Ask::Led).await)
+            } else {
+                ask(self.transport.as_ref(), *node, &Ask::Led, REPORT_WITHIN).await
+            };
             (*node, answer)
         });
         let now = Instant::now();
         let mut answers = Answers::default();
         for (node, answer) in join_all(asked).await {
-            if let Ok(answer) = answer {
-                answers.take(node, answer, &state.placement);
+            match answer {
+                Ok(answer) => answers.take(node, answer, &state.placement),
+                // A joining node cannot report until it is admitted, but it is not silent.
+                Err(AskError::Transport(TransportError::NotAMember { .. })) => {
+                    watch.heard.insert(node, now);
+                }
+                Err(_) => {}
             }
         }
         answers.mark_lagging();
@@ -197,6 +205,11 @@ impl Watch {
         self.bytes.extend(answers.led.iter().map(|(shard, (_, led))| (*shard, led.bytes)));
         self.bytes.extend(state.restore.iter().flat_map(|it| it.shard_bytes.iter().copied()));
         self.bytes.retain(|shard, _| state.placement.slot_range(*shard).is_some());
+        self.space.retain(|node| state.members.contains_key(node));
+        // A restore checks the space for all its replicas before it places any.
+        if state.pending_restore().is_none() {
+            self.space.note(&state.placement, &answers.led, &answers.storage, now);
+        }
         self.heard.retain(|node, _| state.members.contains_key(node));
         self.answered.retain(|node, _| state.members.contains_key(node));
         heard
@@ -274,6 +287,7 @@ impl Look {
             hung: storage.iter().filter(|it| it.1.disk.is_hung).map(|it| *it.0).collect(),
             trimming: trimming.map(|(node, _)| *node).collect(),
             bytes: watch.bytes.clone(),
+            space: watch.space.clone(),
             state,
         }
     }
@@ -320,7 +334,13 @@ impl Look {
                     ShardId::META => self.state.meta_placement.replicas(ShardId::new(0)),
                     shard => self.state.placement.replicas(shard),
                 };
-                Some((led.shard, next_rebuild(led, placed, &self.damaged_files, &writable)?))
+                let replica = next_rebuild(led, placed, &self.damaged_files, &writable)?;
+                let lacks_space = placed.iter().any(|place| {
+                    place.replica == replica
+                        && place.role == Role::Voter
+                        && self.space.is_overfull(place.node, &self.state.placement)
+                });
+                (led.shard == ShardId::META || !lacks_space).then_some((led.shard, replica))
             })
             .collect()
     }
@@ -330,36 +350,6 @@ impl Look {
             PlacementOf::Meta => &self.state.meta_placement,
             PlacementOf::Shards => &self.state.placement,
         }
-    }
-
-    /// The nodes that should hold each shard.
-    pub(super) fn wanted(&self) -> Result<Assignment, RingError> {
-        let away = [&self.lost, &self.draining, &self.unsettled];
-        let open = |node: &NodeId| !away.iter().any(|nodes| nodes.contains(node));
-        let nodes: Vec<_> = self
-            .state
-            .members
-            .values()
-            .map(|member| RingNode {
-                id: member.node,
-                weight: self.state.weight(member.node).unwrap_or_default(),
-                zone: member.zone.clone(),
-                intake: if open(&member.node) { Intake::Open } else { Intake::Draining },
-            })
-            .collect();
-        let replicas = usize::from(self.state.settings.replicas);
-        let (ring, placement) = (HashRing::new(&nodes)?, &self.state.placement);
-        let is_small = self.bytes.values().all(|bytes| *bytes < LARGE_SHARD_BYTES);
-        // Nodes of earlier releases report no sizes, and would move the replicas back.
-        if self.state.level < Level::SPLITS || is_small && placement.split_count() == 0 {
-            return Ok(ring.assign_to(placement, replicas));
-        }
-        // A new shard still has the rows of its sibling, and may not have reported a size at all.
-        let bytes = |shard| match self.bytes.get(&shard) {
-            known if self.is_new(shard) => Some(known.map_or(0, |bytes| bytes / 2)),
-            known => known.copied(),
-        };
-        Ok(ring.balance(placement, replicas, bytes))
     }
 
     /// The nodes whose replicas must be removed from a placement.
@@ -375,17 +365,15 @@ impl Look {
     /// The nodes that keep their replicas in a placement, but must not vote.
     pub(super) fn retiring(&self, of: PlacementOf) -> BTreeSet<NodeId> {
         match of {
-            PlacementOf::Meta => self.draining.difference(&self.left).copied().collect(),
+            PlacementOf::Meta => self.meta_learners(),
             PlacementOf::Shards => BTreeSet::new(),
         }
     }
 
     /// The target assignment for the meta shard, which has a replica on every node.
     pub(super) fn wanted_meta(&self) -> Assignment {
-        let away = |node: &NodeId| self.lost.contains(node) || self.unsettled.contains(node);
-        let nodes: BTreeSet<_> =
-            self.state.members.keys().copied().filter(|node| !away(node)).collect();
-        Assignment::new(META_VOTERS_MAX, vec![nodes])
+        let nodes = self.state.members.keys().copied().filter(|node| self.follows_meta(*node));
+        Assignment::new(META_VOTERS_MAX, vec![nodes.collect()])
     }
 }
 

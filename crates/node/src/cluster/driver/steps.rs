@@ -43,6 +43,12 @@ impl LedShard {
             Step::Promote { replicas, .. } => {
                 (Change::Promote { replicas: replicas.iter().copied().collect() }, Vec::new())
             }
+            // A running node still needs its replica of the meta shard.
+            Step::Replace { add, remove, .. }
+                if self.shard == ShardId::META && self.answers(*remove) =>
+            {
+                (Change::Swap { old: *remove, new: *add }, vec![*remove])
+            }
             Step::Replace { add, remove, .. } => {
                 (Change::Replace { old: *remove, new: *add }, vec![*remove])
             }

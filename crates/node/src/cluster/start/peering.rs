@@ -6,14 +6,16 @@ use std::time::Duration;
 use breccia_replication::raft::Replicas;
 use breccia_router::METHOD as FORWARDED;
 use breccia_router::reduce::METHOD as REDUCE;
+use breccia_service::meta::ClusterState;
 use breccia_transport::tcp::Listener;
 use breccia_transport::{Access, MethodTable, TcpTransport};
 use breccia_types::ShardId;
+use tokio::time::Instant;
 
 use super::{OpenError, Options, Starting};
 use crate::cluster::clocks::Clocks;
 use crate::cluster::control::{ASK, Control, ENTER, JOIN};
-use crate::cluster::join::JoinError;
+use crate::cluster::join::{JoinError, Joined};
 use crate::cluster::membership::{self, FailureDetector};
 use crate::cluster::missed::{is_known, watch_while_alone};
 use crate::cluster::{join, members};
@@ -26,6 +28,8 @@ use crate::storage::replicas::LocalReplicas;
 
 /// How long a new node waits for the cluster state.
 const STATE_WITHIN: Duration = Duration::from_secs(60);
+/// How long a new node waits for the cluster state before it repeats its join request.
+const JOIN_REPEATED_AFTER: Duration = Duration::from_secs(5);
 
 impl Starting {
     /// Listens for other nodes, joins the cluster if this node is new, and compares clocks. A
@@ -131,15 +135,43 @@ impl Starting {
         if let Err(error) = tcp.adopt(cluster) {
             tracing::debug!(%error, "the transport already has a cluster id");
         }
-        for member in joined.members.iter().filter(|member| member.node != self.member.node) {
-            tcp.peers().set(member.node, &member.peer);
-        }
         tracing::info!(%cluster, "joined the cluster; waiting for the cluster state");
+        self.receive_state(tcp, replicas, joined).await
+    }
+
+    /// Opens the new replica of the meta shard, and waits until it has caught up with its own
+    /// placement. The join request is repeated meanwhile: the driver may have replaced the replica
+    /// while this node was silent, or the leader may be a node that joined later.
+    async fn receive_state(
+        &self,
+        tcp: &TcpTransport,
+        replicas: &LocalReplicas,
+        mut joined: Joined,
+    ) -> Result<(), OpenError> {
+        let cluster = joined.cluster;
         replicas.open(ShardId::META, joined.meta_replica).await?;
-        if !self.cluster.wait_until(STATE_WITHIN, |_| true).await {
-            return Err(OpenError::Silence { cluster });
+        let deadline = Instant::now() + STATE_WITHIN;
+        loop {
+            for member in joined.members.iter().filter(|member| member.node != self.member.node) {
+                tcp.peers().set(member.node, &member.peer);
+            }
+            let replica = joined.meta_replica;
+            let is_current = |state: &ClusterState| state.meta_placement.last_replica() >= replica;
+            let time_left = deadline.saturating_duration_since(Instant::now());
+            let repeating = Box::pin(async {
+                tokio::time::sleep(JOIN_REPEATED_AFTER).await;
+                join::join(tcp, &self.joining, &self.member, &self.keys, Some(cluster)).await
+            });
+            joined = tokio::select! {
+                _ = self.cluster.wait_until(time_left, is_current) => break,
+                repeated = repeating => repeated?,
+            };
+            if joined.meta_replica != replica {
+                replicas.renew_meta(joined.meta_replica, &joined.bans).await?;
+            }
         }
-        Ok(())
+        // With any state, the node can finish catching up in the background.
+        self.cluster.state().map(drop).ok_or(OpenError::Silence { cluster })
     }
 }
 
