@@ -24,16 +24,19 @@
 mod balance;
 mod draft;
 mod share;
+mod unlabeled;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use breccia_types::{NodeId, ShardId};
+use breccia_types::{NodeId, ReplicaId, ShardId};
 use thiserror::Error;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::placement::Placement;
+use crate::space::Shortage;
 use draft::Draft;
 pub use share::{LOAD_PERCENT_MAX, LOAD_PERCENT_MIN};
+pub use unlabeled::assume_zones;
 
 /// A hash function that maps bytes to a position on the circle.
 pub type RingHash = fn(&[u8]) -> u64;
@@ -112,6 +115,8 @@ pub struct HashRing {
     seats: Vec<Seat>,
     /// The number of zones.
     zones: usize,
+    /// The nodes of the named zones that have no node on the ring.
+    in_closed_zones: BTreeSet<NodeId>,
     /// The points of all seats on the circle, in ascending order.
     points: Vec<(u64, usize)>,
     hash: RingHash,
@@ -155,7 +160,12 @@ impl HashRing {
             })
             .collect();
         let points = points(&seats, hash);
-        Ok(Self { seats, zones: numbers.len(), points, hash })
+        let in_closed_zones = nodes
+            .iter()
+            .filter(|node| !node.zone.is_empty() && !numbers.contains_key(node.zone.as_str()))
+            .map(|node| node.id)
+            .collect();
+        Ok(Self { seats, zones: numbers.len(), in_closed_zones, points, hash })
     }
 
     /// The nodes that should hold each of `shards` shards, `replicas` each, or as many as
@@ -176,7 +186,7 @@ impl HashRing {
         let by_point = self.assign(count, replicas);
         let nodes = |point| by_point.nodes(ShardId::new(point)).cloned().unwrap_or_default();
         let (ids, shards) = placement.points().map(|(id, point)| (id, nodes(point))).unzip();
-        Assignment { replicas, shards, ids: Some(ids) }
+        Assignment { ids: Some(ids), ..Assignment::new(replicas, shards) }
     }
 
     /// Where a shard lies on the circle.
@@ -222,6 +232,9 @@ pub struct Assignment {
     shards: Vec<BTreeSet<NodeId>>,
     /// The ids of `shards`, ascending. If `None`, they are 0, 1, and so on.
     ids: Option<Vec<ShardId>>,
+    shortages: BTreeMap<ShardId, Shortage>,
+    /// The learners whose copies are given up, because their disks have filled up meanwhile.
+    canceled: BTreeSet<ReplicaId>,
 }
 
 impl Assignment {
@@ -229,7 +242,23 @@ impl Assignment {
     /// `shards` lists the nodes of shard 0, 1, and so on.
     #[must_use]
     pub const fn new(replicas: usize, shards: Vec<BTreeSet<NodeId>>) -> Self {
-        Self { replicas, shards, ids: None }
+        Self { replicas, shards, ids: None, shortages: BTreeMap::new(), canceled: BTreeSet::new() }
+    }
+
+    /// Returns the shards that need a copy for which no suitable node has disk space.
+    #[must_use]
+    pub const fn shortages(&self) -> &BTreeMap<ShardId, Shortage> {
+        &self.shortages
+    }
+
+    /// Whether a shard has too few nodes only because of disk space.
+    pub(crate) fn is_short(&self, shard: ShardId) -> bool {
+        let shortage = self.shortages.get(&shard);
+        matches!(shortage, Some(Shortage::Repair | Shortage::LostZone | Shortage::Drain(_)))
+    }
+
+    pub(crate) fn is_canceled(&self, replica: ReplicaId) -> bool {
+        self.canceled.contains(&replica)
     }
 
     /// How many replicas each shard should have, even if there are fewer nodes.

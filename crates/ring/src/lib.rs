@@ -44,11 +44,13 @@ pub mod partition;
 pub mod placement;
 
 pub mod hash_ring;
+pub mod space;
 
 pub mod plan;
 pub mod step;
 
 pub mod leaders;
+pub mod load;
 
 pub use hash_ring::{Assignment, HashRing, Intake, RingError, RingHash, RingNode, Weight};
 pub use leaders::{LeaderChoice, spread_leaders};
@@ -57,4 +59,5 @@ pub use placement::{
 };
 pub use plan::{Goal, Plan, Stuck};
 pub use slot::{slot_of, slot_of_prefix};
+pub use space::{Disks, Shortage};
 pub use step::Step;

@@ -17,6 +17,8 @@
 //!   loss.
 //! - A draining node is emptied even if that leaves fewer replicas than configured, because the
 //!   operator requested it. A lost node that is draining is given up.
+//! - A shard that waits for disk space loses no replica and no vote without a replacement, not even
+//!   on a draining node.
 //! - A retiring node may keep a replica but does not vote, so that its shutdown has no effect.
 //! - Voters are added before voters are removed, and a voter is replaced in one joint change, so
 //!   that a shard never tolerates fewer failures during a move than before and after it.
@@ -110,14 +112,19 @@ impl Plan {
     pub fn next(placement: &Placement, goal: Goal<'_>) -> Self {
         let mut plan = Self::default();
         let mut steps = Vec::new();
+        let none = BTreeSet::new();
         for (shard, wanted) in goal.wanted.iter() {
+            let is_short = goal.wanted.is_short(shard);
+            let goal = if is_short { Goal { draining: &none, ..goal } } else { goal };
             let state = ShardState { shard, replicas: placement.replicas(shard), goal };
             let target = Target::new(state.replicas, wanted, goal);
             if let Some(reason) = state.stuck(&target) {
                 plan.stuck.push((shard, reason));
                 continue;
             }
-            if let Some(step) = state.next_step(&target) {
+            if let Some(step) = state.next_step(&target)
+                && !(is_short && matches!(step, Step::Demote { .. }))
+            {
                 steps.push((state.urgency(&target), step));
             }
         }
@@ -182,7 +189,10 @@ impl ShardState<'_> {
 
     fn next_step(&self, target: &Target) -> Option<Step> {
         let shard = self.shard;
-        self.surplus(target)
+        self.learners()
+            .map(|place| place.replica)
+            .find(|replica| self.goal.wanted.is_canceled(*replica))
+            .or_else(|| self.surplus(target))
             .map(|replica| Step::Remove { shard, replica })
             .or_else(|| self.change_of_voters(target))
             .or_else(|| self.missing_copy(target).map(|node| Step::AddLearner { shard, node }))

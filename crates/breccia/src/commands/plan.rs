@@ -9,6 +9,7 @@ use clap::Args;
 
 use crate::client::ServerArgs;
 use crate::commands::maintenance::TargetArgs;
+use crate::commands::balance;
 use crate::exit::Exit;
 use crate::output::{write_json, write_line};
 use crate::table_view::TableView;
@@ -60,12 +61,16 @@ pub(crate) async fn plan(args: PlanArgs) -> Result<Exit> {
     for stuck in &plan.stuck {
         write_line(&format!("{} cannot move: {}", stuck.shard, stuck.reason))?;
     }
+    if let Some(load) = &plan.load {
+        balance::write_report(load)?;
+    }
     Ok(Exit::Done)
 }
 
 fn summary(plan: &PlanResponse) -> String {
     let copies = plan.moves.iter().filter(|step| step.action == "copy").count();
     let work = match (plan.moves.len(), copies) {
+        (0, _) if !plan.stuck.is_empty() => "no replica can move".to_owned(),
         (0, _) => "no replica needs to move".to_owned(),
         (_, 0) => "no data is copied".to_owned(),
         (_, copies) => format!(

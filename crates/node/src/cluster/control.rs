@@ -8,6 +8,7 @@ mod serving;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use breccia_activity::slots::SlotPeriod;
 use breccia_tls::{Invitation, Keyring};
 use breccia_transport::{Call, Method, Refusal, Transport, TransportError};
 use breccia_types::{ClusterId, KeysHeld, Member, NodeId, ReplicaId, ShardId};
@@ -69,6 +70,8 @@ pub(crate) enum Ask {
     Led,
     /// Report only what clients need to find the leaders.
     Leaders,
+    /// Report the requests that the node has recently received for each slot.
+    Load,
     /// Report the node's status.
     Status,
     /// Report the unfinished work of services in the shards that the node leads.
@@ -196,6 +199,9 @@ pub(crate) enum Answer {
         /// The state of the node's disk and of its new replicas.
         #[serde(default)]
         storage: StorageReport,
+        /// Whether the node has requests to report in response to [`Ask::Load`].
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        has_load: bool,
     },
     /// The response to [`Ask::Leaders`].
     Leaders { report: LeaderReport },
@@ -214,6 +220,8 @@ pub(crate) enum Answer {
         /// The uncorrected wall-clock time, in microseconds since 1970.
         micros: i64,
     },
+    /// The response to [`Ask::Load`].
+    Load { periods: Vec<SlotPeriod> },
     /// The response to [`Ask::Disk`].
     Disk { disk: DiskReport },
     /// The response to [`Ask::Probe`].

@@ -41,6 +41,7 @@ mod copies;
 mod joins;
 mod key_rotation;
 mod leaders;
+pub(crate) mod load;
 mod look;
 mod meta_voters;
 mod maintenance;

@@ -23,6 +23,7 @@ use crate::report::faults::{
 use crate::report::maintenance::maintenance_findings;
 use crate::report::overview::{ClusterOverview, NodeOverview, ShardOverview};
 use crate::report::settings::setting_findings;
+use crate::report::space::space_findings;
 use crate::report::status::{HUNG, NodeStatus, StrandedShard};
 use crate::report::storage::{read_only_advice, stall_finding};
 use crate::report::zones::zone_findings;
@@ -79,7 +80,8 @@ impl Node {
             );
             findings.extend(setting_findings(&overview, &state, self.inner.cluster.options.weight));
             findings.extend(self.service_findings(&overview).await);
-            findings.extend(self.split_findings().await);
+            let (splits, space) = tokio::join!(self.split_findings(), space_findings(self));
+            findings.extend(splits.into_iter().chain(space));
             findings.extend(node_list_findings(&overview));
             findings.extend(zone_findings(&overview, |it| state.weight(it).unwrap_or_default()));
             let now = self.clock().now();

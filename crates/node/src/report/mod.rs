@@ -13,6 +13,7 @@ pub(crate) mod programs;
 mod services;
 mod serving;
 mod settings;
+mod space;
 pub mod status;
 mod storage;
 mod tables;

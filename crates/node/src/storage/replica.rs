@@ -45,8 +45,11 @@ pub(crate) struct ShardData {
     is_sealed: AtomicBool,
     /// Whether a seal is on its way through the log. Read-locked while a write is queued.
     is_sealing: RwLock<bool>,
+    /// The least memory that the write buffers have taken, which is their size without rows.
+    buffer_bytes_min: AtomicU64,
     /// The results of the last call of [`ShardData::measure`].
     disk_bytes: AtomicU64,
+    buffered_bytes: AtomicU64,
     is_trimmed: AtomicBool,
 }
 
@@ -74,7 +77,9 @@ impl ShardData {
             fuel_at_risk: AtomicU64::default(),
             is_sealed: AtomicBool::default(),
             is_sealing: RwLock::default(),
+            buffer_bytes_min: AtomicU64::new(u64::MAX),
             disk_bytes: AtomicU64::default(),
+            buffered_bytes: AtomicU64::default(),
             is_trimmed: AtomicBool::default(),
         };
         data.measure();
@@ -104,13 +109,21 @@ impl ShardData {
         let engine = self.engine();
         // The flag is read first and published last, so that it never vouches for an older size.
         let is_trimmed = engine.is_trimmed();
-        self.disk_bytes.store(engine.usage().disk_bytes, Ordering::Relaxed);
+        let usage = engine.usage();
+        let empty = self.buffer_bytes_min.fetch_min(usage.memory_bytes, Ordering::Relaxed);
+        self.buffered_bytes.store(usage.memory_bytes.saturating_sub(empty), Ordering::Relaxed);
+        self.disk_bytes.store(usage.disk_bytes, Ordering::Relaxed);
         self.is_trimmed.store(is_trimmed, Ordering::Release);
     }
 
     /// The size of the replica's files a moment ago.
     pub(crate) fn disk_bytes(&self) -> u64 {
         self.disk_bytes.load(Ordering::Relaxed)
+    }
+
+    /// The size of the rows that were not in the replica's files yet a moment ago.
+    pub(crate) fn buffered_bytes(&self) -> u64 {
+        self.buffered_bytes.load(Ordering::Relaxed)
     }
 
     /// Whether the replica's files held no rows of other slots a moment ago.

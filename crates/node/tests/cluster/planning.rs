@@ -49,6 +49,33 @@ async fn a_drain_ends_in_the_placement_that_was_planned_for_it() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_drain_waits_for_disk_space_and_says_so() {
+    let mut cluster = Cluster::start(1).await;
+    cluster.first().set_replicas(1).await.expect("sets");
+    cluster.join_with(&|config| config.disk_reserve_bytes = Some(u64::MAX)).await;
+    let node = cluster.first();
+    node.mark(&node.peer_address(), MemberStatus::Draining).await.expect("drains");
+    wait_until("the plan and the doctor name the cause", async || {
+        let plan = node.plan(PlanOptions::default()).await.unwrap_or_default();
+        let findings = node.doctor().await.unwrap_or_default();
+        let blocked = plan.stuck.iter().filter(|(_, reason)| reason.contains("disk space"));
+        u32::try_from(blocked.count()) == Ok(SHARDS)
+            && plan.moves.is_empty()
+            && findings.iter().any(|it| it.message.starts_with("lacks the disk space to drain"))
+    })
+    .await;
+
+    cluster.join().await;
+    let roomy = &cluster.nodes[2];
+    wait_until("the node with space has every shard", async || {
+        let placement = roomy.placement();
+        placement.shards().all(|(shard, _)| placement.voters(shard).eq([roomy.id()]))
+    })
+    .await;
+    cluster.shut_down().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_is_safe_to_stop_until_another_one_is_down() {
     let mut cluster = Cluster::start(3).await;
     cluster.settled(3, 0).await;

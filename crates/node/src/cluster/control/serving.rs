@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use breccia_activity::Activity;
 use breccia_replication::raft::{ChangeError, RaftGroup, ReplicaChange};
 use breccia_transport::{Duplex, Handler, Method, Peer, Refusal};
 use breccia_types::{NodeClock, NodeId, ReplicaId, ShardId};
@@ -32,6 +33,7 @@ pub(crate) struct Control {
     pub(crate) reporter: Arc<Reporter>,
     pub(crate) clock: Arc<NodeClock>,
     pub(crate) key_issuer: Arc<KeyIssuer>,
+    pub(crate) activity: Arc<Activity>,
     pub(crate) latest_look: LatestLook,
     pub(crate) declined_splits: DeclinedSplits,
 }
@@ -82,6 +84,7 @@ impl Control {
                 Err(reason) => Answer::NotDone { reason },
             },
             Ask::Led => self.report_led(),
+            Ask::Load => Answer::Load { periods: self.activity.slots.periods() },
             Ask::Leaders => self.report_leaders().await,
             Ask::Keys { .. } => {
                 Answer::NotDone { reason: "a node cannot request keys from itself".to_owned() }
@@ -181,6 +184,7 @@ impl Control {
             // Read after the keys, so that a later registration sees at least those keys.
             is_registering: self.admission.is_registering(),
             storage: self.storage_report(),
+            has_load: self.activity.slots.has_requests(),
         }
     }
 
@@ -194,6 +198,13 @@ impl Control {
             return Answer::NotDone { reason: "the node is still starting".to_owned() };
         };
         serve(node).await.map_or_else(|reason| Answer::NotDone { reason }, answer)
+    }
+
+    fn plan_answer(&self, change: &PlannedChange) -> Answer {
+        match self.latest_look.preview(&self.admission.cluster, change, &self.declined_splits) {
+            Ok(plan) => Answer::Plan { plan },
+            Err(reason) => Answer::NotDone { reason },
+        }
     }
 
     fn split_status_answer(&self) -> Answer {

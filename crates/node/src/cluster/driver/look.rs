@@ -13,6 +13,7 @@ use futures::future::join_all;
 use tokio::time::Instant;
 
 use super::Driver;
+use super::load::{LoadView, LoadWatch};
 use super::meta_voters::META_VOTERS_MAX;
 use super::rebuilds::{keep_intact_copies, next_rebuild};
 use super::space::Space;
@@ -37,6 +38,7 @@ pub(super) struct Watch {
     pub(super) split_from: Option<Instant>,
     /// What a restore was last reported to be waiting for.
     pub(super) restore_obstacle: String,
+    pub(super) load: LoadWatch,
     /// The size that each shard's leader last reported.
     bytes: BTreeMap<ShardId, u64>,
     space: Space,
@@ -83,9 +85,13 @@ pub(super) struct Look {
     pub(super) trimming: BTreeSet<NodeId>,
     /// The shards of which a responding node has an untrimmed replica.
     pub(super) untrimmed: BTreeSet<ShardId>,
+    /// The sustained load, and what the driver has done about it.
+    pub(super) load: LoadView,
     /// The last known size of each shard.
     pub(super) bytes: BTreeMap<ShardId, u64>,
     pub(super) space: Space,
+    /// Nodes that are in maintenance.
+    pub(super) maintained: BTreeSet<NodeId>,
 }
 
 /// The nodes' responses in one round.
@@ -95,6 +101,8 @@ struct Answers {
     answering: BTreeSet<NodeId>,
     /// Nodes that respond, but whose storage has failed.
     failed: BTreeSet<NodeId>,
+    /// Nodes that have recently received requests.
+    busy: BTreeSet<NodeId>,
     passed_over: BTreeSet<NodeId>,
     read_only: BTreeSet<NodeId>,
     damaged: BTreeSet<(ShardId, ReplicaId)>,
@@ -126,6 +134,7 @@ impl Driver {
             }
         }
         answers.mark_lagging();
+        self.measure_load(&answers.busy, &state.placement, &mut watch.load).await;
         let heard = watch.note(&answers, &state, now);
         let mut look = Look::new((state, answers), watch, (now, self.replace_after, &heard));
         look.wait_for_maintenance(self.clock.now());
@@ -155,6 +164,7 @@ impl Answers {
             keys,
             is_registering,
             storage,
+            has_load,
         } = answer
         else {
             return;
@@ -166,6 +176,7 @@ impl Answers {
             self.answering.insert(node)
         };
         self.damaged.extend(damaged);
+        self.busy.extend(has_load.then_some(node));
         let should_not_lead = is_read_only
             || is_stopping
             || is_off_time
@@ -287,7 +298,9 @@ impl Look {
             hung: storage.iter().filter(|it| it.1.disk.is_hung).map(|it| *it.0).collect(),
             trimming: trimming.map(|(node, _)| *node).collect(),
             bytes: watch.bytes.clone(),
+            load: watch.load.view.clone(),
             space: watch.space.clone(),
+            maintained: BTreeSet::new(),
             state,
         }
     }

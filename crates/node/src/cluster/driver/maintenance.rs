@@ -10,6 +10,7 @@ impl Look {
     pub(super) fn wait_for_maintenance(&mut self, now: Timestamp) {
         for member in self.state.members.values() {
             if self.is_in_maintenance(member, now) {
+                self.maintained.insert(member.node);
                 self.lost.remove(&member.node);
                 self.unsettled.remove(&member.node);
             }

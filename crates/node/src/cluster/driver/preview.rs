@@ -15,7 +15,9 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
+use super::load::LoadReport;
 use super::look::Look;
+use super::splits::DeclinedSplits;
 use crate::base::view::ClusterView;
 use crate::cluster::control::{Answer, Ask, ask};
 use crate::cluster::operating::check_replica_count;
@@ -50,6 +52,10 @@ pub struct MovePlan {
     pub copied_bytes: u64,
     /// The time that the busiest sender needs for its copies at this node's rate limit.
     pub duration_min: Duration,
+    /// The current load; `None` in the plan for a change, or if the leader of the meta shard runs an
+    /// older version.
+    #[serde(default)]
+    pub load: Option<LoadReport>,
 }
 
 /// One change of one replica.
@@ -122,12 +128,16 @@ impl LatestLook {
         &self,
         cluster: &ClusterView,
         change: &PlannedChange,
+        declined: &DeclinedSplits,
     ) -> Result<MovePlan, String> {
         let mut look = self.current(cluster)?;
+        let is_unchanged = change.drain.is_empty() && change.replicas.is_none();
+        let load = is_unchanged.then(|| look.load_report(declined));
         let mut state = ClusterState::clone(&look.state);
         look.draining.extend(&change.drain);
         state.settings.replicas = change.replicas.unwrap_or(state.settings.replicas);
         look.state = Arc::new(state);
+        look.space.assume_arrived();
         let plan = look.plan(PlacementOf::Shards, Plan::whole).map_err(|it| it.to_string())?;
 
         let (mut placement, mut moves) = (Placement::clone(&look.state.placement), Vec::new());
@@ -136,10 +146,13 @@ impl LatestLook {
             placement = placement.after(step).map_err(|error| error.to_string())?;
         }
         let counts = placement.shards().map(|(shard, _)| placement.replicas(shard).len());
+        let stuck = plan.stuck.iter().map(|(shard, why)| (*shard, why.to_string()));
+        let blocked = look.blocked_copies().map_err(|error| error.to_string())?;
         Ok(MovePlan {
             moves,
-            stuck: plan.stuck.iter().map(|(shard, why)| (*shard, why.to_string())).collect(),
+            stuck: stuck.chain(blocked).collect(),
             replicas_min: counts.min().unwrap_or_default(),
+            load,
             ..MovePlan::default()
         })
     }
