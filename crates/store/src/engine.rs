@@ -9,6 +9,7 @@ use bytes::Bytes;
 
 use crate::batch::ShardBatch;
 use crate::error::StoreError;
+use crate::export::{CapturedExport, CompleteExport};
 use crate::marks::RowMarks;
 use crate::scratch::Scratch;
 use crate::segments::Segments;
@@ -203,6 +204,28 @@ pub trait ShardEngine: Reader + Send + Sync {
         _on_read: &dyn Fn(),
     ) -> Result<(), StoreError> {
         self.export(into, on_settled)
+    }
+
+    /// Does the part of [`ShardEngine::export_checked`] during which the shard must not be written.
+    /// If the disk has space, which the last argument says, a tiny shard may be copied instead of
+    /// flushed. The caller removes the directory of an export that it does not complete.
+    ///
+    /// # Errors
+    /// As [`ShardEngine::export`].
+    fn capture_export(
+        self: Arc<Self>,
+        into: &Path,
+        _has_space: bool,
+    ) -> Result<Box<dyn CapturedExport>, StoreError> {
+        self.export(into, &mut || {})?;
+        Ok(Box::new(CompleteExport))
+    }
+
+    /// Postpones the deletion of the node's obsolete files until the guard is dropped. Without the
+    /// guard, each export searches all files of the node for obsolete ones. Both the call and the
+    /// drop may block.
+    fn postpone_deletions(&self) -> Option<Box<dyn Send>> {
+        None
     }
 
     /// Reads the shard's files from the disk, and verifies the checksums that were written with

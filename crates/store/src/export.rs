@@ -19,9 +19,12 @@ use thiserror::Error;
 
 use crate::error::StoreError;
 
+mod captured;
 mod checksums;
 mod codec;
 
+pub use captured::CapturedExport;
+pub(crate) use captured::CompleteExport;
 pub(crate) use checksums::Checksums;
 
 /// The name of the file that describes the other files of an export.

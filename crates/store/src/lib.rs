@@ -46,7 +46,7 @@ pub use engine::{
     ShardEngine, Usage, WriteStall,
 };
 pub use error::StoreError;
-pub use export::ExportFault;
+pub use export::{CapturedExport, ExportFault};
 pub use lazy::LazySnapshot;
 pub use log::{LogOp, LogRow, LogStore, MemoryLog, RocksLog, RocksLogOptions, ScanLimits};
 pub use marks::RowMarks;

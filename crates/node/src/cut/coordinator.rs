@@ -8,6 +8,7 @@ use breccia_types::{NodeClock, NodeId, ReplicaId, ShardId};
 use futures::future::join_all;
 use tokio::runtime::Handle;
 
+use super::hold::hold_limit;
 use super::jobs::{COLLECT_WAIT, SETTLED_WITHIN};
 use super::protocol::{Action, CutRequest, CutResponse, Failure, FailureKind, LogEnd, Prepared};
 use super::{Cut, CutId};
@@ -67,6 +68,8 @@ struct Void {
     reason: String,
     /// The chosen replicas that were at fault.
     culprits: Vec<(Target, Failure)>,
+    /// Whether the attempt took longer than writes could be held.
+    is_overrun: bool,
 }
 
 type PerTarget<T> = Vec<(Target, T)>;
@@ -83,6 +86,7 @@ impl CutCoordinator {
     pub(crate) async fn make_cut(&self, plan: &CutPlan) -> Result<MadeCut, String> {
         let (mut left_out, mut suspects) = (BTreeMap::new(), BTreeSet::new());
         let mut reason = String::new();
+        let mut overruns = 0;
         for attempt in 0..ATTEMPTS_MAX {
             // The random part keeps concurrent coordinators from colliding again.
             tokio::time::sleep((PAUSE * attempt).mul_f64(0.5 + rand::random::<f64>())).await;
@@ -93,12 +97,13 @@ impl CutCoordinator {
             if let Some((target, failure)) = left_out.first_key_value().filter(|_| plan.needs_all) {
                 return Err(self.describe_failure(*target, failure));
             }
-            let void = match self.attempt_cut(&prepared, &plan.action).await {
+            let void = match self.attempt_cut(&prepared, &plan.action, overruns).await {
                 Ok((cut, guard)) => return Ok(MadeCut { cut, left_out, guard }),
                 Err(void) => void,
             };
             tracing::info!(reason = void.reason, "a cut is void");
             reason = void.reason;
+            overruns += u32::from(void.is_overrun);
             left_out.extend(void.culprits.into_iter().filter(|(at, _)| !suspects.insert(*at)));
         }
         Err(format!("cannot pause writes at a common point in {ATTEMPTS_MAX} attempts: {reason}"))
@@ -118,21 +123,26 @@ impl CutCoordinator {
         &self,
         prepared: &[(Target, Prepared)],
         action: &Action,
+        overruns: u32,
     ) -> Result<(Cut, CutGuard), Void> {
         let leaders = leaders_of(prepared)?;
         let targets: Vec<Target> = prepared.iter().map(|(target, _)| *target).collect();
         let cut = CutId(rand::random());
-        let nodes = leaders.iter().chain(&targets).map(|target| target.node).collect();
+        let nodes: BTreeSet<_> = leaders.iter().chain(&targets).map(|target| target.node).collect();
+        let limit = hold_limit(self.round_trip(&nodes).await?, overruns);
         let guard = CutGuard { rpc: Arc::clone(&self.rpc), cut, nodes };
         let began = Instant::now();
+        let timed = |void: Void| Void { is_overrun: began.elapsed() >= limit, ..void };
+        // The chosen replicas are not at fault if a leader fails.
+        let of_leaders = |void: Void| timed(Void::new(void.reason));
 
-        let close = |shards| CutRequest::Close { cut, shards };
+        let close = |shards| CutRequest::Close { cut, shards, limit: Some(limit) };
         let closed = |response| match response {
             CutResponse::Closed(results) => Some(results),
             _ => None,
         };
         let closed = self.round(&leaders, RESPONSE_WITHIN, close, closed).await;
-        let ends = self.all_succeeded(closed).map_err(Void::without_culprits)?;
+        let ends = self.all_succeeded(closed).map_err(of_leaders)?;
         let timestamp = ends.iter().map(|end| end.timestamp).fold(self.clock.now(), Ord::max);
         let ends: BTreeMap<ShardId, LogEnd> = ends.into_iter().map(|it| (it.shard, it)).collect();
         let ends_of = |shards: Vec<ShardId>| -> Vec<LogEnd> {
@@ -140,20 +150,39 @@ impl CutCoordinator {
         };
 
         let pin = |shards| CutRequest::Pin { cut, ends: ends_of(shards), action: action.clone() };
-        self.all_succeeded(self.round(&targets, RESPONSE_WITHIN, pin, done).await)?;
+        self.all_succeeded(self.round(&targets, RESPONSE_WITHIN, pin, done).await)
+            .map_err(timed)?;
 
         let open = |shards| CutRequest::Open { cut, ends: ends_of(shards) };
         let opened = self.round(&leaders, RESPONSE_WITHIN, open, done).await;
-        self.all_succeeded(opened).map_err(Void::without_culprits)?;
+        self.all_succeeded(opened).map_err(of_leaders)?;
         let until_open = began.elapsed();
 
         let settle = |shards| CutRequest::Settle { cut, shards };
         let within = SETTLED_WITHIN + RESPONSE_WITHIN;
         self.all_succeeded(self.round(&targets, within, settle, done).await)?;
         // A pinned leader acknowledges no writes until its state is captured.
-        let pins_leader = leaders.iter().any(|leader| targets.contains(leader));
+        let pins_leader = targets.iter().any(|target| leaders.binary_search(target).is_ok());
         let held = if pins_leader { began.elapsed() } else { until_open };
         Ok((Cut { id: cut, timestamp, held }, guard))
+    }
+
+    /// Measures the round trip to the slowest node. An unreachable leader thus voids the attempt
+    /// before any write is held.
+    async fn round_trip(&self, nodes: &BTreeSet<NodeId>) -> Result<Duration, Void> {
+        let began = Instant::now();
+        let mut asking = Vec::with_capacity(nodes.len());
+        for node in nodes {
+            let request = CutRequest::Prepare { shards: Vec::new(), flush: false };
+            asking.push(self.ask_about_cut(*node, request, RESPONSE_WITHIN));
+        }
+        let responses = join_all(asking).await;
+        for (node, response) in nodes.iter().zip(responses) {
+            if let Err(failure) = response {
+                return Err(Void::new(format!("node {}: {}", self.name_of(*node), failure.reason)));
+            }
+        }
+        Ok(began.elapsed())
     }
 
     /// Sends one request to each node of the targets, and returns a result for every target.
@@ -194,14 +223,17 @@ impl CutCoordinator {
         };
         let reason = self.describe_failure(*target, failure);
         culprits.retain(|(_, failure)| failure.kind != FailureKind::Conflict);
-        Err(Void { reason, culprits })
+        Err(Void { culprits, ..Void::new(reason) })
     }
 
     fn describe_failure(&self, Target { shard, node }: Target, failure: &Failure) -> String {
+        format!("the replica of shard {shard} on node {}: {}", self.name_of(node), failure.reason)
+    }
+
+    fn name_of(&self, node: NodeId) -> String {
         let address =
             self.view.member(node).map(|member| member.peer).filter(|peer| !peer.is_empty());
-        let node = address.unwrap_or_else(|| node.to_string());
-        format!("the replica of shard {shard} on node {node}: {}", failure.reason)
+        address.unwrap_or_else(|| node.to_string())
     }
 
     /// Waits for the digests of a replica that was pinned with [`Action::Digest`], for as long as
@@ -248,7 +280,8 @@ impl CutCoordinator {
     }
 }
 
-/// The leader of each shard, according to the replica with the highest term that knows one.
+/// The leader of each shard, according to the replica with the highest term that knows one. The
+/// result is sorted.
 fn leaders_of(prepared: &[(Target, Prepared)]) -> Result<Vec<Target>, Void> {
     let mut known: BTreeMap<ShardId, Option<(u64, NodeId)>> = BTreeMap::new();
     for (target, replica) in prepared {
@@ -257,7 +290,7 @@ fn leaders_of(prepared: &[(Target, Prepared)]) -> Result<Vec<Target>, Void> {
     }
     let leader = |(shard, best)| match best {
         Some((_, node)) => Ok(Target { shard, node }),
-        None => Err(Void { reason: format!("shard {shard} has no leader"), culprits: Vec::new() }),
+        None => Err(Void::new(format!("shard {shard} has no leader"))),
     };
     known.into_iter().map(leader).collect()
 }
@@ -283,9 +316,8 @@ fn unexpected() -> Failure {
 }
 
 impl Void {
-    /// The same reason, for a round whose failures concern leaders rather than chosen replicas.
-    fn without_culprits(self) -> Self {
-        Self { culprits: Vec::new(), ..self }
+    const fn new(reason: String) -> Self {
+        Self { reason, culprits: Vec::new(), is_overrun: false }
     }
 }
 

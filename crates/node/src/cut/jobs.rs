@@ -9,11 +9,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use breccia_replication::raft::Pin;
-use breccia_store::StoreError;
+use breccia_store::{CapturedExport, ShardEngine, StoreError};
 use breccia_types::{ShardId, Timestamp};
+use futures::future::join_all;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
-use tokio::sync::watch;
+use tokio::sync::{Semaphore, watch};
+use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
@@ -35,12 +37,21 @@ const COLLECTED_EVERY_MAX: Duration = Duration::from_secs(30);
 const EXPORTED_WITHIN: Duration = Duration::from_secs(6 * 60 * 60);
 /// How long the result of an action is kept.
 const RESULT_KEPT: Duration = Duration::from_secs(10 * 60);
+/// How many small exports a node completes at a time, and how many large ones. Each needs a thread.
+const COMPLETING_MAX: usize = 4;
 
 /// The actions that this node runs for cuts.
 #[derive(Clone, Default)]
 pub(crate) struct Cuts {
     jobs: Arc<Mutex<Jobs>>,
     pace: Arc<Pace>,
+    turns: Arc<Turns>,
+}
+
+/// The permits to complete exports.
+struct Turns {
+    small: Semaphore,
+    large: Semaphore,
 }
 
 type Jobs = BTreeMap<(CutId, ShardId), Arc<Job>>;
@@ -54,6 +65,10 @@ struct Job {
     collected_at: Mutex<Instant>,
     /// The disk that an export must not fill.
     disk: Disk,
+    /// Canceled once the node has captured all of its replicas in the cut. Until then, writes may be
+    /// waiting, so no export reads or syncs its files.
+    all_captured: CancellationToken,
+    turns: Arc<Turns>,
     pace: Arc<Pace>,
     /// The limit of the rate at which the node's exports read, in bytes per second.
     read_rate: Option<NonZeroU64>,
@@ -69,17 +84,52 @@ enum Stage {
     Failed(Failure),
 }
 
+/// An export that waits for its turn to be completed.
+struct Captured {
+    export: Box<dyn CapturedExport>,
+    engine: Arc<dyn ShardEngine>,
+    directory: ExportGuard,
+}
+
 /// The directory of an exported shard, which is removed when the guard is dropped.
 #[derive(Debug)]
 pub(crate) struct ExportGuard(PathBuf);
 
 impl CutParticipant {
-    /// Pins this node's replica at the end of a log, and starts the action in the background.
-    pub(super) fn start_job(
+    /// Pins this node's replicas at the ends of their logs, and starts the action in the background.
+    pub(super) fn start_jobs(
+        &self,
+        cut: CutId,
+        ends: &[LogEnd],
+        action: &Action,
+    ) -> Vec<Result<(), Failure>> {
+        let all_captured = CancellationToken::new();
+        let started =
+            ends.iter().map(|end| self.start_job(cut, end, action, &all_captured)).collect();
+        if *action == Action::Export {
+            let shards = ends.iter().map(|end| end.shard).collect();
+            tokio::spawn(self.clone().watch_captures(cut, shards, all_captured));
+        }
+        started
+    }
+
+    /// Lets the captures of a cut share one search for obsolete files, and reports their end.
+    async fn watch_captures(self, cut: CutId, shards: Vec<ShardId>, ended: CancellationToken) {
+        let _report_on_drop = ended.drop_guard();
+        let any = shards.iter().find_map(|shard| self.replica_in_service(*shard).ok());
+        let Some(engine) = any.map(|local| local.data.engine()) else { return };
+        let postponed = spawn_blocking(move || engine.postpone_deletions()).await;
+        let capturing: Vec<_> = shards.iter().map(|shard| self.cuts.settled(cut, *shard)).collect();
+        join_all(capturing).await;
+        spawn_blocking(move || drop(postponed));
+    }
+
+    fn start_job(
         &self,
         cut: CutId,
         end: &LogEnd,
         action: &Action,
+        all_captured: &CancellationToken,
     ) -> Result<(), Failure> {
         let (key, local) = ((cut, end.shard), self.replica_in_service(end.shard)?);
         let mut running = self.cuts.jobs.lock();
@@ -92,6 +142,8 @@ impl CutParticipant {
             cancel: self.stop.child_token(),
             collected_at: Mutex::new(Instant::now()),
             disk: self.disk.clone(),
+            all_captured: all_captured.clone(),
+            turns: Arc::clone(&self.cuts.turns),
             pace: Arc::clone(&self.cuts.pace),
             read_rate: self.read_rate,
         });
@@ -173,6 +225,12 @@ impl Cuts {
     }
 }
 
+impl Default for Turns {
+    fn default() -> Self {
+        Self { small: Semaphore::new(COMPLETING_MAX), large: Semaphore::new(COMPLETING_MAX) }
+    }
+}
+
 impl Job {
     /// Waits for the replica to reach the pin, and runs the action. An export goes to `into`.
     async fn run(
@@ -185,12 +243,16 @@ impl Job {
         let reached = self.cancel.run_until_cancelled(pin.reached()).await;
         let timestamp = reached.ok_or_else(canceled)??;
         let (job, path) = (Arc::clone(self), into.clone());
-        let working = tokio::task::spawn_blocking(move || match action {
-            Action::Export => job.export(pin, &data, path),
-            Action::Digest { tables } => job.digest(pin, &data, timestamp, &tables),
-        });
+        let working = async move {
+            match action {
+                Action::Export => job.export(pin, data, path).await,
+                Action::Digest { tables } => {
+                    blocking(move || job.digest(pin, &data, timestamp, &tables)).await
+                }
+            }
+        };
         match self.cancel.run_until_cancelled(working).await {
-            Some(result) => result.map_err(Failure::unavailable)?,
+            Some(result) => result,
             None => {
                 // An export that is computing checksums fails soon once its files are gone.
                 drop(ExportGuard(into));
@@ -199,33 +261,51 @@ impl Job {
         }
     }
 
-    fn export(&self, pin: Pin, data: &ShardData, into: PathBuf) -> Result<Stage, Failure> {
-        let (export, engine) = (ExportGuard(into), data.engine());
-        let mut pin = Some(pin);
-        let mut settled = Err(Failure::unavailable("the export did not report its state"));
-        let mut on_settled = || {
-            if let Some(pin) = pin.take() {
-                settled = self.settle(pin);
-            }
-            if settled.is_err() {
-                // Makes the export fail instead of reading every byte in vain.
-                let _ = std::fs::remove_dir_all(export.path());
-            }
-        };
+    async fn export(
+        self: Arc<Self>,
+        pin: Pin,
+        data: Arc<ShardData>,
+        into: PathBuf,
+    ) -> Result<Stage, Failure> {
+        let job = Arc::clone(&self);
+        let captured = blocking(move || job.capture(pin, data.engine(), ExportGuard(into))).await?;
+        self.all_captured.cancelled().await;
+        let turns = if captured.export.is_small() { &self.turns.small } else { &self.turns.large };
+        let _turn = turns.acquire().await.map_err(Failure::unavailable)?;
+        let job = Arc::clone(&self);
+        blocking(move || job.complete(captured)).await
+    }
+
+    fn capture(
+        &self,
+        pin: Pin,
+        engine: Arc<dyn ShardEngine>,
+        directory: ExportGuard,
+    ) -> Result<Captured, Failure> {
+        let has_space = !self.disk.is_near_reserve();
+        let export = Arc::clone(&engine).capture_export(directory.path(), has_space);
+        let export = export.inspect_err(|error| self.note_damage(engine.as_ref(), error))?;
+        self.settle(pin)?;
+        Ok(Captured { export, engine, directory })
+    }
+
+    fn complete(&self, captured: Captured) -> Result<Stage, Failure> {
+        let Captured { export, engine, directory } = captured;
         let pace = || self.read_rate.into_iter().for_each(|it| self.pace.wait(it, &self.cancel));
         let may_copy = || {
             pace();
             self.may_copy()
         };
-        let exported = engine.export_checked(export.path(), &mut on_settled, &may_copy, &pace);
-        if pin.is_some() || settled.is_ok() {
-            // A canceled export loses its files, which is not damage.
-            if let (Err(error), false) = (&exported, self.cancel.is_cancelled()) {
-                engine.note_damage(error);
-            }
-            exported?;
+        let completed = export.complete(&may_copy, &pace);
+        completed.inspect_err(|error| self.note_damage(engine.as_ref(), error))?;
+        Ok(Stage::Exported(directory))
+    }
+
+    fn note_damage(&self, engine: &dyn ShardEngine, error: &StoreError) {
+        // A canceled export loses its files, which is not damage.
+        if !self.cancel.is_cancelled() {
+            engine.note_damage(error);
         }
-        settled.map(|()| Stage::Exported(export))
     }
 
     /// Fails if an export that copies rows is no longer needed, or would endanger writes.
@@ -292,7 +372,7 @@ impl Stage {
 }
 
 impl ExportGuard {
-    /// The directory, with the contents that [`breccia_store::ShardEngine::export`] wrote.
+    /// The directory, with the contents that [`ShardEngine::export`] wrote.
     pub(crate) fn path(&self) -> &Path {
         &self.0
     }
@@ -312,6 +392,12 @@ impl Drop for ExportGuard {
             Err(_) => remove(),
         }
     }
+}
+
+async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, Failure> + Send + 'static,
+) -> Result<T, Failure> {
+    spawn_blocking(work).await.map_err(Failure::unavailable)?
 }
 
 fn canceled() -> Failure {

@@ -3,7 +3,8 @@
 //! The coordinator (`coordinator.rs`) sends one message per node and round (`protocol.rs`):
 //!
 //! 1. *Prepare.* The chosen replicas name their leaders. For a backup they also flush, so that
-//!    little is left to flush at the cut.
+//!    little is left to flush at the cut. The coordinator then measures the round trip to all
+//!    nodes, which determines how long writes may be held (`hold.rs`).
 //! 2. *Close.* Each leader holds back proposals, and responds with the end of its log.
 //! 3. *Pin.* Each chosen replica promises to stop applying at that index. As soon as it is there,
 //!    it starts the cut's action (`jobs.rs`), and continues once the action has captured its state.
@@ -16,6 +17,7 @@
 //! results all expire, so a coordinator that dies leaves nothing behind.
 
 mod coordinator;
+mod hold;
 mod jobs;
 mod pace;
 mod protocol;

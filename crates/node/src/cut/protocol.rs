@@ -2,14 +2,16 @@
 
 use std::num::NonZeroU64;
 use std::path::PathBuf;
+use std::time::Duration;
 
-use breccia_replication::raft::{CutError, Leadership};
+use breccia_replication::raft::{CutError, HOLD_MAX, Leadership};
 use breccia_store::StoreError;
 use breccia_types::{LogIndex, NodeId, ReplicaId, ShardId, Timestamp};
 use futures::future::{BoxFuture, join_all};
 use serde::{Deserialize, Serialize};
 use tokio_util::sync::CancellationToken;
 
+use super::hold::HOLD_LIMIT_MAX;
 use super::{CutId, Cuts};
 use crate::base::digest::{TableDigest, TableLayout};
 use crate::storage::local::LocalShard;
@@ -22,8 +24,8 @@ use crate::storage::space::Disk;
 pub(crate) enum CutRequest {
     /// Report the leaders of the replicas, after flushing them if `flush` is set.
     Prepare { shards: Vec<ShardId>, flush: bool },
-    /// Hold back proposals.
-    Close { cut: CutId, shards: Vec<ShardId> },
+    /// Hold back proposals for at most `limit`, which older versions omit and ignore.
+    Close { cut: CutId, shards: Vec<ShardId>, limit: Option<Duration> },
     /// Run the action at the end of each log.
     Pin { cut: CutId, ends: Vec<LogEnd>, action: Action },
     /// Confirm and end the holds.
@@ -152,13 +154,12 @@ impl CutParticipant {
                 CutRequest::Prepare { shards, flush } => {
                     CutResponse::Prepared(self.prepare_replicas(&shards, flush).await)
                 }
-                CutRequest::Close { cut, shards } => {
-                    let closing = shards.into_iter().map(|shard| self.close_log(cut, shard));
+                CutRequest::Close { cut, shards, limit } => {
+                    let limit = limit.unwrap_or(HOLD_MAX).min(HOLD_LIMIT_MAX);
+                    let closing = shards.into_iter().map(|shard| self.close_log(cut, shard, limit));
                     CutResponse::Closed(join_all(closing).await)
                 }
-                CutRequest::Pin { cut, ends, action } => {
-                    done(ends.iter().map(|end| self.start_job(cut, end, &action)))
-                }
+                CutRequest::Pin { cut, ends, action } => done(self.start_jobs(cut, &ends, &action)),
                 CutRequest::Open { cut, ends } => {
                     done(join_all(ends.into_iter().map(|end| self.open_log(cut, end))).await)
                 }
@@ -208,9 +209,14 @@ impl CutParticipant {
         ready.into_iter().map(|local| local.and_then(describe)).collect()
     }
 
-    async fn close_log(&self, cut: CutId, shard: ShardId) -> Result<LogEnd, Failure> {
+    async fn close_log(
+        &self,
+        cut: CutId,
+        shard: ShardId,
+        limit: Duration,
+    ) -> Result<LogEnd, Failure> {
         let local = self.local_replica(shard)?;
-        let held = local.group.hold(cut.token()).await?;
+        let held = local.group.hold_for(cut.token(), limit).await?;
         // Its children may already have later writes than the other shards of the cut.
         if local.data.is_sealed() {
             let reason = "the shard is being split".to_owned();

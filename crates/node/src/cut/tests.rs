@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use breccia_store::{Engine, IfMissing, RocksEngine, RocksOptions, key, row};
 use breccia_testkit::waiting::wait_until;
@@ -11,6 +12,7 @@ use bytes::Bytes;
 use futures::future::join_all;
 use tokio::sync::watch;
 
+use super::CutCoordinator;
 use crate::{MembershipKind, Node, NodeConfig, Peering};
 
 const SHARDS: u32 = 2;
@@ -44,6 +46,22 @@ async fn count_up(node: Node, table: Arc<Table>, keys: [Bytes; 2], rounds: watch
             return;
         }
     }
+}
+
+/// A coordinator whose requests and responses are each delayed by half of `round_trip`.
+fn coordinator_at(node: &Node, round_trip: Duration) -> CutCoordinator {
+    let mut coordinator = node.cut_coordinator();
+    let direct = Arc::clone(&coordinator.rpc);
+    coordinator.rpc = Arc::new(move |to, request, within| {
+        let asking = direct(to, request, within);
+        Box::pin(async move {
+            tokio::time::sleep(round_trip / 2).await;
+            let response = asking.await;
+            tokio::time::sleep(round_trip / 2).await;
+            response
+        })
+    });
+    coordinator
 }
 
 fn counter_in(engine: &RocksEngine, shard: ShardId, export: &Path, raw_key: &[u8]) -> u64 {
@@ -81,7 +99,9 @@ async fn a_cut_never_has_the_second_of_two_dependent_writes_without_the_first() 
         let mut chosen: BTreeMap<ShardId, NodeId> =
             shards.into_iter().zip(holders.map(Node::id)).collect();
         chosen.insert(ShardId::META, first.id());
-        let (cut, _guard) = first.cut_coordinator().cut_for_backup(chosen).await.expect("cuts");
+        let round_trip = Duration::from_millis(if turn == 5 { 150 } else { 0 });
+        let (cut, _guard) =
+            coordinator_at(first, round_trip).cut_for_backup(chosen).await.expect("cuts");
         let mut counters = Vec::new();
         for ((shard, holder), key) in shards.into_iter().zip(holders).zip(&keys) {
             let export =

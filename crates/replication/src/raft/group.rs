@@ -201,7 +201,15 @@ impl RaftGroup {
     /// # Errors
     /// [`CutError`]; this call then holds nothing back.
     pub async fn hold(&self, token: CutToken) -> Result<Held, CutError> {
-        running(&self.shared)?.hold(token).await
+        self.hold_for(token, super::HOLD_MAX).await
+    }
+
+    /// Starts a hold like [`RaftGroup::hold`], which ends by itself after `limit`.
+    ///
+    /// # Errors
+    /// [`CutError`]; this call then holds nothing back.
+    pub async fn hold_for(&self, token: CutToken, limit: Duration) -> Result<Held, CutError> {
+        running(&self.shared)?.hold(token, limit).await
     }
 
     /// Ends a hold, and confirms that the shard has committed no command after the hold's index

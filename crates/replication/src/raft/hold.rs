@@ -12,7 +12,7 @@ use super::clock;
 use super::cut::{CutError, CutState, CutToken};
 use super::replica::Replica;
 
-/// The time after which a hold ends by itself.
+/// The time after which a hold ends by itself, unless its caller sets another limit.
 pub const HOLD_MAX: Duration = Duration::from_millis(250);
 
 /// The end of a log whose leader holds back proposals.
@@ -43,8 +43,8 @@ impl CutState {
 }
 
 impl Replica {
-    /// Starts a hold, and waits until the whole log is applied.
-    pub(super) async fn hold(&self, token: CutToken) -> Result<Held, CutError> {
+    /// Starts a hold that lasts at most `limit`, and waits until the whole log is applied.
+    pub(super) async fn hold(&self, token: CutToken, limit: Duration) -> Result<Held, CutError> {
         let started = self.on(|state, now| {
             if !state.raft.takes_proposals() {
                 return Err(CutError::NotLeader);
@@ -53,19 +53,19 @@ impl Replica {
                 return Err(CutError::Busy);
             }
             let (term, index) = (state.raft.ballot().term, state.raft.log().last().index);
-            state.cut.hold = Some(ActiveHold { token, term, index, until: now.after(HOLD_MAX) });
+            state.cut.hold = Some(ActiveHold { token, term, index, until: now.after(limit) });
             Ok((term, index, state.wait_until_applied(index, now)))
         });
         let (term, index, applied) = started.ok_or(CutError::Stopped)??;
         let me = self.me.clone();
         // The next tick would also resume the proposals, but later.
         self.runtime.spawn(async move {
-            tokio::time::sleep(HOLD_MAX).await;
+            tokio::time::sleep(limit).await;
             if let Some(replica) = me.upgrade() {
                 replica.release_hold(token);
             }
         });
-        let error = match tokio::time::timeout(HOLD_MAX, applied).await {
+        let error = match tokio::time::timeout(limit, applied).await {
             Ok(Ok(())) => {
                 let timestamp = self.inspect(|state| state.position.timestamp);
                 return Ok(Held { term, index, timestamp });

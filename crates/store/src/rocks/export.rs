@@ -16,18 +16,23 @@
 use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::{fs, mem};
 
 use rocksdb::checkpoint::Checkpoint;
-use rocksdb::{LiveFile, Options, ReadOptions, SstFileWriter};
+use rocksdb::{
+    ColumnFamilyMetaDataOptions, DBRawIteratorWithThreadMode, LiveFile, Options, ReadOptions,
+    SstFileWriter,
+};
 
 use crate::engine::ShardEngine;
 use crate::error::StoreError;
-use crate::export::{Checksums, ExportKind, FilePlacement, FileReader, Manifest};
+use crate::export::{CapturedExport, Checksums, ExportKind, FilePlacement, FileReader, Manifest};
 
 use super::pacing::LOAD;
 use super::shard::RocksShard;
 use super::verify::{ReadFrom, verify_file};
+use super::{Database, OpenDatabase};
 
 /// RocksDB's name for the key order of every family.
 pub(super) const COMPARATOR: &str = "leveldb.BytewiseComparator";
@@ -39,6 +44,32 @@ const FILE_BYTES_MAX: u64 = 64 << 20;
 const CHECK_EVERY_BYTES: usize = 1 << 20;
 /// The number of attempts to link the files, if compactions interfere, before they are rewritten.
 const LINK_ATTEMPTS: usize = 3;
+/// The size of the files up to which copying a shard costs less than a flush. The flushes of a node
+/// take turns, and each needs several syncs.
+const SMALL_BYTES_MAX: u64 = 256 << 10;
+
+/// An export between its two steps.
+pub(super) struct RocksExport {
+    // Declared before the shard that it points into: fields drop in this order.
+    contents: Contents<'static>,
+    shard: Arc<RocksShard>,
+    into: PathBuf,
+    is_small: bool,
+}
+
+/// Keeps RocksDB from deleting files. RocksDB counts such requests, and lists its whole directory
+/// when the last one ends.
+pub(super) struct PostponedDeletions(Arc<OpenDatabase>);
+
+/// The state of a shard at one moment.
+enum Contents<'a> {
+    /// Files that are already linked into the export's directory.
+    Files(Vec<FilePlacement>),
+    /// Rows that have yet to be copied. An iterator sees the state at the time of its creation.
+    Rows(Rows<'a>),
+}
+
+type Rows<'a> = DBRawIteratorWithThreadMode<'a, Database>;
 
 /// Whether the files that were linked may be imported as they are.
 enum Linked {
@@ -50,6 +81,51 @@ enum Linked {
     Moved,
 }
 
+impl RocksExport {
+    pub(super) fn capture(
+        shard: Arc<RocksShard>,
+        into: &Path,
+        has_space: bool,
+    ) -> Result<Self, StoreError> {
+        let is_small = shard.usage().disk_bytes <= SMALL_BYTES_MAX;
+        let contents = shard.capture(into, is_small && has_space && shard.has_buffered_rows())?;
+        // SAFETY: an iterator points into the shard's database, which this value keeps alive
+        // through its own `Arc` and drops after the iterator.
+        let contents = unsafe { mem::transmute::<Contents<'_>, Contents<'static>>(contents) };
+        Ok(Self { contents, shard, into: into.to_owned(), is_small })
+    }
+}
+
+impl CapturedExport for RocksExport {
+    fn is_small(&self) -> bool {
+        self.is_small
+    }
+
+    fn complete(
+        self: Box<Self>,
+        may_copy: &dyn Fn() -> Result<(), StoreError>,
+        on_read: &dyn Fn(),
+    ) -> Result<(), StoreError> {
+        let Self { contents, shard, into, .. } = *self;
+        shard.complete_export(contents, &into, may_copy, &shard.checksums, on_read)
+    }
+}
+
+impl PostponedDeletions {
+    pub(super) fn begin(database: &Arc<OpenDatabase>) -> Option<Self> {
+        database.disable_file_deletions().ok()?;
+        Some(Self(Arc::clone(database)))
+    }
+}
+
+impl Drop for PostponedDeletions {
+    fn drop(&mut self) {
+        if let Err(error) = self.0.enable_file_deletions() {
+            tracing::error!(%error, "obsolete files are no longer deleted; restart the node");
+        }
+    }
+}
+
 impl RocksShard {
     pub(super) fn export_to(
         &self,
@@ -58,32 +134,60 @@ impl RocksShard {
         may_copy: &dyn Fn() -> Result<(), StoreError>,
         (known, on_read): (&Checksums, &dyn Fn()),
     ) -> Result<(), StoreError> {
-        self.flush()?;
+        let contents = self.capture(into, false)?;
+        on_settled();
+        self.complete_export(contents, into, may_copy, known, on_read)
+    }
+
+    fn has_buffered_rows(&self) -> bool {
+        let property = "rocksdb.num-entries-active-mem-table";
+        matches!(self.database().property_int_value_cf(self.family(), property), Ok(Some(1..)))
+    }
+
+    /// Fixes the contents of an export, and creates its directory.
+    fn capture(&self, into: &Path, copies_rows: bool) -> Result<Contents<'_>, StoreError> {
         if into.exists() {
             return Err(self.export_error(&io::Error::from(io::ErrorKind::AlreadyExists)));
         }
         self.remove(&unfinished(into))?;
+        if !copies_rows {
+            self.flush()?;
+            if let Some(files) = self.link_files(into).inspect_err(|_| self.discard_export(into))? {
+                return Ok(Contents::Files(files));
+            }
+        }
+        fs::create_dir(into).map_err(|error| self.export_error(&error))?;
+        let mut reading = ReadOptions::default();
+        reading.fill_cache(false);
+        Ok(Contents::Rows(self.database().raw_iterator_cf_opt(self.family(), reading)))
+    }
+
+    fn complete_export(
+        &self,
+        contents: Contents<'_>,
+        into: &Path,
+        may_copy: &dyn Fn() -> Result<(), StoreError>,
+        known: &Checksums,
+        on_read: &dyn Fn(),
+    ) -> Result<(), StoreError> {
         let shard = self.family_name().shard;
         let origin = (ExportKind::Rocks, shard, COMPARATOR);
         let verify = |path: &Path| verify_file(shard, path, ReadFrom::PageCache);
         let reader = FileReader { on_read, verify: &verify };
-        let sealed = match self.link_files(into) {
-            Ok(Some(placed)) => {
-                on_settled();
-                Manifest::seal(into, origin, placed, known, reader)
-            }
+        let sealed = match contents {
+            Contents::Files(placed) => Manifest::seal(into, origin, placed, known, reader),
             // Rewritten files reuse names and inodes, so their checksums are not remembered.
-            Ok(None) => self.rewrite_files(into, on_settled, may_copy).and_then(|placed| {
+            Contents::Rows(rows) => self.rewrite_files(into, rows, may_copy).and_then(|placed| {
                 Manifest::seal(into, origin, placed, &Checksums::default(), reader)
             }),
-            Err(error) => Err(error),
         };
-        if sealed.is_err()
-            && let Err(error) = self.remove(into)
-        {
+        sealed.inspect_err(|_| self.discard_export(into))
+    }
+
+    fn discard_export(&self, into: &Path) {
+        if let Err(error) = self.remove(into) {
             tracing::warn!(%error, "cannot remove the files of a failed shard export");
         }
-        sealed
     }
 
     /// Links the shard's files; `None` if they must not be imported as they are.
@@ -113,9 +217,12 @@ impl RocksShard {
     /// current files. These also describe the linked files if the set of files is still the same
     /// afterward, because a removed file never comes back.
     fn judge(&self, linked: &[LiveFile]) -> Result<Linked, rocksdb::Error> {
-        let deeper = |files: &[LiveFile]| -> BTreeSet<String> {
-            files.iter().filter(|file| file.level > 0).map(|file| file.name.clone()).collect()
-        };
+        let deeper = linked.iter().filter(|file| file.level > 0);
+        let linked: BTreeSet<_> =
+            deeper.map(|file| file.name.trim_start_matches('/').to_owned()).collect();
+        if linked.is_empty() {
+            return Ok(Linked::Whole);
+        }
         let (mut range_deletions, database) = (0, self.database());
         for level in 1..LEVELS {
             let name = format!("rocksdb.aggregated-table-properties-at-level{level}");
@@ -124,13 +231,15 @@ impl RocksShard {
             // If the count is not reported, assume that there are range deletions.
             range_deletions += counted.unwrap_or(1);
         }
-        let mut present = database.live_files()?;
-        let family = self.family_name().to_string();
-        present.retain(|file| file.column_family_name == family);
-        let linked = deeper(linked);
-        Ok(if linked.is_empty() {
-            Linked::Whole
-        } else if linked != deeper(&present) {
+        let all_levels = ColumnFamilyMetaDataOptions::new();
+        let mut present = BTreeSet::new();
+        for level in database.get_column_family_metadata_cf_with_options(self.family(), &all_levels)
+        {
+            if level.level() > 0 {
+                present.extend(level.sst_files().map(|file| file.relative_filename()));
+            }
+        }
+        Ok(if linked != present {
             Linked::Moved
         } else if range_deletions == 0 {
             Linked::Whole
@@ -143,18 +252,12 @@ impl RocksShard {
     fn rewrite_files(
         &self,
         into: &Path,
-        on_settled: &mut dyn FnMut(),
+        mut rows: Rows<'_>,
         may_copy: &dyn Fn() -> Result<(), StoreError>,
     ) -> Result<Vec<FilePlacement>, StoreError> {
         let failed = |error: rocksdb::Error| self.error(&error, "exporting a shard");
-        fs::create_dir(into).map_err(|error| self.export_error(&error))?;
         let options = self.tuning().plain_family();
         let mut files = RowFiles::new(into, &options, FILE_BYTES_MAX);
-        let mut reading = ReadOptions::default();
-        reading.fill_cache(false);
-        let mut rows = self.database().raw_iterator_cf_opt(self.family(), reading);
-        // An iterator sees the state at the time of its creation.
-        on_settled();
         rows.seek_to_first();
         let mut unchecked_bytes = 0;
         while let Some((key, value)) = rows.item() {
@@ -277,8 +380,6 @@ fn begin<'a>(
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use breccia_types::ShardId;
 
     use super::*;

@@ -16,7 +16,7 @@ use rocksdb::{BoundColumnFamily, ReadOptions, ReadTier, SnapshotWithThreadMode, 
 
 use crate::engine::{Bounds, Cursor, Durability, HeldSnapshot, Lookup, Reader, ShardEngine, Usage};
 use crate::error::StoreError;
-use crate::export::Checksums;
+use crate::export::{CapturedExport, Checksums};
 use crate::lazy::FailedCursor;
 use crate::retention::RetentionRules;
 use crate::row;
@@ -324,6 +324,18 @@ impl ShardEngine for RocksShard {
         on_read: &dyn Fn(),
     ) -> Result<(), StoreError> {
         self.export_to(into, on_settled, may_copy, (&self.checksums, on_read))
+    }
+
+    fn capture_export(
+        self: Arc<Self>,
+        into: &Path,
+        has_space: bool,
+    ) -> Result<Box<dyn CapturedExport>, StoreError> {
+        Ok(Box::new(super::export::RocksExport::capture(self, into, has_space)?))
+    }
+
+    fn postpone_deletions(&self) -> Option<Box<dyn Send>> {
+        Some(Box::new(super::export::PostponedDeletions::begin(&self.database)?))
     }
 
     fn verify_files(

@@ -311,6 +311,34 @@ fn a_failing_check_stops_an_export_that_copies_rows_but_not_one_that_links_files
 }
 
 #[test]
+fn a_captured_export_has_no_later_write_whether_it_links_files_or_copies_rows() {
+    for has_space in [false, true] {
+        let bed = Bed::rocks();
+        let shard = bed.shard(SHARD);
+        bed.put(Durability::Volatile, "flushed", "before");
+        shard.flush().expect("flushes");
+        shard.compact(&Bounds::all());
+        bed.put(Durability::Volatile, "buffered", "before");
+        let expected = contents(shard.as_ref());
+        let directory = tempfile::tempdir().expect("a directory");
+        let into = directory.path().join("export");
+        let postponed = shard.postpone_deletions();
+        let captured = Arc::clone(&shard).capture_export(&into, has_space).expect("captures");
+        drop(postponed);
+        let has_links = fs::read_dir(&into).expect("lists").next().is_some();
+        assert_eq!(has_links, !has_space);
+
+        bed.put(Durability::Volatile, "buffered", "after");
+        bed.put(Durability::Volatile, "new", "after");
+        shard.flush().expect("flushes");
+        shard.compact(&Bounds::all());
+        captured.complete(&|| Ok(()), &|| {}).expect("completes");
+        let imported = bed.engine().import_shard(SHARD, &into).expect("imports");
+        assert_eq!(contents(imported.as_ref()), expected);
+    }
+}
+
+#[test]
 fn an_old_generation_is_read_only() {
     let bed = Bed::rocks();
     let old = bed.shard(SHARD);
