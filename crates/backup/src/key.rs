@@ -132,6 +132,12 @@ impl Key {
             .is_some_and(|code| hmac::verify(&self.signer(), text.as_bytes(), &code).is_ok())
     }
 
+    /// Returns a hash of `text` in hexadecimal, which reveals nothing about it without the key.
+    pub(crate) fn hash_name(&self, text: &str) -> String {
+        let key = hmac::Key::new(hmac::HMAC_SHA256, self.derive("names").as_ref());
+        hex::encode(hmac::sign(&key, text.as_bytes()).as_ref())
+    }
+
     fn cipher(&self) -> Result<LessSafeKey, aws_lc_rs::error::Unspecified> {
         UnboundKey::new(&AES_256_GCM, self.derive("encryption").as_ref()).map(LessSafeKey::new)
     }

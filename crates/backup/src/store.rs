@@ -335,7 +335,10 @@ impl PartialFile {
         path.parent().map_or(Ok(()), create_directory)?;
         // The library ignores such names in listings, and retention removes them after a crash.
         let mut temporary = path.clone().into_os_string();
-        temporary.push("#0");
+        // Two attempts at a backup may be writing the same piece.
+        let mut suffix = [0; 8];
+        aws_lc_rs::rand::fill(&mut suffix).map_err(io::Error::other)?;
+        temporary.push(format!("#{}", u64::from_ne_bytes(suffix)));
         Ok(Self { file: File::create(&temporary)?, temporary: temporary.into(), path })
     }
 

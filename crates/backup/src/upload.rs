@@ -22,7 +22,10 @@ use crate::limits::{
 use crate::list::{List, ListReference, ListedFile, Piece};
 use crate::store::blocking;
 use crate::throttle::Throttle;
-use crate::{Attempt, Error, Progress, Repository, hex, key, layout};
+use crate::{Attempt, Backup, Error, Progress, Repository, hex, key, layout};
+
+/// The length of the name of a piece, in hexadecimal digits.
+const PIECE_NAME_DIGITS: usize = 32;
 
 /// Uploads shards. A node keeps one uploader, whose clones share the limits on bandwidth and
 /// memory, and remember which files they have hashed and which pieces they have sent.
@@ -37,6 +40,15 @@ struct Shared {
     /// One permit for each piece in memory.
     in_flight: Semaphore,
     memories: Mutex<HashMap<(ClusterId, ShardId), Memory>>,
+    base: Mutex<Option<Base>>,
+}
+
+/// The last complete backup, as one attempt found it. Its `done` object describes every shard, so
+/// the object is read once per attempt.
+#[derive(Debug, Clone)]
+struct Base {
+    attempt: String,
+    backup: Arc<Backup>,
 }
 
 /// What an uploader remembers about a shard.
@@ -75,6 +87,7 @@ pub struct Upload {
     shard: ShardId,
     directory: PathBuf,
     reuse: bool,
+    resume: bool,
     remove_sent_files: bool,
 }
 
@@ -106,7 +119,14 @@ impl Upload {
     /// change. Names consist of ASCII letters, digits, `.`, `-` and `_`, and do not start with `.`.
     #[must_use]
     pub fn new(attempt: Attempt, shard: ShardId, directory: impl Into<PathBuf>) -> Self {
-        Self { attempt, shard, directory: directory.into(), reuse: true, remove_sent_files: false }
+        Self {
+            attempt,
+            shard,
+            directory: directory.into(),
+            reuse: true,
+            resume: false,
+            remove_sent_files: false,
+        }
     }
 
     /// Sets whether pieces in the store may be reused, which is the default. Disable this for a
@@ -114,6 +134,13 @@ impl Upload {
     #[must_use]
     pub fn reuse(self, reuse: bool) -> Self {
         Self { reuse, ..self }
+    }
+
+    /// Sets whether to look in the store for pieces that an earlier attempt under the same number
+    /// has sent, even from a process that has since ended. This costs one request per new piece.
+    #[must_use]
+    pub fn resume(self, resume: bool) -> Self {
+        Self { resume, ..self }
     }
 
     /// Sets whether each file is removed as soon as it is in the store, to free its disk space. The
@@ -136,6 +163,7 @@ impl Uploader {
             sending: Throttle::new(bytes_per_second),
             in_flight: Semaphore::new(PIECES_IN_FLIGHT_MAX),
             memories: Mutex::default(),
+            base: Mutex::default(),
         }))
     }
 
@@ -198,11 +226,11 @@ impl Sending<'_> {
     }
 
     async fn find_reusable(&self) -> Result<HashMap<String, Piece>, Error> {
-        let Attempt { cluster, number, base, .. } = self.upload.attempt;
+        let Attempt { number, base, .. } = self.upload.attempt;
         let mut reusable = HashMap::new();
         if self.upload.reuse && base > 0 {
             // Opening fails if that backup has another key.
-            let list = match self.shared.repository.open(cluster, Some(base)).await {
+            let list = match self.open_base().await {
                 Ok(backup) => backup.list(self.upload.shard).await,
                 Err(error) => Err(error),
             };
@@ -221,6 +249,19 @@ impl Sending<'_> {
         reusable.extend(self.with_memory(|memory| memory.sent.clone()));
         reusable.retain(|_, piece| piece.backup <= number);
         Ok(reusable)
+    }
+
+    async fn open_base(&self) -> Result<Arc<Backup>, Error> {
+        let attempt = &self.upload.attempt;
+        let known = self.shared.base.lock().clone();
+        if let Some(base) = known.filter(|base| base.attempt == attempt.id) {
+            return Ok(base.backup);
+        }
+        let backup = self.shared.repository.open(attempt.cluster, Some(attempt.base)).await?;
+        let backup = Arc::new(backup);
+        let base = Base { attempt: attempt.id.clone(), backup: Arc::clone(&backup) };
+        *self.shared.base.lock() = Some(base);
+        Ok(backup)
     }
 
     async fn send_file(&self, source: Source) -> Result<ListedFile, Error> {
@@ -267,13 +308,31 @@ impl Sending<'_> {
             return Ok(piece);
         }
         let attempt = &self.upload.attempt;
-        let piece = Piece { backup: attempt.number, name: hex::random()?, bytes, sha256 };
-        let object = piece.object(attempt.cluster);
-        let sealed = self.seal(object.clone(), contents).await?;
-        self.put(&object, sealed).await?;
+        let name = self.piece_name(&path, offset, &sha256);
+        let piece = Piece { backup: attempt.number, name, bytes, sha256 };
+        if self.upload.resume && self.is_stored(&piece).await? {
+            self.progress.add_reused(bytes);
+        } else {
+            let object = piece.object(attempt.cluster);
+            let sealed = self.seal(object.clone(), contents).await?;
+            self.put(&object, sealed).await?;
+            self.progress.add_transferred(bytes);
+        }
         self.with_memory(|memory| memory.sent.insert(piece.sha256.clone(), piece.clone()));
-        self.progress.add_transferred(bytes);
         Ok(piece)
+    }
+
+    /// Derives the name of a piece from its place and contents, so that a later attempt finds it.
+    fn piece_name(&self, path: &Path, offset: u64, sha256: &str) -> String {
+        let Upload { attempt, shard, .. } = self.upload;
+        let file = path.file_name().unwrap_or_default().display();
+        let text = format!("{}/{shard}/{file}/{offset}/{sha256}", attempt.number);
+        let mut name = match &self.shared.repository.key {
+            Some(key) => key.hash_name(&text),
+            None => hex::sha256(text.as_bytes()),
+        };
+        name.truncate(PIECE_NAME_DIGITS);
+        name
     }
 
     /// Reads and hashes a piece in slices. The buffer has room for encrypting it in place.
@@ -304,13 +363,17 @@ impl Sending<'_> {
     /// Returns a piece with this hash that is in the store with the right length.
     async fn reuse(&self, sha256: &str) -> Result<Option<Piece>, Error> {
         let Some(piece) = self.reusable.get(sha256) else { return Ok(None) };
-        let repository = &self.shared.repository;
-        let found = repository.store.length(&piece.object(self.upload.attempt.cluster)).await?;
-        if found != Some(repository.stored_bytes(piece)) {
+        if !self.is_stored(piece).await? {
             return Ok(None);
         }
         self.progress.add_reused(piece.bytes);
         Ok(Some(piece.clone()))
+    }
+
+    async fn is_stored(&self, piece: &Piece) -> Result<bool, Error> {
+        let repository = &self.shared.repository;
+        let found = repository.store.length(&piece.object(self.upload.attempt.cluster)).await?;
+        Ok(found == Some(repository.stored_bytes(piece)))
     }
 
     async fn send_list(&self, list: List) -> Result<Receipt, Error> {

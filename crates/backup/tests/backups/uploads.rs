@@ -111,6 +111,29 @@ async fn pieces_of_an_interrupted_backup_are_reused_unless_the_shard_is_excluded
 }
 
 #[tokio::test]
+async fn a_restarted_uploader_resumes_with_the_pieces_that_have_the_same_contents_and_key() {
+    let table = [(None, None, 3), (key('1'), key('1'), 3), (key('1'), key('2'), 17)];
+    for (before, after, sent) in table {
+        let mut cluster = Cluster::new(before);
+        cluster.write(LOW, "2.sst", b"old");
+        cluster.upload(cluster.request(&cluster.begin(1).await, LOW)).await.unwrap();
+        cluster.set_key(after);
+        cluster.write(LOW, "2.sst", b"new");
+        let attempt = cluster.begin(1).await;
+        let progress = Progress::default();
+        let upload = cluster.request(&attempt, LOW).resume(true);
+        cluster.uploader.upload(upload, &progress).await.unwrap();
+        assert_eq!((progress.done_bytes(), progress.transferred_bytes()), (17, sent));
+
+        cluster.repository.complete(cluster.upload_all(&attempt).await.unwrap()).await.unwrap();
+        let retention = Retention::new(Duration::ZERO, Duration::ZERO);
+        cluster.repository.prune(ID, retention, hour(9)).await.unwrap();
+        assert_eq!(cluster.objects("data/1").len(), 4);
+        assert_eq!(cluster.restore(1).await.unwrap(), cluster.contents());
+    }
+}
+
+#[tokio::test]
 async fn a_file_is_read_again_only_if_its_identity_changes() {
     let cluster = Cluster::new(None);
     let rewrite = |bytes: &[u8], seconds| {

@@ -240,6 +240,7 @@ fn action(write: &MetaWrite) -> String {
                 policy.above_bytes.map_or("never".to_owned(), |it| format!("above {it} bytes"));
             format!("split shards {above}, and up to {} shards", policy.shards_min)
         }
+        MetaWrite::SetLoadBalancing { is_enabled } => format!("set balance_load to {is_enabled}"),
         MetaWrite::SetWeight { node, weight } => format!("give node {node} the weight {weight}"),
         MetaWrite::StepDown { node, undo: false } => format!("keep leaders off node {node}"),
         MetaWrite::StepDown { node, undo: true } => format!("let node {node} lead again"),
@@ -325,6 +326,7 @@ fn of_backups(change: &BackupChange) -> String {
         BackupChange::Request => "start a backup".to_owned(),
         BackupChange::RequestDrill => "start a restore drill".to_owned(),
         BackupChange::Begin { .. }
+        | BackupChange::Attempt { .. }
         | BackupChange::Complete { .. }
         | BackupChange::Suspect
         | BackupChange::Retain { .. }

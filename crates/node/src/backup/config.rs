@@ -23,7 +23,7 @@ pub struct BackupConfig {
 pub(crate) struct Store {
     pub(crate) repository: Repository,
     pub(crate) uploader: Uploader,
-    bandwidth_bytes_per_second: Option<u64>,
+    pub(super) bandwidth_bytes_per_second: Option<u64>,
 }
 
 impl BackupConfig {

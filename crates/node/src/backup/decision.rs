@@ -1,13 +1,13 @@
 //! The decisions of the coordinator: what is due, and which nodes do the work.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use breccia_service::meta::backups::{BackupRecord, DrillResult};
 use breccia_types::{NodeId, ShardId, Timestamp};
 
-use super::CANCELED;
+use super::{BackupConfig, CANCELED};
 
 /// The pause after a scheduled backup has failed. It doubles with each further failure.
 const BACKOFF_MIN: Duration = Duration::from_secs(10);
@@ -21,11 +21,15 @@ const DRILL_BACKOFF: Duration = Duration::from_secs(60 * 60);
 /// for backups, and would otherwise never get their turn.
 const PAUSE_MAX: Duration = Duration::from_secs(10 * 60);
 
+/// The bounds of the time for which an interrupted backup waits for its senders to return.
+const SENDER_WAIT_MIN: Duration = Duration::from_secs(10);
+const SENDER_WAIT_MAX: Duration = Duration::from_secs(10 * 60);
+
 /// What the coordinator does next.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Work {
-    /// Record the failure of a backup whose coordinator has disappeared.
-    Abandon {
+    /// Continue a backup that was interrupted.
+    Resume {
         number: u64,
     },
     Backup,
@@ -40,7 +44,7 @@ pub(super) enum Work {
 pub(super) fn next_work(record: &BackupRecord, has_settings: bool, now: Timestamp) -> Option<Work> {
     let is_due = |at: Option<Timestamp>| at.is_some_and(|at| at <= now);
     if record.running_since.is_some() {
-        Some(Work::Abandon { number: record.latest })
+        Some(Work::Resume { number: record.latest })
     } else if record.is_backup_requested {
         Some(Work::Backup)
     } else if (record.is_drill_requested && record.complete.is_some())
@@ -70,6 +74,38 @@ pub(super) fn backup_due_at(record: &BackupRecord) -> Option<Timestamp> {
     let backoff = BACKOFF_MIN.saturating_mul(2_u32.saturating_pow(doublings));
     let pause = if failure.reason == CANCELED { interval } else { backoff.min(BACKOFF_MAX) };
     Some(regular.max(failure.failed_at.saturating_add(pause.min(interval))))
+}
+
+/// Returns the replicas whose files the store is most likely to have.
+pub(super) fn preferred_senders(record: &BackupRecord) -> &[(ShardId, NodeId)] {
+    match (&record.complete, &record.attempt) {
+        (Some(last), _) if record.attempts() == 0 => &last.replicas,
+        (_, Some(attempt)) => &attempt.senders,
+        (_, None) => &[],
+    }
+}
+
+/// Returns how long the running backup waits for the senders of its previous attempt. Any other
+/// replica has other files, so the wait is about as long as it would take to repeat what one sender
+/// has sent, for this backup and for the last complete one.
+pub(super) fn sender_wait(
+    record: &BackupRecord,
+    bandwidth_bytes_per_second: Option<u64>,
+    now: Timestamp,
+) -> Duration {
+    let Some(began) = record.running_since.filter(|_| record.attempts() > 0) else {
+        return Duration::ZERO;
+    };
+    let running_micros = now.as_micros().saturating_sub(began.as_micros());
+    let running = Duration::from_micros(u64::try_from(running_micros).unwrap_or(0));
+    let resend_seconds = record.complete.as_ref().and_then(|last| {
+        let senders: BTreeSet<_> = last.replicas.iter().map(|(_, node)| *node).collect();
+        let rate = bandwidth_bytes_per_second.filter(|rate| *rate > 0);
+        let seconds = last.bytes / rate.unwrap_or(BackupConfig::BANDWIDTH_DEFAULT);
+        seconds.checked_div(senders.len() as u64)
+    });
+    let wait = running.saturating_add(Duration::from_secs(resend_seconds.unwrap_or(0)));
+    wait.clamp(SENDER_WAIT_MIN, SENDER_WAIT_MAX)
 }
 
 fn drill_due_at(record: &BackupRecord) -> Option<Timestamp> {

@@ -54,7 +54,8 @@ impl Coordinator {
         };
         let probing: Vec<_> = state.members.keys().map(|node| self.probe(*node, &store)).collect();
         let probed = state.members.keys().zip(join_all(probing).await);
-        let spare = probed.filter_map(|(node, spare)| Some((*node, spare.ok()?))).collect();
+        let spare =
+            probed.filter_map(|(node, probe)| Some((*node, probe.ok()?.spare_bytes))).collect();
         let node = node_to_drill(&spare, bytes).ok_or_else(|| {
             format!(
                 "no node with backup settings has room for twice the shard's {bytes} bytes; free \
@@ -62,7 +63,7 @@ impl Coordinator {
             )
         })?;
         let job = [(node, Job::Drill { backup, shard })].into();
-        match self.run_jobs(job, &|_, _| {}).await?.pop() {
+        match self.run_jobs(job, &|_, _| {}).await.map_err(|error| error.to_string())?.pop() {
             Some(JobOutput::Drilled { result }) => Ok(result),
             _ => Err(self.blame(node, "unexpected response")),
         }

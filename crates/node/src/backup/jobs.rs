@@ -54,18 +54,19 @@ impl Jobs {
         };
         let state = Arc::new(JobState::new(uploads, worker.cuts.stop.child_token()));
         let work = match job {
-            Job::Upload { attempt, cut, shards } => {
+            Job::Upload { attempt, cut, shards, ordinal } => {
                 let (Worker { cuts, disk, view, .. }, state) = (worker.clone(), Arc::clone(&state));
                 async move {
                     let has_ended = |it: &ClusterState| {
                         it.backups.latest >= attempt.number
-                            && !it.backups.is_running(attempt.number)
+                            && (!it.backups.is_running(attempt.number)
+                                || it.backups.attempts() > ordinal)
                     };
                     let paths: Vec<_> =
                         shards.iter().map(|it| cuts.export_path(cut, it.shard)).collect();
                     let uploading = async {
                         let exports = take_exports(&cuts, cut, shards).await?;
-                        state.upload(&store, &attempt, exports).await
+                        state.upload(&store, &attempt, ordinal > 1, exports).await
                     };
                     // Dropping `uploading` cancels the exports, and removes their files.
                     let receipts = tokio::select! {
@@ -184,6 +185,7 @@ impl JobState {
         &self,
         store: &Store,
         attempt: &Attempt,
+        resumes: bool,
         exports: Vec<(ShardToUpload, ExportGuard)>,
     ) -> Result<Vec<Receipt>, String> {
         let paths: Vec<_> = exports.iter().map(|(_, export)| export.path().to_owned()).collect();
@@ -192,7 +194,7 @@ impl JobState {
         let mut receipts = Vec::new();
         for (ShardToUpload { shard, reuses }, export) in exports {
             let upload = Upload::new(attempt.clone(), shard, export.path());
-            let upload = upload.reuse(reuses).remove_sent_files(true);
+            let upload = upload.reuse(reuses).resume(resumes).remove_sent_files(true);
             let receipt = store.uploader.upload(upload, &self.transfer).await;
             receipts.push(receipt.map_err(|error| format!("cannot upload {shard}: {error}"))?);
             self.progress.lock().shards_done += 1;

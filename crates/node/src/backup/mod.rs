@@ -8,13 +8,14 @@
 //! A request only changes the record of backups in the meta shard (`admin/`). The leader of
 //! the meta shard follows that record (`scheduler.rs`), and coordinates one backup
 //! (`coordinator.rs`) or one drill (`drill.rs`) at a time. It starts jobs on the nodes and polls
-//! them (`protocol.rs`), and a job stops when it is no longer polled (`jobs.rs`). A new leader
-//! therefore has nothing to resume: it records the failure of the interrupted backup, and the next
-//! one begins with a new number.
+//! them (`protocol.rs`), and a job stops when it is no longer polled (`jobs.rs`). If a sender or the
+//! coordinator stops, the backup stays in the record as running, and the leader makes another
+//! attempt at it (`attempt.rs`).
 
 mod config;
 mod status;
 
+mod attempt;
 mod coordinator;
 pub(crate) mod decision;
 mod drill;
@@ -23,7 +24,7 @@ mod scheduler;
 mod jobs;
 mod protocol;
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use arc_swap::ArcSwapOption;
 use parking_lot::Mutex;
@@ -46,6 +47,8 @@ pub use status::{
 pub(crate) struct Backups {
     store: ArcSwapOption<config::Store>,
     jobs: Arc<jobs::Jobs>,
+    /// A random id, by which a coordinator notices that this node has restarted.
+    process: OnceLock<u64>,
     /// The number and the progress of the latest backup that this node has coordinated.
     coordinated: Mutex<(u64, BackupProgress)>,
     /// Held during a requested verification, so that this node runs one at a time.

@@ -40,7 +40,14 @@ pub(crate) enum BackupRequest {
 #[serde(tag = "job", rename_all = "snake_case")]
 pub(crate) enum Job {
     /// Upload shards that the node has exported.
-    Upload { attempt: Attempt, cut: CutId, shards: Vec<ShardToUpload> },
+    Upload {
+        attempt: Attempt,
+        cut: CutId,
+        shards: Vec<ShardToUpload>,
+        /// The position among the attempts at the backup, from 1; 0 from older versions.
+        #[serde(default)]
+        ordinal: u32,
+    },
     /// Restore one shard of a backup, and read it.
     Drill { backup: u64, shard: ShardId },
 }
@@ -79,6 +86,8 @@ pub(crate) struct Probe {
     pub(super) key_fingerprint: Option<String>,
     /// The disk space that a drill may use.
     pub(super) spare_bytes: u64,
+    /// The random id of the node's process; `None` while it stops, and from older versions.
+    pub(super) process: Option<u64>,
 }
 
 /// What a job has produced.
@@ -116,10 +125,12 @@ impl Worker {
             Ok(match request {
                 BackupRequest::Probe => {
                     let store = backups.store()?;
+                    let process = *backups.process.get_or_init(rand::random);
                     let probe = Probe {
                         url: store.url(),
                         key_fingerprint: store.repository.key_fingerprint(),
                         spare_bytes: self.disk.spare_bytes().await?,
+                        process: (!self.cuts.stop.is_cancelled()).then_some(process),
                     };
                     BackupResponse::Probed { probe }
                 }

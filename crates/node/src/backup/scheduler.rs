@@ -8,6 +8,7 @@ use breccia_service::meta::backups::BackupChange;
 use breccia_service::meta::{ClusterState, MetaReply, MetaWrite};
 use breccia_types::{NodeClock, NodeId, ShardId};
 use futures::future::{BoxFuture, join, join_all, try_join_all};
+use thiserror::Error;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -53,6 +54,17 @@ pub(crate) type ChooseSources = Box<
         + Send
         + Sync,
 >;
+
+/// The reason why the nodes did not finish their work.
+#[derive(Debug, Error)]
+pub(super) enum WorkError {
+    /// A node has stopped, restarted or lost contact, so another attempt may succeed.
+    #[error("{0}")]
+    Interrupted(String),
+    /// Another attempt would probably fail for the same reason.
+    #[error("{0}")]
+    Failed(String),
+}
 
 /// Coordinates backups and drills.
 pub(crate) struct Coordinator {
@@ -115,9 +127,7 @@ impl Coordinator {
         self.current_state().await?;
         match self.due_work() {
             None => Ok(()),
-            Some((Work::Abandon { number }, _)) => {
-                self.give_up(number, INTERRUPTED.to_owned()).await
-            }
+            Some((Work::Resume { number }, state)) => self.resume(&state, number).await,
             Some((Work::Backup, state)) => self.back_up(&state).await,
             Some((Work::Drill, state)) => self.drill(&state).await,
         }
@@ -170,19 +180,22 @@ impl Coordinator {
         }
     }
 
-    /// Returns a node's spare disk space, if its backup settings are those of the coordinator.
-    pub(super) async fn probe(&self, node: NodeId, own: &Store) -> Result<u64, String> {
+    /// Returns a node's probe, if its backup settings are those of the coordinator.
+    pub(super) async fn probe(&self, node: NodeId, own: &Store) -> Result<Probe, WorkError> {
         let reason = match self.ask(node, BackupRequest::Probe).await {
             Ok(BackupResponse::Probed { probe }) => {
                 match mismatch(&probe, &own.url(), own.repository.key_fingerprint().as_deref()) {
                     Some(reason) => format!("{reason} on {}", self.name_of(self.node)),
-                    None => return Ok(probe.spare_bytes),
+                    None => return Ok(probe),
                 }
             }
             Ok(_) => "unexpected response".to_owned(),
+            Err(AskError::Transport(error)) => {
+                return Err(WorkError::Interrupted(self.blame(node, &error.to_string())));
+            }
             Err(error) => error.to_string(),
         };
-        Err(self.blame(node, &reason))
+        Err(WorkError::Failed(self.blame(node, &reason)))
     }
 
     /// Runs one job on each of these nodes, until all have succeeded or one has failed. If the
@@ -191,15 +204,12 @@ impl Coordinator {
         &self,
         jobs: BTreeMap<NodeId, Job>,
         on_progress: &(dyn Fn(NodeId, BackupProgress) + Sync),
-    ) -> Result<Vec<JobOutput>, String> {
+    ) -> Result<Vec<JobOutput>, WorkError> {
         let id = JobId::random();
         let nodes: Vec<_> = jobs.keys().copied().collect();
         let mut running = Vec::new();
         for (node, job) in jobs {
-            running.push(async move {
-                let output = self.run_job(node, id, job, on_progress).await;
-                output.map_err(|reason| self.blame(node, &reason))
-            });
+            running.push(self.run_job(node, id, job, on_progress));
         }
         let outputs = try_join_all(running).await;
         let ending: Vec<_> =
@@ -214,7 +224,9 @@ impl Coordinator {
         id: JobId,
         job: Job,
         on_progress: &(dyn Fn(NodeId, BackupProgress) + Sync),
-    ) -> Result<JobOutput, String> {
+    ) -> Result<JobOutput, WorkError> {
+        let failed = |reason: String| WorkError::Failed(self.blame(node, &reason));
+        let interrupted = |reason: &str| WorkError::Interrupted(self.blame(node, reason));
         let mut request = BackupRequest::Start { id, job };
         let (mut heard, mut pause) = (Instant::now(), POLL_PAUSE_MIN);
         loop {
@@ -226,12 +238,14 @@ impl Coordinator {
                     on_progress(node, progress);
                     heard = Instant::now();
                     if let Some(outcome) = outcome {
-                        return outcome;
+                        return outcome.map_err(failed);
                     }
                 }
-                Ok(_) => return Err("it restarted, or lost contact with the coordinator".into()),
+                Ok(_) => {
+                    return Err(interrupted("it restarted, or lost contact with the coordinator"));
+                }
                 Err(AskError::Transport(_)) if heard.elapsed() < SILENCE_MAX => {}
-                Err(error) => return Err(error.to_string()),
+                Err(error) => return Err(interrupted(&error.to_string())),
             }
             tokio::time::sleep(pause).await;
             pause = POLL_PAUSE_MAX.min(pause * 2);

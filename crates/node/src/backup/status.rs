@@ -84,7 +84,7 @@ pub struct CompletedBackup {
     pub bytes: u64,
     /// The bytes that were sent, because no earlier backup had them.
     pub new_bytes: u64,
-    /// How long the backup took.
+    /// How long the backup took or, if it was interrupted, its last attempt.
     pub duration: Duration,
     /// How long writes were held back for the cut.
     pub writes_held: Duration,

@@ -9,8 +9,9 @@ use std::time::Duration;
 use breccia_node::backup::{
     BackupConfig, BackupKey, BackupLocation, BackupSchedule, BackupStatus, CompletedBackup, Drill,
 };
-use breccia_node::{Credentials, Node, Severity};
-use breccia_testkit::cluster::{Cluster, SHARDS, alone};
+use breccia_node::restore::{BackupSource, Repository, RestoreOptions, restore};
+use breccia_node::{Credentials, Node, NodeConfig, Severity};
+use breccia_testkit::cluster::{self, Cluster, SHARDS, alone, free_address, open_again, single};
 use breccia_testkit::waiting::wait_until;
 use breccia_types::{AccessMode, Grant, RequestError, Right, ShardId, Table, TableOptions};
 use bytes::Bytes;
@@ -109,10 +110,52 @@ async fn under_load<T>(node: &Node, table: &Table, work: impl Future<Output = T>
     output
 }
 
+async fn filled_values(node: &Node) -> Vec<Bytes> {
+    let table = node.table("filled").await.expect("a table");
+    let mut values = Vec::new();
+    for row in 0..64 {
+        let found = node.get(&table, &crate::support::key(row)).await.expect("reads");
+        values.push(found.expect("a row").value);
+    }
+    values
+}
+
+/// Restores the newest backup into a new node, and returns the values that `fill` wrote.
+async fn restored_values(config: &BackupConfig) -> Vec<Bytes> {
+    let data = tempfile::tempdir().expect("a directory");
+    let repository = Repository::new(config.location.clone(), config.key.clone());
+    let source = BackupSource::new(repository, None);
+    restore(source, RestoreOptions::new(data.path())).await.expect("restores");
+    let node = Node::open(single(data.path())).await.expect("opens");
+    let values = filled_values(&node).await;
+    node.shutdown().await;
+    values
+}
+
+async fn restart(cluster: &mut Cluster, at: usize, backups: &BackupConfig) {
+    let stopped = cluster.nodes.remove(at);
+    let address = stopped.peer_address();
+    stopped.shutdown().await;
+    drop(stopped);
+    let path = cluster.directories[at].path();
+    let node = open_again(|| {
+        let mut config = NodeConfig { shards: None, ..cluster::config(path, &[]) };
+        config.peering.as_mut().expect("peers").listen.clone_from(&address);
+        config
+    })
+    .await;
+    node.enable_backups(backups.clone());
+    cluster.nodes.insert(at, node);
+}
+
+fn pieces(store: &Path) -> Vec<PathBuf> {
+    let is_piece = |path: &PathBuf| path.ancestors().nth(2).is_some_and(|it| it.ends_with("data"));
+    files_below(store).into_iter().filter(is_piece).collect()
+}
+
 fn damage_pieces(store: &Path) {
     // The lengths stay the same, so only reading a piece reveals the damage.
-    let is_piece = |path: &PathBuf| path.ancestors().nth(2).is_some_and(|it| it.ends_with("data"));
-    for piece in files_below(store).into_iter().filter(is_piece) {
+    for piece in pieces(store) {
         let damaged: Vec<u8> = std::fs::read(&piece).expect("reads").iter().map(|b| !b).collect();
         std::fs::write(piece, damaged).expect("writes");
     }
@@ -252,7 +295,7 @@ async fn wrong_settings_fail_a_backup_with_the_cause_while_writes_continue() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_backup_succeeds_after_the_coordinator_was_stopped_during_one() {
+async fn a_backup_completes_although_it_loses_a_node_that_coordinates_and_sends() {
     let store = tempfile::tempdir().expect("a directory");
     let fast = settings(store.path(), &new_key());
     let mut slow = fast.clone();
@@ -268,15 +311,51 @@ async fn a_backup_succeeds_after_the_coordinator_was_stopped_during_one() {
         status.running.as_ref().is_some_and(|it| it.progress.bytes >= FILL_BYTES)
     };
     status_when(&node, "all nodes upload", is_uploading).await;
-    coordinator.shutdown().await;
-    let reason = outcome(&node, first).await.expect_err("was interrupted");
-    assert!(reason.contains("coordinator"), "{reason}");
-
+    let expected = filled_values(&node).await;
     enable(&cluster, &fast);
-    let second = back_up(&node).await.expect("completes");
-    assert!(second.number > first && second.bytes >= FILL_BYTES, "{second:?}");
-    assert_eq!(listed(&node).await, [second.number]);
+    coordinator.shutdown().await;
+
+    assert_eq!(outcome(&node, first).await.expect("completes").number, first);
+    assert_eq!(listed(&node).await, [first]);
     cluster.shut_down().await;
+    assert!(restored_values(&fast).await == expected);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_backup_resumes_with_what_is_in_the_store_after_a_sender_has_restarted() {
+    let store = tempfile::tempdir().expect("a directory");
+    let fast = settings(store.path(), &new_key());
+    let mut cluster = Cluster::start_with(3, |config| {
+        config.peering.as_mut().expect("peers").listen = free_address(&[]);
+    })
+    .await;
+    cluster.spread().await;
+    let node = cluster.nodes[0].clone();
+    fill(&node).await;
+    let expected = filled_values(&node).await;
+    enable(&cluster, &fast);
+    let mut stalled = fast.clone();
+    stalled.bandwidth_bytes_per_second = Some(16);
+    cluster.nodes[2].enable_backups(stalled);
+
+    let number = node.start_backup().await.expect("starts");
+    let progress =
+        |it: &BackupStatus| it.running.as_ref().map(|it| it.progress).unwrap_or_default();
+    let status = status_when(&node, "all nodes upload, and two have sent shards", |it| {
+        progress(it).bytes >= FILL_BYTES && progress(it).new_bytes >= FILL_BYTES / 8
+    })
+    .await;
+    // With new settings, the other nodes also forget what they have sent.
+    enable(&cluster, &fast);
+    restart(&mut cluster, 2, &fast).await;
+
+    let backup = outcome(&node, number).await.expect("completes");
+    assert_eq!(listed(&node).await, [number]);
+    cluster.shut_down().await;
+    let sizes = pieces(store.path()).into_iter().filter_map(|piece| piece.metadata().ok());
+    let stored_bytes: u64 = sizes.map(|piece| piece.len()).sum();
+    assert!(stored_bytes < backup.bytes + progress(&status).new_bytes, "{stored_bytes} {backup:?}");
+    assert!(restored_values(&fast).await == expected);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

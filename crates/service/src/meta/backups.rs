@@ -42,6 +42,20 @@ pub struct BackupRecord {
     pub drill_passed_at: Option<Timestamp>,
     /// The shards that failed a drill, and that the next backup therefore sends in full.
     pub suspect_shards: BTreeSet<ShardId>,
+    /// The latest attempt at a backup, until a backup completes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub attempt: Option<AttemptRecord>,
+}
+
+/// An attempt at a backup. An interrupted backup makes another attempt under the same number.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AttemptRecord {
+    /// The backup's number.
+    pub number: u64,
+    /// The position among the attempts at this backup, from 1.
+    pub ordinal: u32,
+    /// The node that sends each shard.
+    pub senders: Vec<(ShardId, NodeId)>,
 }
 
 /// How often backups are made, and how long they are kept.
@@ -166,6 +180,11 @@ pub enum BackupChange {
     /// Makes the next backup send all shards in full, because a verification has found damage. A
     /// running backup fails, since it may have reused the damaged object.
     Suspect,
+    /// Begins the next attempt at the running backup, unless that attempt has begun already.
+    Attempt {
+        /// The attempt.
+        attempt: AttemptRecord,
+    },
 }
 
 pub(super) fn change(
@@ -188,6 +207,13 @@ impl BackupRecord {
         self.latest == number && self.running_since.is_some()
     }
 
+    /// The number of attempts that the latest backup has recorded; 0 once it is complete.
+    #[must_use]
+    pub fn attempts(&self) -> u32 {
+        let latest = self.attempt.as_ref().filter(|attempt| attempt.number == self.latest);
+        latest.map_or(0, |attempt| attempt.ordinal)
+    }
+
     /// Applies a change that the log has ordered at the time `now`.
     pub fn apply(&mut self, change: BackupChange, now: Timestamp) -> MetaReply {
         match change {
@@ -205,9 +231,15 @@ impl BackupRecord {
                 (self.latest, self.running_since) = (number, Some(now));
                 self.is_backup_requested = false;
             }
+            BackupChange::Attempt { attempt }
+                if self.is_running(attempt.number) && attempt.ordinal > self.attempts() =>
+            {
+                self.attempt = Some(attempt);
+            }
             BackupChange::Complete { backup } if self.is_running(backup.number) => {
                 (self.running_since, self.complete) = (None, Some(backup));
                 self.failures_in_a_row = 0;
+                self.attempt = None;
                 self.suspect_shards.clear();
                 self.drill_owed_since.get_or_insert(now);
             }
@@ -235,6 +267,7 @@ impl BackupRecord {
                 self.end_drill(number, drill, now);
             }
             BackupChange::Begin { .. }
+            | BackupChange::Attempt { .. }
             | BackupChange::Complete { .. }
             | BackupChange::Fail { .. }
             | BackupChange::EndDrill { .. } => return refused(MetaRefusal::Superseded),
@@ -282,6 +315,11 @@ mod tests {
         BackupChange::Fail { number, reason: "full".to_owned() }
     }
 
+    fn attempt(number: u64, ordinal: u32) -> BackupChange {
+        let senders = vec![(ShardId::new(0), NodeId::new(9))];
+        BackupChange::Attempt { attempt: AttemptRecord { number, ordinal, senders } }
+    }
+
     fn failed_drill(number: u64) -> BackupChange {
         let result = DrillResult::Failed { reason: "damaged".to_owned() };
         let drill = DrillRecord { backup: 1, shard: ShardId::new(2), ended_at: NOW, result };
@@ -297,10 +335,15 @@ mod tests {
             (begin(1), MetaReply::Done),
             (BackupChange::Request, MetaReply::Number { number: 2 }),
             (begin(2), superseded()),
+            (attempt(1, 1), MetaReply::Done),
+            (attempt(1, 1), superseded()),
+            (attempt(1, 2), MetaReply::Done),
             (fail(1), MetaReply::Done),
+            (attempt(1, 3), superseded()),
             (complete(1), superseded()),
             (begin(1), superseded()),
             (begin(7), MetaReply::Done),
+            (attempt(7, 1), MetaReply::Done),
             (complete(1), superseded()),
             (fail(1), superseded()),
             (failed_drill(1), superseded()),
@@ -358,5 +401,10 @@ mod tests {
             r#""drill_owed_since":5,"drill_passed_at":null,"suspect_shards":[2,4294967295]}"#,
         );
         assert_eq!(encode(&record), fixture);
+
+        record.apply(BackupChange::Begin { number: 3 }, NOW);
+        record.apply(attempt(3, 1), NOW);
+        let end = br#","attempt":{"number":3,"ordinal":1,"senders":[[0,9]]}}"#;
+        assert!(encode(&record).ends_with(end));
     }
 }

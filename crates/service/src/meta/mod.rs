@@ -119,7 +119,9 @@ impl Service for MetaService {
             Ok(MetaWrite::SetMaintenance { .. }) => Level::ZONES,
             Ok(MetaWrite::SetLibraries { .. }) => Level::REDIS_FUNCTIONS,
             Ok(MetaWrite::DisableMethod { .. }) => Level::WORKFLOWS,
+            Ok(MetaWrite::SetLoadBalancing { .. }) => Level::ZONES,
             Ok(MetaWrite::SetSplitPolicy { .. }) => Level::SPLITS,
+            Ok(MetaWrite::Backup { change: backups::BackupChange::Attempt { .. } }) => Level::ZONES,
             Ok(MetaWrite::Backup { change: backups::BackupChange::Suspect }) => Level::WORKFLOWS,
             Ok(MetaWrite::Ban { .. } | MetaWrite::Backup { .. }) => Level::RECOVERY,
             Err(_) if InferColumns::decode(command).is_some() => Level::SQL_PARAMETERS,
@@ -242,6 +244,10 @@ fn apply(transaction: &mut Transaction<'_>, write: MetaWrite) -> Result<MetaRepl
             None
         }
         MetaWrite::SetLibraries { libraries } => records.replace_libraries(&libraries)?,
+        MetaWrite::SetLoadBalancing { is_enabled } => {
+            records.put_ignores_load(!is_enabled);
+            None
+        }
         MetaWrite::SetSplitPolicy { policy } => {
             records.put_split_policy(policy);
             None

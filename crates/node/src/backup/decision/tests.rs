@@ -1,4 +1,6 @@
-use breccia_service::meta::backups::{BackupChange, CompleteRecord, DrillRecord, ScheduleRecord};
+use breccia_service::meta::backups::{
+    AttemptRecord, BackupChange, CompleteRecord, DrillRecord, ScheduleRecord,
+};
 
 use super::*;
 
@@ -11,6 +13,7 @@ pub(crate) enum Event {
     Request,
     RequestDrill,
     Begin,
+    Attempt,
     Complete,
     Fail,
     RetentionFails,
@@ -19,7 +22,8 @@ pub(crate) enum Event {
     DrillIsNotRun,
 }
 use Event::{
-    Begin, Complete, DrillFails, DrillIsNotRun, DrillPasses, Fail, Hourly, Request, RequestDrill,
+    Attempt, Begin, Complete, DrillFails, DrillIsNotRun, DrillPasses, Fail, Hourly, Request,
+    RequestDrill,
 };
 
 pub(crate) fn at(seconds: u32) -> Timestamp {
@@ -56,6 +60,13 @@ fn change(record: &BackupRecord, event: Event) -> BackupChange {
         Request => BackupChange::Request,
         RequestDrill => BackupChange::RequestDrill,
         Begin => BackupChange::Begin { number: number + 1 },
+        Attempt => BackupChange::Attempt {
+            attempt: AttemptRecord {
+                number,
+                ordinal: record.attempts() + 1,
+                senders: vec![(ShardId::new(0), NodeId::new(2))],
+            },
+        },
         Complete => BackupChange::Complete {
             backup: CompleteRecord {
                 number,
@@ -83,7 +94,7 @@ fn work_is_due_by_request_by_schedule_and_after_a_backoff() {
         (&[], 99 * HOUR, None),
         (&[Request], 0, backup),
         (&[Request, Fail], 99 * HOUR, None),
-        (&[Begin, Request], 0, Some(Work::Abandon { number: 1 })),
+        (&[Begin, Request], 0, Some(Work::Resume { number: 1 })),
         (&[Begin, Request, Complete], 0, backup),
         (&[Hourly], 0, backup),
         (&[Hourly, Fail], 9, None),
@@ -145,4 +156,27 @@ fn a_long_backup_is_followed_by_a_pause_and_a_canceled_one_by_the_whole_interval
     let mut record = after(&[Hourly, Fail]);
     record.failure.as_mut().expect("a failure").reason = CANCELED.to_owned();
     assert_eq!(backup_due_at(&record), Some(at(HOUR)));
+}
+
+#[test]
+fn only_an_interrupted_backup_waits_for_the_senders_whose_files_are_in_the_store() {
+    let table: &[(&[Event], u32, Option<u64>, u64)] = &[
+        (&[Begin], 99, None, 0),
+        (&[Complete, Begin], 99, Some(1), 0),
+        (&[Begin, Attempt], 1, Some(2), 10),
+        (&[Begin, Attempt], 99, Some(2), 99),
+        (&[Begin, Attempt], HOUR, Some(2), 600),
+        (&[Complete, Begin, Attempt], 99, Some(2), 129),
+        (&[Begin, Attempt, Fail, Begin], 99, Some(2), 0),
+        (&[Complete, Begin, Attempt, Fail, Begin], 99, Some(1), 0),
+    ];
+    for (events, now, sender, wait) in table {
+        let mut record = after(events);
+        if let Some(last) = &mut record.complete {
+            last.bytes = 3_000;
+        }
+        let preferred = preferred_senders(&record).first().map(|(_, node)| node.get());
+        assert_eq!(preferred, *sender, "{events:?}");
+        assert_eq!(sender_wait(&record, Some(100), at(*now)).as_secs(), *wait, "{events:?}");
+    }
 }

@@ -1,0 +1,254 @@
+//! One attempt at a backup: choosing the senders, cutting the shards, and uploading them.
+//!
+//! A sender's exports do not survive its restart, and no other replica has the state at the cut. An
+//! interrupted backup therefore makes a new attempt, with a new cut of all shards. Most files are
+//! the same as before, so the same senders have little to send again.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use breccia_backup::{Attempt, Completion, Receipt, Summary};
+use breccia_service::meta::ClusterState;
+use breccia_service::meta::backups::{AttemptRecord, BackupChange, CompleteRecord};
+use breccia_types::{Level, NodeId, ShardId};
+use futures::future::{join_all, try_join_all};
+use parking_lot::Mutex;
+use tokio::time::{Instant, sleep};
+
+use super::config::Store;
+use super::decision::{preferred_senders, sender_wait};
+use super::protocol::{Job, JobOutput, ShardToUpload};
+use super::scheduler::{CANCELED, Coordinator, INTERRUPTED, WorkError};
+use super::{BackupError, BackupProgress};
+use crate::cut::{Cut, CutGuard, CutId};
+
+/// How long a backup waits for every shard to have a leader. An election takes less time.
+const LEADERS_WITHIN: Duration = Duration::from_secs(10);
+/// How long an interrupted backup waits for that at least, because a node may be restarting.
+const RESTARTED_WITHIN: Duration = Duration::from_secs(60);
+/// The shortest pause between two choices of the senders. Each choice queries all nodes, so the
+/// pause grows to a twentieth of the time waited.
+const CHOICE_PAUSE_MIN: Duration = Duration::from_millis(250);
+
+/// The node that sends each shard.
+type Senders = BTreeMap<ShardId, NodeId>;
+
+/// The random id of the process of each sender. Older versions report none.
+type Processes = BTreeMap<NodeId, Option<u64>>;
+
+/// An attempt at the running backup.
+pub(super) struct BackupAttempt<'a> {
+    pub(super) coordinator: &'a Coordinator,
+    pub(super) store: &'a Store,
+    /// The state before the attempt.
+    pub(super) state: &'a ClusterState,
+    /// The number of the backup.
+    pub(super) number: u64,
+    /// The position among the attempts at this backup, from 1.
+    pub(super) ordinal: u32,
+}
+
+impl BackupAttempt<'_> {
+    /// Puts a complete backup into the store.
+    pub(super) async fn run(&self) -> Result<CompleteRecord, WorkError> {
+        *self.coordinator.backups.coordinated.lock() = (self.number, BackupProgress::default());
+        let began = Instant::now();
+        let mut senders = self.choose_senders().await.map_err(WorkError::Failed)?;
+        self.record(&senders).await.map_err(WorkError::Interrupted)?;
+        let processes = self.probe(&senders).await?;
+        let summary = match self.send(&mut senders).await {
+            Ok(summary) => summary,
+            Err(WorkError::Failed(reason)) => return Err(self.classify(reason, &processes).await),
+            Err(interrupted) => return Err(interrupted),
+        };
+        Ok(CompleteRecord {
+            number: self.number,
+            taken_at: summary.taken_at,
+            key_fingerprint: summary.key_fingerprint,
+            replicas: senders.into_iter().collect(),
+            bytes: summary.size_bytes,
+            new_bytes: summary.new_bytes,
+            duration_millis: u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX),
+            writes_held_micros: u64::try_from(summary.writes_held.as_micros()).unwrap_or(u64::MAX),
+        })
+    }
+
+    /// Whether the cluster records attempts, so that another one can follow this one.
+    pub(super) fn is_recorded(&self) -> bool {
+        self.state.level >= Level::ZONES
+    }
+
+    const fn is_resuming(&self) -> bool {
+        self.ordinal > 1
+    }
+
+    /// Chooses the senders. After an interruption, the previous ones get time to return.
+    async fn choose_senders(&self) -> Result<Senders, String> {
+        let record = &self.state.backups;
+        let preferred = preferred_senders(record);
+        let now = self.coordinator.clock.now();
+        let senders_within = sender_wait(record, self.store.bandwidth_bytes_per_second, now);
+        let leaders_within =
+            if self.is_resuming() { senders_within.max(RESTARTED_WITHIN) } else { LEADERS_WITHIN };
+        let began = Instant::now();
+        loop {
+            let chosen = (self.coordinator.choose_sources)(preferred.to_vec()).await;
+            let waited = began.elapsed();
+            match chosen {
+                Ok(chosen) if waited < senders_within && self.lacks_any(&chosen, preferred) => {}
+                Err(_) if waited < leaders_within => {}
+                chosen => return chosen,
+            }
+            sleep(CHOICE_PAUSE_MIN.max(waited / 20)).await;
+        }
+    }
+
+    /// Whether a preferred sender was not chosen, although it still has its replica.
+    fn lacks_any(&self, chosen: &Senders, preferred: &[(ShardId, NodeId)]) -> bool {
+        let placement = self.coordinator.meta.cluster.placement();
+        preferred.iter().any(|(shard, node)| {
+            chosen.get(shard).is_some_and(|other| other != node)
+                && placement.voters(*shard).any(|voter| voter == *node)
+        })
+    }
+
+    async fn record(&self, senders: &Senders) -> Result<(), String> {
+        let senders = senders.iter().map(|(shard, node)| (*shard, *node)).collect();
+        let attempt = AttemptRecord { number: self.number, ordinal: self.ordinal, senders };
+        if self.is_recorded() && !self.coordinator.record(BackupChange::Attempt { attempt }).await?
+        {
+            return Err(INTERRUPTED.to_owned());
+        }
+        Ok(())
+    }
+
+    /// Checks the settings of the senders, and identifies their processes.
+    async fn probe(&self, senders: &Senders) -> Result<Processes, WorkError> {
+        let nodes: BTreeSet<_> = senders.values().copied().collect();
+        let probing: Vec<_> =
+            nodes.iter().map(|node| self.coordinator.probe(*node, self.store)).collect();
+        let probes = try_join_all(probing).await.map_err(|error| match error {
+            // A node that has just restarted may not have received its settings yet.
+            WorkError::Failed(reason) if self.is_resuming() => WorkError::Interrupted(reason),
+            other => other,
+        })?;
+        Ok(nodes.into_iter().zip(probes).map(|(node, probe)| (node, probe.process)).collect())
+    }
+
+    /// Treats a failure as an interruption if a sender has stopped or restarted, which can surface
+    /// as an error of any step.
+    async fn classify(&self, reason: String, before: &Processes) -> WorkError {
+        let probing: Vec<_> =
+            before.keys().map(|node| self.coordinator.probe(*node, self.store)).collect();
+        let probes = join_all(probing).await;
+        let mut pairs = probes.into_iter().zip(before.values());
+        if pairs.all(|(probe, process)| probe.is_ok_and(|probe| probe.process == *process)) {
+            WorkError::Failed(reason)
+        } else {
+            WorkError::Interrupted(reason)
+        }
+    }
+
+    async fn send(&self, senders: &mut Senders) -> Result<Summary, WorkError> {
+        let repository = &self.store.repository;
+        self.coordinator.fence(self.store).await.map_err(WorkError::Failed)?;
+        let attempt = match repository.begin(self.state.id, self.number).await {
+            Ok(attempt) => attempt,
+            Err(error) => return self.on_store_error(error, senders).await,
+        };
+        let (cut, guard) = self.cut(senders).await.map_err(WorkError::Failed)?;
+        // Levels only rise, so no shard in the cut has a higher one than the cluster has now.
+        let after = self.coordinator.current_state().await.map_err(WorkError::Interrupted)?;
+        let receipts = self.upload(self.jobs(&attempt, cut.id, senders), senders.len()).await?;
+        // An earlier return drops the guard too, which removes the exports that no job has taken.
+        drop(guard);
+
+        let mut completion = Completion::new(attempt, cut.timestamp, after.level, cut.held);
+        for receipt in receipts {
+            let is_meta = receipt.shard == ShardId::META;
+            let slots = after.placement.slots_ever(receipt.shard).filter(|_| !is_meta);
+            completion.add(receipt, slots);
+        }
+        self.coordinator.fence(self.store).await.map_err(WorkError::Failed)?;
+        match repository.complete(completion).await {
+            Ok(summary) => Ok(summary),
+            Err(error) => self.on_store_error(error, senders).await,
+        }
+    }
+
+    async fn cut(&self, senders: &mut Senders) -> Result<(Cut, CutGuard), String> {
+        loop {
+            let cut = self.coordinator.cuts.cut_for_backup(senders.clone()).await;
+            // No split begins during a backup, but one may have begun just before it.
+            let placement = self.coordinator.meta.cluster.placement();
+            if cut.is_ok() || !senders.keys().any(|shard| placement.has_ended(*shard)) {
+                return cut;
+            }
+            *senders = self.choose_senders().await?;
+        }
+    }
+
+    fn jobs(&self, attempt: &Attempt, cut: CutId, senders: &Senders) -> BTreeMap<NodeId, Job> {
+        let mut by_node = BTreeMap::<NodeId, Vec<_>>::new();
+        for (&shard, &node) in senders {
+            let reuses = !self.state.backups.suspect_shards.contains(&shard);
+            by_node.entry(node).or_default().push(ShardToUpload { shard, reuses });
+        }
+        let ordinal = self.ordinal;
+        let job = |shards| Job::Upload { attempt: attempt.clone(), cut, shards, ordinal };
+        by_node.into_iter().map(|(node, shards)| (node, job(shards))).collect()
+    }
+
+    /// Has the nodes upload their shards, and publishes the sum of their progress.
+    async fn upload(
+        &self,
+        jobs: BTreeMap<NodeId, Job>,
+        shards: usize,
+    ) -> Result<Vec<Receipt>, WorkError> {
+        let reports = Mutex::new(BTreeMap::new());
+        let on_progress = |node: NodeId, progress: BackupProgress| {
+            let mut reports = reports.lock();
+            reports.insert(node, progress);
+            let shards = u64::try_from(shards).unwrap_or(u64::MAX);
+            let mut sum = BackupProgress { shards, ..BackupProgress::default() };
+            for report in reports.values() {
+                sum.shards_done += report.shards_done;
+                sum.bytes += report.bytes;
+                sum.done_bytes += report.done_bytes;
+                sum.new_bytes += report.new_bytes;
+            }
+            *self.coordinator.backups.coordinated.lock() = (self.number, sum);
+        };
+        let mut all = Vec::new();
+        for output in self.coordinator.run_jobs(jobs, &on_progress).await? {
+            if let JobOutput::Uploaded { receipts } = output {
+                all.extend(receipts);
+            }
+        }
+        Ok(all)
+    }
+
+    /// Recognizes a cancellation, or a completion by an earlier attempt, that has reached the store
+    /// but not the meta shard. Otherwise, names the node that sent the shard that an error is about.
+    async fn on_store_error(
+        &self,
+        error: BackupError,
+        senders: &Senders,
+    ) -> Result<Summary, WorkError> {
+        let repository = &self.store.repository;
+        if matches!(error, BackupError::Superseded { .. }) {
+            if repository.is_canceled(self.state.id, self.number).await == Ok(true) {
+                return Err(WorkError::Failed(CANCELED.to_owned()));
+            }
+            if self.is_resuming()
+                && let Ok(backup) = repository.open(self.state.id, Some(self.number)).await
+            {
+                return Ok(backup.summary().clone());
+            }
+        }
+        Err(WorkError::Failed(match error.shard().and_then(|shard| senders.get(&shard)) {
+            Some(node) => self.coordinator.blame(*node, &error.to_string()),
+            None => error.to_string(),
+        }))
+    }
+}
