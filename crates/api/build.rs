@@ -25,7 +25,7 @@ const FILES: [&str; 18] = [
 ];
 
 /// The messages that REST and `--json` serialize as JSON, under their protobuf field names.
-const AS_JSON: [&str; 74] = [
+const AS_JSON: [&str; 77] = [
     "NodeStatus",
     "MemoryStatus",
     "ShardStatus",
@@ -42,6 +42,9 @@ const AS_JSON: [&str; 74] = [
     "NodeName",
     "PlanResponse",
     "PlannedMove",
+    "LoadReport",
+    "LeaderLoad",
+    "LoadAction",
     "StuckShard",
     "SafeToStopResponse",
     "MaintenanceResponse",

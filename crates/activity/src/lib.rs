@@ -7,6 +7,7 @@
 //! This crate is internal to Breccia, and its items can change in any release. See "API stability"
 //! in `docs/rust.md`.
 
+pub mod slots;
 pub mod trace;
 
 mod busy;
@@ -36,6 +37,8 @@ pub struct Activity {
     pub slow: SlowLog,
     /// The busy keys, and the rates of requests.
     pub sampler: Sampler,
+    /// The requests for each slot.
+    pub slots: slots::SlotSampler,
 }
 
 /// Whether requests are traced and counted. `tools/bench-overhead.sh` turns this off to measure what

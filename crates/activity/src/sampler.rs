@@ -45,8 +45,8 @@ struct Samples {
 
 /// The requests of the current and the previous second.
 #[derive(Default)]
-struct Rate {
-    /// The current second since 1970.
+pub(crate) struct Rate {
+    /// The number of the current second.
     second: u64,
     current: usize,
     previous: usize,
@@ -54,7 +54,7 @@ struct Rate {
 
 impl Rate {
     /// Counts requests, and returns the mean gap before the next sample.
-    fn add(&mut self, second: u64, requests: usize) -> usize {
+    pub(crate) fn add(&mut self, second: u64, requests: usize) -> usize {
         if second != self.second {
             let previous = if second == self.second + 1 { self.current } else { 0 };
             *self = Self { second, current: 0, previous };

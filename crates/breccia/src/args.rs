@@ -5,6 +5,7 @@ use clap::{Parser, Subcommand};
 use crate::client::ServerArgs;
 use crate::commands::access::{GrantArgs, SecureArgs, TokenArgs, UserArgs};
 use crate::commands::backup::BackupArgs;
+use crate::commands::balance::BalanceArgs;
 use crate::commands::bench::BenchArgs;
 use crate::commands::calls::CallsArgs;
 use crate::commands::cert::{CertArgs, JoinTokenArgs};
@@ -76,7 +77,9 @@ pub(crate) enum Command {
     Replicas(ReplicasArgs),
     /// Split a shard, or show or change when shards are split
     Split(SplitArgs),
-    /// Show which replicas would move after a change, without changing anything
+    /// Show or change whether leaders move and shards split because of load
+    Balance(BalanceArgs),
+    /// Show the load and the moves ahead, or preview the moves after a change
     Plan(PlanArgs),
     /// Check whether every shard keeps its majority if a node or a zone is stopped now
     SafeToStop(SafeToStopArgs),

@@ -20,6 +20,7 @@ const GROUPS: [(&str, &[&str]); 9] = [
             "drain",
             "replicas",
             "split",
+            "balance",
             "compact",
             "upgrade",
         ],

@@ -9,9 +9,9 @@ use clap::{CommandFactory, FromArgMatches};
 
 use crate::args::{Cli, Command};
 use crate::commands::{
-    access, backup, bench, calls, cert, changes, check, cluster, compact, completions, export,
-    function, import, login, maintenance, manual, new, operate, plan, probe, recover, reduce, rows,
-    scan, service, slow, split, sql, stats, step_down, table, upgrade,
+    access, backup, balance, bench, calls, cert, changes, check, cluster, compact, completions,
+    export, function, import, login, maintenance, manual, new, operate, plan, probe, recover,
+    reduce, rows, scan, service, slow, split, sql, stats, step_down, table, upgrade,
 };
 use crate::exit::{Exit, exit_of};
 use crate::serve::sample::{Sample, Samples};
@@ -118,6 +118,7 @@ impl Program {
             Command::Slow(args) => wait(slow::run(args)),
             Command::Compact(args) => wait(compact::run(args)),
             Command::Split(args) => wait(split::run(args)),
+            Command::Balance(args) => wait(balance::run(args)),
             Command::Plan(args) => wait(plan::plan(args)),
             Command::Maintenance(args) => wait(maintenance::run(args)),
             Command::SafeToStop(args) => wait(plan::safe_to_stop(args)),

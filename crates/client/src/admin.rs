@@ -11,12 +11,12 @@ use crate::service::{Call, Repeats, Sets};
 
 pub use breccia_api::v1::{
     BlockedSplit, CheckRequest, CheckResponse, CheckedReplica, ConfigureResponse, DoctorResponse,
-    DrainResponse, Finding, IndexesResponse, MaintenancePeriod, MaintenanceResponse, MemoryStatus,
-    NewShard, NodeDetail, NodeDetailsResponse, NodeMetrics, NodeName, NodeStatus, NodeSummary,
-    NodeVersion, NodesResponse, PlanRequest, PlanResponse, PlannedMove, RecoverRequest,
-    RecoverResponse, RecoveredShard, RecoveryBackup, Replica, SafeToStopResponse, Severity, Shard,
-    ShardStatus, ShardsResponse, SplitPolicyRequest, SplitResponse, SplitStatusResponse,
-    StepDownResponse, StuckShard, UpgradeResponse,
+    DrainResponse, Finding, IndexesResponse, LeaderLoad, LoadAction, LoadReport, MaintenancePeriod,
+    MaintenanceResponse, MemoryStatus, NewShard, NodeDetail, NodeDetailsResponse, NodeMetrics,
+    NodeName, NodeStatus, NodeSummary, NodeVersion, NodesResponse, PlanRequest, PlanResponse,
+    PlannedMove, RecoverRequest, RecoverResponse, RecoveredShard, RecoveryBackup, Replica,
+    SafeToStopResponse, Severity, Shard, ShardStatus, ShardsResponse, SplitPolicyRequest,
+    SplitResponse, SplitStatusResponse, StepDownResponse, StuckShard, UpgradeResponse,
 };
 
 /// A request `Q` with the response `A` that is always safe to retry.
@@ -137,7 +137,17 @@ impl Client {
     /// Sets the target number of replicas per shard, from 1 to 9, which applies as far as there are
     /// enough nodes. With `None`, only returns the current setting.
     pub fn replicas(&self, count: Option<u32>) -> Order<v1::ConfigureRequest, ConfigureResponse> {
-        let message = v1::ConfigureRequest { replicas: count };
+        let message = v1::ConfigureRequest { replicas: count, balance_load: None };
+        Call::new(self, "/breccia.v1.Admin/Configure", None, message)
+    }
+
+    /// Turns balancing by load on or off. With `None`, only returns the current setting. An older
+    /// server changes nothing, and its response has no `balance_load`.
+    pub fn balance_load(
+        &self,
+        is_enabled: Option<bool>,
+    ) -> Order<v1::ConfigureRequest, ConfigureResponse> {
+        let message = v1::ConfigureRequest { replicas: None, balance_load: is_enabled };
         Call::new(self, "/breccia.v1.Admin/Configure", None, message)
     }
 

@@ -210,6 +210,14 @@ impl Node {
         self.inner.shared.id
     }
 
+    /// Whether the node belongs to the cluster with this id, in hexadecimal.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_in_cluster(&self, id: &str) -> bool {
+        let state = self.inner.shared.view.present();
+        state.as_ref().is_some_and(|state| state.id.to_string() == id)
+    }
+
     /// Returns the node's clock.
     #[must_use]
     pub fn clock(&self) -> &NodeClock {
@@ -283,6 +291,20 @@ impl Node {
     /// The shard that holds a slot.
     pub(crate) fn shard_of(&self, slot: Slot) -> ShardId {
         self.inner.shared.view.shard_of(slot).unwrap_or_default()
+    }
+
+    /// Counts a request toward the load of a slot.
+    #[inline]
+    pub(crate) fn count_request(&self, slot: Slot) {
+        self.inner.shared.activity.slots.on_request(slot.get());
+    }
+
+    /// Counts a read toward the load of a slot, unless any replica may serve it.
+    #[inline]
+    pub(crate) fn count_read(&self, slot: Slot) {
+        if !matches!(self.consistency, Consistency::Stale { .. }) {
+            self.count_request(slot);
+        }
     }
 
     /// All data shards of the cluster, in order, including those without a replica on this node.

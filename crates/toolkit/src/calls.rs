@@ -299,6 +299,8 @@ impl Calls {
         deadline: Instant,
     ) -> Result<Vec<Bytes>, RequestError> {
         let Some(first) = slots.first() else { return Ok(Vec::new()) };
+        // The node counts the first slot, by which it routes the calls.
+        slots.iter().skip(1).for_each(|slot| self.node.activity().slots.on_request(slot.get()));
         let error =
             match self.node.route_until::<Lanes>(*first, Call::encode_all(calls), deadline).await {
                 Ok(answers) => return decode_answers(answers).map_err(RequestError::internal),

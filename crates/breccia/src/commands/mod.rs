@@ -3,6 +3,7 @@
 
 pub(crate) mod access;
 pub(crate) mod backup;
+pub(crate) mod balance;
 pub(crate) mod bench;
 pub(crate) mod calls;
 pub(crate) mod cert;

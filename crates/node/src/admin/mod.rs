@@ -9,6 +9,7 @@ mod backup_sources;
 mod backups;
 mod catalog;
 pub(crate) mod delegations;
+mod load;
 pub(crate) mod maintenance;
 mod recovery;
 mod requests;

@@ -220,6 +220,7 @@ impl Starting {
             reporter: Arc::new(Reporter::default()),
             clock: Arc::clone(&shared.clock),
             key_issuer: Arc::new(key_issuer),
+            activity: Arc::clone(&shared.activity),
             latest_look: LatestLook::default(),
             declined_splits: DeclinedSplits::default(),
         }

@@ -120,8 +120,12 @@ impl Node {
         slot: Slot,
         read: &mut dyn FnMut(&dyn Reader, Timestamp) -> bool,
     ) -> bool {
-        self.consistency != Consistency::Strict
-            && self.inner.requests.local.read_at_once(self.shard_of(slot), read)
+        let is_read = self.consistency != Consistency::Strict
+            && self.inner.requests.local.read_at_once(self.shard_of(slot), read);
+        if is_read {
+            self.count_read(slot);
+        }
+        is_read
     }
 
     /// Returns the keyspace notifications that are enabled in the cluster.

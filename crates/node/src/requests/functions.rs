@@ -179,6 +179,7 @@ impl Node {
         request: Bytes,
         deadline: Instant,
     ) -> Result<Bytes, RequestError> {
+        self.count_read(slot);
         let read = ShardRead { service, request, consistency: self.consistency };
         self.across_splits(|| async {
             let shard = self.shard_of(slot);

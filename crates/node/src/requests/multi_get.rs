@@ -129,7 +129,9 @@ impl Node {
             };
             check_key(&key)?;
             self.check_keys(Right::Read, table, Keys::One(&key))?;
-            let shard = placement.shard_of(self.slot(table, &key));
+            let slot = self.slot(table, &key);
+            self.count_read(slot);
+            let shard = placement.shard_of(slot);
             let empty = ShardKeys { shard, positions: Vec::new() };
             by_shard.entry(shard).or_insert(empty).positions.push(at);
             stored.push(key);

@@ -48,8 +48,13 @@ impl Node {
         if self.consistency != Consistency::Linearizable {
             return Ok(None);
         }
-        let shard = self.shard_of(self.slot(table, key));
-        self.inner.requests.local.get_at_once(shard, table.view(), key)
+        let slot = self.slot(table, key);
+        let found = self.inner.requests.local.get_at_once(self.shard_of(slot), table.view(), key);
+        // Otherwise, the caller falls back to a read that is counted.
+        if matches!(found, Ok(Some(_))) {
+            self.count_request(slot);
+        }
+        found
     }
 
     /// Hints that these keys are about to be read with [`Node::get_at_once`], so that the lookups
@@ -133,6 +138,7 @@ impl Node {
         operation: ReadOperation,
     ) -> Result<KvReadReply, RequestError> {
         let read = KvRead { table: table.view(), operation };
+        self.count_read(slot);
         self.across_splits(|| self.read_shard(self.shard_of(slot), &read)).await
     }
 

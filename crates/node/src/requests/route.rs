@@ -275,6 +275,7 @@ impl Node {
         }
         let shard = self.shard_of(slot);
         self.check_in_service(shard)?;
+        self.count_request(slot);
         let (is_recognised, may_repeat) = (R::is_recognised(&request), R::may_repeat(&request));
         let method = Bytes::from_static(R::NAME.as_bytes());
         let asked = ShardRoute { method, request, may_repeat };

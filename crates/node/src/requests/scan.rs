@@ -100,7 +100,11 @@ impl Node {
         }
         check_scan(table, scan)?;
         breccia_activity::trace::name(&table.name, None, false);
-        self.check_keys(Right::Read, table, range_of(scan))
+        self.check_keys(Right::Read, table, range_of(scan))?;
+        if let Some(slot) = breccia_ring::slot_of_prefix(table.options.partition, &scan.prefix) {
+            self.count_read(slot);
+        }
+        Ok(())
     }
 
     /// Returns a page of row versions from all shards, including deletions, in key order. The

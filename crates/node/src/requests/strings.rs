@@ -43,6 +43,7 @@ impl Node {
         let router = self.inner.requests.router.clone();
         let start = |(shard, mut commands): (ShardId, ShardCommands)| {
             self.identify(&mut commands.0);
+            commands.1.iter().flatten().for_each(|slot| self.count_request(*slot));
             let state = match self.check_writable(shard) {
                 Ok(()) => WriteState::Started(router.start_write(shard, commands, deadline)),
                 Err(error) => WriteState::Done(Err(error)),

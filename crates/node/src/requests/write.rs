@@ -10,7 +10,9 @@ use breccia_types::kv::{KvReply, KvWrite};
 use breccia_types::{
     Command, Outcome, RequestError, RequestId, ShardId, Slot, Table, TableId, join_parts,
 };
-use futures::future::{BoxFuture, Either, join_all, ready};
+use bytes::Bytes;
+use futures::future::{BoxFuture, Either, FutureExt, join_all, ready};
+use tokio::time::Instant;
 
 use crate::base::context;
 use crate::base::outcome::{applied, no_reply};
@@ -21,6 +23,13 @@ use crate::requests::conditions::check_level;
 /// The commands for one shard, and the slot of each, by which it follows a split. A command without
 /// a slot is for the whole shard.
 pub(crate) type ShardCommands = (Vec<Command>, Vec<Option<Slot>>);
+
+/// Those of many writes that are for one shard.
+#[derive(Default)]
+struct ShardWrites {
+    positions: Vec<usize>,
+    slots: Vec<Option<Slot>>,
+}
 
 impl Node {
     /// Applies one write command. If the shard already knows `request_id`, it returns the original
@@ -62,29 +71,51 @@ impl Node {
         table: &'a Table,
         writes: Vec<KvWrite>,
     ) -> BoxFuture<'a, Vec<Result<KvReply, RequestError>>> {
+        Box::pin(async move { self.write_imported(table, Vec::from_iter(&writes), None).await })
+    }
+
+    /// Like [`Node::write_many`]. With a `lease`, a command is neither forwarded nor retried, and
+    /// is queued only before that time; otherwise it fails with an error that allows a retry.
+    #[doc(hidden)]
+    pub fn write_imported<'a>(
+        &'a self,
+        table: &'a Table,
+        writes: Vec<&'a KvWrite>,
+        lease: Option<Instant>,
+    ) -> BoxFuture<'a, Vec<Result<KvReply, RequestError>>> {
         Box::pin(async move {
             let mut results: Vec<Option<Result<KvReply, RequestError>>> = Vec::new();
             results.resize_with(writes.len(), || None);
-            let mut by_shard: BTreeMap<ShardId, (Vec<usize>, ShardCommands)> = BTreeMap::new();
+            let mut by_shard: BTreeMap<ShardId, ShardWrites> = BTreeMap::new();
             // With one placement, all commands for a key are in the same batch even during a split.
-            let (owned, placement) = (self.check_owner(table), self.placement());
+            let placement = self.placement();
+            let owned = self.check_owner(table);
+            let mut may_write_all = false;
             for (at, write) in writes.iter().enumerate() {
-                let checked = owned.clone().and_then(|()| self.check_write(table, write));
+                let mut checked = owned.clone();
+                if !may_write_all {
+                    checked = checked.and_then(|()| self.check_write(table, write));
+                    // Only the permissions of a user depend on the key.
+                    may_write_all =
+                        checked.is_ok() && write.key().is_some() && self.identity.user().is_none();
+                }
                 let checked = checked.and_then(|()| check_command(self, table, write));
                 match checked.and_then(|()| slot_of_write(table, write)) {
                     Ok(slot) => {
-                        let (positions, (commands, slots)) =
-                            by_shard.entry(placement.shard_of(slot)).or_default();
-                        positions.push(at);
-                        commands.push(command(write, None));
-                        slots.push(Some(slot));
+                        let share = by_shard.entry(placement.shard_of(slot)).or_default();
+                        share.positions.push(at);
+                        share.slots.push(Some(slot));
                     }
                     Err(error) => set(&mut results, at, Err(error)),
                 }
             }
             let mut waiting = Vec::with_capacity(by_shard.len());
-            for (shard, (positions, commands)) in by_shard {
-                let writing = self.write_shard(shard, commands);
+            for (shard, ShardWrites { positions, slots }) in by_shard {
+                let commands = (commands_at(&writes, &positions), slots);
+                let writing = match lease {
+                    Some(lease) => write_as_leader(self, shard, commands, lease),
+                    None => self.write_shard(shard, commands).boxed(),
+                };
                 waiting.push(async move { (shard, positions, writing.await) });
             }
             for (shard, positions, outcomes) in join_all(waiting).await {
@@ -143,6 +174,7 @@ impl Node {
         if let Err(error) = self.check_writable(shard) {
             return Either::Left(ready(Err(error)));
         }
+        commands.1.iter().flatten().for_each(|slot| self.count_request(*slot));
         let (router, deadline) = (&self.inner.requests.router, context::write_deadline());
         Either::Right(
             router.write_to_slots(shard, commands, deadline, Followed::default()).outcomes,
@@ -156,6 +188,41 @@ impl Node {
             false => self.check_in_service(shard),
         }
     }
+}
+
+/// Encodes the writes at these positions into one allocation.
+fn commands_at(writes: &[&KvWrite], positions: &[usize]) -> Vec<Command> {
+    let writes = positions.iter().filter_map(|at| writes.get(*at));
+    let mut encoded = Vec::with_capacity(writes.clone().map(|write| write.bytes() + 32).sum());
+    let mut lengths = Vec::with_capacity(positions.len());
+    for write in writes {
+        let start = encoded.len();
+        kv::codec::append_write(&mut encoded, write);
+        lengths.push(encoded.len() - start);
+    }
+    let mut encoded = Bytes::from(encoded);
+    let payloads = lengths.into_iter().map(|length| encoded.split_to(length));
+    payloads.map(|payload| Command { service: kv::SERVICE_ID, request_id: None, payload }).collect()
+}
+
+/// Offers commands to the local replica once, unless the lease has ended.
+fn write_as_leader(
+    node: &Node,
+    shard: ShardId,
+    commands: ShardCommands,
+    lease: Instant,
+) -> BoxFuture<'static, Result<Vec<Outcome>, RequestError>> {
+    if node.check_writable(shard).is_ok() && Instant::now() < lease {
+        // The router does not retry commands that others have followed.
+        let followed = Followed::not_yet();
+        followed.set();
+        let router = &node.inner.requests.router;
+        let written = router.write_to_slots(shard, commands, context::write_deadline(), followed);
+        if written.is_queued {
+            return written.outcomes.boxed();
+        }
+    }
+    ready(Err(RequestError::Busy { shard })).boxed()
 }
 
 fn reply_of(

@@ -20,6 +20,7 @@ mod histories;
 mod joining;
 mod keys;
 mod leaving;
+mod load;
 mod maintenance;
 mod planning;
 mod preferences;

@@ -1,9 +1,9 @@
-// Which replicas are being copied, and which shards are being split?
+// Which replicas are being copied, which shards are being split, and which nodes have the load?
 
 import { get, send } from '../api.js';
 import { COLORS } from '../chart.js';
 import { bar, facts, h, live, note, prose, section, table } from '../dom.js';
-import { count, size, span } from '../format.js';
+import { count, number, size, span } from '../format.js';
 import { isCopying, topology } from './cluster.js';
 
 const MOVES_LISTED_MAX = 200;
@@ -21,6 +21,11 @@ export function movement(page) {
       'Splits',
       'breccia split',
       live(page, 2, () => splits(page)),
+    ),
+    section(
+      'Load',
+      'breccia plan',
+      live(page, 5, () => balance(page)),
     ),
   ];
 }
@@ -75,5 +80,30 @@ async function splits({ signal }) {
     blocked.map(({ shard, reason, advice }) =>
       h('p', { class: 'warning' }, prose(`${shard} is not split yet: ${reason}. ${advice ?? ''}`)),
     ),
+  ];
+}
+
+/** @param {Page} page */
+async function balance({ signal }) {
+  /** @type {Schemas['Plan']} */
+  const { load } = await (await send('POST', '/v1/plan', { signal, body: {} })).json();
+  if (!load) return [note('The load is reported once all nodes are upgraded.')];
+  const total = load.nodes.reduce((sum, node) => sum + node.requests_per_second, 0);
+  return [
+    facts([['Balancing by load', load.enabled ? 'on' : 'off']]),
+    load.notes.map((text) => h('p', { class: 'warning' }, prose(text))),
+    total > 0
+      ? table('Load by leader', load.nodes, [
+          ['Node', ({ node }) => node.peer || 'this node'],
+          ['Leads', ({ leaders }) => count(leaders, 'shard'), 'number'],
+          ['Requests/s', (node) => number(node.requests_per_second), 'number'],
+          ['Share', (node) => `${Math.floor((100 * node.requests_per_second) / total)} %`, 'number'],
+        ])
+      : note('The cluster has no sustained load.'),
+    load.actions.length > 0 &&
+      table('Latest transfers and splits', load.actions, [
+        ['When', (action) => `${span(action.seconds_ago)} ago`],
+        ['Action', (action) => action.description],
+      ]),
   ];
 }

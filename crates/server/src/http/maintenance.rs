@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use breccia_api::v1;
 use breccia_node::check::Verdict;
-use breccia_node::{
+use breccia_node::{LoadReport, 
     Maintenance, MaintenancePeriod, MaintenanceScope, MaintenanceTarget, PlanOptions,
     RecoverOptions,
 };
@@ -37,7 +37,29 @@ pub(super) async fn plan(
         replicas_min: u32::try_from(plan.replicas_min).unwrap_or(u32::MAX),
         copied_bytes: plan.copied_bytes,
         seconds_min: plan.duration_min.as_secs(),
+        load: plan.load.map(|load| load_report(app, load)),
     })
+}
+
+fn load_report(app: &App, load: LoadReport) -> v1::LoadReport {
+    let nodes = load.nodes.iter().map(|leader| {
+        let unknown = || Member { node: leader.node, ..Member::default() };
+        v1::LeaderLoad {
+            node: Some(name(&app.node.member(leader.node).unwrap_or_else(unknown))),
+            leaders: u32::try_from(leader.leaders).unwrap_or(u32::MAX),
+            requests_per_second: leader.requests_per_second,
+        }
+    });
+    let actions = load.actions.into_iter().map(|action| v1::LoadAction {
+        seconds_ago: action.age.as_secs(),
+        description: action.description,
+    });
+    v1::LoadReport {
+        enabled: load.is_enabled,
+        nodes: nodes.collect(),
+        notes: load.notes,
+        actions: actions.collect(),
+    }
 }
 
 pub(super) async fn safe_to_stop(

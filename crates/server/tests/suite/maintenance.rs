@@ -35,6 +35,14 @@ async fn a_single_node_has_nothing_to_move_or_recover_and_is_not_safe_to_stop() 
 
     let plan = server.post("/v1/plan", &json!({})).await.ok();
     assert_eq!((&plan["moves"], &plan["replicas_min"]), (&json!([]), &json!(1)), "{plan}");
+    assert_eq!(plan["load"]["enabled"], true, "{plan}");
+    server.send("PUT", "/v1/settings", &[JSON], br#"{"balance_load":false}"#).await.ok();
+    server.node.activity().slots.backfill(&[7], 1_000);
+    let load = async || server.post("/v1/plan", &json!({})).await.ok()["load"].clone();
+    wait_until("a hot slot is reported", async || load().await["notes"][0].is_string()).await;
+    let load = load().await;
+    assert_eq!(load["enabled"], false, "{load}");
+    assert_eq!(load["nodes"][0]["requests_per_second"], 100, "{load}");
     server
         .post("/v1/plan", &json!({ "drain": ["nowhere"] }))
         .await

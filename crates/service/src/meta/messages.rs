@@ -189,6 +189,11 @@ pub enum MetaWrite {
         /// Whether to enable the method again.
         undo: bool,
     },
+    /// Turns balancing by load on or off.
+    SetLoadBalancing {
+        /// Whether leaders are moved and shards are split because of load.
+        is_enabled: bool,
+    },
     /// Sets when shards are split automatically.
     SetSplitPolicy {
         /// The new policy.

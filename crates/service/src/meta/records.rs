@@ -19,6 +19,7 @@
 //! me          -> the keyspace notifications that Redis commands send
 //! mL          -> the Lua libraries of Redis clients
 //! mg          -> when shards are split automatically
+//! ml          -> whether balancing by load is turned off
 //! mk          -> the CAs that authenticate nodes, without their private keys
 //! mB          -> the schedule of backups, and the latest backups and drills
 //! mR          -> the backup from which several nodes restore or restored the cluster
@@ -65,6 +66,7 @@ pub(super) const ACCESS: &[u8] = b"ms";
 pub(super) const KEYSPACE_EVENTS: &[u8] = b"me";
 pub(super) const LIBRARIES: &[u8] = b"mL";
 pub(super) const SPLIT_POLICY: &[u8] = b"mg";
+pub(super) const IGNORES_LOAD: &[u8] = b"ml";
 pub(super) const AUTHORITIES: &[u8] = b"mk";
 pub(super) const BACKUPS: &[u8] = b"mB";
 pub(super) const DISABLED: &[u8] = b"mx";
@@ -289,6 +291,10 @@ impl<'r, 't> Records<'r, 't> {
 
     pub(super) fn put_access(&mut self, mode: AccessMode) {
         self.put(ACCESS, &mode);
+    }
+
+    pub(super) fn put_ignores_load(&mut self, ignores_load: bool) {
+        self.put(IGNORES_LOAD, &ignores_load);
     }
 
     pub(super) fn put_split_policy(&mut self, policy: super::SplitPolicy) {

@@ -14,7 +14,7 @@ use super::records::{self, ClusterRecord};
 use super::{Founding, MetaError, decode, encode};
 
 /// The name prefixes of the records that are copied unchanged.
-const KEPT: [&[u8]; 14] = [
+const KEPT: [&[u8]; 15] = [
     records::TABLES,
     records::DROPPING,
     records::PREVIOUS,
@@ -29,6 +29,7 @@ const KEPT: [&[u8]; 14] = [
     records::ACCESS,
     records::KEYSPACE_EVENTS,
     records::SPLIT_POLICY,
+    records::IGNORES_LOAD,
 ];
 /// The size at which a batch of copied records ends, in bytes.
 const BATCH_BYTES: usize = 4 << 20;

@@ -42,6 +42,8 @@ pub struct ClusterState {
     pub settings: Settings,
     /// When shards are split automatically.
     pub split_policy: SplitPolicy,
+    /// Whether an operator has turned off balancing by load.
+    pub ignores_load: bool,
     /// The nodes.
     pub members: BTreeMap<NodeId, Member>,
     /// The nodes that a recovery has banned. They remain members until they hold no replicas.
@@ -263,6 +265,7 @@ impl ClusterState {
             id: cluster.id,
             settings: cluster.settings,
             split_policy: policy.map(|stored| decode(&stored)).transpose()?.unwrap_or_default(),
+            ignores_load: load_all::<bool>(shard, records::IGNORES_LOAD)?.contains(&true),
             members_digest: digest_of_members(&stored),
             members: members.into_iter().map(|member| (member.node, member)).collect(),
             banned: banned.into_iter().map(|member| (member.node, member)).collect(),
@@ -280,6 +283,13 @@ impl ClusterState {
             meta_placement: load_placement(shard, PlacementOf::Meta)?,
             backups: backups.map(|stored| decode(&stored)).transpose()?.unwrap_or_default(),
         }))
+    }
+
+    /// Whether leaders are moved and shards are split because of load. Nodes of earlier releases
+    /// report no load, and would move the leaders back.
+    #[must_use]
+    pub fn balances_load(&self) -> bool {
+        self.level >= Level::ZONES && !self.ignores_load
     }
 
     /// The tables whose rows must be kept: the live and staged ones, and the previous copies.

@@ -147,7 +147,7 @@ impl Control {
     }
 
     fn report_plan(&self, change: &PlannedChange) -> Answer {
-        match self.latest_look.preview(&self.admission.cluster, change) {
+        match self.latest_look.preview(&self.admission.cluster, change, &self.declined_splits) {
             Ok(plan) => Answer::Plan { plan },
             Err(reason) => Answer::NotDone { reason },
         }
@@ -198,13 +198,6 @@ impl Control {
             return Answer::NotDone { reason: "the node is still starting".to_owned() };
         };
         serve(node).await.map_or_else(|reason| Answer::NotDone { reason }, answer)
-    }
-
-    fn plan_answer(&self, change: &PlannedChange) -> Answer {
-        match self.latest_look.preview(&self.admission.cluster, change, &self.declined_splits) {
-            Ok(plan) => Answer::Plan { plan },
-            Err(reason) => Answer::NotDone { reason },
-        }
     }
 
     fn split_status_answer(&self) -> Answer {

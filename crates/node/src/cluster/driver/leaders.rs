@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use breccia_ring::{LeaderChoice, Weight, spread_leaders};
+use breccia_ring::load::{Cause, LeaderMove, Load, balance_leaders};
+use breccia_ring::{LeaderChoice, Weight};
 use breccia_types::{NodeId, ReplicaId, ShardId};
 use futures::stream::{self, StreamExt};
 use tokio::time::Instant;
@@ -26,31 +27,43 @@ pub(super) struct Transfer {
 
 impl Driver {
     /// Spreads leaders across the healthy nodes in proportion to their weights, a few at a time.
-    /// Returns whether more transfers may be due immediately.
+    /// If none is to be moved, splits a busy shard. Returns whether more may be due immediately.
     pub(super) async fn spread_leaders(&self, look: &Look, watch: &mut Watch) -> bool {
         let now = Instant::now();
         watch.unmoved.retain(|_, since| now.duration_since(*since) < TRANSFER_PAUSE);
         let state = &look.state;
         let mut avoided = &look.draining | &look.passed_over;
         avoided.extend(state.members.keys().filter(|node| state.has_stepped_down(**node)));
-        // A backup fails if the meta shard changes its leader, so planned moves wait for it.
+        // A new leader of the meta shard interrupts a backup, so planned moves wait for it.
         let is_backing_up = state.backups.running_since.is_some();
         self.move_meta_off(if is_backing_up { &look.passed_over } else { &avoided }, look).await;
         let fit: BTreeSet<_> = look.answering.difference(&avoided).copied().collect();
         let weights = fit.iter().map(|node| (*node, state.weight(*node).unwrap_or_default()));
-        let mut moves = transfers(&look.led, &weights.collect(), &look.read_only, &watch.unmoved);
-        moves.retain(|it| look.damaged_files.iter().all(|(shard, _)| *shard != it.shard));
+        let idle = Load::default();
+        let load = look.balanced_load().unwrap_or(&idle);
+        let mut due =
+            transfers(&look.led, &weights.collect(), &look.read_only, &watch.unmoved, load);
+        due.retain(|it| look.damaged_files.iter().all(|(shard, _)| *shard != it.shard));
+        due.truncate(TRANSFERS_PER_LOOK);
+        due.retain(|it| it.cause == Cause::Count || look.is_load_led());
+        let mut moves: Vec<_> = due.iter().filter_map(|next| transfer_for(look, next)).collect();
         let movable = look.led.values().filter(|(_, led)| !watch.unmoved.contains_key(&led.shard));
         // A rebuild takes precedence over a drain or a step-down.
         let able = &look.answering - &look.passed_over;
         moves.extend(movable.filter_map(|led| {
             to_intact_replica(look, &fit, led).or_else(|| to_intact_replica(look, &able, led))
         }));
+        if moves.is_empty() {
+            return self.split_busy_shard(look, watch).await;
+        }
         let is_full = moves.len() >= TRANSFERS_PER_LOOK;
         for (Transfer { shard, to, .. }, answer) in self.transfer_all(moves).await {
             match answer {
                 Ok(()) => {
-                    tracing::info!(%shard, %to, "transferred leadership to rebalance")
+                    match due.iter().find(|it| it.shard == shard && it.cause == Cause::Load) {
+                        Some(by_load) => watch.load.view.record(look.describe_move(*by_load)),
+                        None => tracing::info!(%shard, %to, "transferred leadership to rebalance"),
+                    }
                 }
                 Err(reason) => {
                     tracing::info!(%shard, %to, %reason, "cannot transfer leadership; will retry");
@@ -121,7 +134,8 @@ fn transfers(
     fit: &BTreeMap<NodeId, Weight>,
     read_only: &BTreeSet<NodeId>,
     unmoved: &BTreeMap<ShardId, Instant>,
-) -> Vec<Transfer> {
+    load: &Load,
+) -> Vec<LeaderMove> {
     let data = led.iter().filter(|(shard, _)| **shard != ShardId::META);
     let choices = data.map(|(shard, (leader, led))| {
         let stays = unmoved.contains_key(shard) && !read_only.contains(leader);
@@ -131,14 +145,14 @@ fn transfers(
         let voters = led.members.voters.iter().filter(can_lead).map(|(_, node)| *node).collect();
         (*shard, LeaderChoice { voters, leader: Some(*leader) })
     });
-    let spread = spread_leaders(&choices.collect(), fit);
-    let moves = spread.into_iter().filter_map(|(shard, node)| {
-        let (leader, led) = led.get(&shard)?;
-        let to = led.members.voters.iter().find(|(_, of)| *of == node);
-        let (to, _) = to.filter(|_| node != *leader)?;
-        Some(Transfer { leader: *leader, shard, to: *to })
-    });
-    moves.take(TRANSFERS_PER_LOOK).collect()
+    balance_leaders(&choices.collect(), fit, load)
+}
+
+/// Finds the replica that a move makes the leader.
+fn transfer_for(look: &Look, next: &LeaderMove) -> Option<Transfer> {
+    let (_, led) = look.led.get(&next.shard)?;
+    let (to, _) = led.members.voters.iter().find(|(_, node)| *node == next.to)?;
+    Some(Transfer { leader: next.from, shard: next.shard, to: *to })
 }
 
 #[cfg(test)]
@@ -174,10 +188,10 @@ mod tests {
             let fit = fit.map(|node| (node, Weight::default())).collect();
             let read_only = is_read_only.then_some(own.1).into_iter().collect();
             let unmoved = has_failed.then(|| (shard, Instant::now())).into_iter().collect();
-            let moves = transfers(&led, &fit, &read_only, &unmoved);
+            let moves = transfers(&led, &fit, &read_only, &unmoved, &Load::default());
             let to: Vec<_> = moves.iter().map(|transfer| transfer.to).collect();
             let case = (is_fit, is_read_only, has_failed);
-            assert_eq!(to, Vec::from_iter(is_moved.then_some(other.0)), "{case:?}");
+            assert_eq!(to, Vec::from_iter(is_moved.then_some(other.1)), "{case:?}");
         }
     }
 }

@@ -20,9 +20,9 @@ use crate::split::{
 };
 
 /// The largest shard is split while there are fewer shards per node than this.
-const SHARDS_PER_NODE: usize = 4;
+pub(super) const SHARDS_PER_NODE: usize = 4;
 /// The size below which a shard is not split because of the number of nodes, in bytes.
-const SPREAD_BYTES_MIN: u64 = 1 << 30;
+pub(super) const SPREAD_BYTES_MIN: u64 = 1 << 30;
 /// Sizes that differ by less than this are mostly noise, so the shard with more slots is split.
 const SIZE_STEP_BYTES: u64 = 16 << 20;
 /// The time after which a shard whose leader declined a split is sampled again.
@@ -35,6 +35,12 @@ const RETRY_FACTOR: u32 = 10;
 /// The splits that leaders have declined for a lasting reason, and when.
 #[derive(Clone, Default)]
 pub(crate) struct DeclinedSplits(Arc<Mutex<BTreeMap<ShardId, (Instant, BlockedSplit)>>>);
+
+impl DeclinedSplits {
+    pub(super) fn get(&self, shard: ShardId) -> Option<BlockedSplit> {
+        self.0.lock().get(&shard).map(|(_, blocked)| blocked.clone())
+    }
+}
 
 /// A shard that is due, and either its leader or the reason why it cannot be split.
 type DueSplit = (ShardId, SplitAt, Result<NodeId, BlockedSplit>);
@@ -53,14 +59,25 @@ impl Driver {
             let next = placement.after_retiring(split.parent);
             return self.place(PlacementOf::Shards, placement.epoch().get(), &next).await;
         }
-        let (declined, began) = (&self.control.declined_splits, Instant::now());
-        if watch.split_from.is_some_and(|from| began < from) {
+        if watch.split_from.is_some_and(|from| Instant::now() < from) {
             return Ok(false);
         }
-        let mut due = look.due_splits(declined).into_iter();
+        let mut due = look.due_splits(&self.control.declined_splits).into_iter();
         let Some((shard, at, Ok(leader))) = due.find(|(.., leader)| leader.is_ok()) else {
             return Ok(false);
         };
+        Ok(self.seal(leader, shard, at, watch).await)
+    }
+
+    /// Has a leader split its shard, and returns whether it did.
+    pub(super) async fn seal(
+        &self,
+        leader: NodeId,
+        shard: ShardId,
+        at: SplitAt,
+        watch: &mut Watch,
+    ) -> bool {
+        let began = Instant::now();
         let answer = self.ask(leader, Ask::Seal { shard, at }, SPLIT_WITHIN).await;
         if !matches!(answer, Ok(Answer::Split { result: Ok(_) })) {
             watch.split_from = Some(Instant::now() + began.elapsed() * RETRY_FACTOR);
@@ -69,14 +86,14 @@ impl Driver {
             Ok(Answer::Split { result: Err(blocked) }) => {
                 tracing::info!(%shard, reason = blocked.reason, "cannot split a shard");
                 if blocked.advice.is_some() {
-                    declined.0.lock().insert(shard, (Instant::now(), blocked));
+                    self.control.declined_splits.0.lock().insert(shard, (Instant::now(), blocked));
                 }
-                Ok(false)
+                false
             }
-            Ok(_) => Ok(true),
+            Ok(_) => true,
             Err(reason) => {
                 tracing::info!(%shard, %reason, "cannot split a shard");
-                Ok(false)
+                false
             }
         }
     }
@@ -161,14 +178,7 @@ impl Look {
             };
             let leader = match declined.get(&shard).filter(|_| at == SplitAt::Half) {
                 Some((_, blocked)) => Err(blocked.clone()),
-                None if self.is_new(shard) => {
-                    Err(BlockedSplit::for_now(shard, "it is being trimmed"))
-                }
-                // The disk space for one split says nothing about that for several.
-                None if placement.voters(shard).any(|node| self.trimming.contains(&node)) => {
-                    Err(BlockedSplit::for_now(shard, "one of its nodes is trimming another shard"))
-                }
-                None => self.leader_to_split(shard, at),
+                None => self.leader_to_split_unasked(shard, at),
             };
             // The largest shard is worth waiting for, unless an operator must step in.
             if !leader.as_ref().is_err_and(|blocked| blocked.advice.is_some()) {
@@ -177,6 +187,22 @@ impl Look {
             due.push((shard, at, leader));
         }
         due
+    }
+
+    /// Returns the leader of a shard, unless something prevents an automatic split.
+    pub(super) fn leader_to_split_unasked(
+        &self,
+        shard: ShardId,
+        at: SplitAt,
+    ) -> Result<NodeId, BlockedSplit> {
+        if self.is_new(shard) {
+            return Err(BlockedSplit::for_now(shard, "it is being trimmed"));
+        }
+        // The disk space for one split says nothing about that for several.
+        if self.state.placement.voters(shard).any(|node| self.trimming.contains(&node)) {
+            return Err(BlockedSplit::for_now(shard, "one of its nodes is trimming another shard"));
+        }
+        self.leader_to_split(shard, at)
     }
 
     /// Returns the leader of a shard, unless something prevents a split.

@@ -124,8 +124,12 @@ async fn configure(
     if let Some(replicas) = request.get_ref().replicas {
         app.node.set_replicas(u8::try_from(replicas).unwrap_or(u8::MAX)).await?;
     }
+    if let Some(is_enabled) = request.get_ref().balance_load {
+        app.node.set_load_balancing(is_enabled).await?;
+    }
+    let balance_load = Some(app.node.balances_load());
     let replicas = app.node.replicas_wanted().map(u32::from);
-    Ok(v1::ConfigureResponse { replicas: replicas.unwrap_or_default() })
+    Ok(v1::ConfigureResponse { replicas: replicas.unwrap_or_default(), balance_load })
 }
 
 async fn upgrade(app: App, request: Request<v1::UpgradeRequest>) -> Result<v1::UpgradeResponse> {

@@ -80,15 +80,26 @@ pub(super) async fn undo_step_down(
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct SettingsBody {
-    replicas: u8,
+    replicas: Option<u8>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    balance_load: Option<bool>,
 }
 
 pub(super) async fn configure(
     app: App,
     JsonBody(body): JsonBody<SettingsBody>,
 ) -> Result<Json<SettingsBody>, Problem> {
-    app.node.set_replicas(body.replicas).await?;
-    Ok(Json(body))
+    if body.replicas.is_none() && body.balance_load.is_none() {
+        let reason = "it must have `replicas` or `balance_load`".to_owned();
+        return Err(RequestError::InvalidArgument { argument: "body", reason }.into());
+    }
+    if let Some(replicas) = body.replicas {
+        app.node.set_replicas(replicas).await?;
+    }
+    if let Some(is_enabled) = body.balance_load {
+        app.node.set_load_balancing(is_enabled).await?;
+    }
+    Ok(Json(SettingsBody { replicas: body.replicas.or(app.node.replicas_wanted()), ..body }))
 }
 
 pub(super) async fn upgrade(app: App) -> Result<Json<v1::UpgradeResponse>, Problem> {

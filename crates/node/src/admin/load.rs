@@ -1,0 +1,35 @@
+//! The setting that turns balancing by load on and off.
+
+use breccia_service::meta::{MetaReply, MetaWrite};
+use breccia_types::{Level, RequestError, Right};
+use futures::future::BoxFuture;
+
+use crate::base::meta::unexpected;
+use crate::cluster::upgrade::upgrade_unfinished;
+use crate::node::Node;
+
+impl Node {
+    /// Whether leaders are moved and shards are split because of load, as far as this node knows.
+    #[must_use]
+    pub fn balances_load(&self) -> bool {
+        self.inner.shared.view.state().is_some_and(|state| state.balances_load())
+    }
+
+    /// Turns balancing by load on or off for the cluster. [`Node::plan`] reports the load either way.
+    ///
+    /// # Errors
+    /// [`RequestError::InvalidArgument`] until the cluster's upgrade is finished, or any error of
+    /// writing to the meta shard.
+    pub fn set_load_balancing(&self, is_enabled: bool) -> BoxFuture<'_, Result<(), RequestError>> {
+        Box::pin(async move {
+            self.check_right(Right::Operate)?;
+            if self.inner.cluster.meta.current_state().await?.level < Level::ZONES {
+                return Err(upgrade_unfinished());
+            }
+            match self.change_audited(&MetaWrite::SetLoadBalancing { is_enabled }).await? {
+                MetaReply::Done => Ok(()),
+                other => Err(unexpected(&other)),
+            }
+        })
+    }
+}
