@@ -7,6 +7,9 @@ use std::net::Ipv4Addr;
 use breccia_types::decimal::DecimalError;
 use breccia_types::{ColumnType, date, instant};
 
+/// Any number with this many digits fits a 64-bit integer.
+const SHORT_DIGITS_MAX: usize = 18;
+
 /// A field of a record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Field<'r> {
@@ -110,6 +113,10 @@ fn write_text(out: &mut Vec<u8>, text: &str) -> bool {
 
 /// Writes a number, preserving its spelling if that is valid JSON.
 fn write_float(out: &mut Vec<u8>, text: &str) -> bool {
+    if is_short_decimal(text) {
+        out.extend_from_slice(text.as_bytes());
+        return true;
+    }
     let Some(number) = float(text) else { return false };
     let bytes = text.as_bytes();
     let plain = bytes.first().is_some_and(|byte| *byte == b'-' || byte.is_ascii_digit())
@@ -122,6 +129,19 @@ fn write_float(out: &mut Vec<u8>, text: &str) -> bool {
         return true;
     }
     serde_json::to_writer(out, &number).is_ok()
+}
+
+/// Whether a text is a JSON number without an exponent, and too short to overflow.
+fn is_short_decimal(text: &str) -> bool {
+    let unsigned = text.strip_prefix('-').unwrap_or(text).as_bytes();
+    let digits = unsigned.iter().take_while(|byte| byte.is_ascii_digit()).count();
+    let (whole, rest) = unsigned.split_at(digits);
+    let is_rest_valid = match rest {
+        [] => true,
+        [b'.', fraction @ ..] => !fraction.is_empty() && fraction.iter().all(u8::is_ascii_digit),
+        _ => false,
+    };
+    is_rest_valid && digits <= SHORT_DIGITS_MAX && matches!(whole, [b'0'] | [b'1'..=b'9', ..])
 }
 
 /// Writes a number with all its digits, however many they are.
@@ -224,11 +244,12 @@ pub(crate) fn integer(text: &str) -> Option<i64> {
 /// The digits of an integer, which may have decimals that are zeros: programs write `5.0` for 5 in
 /// a column with missing values.
 pub(crate) fn whole(text: &str) -> Option<&str> {
-    let digits = match text.split_once('.') {
-        None => text,
-        Some((digits, zeros)) if zeros.bytes().all(|byte| byte == b'0') => digits,
-        Some(_) => return None,
-    };
+    // For texts this short, a loop is faster than `split_once`.
+    let point = text.bytes().position(|byte| byte == b'.');
+    let (digits, fraction) = text.split_at(point.unwrap_or(text.len()));
+    if fraction.bytes().skip(1).any(|byte| byte != b'0') {
+        return None;
+    }
     integer(digits).map(|_| digits)
 }
 
@@ -245,7 +266,7 @@ fn float(text: &str) -> Option<f64> {
 /// [`integer`] or be negative zero, because any other would lose digits.
 pub(crate) fn number(text: &str) -> Option<f64> {
     let unsigned = text.strip_prefix(['-', '+']).unwrap_or(text);
-    let whole_end = unsigned.find(|c: char| !c.is_ascii_digit()).unwrap_or(unsigned.len());
+    let whole_end = unsigned.bytes().take_while(u8::is_ascii_digit).count();
     let (whole, rest) = unsigned.split_at(whole_end);
     if whole.len() > 1 && whole.starts_with('0') {
         return None;

@@ -304,6 +304,17 @@ impl Reader {
         Ok(self.bytes.slice(start..self.at))
     }
 
+    /// Skips what [`Reader::take_bytes`] would return.
+    ///
+    /// # Errors
+    /// As [`Reader::take_bytes`].
+    #[inline]
+    pub fn skip_bytes(&mut self) -> Result<(), DecodeError> {
+        let length = self.take_count(1)?;
+        self.at += length;
+        Ok(())
+    }
+
     /// Reads a byte string as text. Invalid UTF-8 is replaced rather than rejected, so that an
     /// error message always gets through.
     ///

@@ -22,6 +22,8 @@ pub(crate) use read::{put_row, take_row};
 const VERSION: u8 = 1;
 /// The minimum size of a command within a batch, in bytes: operation, table and kind.
 const COMMAND_BYTES_MIN: usize = 3;
+/// The size of the reply to a put. A full vector becomes `Bytes` without a second allocation.
+const DONE_BYTES: usize = 10;
 
 const PUT: u8 = 1;
 const DELETE: u8 = 2;
@@ -43,10 +45,29 @@ const TABLE_DROPPED: u8 = 6;
 #[must_use]
 pub fn encode_write(command: &KvWrite) -> Bytes {
     let mut out = Vec::with_capacity(command.bytes() + 32);
-    let mut to = Writer::new(&mut out);
+    append_write(&mut out, command);
+    out.into()
+}
+
+/// Appends the encoding of a command, so that many commands can share one allocation.
+pub fn append_write(out: &mut Vec<u8>, command: &KvWrite) {
+    let mut to = Writer::new(out);
     to.put_u8(VERSION);
     put_write(&mut to, command);
-    out.into()
+}
+
+/// Checks that [`decode_write`] would succeed. A put, the usual command, is only skimmed.
+pub(super) fn check_write(bytes: &Bytes) -> Result<(), DecodeError> {
+    let mut from = Reader::versioned(bytes.clone(), VERSION)?;
+    if from.take_u8()? != PUT {
+        return decode_write(bytes.clone()).map(drop);
+    }
+    TableRef::take(&mut from)?;
+    from.skip_bytes()?;
+    from.skip_bytes()?;
+    take_expiry(&mut from)?;
+    take_version(&mut from)?;
+    from.finish()
 }
 
 /// Decodes a command.
@@ -81,7 +102,7 @@ pub fn decode_write(bytes: Bytes) -> Result<KvWrite, DecodeError> {
 /// Encodes a reply.
 #[must_use]
 pub fn encode_reply(reply: &KvReply) -> Bytes {
-    let mut out = Vec::with_capacity(16);
+    let mut out = Vec::with_capacity(DONE_BYTES);
     let mut to = Writer::new(&mut out);
     to.put_u8(VERSION);
     put_reply(&mut to, reply);

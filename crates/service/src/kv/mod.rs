@@ -45,7 +45,7 @@ impl Service for KvService {
     }
 
     fn knows(&self, command: &Bytes) -> bool {
-        codec::decode_write(command.clone()).is_ok()
+        codec::check_write(command).is_ok()
     }
 
     fn frees_space(&self, command: &Bytes) -> bool {

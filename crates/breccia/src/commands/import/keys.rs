@@ -143,6 +143,18 @@ impl Keys {
         line: u64,
         field: impl Fn(&str) -> Option<T>,
     ) -> Result<(Bytes, Option<Timestamp>), String> {
+        let mut key = String::new();
+        let version = self.write(&mut key, line, field)?;
+        Ok((key.into(), version))
+    }
+
+    /// Like [`Keys::of`], but replaces the contents of `key`, and returns only the version.
+    pub(super) fn write<T: AsRef<str>>(
+        &self,
+        key: &mut String,
+        line: u64,
+        field: impl Fn(&str) -> Option<T>,
+    ) -> Result<Option<Timestamp>, String> {
         let text_of = |name: &str, use_text: &mut dyn FnMut(&str)| match self.constant(name) {
             Some(constant) => constant.map(use_text),
             None => field(name).map(|text| use_text(text.as_ref())),
@@ -155,7 +167,8 @@ impl Keys {
                 format!("version column {name}: {error}; for local dates, use --date-format")
             })
         });
-        let (mut key, version) = (String::new(), version.transpose()?);
+        let version = version.transpose()?;
+        key.clear();
         for (before, name) in &self.parts {
             if self.is_line_number(name) {
                 // The padding keeps the keys in the order of the lines.
@@ -170,7 +183,7 @@ impl Keys {
         if let Some((_, name)) = self.parts.first().filter(|_| key.is_empty()) {
             return Err(format!("the key column {name} has no value"));
         }
-        Ok((key.into(), version))
+        Ok(version)
     }
 }
 

@@ -82,6 +82,27 @@ impl Lines {
         }
     }
 
+    /// Offers the number of the next line and the buffered text to `parse`. If `parse` returns the
+    /// length of that line with its line break, the line is consumed and the result is `true`.
+    pub(super) fn take_buffered(
+        &mut self,
+        parse: impl FnOnce(u64, &[u8]) -> Option<usize>,
+    ) -> Result<bool> {
+        if !self.again.is_empty() {
+            return Ok(false);
+        }
+        let last = self.last;
+        let buffered = match self.text.fill_buf() {
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => return Ok(false),
+            filled => filled.with_context(|| format!("cannot read the file after line {last}"))?,
+        };
+        let buffered = buffered.get(..self.bytes_max).unwrap_or(buffered);
+        let Some(length) = parse(last + 1, buffered) else { return Ok(false) };
+        self.text.consume(length);
+        self.last += 1;
+        Ok(true)
+    }
+
     fn read(&mut self) -> io::Result<Option<Line>> {
         let mut bytes = Vec::new();
         let mut text = (&mut self.again).chain(&mut self.text);

@@ -243,6 +243,14 @@ impl Surveyed {
         Ok(with_point(text, self.commas_of(text)))
     }
 
+    /// Whether no rule or notation changes the fields, once the type is decided.
+    pub(super) fn is_verbatim(&self) -> bool {
+        self.rule.is_none()
+            && self.amounts.is_none()
+            && self.commas == Commas::Never
+            && self.column_type != ColumnType::Json
+    }
+
     /// The meaning of commas in a field. A stray text does not turn the numbers into text too.
     fn commas_of(&self, text: &str) -> Commas {
         let is_grouped = self.column_type == ColumnType::Json
@@ -266,7 +274,10 @@ impl Surveyed {
     }
 
     fn is_placeholder(&self, text: &str) -> bool {
-        !self.is_key && (PLACEHOLDERS.contains(&text) || FORMULA_ERRORS.contains(&text))
+        // No placeholder ends with a digit, so numbers and dates need no comparisons.
+        !self.is_key
+            && !text.as_bytes().last().is_some_and(u8::is_ascii_digit)
+            && (PLACEHOLDERS.contains(&text) || FORMULA_ERRORS.contains(&text))
     }
 
     /// Whether a field that is not empty stands for a missing value, once the type is decided.

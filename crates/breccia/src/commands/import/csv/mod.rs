@@ -20,7 +20,7 @@ pub(super) use self::survey::Fields;
 use self::survey::survey;
 use super::Rows;
 use super::inference::Members;
-use super::keys::{Keys, Spelling};
+use super::keys::Keys;
 use super::lines::{Line, Lines};
 use super::schema::Schema;
 use super::source::{Source, Text};
@@ -89,7 +89,7 @@ pub(super) fn open(source: &mut Source, text: Text, file: Expected<'_>) -> Resul
     if again != names {
         return Err(Failure::fix("the file changed while it was being read").into());
     }
-    Ok(Box::new(Table { records, keys, survey, spelling: Spelling::default() }))
+    Ok(Box::new(Table::new(records, keys, survey)))
 }
 
 /// Suggests an option if the line that was taken for the header may be a title or a row.

@@ -21,16 +21,43 @@ const NO_UTF8: &str =
     "the line is not valid UTF-8; if the file comes from Windows, use --encoding windows-1252";
 
 /// The fields of one record.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Record {
     /// The number of its first line, from 1.
     pub(super) line: u64,
     text: String,
     /// Where each field ends in `text`, and whether it was in quotes.
     ends: Vec<(u32, bool)>,
+    /// The number of bytes between two fields in `text`: 1 if it has the delimiters, or else 0.
+    gap: u32,
 }
 
 impl Record {
+    /// Becomes the first line of `text` if that is complete, has `width` fields and no quote, and
+    /// is not blank. Returns the length of the line with its line break.
+    fn read_unquoted(&mut self, text: &[u8], delimiter: u8, width: usize) -> Option<usize> {
+        self.ends.clear();
+        let mut bytes = (0_u32..).zip(text);
+        let line_end = loop {
+            match bytes.next()? {
+                (at, byte) if *byte == delimiter => self.ends.push((at, false)),
+                (at, b'\n') => break at as usize,
+                (_, b'"') => return None,
+                _ => {}
+            }
+        };
+        let line = text.get(..line_end)?;
+        let line = line.strip_suffix(b"\r").unwrap_or(line);
+        self.ends.push((u32::try_from(line.len()).ok()?, false));
+        if self.len() != width || line.iter().all(|byte| *byte == delimiter || *byte == b' ') {
+            return None;
+        }
+        self.text.clear();
+        self.text.push_str(str::from_utf8(line).ok()?);
+        self.gap = 1;
+        Some(line_end + 1)
+    }
+
     /// The number of fields.
     pub(super) fn len(&self) -> usize {
         self.ends.len()
@@ -48,7 +75,7 @@ impl Record {
 
     pub(super) fn get(&self, index: usize) -> Option<Field<'_>> {
         let (end, quoted) = *self.ends.get(index)?;
-        let start = self.ends.get(..index)?.last().map_or(0, |(end, _)| *end);
+        let start = self.ends.get(..index)?.last().map_or(0, |(end, _)| *end + self.gap);
         Some(Field { text: self.text.get(start as usize..end as usize)?, quoted })
     }
 
@@ -117,12 +144,18 @@ pub(super) struct Records {
     /// The number of fields that every record must have; `None` for the header.
     width: Option<usize>,
     lines_max: usize,
+    /// A record whose memory the next one uses.
+    spare: Record,
 }
 
 impl Records {
+    fn new(lines: Lines, dialect: Dialect, lines_max: usize) -> Self {
+        Self { lines, dialect, width: None, lines_max, spare: Record::default() }
+    }
+
     /// The names in the header, and the records below it.
     pub(super) fn open(lines: Lines, dialect: Dialect) -> Result<(Vec<String>, Self)> {
-        let records = Self { lines, dialect, width: None, lines_max: RECORD_LINES_MAX };
+        let records = Self::new(lines, dialect, RECORD_LINES_MAX);
         records.read_header(|position, field| column_name(position, field.text))
     }
 
@@ -132,14 +165,14 @@ impl Records {
         dialect: Dialect,
         names: Vec<String>,
     ) -> Result<(Vec<String>, Self)> {
-        let records = Self { lines, dialect, width: None, lines_max: RECORD_LINES_MAX };
+        let records = Self::new(lines, dialect, RECORD_LINES_MAX);
         records.named(names.iter().enumerate().map(|(at, name)| column_name(at, name)).collect())
     }
 
     /// Like [`Records::open`], for an export: a quoted name is exact, and a value may have any
     /// number of lines.
     pub(super) fn open_export(lines: Lines, dialect: Dialect) -> Result<(Vec<String>, Self)> {
-        let records = Self { lines, dialect, width: None, lines_max: usize::MAX };
+        let records = Self::new(lines, dialect, usize::MAX);
         records.read_header(|position, field| match field.quoted {
             true => field.text.to_owned(),
             false => column_name(position, field.text),
@@ -178,10 +211,32 @@ impl Records {
 
     /// The next record, or the reason why the next line is invalid; `None` at the end.
     pub(super) fn next(&mut self) -> Result<Option<Numbered<Record>>> {
+        let Dialect { above, delimiter, trims, .. } = self.dialect;
+        if let Some(width) = self.width.filter(|_| !trims) {
+            let spare = &mut self.spare;
+            let is_read = self.lines.take_buffered(|line, text| {
+                spare.line = line;
+                spare.read_unquoted(text, delimiter, width).filter(|_| line > above)
+            })?;
+            if is_read {
+                return Ok(Some((spare.line, Ok(std::mem::take(spare)))));
+            }
+        }
+        self.parse_next()
+    }
+
+    /// Takes back a record that is no longer needed, so that the next one allocates no memory.
+    pub(super) fn recycle(&mut self, record: Record) {
+        self.spare = record;
+    }
+
+    /// Reads the next record, whatever its form.
+    fn parse_next(&mut self) -> Result<Option<Numbered<Record>>> {
         let above = self.dialect.above;
         let counts = |line: &Line| line.number > above && line.bytes.iter().any(|b| *b != b' ');
         let Some(mut line) = self.lines.find(counts)? else { return Ok(None) };
-        let (first, mut parser) = (line.number, Parser::default());
+        let first = line.number;
+        let mut parser = Parser::reusing(std::mem::take(&mut self.spare));
         // The lines after the first, to be read again if the record is invalid.
         let (mut more, mut more_count) = (Vec::new(), 0);
         let record = loop {
@@ -231,6 +286,12 @@ struct Parser {
 }
 
 impl Parser {
+    fn reusing(Record { mut text, mut ends, .. }: Record) -> Self {
+        text.clear();
+        ends.clear();
+        Self { bytes: text.into_bytes(), ends, is_open: false }
+    }
+
     fn feed(&mut self, line: &Line, dialect: Dialect) -> Result<(), &'static str> {
         let mut next = Some(line.whole()?);
         self.bytes.reserve(line.bytes.len());
@@ -275,7 +336,7 @@ impl Parser {
 
     fn record(self, line: u64) -> Result<Record, &'static str> {
         let text = String::from_utf8(self.bytes).map_err(|_| NO_UTF8)?;
-        Ok(Record { line, text, ends: self.ends })
+        Ok(Record { line, text, ends: self.ends, gap: 0 })
     }
 }
 
@@ -319,6 +380,29 @@ pub(super) mod tests {
 
     fn good(fields: &[&str]) -> Result<Vec<String>, (u64, String)> {
         Ok(fields.iter().map(|field| (*field).to_owned()).collect())
+    }
+
+    #[test]
+    fn the_shortcut_for_unquoted_lines_agrees_with_the_parser() {
+        const BYTES: &[u8] = b"a, \"\r\n\xc3";
+        let mut text = b"x,y\n".to_vec();
+        for number in 0..BYTES.len().pow(4) {
+            text.extend((0..4).map(|place| BYTES[number / BYTES.len().pow(place) % BYTES.len()]));
+            text.push(b'\n');
+        }
+        let open = || {
+            let lines = Lines::new(Box::new(std::io::Cursor::new(text.clone())));
+            Records::open(lines, Dialect::plain(b',')).expect("a header").1
+        };
+        let show = |it: &Record| format!("{:?} {}", Vec::from_iter(it.fields()), it.is_blank());
+        let mut quick = open();
+        let mut general = open();
+        while let Some((line, expected)) = general.parse_next().expect("reads") {
+            let (number, record) = quick.next().expect("reads").expect("a record");
+            assert_eq!((number, record.as_ref().map(show)), (line, expected.as_ref().map(show)));
+            quick.recycle(record.unwrap_or_default());
+        }
+        assert!(quick.next().expect("reads").is_none());
     }
 
     #[test]

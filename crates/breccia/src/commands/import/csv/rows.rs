@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use anyhow::Result;
 use breccia_types::{Column, ColumnType};
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 
 use super::column::Surveyed;
 use super::records::{Record, Records};
@@ -20,12 +20,20 @@ use crate::exported::csv::Header;
 use crate::exported::{Content, ExportedRow};
 use crate::field::{whole, write_declared, write_json};
 
+/// The size of an allocation that the keys and values of consecutive rows share.
+const BLOCK_BYTES: usize = 64 << 10;
+
 /// The rows of a file that has been surveyed.
 pub(super) struct Table {
-    pub(super) records: Records,
-    pub(super) keys: Keys,
-    pub(super) survey: Survey,
-    pub(super) spelling: Spelling,
+    records: Records,
+    keys: Keys,
+    survey: Survey,
+    spelling: Spelling,
+    /// The key and the value of the last row, whose memory is reused.
+    key: String,
+    value: Vec<u8>,
+    /// The unused rest of the current block.
+    block: BytesMut,
 }
 
 impl Rows for Table {
@@ -34,7 +42,12 @@ impl Rows for Table {
             let is_left_out = self.survey.left_out.iter().any(|(other, _)| *other == line);
             let is_no_row = |record: &Record| record.is_blank() || self.survey.is_header(record);
             if !is_left_out && !record.as_ref().is_ok_and(is_no_row) {
-                return Ok(Some((line, record.and_then(|record| self.row(&record)))));
+                let row = record.and_then(|record| {
+                    let row = self.row(&record);
+                    self.records.recycle(record);
+                    row
+                });
+                return Ok(Some((line, row)));
             }
         }
         Ok(None)
@@ -68,10 +81,23 @@ impl Rows for Table {
 }
 
 impl Table {
+    pub(super) fn new(records: Records, keys: Keys, survey: Survey) -> Self {
+        Self {
+            records,
+            keys,
+            survey,
+            spelling: Spelling::default(),
+            key: String::new(),
+            value: Vec::new(),
+            block: BytesMut::new(),
+        }
+    }
+
     fn row(&mut self, record: &Record) -> Result<ExportedRow, String> {
-        let (key, version) =
-            self.keys.of(record.line, |name| self.survey.field(record, name).map(key_part))?;
-        let mut value = Vec::with_capacity(512);
+        let field = |name: &str| self.survey.field(record, name).map(key_part);
+        let version = self.keys.write(&mut self.key, record.line, field)?;
+        let value = &mut self.value;
+        value.clear();
         for (index, column) in self.survey.columns.iter_mut().enumerate() {
             value.push(if index == 0 { b'{' } else { b',' });
             value.extend_from_slice(column.label.as_bytes());
@@ -79,24 +105,40 @@ impl Table {
                 .filter(|text| !column.is_null(text))
             {
                 None => value.extend_from_slice(b"null"),
-                Some(field) if write(&mut value, column, field)? => {}
+                Some(field) if write(value, column, field)? => {}
                 Some(field) => {
                     Err(format!("{field:?} does not fit the type of column {}", column.name))?
                 }
             }
         }
         value.push(b'}');
+        let key = copy_into(&mut self.block, self.key.as_bytes());
         self.spelling.compare(&self.keys, record.line, &key, |name| {
             self.survey.field(record, name).map(other_key_part)
         });
-        let content = Content::Value(Bytes::copy_from_slice(&value));
+        let content = Content::Value(copy_into(&mut self.block, value));
         Ok(ExportedRow { key, content, version, expires_at: None })
     }
+}
+
+/// Copies bytes into the block, which is replaced if they do not fit.
+fn copy_into(block: &mut BytesMut, bytes: &[u8]) -> Bytes {
+    if bytes.len() > BLOCK_BYTES / 16 {
+        return Bytes::copy_from_slice(bytes);
+    }
+    if block.capacity() < bytes.len() {
+        *block = BytesMut::with_capacity(BLOCK_BYTES);
+    }
+    block.extend_from_slice(bytes);
+    block.split().freeze()
 }
 
 /// The text of a field in a key. Numbers are normalized, so the key does not depend on their
 /// format.
 fn key_part<'r>((column, field): (&Surveyed, &'r str)) -> Cow<'r, str> {
+    if column.is_verbatim() && !field.as_bytes().contains(&b'.') {
+        return field.into();
+    }
     if column.rule.as_ref().is_some_and(Rule::is_temporal) {
         return column.in_given_format(field);
     }
@@ -126,6 +168,12 @@ fn other_key_part<'r>((column, field): (&Surveyed, &'r str)) -> Cow<'r, str> {
 
 /// Writes a field as JSON, if its column holds it.
 fn write(out: &mut Vec<u8>, column: &mut Surveyed, field: &str) -> Result<bool, String> {
+    if column.is_verbatim() {
+        return Ok(match column.evidence.declared {
+            Some(_) => write_declared(out, column.column_type, field),
+            None => write_json(out, column.column_type, field),
+        });
+    }
     let plain = column.plain(field)?;
     let text = match &mut column.rule {
         Some(rule) => rule.fit(&plain)?,

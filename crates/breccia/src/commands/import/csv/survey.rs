@@ -2,7 +2,7 @@
 //! are not rows.
 
 use std::borrow::Cow;
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 
 use anyhow::Result;
 use breccia_types::ColumnType;
@@ -43,6 +43,8 @@ pub(super) struct Survey {
     /// The texts that the user has declared to be missing values.
     pub(super) nulls: Vec<String>,
     has_text_cells: bool,
+    /// The key of the last record, whose memory is reused.
+    key: String,
 }
 
 /// What the table and the user specify about the fields of a file.
@@ -72,6 +74,9 @@ pub(super) fn survey(
         survey.columns.push(column);
     }
     let all_names: HashSet<&str> = names.iter().map(String::as_str).collect();
+    // Most fields differ from every name in their first byte, and need not be hashed.
+    let initials: BTreeSet<_> = names.iter().map(|name| name.bytes().next()).collect();
+    let is_name = |text: &str| initials.contains(&text.bytes().next()) && all_names.contains(text);
     // The first record may hold units and the last one a total, so both are examined after the
     // others.
     let (mut first, mut last) = (None, None);
@@ -81,7 +86,7 @@ pub(super) fn survey(
         if survey.is_header(&record) {
             first_header.get_or_insert(line);
             headers += 1;
-        } else if record.names().all(|name| all_names.contains(name))
+        } else if record.names().all(is_name)
             && record.names().collect::<HashSet<_>>().len() == names.len().max(2)
         {
             return Err(Failure::fix(format!(
@@ -93,6 +98,7 @@ pub(super) fn survey(
             first = Some(record);
         } else if let Some(before) = last.replace(record) {
             survey.take(&before, keys);
+            records.recycle(before);
         }
     }
     survey.doubts.extend(
@@ -135,14 +141,16 @@ impl Survey {
     /// Adds a record to the survey. A record without a key is an invalid line and does not affect
     /// the types.
     fn take(&mut self, record: &Record, keys: &Keys) {
+        let mut key = std::mem::take(&mut self.key);
         let field = |name: &str| {
             let (column, text) = self.field(record, name)?;
             let is_version = keys.version.as_deref() == Some(name);
             Some(if is_version { column.in_given_format(text) } else { Cow::Borrowed(text) })
         };
-        if keys.of(record.line, field).is_err() {
+        if keys.write(&mut key, record.line, field).is_err() {
             return;
         }
+        self.key = key;
         self.rows += 1;
         for (index, column) in self.columns.iter_mut().enumerate() {
             if let Some(text) = value(record, index, &self.nulls) {
