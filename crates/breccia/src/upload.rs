@@ -6,6 +6,7 @@
 //! write its segment later. The upload therefore fails if that could undo another of its rows.
 
 mod collections;
+mod direct;
 
 use std::collections::HashMap;
 use std::pin::pin;
@@ -83,7 +84,7 @@ impl<'a> Upload<'a> {
             }
         });
         if self.server.can_fail_over() {
-            return self.send_segments(messages).await;
+            return self.send_segments(messages, &self.target().await?).await;
         }
         self.server.ask(self.request(messages)).await
     }
@@ -100,6 +101,11 @@ impl<'a> Upload<'a> {
             return Ok(());
         }
         Err(cannot_continue("that node could still undo later writes".to_owned()))
+    }
+
+    /// The table that has the name now. Its id keeps all imports of the upload to one table.
+    async fn target(&self) -> Result<Table, Failure> {
+        self.server.ask(self.server.table(&self.table.description().name)).await
     }
 
     fn request<S: Stream<Item = Vec<ImportRow>>>(&self, messages: S) -> Request<Import<S>> {
@@ -119,22 +125,17 @@ impl<'a> Upload<'a> {
     async fn send_segments(
         &self,
         messages: impl Stream<Item = Vec<ImportRow>>,
+        target: &Table,
     ) -> Result<ImportSummary, Failure> {
-        let target = self.server.ask(self.server.table(&self.table.description().name)).await?;
         let mut messages = pin!(messages.fuse());
         let mut total = ImportSummary::default();
-        let mut next = next_segment(&mut messages).await;
+        let mut next = next_segment(&mut messages, SEGMENT_BYTES).await;
         while let Some(segment) = next {
-            let writing = self.send_segment(&segment, &target, total.rows_written > 0);
-            let reading = async { Ok(next_segment(&mut messages).await) };
+            let writing = self.send_segment(&segment, target, total.rows_written > 0);
+            let reading = async { Ok(next_segment(&mut messages, SEGMENT_BYTES).await) };
             let (summary, following) = tokio::try_join!(writing, reading)?;
             next = following;
-            total.rows_written += summary.rows_written;
-            total.rows_skipped += summary.rows_skipped;
-            total.rows_failed += summary.rows_failed;
-            total.bytes_written += summary.bytes_written;
-            total.failures.extend(summary.failures);
-            total.failures.truncate(FAILURES_MAX);
+            add_summary(&mut total, summary);
         }
         Ok(total)
     }
@@ -147,13 +148,14 @@ impl<'a> Upload<'a> {
     ) -> Result<ImportSummary, Failure> {
         let kind = &target.description().options.kind;
         self.unconfirmed.lock().check(segment, kind).map_err(cannot_continue)?;
+        let resends_max = if self.server.can_fail_over() { RESENDS_MAX } else { 0 };
         let mut resends = 0;
         loop {
             let import = self.request(stream::iter(segment.clone()));
             let import = import.table_id(target.description().id);
             let import = if has_own_rows { import.overwrite() } else { import };
             match import.await {
-                Err(error) if is_node_lost(&error) && resends < RESENDS_MAX => {}
+                Err(error) if is_node_lost(&error) && resends < resends_max => {}
                 result => return result.map_err(|error| self.server.failed(error)),
             }
             if resends == 0 {
@@ -168,19 +170,34 @@ impl<'a> Upload<'a> {
     }
 }
 
+/// Adds the outcome of one import, and keeps the failures with the lowest line numbers.
+fn add_summary(total: &mut ImportSummary, summary: ImportSummary) {
+    total.rows_written += summary.rows_written;
+    total.rows_skipped += summary.rows_skipped;
+    total.rows_failed += summary.rows_failed;
+    total.bytes_written += summary.bytes_written;
+    total.failures.extend(summary.failures);
+    total.failures.sort_by_key(|failure| failure.line);
+    total.failures.truncate(FAILURES_MAX);
+}
+
+/// The memory of a message, in bytes.
+fn memory_of(message: &[ImportRow]) -> usize {
+    message.iter().map(|row| size_of::<ImportRow>() + row.as_ref().encoded_len()).sum()
+}
+
 async fn next_segment(
     messages: &mut (impl Stream<Item = Vec<ImportRow>> + Unpin),
+    bytes_max: usize,
 ) -> Option<Segment> {
     let mut message = messages.next().await?;
     let deadline = Instant::now() + SEGMENT_DELAY_MAX;
     let mut segment = Segment::new();
     let mut bytes = 0;
     loop {
-        for row in &message {
-            bytes += size_of::<ImportRow>() + row.as_ref().encoded_len();
-        }
+        bytes += memory_of(&message);
         segment.push(message);
-        if bytes >= SEGMENT_BYTES {
+        if bytes >= bytes_max {
             return Some(segment);
         }
         match timeout_at(deadline, messages.next()).await {

@@ -14,7 +14,7 @@ use crate::tables::{CreateTable, DropTable, ListTables, OpenTable, SetColumns, T
 
 /// A client for one cluster. Clones share its connections, one to each node.
 #[derive(Debug, Clone)]
-pub struct Client(Arc<Cluster>);
+pub struct Client(pub(crate) Arc<Cluster>);
 
 impl Client {
     pub(crate) const fn new(cluster: Arc<Cluster>) -> Self {

@@ -215,7 +215,8 @@ impl Cluster {
         Ok(())
     }
 
-    async fn ask(self: &Arc<Self>, deadline: Duration) -> Result<Arc<Topology>, Error> {
+    /// Fetches the topology without adopting it.
+    pub(crate) async fn ask(self: &Arc<Self>, deadline: Duration) -> Result<Arc<Topology>, Error> {
         let call = Call {
             target: Target::Anyone,
             repetition: Repetition::Harmless,

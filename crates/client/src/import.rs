@@ -8,6 +8,7 @@ use breccia_types::{TableId, Timestamp};
 use bytes::Bytes;
 use futures::stream::{self, Stream, StreamExt, TryStreamExt};
 use tokio::time::timeout;
+use tonic::Streaming;
 use tonic::metadata::AsciiMetadataValue;
 
 use crate::code::Code;
@@ -21,7 +22,7 @@ pub use breccia_api::v1::{ImportFailure, ImportSummary};
 /// A row to import.
 #[derive(Debug, Clone, PartialEq)]
 #[must_use]
-pub struct ImportRow(v1::ImportRow);
+pub struct ImportRow(pub(crate) v1::ImportRow);
 
 impl ImportRow {
     /// Creates a row with a value. For a monoid table, the value is an operand as text.
@@ -155,15 +156,7 @@ impl<S: Stream<Item = Vec<ImportRow>> + Send + 'static> Operation for Import<S> 
         }
         let importing = async move {
             let answer = node.import().import(request).await;
-            let is_last = |event: &Event| matches!(event, Event::Summary(_));
-            let events = answer.map_err(broken_off)?.into_inner();
-            let mut events = until_last(events, |message| message.event, is_last);
-            while let Some(event) = events.try_next().await? {
-                if let Event::Summary(summary) = event {
-                    return Ok(summary);
-                }
-            }
-            Err(Error::Unreadable { what: "an import without a summary" })
+            summary_of(answer.map_err(broken_off)?.into_inner()).await
         };
         let ended = match caller.given_deadline() {
             None => importing.await,
@@ -186,4 +179,18 @@ impl<S: Stream<Item = Vec<ImportRow>> + Send + 'static> Operation for Import<S> 
         // Some of the rows may have been written.
         ended.map_err(|cause| Error::OutcomeUnknown { request_id: None, cause: Box::new(cause) })
     }
+}
+
+/// Reads the events of an import up to its summary.
+pub(crate) async fn summary_of(
+    events: Streaming<v1::ImportResponse>,
+) -> Result<ImportSummary, Error> {
+    let is_last = |event: &Event| matches!(event, Event::Summary(_));
+    let mut events = until_last(events, |message| message.event, is_last);
+    while let Some(event) = events.try_next().await? {
+        if let Event::Summary(summary) = event {
+            return Ok(summary);
+        }
+    }
+    Err(Error::Unreadable { what: "an import without a summary" })
 }

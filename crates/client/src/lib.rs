@@ -116,6 +116,8 @@ mod write;
 pub mod access;
 pub mod admin;
 pub mod backup;
+#[doc(hidden)]
+pub mod direct;
 pub mod service;
 pub mod service_admin;
 pub mod statistics;

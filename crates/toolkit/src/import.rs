@@ -61,6 +61,14 @@ pub struct ImportedRow {
     call: Call,
 }
 
+impl ImportedRow {
+    /// The slot of the row's key.
+    #[must_use]
+    pub const fn slot(&self) -> Slot {
+        self.slot
+    }
+}
+
 /// The outcome of a row, with the row's position in its batch.
 type Outcome = (usize, Result<(), RequestError>);
 

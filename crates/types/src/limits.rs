@@ -116,6 +116,9 @@ pub const RESP_PIPELINE_COMMANDS_MAX: usize = 1_024;
 pub const RESP_CURSORS_MAX: usize = 65_536;
 /// The longest body of a gRPC message or a REST request, in bytes.
 pub const HTTP_BODY_BYTES_MAX: usize = 72 << 20;
+/// How long after its start a direct import may begin writes. This is part of the protocol: a
+/// client whose call breaks waits this long before it sends the rows again.
+pub const DIRECT_IMPORT_LEASE: Duration = Duration::from_secs(10);
 /// The timeout of a request whose client sets no deadline.
 pub const REQUEST_DEADLINE_DEFAULT: Duration = Duration::from_secs(30);
 /// The time that a node waits for requests in flight when it shuts down.

@@ -75,6 +75,39 @@ fn an_export_and_an_import_outlive_a_node_that_hangs_or_dies() {
     assert!(copy.ok() == lines(0..2_000));
 }
 
+#[test]
+fn an_import_at_the_leaders_keeps_the_last_row_of_each_key_when_they_change_split_or_die() {
+    const KEYS: usize = 200;
+    const IMPORTS: &str = "breccia_http_requests_total\
+        {protocol=\"grpc\",method=\"breccia.v1.Import/Import\",status=\"0\"}";
+    let mut cluster = Cluster::start();
+    cluster.wait_until_each_node_leads();
+    let third = cluster.nodes.remove(2);
+    let given = &cluster.nodes[0];
+    let round = |number: usize| lines(0..KEYS).replace("\"v0", &format!("\"v{number}"));
+    let mut import = PipedImport::start(cluster.folders[0].path(), &given.http, "t");
+    let mut rounds = 0;
+    let mut send_rounds = || {
+        import.send(&(round(rounds) + &round(rounds + 1)));
+        rounds += 2;
+    };
+    // The first import on another node is the probe.
+    wait_for("a leader gets rows", || {
+        send_rounds();
+        third.metric(IMPORTS) > 1 || cluster.nodes[1].metric(IMPORTS) > 1
+    });
+    for change in [["split", "s0"], ["step-down", &cluster.nodes[1].peer]] {
+        send_rounds();
+        given.run(&change).ok();
+        send_rounds();
+    }
+    third.end_by(Signal::KILL);
+    send_rounds();
+    let said = import.end().ok();
+    assert!(said.starts_with(&format!("imported {} rows", 1_100 + rounds * KEYS)), "{said}");
+    assert!(given.run(&["export", "t"]).ok() == round(rounds - 1) + &lines(KEYS..1_100));
+}
+
 /// Returns the address of a proxy that dies once it has passed 3 MB of a connection to the node.
 fn dying_proxy(node: &Node) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");

@@ -1,50 +1,59 @@
 //! Writes the rows of an import in bounded batches as they arrive, and counts the outcomes.
 //!
-//! One batch is written while the next one is received. A batch starts only when the previous one
-//! has ended, so the rows of a key keep their order.
+//! Several batches are written while further rows are received; `queues` keeps the rows of a key
+//! in order.
 
 mod absent;
 mod batch;
+mod queues;
 mod redis;
 
+use std::collections::BTreeSet;
 use std::pin::pin;
 use std::sync::Arc;
 use std::task::Poll;
 
 use breccia_redis::transfer::Continuity;
 use breccia_types::kv::KvWrite;
+use breccia_types::redis::Database;
 use breccia_types::{RequestError, Right, Table};
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use futures::{FutureExt, poll};
-use tokio::time::timeout;
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt, StreamExt, poll};
+use tokio::time::{Instant, sleep_until};
 
 use self::absent::IfAbsent;
 use self::batch::{Destination, PendingRow};
+use self::queues::{DUE_BYTES, QueuedBatch, Queues};
 use super::admission::HeldBody;
 use super::app::App;
 use super::command::RowCommand;
 use super::limits::{
-    IMPORT_BATCH_BYTES, IMPORT_BATCH_ROWS_MAX, IMPORT_FAILURES_REPORTED_MAX, IMPORT_PAUSE,
-    IMPORT_SILENCE_MAX,
+    IMPORT_BATCH_BYTES, IMPORT_FAILURES_REPORTED_MAX, IMPORT_PAUSE, IMPORT_SILENCE_MAX,
 };
-
-/// The size at which a batch starts, so that two of them fit in the memory of an import.
-const BATCH_BYTES: usize = IMPORT_BATCH_BYTES / 2;
 
 /// An import into one table.
 pub(crate) struct Importer {
     destination: Arc<Destination>,
-    waiting: Vec<PendingRow>,
-    waiting_bytes: usize,
-    /// The batch that is being written.
-    writing: Option<BoxFuture<'static, Result<ImportOutcome, RequestError>>>,
+    queues: Queues<PendingRow>,
+    writing: FuturesUnordered<BoxFuture<'static, EndedBatch>>,
+    /// The queues that have returned a row to the client, and so must return all later ones.
+    returning: BTreeSet<usize>,
     body: HeldBody,
-    /// How many of the body's held bytes belong to that batch.
-    writing_bytes: usize,
-    /// How many of the others belong to complete lines or messages.
-    complete_bytes: usize,
+    /// The offset up to which the body's memory has been released.
+    released_offset: usize,
+    /// The offset up to which the body consists of complete lines or messages.
+    complete_offset: usize,
+    /// The value of `complete_offset` when the last round of batches started.
+    round_offset: usize,
+    round_at: Instant,
     summary: ImportOutcome,
+}
+
+struct EndedBatch {
+    queue: usize,
+    written: Result<ImportOutcome, RequestError>,
 }
 
 /// How an import treats the rows that its table already has.
@@ -54,6 +63,8 @@ pub(crate) struct ImportOptions {
     pub(crate) may_overwrite: bool,
     /// Whether only the rows whose keys are absent are written.
     pub(crate) if_absent: bool,
+    /// For a direct import, the time until which it may write to the shards that this node leads.
+    pub(crate) lease: Option<Instant>,
 }
 
 /// The place of a row in the input.
@@ -74,6 +85,8 @@ pub(crate) struct ImportOutcome {
     pub(crate) rows_failed: u64,
     pub(crate) bytes_written: u64,
     pub(crate) failures: Vec<RejectedRow>,
+    /// The positions of the rows that a direct import leaves to its client.
+    pub(crate) returned: Vec<u64>,
 }
 
 /// A row that was rejected.
@@ -97,9 +110,18 @@ impl Importer {
         body: HeldBody,
     ) -> Result<Self, RequestError> {
         let node = app.node.clone();
+        let owner = node.service_of(&table);
+        let is_redis = Database::of_table(table.id).is_some();
+        if options.lease.is_some() && (is_redis || owner.is_some()) {
+            let reason = "use an ordinary import for a Redis database or a service's table";
+            return Err(RequestError::InvalidArgument {
+                argument: "direct",
+                reason: reason.into(),
+            });
+        }
         let if_absent = if options.if_absent { Some(IfAbsent::start(&node).await?) } else { None };
         let mut service = None;
-        if let Some(owner) = node.service_of(&table) {
+        if let Some(owner) = owner {
             node.check_right(Right::Admin)?;
             let may_have_rows = options.may_overwrite || options.if_absent;
             let manner = if options.if_absent {
@@ -119,15 +141,19 @@ impl Importer {
                 node,
                 table,
                 service,
+                is_redis,
+                lease: options.lease,
                 if_absent,
                 continuity: Continuity::default(),
             }),
-            waiting: Vec::new(),
-            waiting_bytes: 0,
-            writing: None,
+            queues: Queues::new(),
+            writing: FuturesUnordered::new(),
+            returning: BTreeSet::new(),
             body,
-            writing_bytes: 0,
-            complete_bytes: 0,
+            released_offset: 0,
+            complete_offset: 0,
+            round_offset: 0,
+            round_at: Instant::now(),
             summary: ImportOutcome::default(),
         })
     }
@@ -147,15 +173,16 @@ impl Importer {
         key: Bytes,
         command: Result<RowCommand, RequestError>,
     ) -> Result<(), RequestError> {
-        match command.and_then(|command| self.destination.prepare(command)) {
-            Ok((write, call)) => {
-                self.waiting_bytes += write.bytes();
-                self.waiting.push(PendingRow { origin, key, write, call });
+        match command.and_then(|command| self.destination.prepare(origin, command)) {
+            Ok(row) => {
+                let slot = self.destination.slot_of(&row);
+                let bytes = row.write.bytes();
+                self.queues.push(slot, row, bytes, self.complete_offset);
             }
             Err(error) => self.summary.reject(origin, key, error),
         }
-        if self.waiting.len() >= IMPORT_BATCH_ROWS_MAX || self.waiting_bytes >= BATCH_BYTES {
-            self.start_batch(self.unwritten_bytes()).await?;
+        if self.queues.has_round() || self.queues.is_full() {
+            self.start_round().await?;
         }
         Ok(())
     }
@@ -167,14 +194,14 @@ impl Importer {
     /// # Errors
     /// As [`Importer::finish`].
     pub(crate) async fn make_room(&mut self) -> Result<(), RequestError> {
-        self.complete_bytes = self.unwritten_bytes();
-        if self.complete_bytes >= BATCH_BYTES {
-            self.start_batch(self.complete_bytes).await?;
+        self.complete_offset = self.complete_offset.max(self.released_offset + self.body.bytes());
+        if self.complete_offset - self.round_offset >= DUE_BYTES || self.is_full() {
+            self.start_round().await?;
         }
         Ok(())
     }
 
-    /// Waits for more input from the client, while the current batch proceeds. If the client pauses,
+    /// Waits for more input from the client, while the batches proceed. If the client pauses,
     /// the pending rows are written too, because a client that reads from a pipe may send nothing
     /// for a long time.
     ///
@@ -186,20 +213,19 @@ impl Importer {
         next: impl Future<Output = T>,
     ) -> Result<T, RequestError> {
         let mut next = pin!(next);
-        if let Some(writing) = &mut self.writing {
+        let mut idle_since = Instant::now();
+        while !self.writing.is_empty() || idle_since.elapsed() < IMPORT_SILENCE_MAX {
             tokio::select! {
                 biased;
-                written = writing => self.end_batch(written)?,
+                Some(ended) = self.writing.next() => {
+                    self.end_batch(ended).await?;
+                    idle_since = Instant::now();
+                }
+                () = sleep_until(self.round_at + IMPORT_PAUSE) => self.start_round().await?,
                 next = next.as_mut() => return Ok(next),
             }
         }
-        if let Ok(next) = timeout(IMPORT_PAUSE, next.as_mut()).await {
-            return Ok(next);
-        }
-        // Only the start of a long row, if there is one, stays in memory.
-        self.start_batch(self.complete_bytes).await?;
-        self.await_batch().await?;
-        timeout(IMPORT_SILENCE_MAX, next).await.map_err(|_| RequestError::DeadlineExceeded)
+        Err(RequestError::DeadlineExceeded)
     }
 
     /// Writes the last rows.
@@ -208,46 +234,65 @@ impl Importer {
     /// [`RequestError::ReadOnly`] or [`RequestError::ShuttingDown`], because no later row could be
     /// written either.
     pub(crate) async fn finish(mut self) -> Result<ImportOutcome, RequestError> {
-        self.start_batch(self.unwritten_bytes()).await?;
-        self.await_batch().await?;
+        self.start_round().await?;
+        while let Some(ended) = self.writing.next().await {
+            self.end_batch(ended).await?;
+        }
+        self.summary.returned.sort_unstable();
         Ok(self.summary)
     }
 
-    /// The held bytes of the body that belong to no batch yet.
-    fn unwritten_bytes(&self) -> usize {
-        self.body.bytes().saturating_sub(self.writing_bytes)
+    fn is_full(&self) -> bool {
+        self.queues.is_full() || self.complete_offset - self.released_offset >= IMPORT_BATCH_BYTES
     }
 
-    /// Waits for the current batch, and starts the next one, which holds `body_bytes` of the body.
-    async fn start_batch(&mut self, body_bytes: usize) -> Result<(), RequestError> {
-        self.await_batch().await?;
-        let rows = std::mem::take(&mut self.waiting);
-        (self.writing_bytes, self.waiting_bytes, self.complete_bytes) = (body_bytes, 0, 0);
-        if rows.is_empty() {
-            return self.end_batch(Ok(ImportOutcome::default()));
+    /// Makes all waiting rows due, and waits until there is room for more.
+    async fn start_round(&mut self) -> Result<(), RequestError> {
+        self.round_offset = self.complete_offset;
+        self.queues.make_due();
+        self.start_batches();
+        while self.is_full() {
+            let Some(ended) = self.writing.next().await else { break };
+            self.end_batch(ended).await?;
         }
-        // The first poll passes the rows to their shards.
-        let writing = self.writing.insert(Arc::clone(&self.destination).write(rows).boxed());
-        match poll!(writing) {
-            Poll::Ready(written) => self.end_batch(written),
-            Poll::Pending if body_bytes >= IMPORT_BATCH_BYTES => self.await_batch().await,
-            Poll::Pending => Ok(()),
+        // The first poll of a batch passes its rows to their shards.
+        while let Poll::Ready(Some(ended)) = poll!(self.writing.next()) {
+            self.end_batch(ended).await?;
         }
+        self.round_at = Instant::now();
+        Ok(())
     }
 
-    async fn await_batch(&mut self) -> Result<(), RequestError> {
-        let Some(writing) = &mut self.writing else { return Ok(()) };
-        let written = writing.await;
-        self.end_batch(written)
+    /// Starts the batches that are due, and releases the part of the body that no row needs.
+    fn start_batches(&mut self) {
+        while let Some(QueuedBatch { queue, rows }) = self.queues.next_batch() {
+            if self.returning.contains(&queue) {
+                self.summary.returned.extend(rows.iter().map(|row| row.origin.position));
+                self.queues.end_batch(queue);
+            } else {
+                let writing = Arc::clone(&self.destination).write(rows);
+                self.writing
+                    .push(writing.map(move |written| EndedBatch { queue, written }).boxed());
+            }
+        }
+        let needed = self.queues.first_offset().unwrap_or(self.complete_offset);
+        self.body.retain(self.body.bytes().saturating_sub(needed - self.released_offset));
+        self.released_offset = needed;
     }
 
-    fn end_batch(
-        &mut self,
-        written: Result<ImportOutcome, RequestError>,
-    ) -> Result<(), RequestError> {
-        self.body.retain(self.unwritten_bytes());
-        (self.writing, self.writing_bytes) = (None, 0);
-        written.map(|outcome| self.summary.add(outcome))
+    async fn end_batch(&mut self, ended: EndedBatch) -> Result<(), RequestError> {
+        if ended.written.is_err() {
+            // No row may be written after the client has learned of the failure.
+            while self.writing.next().await.is_some() {}
+        }
+        let outcome = ended.written?;
+        if !outcome.returned.is_empty() {
+            self.returning.insert(ended.queue);
+        }
+        self.summary.add(outcome);
+        self.queues.end_batch(ended.queue);
+        self.start_batches();
+        Ok(())
     }
 }
 
@@ -272,6 +317,7 @@ impl ImportOutcome {
         self.rows_skipped = self.rows_skipped.saturating_add(batch.rows_skipped);
         self.rows_failed = self.rows_failed.saturating_add(batch.rows_failed);
         self.bytes_written = self.bytes_written.saturating_add(batch.bytes_written);
+        self.returned.extend(batch.returned);
         self.failures.extend(batch.failures);
         self.failures.sort_by_key(|failure| failure.origin);
         self.failures.truncate(IMPORT_FAILURES_REPORTED_MAX);

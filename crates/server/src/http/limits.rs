@@ -4,7 +4,11 @@
 use std::time::Duration;
 
 /// The maximum number of rows in one batch of an import. A batch is not atomic.
-pub const IMPORT_BATCH_ROWS_MAX: usize = 4_096;
+pub const IMPORT_BATCH_ROWS_MAX: usize = 16_384;
+/// The number of unwritten rows at which an import waits.
+pub(crate) const IMPORT_PENDING_ROWS_MAX: usize = 32_768;
+/// The maximum number of rows in a direct import, whose summary may list all of them.
+pub(crate) const IMPORT_DIRECT_ROWS_MAX: u64 = 1 << 20;
 /// Bytes of keys and values after which an import waits for its rows to be written.
 pub const IMPORT_BATCH_BYTES: usize = 4 << 20;
 /// The number of rejected rows that an import reports in detail. All rejected rows are counted.

@@ -412,9 +412,12 @@ async fn an_import_with_an_unknown_mode_or_a_contradictory_condition_is_rejected
     let mut importer = ImportClient::new(server.channel().await);
     let plain = v1::ImportRequest { table: "t".into(), ..Default::default() };
     let if_absent = v1::ImportRequest { table_if_absent: "t".into(), ..Default::default() };
+    let other_cluster =
+        v1::DirectImport { table: "t".into(), cluster: "0".repeat(32), if_absent: false };
     for messages in [
         vec![v1::ImportRequest { mode: 99, ..plain.clone() }],
         vec![v1::ImportRequest { mode: v1::ImportMode::Merge.into(), ..if_absent.clone() }],
+        vec![v1::ImportRequest { direct: Some(other_cluster), ..Default::default() }],
         vec![plain, if_absent],
     ] {
         let response = importer.import(stream::iter(messages)).await.expect("an import");

@@ -116,6 +116,19 @@ async fn overlapping_batches_keep_the_order_of_a_key_and_report_the_earliest_fai
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_leader_writes_nothing_after_its_lease() {
+    let server = Running::start().await;
+    server.create("t", "plain").await;
+    let table = server.node.table("t").await.expect("a table");
+    server.node.write(&table, table.put("k".into(), "new".into()), None).await.expect("written");
+    let late = table.put("k".into(), "old".into());
+    let lease = Some(tokio::time::Instant::now());
+    let results = server.node.write_imported(&table, vec![&late], lease).await;
+    assert_eq!(results[0].as_ref().expect_err("too late").code(), "busy");
+    assert_eq!(server.get("/v1/tables/t/rows/k").await.ok()["value"], "new");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_body_may_come_in_pieces_that_are_no_lines() {
     let server = Running::start().await;
     server.create("t", "plain").await;

@@ -22,6 +22,7 @@ mod omissions;
 mod open;
 mod parquet;
 mod redis;
+mod repeats;
 mod replacement;
 mod report;
 mod rocksdb;
@@ -227,6 +228,10 @@ struct Import {
     /// unlimited]
     #[arg(long, value_name = "SIZE/s")]
     bandwidth: Option<String>,
+    /// Send all rows through --server [default: a large import also connects to the leaders of the
+    /// shards]
+    #[arg(long)]
+    no_direct: bool,
     #[command(flatten)]
     sources: SourceArgs,
     #[command(flatten)]
@@ -414,6 +419,7 @@ impl Import {
             future_versions: self.allow_future_versions || self.key.is_none(),
             overwrite: self.overwrite,
             if_absent: self.if_absent,
+            direct: !self.no_direct,
             bandwidth: bandwidth.transpose()?.flatten(),
         })
     }

@@ -10,8 +10,9 @@ use breccia_client::{Part, Request, Table, TableKind};
 use breccia_files::{Input, Opened};
 use indicatif::ProgressBar;
 
+use super::repeats::KEYS_REMEMBERED_MAX;
 use super::report::Report;
-use super::send::{Allowed, KEYS_REMEMBERED_MAX, send};
+use super::send::{Allowed, send};
 use super::table::{Load, declare};
 use super::{AllRows, Import, Sources};
 use crate::client::{Server, set};

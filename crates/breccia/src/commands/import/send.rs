@@ -1,8 +1,6 @@
 //! Sends the rows of an import. A thread reads the file, and a stream carries batches to the node.
 //! Backpressure from the node slows down the thread.
 
-use std::collections::HashSet;
-use std::hash::{BuildHasher, BuildHasherDefault, Hasher, RandomState};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,6 +17,7 @@ use tokio::time::{Instant, timeout};
 
 use super::AllRows;
 use super::erasure::ErasureCheck;
+use super::repeats::Repeats;
 use super::report::Report;
 use crate::client::{Server, set};
 use crate::collection::is_redis;
@@ -36,8 +35,6 @@ const PAUSE: Duration = Duration::from_secs(1);
 /// The longest interval between two messages. The node aborts an import that is silent for five
 /// minutes.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
-/// The maximum number of key digests that are kept to count duplicate keys.
-pub(super) const KEYS_REMEMBERED_MAX: usize = 4 << 20;
 
 pub(super) const THREAD_FAILED: &str = "the thread that reads the file failed";
 
@@ -50,6 +47,8 @@ pub(super) struct Allowed {
     pub(super) overwrite: bool,
     /// Write only the rows whose keys are absent.
     pub(super) if_absent: bool,
+    /// Connect to the leaders of the shards, beside the given nodes.
+    pub(super) direct: bool,
     /// Send at most this many bytes of keys and values per second.
     pub(super) bandwidth: Option<u64>,
 }
@@ -85,7 +84,11 @@ pub(super) async fn send(
     let Allowed { future_versions, overwrite, if_absent, .. } = allowed;
     let upload =
         Upload::new(server, table.clone(), UploadOptions { future_versions, overwrite, if_absent });
-    let summary = upload.send(messages).await;
+    let summary = if allowed.direct {
+        upload.send_directly(messages).await
+    } else {
+        upload.send(messages).await
+    };
     let (report, read) = reading.await.context(THREAD_FAILED)?;
     bar.finish_and_clear();
     match (summary, read) {
@@ -116,22 +119,6 @@ struct Draft {
     bytes: usize,
 }
 
-/// The digests of keys, which need no further hashing.
-type Digests = HashSet<u64, BuildHasherDefault<Unhashed>>;
-
-#[derive(Default)]
-struct Unhashed(u64);
-
-impl Hasher for Unhashed {
-    fn finish(&self) -> u64 {
-        self.0
-    }
-
-    fn write(&mut self, bytes: &[u8]) {
-        self.0 = bytes.first_chunk().copied().map_or(0, u64::from_ne_bytes);
-    }
-}
-
 /// Fills the draft and sends it whenever it is full, until the file ends or the receiver is
 /// dropped.
 fn read(
@@ -141,7 +128,7 @@ fn read(
     report: &mut Report,
     bar: &ProgressBar,
 ) -> Result<()> {
-    let (mut keys, digester) = (Digests::default(), RandomState::new());
+    let mut repeats = Repeats::default();
     let (now, mut has_warned) = (SystemClock.wall(), false);
     let mut sent_at = Instant::now();
     while let Some((line, row)) = rows.next()? {
@@ -164,16 +151,14 @@ fn read(
         }
         // Versions of a row share its key without replacing each other.
         if row.version.is_none() && !allowed.if_absent {
-            let digest = digester.hash_one(&row.key);
-            let has_room = keys.len() < KEYS_REMEMBERED_MAX;
-            let is_known = if has_room { !keys.insert(digest) } else { keys.contains(&digest) };
-            report.repeated_keys += u64::from(is_known);
+            repeats.add(&row.key);
         }
         let mut open = draft.lock();
         open.bytes += row.key.len() + row.content.bytes().len();
         open.rows.push(to_import(row, is_redis).line(line));
         if open.rows.len() >= MESSAGE_ROWS_MAX || open.bytes >= MESSAGE_BYTES {
             let full = std::mem::take(&mut *open);
+            open.rows.reserve_exact(full.rows.len());
             drop(open);
             let Ok(()) = sender.blocking_send(full.rows) else { return Ok(()) };
             if let Some(bandwidth) = allowed.bandwidth {
@@ -185,6 +170,7 @@ fn read(
             }
         }
     }
+    report.repeated_keys = repeats.count();
     if let Some(warning) = erasure.and_then(|check| check.finish(rows.fields()?)) {
         bar.suspend(|| eprintln!("{warning}"));
     }

@@ -6,6 +6,7 @@ use breccia_api::v1::import_response::Event;
 use breccia_api::v1::import_row::Content as Wire;
 use breccia_api::v1::import_server::Import;
 use breccia_api::{OVERWRITE_METADATA, TABLE_ID_METADATA, v1};
+use breccia_types::limits::DIRECT_IMPORT_LEASE;
 use breccia_types::{RequestError, Table, TableId, Timestamp};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout};
@@ -19,7 +20,8 @@ use crate::http::command::{Content, RowCommand};
 use crate::http::deadline::Deadline;
 use crate::http::importer::{ImportOptions, ImportOutcome, Importer, RowOrigin};
 use crate::http::limits::{
-    IMPORT_PROGRESS_INTERVAL, IMPORT_SILENCE_MAX, STREAM_MESSAGES_WAITING_MAX,
+    IMPORT_DIRECT_ROWS_MAX, IMPORT_PROGRESS_INTERVAL, IMPORT_SILENCE_MAX,
+    STREAM_MESSAGES_WAITING_MAX,
 };
 
 type Events = mpsc::Sender<Result<v1::ImportResponse, Status>>;
@@ -51,8 +53,10 @@ async fn import(
         id.map(TableId::new).ok_or_else(|| wire::invalid(TABLE_ID_METADATA, "it must be a number"))
     });
     let (options, messages) = ((may_overwrite, table_id.transpose()?), request.into_inner());
+    // The lease of a direct import starts before the client can have the response headers.
+    let lease = Instant::now() + DIRECT_IMPORT_LEASE;
     tokio::spawn(async move {
-        let import = deadline.limit(run(app, messages, options, body.clone(), &events));
+        let import = deadline.limit(run(app, messages, options, lease, body.clone(), &events));
         let result = tokio::select! {
             result = import => result.map_err(|error| status_of(&error)).flatten(),
             // The client has disconnected.
@@ -69,13 +73,15 @@ async fn run(
     app: App,
     mut messages: Streaming<v1::ImportRequest>,
     (may_overwrite, table_id): (bool, Option<TableId>),
+    lease: Instant,
     body: HeldBody,
     events: &Events,
 ) -> Result<v1::ImportSummary, Status> {
     let refuse = |error: RequestError| status_of(&error);
     let late = |_| refuse(RequestError::DeadlineExceeded);
     let first = timeout(IMPORT_SILENCE_MAX, messages.message()).await.map_err(late)??;
-    let Some(first) = first else { return Ok(v1::ImportSummary::default()) };
+    let Some(mut first) = first else { return Ok(v1::ImportSummary::default()) };
+    let is_direct = accept_direct(&app, &mut first).map_err(refuse)?;
     let if_absent = !first.table_if_absent.is_empty();
     let mode = mode_of(&first).map_err(refuse)?;
     let name = if if_absent { &first.table_if_absent } else { &first.table };
@@ -83,10 +89,10 @@ async fn run(
     if let Some(id) = table_id.filter(|id| *id != table.id) {
         return Err(refuse(RequestError::TableDropped { id }));
     }
-    let options = ImportOptions { may_overwrite, if_absent };
+    let options = ImportOptions { may_overwrite, if_absent, lease: is_direct.then_some(lease) };
     let importer = Importer::start(&app, Arc::clone(&table), options, body);
     let importer = importer.await.map_err(refuse)?;
-    let mut intake = GrpcImport { importer, table, mode, if_absent, rows: 0 };
+    let mut intake = GrpcImport { importer, table, mode, if_absent, is_direct, rows: 0 };
     let mut told = Instant::now();
     let mut message = Some(first);
     while let Some(present) = message {
@@ -100,6 +106,23 @@ async fn run(
         message = intake.importer.wait(messages.message()).await.map_err(refuse)??;
     }
     intake.importer.finish().await.map(summary).map_err(refuse)
+}
+
+/// Returns whether an import is direct, and if so, moves its table name to the usual field.
+fn accept_direct(app: &App, first: &mut v1::ImportRequest) -> Result<bool, RequestError> {
+    let Some(direct) = first.direct.take() else { return Ok(false) };
+    if !first.table.is_empty() || !first.table_if_absent.is_empty() {
+        return Err(wire::invalid("direct", "it replaces table and table_if_absent"));
+    }
+    if !app.node.is_in_cluster(&direct.cluster) {
+        return Err(wire::invalid("direct", "this node belongs to another cluster"));
+    }
+    if direct.if_absent {
+        first.table_if_absent = direct.table;
+    } else {
+        first.table = direct.table;
+    }
+    Ok(true)
 }
 
 /// Rejects a mode of a later version, which must not be taken for the default.
@@ -119,6 +142,7 @@ struct GrpcImport {
     table: Arc<Table>,
     mode: v1::ImportMode,
     if_absent: bool,
+    is_direct: bool,
     rows: u64,
 }
 
@@ -134,6 +158,12 @@ impl GrpcImport {
                 "table",
                 "all messages of an import must name the same table",
             ));
+        }
+        if message.direct.is_some() {
+            return Err(wire::invalid("direct", "only the first message may have it"));
+        }
+        if self.is_direct && self.rows + message.rows.len() as u64 > IMPORT_DIRECT_ROWS_MAX {
+            return Err(wire::invalid("rows", "they are too many for one direct import"));
         }
         for row in message.rows {
             let origin = RowOrigin { position: self.rows, line: row.line };
@@ -192,5 +222,6 @@ fn summary(summary: ImportOutcome) -> v1::ImportSummary {
         rows_failed: summary.rows_failed,
         bytes_written: summary.bytes_written,
         failures: failures.collect(),
+        rows_returned: summary.returned,
     }
 }

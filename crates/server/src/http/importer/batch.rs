@@ -4,13 +4,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use breccia_node::Node;
+use breccia_node::route::slot_of;
 use breccia_redis::transfer::Continuity;
 use breccia_toolkit::{ImportedRow, ServiceImport};
 use breccia_types::kv::KvWrite;
-use breccia_types::redis::Database;
 use breccia_types::table::{RowKind, live_name};
-use breccia_types::{Actor, RequestError, Right, Table};
+use breccia_types::{Actor, RequestError, Right, Slot, Table};
 use bytes::Bytes;
+use tokio::time::Instant;
 
 use super::absent::IfAbsent;
 use super::{ImportOutcome, RowOrigin, redis};
@@ -25,6 +26,9 @@ pub(super) struct Destination {
     pub(super) table: Arc<Table>,
     /// Writes the rows if the table belongs to a service.
     pub(super) service: Option<ServiceImport>,
+    pub(super) is_redis: bool,
+    /// Set for a direct import, which returns rows to its client instead of retrying them.
+    pub(super) lease: Option<Instant>,
     /// Set if only absent rows are written.
     pub(super) if_absent: Option<IfAbsent>,
     pub(super) continuity: Continuity,
@@ -33,31 +37,47 @@ pub(super) struct Destination {
 /// A row that has not been written yet.
 pub(super) struct PendingRow {
     pub(super) origin: RowOrigin,
-    pub(super) key: Bytes,
     pub(super) write: KvWrite,
     /// The call that performs `write`, if the table belongs to a service.
-    pub(super) call: Option<ImportedRow>,
+    call: Option<Box<ImportedRow>>,
+}
+
+impl PendingRow {
+    fn key(&self) -> Bytes {
+        self.write.key().cloned().unwrap_or_default()
+    }
 }
 
 impl Destination {
-    /// Checks a row, and returns its write and its call.
+    /// Checks a row, and builds its write and its call.
     pub(super) fn prepare(
         &self,
+        origin: RowOrigin,
         command: RowCommand,
-    ) -> Result<(KvWrite, Option<ImportedRow>), RequestError> {
+    ) -> Result<PendingRow, RequestError> {
         let mut write = command.into_write(&self.table)?;
         if self.if_absent.is_some() {
             write = IfAbsent::guard(&self.table, write)?;
         }
         let call = self.service.as_ref().map(|service| service.prepare(write.clone()));
-        Ok((write, call.transpose()?))
+        Ok(PendingRow { origin, write, call: call.transpose()?.map(Box::new) })
+    }
+
+    /// The slot by which a row is queued. The rows of a Redis database have none, because the
+    /// checks of collections rely on seeing consecutive parts consecutively.
+    pub(super) fn slot_of(&self, row: &PendingRow) -> Option<Slot> {
+        match &row.call {
+            Some(call) => Some(call.slot()),
+            None if self.is_redis => None,
+            None => Some(slot_of(self.table.options.partition, row.write.key()?)),
+        }
     }
 
     /// Counts a row that was not written because its key exists.
     fn skip(&self, row: PendingRow, outcome: &mut ImportOutcome) {
-        match self.if_absent.as_ref().map_or(Ok(()), |it| it.check_skipped(&row.key)) {
+        match self.if_absent.as_ref().map_or(Ok(()), |it| it.check_skipped(&row.key())) {
             Ok(()) => outcome.rows_skipped += 1,
-            Err(error) => outcome.reject(row.origin, row.key, error),
+            Err(error) => outcome.reject(row.origin, row.key(), error),
         }
     }
 
@@ -85,8 +105,11 @@ impl Destination {
                     Err(RequestError::GuardFailed { .. }) => self.skip(row, &mut outcome),
                     Err(error) if is_fatal(&error) => return Err(error),
                     Err(error) if may_retry && may_repeat(&row.write, &error) => rows.push(row),
-                    Err(error) => outcome.reject(row.origin, row.key, error),
+                    Err(error) => outcome.reject(row.origin, row.key(), error),
                 }
+            }
+            if self.lease.is_some() {
+                outcome.returned.extend(rows.drain(..).map(|row| row.origin.position));
             }
             if rows.is_empty() {
                 break;
@@ -101,18 +124,20 @@ impl Destination {
         &self,
         rows: &[PendingRow],
     ) -> Result<Vec<Result<(), RequestError>>, RequestError> {
-        let writes = || rows.iter().map(|row| row.write.clone()).collect();
         Ok(match &self.service {
             Some(service) => {
                 // The permission may have been revoked since the import started.
                 self.node.check_right(Right::Admin)?;
-                service.write(rows.iter().filter_map(|row| row.call.clone()).collect()).await
+                let calls = rows.iter().filter_map(|row| row.call.as_deref().cloned()).collect();
+                service.write(calls).await
             }
-            None if Database::of_table(self.table.id).is_some() => {
-                redis::write(self, writes()).await
+            None if self.is_redis => {
+                let writes = rows.iter().map(|row| row.write.clone()).collect();
+                redis::write(self, writes).await
             }
             None => {
-                let results = self.node.write_many(&self.table, writes()).await;
+                let writes = rows.iter().map(|row| &row.write).collect();
+                let results = self.node.write_imported(&self.table, writes, self.lease).await;
                 results.into_iter().map(|result| result.map(drop)).collect()
             }
         })

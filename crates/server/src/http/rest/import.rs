@@ -105,8 +105,11 @@ pub(super) async fn import(
     let deadline = Deadline::of(request.extensions());
     let body = HeldBody::of(request.extensions());
     let kind = table.options.kind.row_kind();
-    let options =
-        ImportOptions { may_overwrite: params.overwrite, if_absent: params.mode == Mode::IfAbsent };
+    let options = ImportOptions {
+        may_overwrite: params.overwrite,
+        if_absent: params.mode == Mode::IfAbsent,
+        lease: None,
+    };
     let importer = Importer::start(&app, table, options, body).await?;
     let intake = RestImport { importer, mode: params.mode, kind, line: 0 };
     let summary = deadline.limit(intake.run(request.into_body())).await??;
