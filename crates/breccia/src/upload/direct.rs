@@ -7,6 +7,7 @@
 
 use std::pin::pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use breccia_client::direct::{DirectOptions, Division, Leaders};
 use breccia_client::{ImportRow, ImportSummary, Table, TableId, TableKind};
@@ -23,6 +24,8 @@ use crate::exit::Failure;
 
 /// The memory of the rows after which an import looks for the leaders.
 const LARGE_BYTES: usize = 4 << 20;
+/// How long an import that has found no leaders waits before it looks again.
+const SEARCH_INTERVAL: Duration = Duration::from_secs(60);
 /// The memory of the rows that a segment has for each leader.
 const SHARE_BYTES: usize = 8 << 20;
 /// The memory of its rows at which a segment ends, however many leaders there are.
@@ -55,7 +58,13 @@ impl Upload<'_> {
                 if_absent: self.options.if_absent,
                 future_versions: self.options.future_versions,
             };
-            Leaders::find(self.server, target.description(), options).await
+            loop {
+                let leaders = Leaders::find(self.server, target.description(), options).await;
+                if leaders.is_some() {
+                    return leaders;
+                }
+                tokio::time::sleep(SEARCH_INTERVAL).await;
+            }
         };
         let leaders = tokio::select! {
             summary = starting.as_mut() => return summary,

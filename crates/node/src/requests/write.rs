@@ -213,6 +213,7 @@ fn write_as_leader(
     lease: Instant,
 ) -> BoxFuture<'static, Result<Vec<Outcome>, RequestError>> {
     if node.check_writable(shard).is_ok() && Instant::now() < lease {
+        commands.1.iter().flatten().for_each(|slot| node.count_request(*slot));
         // The router does not retry commands that others have followed.
         let followed = Followed::not_yet();
         followed.set();
