@@ -150,8 +150,8 @@ fn zone_loss(
     } else if overview.replicas_wanted.is_multiple_of(2) {
         "the zone has a majority of the voters; choose an odd number with `breccia replicas`"
     } else {
-        "the zone has a majority of the voters; they move once all nodes are running, have disk \
-         space, and any upgrade is finished; see `breccia plan`"
+        "the zone has a majority of the voters; they move once all nodes are running and have \
+         disk space; see `breccia plan`"
     };
     let subject = format!("zone {name}");
     Some(Finding { severity: Severity::Warning, subject, message, advice: advice.into() })
