@@ -28,6 +28,8 @@ struct Candidate<'a> {
 enum Rank {
     Leader,
     Voter,
+    /// While a voter is down, no other voter may give up its vote.
+    AbsentVoter,
     /// A learner that could be promoted now.
     Ready,
     Unready,
@@ -55,10 +57,12 @@ impl Look {
     fn meta_candidate<'a>(&self, member: &'a Member) -> Candidate<'a> {
         let node = member.node;
         let place = self.state.meta_placement.replica_on(ShardId::new(0), node);
+        let votes = place.is_some_and(|place| place.role == Role::Voter);
         let is_healthy = self.answering.contains(&node) && !self.passed_over.contains(&node);
         let rank = match (place, self.led.get(&ShardId::META)) {
             (_, Some((leader, _))) if *leader == node => Rank::Leader,
-            (Some(place), _) if place.role == Role::Voter => Rank::Voter,
+            _ if votes && self.absent.contains(&node) => Rank::AbsentVoter,
+            _ if votes => Rank::Voter,
             (Some(place), Some((_, led))) if is_healthy && led.has_caught_up(place.replica) => {
                 Rank::Ready
             }
@@ -119,6 +123,7 @@ mod tests {
             let rank = match rank {
                 "L" => Rank::Leader,
                 "V" => Rank::Voter,
+                "A" => Rank::AbsentVoter,
                 "R" => Rank::Ready,
                 _ => Rank::Unready,
             };
@@ -136,6 +141,8 @@ mod tests {
             ("La Va Va Va Va Rb Rb Rb", 3, false, vec![0, 1, 2, 5, 6]),
             // A node that is down or behind displaces no voter, but is awaited if it is needed.
             ("La Va Va Vb Vb Uc", 3, false, vec![0, 1, 2, 3, 4]),
+            ("La Va Ab Ab Vc Ra Rc", 3, false, vec![0, 1, 2, 3, 4]),
+            ("Aa Va Va Lb Vc Rb", 3, false, vec![1, 2, 3, 4, 5]),
             ("L V U", 3, false, vec![0, 1, 2]),
             ("La Va Vb Rc", 3, false, vec![0, 2, 3]),
             ("La Va Vb Vc", 3, true, vec![0, 1, 2, 3]),
