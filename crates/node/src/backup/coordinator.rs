@@ -18,7 +18,7 @@ use super::scheduler::{CANCELED, Coordinator, INTERRUPTED, RENUMBERED, WorkError
 const NUMBER_WITHIN: Duration = Duration::from_secs(3);
 /// The most attempts at one backup. Splits and drains wait for a backup, so it has to end.
 const ATTEMPTS_MAX: u32 = 10;
-/// The pause between two attempts.
+/// The pause after the first attempt. Each further attempt adds as much.
 const ATTEMPT_PAUSE: Duration = Duration::from_secs(1);
 
 impl Coordinator {
@@ -65,7 +65,7 @@ impl Coordinator {
             let may_resume = matches!(error, WorkError::Interrupted(_)) && ordinal < ATTEMPTS_MAX;
             if has_successor || may_resume {
                 tracing::warn!(number, %error, "a backup was interrupted, and will resume");
-                sleep(ATTEMPT_PAUSE).await;
+                sleep(ATTEMPT_PAUSE * ordinal).await;
                 return Ok(());
             }
         }

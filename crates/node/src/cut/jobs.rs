@@ -315,8 +315,8 @@ impl Job {
             return Err(StoreError::Io { operation: "exporting a shard", detail });
         }
         if self.disk.is_near_reserve() {
-            let detail = "the shard must be copied because of its range deletions, and the copy \
-                          would reach the disk's reserve; free disk space";
+            let detail = "the shard's rows must be copied, and the copy would reach the \
+                          disk's reserve; free disk space";
             return Err(StoreError::DiskFull { detail: detail.to_owned() });
         }
         Ok(())

@@ -47,6 +47,8 @@ const LINK_ATTEMPTS: usize = 3;
 /// The size of the files up to which copying a shard costs less than a flush. The flushes of a node
 /// take turns, and each needs several syncs.
 const SMALL_BYTES_MAX: u64 = 256 << 10;
+/// The size of the write buffers up to which a shard is small. Even an empty buffer has a filter.
+const SMALL_BUFFER_BYTES_MAX: u64 = 16 << 20;
 
 /// An export between its two steps.
 pub(super) struct RocksExport {
@@ -87,7 +89,9 @@ impl RocksExport {
         into: &Path,
         has_space: bool,
     ) -> Result<Self, StoreError> {
-        let is_small = shard.usage().disk_bytes <= SMALL_BYTES_MAX;
+        let usage = shard.usage();
+        let is_small =
+            usage.disk_bytes <= SMALL_BYTES_MAX && usage.memory_bytes <= SMALL_BUFFER_BYTES_MAX;
         let contents = shard.capture(into, is_small && has_space && shard.has_buffered_rows())?;
         // SAFETY: an iterator points into the shard's database, which this value keeps alive
         // through its own `Arc` and drops after the iterator.
