@@ -30,6 +30,11 @@ bench-growth: build ## Grow a cluster under load from one shard to 32 on six nod
 	@tools/setup.sh jq:jq vmtouch:vmtouch
 	@$(ENV) tools/bench-growth.sh $(MODE)
 
+bench-scale: $(BUILD_UNLESS_GIVEN) ## Measure 50 nodes, 1,024 shards, a lost zone, distant nodes and skewed load; options: BINARY, OLD, ONLY, SMALL=1
+	@tools/setup.sh python3-venv
+	@tools/interop.sh scale.py $(or $(BINARY),$(TARGET)/release/breccia) $(OLD) \
+	  $(if $(ONLY),--only $(ONLY)) $(if $(SMALL),--small)
+
 bench-collections: $(BUILD_UNLESS_GIVEN) ## Compare collections with Valkey and Kvrocks; MODE=sizes compares small with large ones
 	@tools/bench-collections.sh $(MODE) $(ONLY)
 

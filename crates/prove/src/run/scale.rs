@@ -83,7 +83,7 @@ pub async fn run_scale(
             running.trouble(format!("the run ended before the event {event:?}"));
             break;
         }
-        match running.observe(&mut scenario, event, &mut cluster, times.hold).await {
+        match running.observe(&mut scenario, event, &mut cluster, times).await {
             Ok(happened) => events.push(happened),
             Err(error) => running.trouble(format!("{event:?}: {error:#}")),
         }
@@ -102,15 +102,16 @@ impl Running<'_> {
         scenario: &mut Scenario,
         event: Event,
         cluster: &mut Cluster,
-        hold: Duration,
+        times: ScaleTimes,
     ) -> Result<ScaleEvent> {
         let start = Instant::now();
         self.workload.forget_gaps();
         let summary = scenario.cause(event, cluster).await?;
         let took = start.elapsed();
         (self.say)(&format!("{summary} ({took:.1?})"));
-        self.calm_until(Instant::now() + hold, cluster).await;
-        scenario.probes(cluster).await?.run(Instant::now()).await?;
+        self.calm_until(Instant::now() + times.hold, cluster).await;
+        let again = scenario.probes(cluster).await?.run(Instant::now()).await?;
+        ensure!(again.ready <= times.recovery_max, "the cluster has stalled since: {again}");
         let gap = self.workload.longest_gap().length;
         if self.config.gap_max.is_some_and(|max| gap > max) {
             self.trouble(format!("{event:?}: a shard went {gap:.1?} without a write"));
