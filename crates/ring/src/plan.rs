@@ -123,7 +123,7 @@ impl Plan {
                 continue;
             }
             if let Some(step) = state.next_step(&target)
-                && !(is_short && matches!(step, Step::Demote { .. }))
+                && !(is_short && state.is_weakened_by(&step))
             {
                 steps.push((state.urgency(&target), step));
             }
@@ -196,6 +196,19 @@ impl ShardState<'_> {
             .map(|replica| Step::Remove { shard, replica })
             .or_else(|| self.change_of_voters(target))
             .or_else(|| self.missing_copy(target).map(|node| Step::AddLearner { shard, node }))
+    }
+
+    /// Whether a step takes away a vote, or a live replica that the shard does not have to spare.
+    fn is_weakened_by(&self, step: &Step) -> bool {
+        match step {
+            Step::Demote { .. } => true,
+            Step::Replace { remove, .. } => {
+                let mut live = self.voters().filter(|place| !self.goal.lost.contains(&place.node));
+                self.replicas.len() <= self.goal.wanted.replicas()
+                    && live.any(|place| place.replica == *remove)
+            }
+            Step::AddLearner { .. } | Step::Promote { .. } | Step::Remove { .. } => false,
+        }
     }
 
     /// Returns a replica to remove without a replacement: an unwanted learner, or a damaged replica
