@@ -111,7 +111,7 @@ fn small_zone(zones: &Zones<'_>, replicas: usize) -> Option<Finding> {
     })
 }
 
-/// Reports the shards that have a majority now, and would have none without a zone.
+/// Reports the shards that need a zone for their majority, always or while other replicas are down.
 fn zone_loss(
     overview: &ClusterOverview,
     name: &str,
@@ -122,8 +122,9 @@ fn zone_loss(
     let is_working =
         |replica: &ReplicaOverview| replica.role.is_some() && replica.trouble.is_none();
     let would_stop = |shard: &&ShardOverview| {
-        has_majority(shard, is_working)
-            && !has_majority(shard, |it| is_working(it) && is_outside(it))
+        !has_majority(shard, is_outside)
+            || has_majority(shard, is_working)
+                && !has_majority(shard, |it| is_working(it) && is_outside(it))
     };
     let stopped: Vec<_> = overview.shards.iter().filter(would_stop).collect();
     if stopped.is_empty() {
@@ -232,6 +233,7 @@ mod tests {
             ("aabbcc", "023", "01234", vec!["b: its loss would stop reads and writes of s0:"]),
             ("abC", "012", "012", vec!["bring them back", "zone b: its loss"]),
             ("aBC", "012", "012", vec![]),
+            ("aAbBcc", "013", "024", vec!["zone a: its loss would stop reads and writes of s0:"]),
             ("a--", "012", "012", vec!["without a zone (n1, n2)"]),
             ("aaa", "012", "012", vec!["fewer than three zones", "every copy of 2"]),
             ("aab", "012", "012", vec!["fewer than three zones", "backups): add nodes"]),
