@@ -6,22 +6,23 @@
 
 use std::collections::BTreeMap;
 
-use super::{Intake, RingNode};
+use super::RingNode;
 
 /// The unlabeled nodes stand in for missing zones up to this percentage of their fair share.
 const SHARE_PERCENT_MAX: u64 = 150;
 
-/// Gives a zone to every open node that has none, unless no open node has one.
+/// Gives a zone to every node that has none, unless no node has one. Lost and draining nodes count,
+/// so that a failure does not change the zones of the others.
 pub fn assume_zones(nodes: &mut [RingNode], replicas: usize) {
     let mut weights = BTreeMap::<String, u64>::new();
-    for node in nodes.iter().filter(|node| node.intake == Intake::Open) {
+    for node in nodes.iter() {
         *weights.entry(node.zone.clone()).or_default() += u64::from(node.weight.get());
     }
     let total: u64 = weights.values().sum();
     let Some(unlabeled) = weights.remove("") else { return };
     let missing = replicas.saturating_sub(weights.len()) as u64;
     let can_stand_in = missing * total * 100 <= unlabeled * replicas as u64 * SHARE_PERCENT_MAX;
-    for node in nodes.iter_mut().filter(|it| it.intake == Intake::Open && it.zone.is_empty()) {
+    for node in nodes.iter_mut().filter(|it| it.zone.is_empty()) {
         let Some((smallest, weight)) = weights.iter_mut().min_by_key(|(_, weight)| **weight) else {
             return;
         };
@@ -40,7 +41,7 @@ mod tests {
     use breccia_types::NodeId;
 
     use super::*;
-    use crate::{HashRing, Weight};
+    use crate::{HashRing, Intake, Weight};
 
     #[test]
     fn labeling_nodes_one_by_one_piles_the_shards_on_none_of_them() {

@@ -43,7 +43,9 @@ impl Space {
         now: Instant,
     ) {
         for (node, report) in reports {
-            let spare = report.spare_bytes.map(|it| it.saturating_add(report.retained_log_bytes));
+            // The log takes a while to shrink, so it counts for little on a nearly full disk.
+            let retained = report.retained_log_bytes;
+            let spare = report.spare_bytes.map(|it| it.saturating_add(retained.min(it)));
             self.disks.spare_bytes.extend(spare.map(|bytes| (*node, bytes)));
         }
         for (shard, (leader, led)) in led {
