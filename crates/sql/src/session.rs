@@ -93,10 +93,11 @@ const SETTINGS: [(&str, &str); 15] = [
 type Repair = (fn(&DataFusionError) -> bool, fn(&mut Statement));
 
 /// Each repair is tried at most once, in this order.
-const REPAIRS: [Repair; 3] = [
+const REPAIRS: [Repair; 4] = [
     (negation::is_unsigned, negation::multiply_instead),
     (duplicates::is_collision, duplicates::rename),
     (duplicates::is_collision, duplicates::distinguish_casts),
+    (duplicates::is_collision, duplicates::list_grouping_sets),
 ];
 
 /// Opens a session with these tables, user-defined functions and views. `at` is the value of

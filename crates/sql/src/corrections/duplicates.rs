@@ -10,8 +10,8 @@ use datafusion::common::DataFusionError;
 use datafusion::sql::parser::Statement;
 use datafusion::sql::sqlparser::ast::helpers::attached_token::AttachedToken;
 use datafusion::sql::sqlparser::ast::{
-    CaseWhen, ExcludeSelectItem, Expr, Ident, OrderByKind, PipeOperator, Query, Select, SelectItem,
-    SetExpr, Value, VisitorMut, WildcardAdditionalOptions,
+    CaseWhen, ExcludeSelectItem, Expr, GroupByExpr, Ident, OrderByKind, PipeOperator, Query,
+    Select, SelectItem, SetExpr, Value, VisitorMut, WildcardAdditionalOptions,
 };
 
 use crate::walk::{visit_expressions, visit_expressions_mut, walk};
@@ -76,6 +76,29 @@ fn contains(expr: &Expr, test: impl Fn(&Expr) -> bool) -> bool {
     let visit =
         |it: &Expr| if test(it) { ControlFlow::Break(()) } else { ControlFlow::Continue(()) };
     visit_expressions(expr, visit).is_break()
+}
+
+/// Adds the empty grouping set to a `ROLLUP` or `CUBE` that stands alone, which does not change the
+/// result. DataFusion then lists the sets one by one, and accepts a repeated key.
+pub(crate) fn list_grouping_sets(statement: &mut Statement) {
+    if let Statement::Statement(statement) = statement {
+        let _: ControlFlow<()> = walk(statement, &mut GroupingSets);
+    }
+}
+
+struct GroupingSets;
+
+impl VisitorMut for GroupingSets {
+    type Break = ();
+
+    fn post_visit_select(&mut self, select: &mut Select) -> ControlFlow<()> {
+        if let GroupByExpr::Expressions(keys, _) = &mut select.group_by
+            && matches!(keys.as_slice(), [Expr::Cube(_) | Expr::Rollup(_)])
+        {
+            keys.push(Expr::GroupingSets(vec![Vec::new()]));
+        }
+        ControlFlow::Continue(())
+    }
 }
 
 /// Gives repeated columns aliases such as `price_1`.

@@ -4,9 +4,10 @@ use std::collections::HashSet;
 use std::sync::Arc;
 
 use breccia_types::Level;
-use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode};
+use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode, TreeNodeRecursion};
 use datafusion::common::{NullEquality, Result};
 use datafusion::logical_expr::{Expr, LogicalPlan};
+use datafusion::optimizer::common_subexpr_eliminate::CommonSubexprEliminate;
 use datafusion::optimizer::extract_equijoin_predicate::ExtractEquijoinPredicate;
 use datafusion::optimizer::push_down_filter::PushDownFilter;
 use datafusion::optimizer::single_distinct_to_groupby::SingleDistinctToGroupBy;
@@ -37,6 +38,8 @@ pub(crate) fn rules(level: Level) -> Vec<Arc<dyn OptimizerRule + Send + Sync>> {
                 rules.push(Arc::new(GroupByDistinct));
             } else if rule.name() == ReplaceDistinct.name() {
                 rules.push(Arc::new(ReplaceDistinct));
+            } else if rule.name() == ShareExpressions.name() && level >= Level::GUARDED_LOADS {
+                rules.push(Arc::new(ShareExpressions));
             } else {
                 rules.push(rule);
             }
@@ -160,5 +163,32 @@ impl OptimizerRule for GroupByDistinct {
             }
         }
         SingleDistinctToGroupBy::new().rewrite(plan, config)
+    }
+}
+
+/// Computes a repeated expression once, unless two columns have one full name, as a column and its
+/// cast do. DataFusion 56 would drop the second of those.
+#[derive(Debug)]
+struct ShareExpressions;
+
+impl OptimizerRule for ShareExpressions {
+    fn name(&self) -> &str {
+        "common_sub_expression_eliminate"
+    }
+
+    fn rewrite(
+        &self,
+        plan: LogicalPlan,
+        config: &dyn OptimizerConfig,
+    ) -> Result<Transformed<LogicalPlan>> {
+        let search = plan.apply_with_subqueries(|node| {
+            let names: HashSet<_> = node.schema().field_names().into_iter().collect();
+            let are_unique = names.len() == node.schema().fields().len();
+            Ok(if are_unique { TreeNodeRecursion::Continue } else { TreeNodeRecursion::Stop })
+        })?;
+        if search == TreeNodeRecursion::Stop {
+            return Ok(Transformed::no(plan));
+        }
+        CommonSubexprEliminate::new().rewrite(plan, config)
     }
 }
