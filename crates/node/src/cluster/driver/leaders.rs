@@ -27,7 +27,7 @@ pub(super) struct Transfer {
 
 impl Driver {
     /// Spreads leaders across the healthy nodes in proportion to their weights, a few at a time.
-    /// If none is to be moved, splits a busy shard. Returns whether more may be due immediately.
+    /// If none has moved, splits a busy shard. Returns whether more may be due immediately.
     pub(super) async fn spread_leaders(&self, look: &Look, watch: &mut Watch) -> bool {
         let now = Instant::now();
         watch.unmoved.retain(|_, since| now.duration_since(*since) < TRANSFER_PAUSE);
@@ -53,11 +53,10 @@ impl Driver {
         moves.extend(movable.filter_map(|led| {
             to_intact_replica(look, &fit, led).or_else(|| to_intact_replica(look, &able, led))
         }));
-        if moves.is_empty() {
-            return self.split_busy_shard(look, watch).await;
-        }
         let is_full = moves.len() >= TRANSFERS_PER_LOOK;
-        for (Transfer { shard, to, .. }, answer) in self.transfer_all(moves).await {
+        let answers = self.transfer_all(moves).await;
+        let has_moved = answers.iter().any(|(_, answer)| answer.is_ok());
+        for (Transfer { shard, to, .. }, answer) in answers {
             match answer {
                 Ok(()) => {
                     match due.iter().find(|it| it.shard == shard && it.cause == Cause::Load) {
@@ -71,7 +70,7 @@ impl Driver {
                 }
             }
         }
-        is_full
+        is_full || (!has_moved && self.split_busy_shard(look, watch).await)
     }
 
     /// Requests leadership transfers concurrently, and returns the result of each.

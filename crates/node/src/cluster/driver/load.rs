@@ -259,9 +259,12 @@ impl Look {
         if !self.state.balances_load() {
             return "balancing by load is off; run `breccia balance on`".to_owned();
         }
+        if !self.is_load_led() {
+            return "balancing waits until every busy shard has a leader".to_owned();
+        }
         if let Some(LeaderMove { shard, to, .. }) = balance.best_move_off(node) {
             let to = self.address_of(to);
-            return format!("the leader of {shard} will move to {to} once that node is ready");
+            return format!("the leader of {shard} will move to {to} once that node is healthy");
         }
         let Some(split) = self.load_split(balance, node) else {
             return "no transfer or split would help enough".to_owned();
@@ -278,12 +281,14 @@ impl Look {
             let voters = self.state.placement.voters(*shard).collect();
             (*shard, LeaderChoice { voters, leader: Some(*leader) })
         });
-        let nodes = self.state.members.keys().copied().filter(|node| {
+        let shards: BTreeMap<_, LeaderChoice> = shards.collect();
+        let nodes = shards.values().flat_map(|choice| &choice.voters).copied().filter(|node| {
             let is_gone = self.lost.contains(node) || self.draining.contains(node);
             !is_gone && !self.state.has_stepped_down(*node)
         });
         let weights = nodes.map(|node| (node, self.state.weight(node).unwrap_or_default()));
-        Outlook { shards: shards.collect(), weights: weights.collect() }
+        let weights = weights.collect();
+        Outlook { shards, weights }
     }
 
     fn load_split(&self, balance: &Balance<'_>, node: NodeId) -> Option<LoadSplit> {
