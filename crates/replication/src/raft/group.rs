@@ -34,7 +34,7 @@ const FIRST_CAMPAIGN_INTERVAL: Duration = Duration::from_millis(10);
 /// A shard's replica. It serves proposals and reads while it is the leader, and follows the leader
 /// otherwise.
 pub struct RaftGroup {
-    shared: Arc<ReplicaShared>,
+    pub(super) shared: Arc<ReplicaShared>,
     supervisor: Mutex<Option<JoinHandle<()>>>,
 }
 

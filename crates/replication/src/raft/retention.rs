@@ -22,6 +22,8 @@ use super::wire::{self, MessageAddress};
 
 /// Minimum interval between a follower's requests for the floor.
 const REQUEST_PAUSE: Duration = Duration::from_millis(500);
+/// Time without a request after which a follower no longer relies on the floor that it knows.
+const FLOOR_AGE_MAX: Duration = Duration::from_secs(5);
 /// The floor while a replica has not responded to the current leader. All entries are retained.
 const UNKNOWN: u64 = 0;
 
@@ -124,6 +126,9 @@ impl Retainer {
     fn request_floor(&mut self, replica: &Replica) {
         if self.requested.is_some_and(|at| at.elapsed() < REQUEST_PAUSE) {
             return;
+        }
+        if self.requested.is_none_or(|at| at.elapsed() > FLOOR_AGE_MAX) {
+            self.floor.store(UNKNOWN, Ordering::Relaxed);
         }
         let Some(to) = replica.inspect(|state| state.raft.leader()) else { return };
         let Some(node) = replica.inspect(|state| state.node_of(to)) else { return };

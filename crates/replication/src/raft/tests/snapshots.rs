@@ -160,6 +160,27 @@ async fn retained_entries_are_purged_when_the_replica_returns_or_the_space_is_ne
     }
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_replica_without_space_for_its_backlog_catches_up_once_it_has_applied_it() {
+    let cluster = cluster().await;
+    retain_for_node_3(&cluster).await;
+    cluster.machines(3).set(|faults| faults.is_disk_full = true);
+    cluster.start_node(3).await;
+    let limits = RetentionLimits { node_bytes_max: 0, shard_bytes_max: BTreeMap::new() };
+    cluster.replicas(3).expect("runs").log_retention().set_limits(limits);
+    let running = cluster.group(3).and_then(|group| group.shared.replica()).expect("runs");
+    let is_backlogged = || running.is_backlogged.load(Ordering::Relaxed);
+    wait_for("the backlog is noticed", async || is_backlogged()).await;
+    cluster.isolate(3);
+    cluster.write("missed").await;
+    cluster.net.heal();
+    cluster.write("the others continue").await;
+
+    cluster.machines(3).set(|faults| faults.is_disk_full = false);
+    cluster.agree(&[1, 2, 3]).await;
+    wait_for("the backlog is gone", async || !is_backlogged()).await;
+}
+
 /// Nothing was applied until every byte of the shard had been read, and the leader handed over.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_shard_serves_while_its_files_are_made_however_long_that_takes() {
