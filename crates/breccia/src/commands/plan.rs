@@ -8,8 +8,8 @@ use breccia_node::Snapshots;
 use clap::Args;
 
 use crate::client::ServerArgs;
-use crate::commands::maintenance::TargetArgs;
 use crate::commands::balance;
+use crate::commands::maintenance::TargetArgs;
 use crate::exit::Exit;
 use crate::output::{write_json, write_line};
 use crate::table_view::TableView;

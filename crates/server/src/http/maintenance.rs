@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use breccia_api::v1;
 use breccia_node::check::Verdict;
-use breccia_node::{LoadReport, 
-    Maintenance, MaintenancePeriod, MaintenanceScope, MaintenanceTarget, PlanOptions,
+use breccia_node::{
+    LoadReport, Maintenance, MaintenancePeriod, MaintenanceScope, MaintenanceTarget, PlanOptions,
     RecoverOptions,
 };
 use breccia_types::{Member, RequestError, ShardId, Timestamp};
