@@ -149,13 +149,13 @@ pub(super) struct Records {
 }
 
 impl Records {
-    fn new(lines: Lines, dialect: Dialect, lines_max: usize) -> Self {
+    fn with_limit(lines: Lines, dialect: Dialect, lines_max: usize) -> Self {
         Self { lines, dialect, width: None, lines_max, spare: Record::default() }
     }
 
     /// The names in the header, and the records below it.
     pub(super) fn open(lines: Lines, dialect: Dialect) -> Result<(Vec<String>, Self)> {
-        let records = Self::new(lines, dialect, RECORD_LINES_MAX);
+        let records = Self::with_limit(lines, dialect, RECORD_LINES_MAX);
         records.read_header(|position, field| column_name(position, field.text))
     }
 
@@ -165,14 +165,14 @@ impl Records {
         dialect: Dialect,
         names: Vec<String>,
     ) -> Result<(Vec<String>, Self)> {
-        let records = Self::new(lines, dialect, RECORD_LINES_MAX);
+        let records = Self::with_limit(lines, dialect, RECORD_LINES_MAX);
         records.named(names.iter().enumerate().map(|(at, name)| column_name(at, name)).collect())
     }
 
     /// Like [`Records::open`], for an export: a quoted name is exact, and a value may have any
     /// number of lines.
     pub(super) fn open_export(lines: Lines, dialect: Dialect) -> Result<(Vec<String>, Self)> {
-        let records = Self::new(lines, dialect, usize::MAX);
+        let records = Self::with_limit(lines, dialect, usize::MAX);
         records.read_header(|position, field| match field.quoted {
             true => field.text.to_owned(),
             false => column_name(position, field.text),
@@ -361,7 +361,7 @@ pub(super) mod tests {
     impl Records {
         /// Records without a header.
         fn new(lines: Lines, dialect: Dialect) -> Self {
-            Self { lines, dialect, width: None, lines_max: RECORD_LINES_MAX }
+            Self::with_limit(lines, dialect, RECORD_LINES_MAX)
         }
     }
 
