@@ -51,9 +51,9 @@ async fn a_drain_ends_in_the_placement_that_was_planned_for_it() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_drain_waits_for_disk_space_and_says_so() {
     let mut cluster = Cluster::start(1).await;
-    cluster.first().set_replicas(1).await.expect("sets");
+    cluster.nodes[0].set_replicas(1).await.expect("sets");
     cluster.join_with(&|config| config.disk_reserve_bytes = Some(u64::MAX)).await;
-    let node = cluster.first();
+    let node = &cluster.nodes[0];
     node.mark(&node.peer_address(), MemberStatus::Draining).await.expect("drains");
     wait_until("the plan and the doctor name the cause", async || {
         let plan = node.plan(PlanOptions::default()).await.unwrap_or_default();
