@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use breccia_backup::{Attempt, Progress, Receipt, Upload};
 use breccia_service::meta::ClusterState;
-use futures::FutureExt;
-use futures::future::try_join_all;
+use futures::future::{BoxFuture, try_join_all};
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt, StreamExt};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -23,6 +24,8 @@ use crate::storage::space::Usage;
 pub(super) const LEASE: Duration = Duration::from_secs(30);
 /// The most jobs on a node. Only one is wanted; the others are waiting for their leases to end.
 const JOBS_MAX: usize = 16;
+/// How many shards a node uploads at a time. Each waits for several round trips to the store.
+const SHARDS_IN_FLIGHT_MAX: usize = 4;
 
 /// The jobs of a node.
 #[derive(Default)]
@@ -192,12 +195,23 @@ impl JobState {
         let usage = Usage::of(paths).await;
         self.progress.lock().bytes = usage.bytes;
         let mut receipts = Vec::new();
+        let mut running = FuturesUnordered::<BoxFuture<'_, Result<Receipt, String>>>::new();
         for (ShardToUpload { shard, reuses }, export) in exports {
+            if running.len() >= SHARDS_IN_FLIGHT_MAX {
+                receipts.extend(running.next().await.transpose()?);
+            }
             let upload = Upload::new(attempt.clone(), shard, export.path());
             let upload = upload.reuse(reuses).resume(resumes).remove_sent_files(true);
-            let receipt = store.uploader.upload(upload, &self.transfer).await;
-            receipts.push(receipt.map_err(|error| format!("cannot upload {shard}: {error}"))?);
-            self.progress.lock().shards_done += 1;
+            let uploading = async move {
+                let receipt = store.uploader.upload(upload, &self.transfer).await;
+                drop(export);
+                self.progress.lock().shards_done += u64::from(receipt.is_ok());
+                receipt.map_err(|error| format!("cannot upload {shard}: {error}"))
+            };
+            running.push(uploading.boxed());
+        }
+        while let Some(receipt) = running.next().await {
+            receipts.push(receipt?);
         }
         Ok(receipts)
     }

@@ -129,7 +129,7 @@ impl CutCoordinator {
         let targets: Vec<Target> = prepared.iter().map(|(target, _)| *target).collect();
         let cut = CutId(rand::random());
         let nodes: BTreeSet<_> = leaders.iter().chain(&targets).map(|target| target.node).collect();
-        let limit = hold_limit(self.round_trip(&nodes).await?, overruns);
+        let limit = hold_limit(self.round_trip(&nodes).await?, leaders.len(), overruns);
         let guard = CutGuard { rpc: Arc::clone(&self.rpc), cut, nodes };
         let began = Instant::now();
         let timed = |void: Void| Void { is_overrun: began.elapsed() >= limit, ..void };
