@@ -15,6 +15,9 @@ pub const FILL_PERCENT: u64 = 80;
 /// Repairs and drains fill a node up to this percentage of its capacity. Above it, the node sheds
 /// replicas.
 pub const FILL_PERCENT_MAX: u64 = 90;
+/// The free space that copies leave in any case. When a replica arrives, the database preallocates
+/// a write-ahead file of up to this size, and releases it later.
+const HEADROOM_BYTES: u64 = 64 << 20;
 
 /// What is known about the disks of a cluster. The default value limits nothing.
 #[derive(Debug, Clone, Default)]
@@ -93,7 +96,7 @@ impl Disks {
     pub fn are_ample(&self, placement: &Placement) -> bool {
         let sizes = placement.points().map(|(shard, _)| self.bytes_of(shard));
         let total = sizes.fold(0, u64::saturating_add);
-        self.usage(placement).values().all(|usage| usage.can_hold(total, FILL_PERCENT))
+        self.usage(placement).values().all(|usage| usage.can_fill_to(total, FILL_PERCENT))
     }
 }
 
@@ -108,7 +111,12 @@ impl Usage {
     /// Whether another copy leaves the node within `percent` of its capacity.
     pub(crate) fn fits(self, bytes: u64, percent: u64) -> bool {
         let promised = self.held_bytes.saturating_add(self.arriving_bytes);
-        self.can_hold(promised.saturating_add(bytes), percent)
+        self.can_fill_to(promised.saturating_add(bytes), percent)
+    }
+
+    /// Whether a total size is within `percent` of the capacity, and leaves the headroom.
+    fn can_fill_to(self, bytes: u64, percent: u64) -> bool {
+        self.can_hold(bytes, percent) && self.can_hold(bytes.saturating_add(HEADROOM_BYTES), 100)
     }
 
     /// Whether a total size is within `percent` of the capacity.

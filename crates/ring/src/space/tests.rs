@@ -20,6 +20,14 @@ fn held(cluster: &Cluster) -> Vec<usize> {
 }
 
 #[test]
+fn a_copy_leaves_space_for_the_write_ahead_file_that_its_arrival_preallocates() {
+    for (spare_mebibytes, fits) in [(25, false), (68, false), (69, true)] {
+        let usage = Usage { spare_bytes: spare_mebibytes << 20, ..Usage::default() };
+        assert_eq!(usage.fits(5 << 20, FILL_PERCENT), fits, "{spare_mebibytes}");
+    }
+}
+
+#[test]
 fn a_small_disk_gets_only_what_fits() {
     let mut cluster = cluster(1, &[("", 100)]);
     assert!(cluster.disks.are_ample(&cluster.placement));
