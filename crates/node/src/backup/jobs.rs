@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use breccia_backup::{Attempt, Progress, Receipt, Upload};
 use breccia_service::meta::ClusterState;
-use futures::future::{BoxFuture, try_join_all};
+use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
-use futures::{FutureExt, StreamExt};
+use futures::{FutureExt, StreamExt, TryStreamExt};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -157,15 +157,18 @@ impl Jobs {
     }
 }
 
-/// Claims all exports at once, because unclaimed ones expire.
+/// Claims all exports at once, because unclaimed ones expire. Fails as soon as any export does.
 async fn take_exports(
     cuts: &CutParticipant,
     cut: CutId,
     shards: Vec<ShardToUpload>,
 ) -> Result<Vec<(ShardToUpload, ExportGuard)>, String> {
-    let taking: Vec<_> = shards.iter().map(|it| cuts.take_export(cut, it.shard)).collect();
-    let exports = try_join_all(taking).await?;
-    Ok(shards.into_iter().zip(exports).collect())
+    let taking = FuturesUnordered::new();
+    for shard in shards {
+        let export = cuts.take_export(cut, shard.shard);
+        taking.push(async move { export.await.map(|export| (shard, export)) }.boxed());
+    }
+    taking.try_collect().await
 }
 
 impl JobState {

@@ -7,7 +7,9 @@ use std::time::Duration;
 use breccia_service::meta::backups::BackupChange;
 use breccia_service::meta::{ClusterState, MetaReply, MetaWrite};
 use breccia_types::{NodeClock, NodeId, ShardId};
-use futures::future::{BoxFuture, join, join_all, try_join_all};
+use futures::TryStreamExt;
+use futures::future::{BoxFuture, join, join_all};
+use futures::stream::FuturesUnordered;
 use thiserror::Error;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -207,11 +209,12 @@ impl Coordinator {
     ) -> Result<Vec<JobOutput>, WorkError> {
         let id = JobId::random();
         let nodes: Vec<_> = jobs.keys().copied().collect();
-        let mut running = Vec::new();
+        // With many jobs, `try_join_all` reports a failure only after all earlier jobs have ended.
+        let running = FuturesUnordered::new();
         for (node, job) in jobs {
             running.push(self.run_job(node, id, job, on_progress));
         }
-        let outputs = try_join_all(running).await;
+        let outputs = running.try_collect::<Vec<JobOutput>>().await;
         let ending: Vec<_> =
             nodes.iter().map(|to| self.ask(*to, BackupRequest::End { id })).collect();
         join_all(ending).await;
