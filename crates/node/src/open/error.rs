@@ -62,8 +62,8 @@ pub enum OpenError {
     Keys(#[from] KeysError),
     /// The node joined a cluster, but did not receive the cluster state in time.
     #[error(
-        "joined cluster {cluster}, but did not receive its state within a minute; check that the \
-         other nodes can reach its --peer address, and restart the node"
+        "joined cluster {cluster}, but did not receive its state within five minutes; check that \
+         the other nodes can reach its --peer address, and restart the node"
     )]
     Silence {
         /// The cluster that the node joined.

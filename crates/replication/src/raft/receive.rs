@@ -123,7 +123,8 @@ impl PeerReceiver {
                 format!("replica {} of shard {} is not on this node", address.to, address.shard);
             return transfer::refuse(&reason, &duplex).await;
         };
-        let permits = (self.traffic.start_receiving(), arriving.try_acquire_owned().ok());
+        let permits =
+            (self.traffic.start_receiving(address.shard), arriving.try_acquire_owned().ok());
         let (Some(_permit), Some(_arriving)) = permits else {
             return transfer::refuse("too many snapshots are being received", &duplex).await;
         };

@@ -26,8 +26,8 @@ use crate::requests;
 use crate::shared::NodeShared;
 use crate::storage::replicas::LocalReplicas;
 
-/// How long a new node waits for the cluster state.
-const STATE_WITHIN: Duration = Duration::from_secs(60);
+/// How long a new node waits for the cluster state. Many nodes may be waiting for one leader.
+const STATE_WITHIN: Duration = Duration::from_secs(5 * 60);
 /// How long a new node waits for the cluster state before it repeats its join request.
 const JOIN_REPEATED_AFTER: Duration = Duration::from_secs(5);
 

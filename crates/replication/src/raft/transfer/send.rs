@@ -71,7 +71,7 @@ pub(crate) struct Accepted<'r> {
 /// Waits until this node may send a snapshot, and asks the receiver whether it is ready. An export
 /// reads the whole shard, so it is made only afterward.
 pub(crate) async fn offer(route: &Route) -> Result<Accepted<'_>, SendError> {
-    let _permit = route.traffic.start_sending().await;
+    let _permit = route.traffic.start_sending(route.address.shard).await;
     let mut stream = open(route, wire::SNAPSHOT_OFFER).await?;
     let verdict = tokio::time::timeout(OPEN_TIMEOUT, stream.receiver.receive()).await;
     let stream = match verdict.map_err(|_| SendError::Silent)? {

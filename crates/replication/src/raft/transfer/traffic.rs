@@ -4,20 +4,25 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use breccia_types::ShardId;
 use breccia_types::limits::COPY_BYTES_PER_SECOND_DEFAULT;
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
+
+/// Maximum number of concurrent transfers of the meta shard. They have their own limit, because a
+/// joining node cannot wait for the copies of large shards.
+const META_TRANSFERS_MAX: usize = 4;
 
 /// Limits on a node's outgoing and incoming snapshots.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TrafficLimits {
     /// Combined bandwidth of all outgoing snapshots, in bytes per second.
     pub bytes_per_second: u64,
-    /// Maximum number of concurrent outgoing snapshots. Further ones wait.
+    /// Maximum number of concurrent outgoing snapshots of data shards. Further ones wait.
     pub sending_max: usize,
-    /// Maximum number of concurrent incoming snapshots. Further ones are rejected, and their
-    /// senders retry.
+    /// Maximum number of concurrent incoming snapshots of data shards. Further ones are rejected,
+    /// and their senders retry.
     pub receiving_max: usize,
 }
 
@@ -42,6 +47,7 @@ pub(crate) struct Traffic {
     bytes_per_second: u64,
     sending: Arc<Semaphore>,
     receiving: Arc<Semaphore>,
+    meta: Arc<Semaphore>,
     /// Time at which all bytes admitted so far will have been sent.
     free_at: Mutex<Option<Instant>>,
     begun: AtomicU64,
@@ -54,6 +60,7 @@ impl Traffic {
             bytes_per_second: limits.bytes_per_second.max(1),
             sending: Arc::new(Semaphore::new(limits.sending_max.max(1))),
             receiving: Arc::new(Semaphore::new(limits.receiving_max.max(1))),
+            meta: Arc::new(Semaphore::new(META_TRANSFERS_MAX)),
             free_at: Mutex::new(None),
             begun: AtomicU64::new(0),
             bytes_sent: AtomicU64::new(0),
@@ -61,13 +68,15 @@ impl Traffic {
     }
 
     /// Waits for a permit to send a snapshot.
-    pub(crate) async fn start_sending(&self) -> Option<OwnedSemaphorePermit> {
-        Arc::clone(&self.sending).acquire_owned().await.ok()
+    pub(crate) async fn start_sending(&self, shard: ShardId) -> Option<OwnedSemaphorePermit> {
+        let permits = if shard == ShardId::META { &self.meta } else { &self.sending };
+        Arc::clone(permits).acquire_owned().await.ok()
     }
 
     /// Returns a permit to receive a snapshot, or `None` if the limit is reached.
-    pub(crate) fn start_receiving(&self) -> Option<OwnedSemaphorePermit> {
-        Arc::clone(&self.receiving).try_acquire_owned().ok()
+    pub(crate) fn start_receiving(&self, shard: ShardId) -> Option<OwnedSemaphorePermit> {
+        let permits = if shard == ShardId::META { &self.meta } else { &self.receiving };
+        Arc::clone(permits).try_acquire_owned().ok()
     }
 
     /// Counts the start of an outgoing transfer.
@@ -100,7 +109,21 @@ impl Traffic {
 
 #[cfg(test)]
 mod tests {
+    use futures::FutureExt;
+
     use super::*;
+
+    #[tokio::test]
+    async fn the_meta_shard_does_not_wait_for_the_copies_of_data_shards() {
+        let limits = TrafficLimits { sending_max: 1, receiving_max: 1, ..TrafficLimits::default() };
+        let traffic = Traffic::new(limits);
+        let data = ShardId::new(0);
+        let _permits = [traffic.start_sending(data).await, traffic.start_receiving(data)];
+        for (shard, may_start) in [(data, false), (ShardId::META, true)] {
+            assert_eq!(traffic.start_sending(shard).now_or_never().is_some(), may_start);
+            assert_eq!(traffic.start_receiving(shard).is_some(), may_start);
+        }
+    }
 
     #[tokio::test]
     async fn bytes_leave_no_faster_than_they_may() {
