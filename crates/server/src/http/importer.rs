@@ -163,6 +163,11 @@ impl Importer {
         &self.summary
     }
 
+    /// The number of valid rows before the first one whose outcome is not known yet.
+    pub(crate) fn settled_rows(&self) -> u64 {
+        self.queues.settled_rows()
+    }
+
     /// Adds a row, and starts to write the pending rows if they fill a batch.
     ///
     /// # Errors

@@ -94,14 +94,19 @@ async fn run(
     let importer = importer.await.map_err(refuse)?;
     let mut intake = GrpcImport { importer, table, mode, if_absent, is_direct, rows: 0 };
     let mut told = Instant::now();
+    let mut unsent: Option<v1::ImportProgress> = None;
     let mut message = Some(first);
     while let Some(present) = message {
         intake.take(present).await.map_err(refuse)?;
-        if told.elapsed() >= IMPORT_PROGRESS_INTERVAL {
+        if unsent.is_none() && told.elapsed() >= IMPORT_PROGRESS_INTERVAL {
             told = Instant::now();
-            let progress = Event::Progress(progress(intake.importer.summary()));
+            unsent = Some(progress(intake.importer.summary()));
+        }
+        // Batches end in any order, but a client may resume after the rows that an event counts.
+        let settled = intake.importer.settled_rows();
+        if let Some(counts) = unsent.take_if(|it| it.rows_written + it.rows_skipped <= settled) {
             // A client that is not reading misses this event, which the next one supersedes.
-            let _skipped = events.try_send(Ok(event(progress)));
+            let _skipped = events.try_send(Ok(event(Event::Progress(counts))));
         }
         message = intake.importer.wait(messages.message()).await.map_err(refuse)??;
     }

@@ -26,6 +26,8 @@ pub(super) struct Queues<R> {
     pending: Amount,
     /// The rows that were added since the queues were last made due.
     new: Amount,
+    /// The number of rows that were ever added.
+    added: u64,
 }
 
 /// Rows to write now.
@@ -47,6 +49,8 @@ struct Amount {
     bytes: usize,
     /// The offset of the first row in the request's body.
     offset: Option<usize>,
+    /// The number of rows that were added to any queue before the first row.
+    preceding: Option<u64>,
 }
 
 impl<R> Queues<R> {
@@ -57,7 +61,7 @@ impl<R> Queues<R> {
             in_flight: Amount::default(),
             is_due: false,
         });
-        Self { queues, pending: Amount::default(), new: Amount::default() }
+        Self { queues, pending: Amount::default(), new: Amount::default(), added: 0 }
     }
 
     /// Adds a row of `bytes`, which needs the request's body from `offset` on. All rows without a
@@ -68,6 +72,8 @@ impl<R> Queues<R> {
         let queue = &mut self.queues[index % QUEUES];
         queue.rows.push(row);
         queue.waiting.offset.get_or_insert(offset);
+        queue.waiting.preceding.get_or_insert(self.added);
+        self.added += 1;
         for amount in [&mut queue.waiting, &mut self.pending, &mut self.new] {
             amount.rows += 1;
             amount.bytes += bytes;
@@ -114,6 +120,12 @@ impl<R> Queues<R> {
         self.pending.bytes -= ended.bytes;
     }
 
+    /// The number of rows that were added before the first pending one.
+    pub(super) fn settled_rows(&self) -> u64 {
+        let preceding = |queue: &Queue<R>| queue.in_flight.preceding.or(queue.waiting.preceding);
+        self.queues.iter().filter_map(preceding).min().unwrap_or(self.added)
+    }
+
     /// The offset from which the request's body is still needed; `None` if no row is pending.
     pub(super) fn first_offset(&self) -> Option<usize> {
         self.queues.iter().filter_map(|queue| queue.in_flight.offset.or(queue.waiting.offset)).min()
@@ -144,6 +156,7 @@ mod tests {
         queues.end_batch(QUEUES - 1);
         assert_eq!(start_all(&mut queues), ["y"]);
         assert_eq!(queues.first_offset(), Some(10));
+        assert_eq!(queues.settled_rows(), 0);
 
         queues.push(low, 'c', IMPORT_BATCH_BYTES, 50);
         queues.end_batch(0);
@@ -152,5 +165,8 @@ mod tests {
         queues.end_batch(0);
         assert!(!queues.is_full());
         assert_eq!(queues.first_offset(), Some(40));
+        assert_eq!(queues.settled_rows(), 3);
+        queues.end_batch(QUEUES - 1);
+        assert_eq!(queues.settled_rows(), 5);
     }
 }
