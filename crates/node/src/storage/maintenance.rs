@@ -60,6 +60,7 @@ pub(crate) struct Watch {
 pub(crate) struct Maintenance {
     stop: Arc<Stop>,
     engine: Arc<dyn Engine>,
+    log: Arc<SharedLog>,
     threads: Mutex<Vec<JoinHandle<()>>>,
 }
 
@@ -76,6 +77,7 @@ impl Maintenance {
         // Without limits, the replicas would purge what they retained before a restart.
         watch.limit_log();
         let engine = Arc::clone(&watch.engine);
+        let log = Arc::clone(&watch.log);
         let watch = Arc::new(watch);
         let spawn = |name: &'static str, run: fn(&Watch, &Stop)| {
             let (watch, stop) = (Arc::clone(&watch), Arc::clone(&stop));
@@ -85,9 +87,10 @@ impl Maintenance {
         let threads = vec![
             spawn("disk-watch", Watch::watch)?,
             spawn("reclaim", Watch::compact)?,
+            spawn("log-reclaim", Watch::tidy_log)?,
             spawn("scrub", Watch::scrub)?,
         ];
-        Ok(Self { stop, engine, threads: Mutex::new(threads) })
+        Ok(Self { stop, engine, log, threads: Mutex::new(threads) })
     }
 
     /// Stops the threads, and cancels any compaction that they have started.
@@ -95,6 +98,7 @@ impl Maintenance {
         *self.stop.is_set.lock() = true;
         self.stop.set.notify_all();
         self.engine.cancel_compactions();
+        self.log.cancel_compactions();
         let threads = std::mem::take(&mut *self.threads.lock());
         for thread in threads {
             // The task monitor has caught and reported any panic.
@@ -187,15 +191,20 @@ impl Watch {
             }
             if reclaimed.elapsed() >= RECLAIM_INTERVAL {
                 self.reclaim(stop);
-                if let Err(error) = self.log.tidy() {
-                    tracing::warn!(%error, "cannot reclaim the space of purged log entries");
-                }
                 if self.health.read_only().is_none()
                     && let Err(error) = log_floor::raise(&*self.engine, &self.log)
                 {
                     tracing::warn!(%error, "cannot record the end of the log");
                 }
                 reclaimed = Instant::now();
+            }
+        }
+    }
+
+    fn tidy_log(&self, stop: &Stop) {
+        while !stop.wait(RECLAIM_INTERVAL) {
+            if let Err(error) = self.log.tidy() {
+                tracing::warn!(%error, "cannot reclaim the space of purged log entries");
             }
         }
     }

@@ -156,6 +156,9 @@ pub trait LogStore: Send + Sync + 'static {
         Ok(())
     }
 
+    /// Ends any compaction that [`LogStore::tidy`] is running, and prevents further ones.
+    fn cancel_compactions(&self) {}
+
     /// Flushes the log, so that it needs no earlier write-ahead file, and verifies the checksums of
     /// its other files. The function receives the number of bytes read since its last call, and may
     /// block or break off.

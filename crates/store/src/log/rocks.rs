@@ -361,6 +361,10 @@ impl LogStore for RocksLog {
         Ok(())
     }
 
+    fn cancel_compactions(&self) {
+        self.database.disable_manual_compaction();
+    }
+
     fn verify_files(
         &self,
         on_read: &mut dyn FnMut(u64) -> ControlFlow<()>,

@@ -176,6 +176,11 @@ impl SharedLog {
         Ok(self.shared.store.tidy(live_bytes)?)
     }
 
+    /// Calls [`LogStore::cancel_compactions`] on the log's database.
+    pub fn cancel_compactions(&self) {
+        self.shared.store.cancel_compactions();
+    }
+
     /// Calls [`LogStore::verify_files`] on the log's database.
     ///
     /// # Errors
