@@ -59,6 +59,8 @@ const BLOCK_BYTES: usize = 8 << 10;
 const PERIODIC_COMPACTION_SECONDS: u64 = 30 * 24 * 3_600;
 /// The increment in which write buffers allocate memory, so that quiet shards use little.
 const ARENA_BLOCK_BYTES: usize = 64 << 10;
+/// The smallest increment that RocksDB accepts.
+const ARENA_BLOCK_BYTES_MIN: usize = 4 << 10;
 /// A write buffer's Bloom filter takes at most the buffer's size divided by this. That gives five
 /// bits per 150-byte row in a full buffer.
 const FILTER_DIVISOR: usize = 256;
@@ -206,7 +208,9 @@ impl Tuning {
         });
         options.set_compaction_filter_factory(ExpiryFilterFactory::new(rules, obsolete));
         options.set_memtable_whole_key_filtering(true);
-        options.set_memtable_prefix_bloom_ratio(self.next_filter_ratio());
+        let ordinal = self.shards.fetch_add(1, Ordering::Relaxed).saturating_add(1);
+        options.set_memtable_prefix_bloom_ratio(self.filter_ratio(ordinal));
+        options.set_arena_block_size(self.arena_block_bytes(ordinal));
         options.set_max_compaction_bytes(COMPACTION_BYTES_MAX);
         options.set_max_successive_merges(SUCCESSIVE_MERGES_MAX);
         options.set_periodic_compaction_seconds(PERIODIC_COMPACTION_SECONDS);
@@ -218,14 +222,20 @@ impl Tuning {
         Ok(options)
     }
 
-    /// Returns the fraction of its write buffer that the next shard's filter takes. The final
+    /// Returns the fraction of its write buffer that the nth shard's filter takes. The final
     /// number of shards is unknown, so each filter is smaller than the previous one, and a thousand
     /// shards take a fifth of all buffers.
-    fn next_filter_ratio(&self) -> f64 {
-        let shards = self.shards.fetch_add(1, Ordering::Relaxed).saturating_add(1);
-        let share = self.filters_bytes / shards.max(FILTERS_MIN);
+    fn filter_ratio(&self, ordinal: usize) -> f64 {
+        let share = self.filters_bytes / ordinal.max(FILTERS_MIN);
         let bytes = share.min(self.write_buffer_bytes / FILTER_DIVISOR);
         bytes as f64 / self.write_buffer_bytes as f64
+    }
+
+    /// Returns the increment in which the nth shard's write buffer grows. It shrinks as the filters
+    /// do: if one block for each shard filled the buffers, every write would flush a shard.
+    fn arena_block_bytes(&self, ordinal: usize) -> usize {
+        let share = (self.filters_bytes / ordinal).next_power_of_two();
+        share.clamp(ARENA_BLOCK_BYTES_MIN, ARENA_BLOCK_BYTES)
     }
 
     /// The options of a family without a shard's rows.
@@ -269,4 +279,19 @@ pub(crate) fn full_compaction() -> CompactOptions {
     options.set_bottommost_level_compaction(BottommostLevelCompaction::ForceOptimized);
     options.set_exclusive_manual_compaction(false);
     options
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_row_in_each_of_a_thousand_shards_does_not_fill_the_write_buffers() {
+        let options =
+            RocksOptions { memory_bytes: 128 << 20, background_jobs: 2, new: IfMissing::Create };
+        let tuning = Tuning::new(&options);
+        let blocks: usize = (1..=1_024).map(|ordinal| tuning.arena_block_bytes(ordinal)).sum();
+        assert!(blocks < tuning.write_buffers.get_buffer_size() / 3, "{blocks}");
+        assert_eq!(tuning.arena_block_bytes(BUSY_SHARDS), ARENA_BLOCK_BYTES);
+    }
 }
