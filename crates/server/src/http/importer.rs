@@ -163,6 +163,11 @@ impl Importer {
         &self.summary
     }
 
+    /// The number of valid rows so far.
+    pub(crate) const fn added_rows(&self) -> u64 {
+        self.queues.added_rows()
+    }
+
     /// The number of valid rows before the first one whose outcome is not known yet.
     pub(crate) fn settled_rows(&self) -> u64 {
         self.queues.settled_rows()

@@ -15,6 +15,8 @@ pub const IMPORT_BATCH_BYTES: usize = 4 << 20;
 pub const IMPORT_FAILURES_REPORTED_MAX: usize = 100;
 /// How many times an import retries a row whose shard was busy or lost its leader.
 pub const IMPORT_BUSY_RETRIES_MAX: u32 = 8;
+/// How long a batch of an import waits for a busy shard before its retries are counted.
+pub(crate) const IMPORT_BUSY_WAIT_MAX: Duration = Duration::from_secs(300);
 /// How long the client may pause before an import writes its pending rows.
 pub const IMPORT_PAUSE: Duration = Duration::from_secs(1);
 /// How long an import waits for its client to send more before it gives up.

@@ -95,16 +95,18 @@ async fn run(
     let mut intake = GrpcImport { importer, table, mode, if_absent, is_direct, rows: 0 };
     let mut told = Instant::now();
     let mut unsent: Option<v1::ImportProgress> = None;
+    let mut awaited_rows = 0;
     let mut message = Some(first);
     while let Some(present) = message {
         intake.take(present).await.map_err(refuse)?;
         if unsent.is_none() && told.elapsed() >= IMPORT_PROGRESS_INTERVAL {
             told = Instant::now();
+            awaited_rows = intake.importer.added_rows();
             unsent = Some(progress(intake.importer.summary()));
         }
         // Batches end in any order, but a client may resume after the rows that an event counts.
         let settled = intake.importer.settled_rows();
-        if let Some(counts) = unsent.take_if(|it| it.rows_written + it.rows_skipped <= settled) {
+        if let Some(counts) = unsent.take_if(|_| awaited_rows <= settled) {
             // A client that is not reading misses this event, which the next one supersedes.
             let _skipped = events.try_send(Ok(event(Event::Progress(counts))));
         }

@@ -16,9 +16,10 @@ use tokio::time::Instant;
 use super::absent::IfAbsent;
 use super::{ImportOutcome, RowOrigin, redis};
 use crate::http::command::RowCommand;
-use crate::http::limits::IMPORT_BUSY_RETRIES_MAX;
+use crate::http::limits::{IMPORT_BUSY_RETRIES_MAX, IMPORT_BUSY_WAIT_MAX};
 
 const BUSY_PAUSE_FIRST: Duration = Duration::from_millis(20);
+const BUSY_PAUSE_MAX: Duration = Duration::from_millis(2_560);
 
 /// The table that an import writes to.
 pub(super) struct Destination {
@@ -90,21 +91,31 @@ impl Destination {
         self: Arc<Self>,
         mut rows: Vec<PendingRow>,
     ) -> Result<ImportOutcome, RequestError> {
-        // A load that is still running when its copy is published must not write to the live table.
         let name = &self.table.name;
-        if live_name(name).is_some() && self.node.table(name).await?.id != self.table.id {
-            return Err(RequestError::TableDropped { id: self.table.id });
-        }
-        let (mut outcome, mut pause) = (ImportOutcome::default(), BUSY_PAUSE_FIRST);
-        for attempt in 0..=IMPORT_BUSY_RETRIES_MAX {
-            let may_retry = attempt < IMPORT_BUSY_RETRIES_MAX;
+        let started = Instant::now();
+        let mut outcome = ImportOutcome::default();
+        let mut pause = BUSY_PAUSE_FIRST;
+        let mut retries = 0;
+        loop {
+            // A load that still runs when its copy is published must not write to the live table.
+            if live_name(name).is_some() && self.node.table(name).await?.id != self.table.id {
+                return Err(RequestError::TableDropped { id: self.table.id });
+            }
+            let may_retry = retries < IMPORT_BUSY_RETRIES_MAX;
+            // Several imports can fill the queue of a slow shard, and must then wait their turn.
+            let may_wait = may_retry && started.elapsed() < IMPORT_BUSY_WAIT_MAX;
+            let mut uses_retry = false;
             let results = self.attempt(&rows).await?;
             for (row, result) in std::mem::take(&mut rows).into_iter().zip(results) {
                 match result {
                     Ok(()) => outcome.count(&row.write),
                     Err(RequestError::GuardFailed { .. }) => self.skip(row, &mut outcome),
                     Err(error) if is_fatal(&error) => return Err(error),
-                    Err(error) if may_retry && may_repeat(&row.write, &error) => rows.push(row),
+                    Err(RequestError::Busy { .. }) if may_wait => rows.push(row),
+                    Err(error) if may_retry && may_repeat(&row.write, &error) => {
+                        uses_retry = true;
+                        rows.push(row);
+                    }
                     Err(error) => outcome.reject(row.origin, row.key(), error),
                 }
             }
@@ -115,7 +126,8 @@ impl Destination {
                 break;
             }
             tokio::time::sleep(pause).await;
-            pause = pause.saturating_mul(2);
+            pause = pause.saturating_mul(2).min(BUSY_PAUSE_MAX);
+            retries += u32::from(uses_retry);
         }
         Ok(outcome)
     }

@@ -120,6 +120,10 @@ impl<R> Queues<R> {
         self.pending.bytes -= ended.bytes;
     }
 
+    pub(super) const fn added_rows(&self) -> u64 {
+        self.added
+    }
+
     /// The number of rows that were added before the first pending one.
     pub(super) fn settled_rows(&self) -> u64 {
         let preceding = |queue: &Queue<R>| queue.in_flight.preceding.or(queue.waiting.preceding);
