@@ -360,7 +360,7 @@ fn leaving_node(overview: &ClusterOverview, node: &NodeOverview) -> Finding {
         ),
         (shards, _) => (
             format!("is being drained: it still holds {shards} of the shards"),
-            "wait; if the number does not decrease, see the findings for the shards",
+            "wait; if the number does not decrease, see `breccia plan` and the other findings",
         ),
     };
     Finding { severity: Severity::Info, subject: name_of(node), message, advice: advice.into() }

@@ -90,5 +90,14 @@ async fn a_node_is_safe_to_stop_until_another_one_is_down() {
     assert_eq!(check.unavailable.iter().map(|it| it.node).collect::<Vec<_>>(), [down.id()]);
     let check = cluster.nodes[0].check_stop(&down.peer_address()).await.expect("a check");
     assert_eq!(check.needed_by, []);
+
+    let mut options = PlanOptions::default();
+    options.drain = vec![second];
+    let cause = format!("it waits for {}", down.peer_address());
+    wait_until("the plan names the node that a drain would wait for", async || {
+        let plan = cluster.nodes[0].plan(options.clone()).await.unwrap_or_default();
+        plan.stuck.iter().any(|(_, reason)| reason.starts_with(&cause))
+    })
+    .await;
     cluster.shut_down().await;
 }

@@ -329,7 +329,7 @@ impl Look {
         })
     }
 
-    fn address_of(&self, node: NodeId) -> String {
+    pub(super) fn address_of(&self, node: NodeId) -> String {
         let member = self.state.members.get(&node).filter(|member| !member.peer.is_empty());
         member.map_or_else(|| node.to_string(), |member| member.peer.clone())
     }

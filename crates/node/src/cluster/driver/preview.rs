@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use breccia_ring::{Placement, Plan, Step};
+use breccia_ring::{Goal, Placement, Plan, RingError, Step};
 use breccia_service::meta::{ClusterState, PlacementOf};
 use breccia_types::{MemberStatus, NodeId, ReplicaId, RequestError, Right, ShardId};
 use futures::future::BoxFuture;
@@ -148,14 +148,42 @@ impl LatestLook {
         let counts = placement.shards().map(|(shard, _)| placement.replicas(shard).len());
         let stuck = plan.stuck.iter().map(|(shard, why)| (*shard, why.to_string()));
         let blocked = look.blocked_copies().map_err(|error| error.to_string())?;
+        let waiting = waiting_shards(&look, &placement).map_err(|error| error.to_string())?;
         Ok(MovePlan {
             moves,
-            stuck: stuck.chain(blocked).collect(),
+            stuck: stuck.chain(blocked).chain(waiting).collect(),
             replicas_min: counts.min().unwrap_or_default(),
             load,
             ..MovePlan::default()
         })
     }
+}
+
+/// The shards that cannot move beyond `reached` until a node returns, each with the reason.
+fn waiting_shards(look: &Look, reached: &Placement) -> Result<Vec<(ShardId, String)>, RingError> {
+    let away = &look.absent | &look.hung;
+    if away.is_empty() {
+        return Ok(Vec::new());
+    }
+    let deferred = look.plan(PlacementOf::Shards, deferred_steps)?;
+    let waiting = deferred.steps.iter().filter_map(|step| {
+        let nodes = reached.replicas(step.shard()).iter().map(|place| place.node);
+        let mut awaited = nodes.filter(|node| !look.lost.contains(node));
+        let address = look.address_of(awaited.find(|node| away.contains(node))?);
+        Some((step.shard(), format!("it waits for {address}, which is down or has a failing disk")))
+    });
+    Ok(waiting.collect())
+}
+
+/// The steps that would follow the whole plan if the absent nodes returned.
+fn deferred_steps(placement: &Placement, goal: Goal<'_>) -> Plan {
+    let mut reached = placement.clone();
+    for step in Plan::whole(placement, goal).steps {
+        if let Ok(after) = reached.after(&step) {
+            reached = after;
+        }
+    }
+    Plan::next(&reached, Goal { absent: goal.lost, ..goal })
 }
 
 fn moves_of(step: &Step, before: &Placement) -> Vec<PlannedMove> {
