@@ -58,7 +58,9 @@ fn phase(period: &MaintenancePeriod, uptime: Option<Duration>, now: Timestamp) -
 fn finding(period: &MaintenancePeriod, node: &NodeOverview, phase: Phase) -> Finding {
     let (subject, target) = match &period.scope {
         MaintenanceScope::Node(id) => (name_of(node), id.to_string()),
-        MaintenanceScope::Zone(zone) => (format!("zone {zone}"), format!("--zone {zone}")),
+        MaintenanceScope::Zone(zone) => {
+            (format!("zone {zone}"), format!("--zone '{}'", zone.replace('\'', r"'\''")))
+        }
     };
     let until = jiff::Timestamp::from_microsecond(period.until.as_micros()).unwrap_or_default();
     let active = format!("is in maintenance until {until:.0}");
