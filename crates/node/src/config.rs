@@ -122,6 +122,9 @@ pub struct NodeConfig {
     /// The free disk space below which writes are rejected, in bytes. The default depends on the
     /// size of the disk.
     pub disk_reserve_bytes: Option<u64>,
+    /// A further limit on the log entries that are retained for replicas that are behind, in bytes.
+    /// By default, only the disk space and the memory budget limit them.
+    pub retained_log_bytes_max: u64,
     /// The disk space that queries may use for cached columns and for rows that do not fit in
     /// memory, in bytes. With 0, or with [`Storage::Memory`], queries use only memory.
     pub query_disk_bytes: u64,
@@ -170,6 +173,7 @@ impl NodeConfig {
             threads: cores(),
             fsync: FsyncPolicy::Always,
             disk_reserve_bytes: None,
+            retained_log_bytes_max: u64::MAX,
             query_disk_bytes: QUERY_DISK_BYTES_DEFAULT,
             copy_bytes_per_second: COPY_BYTES_PER_SECOND_DEFAULT,
             services: Vec::new(),

@@ -150,6 +150,7 @@ async fn start(config: NodeConfig) -> Result<NodeInner, OpenError> {
         threads,
         fsync,
         disk_reserve_bytes,
+        retained_log_bytes_max: config.retained_log_bytes_max,
         copy_bytes_per_second: config.copy_bytes_per_second,
         services,
     };

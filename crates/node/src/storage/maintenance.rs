@@ -49,6 +49,7 @@ pub(crate) struct Watch {
     pub(crate) engine: Arc<dyn Engine>,
     pub(crate) machines: Arc<LocalMachines>,
     pub(crate) memory_bytes: u64,
+    pub(crate) retained_log_bytes_max: u64,
     pub(crate) log_retention: Arc<LogRetention>,
     pub(crate) log: Arc<SharedLog>,
     pub(crate) shards: Arc<ArcSwap<BTreeMap<ShardId, LocalShard>>>,
@@ -157,7 +158,9 @@ impl Watch {
         };
         let shards = self.shards.load();
         let sizes = shards.iter().map(|(id, shard)| (*id, shard.data.disk_bytes()));
-        self.log_retention.set_limits(space.limits(sizes));
+        let mut limits = space.limits(sizes);
+        limits.node_bytes_max = limits.node_bytes_max.min(self.retained_log_bytes_max);
+        self.log_retention.set_limits(limits);
         self.health.set_retained_log_bytes(self.log_retention.bytes());
     }
 

@@ -39,6 +39,7 @@ pub(crate) struct Options {
     pub(crate) threads: usize,
     pub(crate) fsync: FsyncPolicy,
     pub(crate) disk_reserve_bytes: Option<u64>,
+    pub(crate) retained_log_bytes_max: u64,
     pub(crate) copy_bytes_per_second: u64,
     pub(crate) services: Services,
 }
@@ -105,6 +106,7 @@ pub(crate) fn start(
         engine: Arc::clone(&engine),
         machines: Arc::clone(&replicas.machines),
         memory_bytes: options.memory_bytes as u64,
+        retained_log_bytes_max: options.retained_log_bytes_max,
         log_retention: replicas.groups.log_retention(),
         log: Arc::clone(&log),
         shards: Arc::clone(&shared.shards),

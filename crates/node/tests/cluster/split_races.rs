@@ -18,6 +18,7 @@ async fn with_one_node_away(replace_after: Duration) -> (Cluster, Arc<Table>, No
     let mut cluster = Cluster::start_with(3, |config| {
         config.shards = config.shards.map(|_| 1);
         config.replace_after = replace_after;
+        config.retained_log_bytes_max = 0;
     })
     .await;
     let table = filled(&cluster.nodes[0]).await;
