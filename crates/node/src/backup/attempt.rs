@@ -33,7 +33,7 @@ const CHOICE_PAUSE_MIN: Duration = Duration::from_millis(250);
 /// The node that sends each shard.
 type Senders = BTreeMap<ShardId, NodeId>;
 
-/// The random id of the process of each sender. Older versions report none.
+/// The random id of the process of each sender. Stopping nodes and older versions report none.
 type Processes = BTreeMap<NodeId, Option<u64>>;
 
 /// An attempt at the running backup.
@@ -142,11 +142,11 @@ impl BackupAttempt<'_> {
             before.keys().map(|node| self.coordinator.probe(*node, self.store)).collect();
         let probes = join_all(probing).await;
         let mut pairs = probes.into_iter().zip(before.values());
-        if pairs.all(|(probe, process)| probe.is_ok_and(|probe| probe.process == *process)) {
-            WorkError::Failed(reason)
-        } else {
-            WorkError::Interrupted(reason)
-        }
+        let is_unchanged = pairs.all(|(probe, process)| {
+            // A sender without an id was already stopping when the attempt began.
+            process.is_some() && probe.is_ok_and(|probe| probe.process == *process)
+        });
+        if is_unchanged { WorkError::Failed(reason) } else { WorkError::Interrupted(reason) }
     }
 
     async fn send(&self, senders: &mut Senders) -> Result<Summary, WorkError> {
