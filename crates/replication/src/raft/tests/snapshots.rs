@@ -114,6 +114,9 @@ fn retained(cluster: &Cluster) -> impl Iterator<Item = u64> {
 
 /// Crashes node 3, and writes until the others retain twice what a leader keeps in any case.
 async fn retain_for_node_3(cluster: &Cluster) -> Vec<String> {
+    // A new voter may still be waiting for its first snapshot.
+    cluster.write("before").await;
+    cluster.agree(&[1, 2, 3]).await;
     allow_retention(cluster, u64::MAX);
     cluster.crash(3).await;
     let mut written = Vec::new();
@@ -130,8 +133,8 @@ async fn retain_for_node_3(cluster: &Cluster) -> Vec<String> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_returning_replica_catches_up_from_the_retained_log_of_a_new_leader() {
     let cluster = cluster().await;
-    let before = installs(&cluster, 3);
     let written = retain_for_node_3(&cluster).await;
+    let before = installs(&cluster, 3);
     let former = cluster.leader().await;
     cluster.crash(former).await;
     cluster.start_node(3).await;
