@@ -58,6 +58,9 @@ pub(crate) async fn plan(args: PlanArgs) -> Result<Exit> {
         write_line(&view.to_string())?;
     }
     write_line(&summary(&plan))?;
+    if let Some(replicas) = args.replicas.filter(|replicas| *replicas > plan.replicas_min) {
+        write_line(&format!("{replicas} replicas need {replicas} nodes with enough disk space"))?;
+    }
     for stuck in &plan.stuck {
         write_line(&format!("{} cannot move: {}", stuck.shard, stuck.reason))?;
     }
@@ -81,6 +84,7 @@ fn summary(plan: &PlanResponse) -> String {
         ),
     };
     match plan.replicas_min {
+        0 => format!("{work}; some shards have lost all of their replicas"),
         1 => format!("{work}; afterward, some shards have only one replica"),
         replicas => format!("{work}; afterward, every shard has at least {replicas} replicas"),
     }

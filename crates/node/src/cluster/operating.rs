@@ -101,8 +101,15 @@ impl Node {
 
     /// Finds a member by its id or one of its addresses.
     pub(crate) fn member_called(&self, name: &str) -> Result<Member, RequestError> {
-        let found = self.members().into_iter().find(|member| is_called(member, name));
-        found.ok_or_else(|| unknown_node(name))
+        let members = self.members();
+        if let Some(member) = members.iter().find(|member| is_called(member, name)) {
+            return Ok(member.clone());
+        }
+        if !name.is_empty() && members.iter().any(|member| member.zone == name) {
+            let reason = "is a zone, not a node; `safe-to-stop` and `maintenance` accept `--zone`";
+            return Err(invalid_node(name, reason));
+        }
+        Err(unknown_node(name))
     }
 }
 

@@ -201,6 +201,8 @@ async fn maintenance_periods_are_validated_listed_and_ended() {
     server.delete("/v1/nodes/nowhere/maintenance").await.problem(400, "invalid-argument");
     server.get("/v1/zones/b/safe-to-stop").await.problem(400, "invalid-argument");
     assert_eq!(server.get("/v1/zones/a/safe-to-stop").await.status, 409);
+    let mistaken = server.get("/v1/nodes/a/safe-to-stop").await.problem(400, "invalid-argument");
+    assert!(mistaken.contains("--zone"), "{mistaken}");
 
     start(zone, 3_600).await.ok();
     let both = start(&node, 86_400).await.ok();

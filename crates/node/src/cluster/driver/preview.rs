@@ -46,7 +46,8 @@ pub struct MovePlan {
     pub moves: Vec<PlannedMove>,
     /// The shards that cannot reach their target, each with the reason.
     pub stuck: Vec<(ShardId, String)>,
-    /// The smallest number of replicas that any shard would have afterward.
+    /// The smallest number of replicas that any shard would have afterward, without those on
+    /// nodes that have been given up.
     pub replicas_min: usize,
     /// The bytes that would be copied, by the current sizes of the shards.
     pub copied_bytes: u64,
@@ -145,7 +146,10 @@ impl LatestLook {
             moves.extend(moves_of(step, &placement));
             placement = placement.after(step).map_err(|error| error.to_string())?;
         }
-        let counts = placement.shards().map(|(shard, _)| placement.replicas(shard).len());
+        let counts = placement.shards().map(|(shard, _)| {
+            let nodes = placement.replicas(shard).iter().map(|place| place.node);
+            nodes.filter(|node| !look.lost.contains(node)).count()
+        });
         let stuck = plan.stuck.iter().map(|(shard, why)| (*shard, why.to_string()));
         let blocked = look.blocked_copies().map_err(|error| error.to_string())?;
         let waiting = waiting_shards(&look, &placement).map_err(|error| error.to_string())?;
