@@ -119,7 +119,7 @@ pub use feeds::ChangeReader;
 pub use node::Node;
 pub use open::OpenError;
 pub use recovery::{RecoverOptions, RecoveredShard, Recovery, RecoveryBackup};
-pub use replace::{LoadStep, PublishOptions, Switched};
+pub use replace::{LoadStep, PublishOptions, StagedStatus, Switched};
 pub use report::overview::{ClusterOverview, NodeOverview, ReplicaOverview, ShardOverview};
 pub use report::programs::NodeDetails;
 pub use report::status::DAMAGE_PREFIX;

@@ -65,6 +65,16 @@ pub struct Switched {
     pub unfinished_loads: Vec<String>,
 }
 
+/// The status of a staged copy.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct StagedStatus {
+    /// When the copy was created.
+    pub staged_at: Timestamp,
+    /// The number of loads into the copy that are running or have failed.
+    pub unfinished_loads: usize,
+}
+
 /// Stages, publishes and rolls back tables on behalf of one caller.
 #[derive(Clone)]
 pub(crate) struct Replacer {
@@ -195,6 +205,14 @@ impl Replacer {
         let state = self.view.state().filter(|_| self.catalog.sees(name))?;
         let copy = state.previous.get(&format!("{name}{PREVIOUS_SUFFIX}"))?;
         Some((copy.table.clone(), copy.kept_until))
+    }
+
+    /// Returns the status of a table, if it is a staged copy.
+    pub(crate) fn staged_status(&self, table: TableId) -> Option<StagedStatus> {
+        let state = self.view.state()?;
+        let staged_at = *state.rules.staged_at.get(&table)?;
+        let unfinished_loads = state.rules.loads.get(&table).map_or(0, |loads| loads.names.len());
+        Some(StagedStatus { staged_at, unfinished_loads })
     }
 
     fn has_guards(&self) -> Result<bool, RequestError> {

@@ -10,7 +10,7 @@ use futures::future::BoxFuture;
 
 use crate::feeds::ChangeReader;
 use crate::node::Node;
-use crate::replace::{LoadStep, PublishOptions, Switched};
+use crate::replace::{LoadStep, PublishOptions, StagedStatus, Switched};
 use crate::requests::check::check_key;
 
 impl Node {
@@ -108,6 +108,12 @@ impl Node {
     #[must_use]
     pub fn previous_table(&self, name: &str) -> Option<(Table, Timestamp)> {
         self.replacer().previous_copy(name)
+    }
+
+    /// Returns the status of a table, or `None` if it is not a staged copy.
+    #[must_use]
+    pub fn staged_status(&self, table: &Table) -> Option<StagedStatus> {
+        self.replacer().staged_status(table.id)
     }
 }
 

@@ -6,6 +6,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use breccia_node::Credentials;
 use breccia_types::{AccessMode, Grant, Right};
+use serde_json::json;
 
 use crate::support::Running;
 
@@ -71,6 +72,18 @@ async fn a_session_needs_its_header_and_ends_with_its_credential() {
     send("GET", "/v1/users", &by_password).await.ok();
     server.node.set_password("anna", Some("second password".to_owned())).await.expect("set");
     send("GET", "/v1/users", &by_password).await.problem(401, "unauthenticated");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_session_lists_the_parts_of_each_permission() {
+    let server = secured().await;
+    let grant = Grant { right: Right::Read, on: Some("offers".into()), prefix: Some("a b".into()) };
+    server.node.set_grant("anna", grant, true).await.expect("granted");
+    let token = server.node.create_token("anna", None).await.expect("a token");
+    let bearer = format!("Bearer {}", token.secret);
+    let session = server.send("GET", "/v1/session", &[("authorization", &bearer)], b"").await.ok();
+    let expected = json!([{"right": "admin"}, {"right": "read", "on": "offers", "prefix": "a b"}]);
+    assert_eq!(session["permissions"], expected);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -34,6 +34,10 @@ pub(super) struct TableBody {
     changes_ms: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     previous: Option<PreviousBody>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    staged_at_micros: Option<i64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    unfinished_loads: Option<usize>,
 }
 
 /// The copy of a table that a rollback would bring back.
@@ -58,6 +62,7 @@ impl TableBody {
         let previous = node.previous_table(&table.name).map(|(previous, kept_until)| {
             PreviousBody { id: previous.id.get(), kept_until_micros: kept_until.as_micros() }
         });
+        let staged = node.staged_status(table);
         let options = &table.options;
         Self {
             id: table.id.get(),
@@ -71,6 +76,8 @@ impl TableBody {
             key_template: options.key_template.clone(),
             changes_ms: node.feed_retention(table).map(millis),
             previous,
+            staged_at_micros: staged.map(|staged| staged.staged_at.as_micros()),
+            unfinished_loads: staged.map(|staged| staged.unfinished_loads),
         }
     }
 }

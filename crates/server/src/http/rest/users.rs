@@ -7,7 +7,7 @@ use axum::http::{HeaderMap, header};
 use axum::response::IntoResponse;
 use breccia_api::v1;
 use breccia_node::inspect::AuditRecord;
-use breccia_types::{RequestError, Timestamp, User};
+use breccia_types::{Grant, RequestError, Right, Timestamp, User};
 use serde::Serialize;
 
 use super::extract::Params;
@@ -22,13 +22,33 @@ pub(super) struct SessionBody {
     access: String,
     user: Option<String>,
     grants: Vec<String>,
+    permissions: Vec<PermissionBody>,
+}
+
+/// A grant with its parts in separate fields.
+#[derive(Debug, Serialize)]
+struct PermissionBody {
+    right: Right,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    on: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    prefix: Option<String>,
+}
+
+impl From<&Grant> for PermissionBody {
+    fn from(grant: &Grant) -> Self {
+        Self { right: grant.right, on: grant.on.clone(), prefix: grant.prefix.clone() }
+    }
 }
 
 pub(super) async fn session(app: App) -> Json<SessionBody> {
-    let (user, grants) =
-        app.node.signed_in().map(|user| (user.name.clone(), grants(&user))).unzip();
-    let (access, grants) = (app.node.access_mode().to_string(), grants.unwrap_or_default());
-    Json(SessionBody { access, user, grants })
+    let user = app.node.signed_in();
+    Json(SessionBody {
+        access: app.node.access_mode().to_string(),
+        grants: user.as_ref().map(grants).unwrap_or_default(),
+        permissions: user.iter().flat_map(|user| &user.grants).map(PermissionBody::from).collect(),
+        user: user.map(|user| user.name),
+    })
 }
 
 pub(super) async fn sign_in(app: App, headers: HeaderMap) -> Result<impl IntoResponse, Problem> {
