@@ -65,7 +65,8 @@ export async function send(method, path, { parts = {}, query = {}, headers, body
   }).catch((error) => {
     throw signal?.aborted ? error : new ApiError(0, `The node at ${location.host} does not respond.`);
   });
-  if (method !== 'GET') forgetReports();
+  // A plan is requested with POST, but changes nothing.
+  if (method !== 'GET' && path !== '/v1/plan') forgetReports();
   if (response.ok) return response;
   const problem = await response.json().catch(() => ({}));
   // A service may reject a call with the same status.

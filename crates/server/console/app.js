@@ -11,19 +11,20 @@ import { query } from './pages/query.js';
 import { services } from './pages/services.js';
 import { tables } from './pages/tables.js';
 import { users } from './pages/users.js';
+import { has, mayCall, setPermissions } from './permissions.js';
 import { signIn } from './sign-in.js';
 
-/** @type {[name: string, title: string, render: (page: Page) => Content][]} */
+/** @type {[name: string, title: string, render: (page: Page) => Content, needs?: Schemas['Permission']['right']][]} */
 const PAGES = [
-  ['', 'Overview', overview],
-  ['cluster', 'Cluster', cluster],
+  ['', 'Overview', overview, 'observe'],
+  ['cluster', 'Cluster', cluster, 'observe'],
   ['tables', 'Tables', tables],
-  ['query', 'Query', query],
-  ['activity', 'Slow and busy', activity],
-  ['movement', 'Movement', movement],
-  ['backups', 'Backups', backups],
+  ['query', 'Query', query, 'read'],
+  ['activity', 'Slow and busy', activity, 'observe'],
+  ['movement', 'Movement', movement, 'observe'],
+  ['backups', 'Backups', backups, 'observe'],
   ['services', 'Services', services],
-  ['users', 'Users', users],
+  ['users', 'Users', users, 'admin'],
 ];
 /** The interval between checks of the connection, and the time that each may take. */
 const CHECK_MS = 2000;
@@ -51,15 +52,19 @@ function show(title, render) {
 }
 
 function route() {
+  if (session && !has('observe') && /^#?\/*$/.test(location.hash)) history.replaceState(null, '', '#/tables');
   const url = new URL(`page:/${location.hash.replace(/^#\/*/, '')}`);
   const [name, ...path] = url.pathname.slice(1).split('/').map(decoded);
   const pages = PAGES.filter(([id]) => session && (id !== 'services' || hasServices || id === name));
-  const links = pages.map(([id, title]) => h('a', { href: `#/${id}`, 'aria-current': id === name && 'page' }, title));
+  const links = pages
+    .filter(([, , , needs]) => !needs || has(needs))
+    .map(([id, title]) => h('a', { href: `#/${id}`, 'aria-current': id === name && 'page' }, title));
   fill(find('nav'), links);
   if (!session || name === 'sign-in') return show('Sign in', () => signIn(start));
   const page = pages.find(([id]) => id === name);
   if (!page) return show('Not found', () => note('The console has no such page.'));
-  const [, title, render] = page;
+  const [, title, render, needs] = page;
+  if (needs && !has(needs)) return show(title, () => note(`This page needs the permission ${needs}.`));
   show(name === 'tables' && path[0] ? `Table ${path[0]}` : title, (signal) =>
     render({ path, query: url.searchParams, signal }),
   );
@@ -77,7 +82,14 @@ function decoded(part) {
 function showAccount() {
   const status = h('div', { role: 'status' });
   const signOut = action('Sign out', status, async () => {
-    await send('DELETE', '/v1/session');
+    // A poll that is rejected meanwhile would show the form twice, and clear what the user has typed.
+    shown.abort();
+    await send('DELETE', '/v1/session').catch((error) => {
+      route();
+      throw error;
+    });
+    // The next user may have no permission for this page.
+    history.replaceState(null, '', '#/');
     await start();
     return null;
   });
@@ -89,7 +101,8 @@ function showAccount() {
 async function start() {
   try {
     session = await get('/v1/session');
-    hasServices = (await get('/v1/services')).methods.length > 0;
+    setPermissions(session);
+    hasServices = (await get('/v1/services')).methods.some((method) => has('observe') || mayCall(method));
   } catch (error) {
     session = null;
     if (!(error instanceof ApiError && error.status === 401)) {

@@ -30,6 +30,18 @@ export function span(seconds) {
   return seconds < 2 * 86_400 ? count(Math.floor(seconds / 3600), 'hour') : count(Math.floor(seconds / 86_400), 'day');
 }
 
+/** An exact length of time, such as 1 day 12 hours. @param {number} seconds */
+export function period(seconds) {
+  const amounts = {
+    day: Math.floor(seconds / 86_400),
+    hour: Math.floor(seconds / 3600) % 24,
+    minute: Math.floor(seconds / 60) % 60,
+    second: seconds % 60,
+  };
+  const parts = Object.entries(amounts).filter(([, amount]) => amount > 0);
+  return parts.map(([unit, amount]) => count(amount, unit)).join(' ') || '0 seconds';
+}
+
 /** @param {number} micros The time since 1970. */
 export function relative(micros) {
   const seconds = Date.now() / 1000 - micros / 1e6;

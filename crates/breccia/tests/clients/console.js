@@ -74,6 +74,23 @@ async function rest(method, route, body) {
   assert.ok(response.ok, await response.text());
 }
 
+/** Creates a table with an index, a feed, a previous copy and a staged one. */
+async function createOffers() {
+  const columns = [
+    { name: 'seller', type: 'text' },
+    { name: 'price', type: 'integer' },
+  ];
+  await rest('POST', '/v1/tables', { name: 'offers', columns, key_template: '<img>{seller}', ttl_ms: 36 * 3_600_000 });
+  await cli('table', 'stage', 'offers');
+  for (const key of ["o'neil/1", 'other/1', 'secret/1'])
+    await rest('PUT', `/v1/tables/offers:next/rows/${encodeURIComponent(key)}`, { seller: 'ann', price: 3 });
+  await cli('table', 'publish', 'offers', '--keep-previous', '3h');
+  await cli('table', 'alter', 'offers', '--changes', '90m');
+  await cli('table', 'stage', 'offers');
+  await rest('PUT', '/v1/tables/offers:next/columns', { columns: [...columns, { name: '<img>', type: 'text' }] });
+  await cli('index', 'create', 'offers', 'seller,price', '--no-wait');
+}
+
 async function startCluster() {
   await once(foreign.listen(0, '127.0.0.1'), 'listening');
   const first = await startNode('--shards', '4');
@@ -97,10 +114,15 @@ async function startCluster() {
   const exported = { key: 'set', value: set, version: Date.UTC(2024, 5, 1) * 1000 };
   fs.writeFileSync(path.join(folder, 'set.ndjson'), JSON.stringify(exported));
   await cli('import', 'redis', 'set.ndjson');
+  await createOffers();
   await cli('user', 'create', 'anna');
   await cli('grant', 'anna', 'admin');
   await cli('user', 'create', 'reader');
   await cli('grant', 'reader', 'read', 'prices');
+  for (const prefix of ["o'neil/", 'other/']) await cli('grant', 'reader', 'read', 'offers', '--prefix', prefix);
+  await cli('user', 'create', 'observer');
+  await cli('grant', 'observer', 'observe');
+  await cli('grant', 'observer', 'read');
   const setting = promisify(execFile)(program, ['user', 'password', 'anna', '--server', 'n0/admin.sock'], {
     cwd: folder,
   });
@@ -143,6 +165,9 @@ class Visit {
       if (message.type() === 'error' && !/^Failed to load resource/.test(message.text()))
         this.errors.push(message.text());
     });
+    page.on('response', (response) => {
+      if (response.status() === 403) this.errors.push(`not permitted: ${response.url()}`);
+    });
     page.on('request', (request) => {
       const { host } = new URL(request.url().replace(/^blob:/, ''));
       if (!nodes.some((node) => node.http === host)) this.errors.push(request.url());
@@ -159,6 +184,12 @@ class Visit {
 
   press(name) {
     return this.page.getByRole('button', { name, exact: true }).first().click();
+  }
+
+  /** The texts of the matching elements, once the page has loaded. */
+  async texts(selector) {
+    await this.page.getByText('Loading…').first().waitFor({ state: 'detached' });
+    return this.page.locator(selector).allTextContents();
   }
 
   /** Signs in with the keyboard alone. */
@@ -199,8 +230,8 @@ class Visit {
   }
 }
 
-/** Created well before it is used, because a new token takes a moment to reach the other nodes. */
-let readerToken;
+/** Created well before they are used, because a new token takes a moment to reach the other nodes. */
+const tokens = {};
 
 const steps = {
   async 'signs in, and the session is valid on every node'(visit) {
@@ -249,6 +280,33 @@ const steps = {
     ]);
     await visit.inspect('columns');
     assert.deepEqual((await rowsOf('redis')).at(-1), ['string', 'text', '']);
+  },
+
+  async 'shows the definition, indexes, copies and feed of a table'(visit) {
+    await visit.follow('Tables');
+    await visit.follow('offers');
+    for (const text of [
+      '<img>{seller}',
+      '1 day 12 hours',
+      'keeps 1 hour 30 minutes',
+      'price integer',
+      /Staged \d+ \w+ ago/,
+      'it adds <img>',
+      /2 hours \d+ minutes left for a rollback/,
+      'breccia table rollback offers',
+    ])
+      await visit.sees(text);
+    await visit.page.getByRole('row', { name: 'seller, price ready' }).waitFor();
+    await visit.press('Follow');
+    await visit.sees('Waiting for changes');
+    await cli('put', 'offers', 'secret/2', HOSTILE);
+    await visit.page.getByRole('group', { name: 'Changes' }).getByText(HOSTILE).waitFor();
+    await visit.inspect('offers');
+    await visit.follow('offers:previous');
+    await visit.sees('Only SQL can read');
+    await visit.follow('Compare the row counts');
+    await visit.press('Run');
+    await visit.page.getByRole('row', { name: 'offers:next 0' }).waitFor();
   },
 
   async 'travels through versions, and draws them and sketches'(visit) {
@@ -378,6 +436,47 @@ const steps = {
     assert.doesNotMatch(await cli('table', 'list'), /planted/);
   },
 
+  async 'offers a reader only tables and queries, within the permitted prefixes'(visit) {
+    await visit.press('Sign out');
+    await visit.signIn('', tokens.reader);
+    await visit.sees('Your tables');
+    assert.deepEqual(await visit.texts('nav a'), ['Tables', 'Query']);
+    assert.deepEqual(await visit.texts('tbody a'), ['offers', 'prices']);
+    await visit.follow('offers');
+    await visit.sees("o'neil/1");
+    await visit.follow('other/');
+    await visit.sees('other/1');
+    assert.deepEqual(await visit.texts('main button'), ['Show', 'Follow']);
+    assert.deepEqual(await visit.texts('.copy a, .copy code'), []);
+    await visit.inspect('reader');
+    await visit.follow('Query with SQL');
+    await visit.press('Run');
+    await visit.sees(/^2 rows in/);
+    await visit.page.goto(`${visit.page.url().split('#')[0]}#/users`);
+    await visit.sees('This page needs the permission admin');
+    assert.deepEqual(visit.errors, []);
+  },
+
+  async 'offers an observer no changes'(visit) {
+    await visit.press('Sign out');
+    await visit.signIn('', tokens.observer);
+    for (const [links, text, buttons] of [
+      [['Backups'], 'Restore points', []],
+      [['Cluster', nodes[1].http], 'gRPC and REST', []],
+      [['Tables', 'stock'], 'no JSON', ['Count exactly', 'Show']],
+      [['Services'], 'TopUp', []],
+    ]) {
+      for (const link of links) await visit.follow(link);
+      await visit.sees(text);
+      assert.deepEqual(await visit.texts('main button'), buttons);
+    }
+    const methods = await visit.texts('tbody a');
+    assert.ok(methods.includes('Watch') && !methods.includes('TopUp'), methods.join());
+    assert.deepEqual(visit.errors, []);
+    await visit.press('Sign out');
+    await visit.signIn('anna', PASSWORD);
+  },
+
   async 'shows replicas arriving on a new node, and a killed node'(visit) {
     await visit.follow('Cluster');
     const added = await startNode('--join', await cli('join-token'));
@@ -390,6 +489,7 @@ const steps = {
     await visit.inspect('movement');
     await visit.follow('Overview');
     await visit.sees('All 4 nodes are up');
+    await cli('maintenance', 'start', '--zone', 'zone-1', '--for', '1h');
     nodes[2].child.kill('SIGKILL');
     const killed = Date.now();
     await visit.sees(`1 of 4 nodes is down: ${nodes[2].http}`);
@@ -398,6 +498,7 @@ const steps = {
     await visit.inspect('overview-degraded');
     await visit.follow('Cluster');
     await visit.sees('Down:');
+    await visit.page.locator('.node', { hasText: nodes[1].http }).getByText('In maintenance until').waitFor();
     await visit.inspect('cluster');
     await visit.follow(nodes[1].http);
     await visit.sees('Requests per second');
@@ -405,14 +506,11 @@ const steps = {
     await visit.inspect('node');
   },
 
-  async 'respects permissions, and says when its own node is down'(visit) {
+  async 'tells a reader when its own node is down'(visit) {
     await visit.press('Sign out');
-    await visit.signIn('', readerToken);
-    await visit.follow('Tables');
-    await visit.sees('Sizes require the permission');
-    assert.deepEqual(await visit.page.locator('tbody a').allTextContents(), ['prices']);
-    await visit.follow('Users');
-    await visit.sees('Not permitted');
+    await visit.signIn('', tokens.reader);
+    await visit.follow('prices');
+    await visit.sees('shoe');
     nodes[1].child.kill('SIGSTOP');
     await visit.page.getByRole('alert').getByRole('link', { name: nodes[0].http }).waitFor();
     assert.deepEqual(visit.errors, []);
@@ -430,7 +528,7 @@ async function main() {
   let visit;
   try {
     await startCluster();
-    readerToken = await cli('token', 'reader');
+    for (const user of ['reader', 'observer']) tokens[user] = await cli('token', user);
     browser = await chromium.launch({ executablePath });
     // The browser does not know the cluster's CA.
     visit = new Visit(await (await browser.newContext({ ignoreHTTPSErrors: true })).newPage());

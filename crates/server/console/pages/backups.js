@@ -3,7 +3,8 @@
 import { get, send } from '../api.js';
 import { COLORS, chart } from '../chart.js';
 import { action, bar, facts, h, live, note, prose, section, table } from '../dom.js';
-import { count, quoted, relative, size, span, time } from '../format.js';
+import { count, period, quoted, relative, size, time } from '../format.js';
+import { has } from '../permissions.js';
 
 const BACKUPS_LISTED_MAX = 100;
 
@@ -28,7 +29,7 @@ export function backups(page) {
       'Status',
       'breccia backup status',
       live(page, 2, () => latest(page)),
-      controls,
+      has('operate') && controls,
       status,
     ),
     section('Restore points', 'breccia backup list', live(page, 2, restorePoints(page))),
@@ -61,8 +62,13 @@ async function latest({ signal }) {
       ],
       [
         'Schedule',
-        schedule ? `every ${span(schedule.interval_seconds)}` : 'None',
+        schedule ? `every ${period(schedule.interval_seconds)}` : 'None',
         due !== null && `next due ${relative(due)}`,
+      ],
+      [
+        'Retention',
+        schedule?.keep_seconds ? period(schedule.keep_seconds) : 'Unlimited',
+        schedule?.keep_daily_seconds ? `one a day for ${period(schedule.keep_daily_seconds)}` : null,
       ],
       [
         'Last restore drill',
@@ -112,7 +118,7 @@ function restorePoints({ signal }) {
           y: { label: 'Size (MiB)', format: (mebibytes) => size(mebibytes * 2 ** 20) },
         }),
       table('Restore points', all.toReversed().slice(0, BACKUPS_LISTED_MAX), [
-        ['Number', (backup) => backup.number],
+        ['Number', (backup) => [backup.number, backup.pinned && ' (pinned)']],
         ['Taken', (backup) => time(backup.taken_at_micros)],
         ['Size', (backup) => size(backup.bytes), 'number'],
         ['New', (backup) => size(backup.new_bytes), 'number'],
@@ -127,6 +133,12 @@ function restorePoints({ signal }) {
           'wide',
         ],
       ]),
+      has('operate') &&
+        note(
+          prose(
+            'To restore one table into this cluster, run `breccia backup restore NUMBER TABLE --as NEW_NAME`. If the table has a change feed, `breccia backup restore TABLE --at TIME` restores it to a moment. Both need `--backup-url` and `--backup-key`.',
+          ),
+        ),
       problems,
     ];
   };

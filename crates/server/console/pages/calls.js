@@ -3,6 +3,7 @@
 import { get, send } from '../api.js';
 import { action, confirmed, failure, fill, form, h, live, missing, note, prose, section, table } from '../dom.js';
 import { count, duration, relative, shortened, time } from '../format.js';
+import { has } from '../permissions.js';
 
 /** Exceeds the time for which a node waits for a shard, so that the page can name the missing ones. */
 const SEARCH_TIMEOUT_MS = 20_000;
@@ -31,7 +32,7 @@ export function methodFaults(page) {
           [
             'Actions',
             ({ service, method, state }) =>
-              state === 'disabled' && action('Enable…', status, () => enable(service, method)),
+              state === 'disabled' && has('admin') && action('Enable…', status, () => enable(service, method)),
           ],
         ]),
       missing(nodes),

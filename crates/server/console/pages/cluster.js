@@ -3,6 +3,7 @@
 import { get, send } from '../api.js';
 import { action, confirmed, facts, h, link, live, note, prose, section, table } from '../dom.js';
 import { count, number, quoted, size, span, time } from '../format.js';
+import { has } from '../permissions.js';
 import { traffic } from './traffic.js';
 
 /** A replica that is this many entries behind its leader is shown as moving. */
@@ -53,14 +54,22 @@ async function map(page) {
     ['unavailable', 'unavailable'],
   ];
   return [
-    zones.map((zone) => [
-      zones.some(Boolean) && h('p', {}, h('strong', {}, zone ? `Zone ${zone}` : 'No zone')),
-      h(
-        'div',
-        { class: 'nodes' },
-        nodes.filter((node) => node.zone === zone).map((node) => card(node, shards)),
+    h(
+      'div',
+      { class: 'zones' },
+      zones.map((zone) =>
+        h(
+          'div',
+          {},
+          zones.some(Boolean) && h('p', {}, h('strong', {}, zone ? `Zone ${zone}` : 'No zone')),
+          h(
+            'div',
+            { class: 'nodes' },
+            nodes.filter((node) => node.zone === zone).map((node) => card(node, shards)),
+          ),
+        ),
       ),
-    ]),
+    ),
     h(
       'ul',
       { class: 'replicas', 'aria-label': 'Legend' },
@@ -161,7 +170,8 @@ function oneNode(page, id) {
     return [
       card(node, shards),
       addresses,
-      h('div', { class: 'controls' }, drain, note(prose(`\`breccia drain ${quoted(node.peer || id)}\``))),
+      has('operate') &&
+        h('div', { class: 'controls' }, drain, note(prose(`\`breccia drain ${quoted(node.peer || id)}\``))),
     ];
   };
   return [

@@ -2,7 +2,7 @@
 
 import { get, send } from '../api.js';
 import { COLORS } from '../chart.js';
-import { bar, facts, h, live, note, prose, section, table } from '../dom.js';
+import { bar, facts, h, link, live, note, prose, section, table } from '../dom.js';
 import { count, number, size, span } from '../format.js';
 import { isCopying, topology } from './cluster.js';
 
@@ -34,8 +34,13 @@ export function movement(page) {
 async function moves(page, copies) {
   const planning = send('POST', '/v1/plan', { signal: page.signal, body: {} }).then((response) => response.json());
   /** @type {[Schemas['Plan'], Awaited<ReturnType<typeof topology>>]} */
-  const [plan, { shards, nameOf }] = await Promise.all([planning, topology(page)]);
-  const copying = shards.flatMap((shard) => shard.replicas.filter(isCopying).map((replica) => ({ shard, replica })));
+  const [plan, { nodes, shards, nameOf }] = await Promise.all([planning, topology(page)]);
+  const down = new Set(nodes.filter((node) => node.unreachable).map((node) => node.id));
+  const copying = shards.flatMap((shard) =>
+    shard.replicas
+      .filter((replica) => isCopying(replica) && !down.has(replica.node))
+      .map((replica) => ({ shard, replica })),
+  );
   const stuck = plan.stuck.map(({ shard, reason }) =>
     h('p', { class: 'warning' }, `${shard} cannot move: `, prose(reason)),
   );
@@ -46,7 +51,7 @@ async function moves(page, copies) {
     facts([
       ['Steps ahead', plan.moves.length, `of ${copies.most} since this page was opened`],
       ['Left to copy', size(plan.copied_bytes)],
-      ['Time left', `at least ${span(plan.seconds_min)}`],
+      ['Time left', plan.seconds_min ? `at least ${span(plan.seconds_min)}` : 'Not known'],
     ]),
     bar([1 - plan.moves.length / copies.most, COLORS[0]]),
     copying.length > 0 &&
@@ -88,13 +93,18 @@ async function balance({ signal }) {
   /** @type {Schemas['Plan']} */
   const { load } = await (await send('POST', '/v1/plan', { signal, body: {} })).json();
   if (!load) return [note('The load is reported once all nodes are upgraded.')];
+  const { nodes } = await get('/v1/nodes', { signal });
+  const addresses = new Map(nodes.map((node) => [node.id, node.address]));
+  const busiestFirst = load.nodes.toSorted((one, other) => other.requests_per_second - one.requests_per_second);
   const total = load.nodes.reduce((sum, node) => sum + node.requests_per_second, 0);
   return [
     facts([['Balancing by load', load.enabled ? 'on' : 'off']]),
     load.notes.map((text) => h('p', { class: 'warning' }, prose(text))),
     total > 0
-      ? table('Load by leader', load.nodes, [
-          ['Node', ({ node }) => node.peer || 'this node'],
+      ? table('Load by leader', busiestFirst, [
+          ['Node', ({ node }) => link(addresses.get(node.id) || node.peer, ['cluster', node.id])],
+          // The notes and actions name nodes by this address.
+          ['Peer address', ({ node }) => node.peer],
           ['Leads', ({ leaders }) => count(leaders, 'shard'), 'number'],
           ['Requests/s', (node) => number(node.requests_per_second), 'number'],
           ['Share', (node) => `${Math.floor((100 * node.requests_per_second) / total)} %`, 'number'],
@@ -103,7 +113,7 @@ async function balance({ signal }) {
     load.actions.length > 0 &&
       table('Latest transfers and splits', load.actions, [
         ['When', (action) => `${span(action.seconds_ago)} ago`],
-        ['Action', (action) => action.description],
+        ['Action', (action) => action.description, 'wide'],
       ]),
   ];
 }

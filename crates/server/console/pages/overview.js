@@ -56,7 +56,6 @@ async function health({ signal }) {
   const details = [
     count(shards.filter((shard) => shard.name !== 'meta').length, 'shard'),
     `${count(Math.min(replicas_wanted, nodes.length), 'replica')} each`,
-    // Users without the permission `observe` get neither sizes nor versions.
     ...(versions.length ? [`${size(bytes)} on disk`, `version ${versions.join(' and ')}`] : []),
   ];
   return [

@@ -4,6 +4,7 @@ import { get, LONG_TIMEOUT_MS, readLines, send } from '../api.js';
 import { chart } from '../chart.js';
 import { address, failure, fill, form, h, live, note, section, table } from '../dom.js';
 import { count, duration, shortened } from '../format.js';
+import { fromReadable, mayReadSome } from '../permissions.js';
 import { cell, keepDigits, numeric } from '../values.js';
 import { suggestions } from './completion.js';
 
@@ -56,9 +57,10 @@ export function query(page) {
     if (event.key === 'Enter' && (event.ctrlKey || event.metaKey)) run();
   });
   const fields = async () => {
-    const { tables = [] } = await get('/v1/tables', { signal: page.signal });
+    const { tables: visible = [] } = await get('/v1/tables', { signal: page.signal });
+    const tables = visible.filter(({ name }) => mayReadSome(name));
     const example = tables.find(({ columns }) => columns.length)?.name ?? tables[0]?.name;
-    if (!editor.value && example) editor.value = `select count(*) from "${example}"`;
+    if (!editor.value && example) editor.value = `select count(*) ${fromReadable(example)}`;
     const label = h('label', { class: 'full' }, 'SQL (Ctrl+Enter runs it)', editor);
     return form({}, [label, suggestions(editor, tables), h('button', { class: 'primary' }, 'Run'), explain, stop], run);
   };

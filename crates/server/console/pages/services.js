@@ -3,6 +3,7 @@
 import { get, LONG_TIMEOUT_MS, readLines, send } from '../api.js';
 import { failure, fill, form, h, link, live, note, section, table } from '../dom.js';
 import { shortened } from '../format.js';
+import { has, mayCall } from '../permissions.js';
 import { finishedCalls, methodFaults, pendingCalls } from './calls.js';
 
 /** The messages whose JSON form is a string, each with an example. @type {Record<string, string>} */
@@ -11,7 +12,11 @@ const RESPONSE_CHARACTERS_MAX = 64 << 10;
 
 /** @param {Page} page */
 export function services(page) {
-  return [methodFaults(page), live(page, 0, () => methods(page)), pendingCalls(page), finishedCalls(page)];
+  return [
+    has('observe') && methodFaults(page),
+    live(page, 0, () => methods(page)),
+    has('admin') && [pendingCalls(page), finishedCalls(page)],
+  ];
 }
 
 /** @param {Page} page */
@@ -19,12 +24,12 @@ async function methods(page) {
   const { methods: all } = await get('/v1/services', { signal: page.signal });
   const chosen = all.find(({ service, method }) => service === page.path[0] && method === page.path[1]);
   return [
-    chosen && caller(page, chosen),
+    chosen && mayCall(chosen) && caller(page, chosen),
     section(
       'Methods',
       undefined,
       table('Methods', all, [
-        ['Method', ({ service, method }) => link(method, ['services', service, method])],
+        ['Method', (row) => (mayCall(row) ? link(row.method, ['services', row.service, row.method]) : row.method)],
         ['Service', ({ service }) => service],
         ['Request fields', ({ fields }) => fields.map(({ name }) => name).join(', '), 'wide'],
         ['Permission', ({ read_only }) => (read_only ? 'read' : 'write')],

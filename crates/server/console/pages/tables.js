@@ -1,46 +1,65 @@
 // What fills the disks, and what is in each table?
 
-import { ApiError, get, LONG_TIMEOUT_MS, send } from '../api.js';
+import { get, LONG_TIMEOUT_MS, send } from '../api.js';
 import { COLORS, chart } from '../chart.js';
-import {
-  action,
-  address,
-  bar,
-  facts,
-  failure,
-  fill,
-  form,
-  h,
-  link,
-  live,
-  missing,
-  note,
-  section,
-  table,
-} from '../dom.js';
-import { base64url, count, number, quoted, size, time } from '../format.js';
-import { cell, isObject, keyLink, parsed, summary } from '../values.js';
+import { action, bar, facts, fill, h, link, live, missing, note, section, table } from '../dom.js';
+import { number, quoted, shortened, size } from '../format.js';
+import { fromReadable, has, liveName, may, mayReadSome } from '../permissions.js';
+import { keyLink, keyText } from '../values.js';
+import { copies } from './copies.js';
+import { definition, indexes } from './definition.js';
+import { feed } from './feed.js';
 import { row } from './row.js';
+import { rows } from './rows.js';
 
-const PAGE_ROWS = 25;
-const PREVIEW_BYTES = 400;
-/** Only a whole value can be split into columns. */
-const COLUMNS_PREVIEW_BYTES = 64 << 10;
 const SAMPLING_TIMEOUT_MS = 30_000;
 
 /** @param {Page} page */
 export function tables(page) {
   const [name, key] = page.path;
   if (key !== undefined) return row(page, name, key);
-  if (!name)
+  if (name) return isPrevious(name) ? previousCopy(page, name) : live(page, 0, () => oneTable(page, name));
+  if (has('observe'))
     return section(
       'Largest first',
       'breccia stats',
-      live(page, 0, () => list(page)),
+      live(page, 0, () => listBySize(page)),
     );
-  if (isPrevious(name))
-    return [sizes(page, name), note(`A publish replaced these rows. To read them, query "${name}" in SQL.`)];
-  return [sizes(page, name), live(page, 0, () => rows(page, name))];
+  return section(
+    'Your tables',
+    'breccia table list',
+    live(page, 0, () => listByName(page)),
+  );
+}
+
+/** @param {Page} page @param {string} name */
+async function oneTable(page, name) {
+  const described = await get('/v1/tables/{table}', { signal: page.signal, parts: { table: name } });
+  const isRedis = /^redis(:|$)/.test(name);
+  return [
+    definition(described),
+    !described.kind.startsWith('monoid') && indexes(page, described),
+    !isRedis && copies(page, liveName(name)),
+    has('observe') && sizes(page, name),
+    mayReadSome(name) ? live(page, 0, () => rows(page, described)) : unreadable(name),
+    described.changes_ms !== undefined && mayReadSome(name) && feed(page, name),
+  ];
+}
+
+/** @param {Page} page @param {string} name */
+function previousCopy(page, name) {
+  const sql = link('Query with SQL', ['query'], { sql: `select * ${fromReadable(name)} limit 100` });
+  return [
+    copies(page, liveName(name)),
+    has('observe') && sizes(page, name),
+    mayReadSome(name) ? note('Only SQL can read the rows that a publish has replaced. ', sql) : unreadable(name),
+  ];
+}
+
+/** @param {string} name */
+function unreadable(name) {
+  const needed = name === liveName(name) ? 'permission read' : 'permissions read and manage';
+  return note(`To see the rows, you need the ${needed} on ${liveName(name)}.`);
 }
 
 /** @param {string} name */
@@ -50,19 +69,20 @@ const isPrevious = (name) => name.endsWith(':previous');
 const marked = ({ estimated }, figure) => (estimated && !/^0\b/.test(figure) ? `~${figure}` : figure);
 
 /** @param {Page} page */
-async function list({ signal }) {
-  const stats = await get('/v1/stats', { signal, timeoutMs: SAMPLING_TIMEOUT_MS }).catch((error) => {
-    if (error instanceof ApiError && error.status === 403) return null;
-    throw error;
-  });
-  if (!stats) {
-    const { tables = [] } = await get('/v1/tables', { signal });
-    const names = table('Tables', tables, [
-      ['Table', ({ name }) => link(name, ['tables', name])],
-      ['Kind', ({ kind }) => kind],
-    ]);
-    return [names, note('Sizes require the permission observe.')];
-  }
+async function listByName({ signal }) {
+  const { tables = [] } = await get('/v1/tables', { signal });
+  const usable = tables.filter(({ name }) => name === liveName(name) || may('manage', name));
+  if (!usable.length) return note('You have no permission on any table.');
+  return table('Tables', usable, [
+    ['Table', ({ name }) => link(name, ['tables', name])],
+    ['Kind', ({ kind }) => kind],
+    ['Columns', ({ columns }) => shortened(columns.map(({ name }) => name).join(', '), 200), 'wide'],
+  ]);
+}
+
+/** @param {Page} page */
+async function listBySize({ signal }) {
+  const stats = await get('/v1/stats', { signal, timeoutMs: SAMPLING_TIMEOUT_MS });
   if (!stats.tables.length) return note('You have no permission on any table.');
   const largest = stats.tables[0].total.bytes;
   return [
@@ -116,7 +136,7 @@ function sizes(page, name) {
     'Size',
     `breccia stats ${quoted(name)}`,
     figures,
-    h('div', { class: 'controls' }, exactly, isPrevious(name) ? null : compact),
+    h('div', { class: 'controls' }, exactly, has('operate') && !isPrevious(name) && compact),
     status,
   );
 }
@@ -134,7 +154,11 @@ function contents({ name, total, shards, largest }) {
     height: 190,
   });
   const keys = table('Largest rows', largest.slice(0, 5), [
-    [total.estimated ? 'Largest sampled rows' : 'Largest rows', ({ key }) => keyLink(name, key), 'wide'],
+    [
+      total.estimated ? 'Largest sampled rows' : 'Largest rows',
+      ({ key }) => (isPrevious(name) ? keyText(key) : keyLink(name, key)),
+      'wide',
+    ],
     ['Size', ({ bytes }) => size(bytes), 'number'],
   ]);
   return [
@@ -148,124 +172,4 @@ function contents({ name, total, shards, largest }) {
     ]),
     total.bytes > 0 && h('div', { class: 'columns' }, byShard, largest.length > 0 && keys),
   ];
-}
-
-/** @param {Page} page @param {string} name */
-async function rows({ signal, query }, name) {
-  const parts = { table: name };
-  const { kind, columns } = await get('/v1/tables/{table}', { signal, parts });
-  const prefix = h('input', { type: 'search', value: query.get('prefix') ?? '' });
-  const [found, timeline] = [h('div'), h('div', { class: 'controls' })];
-  let asOf = query.get('at') ?? '';
-  let latest = 0;
-  /** @param {string} [cursor] */
-  const load = async (cursor) => {
-    const request = ++latest;
-    history.replaceState(null, '', address(['tables', name], { prefix: prefix.value, at: asOf }));
-    const range = { key_encoding: 'base64url', prefix: base64url(prefix.value), as_of_micros: asOf || null, cursor };
-    const shown = await get('/v1/tables/{table}/rows', {
-      signal,
-      parts,
-      query: { ...range, limit: PAGE_ROWS, value_bytes_max: columns.length ? COLUMNS_PREVIEW_BYTES : PREVIEW_BYTES },
-    }).then((page) => {
-      if (kind === 'versioned' && !timeline.hasChildNodes()) addSlider(page.rows).catch(() => null);
-      const next = h('button', { type: 'button' }, `Next ${count(PAGE_ROWS, 'row')}`);
-      next.addEventListener('click', () => load(page.cursor).then(() => found.querySelector('a')?.focus()));
-      return [
-        page.rows.length ? rowTable(name, columns, page.rows) : note('There are no such rows.'),
-        page.cursor && h('div', { class: 'controls' }, next),
-      ];
-    }, failure);
-    if (request === latest) fill(found, shown);
-  };
-  /** The slider begins at the oldest version that the first rows reveal. @param {Schemas['Row'][]} first */
-  const addSlider = async (first) => {
-    if (!first.length) return;
-    const options = {
-      signal,
-      parts: { ...parts, key: base64url(first[0].key) },
-      query: { key_encoding: 'base64url', value_bytes_max: 0 },
-    };
-    const { versions } = await get('/v1/tables/{table}/rows/{key}/history', options);
-    const oldest = Math.min(...[...first, ...versions].map(({ version_micros }) => version_micros ?? Infinity));
-    fill(
-      timeline,
-      slider(oldest, asOf, (micros) => {
-        asOf = micros;
-        load();
-      }),
-    );
-  };
-  await load();
-  const sql = link('Query with SQL', ['query'], {
-    sql: `select ${columns.length ? '* exclude (_value)' : '*'} from "${name}" limit 100`,
-  });
-  const controls = form(
-    {},
-    [h('label', {}, 'Keys that begin with', prefix), h('button', {}, 'Show'), h('p', {}, sql)],
-    load,
-  );
-  return section(`Rows (${kind})`, `breccia scan ${quoted(name)}`, controls, timeline, found);
-}
-
-/** @param {string} name @param {Schemas['Column'][]} declared @param {Schemas['Row'][]} found */
-function rowTable(name, declared, found) {
-  const rows = found.map((row) => ({ ...row, ...split(row, declared) }));
-  /** @type {[string, (row: typeof rows[0]) => Content, ('wide' | 'number')?][]} */
-  const columns = [['Key', ({ key }) => keyLink(name, key), 'wide']];
-  const shown = rows.some(({ fields }) => fields) ? declared : [];
-  for (const { name, type } of shown) {
-    const style = /^(integer|float|decimal)/.test(type) ? 'number' : undefined;
-    columns.push([name, ({ fields }) => fields && cell(padded(fields.get(name), type)), style]);
-  }
-  if (rows.some(({ rest }) => rest))
-    columns.push([shown.length ? 'Other content' : 'Value', ({ rest }) => rest, 'wide']);
-  if (rows.some((row) => row.version_micros !== undefined))
-    columns.push(['Version', (row) => row.version_micros !== undefined && time(row.version_micros)]);
-  if (rows.some((row) => row.expires_at_micros))
-    columns.push(['Expires', (row) => row.expires_at_micros && time(row.expires_at_micros)]);
-  return table('Rows', rows, columns);
-}
-
-/**
- * The fields of a row, and whatever its declared columns do not show.
- * @param {Schemas['Row']} row @param {Schemas['Column'][]} declared
- * @returns {{ fields?: Map<string, unknown>, rest: Content }}
- */
-function split(row, declared) {
-  const value = declared.length > 0 && parsed(row.value);
-  if (!isObject(value)) return { rest: summary(row) };
-  const others = Object.entries(value).filter(([field]) => !declared.some(({ name }) => name === field));
-  const rest = others.length > 0 && summary({ value: JSON.stringify(Object.fromEntries(others)) });
-  return { fields: new Map(Object.entries(value)), rest };
-}
-
-/** Restores the trailing zeros of a decimal. @param {unknown} value @param {string} type */
-function padded(value, type) {
-  const scale = Number(/^decimal\(\d+,(\d+)/.exec(type)?.[1]);
-  const digits = typeof value === 'number' && /^(-?\d+)\.?(\d*)$/.exec(String(value));
-  return scale && digits ? `${digits[1]}.${digits[2].padEnd(scale, '0')}` : value;
-}
-
-/** @param {number} oldest @param {string} chosen Microseconds, or empty for now. @param {(micros: string) => void} onChange */
-function slider(oldest, chosen, onChange) {
-  const [steps, length] = [200, Date.now() * 1000 - oldest];
-  const input = h('input', {
-    type: 'range',
-    min: 0,
-    max: steps,
-    value: chosen ? (steps * (Number(chosen) - oldest)) / length : steps,
-  });
-  const micros = () =>
-    input.valueAsNumber < steps ? String(Math.round(oldest + (length * input.valueAsNumber) / steps)) : '';
-  const label = h('span');
-  /** @param {string} at */
-  const describe = (at) => {
-    label.textContent = `As of ${at ? time(Number(at)) : 'now'}`;
-    input.setAttribute('aria-valuetext', label.textContent);
-  };
-  describe(chosen);
-  input.addEventListener('input', () => describe(micros()));
-  input.addEventListener('change', () => onChange(micros()));
-  return h('label', { class: 'full' }, label, input);
 }

@@ -1,0 +1,63 @@
+// How is a table defined, and which indexes does it have?
+
+import { get } from '../api.js';
+import { COLORS } from '../chart.js';
+import { bar, facts, h, live, note, prose, section, table } from '../dom.js';
+import { count, period, quoted } from '../format.js';
+import { may } from '../permissions.js';
+
+/** Exceeds the time for which a node waits for a shard, so that the page can name a missing one. */
+const INDEXES_TIMEOUT_MS = 20_000;
+
+/** @param {Schemas['Table']} described */
+export function definition(described) {
+  const { name, kind, partition, key_template, ttl_ms, changes_ms, columns } = described;
+  const declared = columns.map(({ name, type }) => h('li', {}, name, ' ', h('span', { class: 'muted' }, type)));
+  return section(
+    'Definition',
+    `breccia table describe ${quoted(name)}`,
+    facts([
+      ['Kind', kind, kind === 'versioned' && retention(described)],
+      ['Partition rule', partition],
+      ['Key template', key_template ?? 'None'],
+      ['Time to live', ttl_ms ? period(ttl_ms / 1000) : 'None'],
+      ['Change feed', changes_ms ? 'On' : 'Off', changes_ms && `keeps ${period(changes_ms / 1000)}`],
+    ]),
+    columns.length
+      ? [note(count(columns.length, 'column')), h('ul', { class: 'declared' }, declared)]
+      : note('No columns are declared.'),
+  );
+}
+
+/** @param {Schemas['Table']} described */
+function retention({ keep_versions, keep_for_ms }) {
+  const versions = keep_versions ? `up to ${count(keep_versions, 'version')}` : 'all versions';
+  return `keeps ${versions}${keep_for_ms === undefined ? '' : `, old ones for ${period(keep_for_ms / 1000)}`}`;
+}
+
+/** @param {Page} page @param {Schemas['Table']} described */
+export function indexes(page, { name, columns }) {
+  const load = async () => {
+    const options = { signal: page.signal, parts: { table: name }, timeoutMs: INDEXES_TIMEOUT_MS };
+    const { indexes } = await get('/v1/tables/{table}/indexes', options);
+    if (!indexes.length) {
+      const advice = prose(` To add one, run \`breccia index create ${quoted(name)} COLUMN\`.`);
+      return note('The table has no indexes.', columns.length > 0 && may('manage', name) && advice);
+    }
+    return table('Indexes', indexes, [
+      ['Columns', (index) => index.columns.join(', '), 'wide'],
+      ['State', ({ state }) => h('span', { class: state === 'ready' ? 'good' : 'warning' }, state)],
+      ['Details', details, 'wide'],
+    ]);
+  };
+  return section('Indexes', `breccia index list ${quoted(name)}`, live(page, 5, load));
+}
+
+/** @param {Got<'/v1/tables/{table}/indexes'>['indexes'][0]} index */
+function details({ state, shards, shards_ready, rows, reason }) {
+  return [
+    state !== 'disabled' && `built on ${shards_ready} of ${count(shards, 'shard')}`,
+    state === 'building' && [rows ? `, ${count(rows, 'row')} read` : null, bar([shards_ready / shards, COLORS[0]])],
+    reason && h('div', { class: 'warning' }, prose(reason)),
+  ];
+}
