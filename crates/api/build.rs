@@ -25,7 +25,7 @@ const FILES: [&str; 18] = [
 ];
 
 /// The messages that REST and `--json` serialize as JSON, under their protobuf field names.
-const AS_JSON: [&str; 77] = [
+const AS_JSON: [&str; 81] = [
     "NodeStatus",
     "MemoryStatus",
     "ShardStatus",
@@ -103,12 +103,17 @@ const AS_JSON: [&str; 77] = [
     "RetryMethodResponse",
     "MethodFault",
     "MethodFaultsResponse",
+    "TableIndex",
+    "CreateIndexResponse",
+    "ListIndexesResponse",
+    "DropIndexResponse",
 ];
 
 /// The fields whose JSON form differs from their protobuf form, each with its serializer.
-const SERIALIZED_WITH: [(&str, &str); 6] = [
+const SERIALIZED_WITH: [(&str, &str); 7] = [
     ("Replica.role", "null_if_empty"),
     ("Finding.severity", "severity"),
+    ("TableIndex.state", "index_state"),
     ("StoredCall.request", "document"),
     ("LargeKey.key", "octets"),
     ("BusyKey.key", "octets"),
@@ -128,6 +133,9 @@ const ADDED_METHODS: &[&str] = &[
     "list_maintenance",
     "publish_if",
     "record_load",
+    "create_index",
+    "list_indexes",
+    "drop_index",
 ];
 
 fn main() -> Result<(), Box<dyn Error>> {

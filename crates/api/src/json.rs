@@ -5,7 +5,7 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use serde::{Serialize, Serializer};
 
-use crate::v1::Severity;
+use crate::v1::{IndexState, Severity};
 
 impl Severity {
     /// Returns the name of the severity, as shown in JSON and on the command line.
@@ -21,6 +21,10 @@ impl Severity {
 
 pub(crate) fn severity<S: Serializer>(number: &i32, to: S) -> Result<S::Ok, S::Error> {
     Severity::try_from(*number).unwrap_or_default().name().serialize(to)
+}
+
+pub(crate) fn index_state<S: Serializer>(number: &i32, to: S) -> Result<S::Ok, S::Error> {
+    IndexState::try_from(*number).unwrap_or_default().name().serialize(to)
 }
 
 pub(crate) fn null_if_empty<S: Serializer>(text: &str, to: S) -> Result<S::Ok, S::Error> {

@@ -5,6 +5,7 @@
 //! "API stability" in `docs/rust.md`.
 
 mod convert;
+mod indexes;
 mod json;
 pub mod multiplex;
 mod parameters;

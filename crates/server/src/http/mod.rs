@@ -23,6 +23,7 @@ mod changes;
 mod command;
 mod consistency;
 mod importer;
+mod indexes;
 mod maintenance;
 #[cfg(feature = "sql")]
 mod parameters;

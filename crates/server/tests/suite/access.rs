@@ -29,10 +29,11 @@ use crate::support::{JSON, NDJSON, PATIENCE, Running};
 /// What load balancers ask.
 const FOR_STRANGERS: [&str; 3] = ["GET /health/live", "GET /health/serving", "GET /health/ready"];
 /// What says nothing, or only what its caller may see.
-const FOR_ALL_USERS: [&str; 11] = [
+const FOR_ALL_USERS: [&str; 12] = [
     "GET /",
     "GET /openapi.json",
     "GET /v1/functions",
+    "GET /v1/indexes",
     "GET /v1/tables",
     "GET /v1/services",
     "GET /v1/session",
@@ -44,7 +45,7 @@ const FOR_ALL_USERS: [&str; 11] = [
 ];
 /// What a user with any permission needs in order to find leaders.
 const FOR_ROUTING: [&str; 2] = ["GET /v1/nodes", "GET /v1/shards"];
-const METHODS_FOR_ALL_USERS: [&str; 11] = [
+const METHODS_FOR_ALL_USERS: [&str; 12] = [
     "/breccia.v1.Access/Authority",
     "/breccia.v1.Access/WhoAmI",
     "/breccia.v1.Admin/Nodes",
@@ -56,6 +57,7 @@ const METHODS_FOR_ALL_USERS: [&str; 11] = [
     "/breccia.v1.Multiplex/Calls",
     "/breccia.v1.Replacement/ListPrevious",
     "/breccia.v1.Tables/List",
+    "/breccia.v1.Tables/ListIndexes",
 ];
 const COMMANDS_FOR_STRANGERS: &str = "auth quit reset";
 const COMMANDS_FOR_ALL_USERS: &str = "\
@@ -79,7 +81,7 @@ const UNFLAGGED_READS: &str = "\
 /// What the right to read adds to these.
 const FOR_READERS: &str = "\
     GET /v1/tables/{table}, GET /v1/tables/{table}/changes, GET /v1/tables/{table}/count, \
-    GET /v1/tables/{table}/rows, \
+    GET /v1/tables/{table}/indexes, GET /v1/tables/{table}/rows, \
     GET /v1/tables/{table}/rows/{key}, GET /v1/tables/{table}/rows/{key}/history, \
     GET /v1/tables/{table}/rows/{key}/members, POST /v1/sql, \
     POST /v1/tables/{table}/call/{function}, POST /v1/tables/{table}/changes, \
@@ -279,6 +281,7 @@ async fn each_way_to_a_row_asks_for_a_right_on_its_key() {
         let (method, path) = route.split_once(" /v1/tables/{table}/")?;
         let is_other = ["columns", "compact", "feed", "stage", "publish", "rollback"]
             .contains(&path)
+            || path.starts_with("indexes")
             || path.starts_with("call/");
         (!is_other).then(|| format!("{method} /{path}"))
     });

@@ -10,6 +10,7 @@ mod console;
 mod functions;
 mod grpc;
 mod import;
+mod indexes;
 mod maintenance;
 mod manual;
 mod members;

@@ -7,7 +7,7 @@ use breccia_types::{Column, RequestError};
 use tonic::Request;
 
 use crate::http::app::App;
-use crate::http::consistency;
+use crate::http::{consistency, indexes};
 
 type Result<T> = std::result::Result<T, RequestError>;
 
@@ -18,6 +18,9 @@ impl Tables for App {
         describe []: v1::DescribeTableRequest => v1::Table,
         drop [Manage]: v1::DropTableRequest => v1::DropTableResponse,
         set_columns [Manage]: v1::SetColumnsRequest => v1::Table,
+        create_index [Manage]: v1::CreateIndexRequest => v1::CreateIndexResponse,
+        list_indexes []: v1::ListIndexesRequest => v1::ListIndexesResponse,
+        drop_index [Manage]: v1::DropIndexRequest => v1::DropIndexResponse,
     }
 }
 
@@ -59,6 +62,27 @@ async fn set_columns(app: App, request: Request<v1::SetColumnsRequest>) -> Resul
     let v1::SetColumnsRequest { name, columns, key_template } = request.into_inner();
     let columns = columns.into_iter().map(Column::try_from).collect::<Result<_>>()?;
     Ok(v1::Table::from(&*app.node.describe_columns(&name, columns, key_template).await?))
+}
+
+async fn create_index(
+    app: App,
+    request: Request<v1::CreateIndexRequest>,
+) -> Result<v1::CreateIndexResponse> {
+    indexes::create(&app, request.into_inner()).await
+}
+
+async fn list_indexes(
+    app: App,
+    request: Request<v1::ListIndexesRequest>,
+) -> Result<v1::ListIndexesResponse> {
+    indexes::list(&app, request.into_inner()).await
+}
+
+async fn drop_index(
+    app: App,
+    request: Request<v1::DropIndexRequest>,
+) -> Result<v1::DropIndexResponse> {
+    indexes::drop_index(&app, request.into_inner()).await
 }
 
 async fn get_inferred(

@@ -13,6 +13,7 @@ mod extract;
 mod functions;
 mod history;
 mod import;
+mod indexes;
 mod lines;
 mod members;
 mod methods;

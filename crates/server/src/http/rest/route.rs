@@ -14,8 +14,8 @@ use super::functions;
 #[cfg(feature = "sql")]
 use super::sql;
 use super::{
-    admin, backups, batch, changes, history, import, members, methods, openapi, pages, reduce,
-    replacement, rows, scan, service_admin, statistics, tables, users,
+    admin, backups, batch, changes, history, import, indexes, members, methods, openapi, pages,
+    reduce, replacement, rows, scan, service_admin, statistics, tables, users,
 };
 use crate::http::access::{Rights, permit};
 use crate::http::app::App;
@@ -73,6 +73,11 @@ fn data_routes() -> Vec<Route> {
             .get(None, tables::describe)
             .delete(Manage, tables::drop_table),
         Route::at("/v1/tables/{table}/columns").put(Manage, tables::set_columns),
+        Route::at("/v1/indexes").get(None, indexes::list_all),
+        Route::at("/v1/tables/{table}/indexes")
+            .get(None, indexes::list)
+            .post(Manage, indexes::create),
+        Route::at("/v1/tables/{table}/indexes/{index}").delete(Manage, indexes::drop_index),
         Route::at("/v1/tables/{table}/count").get(Read, tables::count),
         Route::at("/v1/tables/{table}/rows")
             .get(Read, scan::scan)
