@@ -16,6 +16,7 @@ use crate::commands::completions::CompletionsArgs;
 use crate::commands::export::ExportArgs;
 use crate::commands::function::FnArgs;
 use crate::commands::import::ImportArgs;
+use crate::commands::index::IndexArgs;
 use crate::commands::login::LoginArgs;
 use crate::commands::maintenance::MaintenanceArgs;
 use crate::commands::manual::ManArgs;
@@ -117,6 +118,8 @@ pub(crate) enum Command {
     Whoami(ServerArgs),
     /// Create, list, describe, alter, replace and drop tables
     Table(TableArgs),
+    /// Create, list and drop indexes, with which queries find rows by their columns
+    Index(IndexArgs),
     /// Write a row
     Put(PutArgs),
     /// Read a row

@@ -5,7 +5,7 @@ use clap::Command;
 const GROUPS: [(&str, &[&str]); 9] = [
     ("Run nodes", &["dev", "serve"]),
     ("Read and write rows", &["table", "put", "get", "del", "cas", "merge", "scan", "history"]),
-    ("Query and move data", &["sql", "reduce", "import", "export", "changes"]),
+    ("Query and move data", &["sql", "index", "reduce", "import", "export", "changes"]),
     ("Run your own code", &["new", "service", "calls", "fn"]),
     ("Inspect a cluster", &["doctor", "status", "nodes", "shards", "stats", "slow"]),
     (

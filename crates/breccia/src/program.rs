@@ -10,8 +10,8 @@ use clap::{CommandFactory, FromArgMatches};
 use crate::args::{Cli, Command};
 use crate::commands::{
     access, backup, balance, bench, calls, cert, changes, check, cluster, compact, completions,
-    export, function, import, login, maintenance, manual, new, operate, plan, probe, recover,
-    reduce, rows, scan, service, slow, split, sql, stats, step_down, table, upgrade,
+    export, function, import, index, login, maintenance, manual, new, operate, plan, probe,
+    recover, reduce, rows, scan, service, slow, split, sql, stats, step_down, table, upgrade,
 };
 use crate::exit::{Exit, exit_of};
 use crate::serve::sample::{Sample, Samples};
@@ -138,6 +138,7 @@ impl Program {
             Command::Logout(args) => login::logout(&args),
             Command::Whoami(args) => wait(access::whoami(args)),
             Command::Table(args) => wait(table::run(args)),
+            Command::Index(args) => wait(index::run(args)),
             Command::Put(args) => wait(rows::put(args)),
             Command::Get(args) => wait(rows::get(args)),
             Command::Del(args) => wait(rows::del(args)),

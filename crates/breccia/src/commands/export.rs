@@ -13,6 +13,7 @@ use self::writer::Share;
 pub(crate) use self::writer::{RowWriter, Summary};
 use crate::client::{Server, ServerArgs, set};
 use crate::collection::omits_members;
+use crate::commands::index::definitions;
 use crate::commands::s3::S3Args;
 use crate::commands::scan::readable::{Range, ReadablePages};
 use crate::exit::Exit;
@@ -130,6 +131,7 @@ pub(crate) async fn run(args: ExportArgs) -> Result<Exit> {
         // A node that does not know this call would ignore the part, and return all rows.
         server.ask(server.feeds()).await?;
     }
+    let indexes = definitions::of(&server, &args.table).await?;
     let options = &table.description().options;
     let scan = |prefix: &[u8]| {
         let scan = match args.selection.format {
@@ -144,6 +146,7 @@ pub(crate) async fn run(args: ExportArgs) -> Result<Exit> {
     // The scan starts first, so that an export which is denied writes nothing.
     let begin = || {
         let mut writer = RowWriter::new(&args.selection, &args.table, options)?;
+        writer.indexes = indexes.iter().map(Into::into).collect();
         writer.share = args.part.map(|part| Share {
             part: part.to_string(),
             table_id: table.description().id.get(),

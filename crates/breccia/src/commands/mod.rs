@@ -15,6 +15,7 @@ pub(crate) mod completions;
 pub(crate) mod export;
 pub(crate) mod function;
 pub(crate) mod import;
+pub(crate) mod index;
 pub(crate) mod login;
 pub(crate) mod maintenance;
 pub(crate) mod manual;

@@ -37,7 +37,7 @@ enum TableCommand {
     Create(CreateArgs),
     /// List the tables
     List,
-    /// Show a table's options and columns
+    /// Show a table's options, columns and indexes
     Describe {
         /// The table
         name: String,
@@ -49,7 +49,7 @@ enum TableCommand {
     ///
     /// Existing rows are not changed. Queries skip the rows that do not fit a type, so the command
     /// warns if a sample has any. The type json accepts values of any type. An import never changes
-    /// a type that you declare.
+    /// a type that you declare. Changing the type of a column rebuilds its indexes.
     Alter {
         /// The table
         name: String,

@@ -20,6 +20,7 @@ mod flights;
 mod full_disk;
 mod headlines;
 mod import;
+mod indexes;
 mod interop;
 mod isolation;
 mod lines;

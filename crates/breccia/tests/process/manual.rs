@@ -170,6 +170,11 @@ fn a_wallet_is_run_released_again_and_restored_as_the_tutorial_says() {
 }
 
 #[test]
+fn offers_are_indexed_and_paged_through_as_the_manual_says() {
+    check(&["docs/indexes.md"], "trap 'kill $(jobs -pr); wait' EXIT");
+}
+
+#[test]
 fn users_sign_in_as_the_manual_says() {
     check(&["docs/security.md", "docs/tls.md"], NODE);
 }

@@ -205,6 +205,7 @@ async fn write_table(
         });
     }
     let mut writer = RowWriter::new(selection, name, &options)?;
+    writer.indexes = table.indexes().iter().map(Into::into).collect();
     match selection.versions(&options) {
         Versions::Latest => {
             let mut pages = table.rows(prefix);

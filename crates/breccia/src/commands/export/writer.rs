@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{ExportFormat, Selection};
 use crate::collection::{self, is_redis};
+use crate::commands::index::definitions::IndexDefinition;
 use crate::exit::Failure;
 use crate::exported::csv::Header;
 use crate::exported::parquet::Layout;
@@ -31,6 +32,8 @@ pub(crate) struct RowWriter {
     pub(crate) rows: u64,
     /// The share of the table that is exported, unless that is all of it.
     pub(crate) share: Option<Share>,
+    /// The indexes of the table.
+    pub(crate) indexes: Vec<IndexDefinition>,
     /// The number of rows that the declared columns do not describe.
     irregular_rows: u64,
 }
@@ -42,6 +45,8 @@ pub(crate) struct Summary {
     pub(crate) rows: u64,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) share: Option<Share>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) indexes: Vec<IndexDefinition>,
 }
 
 /// One of the parts that together make up an export.
@@ -112,6 +117,7 @@ impl RowWriter {
             is_monoid,
             rows: 0,
             share: None,
+            indexes: Vec::new(),
             irregular_rows: 0,
         };
         // Even an empty export has a file, with its header or schema.
@@ -163,7 +169,8 @@ impl RowWriter {
         }
         if let Some((target, name)) = &self.target {
             let share = self.share.take();
-            let summary = Summary { files: self.names.clone(), rows: self.rows, share };
+            let indexes = self.indexes.clone();
+            let summary = Summary { files: self.names.clone(), rows: self.rows, share, indexes };
             let summary = serde_json::to_string(&summary)? + "\n";
             target.complete(summary.as_bytes()).map_err(|error| unwritable(name, &error))?;
             let files = self.names.len();

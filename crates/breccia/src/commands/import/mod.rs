@@ -45,6 +45,7 @@ use breccia_files::Input;
 use breccia_types::table::live_name;
 use clap::{ArgGroup, Args};
 use encoding_rs::Encoding;
+use indicatif::ProgressBar;
 
 #[cfg(test)]
 pub(crate) use self::csv::records_of;
@@ -67,6 +68,7 @@ use self::table::RowForm;
 pub(crate) use self::table::{existing, fixed_columns, set_columns};
 use crate::client::{Server, ServerArgs};
 use crate::commands::backup::store::until_signal;
+use crate::commands::index::definitions::{self, IndexDefinition};
 use crate::commands::replace::{self, Guards, StagedLoad};
 use crate::commands::s3::S3Args;
 use crate::exit::Exit;
@@ -254,6 +256,14 @@ impl Sources {
     fn has_pipe(&self) -> bool {
         matches!(self, Self::Files(inputs) if inputs.iter().any(Input::is_pipe))
     }
+
+    /// The indexes that `breccia export` has listed beside the files.
+    fn exported_indexes(&self) -> Vec<IndexDefinition> {
+        let Self::Files(inputs) = self else { return Vec::new() };
+        let marker = inputs.iter().find_map(|input| input.marker.as_deref());
+        let summary = marker.and_then(|marker| replacement::read_summary(marker).ok()?);
+        summary.map(|summary| summary.indexes).unwrap_or_default()
+    }
 }
 
 /// The rows of all sources of an import.
@@ -339,6 +349,8 @@ impl Import {
         let replacement = Replacement::of(&self, &sources)?;
         let load_name = replace::import_name(&self.files, &self.selection(), sources.has_pipe());
         let existing = existing(server, &name).await?;
+        let recreates_table = key.is_none() && existing.is_none();
+        let indexes = if recreates_table { sources.exported_indexes() } else { Vec::new() };
         let target = match live_name(&name) {
             Some(_) => server.ask(server.table(&name)).await?,
             None => server.rows_of(&name),
@@ -359,21 +371,14 @@ impl Import {
             }
         }
         let bar = progress::bytes(None, "reading columns");
-        let shown = bar.clone();
-        let opening = tokio::task::spawn_blocking(move || -> Result<Box<dyn AllRows>> {
-            Ok(match sources {
-                Sources::Files(inputs) => Box::new(Files::open(self, inputs, schema, shown)?),
-                Sources::Databases(paths) => Box::new(Databases::open(self, paths, shown)?),
-            })
-        });
-        let rows = opening.await.context(send::THREAD_FAILED)?.context(NOTHING)?;
+        let rows = self.open_sources(sources, schema, bar.clone()).await?;
         let new = table::to_create(&name, existing.as_ref(), rows.kind()).context(NOTHING)?;
         if let Some(replacement) = replacement {
             table::check_may_write(server, &name).await.context(NOTHING)?;
             let staged = replace::stage(server, &name, new.as_ref(), replacement.discard).await?;
             let loading = replacement.load(server, &staged, &load_name, rows, &bar, allowed);
             let loaded = until_signal(loading).await.map(|report| report.after(started.elapsed()));
-            return replacement.finish(server, &staged, loaded).await;
+            return replacement.finish(server, &staged, loaded, &indexes).await;
         }
         if let Some(new) = new {
             table::check_may_write(server, &name).await.context(NOTHING)?;
@@ -399,11 +404,29 @@ impl Import {
             ),
             None => {}
         }
+        if report.rows > 0 {
+            definitions::restore(server, &name, &indexes).await.context("the rows were written")?;
+        }
         // The publisher of a copy may not see the exit code of each loader.
         if report.is_complete() && is_source_whole {
             load.finish(server).await?;
         }
         Ok(report.after(started.elapsed()))
+    }
+
+    async fn open_sources(
+        self,
+        sources: Sources,
+        schema: Schema,
+        bar: ProgressBar,
+    ) -> Result<Box<dyn AllRows>> {
+        let opening = tokio::task::spawn_blocking(move || -> Result<Box<dyn AllRows>> {
+            Ok(match sources {
+                Sources::Files(inputs) => Box::new(Files::open(self, inputs, schema, bar)?),
+                Sources::Databases(paths) => Box::new(Databases::open(self, paths, bar)?),
+            })
+        });
+        opening.await.context(send::THREAD_FAILED)?.context(NOTHING)
     }
 
     /// The options with which the same files yield other rows.

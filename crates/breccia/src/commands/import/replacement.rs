@@ -16,7 +16,10 @@ use super::send::{Allowed, send};
 use super::table::{Load, declare};
 use super::{AllRows, Import, Sources};
 use crate::client::{Server, set};
+use crate::commands::backup::store::until_signal;
 use crate::commands::export::Summary;
+use crate::commands::index::builds;
+use crate::commands::index::definitions::{self, IndexDefinition};
 use crate::commands::replace::{Guards, Published, StagedLoad, abandon, count_stored};
 use crate::exit::{Exit, Failure, exit_of};
 
@@ -83,12 +86,13 @@ impl Replacement {
     }
 
     /// Publishes the staged copy if the load was complete. A copy that lacks only some lines is
-    /// kept for the user to decide.
+    /// kept for the user to decide. The copy gets `indexes` in addition to those that it inherits.
     pub(super) async fn finish(
         &self,
         server: &Server,
         staged: &Table,
         loaded: Result<Report>,
+        indexes: &[IndexDefinition],
     ) -> Result<Report> {
         let name = &self.table;
         let mut report = match loaded {
@@ -130,6 +134,7 @@ impl Replacement {
         if self.unique {
             check_unique(server, &report, staged).await.map_err(unchanged)?;
         }
+        self.build_indexes(server, staged, indexes).await?;
         let counts = self.guards.run(server, name).await.map_err(unchanged)?;
         if let (Some(old), Some(new)) = (&staged.description().options.key_template, &self.key)
             && old != new
@@ -147,6 +152,28 @@ impl Replacement {
         })?;
         report.published = Some(Published::with_warnings(switched, counts));
         Ok(report)
+    }
+
+    async fn build_indexes(
+        &self,
+        server: &Server,
+        staged: &Table,
+        indexes: &[IndexDefinition],
+    ) -> Result<(), Failure> {
+        let copy = &staged.description().name;
+        let building = async {
+            definitions::restore(server, copy, indexes).await?;
+            Ok(builds::wait_for_all(server, copy).await?)
+        };
+        until_signal(building).await.map_err(|error| {
+            let name = &self.table;
+            let message = format!(
+                "{error:#}; table {name} is unchanged, but the rows are loaded into {copy}: run \
+                 `breccia table publish {name}` with the same checks, or import again with \
+                 --discard"
+            );
+            Failure::new(exit_of(&error), message)
+        })
     }
 
     /// Returns the reason to suspect a load in which every line became a row, if there is one.

@@ -11,6 +11,7 @@ use breccia_types::table::live_name;
 use super::schema::has_long_fraction;
 use crate::client::Server;
 use crate::commands::access::signed_in_user;
+use crate::commands::index::definitions;
 use crate::exit::Failure;
 
 /// The properties of imported rows that determine the kind of table.
@@ -59,7 +60,8 @@ pub(crate) async fn fixed_columns(
     Ok(options.columns.iter().filter(is_fixed).map(|column| column.name.clone()).collect())
 }
 
-/// Replaces the columns of a table, and records which of them a user declared.
+/// Replaces the columns of a table, records which of them a user declared, and reports the effects
+/// on its indexes.
 pub(crate) async fn set_columns(
     server: &Server,
     name: &str,
@@ -69,12 +71,16 @@ pub(crate) async fn set_columns(
 ) -> Result<(), Error> {
     let names = columns.iter().map(|column| column.name.clone());
     let inferred = names.filter(|name| !fixed.contains(name)).collect();
+    // A failure here must not keep an import from declaring the columns of its rows.
+    let indexes = definitions::of(server, name).await.unwrap_or_default();
     match server.set_inferred_columns(name, columns, key.clone(), inferred).await {
         Err(error) if error.code() == Some(Code::UnknownMethod) => {
-            server.set_columns(name, columns, key).await.map(drop)
+            server.set_columns(name, columns, key).await?;
         }
-        result => result.map(drop),
+        result => result.map(drop)?,
     }
+    definitions::report_changes(server, name, &indexes).await;
+    Ok(())
 }
 
 /// Whether a table with these options belongs to a service.

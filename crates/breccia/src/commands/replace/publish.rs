@@ -13,6 +13,7 @@ use serde_json::json;
 use super::guards::{Guards, RowCounts};
 use super::switch_document;
 use crate::client::{Server, set};
+use crate::commands::index::builds;
 use crate::exit::Failure;
 use crate::output::write_line;
 use crate::units::{parse_duration, show_second};
@@ -52,18 +53,23 @@ impl PublishArgs {
         self.guards.validate(name)?;
         let mut publish =
             set(server.publish_table(name), self.keep_previous, Request::keep_previous);
+        let unchanged = |failure: Failure| {
+            Failure::new(failure.exit(), format!("table {name} is unchanged, because {failure}"))
+        };
         match server.table(&staged_name(name)).await {
-            // Another load may replace the copy after the checks.
-            Ok(staged) => publish = publish.staged(staged.description().id),
+            Ok(staged) => {
+                let staged = staged.description();
+                // Another load may replace the copy after the checks.
+                publish = publish.staged(staged.id);
+                builds::wait_for_all(server, &staged.name).await.map_err(unchanged)?;
+            }
             // The publish fails with a better explanation, for example for a Redis database.
             Err(error)
                 if self.guards.is_empty()
                     && matches!(error.code(), Some(Code::UnknownTable | Code::NotPermitted)) => {}
             Err(error) => return Err(server.failed(error).into()),
         }
-        let counts = self.guards.run(server, name).await.map_err(|failure| {
-            Failure::new(failure.exit(), format!("table {name} is unchanged, because {failure}"))
-        })?;
+        let counts = self.guards.run(server, name).await.map_err(unchanged)?;
         if self.allow_empty {
             publish = publish.allow_empty();
         }

@@ -3,18 +3,23 @@
 use std::time::Duration;
 
 use anyhow::Result;
-use breccia_client::{Feed, PreviousCopy, TableDescription, TableKind, TableOptions, Timestamp};
+use breccia_client::{
+    Feed, IndexState, PreviousCopy, TableDescription, TableIndex, TableKind, TableOptions,
+    Timestamp,
+};
 use breccia_types::table::live_name;
 use serde_json::{Value, json};
 
 use crate::client::Server;
+use crate::commands::index::definitions::{self, IndexDefinition};
 use crate::output::write_line;
 use crate::table_view::TableView;
 use crate::units::{show_duration, show_second};
 
 /// The facts about tables that their descriptions lack.
 struct Details {
-    indexes: Vec<String>,
+    service_indexes: Vec<String>,
+    indexes: Vec<TableIndex>,
     feeds: Vec<Feed>,
     previous: Vec<PreviousCopy>,
 }
@@ -72,6 +77,10 @@ pub(super) async fn describe(server: &Server, name: &str, count: bool, json: boo
             view.row([name.to_owned(), value]);
         }
     }
+    for index in details.indexes_of(name) {
+        let remark = if index.state() == IndexState::Disabled { " (disabled)" } else { "" };
+        view.row(["index".to_owned(), format!("{}{remark}", definitions::label(index))]);
+    }
     write_line(&view.to_string())?;
     if !columns.is_empty() {
         let mut view = TableView::new(&["column", "type"]);
@@ -86,14 +95,19 @@ pub(super) async fn describe(server: &Server, name: &str, count: bool, json: boo
 impl Details {
     async fn of(server: &Server) -> Result<Self> {
         Ok(Self {
-            indexes: server.ask_if_offered(server.indexes()).await?.names,
+            service_indexes: server.ask_if_offered(server.indexes()).await?.names,
+            indexes: server.ask_if_offered(server.all_table_indexes().definitions_only()).await?,
             feeds: server.ask_if_offered(server.feeds()).await?,
             previous: server.ask_if_offered(server.previous_copies()).await?.unwrap_or_default(),
         })
     }
 
     fn is_index(&self, name: &str) -> bool {
-        self.indexes.iter().any(|index| index == name)
+        self.service_indexes.iter().any(|index| index == name)
+    }
+
+    fn indexes_of(&self, name: &str) -> impl Iterator<Item = &TableIndex> {
+        self.indexes.iter().filter(move |index| index.table == name)
     }
 
     fn kind(&self, name: &str, kind: &TableKind) -> String {
@@ -112,7 +126,9 @@ impl Details {
     /// A table as a JSON document, with a member for each detail that applies to it.
     fn document(&self, table: &TableDescription) -> Value {
         let (mut document, name) = (document(table), &table.name);
+        let indexes: Vec<_> = self.indexes_of(name).map(IndexDefinition::from).collect();
         let details = [
+            ("indexes", (!indexes.is_empty()).then(|| json!(indexes))),
             ("index", self.is_index(name).then(|| json!(true))),
             ("changes_ms", self.retention(name).map(|it| json!(it.as_millis()))),
             ("previous_kept_until_micros", self.kept_until(name).map(|it| json!(it.as_micros()))),

@@ -3,6 +3,8 @@
 use breccia_testkit::process::{Node, Said, breccia, run};
 use tempfile::TempDir;
 
+use crate::lines::assert_fails;
+
 /// A node that requires users to sign in, with the versioned table `t`.
 struct Secured {
     node: Node,
@@ -148,4 +150,21 @@ fn no_command_stops_halfway_for_lack_of_a_permission() {
     assert_eq!(cluster.as_admin("grant leaving read,observe t").code, 4);
     let left = cluster.run(&leaving, "whoami --json", "").ok();
     assert!(left.contains("\"grants\":[]"), "{left}");
+}
+
+#[test]
+fn changing_an_index_needs_manage_and_a_list_shows_only_visible_tables() {
+    let cluster = Secured::start();
+    cluster.as_admin("table alter t --column a:integer").ok();
+    let owner = cluster.user("owner", &["manage t"]);
+    let writer = cluster.user("writer", &["read,write t", "manage other"]);
+    let neighbor = cluster.user("neighbor", &["read other"]);
+    cluster.run(&owner, "index create t a --name by_a", "").ok();
+    for command in ["index create t a --name by_a", "index drop t by_a"] {
+        assert_fails(&cluster.run(&writer, command, ""), 4, &["manage t"]);
+    }
+    assert!(cluster.run(&writer, "index list", "").ok().contains("by_a"));
+    assert!(!cluster.run(&neighbor, "index list", "").ok().contains("by_a"));
+    assert_eq!(cluster.run(&neighbor, "index list t", "").code, 4);
+    cluster.run(&owner, "index drop t by_a", "").ok();
 }

@@ -14,6 +14,7 @@ mod target;
 use anyhow::Result;
 use breccia_client::Table;
 use breccia_node::restore::{BackupSource, BackupTable, Summary};
+use breccia_types::table::staged_name;
 use breccia_types::{Right, TableKind, Timestamp};
 use clap::Args;
 use indicatif::{ProgressBar, ProgressFinish};
@@ -25,6 +26,8 @@ use self::sender::Sender;
 use super::print;
 use super::store::{StoreArgs, open_table, show_progress, until_signal};
 use crate::client::{Server, ServerArgs};
+use crate::commands::index::builds;
+use crate::commands::index::definitions::{self, IndexDefinition};
 use crate::commands::replace::{self, StagedLoad};
 use crate::commands::table::hidden_rows::{self, Extent};
 use crate::confirm::confirm;
@@ -37,8 +40,9 @@ use crate::units::{parse_moment, show_instant};
 #[command(
     allow_missing_positional = true,
     after_help = "\
-The table is restored with its options, columns, expiry times and versions. The command reads the \
-store itself, one shard at a time, so the directory TMPDIR needs room for the largest shard.
+The table is restored with its options, columns, indexes, expiry times and versions. The command \
+reads the store itself, one shard at a time, so the directory TMPDIR needs room for the largest \
+shard.
 
 The rows are loaded into the copy NAME:next, which then replaces the table at once. A Redis \
 database, a service's table, an existing empty table, and any table during an upgrade are written \
@@ -112,6 +116,7 @@ pub(super) async fn run(args: RestoreArgs, server_args: &ServerArgs) -> Result<E
              table publish {name}` replaces the table with them"
         );
         staged = None;
+        builds::wait_for_all(&server, &staged_name(name)).await?;
         publish::publish(&server, &mut plan, id, &load, may_replace).await?;
         if retention.is_some() && plan.preparation == Preparation::Create {
             advice = "the table was restored, but has no change feed".to_owned();
@@ -197,6 +202,9 @@ async fn copy_into(
     plan: &Plan,
     target: &Table,
 ) -> Result<Copied> {
+    // The target is still empty, so the indexes need no build.
+    let indexes: Vec<_> = table.indexes().iter().map(IndexDefinition::from).collect();
+    definitions::restore(server, &target.description().name, &indexes).await?;
     let bar = spinner(&format!("preparing {}", plan.name));
     let inferred = table.inferred_columns().await?;
     // A staged copy starts with the inferred columns of the live table.

@@ -1,0 +1,101 @@
+//! The definitions of indexes, for the commands that copy a table or change its columns.
+
+use breccia_client::{IndexState, TableIndex};
+use breccia_types::Index;
+use serde::{Deserialize, Serialize};
+
+use crate::client::Server;
+use crate::exit::{Exit, Failure};
+
+/// An index as `table describe --json` and the file `_SUCCESS` of an export list it.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct IndexDefinition {
+    name: String,
+    columns: Vec<String>,
+}
+
+impl From<&TableIndex> for IndexDefinition {
+    fn from(index: &TableIndex) -> Self {
+        Self { name: index.name.clone(), columns: index.columns.clone() }
+    }
+}
+
+impl From<&Index> for IndexDefinition {
+    fn from(index: &Index) -> Self {
+        Self { name: index.name.clone(), columns: index.column_names() }
+    }
+}
+
+/// Lists the indexes of a table without asking its shards. A node of an earlier release has none.
+pub(crate) async fn of(server: &Server, table: &str) -> Result<Vec<TableIndex>, Failure> {
+    server.ask_if_offered(server.table_indexes(table).definitions_only()).await
+}
+
+/// Creates the indexes of a backup or an export. An index that is rejected causes only a warning,
+/// because the rows are usable without it.
+pub(crate) async fn restore(
+    server: &Server,
+    table: &str,
+    indexes: &[IndexDefinition],
+) -> Result<(), Failure> {
+    if indexes.is_empty() {
+        return Ok(());
+    }
+    let existing = of(server, table).await?;
+    for IndexDefinition { name, columns } in indexes {
+        // The user may lack the permission to create it.
+        if existing.iter().any(|index| index.columns == *columns) {
+            continue;
+        }
+        match server.ask(server.create_index(table, columns).name(name)).await {
+            Ok(_) => {}
+            Err(failure) if failure.exit() == Exit::Fix => {
+                eprintln!("warning: index {name} of {table} was not restored: {failure}");
+            }
+            Err(failure) => return Err(failure),
+        }
+    }
+    Ok(())
+}
+
+/// Reports what has happened to the indexes that a table had before its columns were changed.
+pub(crate) async fn report_changes(server: &Server, table: &str, before: &[TableIndex]) {
+    if before.is_empty() {
+        return;
+    }
+    match of(server, table).await {
+        Ok(after) => {
+            for change in before.iter().filter_map(|old| describe_change(old, &after)) {
+                eprintln!("{change}");
+            }
+        }
+        Err(failure) => eprintln!("note: cannot check the indexes of {table}: {failure}"),
+    }
+}
+
+fn describe_change(old: &TableIndex, after: &[TableIndex]) -> Option<String> {
+    let TableIndex { table, name, .. } = old;
+    let Some(new) = after.iter().find(|new| new.columns == old.columns) else {
+        return Some(format!("warning: index {name} of {table} was dropped"));
+    };
+    let was_disabled = old.state() == IndexState::Disabled;
+    if new.state() == IndexState::Disabled {
+        return (!was_disabled).then(|| format!("warning: {}", describe_disabled(new)));
+    }
+    (was_disabled || new.id != old.id).then(|| {
+        format!(
+            "note: index {name} of {table} is being rebuilt for the new type; queries scan until \
+             `breccia index list {table}` shows it as ready"
+        )
+    })
+}
+
+/// The name of an index, followed by its columns if the name does not list them.
+pub(crate) fn label(index: &TableIndex) -> String {
+    let columns = index.columns.join(",");
+    if index.name == columns { columns } else { format!("{} ({columns})", index.name) }
+}
+
+pub(super) fn describe_disabled(index: &TableIndex) -> String {
+    format!("index {} of {} is disabled: {}", index.name, index.table, index.reason())
+}
