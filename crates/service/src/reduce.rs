@@ -78,6 +78,12 @@ pub trait Reduce: Send + Sync + Sized + 'static {
         true
     }
 
+    /// Whether the reduction reads so few rows that it should not queue behind scans.
+    #[doc(hidden)]
+    fn is_brief(&self) -> bool {
+        false
+    }
+
     /// Whether the caller named this table as a previous copy. Otherwise, a shard rejects the
     /// reduction of a replaced table, because the caller takes it for the live one.
     #[doc(hidden)]

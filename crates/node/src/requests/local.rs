@@ -333,7 +333,7 @@ impl LocalExecutor {
         })
     }
 
-    fn may_read_at_once(&self, shard: &LocalShard) -> bool {
+    pub(super) fn may_read_at_once(&self, shard: &LocalShard) -> bool {
         shard.data.health.quarantined().is_none()
             && shard.group.may_read()
             && !shard.data.is_sealed()

@@ -1,5 +1,7 @@
 //! Reductions: starting them across the cluster, and running them on this node's replicas.
 
+mod counters;
+
 use std::borrow::Cow;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -22,6 +24,7 @@ use futures::future::{BoxFuture, FutureExt, ready};
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
+use self::counters::ReduceCounters;
 use crate::node::Node;
 use crate::requests::check::check_key;
 use crate::requests::local::LocalExecutor;
@@ -31,6 +34,8 @@ use crate::storage::local::LocalShard;
 
 /// Partials up to this total size are combined directly on a runtime thread.
 const COMBINED_AT_ONCE_BYTES: usize = 64 << 10;
+/// Brief reductions mostly wait for the disk, so this many may run for each thread.
+const BRIEF_PER_THREAD: usize = 4;
 
 /// The result of a reduction.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -61,15 +66,10 @@ pub(crate) struct LocalReducer {
     reductions: Reductions,
     /// One permit per thread that may read at a time.
     threads: Arc<Semaphore>,
+    /// The permits of brief reductions, which must not wait for scans.
+    brief_threads: Arc<Semaphore>,
     counters: Arc<ReduceCounters>,
     pub(crate) leases: Arc<Leases>,
-}
-
-#[derive(Default)]
-struct ReduceCounters {
-    running: AtomicU64,
-    finished: AtomicU64,
-    broken_off: AtomicU64,
 }
 
 impl Node {
@@ -295,15 +295,17 @@ pub(super) fn only_slot(table: &Table, keys: &KeyRange) -> Option<Slot> {
 }
 
 impl LocalReducer {
-    /// Creates a reducer that reads on at most `threads` threads at a time.
+    /// Creates a reducer that scans on at most `threads` threads at a time.
     pub(crate) fn new(
         local: LocalExecutor,
         reductions: Reductions,
         threads: usize,
         leases: Arc<Leases>,
     ) -> Self {
-        let threads = Arc::new(Semaphore::new(threads.clamp(1, Semaphore::MAX_PERMITS)));
-        Self { local, reductions, threads, counters: Arc::default(), leases }
+        let permits = |count: usize| Semaphore::new(count.clamp(1, Semaphore::MAX_PERMITS)).into();
+        let brief_threads = permits(threads.saturating_mul(BRIEF_PER_THREAD));
+        let threads = permits(threads);
+        Self { local, reductions, threads, brief_threads, counters: Arc::default(), leases }
     }
 
     fn decode(
@@ -355,9 +357,10 @@ impl LocalReducer {
     ) -> Result<Part, LocalError> {
         let (shard, form) = (found.id(), self.form(work.order.table.id)?);
         let executor = reduction.executor();
+        let threads = if reduction.is_brief() { &self.brief_threads } else { &self.threads };
         let thread = match executor {
             Some(_) => None,
-            None => Some(Arc::clone(&self.threads).acquire_owned().await.map_err(internal)?),
+            None => Some(Arc::clone(threads).acquire_owned().await.map_err(internal)?),
         };
         let given_up = CancelOnDrop::default();
         let is_given_up = Arc::clone(&given_up.0);
@@ -457,36 +460,6 @@ struct CancelOnDrop(Arc<AtomicBool>);
 impl Drop for CancelOnDrop {
     fn drop(&mut self) {
         self.0.store(true, Ordering::Relaxed);
-    }
-}
-
-impl ReduceCounters {
-    fn begin(self: Arc<Self>) -> RunningReduction {
-        self.running.fetch_add(1, Ordering::Relaxed);
-        RunningReduction { counters: self, is_finished: false }
-    }
-}
-
-/// Counts a shard read as running until this guard is dropped.
-struct RunningReduction {
-    counters: Arc<ReduceCounters>,
-    is_finished: bool,
-}
-
-impl RunningReduction {
-    fn has_finished(mut self) {
-        self.is_finished = true;
-    }
-}
-
-impl Drop for RunningReduction {
-    fn drop(&mut self) {
-        let ended = match self.is_finished {
-            true => &self.counters.finished,
-            false => &self.counters.broken_off,
-        };
-        ended.fetch_add(1, Ordering::Relaxed);
-        self.counters.running.fetch_sub(1, Ordering::Relaxed);
     }
 }
 

@@ -122,6 +122,24 @@ impl Node {
         tables
     }
 
+    /// Returns one of [`Node::known_tables`], unless its predecessor is still being dropped or
+    /// replaced. Records no denial in the audit log.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn settled_table(&self, name: &str) -> Option<Arc<Table>> {
+        let view = &self.inner.shared.view;
+        view.table(name).ok().filter(|_| view.fence(name).is_none() && self.sees(name))
+    }
+
+    /// Whether [`Node::known_tables`] is certainly up to date, because this node holds the lease of
+    /// the meta shard.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn knows_current_tables(&self) -> bool {
+        let local = &self.inner.requests.local;
+        local.shards.load().get(&ShardId::META).is_some_and(|meta| local.may_read_at_once(meta))
+    }
+
     /// Creates a table. If a table of the same name is still being dropped, that drop is finished
     /// first.
     ///

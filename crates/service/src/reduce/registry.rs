@@ -19,6 +19,12 @@ pub trait AnyReduce: Send + Sync {
     /// See [`Reduce::combines_at_once`].
     fn combines_at_once(&self) -> bool;
 
+    /// See [`Reduce::is_brief`].
+    #[doc(hidden)]
+    fn is_brief(&self) -> bool {
+        false
+    }
+
     /// See [`Reduce::reads_previous_copy`].
     #[doc(hidden)]
     fn reads_previous_copy(&self, _table: TableId) -> bool {
@@ -57,6 +63,10 @@ impl<R: Reduce> AnyReduce for R {
 
     fn combines_at_once(&self) -> bool {
         Reduce::combines_at_once(self)
+    }
+
+    fn is_brief(&self) -> bool {
+        Reduce::is_brief(self)
     }
 
     fn reads_previous_copy(&self, table: TableId) -> bool {
