@@ -28,6 +28,7 @@ pub(crate) async fn answer(
 ) -> Result<Answer, SqlError> {
     let (rest, stages, report) =
         (Arc::clone(&planned.job.plan), planned.stages.clone(), planned.report());
+    let short_route = planned.short_route.clone();
     let rest = match how {
         Explain::Plan => DisplayableExecutionPlan::new(rest.as_ref()),
         Explain::Analyze => {
@@ -45,6 +46,7 @@ pub(crate) async fn answer(
         }
         parts.push((format!("stage {}, at the shards", stage.number()), text));
     }
+    parts.extend(short_route.map(|route| ("short path".to_owned(), route)));
     rows(&parts, report)
 }
 

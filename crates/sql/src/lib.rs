@@ -9,6 +9,8 @@
 //! rest of the plan runs on the node that received the query, where `gather` supplies the results
 //! of the stages.
 //!
+//! Lookups by key and by index skip all of this, and take the `short` path.
+//!
 //! All queries and stages on a node share one amount of `memory`. A `guard` around each operator
 //! accounts for its batches, and `sizes` for the results of functions. Sorts, aggregations and joins
 //! that do not fit in memory `spill` to disk.
@@ -53,6 +55,7 @@ mod ranges;
 mod relation;
 mod running;
 mod session;
+mod short;
 mod sieve;
 mod sizes;
 mod spill;
@@ -70,4 +73,5 @@ pub use error::SqlError;
 pub use limits::Limits;
 pub use parameter::{Parameter, ParameterError};
 pub use query::{Answer, Asked, Report, Sql, StageReport};
+pub use short::ShortAnswer;
 pub use stage::{Stage, with_stages};

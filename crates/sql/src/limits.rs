@@ -73,6 +73,29 @@ pub(crate) const LARGE_QUERIES_WAITING_MAX: usize = 128;
 /// A buffered result of at most this size never waits for other buffers.
 pub(crate) const BUFFER_BYTES_FREE: usize = 64 << 10;
 
+/// Bytes of the text of a statement on the short path.
+pub(crate) const SHORT_TEXT_BYTES_MAX: usize = 8 << 10;
+/// Bytes of the parameters of a statement on the short path, counting each use.
+pub(crate) const SHORT_PARAMETER_BYTES_MAX: usize = 60 << 10;
+/// Columns that a statement on the short path reads.
+pub(crate) const SHORT_COLUMNS_MAX: usize = 256;
+/// Tests and parentheses in the filter of a statement on the short path.
+pub(crate) const SHORT_TESTS_MAX: usize = 32;
+/// Levels of parentheses in the filter of a statement on the short path.
+pub(crate) const SHORT_DEPTH_MAX: usize = 8;
+/// Rows of a result on the short path, including its offset, and values in a list.
+pub(crate) const SHORT_ROWS_MAX: usize = 1_000;
+/// Bytes of a result on the short path, and of each row that it reads.
+pub(crate) const SHORT_BYTES_MAX: usize = 512 << 10;
+/// Index entries that the short path reads in one shard.
+pub(crate) const SHORT_ENTRIES_MAX: usize = 2_048;
+/// Lookups by index that a node runs on the short path at a time.
+pub(crate) const SHORT_LOOKUPS_AT_ONCE: usize = 32;
+/// How long the short path may take before the query starts again on the full path.
+pub(crate) const SHORT_TIME_MAX: Duration = Duration::from_secs(5);
+/// Bytes of compiled statements that a node caches.
+pub(crate) const SHORT_CACHE_BYTES: usize = 4 << 20;
+
 /// The resources for queries on a node.
 ///
 /// All queries and stages on the node together use at most 1.2 times `memory_bytes` times
@@ -107,6 +130,24 @@ impl Default for Limits {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_manual_has_the_limits_of_the_short_path() {
+        let page = include_str!("../../../docs/sql-short-path.md").replace(',', "");
+        for part in [
+            format!("| {} KiB {SHORT_COLUMNS_MAX} columns", SHORT_TEXT_BYTES_MAX >> 10),
+            format!("{SHORT_TESTS_MAX} tests and groups and {SHORT_DEPTH_MAX} levels"),
+            format!("| parameters | {} KiB |", SHORT_PARAMETER_BYTES_MAX >> 10),
+            format!("list | {SHORT_ROWS_MAX} |"),
+            format!("read | {} KiB |", SHORT_BYTES_MAX >> 10),
+            format!("shard | {SHORT_ENTRIES_MAX} |"),
+            format!("| time | {} s", SHORT_TIME_MAX.as_secs()),
+            format!("runs {SHORT_LOOKUPS_AT_ONCE} lookups"),
+            format!("{} MiB of compiled", SHORT_CACHE_BYTES >> 20),
+        ] {
+            assert!(page.contains(&part), "docs/sql-short-path.md lacks {part:?}");
+        }
+    }
 
     #[test]
     fn the_manual_has_these_limits() {

@@ -19,7 +19,7 @@ pub struct Parameter(Kind);
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-enum Kind {
+pub(crate) enum Kind {
     Null,
     Boolean(bool),
     /// A numeric literal, with an optional minus sign.
@@ -125,6 +125,10 @@ impl Parameter {
         }
     }
 
+    pub(crate) const fn kind(&self) -> &Kind {
+        &self.0
+    }
+
     /// About the length that the value would have in the text of a query.
     pub(crate) fn bytes(&self) -> usize {
         "'', ".len()
@@ -137,7 +141,7 @@ impl Parameter {
     }
 }
 
-fn is_number(text: &str) -> bool {
+pub(crate) fn is_number(text: &str) -> bool {
     let unsigned = text.strip_prefix('-').unwrap_or(text);
     unsigned.starts_with(|first: char| first.is_ascii_digit() || first == '.')
         && unsigned.parse().is_ok_and(f64::is_finite)

@@ -2,6 +2,7 @@
 
 mod copies;
 mod restart;
+mod short;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -40,6 +41,7 @@ use crate::parameter::Parameter;
 use crate::relation::Relation;
 use crate::running::{Job, Workers, interruptible};
 use crate::session::{self, PARTITIONS};
+use crate::short::ShortPath;
 use crate::spill::Disk;
 use crate::split::with_short_batches;
 use crate::stage::{Query, Stage};
@@ -68,6 +70,8 @@ pub struct Sql {
     disk: Option<Arc<Disk>>,
     /// Whether [`Asked::within`] limits the reading of a whole table, rather than each step of it.
     has_deadline: bool,
+    short_path: Arc<ShortPath>,
+    tries_short_path: bool,
 }
 
 /// The options of a query.
@@ -109,6 +113,7 @@ pub struct Answer {
 pub struct Report {
     stages: Arc<parking_lot::Mutex<Arc<StageReports>>>,
     notes: Vec<String>,
+    is_short: bool,
 }
 
 /// Statistics on the data that one stage has read and returned.
@@ -167,6 +172,8 @@ pub(crate) struct Planned {
     pub(crate) job: Job,
     pub(crate) stages: Vec<Stage>,
     pub(crate) gatherer: Arc<Gatherer>,
+    /// In an `explain`, how the query would run on the short path.
+    pub(crate) short_route: Option<String>,
     notes: Vec<String>,
 }
 
@@ -189,6 +196,8 @@ impl Sql {
         Self {
             disk: node.scratch().map(|scratch| Arc::new(Disk(Arc::clone(scratch)))),
             has_deadline: true,
+            short_path: Arc::new(ShortPath::new(Arc::clone(&memory))),
+            tries_short_path: true,
             node,
             functions,
             limits,
@@ -258,7 +267,7 @@ impl Sql {
             let (this, request) =
                 (self.clone(), Request { sql: sql.to_owned(), parameters, asked, meter, account });
             // In a task, because this future may be polled at the pace of a client.
-            let starting = RequestContext::current().scope(this.start_restartable(request));
+            let starting = RequestContext::current().scope(this.start_on_any_path(request));
             let starting = AbortOnDropHandle::new(tokio::spawn(starting));
             starting.await.map_err(|error| SqlError::failed(&error))?
         })
@@ -386,7 +395,10 @@ impl Sql {
         };
         let named = tables.iter().filter(is_named).map(|table| table.as_ref().clone()).collect();
         let query = Query::new((sql, parameters.clone()), at, named, functions, level);
-        Ok((self.divide(request, &query, (&plan, &state), turn)?, explain))
+        let planned = self.divide(request, &query, (&plan, &state), turn)?;
+        let route =
+            || self.short_path.explain(&self.node, &request.sql, parameters, &request.asked);
+        Ok((Planned { short_route: explain.and_then(|_| route()), ..planned }, explain))
     }
 
     /// Divides a plan into its stages and the part that runs here.
@@ -425,7 +437,7 @@ impl Sql {
         let context = session::context(state.config(), account, limit, disk)?;
         let (plan, account) = (guard::guarded(&rest)?, Arc::clone(account));
         let job = Job { plan, context, account, plan_memory, turn };
-        Ok(Planned { job, stages, gatherer, notes: notes::of(state) })
+        Ok(Planned { job, stages, gatherer, short_route: None, notes: notes::of(state) })
     }
 }
 
@@ -450,7 +462,7 @@ impl Planned {
     /// The statistics of the stages, which are updated as they run.
     pub(crate) fn report(&self) -> Report {
         let stages = Arc::new(Arc::clone(&self.gatherer.reports).into());
-        Report { stages, notes: self.notes.clone() }
+        Report { stages, notes: self.notes.clone(), is_short: false }
     }
 }
 

@@ -119,6 +119,11 @@ impl Relation {
         Some(Self::of(Arc::clone(&self.table), self.view, sources))
     }
 
+    /// The sources of the columns, in the order of `*`.
+    pub(crate) fn into_sources(self) -> Vec<Source> {
+        self.sources
+    }
+
     fn of(table: Arc<Table>, view: View, sources: Vec<Source>) -> Self {
         let fields: Vec<_> = sources.iter().map(Source::field).collect();
         Self { table, view, schema: Arc::new(Schema::new(fields)), sources }
@@ -143,7 +148,7 @@ impl Relation {
 }
 
 impl Source {
-    fn name(&self) -> &str {
+    pub(crate) fn name(&self) -> &str {
         match self {
             Self::Key => KEY,
             Self::Version => VERSION,
@@ -157,7 +162,7 @@ impl Source {
         }
     }
 
-    fn field(&self) -> Field {
+    pub(crate) fn field(&self) -> Field {
         let instant = INSTANT;
         match self {
             Self::Key => Field::new(KEY, DataType::Utf8, false),

@@ -33,6 +33,7 @@ use crate::limits::{
 use crate::memory::{Account, Charge, Memory, Refusal, Role};
 use crate::plans::{Place, QueryPlan, place_of};
 use crate::ranges::KeySet;
+use crate::short::IndexedSelection;
 use crate::sieve::Sieve;
 use crate::{sizes, widths};
 use prepared::{Batches, Prepared, Wanted};
@@ -89,7 +90,8 @@ struct Request {
 /// Adds the stages of queries to `reductions`. `modules` is the node's cache of compiled functions.
 #[must_use]
 pub fn with_stages(reductions: Reductions, modules: Arc<Modules>) -> Reductions {
-    reductions.with::<Rebuild>().with_decoder(Stage::ID, move |request| {
+    let reductions = reductions.with::<Rebuild>().with::<IndexedSelection>();
+    reductions.with_decoder(Stage::ID, move |request| {
         let request = unversioned(Stage::VERSION, request)?;
         Ok(Box::new(Stage::of(&request, Arc::clone(&modules))?))
     })

@@ -4,13 +4,13 @@ use std::sync::Arc;
 
 use breccia_node::Node;
 use breccia_sql::format::{Encoder, Format};
-use breccia_sql::{Answer, Asked, Parameter, Report, Sql, SqlError};
+use breccia_sql::{Answer, Asked, Parameter, Report, ShortAnswer, Sql, SqlError};
 use breccia_types::RequestError;
 use breccia_types::limits::REDUCE_PROGRESS_INTERVAL;
 use breccia_types::reduce::{Coverage, Meter, Progress};
 use bytes::Bytes;
 use futures::future::{BoxFuture, FutureExt};
-use futures::stream::{Stream, StreamExt, unfold};
+use futures::stream::{Stream, StreamExt, iter, unfold};
 use tokio::time::{Interval, MissedTickBehavior, interval};
 
 use super::deadline::Deadline;
@@ -54,13 +54,44 @@ pub(crate) struct End {
     pub(crate) notes: Vec<String>,
 }
 
-/// Runs a query. Dropping the stream cancels the query on all nodes.
+/// The complete, encoded result of a query that has taken the short path.
+pub(crate) struct ShortResult {
+    pub(crate) columns: Vec<Column>,
+    pub(crate) rows: Vec<u8>,
+    pub(crate) end: End,
+}
+
+impl ShortResult {
+    /// Runs a query on the short path, or returns `None` if it must be passed to [`run`]. Handlers
+    /// call this before they respond, because a body is polled at the pace of the client.
+    pub(crate) async fn of(sql: &Sql, node: Node, query: &mut Query) -> Option<Self> {
+        let sql = sql.at(node);
+        let ShortAnswer { batch, coverage, bytes_gathered, .. } =
+            sql.query_short(&query.sql, &query.parameters, &mut query.asked).await?;
+        let schema = batch.schema_ref();
+        let mut encoder = Encoder::new(query.format, schema).ok()?;
+        let count = u64::try_from(batch.num_rows()).ok()?;
+        let mut rows = if count == 0 { Vec::new() } else { encoder.encode(&batch).ok()? };
+        rows.extend(encoder.finish(schema).ok()?);
+        let columns = schema.fields().iter().map(|it| Column::new(it.name(), it.data_type()));
+        let end = End { rows: count, coverage, bytes_gathered, notes: Vec::new() };
+        Some(Self { columns: columns.collect(), rows, end })
+    }
+
+    pub(crate) fn into_events(self) -> impl Stream<Item = Result<Event, SqlError>> + Send {
+        let columns = Event::Columns { columns: self.columns, notes: Vec::new() };
+        let rows = Event::Rows(self.rows.into_boxed_slice().into());
+        iter([Ok(columns), Ok(rows), Ok(Event::End(self.end))])
+    }
+}
+
+/// Runs a query on the full path. Dropping the stream cancels the query on all nodes.
 pub(crate) fn run(
     sql: &Sql,
     node: Node,
     query: Query,
 ) -> impl Stream<Item = Result<Event, SqlError>> + Send + use<> {
-    let sql = sql.at(node);
+    let sql = sql.at(node).without_short_path();
     let sql = if query.deadline.time_left().is_none() { sql.without_deadline() } else { sql };
     let meter = Arc::new(Meter::default());
     let told = Arc::clone(&meter);
@@ -136,11 +167,8 @@ impl RunningQuery {
 
     fn begin(&mut self, answer: Answer) -> Result<Event, SqlError> {
         let encoder = Encoder::new(self.format, &answer.schema).map_err(unwritable)?;
-        let columns = answer.schema.fields().iter().map(|field| Column {
-            name: field.name().clone(),
-            data_type: field.data_type().to_string(),
-        });
-        let columns = columns.collect();
+        let fields = answer.schema.fields().iter();
+        let columns = fields.map(|field| Column::new(field.name(), field.data_type())).collect();
         let notes = answer.report.notes().to_vec();
         self.state = QueryState::Reading(Box::new(Reading { answer, encoder, rows: 0 }));
         Ok(Event::Columns { columns, notes })
@@ -156,6 +184,12 @@ impl RunningQuery {
         let last = encoder.finish(&schema).map_err(unwritable)?;
         self.state = QueryState::Ending(End::new(rows, &report));
         Ok(Event::Rows(last.into()))
+    }
+}
+
+impl Column {
+    fn new(name: &str, data_type: &impl ToString) -> Self {
+        Self { name: name.to_owned(), data_type: data_type.to_string() }
     }
 }
 

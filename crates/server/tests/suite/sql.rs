@@ -148,6 +148,31 @@ async fn parameters_restrict_what_is_read_and_appear_in_the_plan() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_short_path_returns_the_same_response_in_every_format() {
+    let server = start().await;
+    for accept in STREAMS.into_iter().chain([JSON.1]) {
+        for key in ["2", "3", "none"] {
+            let query = |comment: &str| {
+                let sql = format!("select * from t where _key = $1 {comment}");
+                send(&server, accept, json!({ "sql": sql, "parameters": [key] }))
+            };
+            let short = query("").await;
+            let full = query("/* no_short_path */").await;
+            assert_eq!(short.headers["breccia-path"], "short");
+            assert!(!full.headers.contains_key("breccia-path"));
+            for name in ["content-type", "breccia-coverage"] {
+                assert_eq!(short.headers.get(name), full.headers.get(name), "{accept} {key}");
+            }
+            let [short, full] = [short, full].map(|answer| {
+                let body = answer.body.escape_ascii().to_string();
+                body.split("bytes_gathered").next().map(str::to_owned)
+            });
+            assert_eq!(short, full, "{accept} {key}");
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn wrong_parameters_are_rejected_with_the_reason() {
     let server = start().await;
     let long = json!(["x".repeat(200_000)]).to_string();

@@ -29,6 +29,7 @@ mod redis;
 mod repeated;
 mod samples;
 mod scalars;
+mod short;
 mod slow_readers;
 mod snapshots;
 mod spills;

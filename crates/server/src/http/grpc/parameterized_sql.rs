@@ -24,5 +24,5 @@ async fn query(
     let deadline = Deadline::of(request.extensions());
     let request = request.into_inner();
     let parameters = parameters::from_messages(request.parameters)?;
-    Ok(sql::responses(&app, request.query.unwrap_or_default(), parameters, deadline))
+    Ok(sql::responses(&app, request.query.unwrap_or_default(), parameters, deadline).await)
 }

@@ -12,7 +12,7 @@ use super::{CallRejection, Messages, status_of, wire};
 use crate::http::app::App;
 use crate::http::deadline::Deadline;
 use crate::http::reduction;
-use crate::http::sql::{Column, End, Event, Query, busy_message, run};
+use crate::http::sql::{Column, End, Event, Query, ShortResult, busy_message, run};
 
 impl Sql for App {
     type QueryStream = Messages<v1::QueryResponse>;
@@ -27,18 +27,18 @@ async fn query(
     request: Request<v1::QueryRequest>,
 ) -> Result<Messages<v1::QueryResponse>, CallRejection> {
     let deadline = Deadline::of(request.extensions());
-    Ok(responses(&app, request.into_inner(), Vec::new(), deadline))
+    Ok(responses(&app, request.into_inner(), Vec::new(), deadline).await)
 }
 
 /// Runs a query, and streams its events.
-pub(super) fn responses(
+pub(super) async fn responses(
     app: &App,
     request: v1::QueryRequest,
     parameters: Vec<Parameter>,
     deadline: Deadline,
 ) -> Messages<v1::QueryResponse> {
     let shards = app.node.placement().shards().count();
-    let query = Query {
+    let mut query = Query {
         format: match request.format() {
             v1::QueryFormat::Unspecified | v1::QueryFormat::Ndjson => Format::Ndjson,
             v1::QueryFormat::Csv => Format::Csv,
@@ -53,7 +53,10 @@ pub(super) fn responses(
         sql: request.sql,
         parameters,
     };
-    let events = run(&app.sql, app.node.clone(), query);
+    let events = match ShortResult::of(&app.sql, app.node.clone(), &mut query).await {
+        Some(result) => result.into_events().boxed(),
+        None => run(&app.sql, app.node.clone(), query).boxed(),
+    };
     let messages = events.map_ok(move |event| response(event, shards));
     messages.map_err(status).boxed()
 }

@@ -4,7 +4,7 @@
 mod streaming;
 
 use axum::body::Body;
-use axum::http::{Extensions, HeaderMap, HeaderValue, Version, header};
+use axum::http::{Extensions, HeaderMap, HeaderName, HeaderValue, Version, header};
 use axum::response::{IntoResponse, Response};
 use breccia_sql::format::Format;
 use breccia_sql::{Asked, Buffer, SqlError};
@@ -23,10 +23,13 @@ use super::reduce::CoverageBody;
 use super::scan::NDJSON;
 use crate::http::deadline::Deadline;
 use crate::http::limits::QUERY_JSON_BYTES_MAX;
-use crate::http::sql::{Column, End, Event, Query, busy_message, run};
+use crate::http::sql::{Column, End, Event, Query, ShortResult, busy_message, run};
 use crate::http::{parameters, reduction};
 use crate::status::BUSY;
 
+/// The header that marks a response from the short path.
+const PATH: &str = "breccia-path";
+const JSON: &str = "application/json";
 const CSV: &str = "text/csv";
 const ARROW: &str = "application/vnd.apache.arrow.stream";
 
@@ -62,7 +65,7 @@ pub(super) async fn query(
     let formats = [(NDJSON, Format::Ndjson), (CSV, Format::Csv), (ARROW, Format::Arrow)];
     let chosen = formats.into_iter().find(|(media_type, _)| accepts(&headers, media_type));
     let deadline = Deadline::of(&extensions);
-    let query = Query {
+    let mut query = Query {
         sql: body.sql,
         parameters: parameters::from_json(body.parameters.as_deref().map_or("[]", RawValue::get))?,
         format: chosen.map_or(Format::Ndjson, |(_, format)| format),
@@ -73,37 +76,50 @@ pub(super) async fn query(
         },
         deadline,
     };
-    let buffer = app.sql.buffer(query.asked.within);
+    let stream = chosen.map(|(media_type, _)| StreamOptions {
+        media_type,
+        allows_partial: body.allow_partial,
+        has_trailers: version >= Version::HTTP_2
+            || headers.get(header::TE).is_some_and(names_trailers),
+        has_summary: body.summary,
+    });
+    let within = query.asked.within;
+    if let Some(result) = ShortResult::of(&app.sql, app.node.clone(), &mut query).await {
+        let response = match stream {
+            Some(it) => it.respond(result.into_events().boxed(), app.sql.buffer(within)).await,
+            None => short_document(result),
+        };
+        let path = [(HeaderName::from_static(PATH), HeaderValue::from_static("short"))];
+        return Ok((path, response.unwrap_or_else(failure)).into_response());
+    }
+    let buffer = app.sql.buffer(within);
     let events = run(&app.sql, app.node.clone(), query).boxed();
-    let response = match chosen {
-        Some((media_type, _)) => {
-            let options = StreamOptions {
-                media_type,
-                allows_partial: body.allow_partial,
-                has_trailers: version >= Version::HTTP_2
-                    || headers.get(header::TE).is_some_and(names_trailers),
-                has_summary: body.summary,
-            };
-            options.respond(events, buffer).await
-        }
+    let response = match stream {
+        Some(options) => options.respond(events, buffer).await,
         None => document(events, buffer).await,
     };
     Ok(response.unwrap_or_else(failure))
+}
+
+/// Responds with the same object as [`document`], in one piece.
+fn short_document(ShortResult { columns, rows, end }: ShortResult) -> Result<Response, SqlError> {
+    let head = document_head(columns)?;
+    let items = array_items(rows.into(), true);
+    let tail = document_tail(&end)?;
+    let body = Body::from([head.as_bytes(), &items[..], tail.as_bytes()].concat());
+    Ok(([(header::CONTENT_TYPE, HeaderValue::from_static(JSON))], body).into_response())
 }
 
 /// Responds with one JSON object with `columns`, `rows`, `coverage`, `bytes_gathered` and any
 /// `notes`. The object is sent only when it is complete, so that an error gets its own status.
 async fn document(mut events: Events, mut rows: Buffer) -> Result<Response, SqlError> {
     let mut columns = Vec::new();
-    let End { coverage, bytes_gathered, notes, .. } = loop {
+    let end = loop {
         let event = events.next().await;
         match event
             .ok_or_else(|| RequestError::internal("the result ended without its last event"))??
         {
-            Event::Columns { columns: named, .. } => {
-                let body = |Column { name, data_type }| ColumnBody { name, r#type: data_type };
-                columns = named.into_iter().map(body).collect();
-            }
+            Event::Columns { columns: named, .. } => columns = named,
             Event::Rows(lines) if rows.bytes() + lines.len() > QUERY_JSON_BYTES_MAX => {
                 let reason = format!(
                     "the result is larger than {QUERY_JSON_BYTES_MAX} bytes; select fewer rows, \
@@ -118,18 +134,31 @@ async fn document(mut events: Events, mut rows: Buffer) -> Result<Response, SqlE
             Event::End(end) => break end,
         }
     };
-    let columns = serde_json::to_string(&columns).map_err(RequestError::internal)?;
-    let coverage = serde_json::to_string(&CoverageBody::new(&coverage));
-    let coverage = coverage.map_err(RequestError::internal)?;
-    let head = format!(r#"{{"columns":{columns},"rows":["#);
-    let notes =
-        if notes.is_empty() { String::new() } else { format!(r#","notes":{}"#, json!(notes)) };
-    let tail = format!(r#"],"coverage":{coverage},"bytes_gathered":{bytes_gathered}{notes}}}"#);
+    let head = document_head(columns)?;
+    let tail = document_tail(&end)?;
     let length = HeaderValue::from(head.len() + rows.bytes() + tail.len());
     let [head, tail] = [head, tail].map(|text| stream::iter([Ok(Bytes::from(text))]));
     let body = Body::from_stream(head.chain(rows.into_stream()).chain(tail));
-    let json = HeaderValue::from_static("application/json");
+    let json = HeaderValue::from_static(JSON);
     Ok(([(header::CONTENT_TYPE, json), (header::CONTENT_LENGTH, length)], body).into_response())
+}
+
+/// The text before the rows of a document.
+fn document_head(columns: Vec<Column>) -> Result<String, RequestError> {
+    let body = |Column { name, data_type }| ColumnBody { name, r#type: data_type };
+    let columns: Vec<_> = columns.into_iter().map(body).collect();
+    let columns = serde_json::to_string(&columns).map_err(RequestError::internal)?;
+    Ok(format!(r#"{{"columns":{columns},"rows":["#))
+}
+
+/// The text after the rows of a document.
+fn document_tail(end: &End) -> Result<String, RequestError> {
+    let End { coverage, bytes_gathered, notes, .. } = end;
+    let coverage = serde_json::to_string(&CoverageBody::new(coverage));
+    let coverage = coverage.map_err(RequestError::internal)?;
+    let notes =
+        if notes.is_empty() { String::new() } else { format!(r#","notes":{}"#, json!(notes)) };
+    Ok(format!(r#"],"coverage":{coverage},"bytes_gathered":{bytes_gathered}{notes}}}"#))
 }
 
 /// Converts lines of JSON to array items, with a leading comma unless they are the first.
