@@ -14,6 +14,7 @@
 //! release, unless a supported crate re-exports them. See "API stability" in `docs/rust.md`.
 
 pub mod applied;
+pub mod cells;
 #[doc(hidden)]
 pub mod executor;
 pub mod json;
@@ -26,6 +27,7 @@ pub mod service;
 
 pub mod changes;
 pub mod commit;
+pub mod entries;
 pub mod kv;
 pub mod meta;
 pub mod rules;

@@ -5,9 +5,9 @@ mod cell;
 use std::sync::Arc;
 
 use breccia_monoid::Monoid;
-use breccia_service::json::{Layout, Malformed, Scanner, Text, explain};
+use breccia_service::cells::{Cell, CellReader};
 use breccia_service::reduce::{CollectionMember, Misfit};
-use breccia_service::row_format::{RowFormat, SCALAR_COLUMN, shown};
+use breccia_service::row_format::{RowFormat, shown};
 use breccia_store::RowRef;
 use breccia_store::collection::{Kind, json::kind_of};
 use breccia_types::{Column, ColumnType, TableKind};
@@ -15,7 +15,7 @@ use datafusion::arrow::array::{ArrayRef, BinaryBuilder, RecordBatch, RecordBatch
 use datafusion::arrow::datatypes::{Schema, SchemaRef};
 use datafusion::error::Result;
 
-use self::cell::{Builder, Cell, read_cell, read_state_cell};
+use self::cell::{Builder, read_state_cell};
 use crate::monoids::StateColumn;
 use crate::relation::{Scan, Source};
 
@@ -25,11 +25,9 @@ pub(crate) struct Decoder {
     schema: SchemaRef,
     columns: Vec<(Place, Builder)>,
     /// The members for `columns`, followed by those for `extras`.
-    members: Vec<Member>,
+    members: CellReader,
     /// Columns that are decoded only for the cache. Each is `None` once it has had an invalid value.
     extras: Vec<Option<Builder>>,
-    /// The positions of the members in previous objects.
-    layout: Layout<Option<usize>>,
     monoid: Option<Monoid>,
     /// The format of the rows, in the table of a service.
     form: Option<Arc<dyn RowFormat>>,
@@ -38,9 +36,6 @@ pub(crate) struct Decoder {
     batch_bytes: usize,
     rows: usize,
     bytes: usize,
-    /// One row's members, and their texts.
-    cells: Vec<Cell>,
-    texts: Vec<u8>,
 }
 
 /// Where a column's value is in a row.
@@ -57,11 +52,6 @@ enum Place {
     Score,
 }
 
-struct Member {
-    name: String,
-    column_type: ColumnType,
-}
-
 impl Decoder {
     pub(crate) fn new(
         scan: &Scan,
@@ -69,7 +59,7 @@ impl Decoder {
         schema: SchemaRef,
         (batch_rows, batch_bytes): (usize, usize),
     ) -> Self {
-        let mut members = Vec::new();
+        let mut members = CellReader::default();
         let mut place = |source: &Source| match source {
             Source::Key => (Place::Key, Builder::new(ColumnType::Text)),
             Source::Version => (Place::Version, Builder::new(ColumnType::Timestamp)),
@@ -82,9 +72,8 @@ impl Decoder {
                 (Place::Number(column.clone(), Cell::Null), Builder::new(column.column_type))
             }
             Source::Member(column) => {
-                let (name, column_type) = (column.name.clone(), column.column_type);
-                members.push(Member { name, column_type });
-                (Place::Member(members.len() - 1), Builder::new(column_type))
+                members.push(&column.name, column.column_type);
+                (Place::Member(members.columns() - 1), Builder::new(column.column_type))
             }
         };
         let columns = scan.sources.iter().map(&mut place).collect();
@@ -92,9 +81,8 @@ impl Decoder {
             TableKind::Monoid(monoid) => Some(monoid),
             _ => None,
         };
-        let cells = vec![Cell::Null; members.len()];
         let empty = Self::without_columns(form);
-        Self { schema, columns, members, monoid, batch_rows, batch_bytes, cells, ..empty }
+        Self { schema, columns, members, monoid, batch_rows, batch_bytes, ..empty }
     }
 
     /// Creates a decoder that is useful only for its [extra columns](Self::add_extras).
@@ -102,44 +90,34 @@ impl Decoder {
         Self {
             schema: Arc::new(Schema::empty()),
             columns: Vec::new(),
-            members: Vec::new(),
+            members: CellReader::default(),
             extras: Vec::new(),
-            layout: Layout::default(),
             monoid: None,
             form,
             batch_rows: usize::MAX,
             batch_bytes: usize::MAX,
             rows: 0,
             bytes: 0,
-            cells: Vec::new(),
-            texts: Vec::new(),
         }
     }
 
     /// Decodes further members, until [`Decoder::take_extras`]. They make no row invalid.
     pub(crate) fn add_extras<'c>(&mut self, columns: impl Iterator<Item = &'c Column>) {
         for Column { name, column_type, .. } in columns {
-            self.members.push(Member { name: name.clone(), column_type: *column_type });
+            self.members.push(name, *column_type);
             self.extras.push(Some(Builder::new(*column_type)));
         }
-        self.on_members_changed();
     }
 
     /// Stops decoding the extra columns. Returns for each one its values if all were valid, or
     /// nothing at all if a row could not be read with them.
     pub(crate) fn take_extras(&mut self) -> Vec<Option<ArrayRef>> {
         self.members.truncate(self.requested_members());
-        self.on_members_changed();
         self.extras.drain(..).map(|builder| Some(builder?.finish())).collect()
     }
 
     const fn requested_members(&self) -> usize {
-        self.members.len() - self.extras.len()
-    }
-
-    fn on_members_changed(&mut self) {
-        self.cells.resize(self.members.len(), Cell::Null);
-        self.layout = Layout::default();
+        self.members.columns() - self.extras.len()
     }
 
     pub(crate) const fn is_full(&self) -> bool {
@@ -191,17 +169,14 @@ impl Decoder {
                     let version = row.version.map(breccia_types::Timestamp::as_micros);
                     builder.append(version.map_or(Cell::Null, Cell::Instant), &[]);
                 }
-                Place::Member(at) => {
-                    let cell = self.cells.get_mut(*at).map(std::mem::take).unwrap_or_default();
-                    builder.append(cell, &self.texts);
-                }
+                Place::Member(at) => builder.append(self.members.cell(*at), self.members.texts()),
             }
         }
         let requested = self.requested_members();
-        for (extra, cell) in self.extras.iter_mut().zip(self.cells.iter_mut().skip(requested)) {
-            match (std::mem::take(cell), extra.as_mut()) {
+        for (extra, at) in self.extras.iter_mut().zip(requested..) {
+            match (self.members.cell(at), extra.as_mut()) {
                 (Cell::Misfit(_), _) | (_, None) => *extra = None,
-                (cell, Some(builder)) => builder.append(cell, &self.texts),
+                (cell, Some(builder)) => builder.append(cell, self.members.texts()),
             }
         }
         self.rows += 1;
@@ -273,75 +248,14 @@ impl Decoder {
     }
 
     fn read_members(&mut self, value: &[u8]) -> Result<(), Misfit> {
-        // Whether a scalar is a valid row depends on the columns.
+        // A service's table may hold scalars. Whether one is a valid row depends on the columns.
         let is_scalar = self.form.is_some() && !value.starts_with(b"{");
-        if !self.extras.is_empty() && (is_scalar || self.scan_members(value).is_err()) {
+        if !self.extras.is_empty() {
+            if !is_scalar && self.members.scan(value).is_ok() {
+                return self.members.check_first(self.requested_members());
+            }
             self.take_extras();
         }
-        let is_unread = self.extras.is_empty() && !self.members.is_empty();
-        let read = if is_unread { self.scan_members(value) } else { Ok(()) };
-        read.map_err(|Malformed| {
-            let why = explain::<serde_json::Map<String, serde_json::Value>>(value);
-            Misfit(format!("the value is not a JSON object: {why}").into())
-        })?;
-        for (member, cell) in self.members.iter().zip(&self.cells).take(self.requested_members()) {
-            if let Cell::Misfit(what) = cell {
-                let Member { name, column_type } = member;
-                let declared = match column_type {
-                    ColumnType::Boolean => "a boolean",
-                    ColumnType::Integer => "an integer",
-                    ColumnType::Float => "a number",
-                    ColumnType::Timestamp => "a timestamp",
-                    ColumnType::Text => "text",
-                    ColumnType::Json => "JSON",
-                    ColumnType::Date => "a date",
-                    ColumnType::Decimal(decimal) => &decimal.to_string(),
-                };
-                return Err(Misfit(
-                    format!("{name:?} is {what}, but is declared as {declared}").into(),
-                ));
-            }
-        }
-        Ok(())
+        if is_scalar { self.members.read_scalar(value) } else { self.members.read(value) }
     }
-
-    /// If several members have the same name, the last one is used.
-    fn scan_members(&mut self, value: &[u8]) -> Result<(), Malformed> {
-        self.cells.fill(Cell::Null);
-        self.texts.clear();
-        let mut json = Scanner::new(value)?;
-        // A service's table may hold scalars, which have a column of their own.
-        if self.form.is_some()
-            && !value.starts_with(b"{")
-            && let Some(at) = self.members.iter().position(|member| member.name == SCALAR_COLUMN)
-            && let Some((member, cell)) = self.members.get(at).zip(self.cells.get_mut(at))
-        {
-            *cell = read_cell(&mut json, member.column_type, &mut self.texts)?;
-            return json.end();
-        }
-        let mut rest = json.open_object()?;
-        let Self { members, layout, cells, texts, .. } = self;
-        let mut place = 0;
-        while let Some(at) =
-            json.next_member(&mut rest, place, layout, |name| position(members, name))?
-        {
-            place += 1;
-            let wanted = at.and_then(|at| Some((members.get(at)?, cells.get_mut(at)?)));
-            match wanted {
-                Some((member, cell)) => *cell = read_cell(&mut json, member.column_type, texts)?,
-                None => json.skip()?,
-            }
-        }
-        json.end()
-    }
-}
-
-/// The index of the member with this name.
-fn position(members: &[Member], name: Text<'_>) -> Result<Option<usize>, Malformed> {
-    for (at, member) in members.iter().enumerate() {
-        if name.is(&member.name)? {
-            return Ok(Some(at));
-        }
-    }
-    Ok(None)
 }
