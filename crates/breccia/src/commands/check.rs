@@ -16,13 +16,15 @@ use crate::units::show_size;
 #[command(after_help = "\
 Each replica verifies its files and reads all its rows while the shard continues to serve. A \
 replica with a damaged file is rebuilt even without --repair. The command exits with code 6 \
-if replicas differ, even if it repairs them, and with code 5 if a replica is missing, or a \
-replica or a shard could not be read. --timeout applies to each shard; its default is 24h.")]
+if replicas differ or an index lacks rows, even if it repairs them, and with code 5 if a replica \
+is missing, or a replica or a shard could not be read. --timeout applies to each shard; its \
+default is 24h.")]
 pub(crate) struct CheckArgs {
     /// The shards, such as s3 or meta [default: all]
     #[arg(value_name = "SHARD")]
     shards: Vec<String>,
-    /// Rebuild each replica that differs from a majority of equal replicas
+    /// Rebuild each replica that differs from a majority of equal replicas, and each incomplete
+    /// index
     #[arg(long)]
     repair: bool,
     #[command(flatten)]
@@ -59,7 +61,7 @@ pub(crate) async fn run(args: CheckArgs) -> Result<Exit> {
         let request = server.check(CheckRequest { shard: shard.clone(), repair: args.repair });
         let lines = match server.ask(request.deadline(args.server.page_timeout())).await {
             Ok(check) => {
-                let lines = describe(&check, replicas_expected);
+                let lines = describe(&check, replicas_expected, args.repair);
                 report.shards.push(check);
                 lines
             }
@@ -96,7 +98,10 @@ impl Report {
     fn exit(&self) -> Exit {
         let is_whole =
             |check: &CheckResponse| check.equal && check.replicas.len() >= self.replicas_expected;
-        if self.shards.iter().any(|check| !check.differing_tables.is_empty()) {
+        let is_faulty = |check: &CheckResponse| {
+            !check.differing_tables.is_empty() || !check.tables_missing_entries.is_empty()
+        };
+        if self.shards.iter().any(is_faulty) {
             Exit::Operator
         } else if self.unchecked.is_empty() && self.shards.iter().all(is_whole) {
             Exit::Done
@@ -106,7 +111,7 @@ impl Report {
     }
 }
 
-fn describe(check: &CheckResponse, expected: usize) -> String {
+fn describe(check: &CheckResponse, expected: usize, repairs: bool) -> String {
     let shard = &check.shard;
     if let Some(first) = check.replicas.first().filter(|_| check.equal) {
         let verdict = match check.replicas.len() {
@@ -124,11 +129,19 @@ fn describe(check: &CheckResponse, expected: usize) -> String {
         };
         return format!("{shard}: {verdict}{size}{missing}");
     }
-    let heading = match check.differing_tables.as_slice() {
-        [] => format!("{shard}: not every replica could be compared"),
-        tables => format!("{shard}: replicas differ in {}", tables.join(", ")),
-    };
-    [heading].into_iter().chain(check.replicas.iter().map(replica)).collect::<Vec<_>>().join("\n")
+    let mut lines = Vec::new();
+    if !check.differing_tables.is_empty() {
+        lines.push(format!("{shard}: replicas differ in {}", check.differing_tables.join(", ")));
+    }
+    for table in &check.tables_missing_entries {
+        let action = if repairs { "it is being rebuilt" } else { "rebuild it with --repair" };
+        lines.push(format!("{shard}: an index of {table} lacks rows; {action}"));
+    }
+    if lines.is_empty() {
+        lines.push(format!("{shard}: not every replica could be compared"));
+    }
+    lines.extend(check.replicas.iter().map(replica));
+    lines.join("\n")
 }
 
 fn replica(replica: &CheckedReplica) -> String {
@@ -167,5 +180,8 @@ mod tests {
         assert_eq!(exit(&[&equal, &of(2)], 0), Exit::Retry, "a replica is being rebuilt");
         assert_eq!(exit(&[&equal, &unreadable], 0), Exit::Retry);
         assert_eq!(exit(&[&unreadable, &differs], 1), Exit::Operator);
+        let tables_missing_entries = vec!["t".into()];
+        let incomplete = CheckResponse { tables_missing_entries, ..Default::default() };
+        assert_eq!(exit(&[&equal, &incomplete], 0), Exit::Operator);
     }
 }

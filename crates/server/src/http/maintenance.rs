@@ -184,6 +184,7 @@ pub(super) async fn check(
         equal: check.is_equal(),
         replicas: replicas.collect(),
         differing_tables: check.differing_tables,
+        tables_missing_entries: check.tables_missing_entries,
     })
 }
 
