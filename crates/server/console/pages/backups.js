@@ -136,7 +136,7 @@ function restorePoints({ signal }) {
       has('operate') &&
         note(
           prose(
-            'To restore one table into this cluster, run `breccia backup restore NUMBER TABLE --as NEW_NAME`. If the table has a change feed, `breccia backup restore TABLE --at TIME` restores it to a moment. Both need `--backup-url` and `--backup-key`.',
+            'To restore one table into this cluster, run `breccia backup restore NUMBER TABLE --as NEW_NAME`. If the table has a change feed, `breccia backup restore TABLE --at TIME` restores it to a moment. Both read the store themselves, and need its key.',
           ),
         ),
       problems,

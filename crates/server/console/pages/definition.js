@@ -3,7 +3,7 @@
 import { get } from '../api.js';
 import { COLORS } from '../chart.js';
 import { bar, facts, h, live, note, prose, section, table } from '../dom.js';
-import { count, period, quoted } from '../format.js';
+import { count, period, quoted, size } from '../format.js';
 import { may } from '../permissions.js';
 
 /** Exceeds the time for which a node waits for a shard, so that the page can name a missing one. */
@@ -45,7 +45,11 @@ export function indexes(page, { name, columns }) {
       return note('The table has no indexes.', columns.length > 0 && may('manage', name) && advice);
     }
     return table('Indexes', indexes, [
-      ['Columns', (index) => index.columns.join(', '), 'wide'],
+      [
+        'Columns',
+        ({ name, columns }) => [columns.join(', '), name !== columns.join() && h('div', { class: 'muted' }, name)],
+        'wide',
+      ],
       ['State', ({ state }) => h('span', { class: state === 'ready' ? 'good' : 'warning' }, state)],
       ['Details', details, 'wide'],
     ]);
@@ -54,9 +58,10 @@ export function indexes(page, { name, columns }) {
 }
 
 /** @param {Got<'/v1/tables/{table}/indexes'>['indexes'][0]} index */
-function details({ state, shards, shards_ready, rows, reason }) {
+function details({ state, shards, shards_ready, rows, bytes, reason }) {
   return [
     state !== 'disabled' && `built on ${shards_ready} of ${count(shards, 'shard')}`,
+    bytes > 0 && `, ${size(bytes)} on disk`,
     state === 'building' && [rows ? `, ${count(rows, 'row')} read` : null, bar([shards_ready / shards, COLORS[0]])],
     reason && h('div', { class: 'warning' }, prose(reason)),
   ];
