@@ -4,7 +4,7 @@ use breccia_api::v1;
 
 use crate::client::Client;
 use crate::error::Error;
-use crate::request::{Caller, Operation, Request};
+use crate::request::{Caller, Operation, ReadOperation, Request};
 use crate::retry::Repetition;
 
 pub use breccia_api::v1::{IndexState, TableIndex};
@@ -100,6 +100,8 @@ impl Operation for CreateIndex {
         Ok(CreatedIndex { index, created })
     }
 }
+
+impl ReadOperation for ListIndexes {}
 
 impl Operation for ListIndexes {
     type Answer = Vec<TableIndex>;

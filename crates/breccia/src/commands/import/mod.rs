@@ -349,8 +349,11 @@ impl Import {
         let replacement = Replacement::of(&self, &sources)?;
         let load_name = replace::import_name(&self.files, &self.selection(), sources.has_pipe());
         let existing = existing(server, &name).await?;
-        let recreates_table = key.is_none() && existing.is_none();
-        let indexes = if recreates_table { sources.exported_indexes() } else { Vec::new() };
+        let mut indexes = if key.is_none() { sources.exported_indexes() } else { Vec::new() };
+        if existing.is_some() {
+            definitions::report_missing(server, &name, &indexes).await;
+            indexes.clear();
+        }
         let target = match live_name(&name) {
             Some(_) => server.ask(server.table(&name)).await?,
             None => server.rows_of(&name),
@@ -405,7 +408,7 @@ impl Import {
             None => {}
         }
         if report.rows > 0 {
-            definitions::restore(server, &name, &indexes).await.context("the rows were written")?;
+            definitions::restore(server, &name, &indexes).await;
         }
         // The publisher of a copy may not see the exit code of each loader.
         if report.is_complete() && is_source_whole {

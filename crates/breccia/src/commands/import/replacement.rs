@@ -162,7 +162,7 @@ impl Replacement {
     ) -> Result<(), Failure> {
         let copy = &staged.description().name;
         let building = async {
-            definitions::restore(server, copy, indexes).await?;
+            definitions::restore(server, copy, indexes).await;
             Ok(builds::wait_for_all(server, copy).await?)
         };
         until_signal(building).await.map_err(|error| {

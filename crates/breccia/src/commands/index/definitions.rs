@@ -5,7 +5,7 @@ use breccia_types::Index;
 use serde::{Deserialize, Serialize};
 
 use crate::client::Server;
-use crate::exit::{Exit, Failure};
+use crate::exit::Failure;
 
 /// An index as `table describe --json` and the file `_SUCCESS` of an export list it.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -31,31 +31,42 @@ pub(crate) async fn of(server: &Server, table: &str) -> Result<Vec<TableIndex>, 
     server.ask_if_offered(server.table_indexes(table).definitions_only()).await
 }
 
-/// Creates the indexes of a backup or an export. An index that is rejected causes only a warning,
-/// because the rows are usable without it.
-pub(crate) async fn restore(
+/// Creates the indexes of a backup or an export. A failure causes only a warning, because the rows
+/// are usable without an index, and a restore may already have emptied the table.
+pub(crate) async fn restore(server: &Server, table: &str, indexes: &[IndexDefinition]) {
+    for IndexDefinition { name, columns } in missing(server, table, indexes).await {
+        if let Err(failure) = server.ask(server.create_index(table, columns).name(name)).await {
+            eprintln!(
+                "warning: table {table} needs `breccia index create` for its index on {}, which \
+                 was not restored: {failure}",
+                columns.join(",")
+            );
+        }
+    }
+}
+
+/// Prints a note for each index of an export that the table lacks.
+pub(crate) async fn report_missing(server: &Server, table: &str, indexes: &[IndexDefinition]) {
+    for index in missing(server, table, indexes).await {
+        eprintln!(
+            "note: the exported table had an index on {}; to add it to {table}, use `breccia index \
+             create`",
+            index.columns.join(",")
+        );
+    }
+}
+
+/// Returns the indexes that a table is not known to have.
+async fn missing<'a>(
     server: &Server,
     table: &str,
-    indexes: &[IndexDefinition],
-) -> Result<(), Failure> {
+    indexes: &'a [IndexDefinition],
+) -> Vec<&'a IndexDefinition> {
     if indexes.is_empty() {
-        return Ok(());
+        return Vec::new();
     }
-    let existing = of(server, table).await?;
-    for IndexDefinition { name, columns } in indexes {
-        // The user may lack the permission to create it.
-        if existing.iter().any(|index| index.columns == *columns) {
-            continue;
-        }
-        match server.ask(server.create_index(table, columns).name(name)).await {
-            Ok(_) => {}
-            Err(failure) if failure.exit() == Exit::Fix => {
-                eprintln!("warning: index {name} of {table} was not restored: {failure}");
-            }
-            Err(failure) => return Err(failure),
-        }
-    }
-    Ok(())
+    let existing = of(server, table).await.unwrap_or_default();
+    indexes.iter().filter(|index| existing.iter().all(|it| it.columns != index.columns)).collect()
 }
 
 /// Reports what has happened to the indexes that a table had before its columns were changed.

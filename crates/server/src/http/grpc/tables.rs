@@ -75,6 +75,7 @@ async fn list_indexes(
     app: App,
     request: Request<v1::ListIndexesRequest>,
 ) -> Result<v1::ListIndexesResponse> {
+    let app = reading(&app, &request)?;
     indexes::list(&app, request.into_inner()).await
 }
 

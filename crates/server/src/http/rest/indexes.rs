@@ -5,7 +5,7 @@ use axum::http::StatusCode;
 use breccia_api::v1;
 use serde::Deserialize;
 
-use super::extract::{JsonBody, PathParts};
+use super::extract::{JsonBody, PathParts, Reading};
 use super::problem::Problem;
 use crate::http::app::App;
 use crate::http::indexes;
@@ -28,14 +28,16 @@ pub(super) async fn create(
 }
 
 pub(super) async fn list(
-    app: App,
+    Reading(app): Reading,
     PathParts(table): PathParts<String>,
 ) -> Result<Json<v1::ListIndexesResponse>, Problem> {
     let request = v1::ListIndexesRequest { table: Some(table), definitions_only: false };
     Ok(Json(indexes::list(&app, request).await?))
 }
 
-pub(super) async fn list_all(app: App) -> Result<Json<v1::ListIndexesResponse>, Problem> {
+pub(super) async fn list_all(
+    Reading(app): Reading,
+) -> Result<Json<v1::ListIndexesResponse>, Problem> {
     Ok(Json(indexes::list(&app, v1::ListIndexesRequest::default()).await?))
 }
 

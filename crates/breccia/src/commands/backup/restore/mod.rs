@@ -204,7 +204,7 @@ async fn copy_into(
 ) -> Result<Copied> {
     // The target is still empty, so the indexes need no build.
     let indexes: Vec<_> = table.indexes().iter().map(IndexDefinition::from).collect();
-    definitions::restore(server, &target.description().name, &indexes).await?;
+    definitions::restore(server, &target.description().name, &indexes).await;
     let bar = spinner(&format!("preparing {}", plan.name));
     let inferred = table.inferred_columns().await?;
     // A staged copy starts with the inferred columns of the live table.
