@@ -66,7 +66,8 @@ export function section(title, command, ...content) {
 
 /**
  * Shows the result of `load`, or its error, and repeats that until the page is left.
- * @param {Page} page @param {number} everySeconds 0 loads only once. @param {() => Promise<Content>} load
+ * @param {Page} page @param {number | (() => number)} everySeconds 0 loads only once.
+ * @param {() => Promise<Content>} load
  */
 export function live(page, everySeconds, load) {
   const box = h('div', {}, note('Loading…'));
@@ -87,7 +88,8 @@ export function live(page, everySeconds, load) {
       const element = focusable()[focused];
       if (element instanceof HTMLElement) element.focus({ preventScroll: true });
     }
-    if (everySeconds) setTimeout(repeat, everySeconds * 1000);
+    const seconds = typeof everySeconds === 'number' ? everySeconds : everySeconds();
+    if (seconds) setTimeout(repeat, seconds * 1000);
   };
   const repeat = () => {
     if (page.signal.aborted) return;

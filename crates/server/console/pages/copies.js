@@ -49,8 +49,8 @@ function stagedCopy(name, staged, current) {
 function previousCopy(name, keptUntilMicros) {
   const copy = `${name}:previous`;
   const seconds = Math.floor(keptUntilMicros / 1e6 - Date.now() / 1000);
-  if (seconds <= 0) return card(copy, h('p', {}, `The time for a rollback ended at ${time(keptUntilMicros)}.`));
-  const left = period(seconds < 60 ? seconds : seconds - (seconds % 60));
+  // The browser's clock may be ahead, so the command stays for as long as the node lists the copy.
+  const left = seconds < 60 ? 'Less than a minute' : period(seconds - (seconds % 60));
   return card(
     copy,
     h('p', {}, h('strong', {}, `${left} left for a rollback`)),

@@ -16,6 +16,7 @@ export function definition(described) {
   return section(
     'Definition',
     `breccia table describe ${quoted(name)}`,
+    described.service && note(`The service ${described.service} defines this table and its indexes.`),
     facts([
       ['Kind', kind, kind === 'versioned' && retention(described)],
       ['Partition rule', partition],
@@ -37,9 +38,12 @@ function retention({ keep_versions, keep_for_ms }) {
 
 /** @param {Page} page @param {Schemas['Table']} described */
 export function indexes(page, { name, columns }) {
+  // Each request asks every shard, unless the table has no indexes.
+  let isSettled = false;
   const load = async () => {
     const options = { signal: page.signal, parts: { table: name }, timeoutMs: INDEXES_TIMEOUT_MS };
     const { indexes } = await get('/v1/tables/{table}/indexes', options);
+    isSettled = indexes.length > 0 && indexes.every(({ state }) => state !== 'building');
     if (!indexes.length) {
       const advice = prose(` To add one, run \`breccia index create ${quoted(name)} COLUMN\`.`);
       return note('The table has no indexes.', columns.length > 0 && may('manage', name) && advice);
@@ -54,7 +58,11 @@ export function indexes(page, { name, columns }) {
       ['Details', details, 'wide'],
     ]);
   };
-  return section('Indexes', `breccia index list ${quoted(name)}`, live(page, 5, load));
+  return section(
+    'Indexes',
+    `breccia index list ${quoted(name)}`,
+    live(page, () => (isSettled ? 30 : 3), load),
+  );
 }
 
 /** @param {Got<'/v1/tables/{table}/indexes'>['indexes'][0]} index */

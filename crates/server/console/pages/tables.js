@@ -38,8 +38,8 @@ async function oneTable(page, name) {
   const isRedis = /^redis(:|$)/.test(name);
   return [
     definition(described),
-    !described.kind.startsWith('monoid') && indexes(page, described),
-    !isRedis && copies(page, liveName(name)),
+    !described.service && !described.kind.startsWith('monoid') && indexes(page, described),
+    !described.service && !isRedis && copies(page, liveName(name)),
     has('observe') && sizes(page, name),
     mayReadSome(name) ? live(page, 0, () => rows(page, described)) : unreadable(name),
     described.changes_ms !== undefined && mayReadSome(name) && feed(page, name),

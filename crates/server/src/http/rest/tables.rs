@@ -38,6 +38,9 @@ pub(super) struct TableBody {
     staged_at_micros: Option<i64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     unfinished_loads: Option<usize>,
+    /// The service that owns the table.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    service: Option<String>,
 }
 
 /// The copy of a table that a rollback would bring back.
@@ -78,6 +81,7 @@ impl TableBody {
             previous,
             staged_at_micros: staged.map(|staged| staged.staged_at.as_micros()),
             unfinished_loads: staged.map(|staged| staged.unfinished_loads),
+            service: node.service_of(table),
         }
     }
 }
