@@ -25,6 +25,7 @@ pub mod route;
 pub mod row_format;
 pub mod service;
 
+pub mod builds;
 pub mod changes;
 pub mod commit;
 pub mod entries;

@@ -13,11 +13,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use breccia_store::{StoreError, Transaction};
-use breccia_types::table::as_text;
-use breccia_types::{Command, Level, Partition, ServiceId, TableId};
+use breccia_types::table::{RowKind, TableRef, as_text};
+use breccia_types::{Command, Index, Level, Partition, ServiceId, TableId};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use crate::builds;
 use crate::changes::record::Recorded;
 use crate::changes::{Feeds, capture};
 use crate::machine::{put_retired, remove_retired};
@@ -40,6 +41,30 @@ pub struct TableRules {
     pub retired: BTreeSet<TableId>,
     /// The tables that have a change feed.
     pub feeds: BTreeMap<TableId, FeedRule>,
+    /// The tables that have indexes.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub indexes: BTreeMap<TableId, IndexRule>,
+}
+
+/// The indexes of a table.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct IndexRule {
+    /// The table's partition rule.
+    #[serde(with = "as_text")]
+    pub partition: Partition,
+    /// Whether the table is versioned.
+    pub is_versioned: bool,
+    /// The indexes, oldest first.
+    pub indexes: Vec<Index>,
+}
+
+impl IndexRule {
+    /// Returns a reference to the table that has this rule.
+    #[must_use]
+    pub const fn table(&self, id: TableId) -> TableRef {
+        TableRef { id, kind: if self.is_versioned { RowKind::Versioned } else { RowKind::Plain } }
+    }
 }
 
 /// The settings of a table's change feed.
@@ -83,11 +108,12 @@ impl Service for RulesService {
         decode(command).is_some()
     }
 
-    fn level(&self, _: &Bytes) -> Level {
-        Level::TABLE_RULES
+    fn level(&self, command: &Bytes) -> Level {
+        let has_indexes = decode(command).is_some_and(|rules| !rules.indexes.is_empty());
+        if has_indexes { Level::TABLE_INDEXES } else { Level::TABLE_RULES }
     }
 
-    /// Rules are small, and turning a feed off must be possible when the disk is full.
+    /// Rules are small, and removing a feed or an index must be possible when the disk is full.
     fn frees_space(&self, _: &Bytes) -> bool {
         true
     }
@@ -105,6 +131,7 @@ impl TableRules {
         transaction.put_own(REVISION, self.revision.to_be_bytes().to_vec());
         let level = level_in(transaction)?;
         Feeds::of(transaction)?.change_to(&self.feeds, transaction, dropped, level);
+        builds::install(transaction, &self.indexes)?;
         for table in dropped.retired().filter(|it| !self.retired.contains(it)).collect::<Vec<_>>() {
             remove_retired(transaction, table);
             dropped.resume(table);
@@ -167,5 +194,15 @@ mod tests {
         assert_eq!(decode(&command).expect("decodes").command().payload, command);
         let newer = format!("\x01{}", json.replace("\"retired\"", "\"mirrored\":[],\"retired\""));
         assert!(!RulesService.knows(&newer.into()));
+    }
+
+    #[test]
+    fn only_rules_with_indexes_need_their_feature_level() {
+        let json = r#"{"revision":7,"retired":[],"feeds":{},"indexes":{"16":{"partition":"key","is_versioned":false,"indexes":[{"id":17,"name":"a","columns":[{"name":"a","column_type":"text"}]}]}}}"#;
+        let command = Bytes::from(format!("\x01{json}"));
+        assert_eq!(decode(&command).expect("decodes").command().payload, command);
+        assert_eq!(RulesService.level(&command), Level::TABLE_INDEXES);
+        let without = TableRules::default().command().payload;
+        assert_eq!(RulesService.level(&without), Level::TABLE_RULES);
     }
 }

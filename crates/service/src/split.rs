@@ -16,6 +16,7 @@ use breccia_types::{Command, Level, ServiceId, ShardId};
 use bytes::Bytes;
 
 use crate::applied;
+use crate::builds::BuildState;
 use crate::commit::{self, later};
 use crate::service::{Service, ServiceContext, WriteError};
 
@@ -119,6 +120,7 @@ impl Child {
         transaction.begin(sealed.stamp);
         transaction.delete_own(SEALED);
         commit::keep_pending_calls(&mut transaction, &self.slots)?;
+        BuildState::halve_counts(&mut transaction, self.is_lower)?;
         // Scheduled calls have no home slot, and any shard can run them.
         if !self.is_lower {
             later::remove_all(&mut transaction)?;

@@ -61,6 +61,11 @@ numeric_id!(
     TableId(u32), "t"
 );
 numeric_id!(
+    /// The id of an index on a table. Ids are never reused, so an id determines the table, the
+    /// columns and their types. Displayed as `i17`.
+    IndexId(u32), "i"
+);
+numeric_id!(
     /// The id of a node, chosen at random when its data directory is initialized and stored there.
     /// Displayed as `n` followed by the last twelve hexadecimal digits, for readability.
     NodeId(u64)

@@ -72,8 +72,10 @@ impl Level {
     pub const GUARDED_LOADS: Self = Self(20);
     /// Level 21: nodes and zones can be in maintenance, and placement follows disk space and load.
     pub const ZONES: Self = Self(21);
+    /// Level 22: tables can have indexes on their columns.
+    pub const TABLE_INDEXES: Self = Self(22);
     /// The highest level that this build supports.
-    pub const KNOWN: Self = Self::ZONES;
+    pub const KNOWN: Self = Self::TABLE_INDEXES;
 
     /// Creates a level from its number.
     #[must_use]

@@ -27,6 +27,7 @@ pub mod decimal;
 pub mod entry;
 pub mod error;
 pub mod function;
+pub mod index;
 pub mod kv;
 pub mod read;
 pub mod redis;
@@ -58,9 +59,10 @@ pub use entry::{Command, Entry, Outcome, Rejected};
 pub use error::{Actor, RequestError, join_parts};
 pub use function::{Function, FunctionKind, FunctionLimits, ModuleDigest};
 pub use id::{
-    ClusterId, Epoch, LogIndex, NodeId, ReductionId, ReplicaId, RequestId, ServiceId, ShardId,
-    Slot, TableId,
+    ClusterId, Epoch, IndexId, LogIndex, NodeId, ReductionId, ReplicaId, RequestId, ServiceId,
+    ShardId, Slot, TableId,
 };
+pub use index::{Index, IndexColumn};
 pub use level::Level;
 pub use table::{
     Column, ColumnType, Partition, Retention, Table, TableKind, TableOptions, TableView,

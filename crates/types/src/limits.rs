@@ -18,6 +18,15 @@ pub const BATCH_BYTES_MAX: usize = 64 << 20;
 pub const TABLE_NAME_BYTES_MAX: usize = 128;
 /// The maximum number of tables in a cluster.
 pub const TABLES_MAX: usize = 10_000;
+/// The maximum number of columns in an index.
+pub const INDEX_COLUMNS_MAX: usize = 4;
+/// The longest name of an index, and its longest list of columns, in bytes.
+pub const INDEX_NAME_BYTES_MAX: usize = 256;
+/// The maximum number of indexes on a table.
+pub const TABLE_INDEXES_MAX: usize = 8;
+/// The number of indexes in a cluster at which no more can be created. Staged copies still inherit
+/// theirs.
+pub const INDEXES_MAX: usize = 1_024;
 
 /// The shortest retention of a change feed.
 pub const FEED_RETENTION_MIN: Duration = Duration::from_secs(1);

@@ -42,11 +42,13 @@ impl InferColumns {
     }
 
     pub(super) fn apply(self, transaction: &mut Transaction<'_>) -> Result<MetaReply, MetaError> {
+        let now = transaction.timestamp();
         let mut records = Records::new(transaction);
         let names = HashSet::<_>::from_iter(&self.inferred);
         let inferred = self.columns.iter().filter(|column| names.contains(&column.name));
         let record: Record = inferred.map(|it| (it.name.clone(), it.column_type)).collect();
-        let reply = describe_columns(&mut records, &self.name, self.columns, self.key_template)?;
+        let reply =
+            describe_columns(&mut records, &self.name, self.columns, self.key_template, now)?;
         if let MetaReply::Table { table } = &reply {
             records.put_inferred(table.id, &record);
         }

@@ -1,5 +1,6 @@
 //! The commands and replies of the meta service.
 
+use breccia_types::index::IndexError;
 use breccia_types::{
     AccessMode, Authorities, Column, Function, FunctionKind, FunctionLimits, Level, Member,
     MemberStatus, ModuleDigest, NodeId, Table, TableId, TableOptions, UserChange,
@@ -209,7 +210,7 @@ pub enum MetaWrite {
         /// All libraries.
         libraries: breccia_types::redis::Libraries,
     },
-    /// Changes the feed of a table, or stages, publishes or rolls back a table.
+    /// Changes the feed or the indexes of a table, or stages, publishes or rolls back a table.
     Rules {
         /// The change.
         change: RulesChange,
@@ -328,4 +329,9 @@ pub enum MetaRefusal {
     /// Another coordinator has begun or ended a backup or a drill in the meantime, or another node
     /// has changed the schema or the Lua libraries, or is switching the table.
     Superseded,
+    /// The table cannot have the index.
+    Index {
+        /// The reason.
+        error: IndexError,
+    },
 }

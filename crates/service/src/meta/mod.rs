@@ -220,7 +220,7 @@ fn apply(transaction: &mut Transaction<'_>, write: MetaWrite) -> Result<MetaRepl
             return Ok(reply);
         }
         MetaWrite::DescribeColumns { name, columns, key_template } => {
-            return describe_columns(&mut records, &name, columns, key_template);
+            return describe_columns(&mut records, &name, columns, key_template, now);
         }
         MetaWrite::BeginDrop { name } => return begin_drop(&mut records, &name),
         MetaWrite::DeployFunction { name, kind, digest, limits, module } => {
@@ -385,12 +385,14 @@ fn describe_columns(
     name: &str,
     columns: Vec<Column>,
     key_template: Option<String>,
+    now: Timestamp,
 ) -> Result<MetaReply, MetaError> {
     let Some(mut table) = records.table(name)? else {
         return Ok(refused(MetaRefusal::UnknownTable));
     };
     table.options.columns = columns;
     table.options.key_template = key_template;
+    rules::on_columns_changed(records, &table, now)?;
     records.put_table(&table);
     Ok(MetaReply::Table { table })
 }

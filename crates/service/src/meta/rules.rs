@@ -1,8 +1,9 @@
-//! Change feeds and table replacement in the catalog.
+//! Change feeds, indexes and table replacement in the catalog.
 //!
-//! Both need [table rules](crate::rules) in every shard. The meta shard records the wanted rules, a
+//! All need [table rules](crate::rules) in every shard. The meta shard records the wanted rules, a
 //! node installs them, and the meta shard then records that they are installed.
 
+mod indexes;
 mod loads;
 
 use std::collections::BTreeMap;
@@ -13,6 +14,7 @@ use breccia_types::table::{PREVIOUS_SUFFIX, RowKind, staged_name};
 use breccia_types::{Level, Table, TableId, TableOptions, Timestamp};
 use serde::{Deserialize, Serialize};
 
+pub(super) use self::indexes::on_columns_changed;
 pub use self::loads::{LOAD_NAME_BYTES_MAX, LoadStep, UnfinishedLoads};
 use super::records::Records;
 use super::{MetaError, MetaRefusal, MetaReply, begin_drop, create, refused};
@@ -21,7 +23,7 @@ use crate::rules::{FeedRule, TableRules};
 /// The number of revisions that a recovery skips.
 const REVISIONS_SKIPPED: u64 = 1 << 20;
 
-/// A change to the feeds or to the copies of tables.
+/// A change to the feeds, the indexes or the copies of tables.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "change", rename_all = "snake_case")]
 pub enum RulesChange {
@@ -82,6 +84,24 @@ pub enum RulesChange {
         /// The step that the load has reached.
         step: LoadStep,
     },
+    /// Adds an index to a table and to its staged copy. The reply is the table, or
+    /// [`MetaReply::Done`] if the index exists.
+    CreateIndex {
+        /// The table's name.
+        name: String,
+        /// The names of the columns.
+        columns: Vec<String>,
+        /// The name of the index, or `None` for the default.
+        index: Option<String>,
+    },
+    /// Removes an index from a table and from its staged copy. The reply is the table, or
+    /// [`MetaReply::Done`] if there is no such index.
+    DropIndex {
+        /// The table's name.
+        name: String,
+        /// The name of the index, or its columns joined by commas.
+        index: String,
+    },
 }
 
 impl RulesChange {
@@ -89,6 +109,7 @@ impl RulesChange {
     pub(super) const fn level(&self) -> Level {
         match self {
             Self::PublishIfAbsent { .. } | Self::RecordLoad { .. } => Level::GUARDED_LOADS,
+            Self::CreateIndex { .. } | Self::DropIndex { .. } => Level::TABLE_INDEXES,
             _ => Level::TABLE_RULES,
         }
     }
@@ -148,6 +169,10 @@ pub(super) fn change(
         RulesChange::RecordLoad { name, staged, load, step } => {
             changing.record_load(&name, staged, load, step)?
         }
+        RulesChange::CreateIndex { name, columns, index } => {
+            changing.create_index(&name, &columns, index.as_deref())?
+        }
+        RulesChange::DropIndex { name, index } => changing.drop_index(&name, &index)?,
         RulesChange::Expire => changing.expire()?,
         RulesChange::Installed { revision } => {
             changing.rules.installed = changing.rules.installed.max(revision);
@@ -170,6 +195,9 @@ pub(super) fn on_dropped(
     let Some(mut rules) = records.rules()? else { return Ok(()) };
     rules.wanted.retired.remove(&table);
     rules.wanted.feeds.remove(&table);
+    if rules.wanted.indexes.remove(&table).is_some() {
+        rules.revise(now);
+    }
     rules.staged_at.remove(&table);
     rules.loads.remove(&table);
     if let Some((returning, name)) = rules.returning.remove(&table) {
@@ -272,6 +300,7 @@ impl Changing<'_, '_, '_> {
             self.rules.staged_at.insert(table.id, self.now);
             if let Some(live) = live {
                 self.records.copy_inferred(live.id, table.id)?;
+                self.stage_indexes(&live, table)?;
             }
         }
         Ok(reply)
@@ -334,7 +363,10 @@ impl Changing<'_, '_, '_> {
         self.count_tables(1)?;
         let table = self.make_live(name, previous, live.as_ref());
         match live {
-            Some(live) => drop(self.rules.returning.insert(live.id, (id, name.to_owned()))),
+            Some(live) => {
+                self.keep_indexes(&live, &table)?;
+                self.rules.returning.insert(live.id, (id, name.to_owned()));
+            }
             None => {
                 self.rules.wanted.retired.remove(&id);
                 self.rules.switch(name, self.now);

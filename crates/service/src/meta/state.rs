@@ -60,7 +60,7 @@ pub struct ClusterState {
     pub dropping: Vec<Table>,
     /// The tables that were replaced and can be brought back, by their names with `:previous`.
     pub previous: BTreeMap<String, PreviousTable>,
-    /// The change feeds and the retired tables.
+    /// The change feeds, the indexes and the retired tables.
     pub rules: RulesRecord,
     /// The functions, by name.
     pub functions: BTreeMap<String, Arc<Function>>,
