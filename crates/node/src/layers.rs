@@ -15,7 +15,7 @@ const LAYERS: &[&[&str]] = &[
     &["base", "program", "reexports", "rpc"],
     &["storage"],
     &["cut", "feeds", "inspect", "recovery", "replace", "restore", "split"],
-    &["backup"],
+    &["backup", "indexes"],
     CYCLE,
     &["admin", "check"],
 ];

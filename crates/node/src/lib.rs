@@ -27,7 +27,7 @@
 //!    - `replace`: staging, publishing and rolling back tables.
 //!    - `restore`: reading backups.
 //!    - `split`: splitting a shard while it serves requests.
-//! 4. `backup`: making backups, which uses `cut` and `restore`.
+//! 4. `backup`, which uses `cut` and `restore`, and `indexes`, which uses `inspect`.
 //! 5. The node handle, its configuration, its opening, and folders that import each other:
 //!    - `requests`: reads, writes, scans, reductions, route methods, functions and tables.
 //!    - `cluster`: bootstrapping, joining, membership, the placement driver and upgrades.
@@ -64,6 +64,7 @@ mod base;
 mod cluster;
 mod cut;
 mod feeds;
+mod indexes;
 mod recovery;
 mod redis;
 mod reexports;
@@ -84,6 +85,7 @@ pub use breccia_ring::{Placement, Weight};
 pub use breccia_router::{Consistency, RouterMetrics};
 pub use breccia_service::meta::maintenance::{MaintenancePeriod, MaintenanceScope};
 pub use breccia_tls::SharedSecret;
+pub use breccia_types::{Index, IndexColumn, IndexId};
 pub use cluster::discovery::Discovery;
 pub use cluster::upgrade;
 pub use config::{MembershipKind, NodeConfig, Peering, ReduceConfig, Storage, cores};
@@ -116,6 +118,7 @@ pub use cluster::route_table::{RouteTable, ShardRoute};
 pub use cluster::stopping::{GroupStopCheck, StopCheck};
 pub use cluster::upgrade::{NodeVersion, UpgradeStatus};
 pub use feeds::ChangeReader;
+pub use indexes::{CreatedIndex, IndexMetrics, IndexState, IndexStatus, TableIndexes};
 pub use node::Node;
 pub use open::OpenError;
 pub use recovery::{RecoverOptions, RecoveredShard, Recovery, RecoveryBackup};

@@ -71,6 +71,7 @@ pub(crate) struct NodeInner {
     pub(crate) backups: Arc<crate::backup::Backups>,
     pub(crate) inspections: crate::inspect::Turns,
     pub(crate) feed_watches: Arc<crate::feeds::FeedWatches>,
+    pub(crate) index_builds: Arc<crate::indexes::BuildMonitor>,
 }
 
 impl Node {

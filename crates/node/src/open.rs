@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use breccia_replication::raft::Leadership;
 use breccia_resources::memory::MemoryPool;
 use breccia_ring::Placement;
+use breccia_service::builds::BuildService;
 use breccia_service::commit::CommitService;
 use breccia_service::commit::indexes::IndexService;
 use breccia_service::kv::KvService;
@@ -68,6 +69,7 @@ impl Node {
         tasks.spawn("leadership-watch", routing.watch(Arc::clone(shards), tasks.stop.clone()));
         cluster::run(&self.inner);
         crate::redis::upkeep::run(&self.inner);
+        tasks.spawn("index-builds", self.index_builder().run(tasks.stop.clone()));
     }
 
     /// Waits until every shard that can have a leader has one, but no longer than
@@ -177,6 +179,7 @@ async fn start(config: NodeConfig) -> Result<NodeInner, OpenError> {
         backups,
         inspections,
         feed_watches: Arc::default(),
+        index_builds: Arc::default(),
     })
 }
 
@@ -207,5 +210,6 @@ fn services() -> Services {
         Arc::new(IndexService) as Arc<dyn Service>,
         Arc::new(SealService) as Arc<dyn Service>,
         Arc::new(RulesService) as Arc<dyn Service>,
+        Arc::new(BuildService) as Arc<dyn Service>,
     ])
 }

@@ -100,6 +100,10 @@ impl Replacer {
             ))),
             staged => {
                 let staged = staged?;
+                if !self.view.known_state()?.rules.indexes(staged.id).is_empty() {
+                    // While the copy is empty, its indexes need no build.
+                    self.catalog.try_install_rules().await;
+                }
                 self.catalog.fence_predecessors(&staged.name).await.map(|()| staged)
             }
         }
@@ -251,6 +255,7 @@ impl Replacer {
                 staged.name
             )));
         }
+        self.catalog.check_indexes_built(Arc::clone(&staged)).await?;
         Ok(staged.id)
     }
 

@@ -308,6 +308,10 @@ fn of_rules(change: &RulesChange) -> String {
         }
         RulesChange::RecordLoad { name, .. } => format!("begin a load of table {name}"),
         RulesChange::Rollback { name, .. } => format!("roll back table {name}"),
+        RulesChange::CreateIndex { name, columns, .. } => {
+            format!("create an index on {} of table {name}", columns.join(","))
+        }
+        RulesChange::DropIndex { name, index } => format!("drop index {index} of table {name}"),
         RulesChange::Expire => "drop the expired copies of tables".to_owned(),
         RulesChange::Installed { .. } => "install the rules of tables".to_owned(),
     }

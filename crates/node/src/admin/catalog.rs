@@ -2,14 +2,18 @@
 
 use std::sync::Arc;
 
-use breccia_service::meta::MetaWrite;
+use breccia_service::meta::rules::RulesChange;
+use breccia_service::meta::{MetaReply, MetaWrite};
 use breccia_service::rules::TableRules;
 use breccia_types::access::Keys;
+use breccia_types::index::IndexError;
 use breccia_types::kv::Scan;
-use breccia_types::{RequestError, Right, Table};
+use breccia_types::limits::INDEX_NAME_BYTES_MAX;
+use breccia_types::{AccessMode, Index, Level, RequestError, Right, Table};
 use futures::future::BoxFuture;
 
 use crate::base::catalog::Catalog;
+use crate::cluster::upgrade::upgrade_unfinished;
 use crate::node::Node;
 
 /// A catalog with the identity and read consistency of a node handle. It keeps the node open.
@@ -26,6 +30,12 @@ impl Catalog for NodeCatalog {
         self.node.sees(name)
     }
 
+    fn sees_size(&self, name: &str) -> bool {
+        let rights = [Right::Read, Right::Manage, Right::Observe];
+        let user = self.node.signed_in().filter(|_| self.node.access_mode() != AccessMode::Open);
+        user.is_none_or(|user| rights.into_iter().any(|right| user.may(right, name, Keys::ALL)))
+    }
+
     fn check_prefix(&self, table: &Table, prefix: &[u8]) -> Result<(), RequestError> {
         self.node.check_keys(Right::Read, table, Keys::Range { prefix, from: None, to: None })
     }
@@ -36,6 +46,10 @@ impl Catalog for NodeCatalog {
 
     fn table_now<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Arc<Table>, RequestError>> {
         self.node.table_now(name)
+    }
+
+    fn tables(&self) -> BoxFuture<'_, Result<Vec<Arc<Table>>, RequestError>> {
+        self.node.tables()
     }
 
     fn is_empty<'a>(&'a self, table: &'a Table) -> BoxFuture<'a, Result<bool, RequestError>> {
@@ -65,6 +79,44 @@ impl Catalog for NodeCatalog {
 
     fn install_rules(&self) -> BoxFuture<'_, Result<(), RequestError>> {
         Box::pin(self.node.install_rules())
+    }
+
+    fn try_install_rules(&self) -> BoxFuture<'_, ()> {
+        Box::pin(self.node.try_install_rules())
+    }
+
+    fn change_indexes<'a>(
+        &'a self,
+        name: &'a str,
+        change: RulesChange,
+    ) -> BoxFuture<'a, Result<MetaReply, RequestError>> {
+        Box::pin(async move {
+            self.node.check_right_on(Right::Manage, name)?;
+            self.node.check_open()?;
+            self.node.check_not_recovering()?;
+            let table = self.node.table_now(name).await?;
+            if self.node.cluster_level() < Level::TABLE_INDEXES {
+                return Err(upgrade_unfinished());
+            }
+            // The meta shard checks again, but an oversized request must not reach its log.
+            match &change {
+                RulesChange::CreateIndex { .. } if self.node.service_of(&table).is_some() => {
+                    return Err(IndexError::Owned.into());
+                }
+                RulesChange::CreateIndex { columns, index, .. } => {
+                    Index::check(&table, columns, index.as_deref())?;
+                }
+                RulesChange::DropIndex { index, .. } if index.len() > INDEX_NAME_BYTES_MAX => {
+                    return Err(IndexError::Name.into());
+                }
+                _ => {}
+            }
+            self.node.change_audited(&MetaWrite::Rules { change }).await
+        })
+    }
+
+    fn check_indexes_built(&self, staged: Arc<Table>) -> BoxFuture<'_, Result<(), RequestError>> {
+        Box::pin(async move { self.node.indexes().check_built(staged).await })
     }
 
     fn finish_changes(&self) -> BoxFuture<'_, ()> {

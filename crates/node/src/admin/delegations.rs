@@ -1,10 +1,10 @@
-//! The public methods of [`Node`] for change feeds and the replacement of tables.
+//! The public methods of [`Node`] for change feeds, indexes and the replacement of tables.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use breccia_types::changes::{Part, Start};
-use breccia_types::{RequestError, Table, TableId, TableOptions, Timestamp};
+use breccia_types::{Index, RequestError, Table, TableId, TableOptions, Timestamp};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 
@@ -51,6 +51,22 @@ impl Node {
             check_key(&prefix)?;
             self.change_feeds().open(name, prefix, part, start).await
         })
+    }
+
+    /// Returns the indexes of a table that this node knows, including disabled and unfinished ones.
+    /// No permission is checked.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn indexes_of(&self, table: TableId) -> Vec<Index> {
+        let state = self.inner.shared.view.present();
+        state.as_ref().map(|state| state.rules.indexes(table).to_vec()).unwrap_or_default()
+    }
+
+    /// Returns a number that changes whenever [`Node::indexes_of`] changes for any table.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn index_revision(&self) -> u64 {
+        self.inner.shared.view.present().as_ref().map_or(0, |state| state.rules.wanted.revision)
     }
 
     /// Creates the empty table `NAME:next`, which [`Node::publish_table`] makes live. Without

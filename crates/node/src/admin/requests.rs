@@ -7,9 +7,10 @@ use breccia_activity::{BusyKey, Period, Span, Stages};
 use breccia_types::{RequestError, Right};
 use futures::future::BoxFuture;
 
-use crate::inspect::protocol::{InspectRequest, InspectResponse};
+use crate::inspect::protocol::{InspectRequest, InspectResponse, ReplicaIndexes};
 use crate::inspect::{Gathered, SlowEntry};
 use crate::node::Node;
+use crate::storage::space::Disk;
 
 /// The number of busy keys that each node reports.
 const BUSY_KEYS_MAX: usize = 200;
@@ -139,6 +140,17 @@ impl Node {
             InspectRequest::Stats { shard, tables, is_exact } => InspectResponse::Stats(
                 self.inspector().count_replica(shard, &tables, is_exact).await?,
             ),
+            InspectRequest::Indexes { shard, indexes } => {
+                let indexes = self.inspector().measure_indexes(shard, indexes).await?;
+                let obstacle = self.inner.index_builds.obstacle(shard);
+                InspectResponse::Indexes(ReplicaIndexes { indexes, obstacle })
+            }
+            InspectRequest::DiskReserve => {
+                let options = &self.inner.storage.options;
+                let disk = Disk::new(options.data_dir.clone(), options.disk_reserve_bytes);
+                let is_near = options.data_dir.is_some() && disk.spare_bytes().await? == 0;
+                InspectResponse::DiskReserve { is_near }
+            }
             InspectRequest::Compact { shard, table, prefix, after_micros } => {
                 self.inspector().compact_replica(shard, table, &prefix, after_micros).await?
             }

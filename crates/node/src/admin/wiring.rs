@@ -1,5 +1,5 @@
-//! Assembles the types that carry out backups, cuts, recoveries, splits, inspections, change feeds
-//! and replacements.
+//! Assembles the types that carry out backups, cuts, recoveries, splits, inspections, change feeds,
+//! indexes and replacements.
 
 use std::sync::Arc;
 
@@ -9,6 +9,7 @@ use crate::backup::{self, BackupRequest, BackupResponse};
 use crate::cluster::control::{Answer, Ask};
 use crate::cut::{CutCoordinator, CutParticipant};
 use crate::feeds::ChangeFeeds;
+use crate::indexes::{Builder, TableIndexes};
 use crate::inspect::{Collector, Inspector};
 use crate::node::{Node, WeakNode};
 use crate::recovery::{self, Survivor};
@@ -158,6 +159,30 @@ impl Node {
             router: self.inner.requests.router.clone(),
             watches: Arc::clone(&self.inner.feed_watches),
             catalog: Arc::new(NodeCatalog { node: self.clone() }),
+        }
+    }
+
+    /// Returns the interface for creating, listing and dropping the indexes of tables.
+    #[must_use]
+    pub fn indexes(&self) -> TableIndexes {
+        TableIndexes {
+            catalog: Arc::new(NodeCatalog { node: self.clone() }),
+            collector: self.collector(),
+            monitor: Arc::clone(&self.inner.index_builds),
+        }
+    }
+
+    pub(crate) fn index_builder(&self) -> Builder {
+        let Collector { view, router, rpc, .. } = self.collector();
+        Builder {
+            node: self.id(),
+            view,
+            shards: Arc::clone(&self.inner.shared.shards),
+            clock: Arc::clone(&self.inner.shared.clock),
+            router,
+            rpc,
+            monitor: Arc::clone(&self.inner.index_builds),
+            shards_at_once: (self.inner.storage.options.threads / 4).max(2),
         }
     }
 

@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use breccia_service::meta::MetaWrite;
+use breccia_service::meta::rules::RulesChange;
+use breccia_service::meta::{MetaReply, MetaWrite};
 use breccia_service::rules::TableRules;
 use breccia_types::{RequestError, Table};
 use futures::future::BoxFuture;
@@ -15,6 +16,9 @@ pub(crate) trait Catalog: Send + Sync {
     /// Whether the caller may know that a table exists.
     fn sees(&self, name: &str) -> bool;
 
+    /// Whether the caller may know how many rows a table has.
+    fn sees_size(&self, name: &str) -> bool;
+
     /// Checks that the caller may read all keys that have this prefix.
     fn check_prefix(&self, table: &Table, prefix: &[u8]) -> Result<(), RequestError>;
 
@@ -24,6 +28,9 @@ pub(crate) trait Catalog: Send + Sync {
 
     /// Returns the table with this name, after catching up with the meta shard.
     fn table_now<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Arc<Table>, RequestError>>;
+
+    /// Returns the tables that the caller may see, after catching up with the meta shard.
+    fn tables(&self) -> BoxFuture<'_, Result<Vec<Arc<Table>>, RequestError>>;
 
     /// Whether a table has no rows. The caller needs no permission to read it.
     fn is_empty<'a>(&'a self, table: &'a Table) -> BoxFuture<'a, Result<bool, RequestError>>;
@@ -43,6 +50,20 @@ pub(crate) trait Catalog: Send + Sync {
 
     /// Installs the table rules that this node knows in every shard, unless that has been done.
     fn install_rules(&self) -> BoxFuture<'_, Result<(), RequestError>>;
+
+    /// Like [`Catalog::install_rules`], but leaves unavailable shards to a later attempt.
+    fn try_install_rules(&self) -> BoxFuture<'_, ()>;
+
+    /// Records a change to the indexes of a table in the meta shard and the audit log, if the
+    /// caller may make it.
+    fn change_indexes<'a>(
+        &'a self,
+        name: &'a str,
+        change: RulesChange,
+    ) -> BoxFuture<'a, Result<MetaReply, RequestError>>;
+
+    /// Fails unless a staged copy has built its indexes, or does so soon.
+    fn check_indexes_built(&self, staged: Arc<Table>) -> BoxFuture<'_, Result<(), RequestError>>;
 
     /// Finishes all drops and rule changes that are in progress. Failures are only logged.
     fn finish_changes(&self) -> BoxFuture<'_, ()>;

@@ -8,9 +8,11 @@
 use std::cell::RefCell;
 use std::ops::ControlFlow;
 
+use breccia_service::builds;
 use breccia_service::machine::read_applied;
 use breccia_store::{
-    Bounds, Cursor, ScanRange, ShardEngine, StoreError, TableReader, VersionRef, key, row,
+    Bounds, Cursor, ScanRange, ShardEngine, StoreError, TableReader, Transaction, VersionRef, key,
+    row,
 };
 use breccia_types::table::RowKind;
 use breccia_types::{Retention, Table, TableId, TableView, Timestamp};
@@ -47,6 +49,9 @@ pub(crate) struct TableDigest {
     pub(crate) bytes: u64,
     /// The SHA-256 of the rows, in key order.
     pub(crate) hash: [u8; 32],
+    /// The number of entries that the table's readable indexes lack.
+    #[serde(default)]
+    pub(crate) missing_entries: u64,
 }
 
 /// One state of a shard. It consists of a single cursor, because compaction filters ignore
@@ -101,18 +106,23 @@ impl<'a> ShardView<'a> {
         is_abandoned: &dyn Fn() -> bool,
     ) -> Result<Option<Vec<TableDigest>>, StoreError> {
         let shard = SharedCursor::new(&self.cursor, is_abandoned);
+        let indexes = builds::installed(&Transaction::new(&shard))?;
         let mut digests = Vec::new();
         for table in tables {
             let TableHasher { rows, bytes, hash } = match table.rows {
                 RowLayout::Versioned(retention) => self.hash_versions(&shard, table.id, retention),
                 _ => self.hash_rows(&shard, *table),
             }?;
+            let missing_entries = match indexes.get(&table.id) {
+                Some(rule) => builds::count_missing(&shard, self.now, table.id, rule)?,
+                None => 0,
+            };
             if shard.is_interrupted() {
                 return Ok(None);
             }
             if rows > 0 {
                 let hash = hash.finalize().into();
-                digests.push(TableDigest { table: table.id, rows, bytes, hash });
+                digests.push(TableDigest { table: table.id, rows, bytes, hash, missing_entries });
             }
         }
         Ok(Some(digests))

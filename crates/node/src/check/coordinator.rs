@@ -1,10 +1,13 @@
 //! Coordinates the check of a shard: cuts it, collects the digests, and starts repairs.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use breccia_ring::Role;
+use breccia_service::builds::Step;
 use breccia_service::meta::ClusterState;
-use breccia_types::table::{CALLS_TABLE_ID, CHANGES_TABLE_ID, EXPIRIES_TABLE_ID, MEMBERS_TABLE_ID};
+use breccia_types::table::{
+    CALLS_TABLE_ID, CHANGES_TABLE_ID, EXPIRIES_TABLE_ID, INDEX_ENTRIES_TABLE_ID, MEMBERS_TABLE_ID,
+};
 use breccia_types::{Member, ReplicaId, RequestError, Right, ShardId, TableId};
 use futures::future::{BoxFuture, join_all};
 
@@ -13,15 +16,17 @@ use super::{OWN_RECORDS, ReplicaCheck, ShardCheck};
 use crate::access::audit::Outcome;
 use crate::base::context;
 use crate::base::digest::{OWN_RECORDS_ID, TableLayout};
+use crate::base::outcome::applied;
 use crate::cut::{Action, CutPlan, Target};
 use crate::node::Node;
 
 /// The tables that are not in the catalog, and the names under which a check lists them.
-const INTERNAL_TABLES: [(TableId, &str); 4] = [
+const INTERNAL_TABLES: [(TableId, &str); 5] = [
     (CALLS_TABLE_ID, "(service calls)"),
     (MEMBERS_TABLE_ID, "(members of Redis collections)"),
     (EXPIRIES_TABLE_ID, "(Redis expiry notifications)"),
     (CHANGES_TABLE_ID, "(change feeds)"),
+    (INDEX_ENTRIES_TABLE_ID, "(index entries)"),
 ];
 /// How far a learner may be behind its leader and still be compared.
 const BEHIND_MILLIS_MAX: u64 = 2_000;
@@ -99,6 +104,12 @@ impl Node {
         }
         let readings = join_all(reading).await;
         let comparison = Comparison::of(&readings);
+        let incomplete = comparison.tables_missing_entries();
+        if repair {
+            rebuild_indexes(self, &state, shard, &incomplete).await?;
+        }
+        let tables_missing_entries =
+            incomplete.iter().filter_map(|table| names.get(table).cloned()).collect();
         let mut replicas = Vec::with_capacity(holders.len());
         for (holder, reading) in holders.into_iter().zip(&readings) {
             let target = Target { shard, node: holder.member.node };
@@ -113,7 +124,7 @@ impl Node {
         let differing = comparison.differing_tables();
         let differing_tables = differing.iter().filter_map(|table| names.remove(table)).collect();
         let has_majority = comparison.has_majority();
-        Ok(ShardCheck { shard, replicas, differing_tables, has_majority })
+        Ok(ShardCheck { shard, replicas, differing_tables, tables_missing_entries, has_majority })
     }
 
     /// Takes a replica out of service, and records that even if the caller stops waiting. Returns
@@ -133,6 +144,29 @@ impl Node {
         });
         repairing.await.unwrap_or(false)
     }
+}
+
+/// Makes a shard scan these tables until it has built their indexes again.
+async fn rebuild_indexes(
+    node: &Node,
+    state: &ClusterState,
+    shard: ShardId,
+    tables: &BTreeSet<TableId>,
+) -> Result<(), RequestError> {
+    let mut commands = Vec::new();
+    for &table in tables {
+        let indexes = state.rules.indexes(table);
+        commands.extend(indexes.iter().map(|index| Step::rebuild(table, index.id).command()));
+    }
+    if commands.is_empty() {
+        return Ok(());
+    }
+    let slots = vec![None; commands.len()];
+    for outcome in node.write_shard(shard, (commands, slots)).await? {
+        applied(shard, Some(outcome))?;
+    }
+    node.audit(format!("rebuild the incomplete indexes of shard {shard}")).await;
+    Ok(())
 }
 
 /// The replicas of a shard, sorted by node.

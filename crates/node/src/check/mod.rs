@@ -20,6 +20,9 @@ pub struct ShardCheck {
     /// The names of the tables in which replicas differ. [`OWN_RECORDS`] stands for the shard's
     /// records that belong to no table.
     pub differing_tables: Vec<String>,
+    /// The names of the tables with rows that are missing from an index on some replica, so that
+    /// queries can miss them. A repair builds the indexes of these tables again in this shard.
+    pub tables_missing_entries: Vec<String>,
     /// Whether a majority of the shard's replicas, including a majority of its voters, are equal.
     /// Without such a majority, it is unknown which replicas are correct, and none is repaired.
     pub has_majority: bool,
@@ -65,10 +68,11 @@ pub enum Verdict {
 }
 
 impl ShardCheck {
-    /// Whether every replica was read, and all are equal.
+    /// Whether every replica was read, all are equal, and no index lacks an entry.
     #[must_use]
     pub fn is_equal(&self) -> bool {
-        self.replicas.iter().all(|replica| replica.verdict == Verdict::Equal)
+        self.tables_missing_entries.is_empty()
+            && self.replicas.iter().all(|replica| replica.verdict == Verdict::Equal)
     }
 }
 

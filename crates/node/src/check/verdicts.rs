@@ -57,6 +57,12 @@ impl<'a> Comparison<'a> {
         })
     }
 
+    /// The tables whose indexes lack entries on any replica that was read.
+    pub(super) fn tables_missing_entries(&self) -> BTreeSet<TableId> {
+        let digests = self.readings.iter().flat_map(|it| &it.digests).flatten();
+        digests.filter(|it| it.missing_entries > 0).map(|it| it.table).collect()
+    }
+
     /// The tables in which any two replicas that were read differ.
     pub(super) fn differing_tables(&self) -> BTreeSet<TableId> {
         let read = self.readings.iter().flat_map(|it| &it.digests);
@@ -84,6 +90,7 @@ mod tests {
             rows: 1,
             bytes: 1,
             hash: [hash; 32],
+            missing_entries: 0,
         };
         let digests = match code.to_ascii_lowercase() {
             '-' => Err(Failure::unavailable("down")),

@@ -2,7 +2,7 @@
 
 use breccia_activity::{BusyKey, Period, SlowRequest, Span, Stages};
 use breccia_store::RangeStats;
-use breccia_types::{ShardId, TableId};
+use breccia_types::{IndexId, ShardId, TableId};
 use serde::{Deserialize, Serialize};
 
 use super::AuditRecord;
@@ -35,6 +35,12 @@ pub(crate) enum InspectRequest {
         prefix: Vec<u8>,
         after_micros: i64,
     },
+    Indexes {
+        shard: ShardId,
+        indexes: Vec<IndexId>,
+    },
+    /// Asks whether the node's disk is near its reserve.
+    DiskReserve,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -55,4 +61,24 @@ pub(crate) enum InspectResponse {
         before_bytes: u64,
         after_bytes: u64,
     },
+    Indexes(ReplicaIndexes),
+    DiskReserve {
+        is_near: bool,
+    },
+}
+
+/// Those of the requested indexes that a replica has installed.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct ReplicaIndexes {
+    pub(crate) indexes: Vec<ReplicaIndex>,
+    /// The reason why the shard's builds are paused. Only the leader knows it.
+    pub(crate) obstacle: Option<String>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct ReplicaIndex {
+    pub(crate) id: IndexId,
+    pub(crate) is_built: bool,
+    pub(crate) rows: u64,
+    pub(crate) bytes: u64,
 }

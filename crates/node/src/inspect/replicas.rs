@@ -4,15 +4,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use breccia_service::applied::read_applied;
+use breccia_service::builds::BuildState;
 use breccia_service::changes;
-use breccia_store::{Bounds, RangeStats, ShardEngine, StatsQuery, StoreError, key};
+use breccia_service::entries::bounds_of_index;
+use breccia_service::meta::ClusterState;
+use breccia_store::{Bounds, RangeStats, ShardEngine, StatsQuery, StoreError, Transaction, key};
 use breccia_types::redis::Database;
 use breccia_types::table::{MEMBERS_TABLE_ID, RowKind};
-use breccia_types::{NodeClock, ShardId, Table, TableId, Timestamp};
+use breccia_types::{IndexId, NodeClock, ShardId, Table, TableId, Timestamp};
 use tokio::sync::Mutex;
 use tokio_util::sync::CancellationToken;
 
-use super::protocol::InspectResponse;
+use super::protocol::{InspectResponse, ReplicaIndex};
 use crate::base::view::ClusterView;
 use crate::storage::local::LocalShard;
 use crate::storage::maintenance::reclaim;
@@ -50,6 +53,7 @@ impl Inspector {
         let turn = Arc::clone(if is_exact { counting } else { estimating }).lock_owned().await;
         let (engine, now) = (self.replica(shard)?.data.engine(), self.clock.now());
         let tables: Vec<_> = tables.iter().map(|id| self.table_with(*id)).collect();
+        let state = self.view.state();
         let stop = CancellationToken::new();
         let _stop_on_drop = stop.clone().drop_guard();
         let count = move || {
@@ -68,11 +72,34 @@ impl Inspector {
                     stats.add(RangeStats { rows: 0, largest: Vec::new(), ..members });
                 }
                 stats.disk_bytes += engine.disk_bytes(&changes::record::bounds(table.id))?;
+                let entries = entries_of(state.as_deref(), table.id);
+                stats.disk_bytes += disk_bytes(engine.as_ref(), &entries)?;
                 Ok(stats)
             };
             tables.iter().map(count).collect()
         };
         on_disk(count).await
+    }
+
+    /// Returns the progress and the size of those of these indexes that a replica has installed.
+    pub(crate) async fn measure_indexes(
+        &self,
+        shard: ShardId,
+        indexes: Vec<IndexId>,
+    ) -> Result<Vec<ReplicaIndex>, String> {
+        let engine = self.replica(shard)?.data.engine();
+        on_disk(move || {
+            let records = Transaction::new(engine.as_ref());
+            let mut found = Vec::new();
+            for id in indexes {
+                let Some(state) = BuildState::read(&records, id)? else { continue };
+                let is_built = state.is_built();
+                let bytes = engine.disk_bytes(&bounds_of_index(id))?;
+                found.push(ReplicaIndex { id, is_built, rows: state.rows, bytes });
+            }
+            Ok(found)
+        })
+        .await
     }
 
     /// Compacts the keys with a prefix in a replica. Once begun, the compaction runs to its end.
@@ -95,6 +122,9 @@ impl Inspector {
         let mut ranges = vec![rows_of(&table, prefix)];
         ranges.extend(members_of(&table).filter(|_| prefix.is_empty()));
         ranges.extend(prefix.is_empty().then(|| changes::record::bounds(table.id)));
+        if prefix.is_empty() {
+            ranges.extend(entries_of(self.view.state().as_deref(), table.id));
+        }
         on_disk(move || {
             let (_turn, engine) = (turn, replica.data.engine());
             engine.flush()?;
@@ -148,6 +178,12 @@ fn rows_of(table: &Table, prefix: &[u8]) -> Bounds {
 fn members_of(table: &Table) -> Option<Bounds> {
     let database = Database::of_table(table.id)?;
     Some(key::bounds_of_prefix(MEMBERS_TABLE_ID, RowKind::Plain, &[database.get()]))
+}
+
+/// The entries of each index of a table.
+fn entries_of(state: Option<&ClusterState>, table: TableId) -> Vec<Bounds> {
+    let indexes = state.into_iter().flat_map(|state| state.rules.indexes(table));
+    indexes.map(|index| bounds_of_index(index.id)).collect()
 }
 
 fn disk_bytes(engine: &dyn ShardEngine, ranges: &[Bounds]) -> Result<u64, StoreError> {

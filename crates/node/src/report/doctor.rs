@@ -20,6 +20,7 @@ use crate::report::faults::{
     DIVERGENCE_ADVICE, connection_findings, damage_findings, damage_of, disk_findings,
     divergence_finding, link_findings, log_findings,
 };
+use crate::report::indexes::index_findings;
 use crate::report::maintenance::maintenance_findings;
 use crate::report::overview::{ClusterOverview, NodeOverview, ShardOverview};
 use crate::report::settings::setting_findings;
@@ -71,6 +72,7 @@ impl Node {
             findings.extend(self.recovery_finding());
             findings.extend(self.backup_findings());
             findings.extend(self.table_findings());
+            findings.extend(index_findings(self).await);
             findings.extend(self.access_finding());
             findings.extend(self.authority_finding());
             findings.extend(self.clock_findings());

@@ -5,6 +5,7 @@ mod backups;
 pub(crate) mod certificates;
 pub mod doctor;
 mod faults;
+mod indexes;
 mod maintenance;
 pub(crate) mod methods;
 mod overdue;

@@ -13,7 +13,7 @@ use breccia_types::kv::KvWrite;
 use breccia_types::table::live_name;
 use breccia_types::{Level, RequestError, Right, ShardId, Table, TableId};
 use futures::future::BoxFuture;
-use tokio::time::{sleep, timeout_at};
+use tokio::time::{sleep, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
 
 use crate::base::context;
@@ -24,6 +24,8 @@ use crate::node::{Node, NodeInner};
 
 /// How long a change may be in progress before the leader of the meta shard finishes it.
 const CHANGE_PATIENCE: Duration = Duration::from_secs(30);
+/// How long a change to indexes waits for all shards to install it.
+const INSTALL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The changes that are in progress.
 #[derive(Default)]
@@ -122,6 +124,16 @@ impl Node {
         self.send_rules(&state.rules.wanted).await?;
         let write = MetaWrite::Rules { change: RulesChange::Installed { revision } };
         self.inner.cluster.meta.change(&write).await.map(drop)
+    }
+
+    /// Installs the table rules in the shards that are available. Queries are correct without the
+    /// latest indexes, so the other shards are left to [`Node::keep_finishing_changes`].
+    pub(crate) async fn try_install_rules(&self) {
+        let within = INSTALL_TIMEOUT.min(context::time_left() / 2);
+        let installed = timeout(within, self.install_rules()).await;
+        if let Err(error) = installed.unwrap_or(Err(RequestError::DeadlineExceeded)) {
+            tracing::warn!(%error, "cannot install the rules of tables in all shards; will retry");
+        }
     }
 
     pub(crate) async fn send_rules(&self, rules: &TableRules) -> Result<(), RequestError> {

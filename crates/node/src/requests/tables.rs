@@ -285,7 +285,9 @@ impl Node {
                 self.inner.shared.view.table(name)?.options.key_template.clone()
             };
             let write = MetaWrite::DescribeColumns { name: name.to_owned(), columns, key_template };
-            self.change_table(name, &write).await
+            let table = self.change_table(name, &write).await?;
+            self.install_indexes(&table).await;
+            Ok(table)
         })
     }
 
@@ -322,8 +324,17 @@ impl Node {
                     other => Err(unexpected(&other)),
                 }
             });
-            self.audited(format!("set the columns of table {name}"), writing).await
+            let table = self.audited(format!("set the columns of table {name}"), writing).await?;
+            self.install_indexes(&table).await;
+            Ok(table)
         })
+    }
+
+    /// Starts the builds that a change to the columns of a table requires.
+    async fn install_indexes(&self, table: &Table) {
+        if !self.indexes_of(table.id).is_empty() {
+            self.try_install_rules().await;
+        }
     }
 
     /// Returns the names of the columns whose types an import chose, or `None` if they were never

@@ -13,7 +13,7 @@ use breccia_store::Engine;
 use breccia_types::kv::{Page, Row, RowVersion, Scan};
 use breccia_types::read::{KvRead, KvReadReply, ReadOperation};
 use breccia_types::redis::Database;
-use breccia_types::{ShardId, Table, TableKind, Timestamp};
+use breccia_types::{Index, ShardId, Table, TableKind, Timestamp};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 
@@ -37,6 +37,7 @@ pub struct BackupTable {
     table: Arc<Table>,
     service: Option<String>,
     feed_retention: Option<Duration>,
+    indexes: Vec<Index>,
     replay: Option<Box<Replay>>,
 }
 
@@ -130,16 +131,14 @@ impl BackupTable {
                     Replay::open((source, interval), &state, Arc::clone(&table), scratch_dir);
                 replay = Some(Box::new(opening.await?));
             }
-            Ok((
-                state.owners.get(&table.id).cloned(),
-                state.rules.retention(table.id),
-                table,
-                replay,
-            ))
+            Ok((state, table, replay))
         };
         match finding.await {
-            Ok((service, feed_retention, table, replay)) => {
-                Ok(Self { fetcher, scratch, table, service, feed_retention, replay })
+            Ok((state, table, replay)) => {
+                let service = state.owners.get(&table.id).cloned();
+                let feed_retention = state.rules.retention(table.id);
+                let indexes = state.rules.indexes(table.id).to_vec();
+                Ok(Self { fetcher, scratch, table, service, feed_retention, indexes, replay })
             }
             Err(error) => {
                 scratch.close().await;
@@ -152,6 +151,13 @@ impl BackupTable {
     #[must_use]
     pub const fn feed_retention(&self) -> Option<Duration> {
         self.feed_retention
+    }
+
+    /// Returns the table's indexes at the time of the backup, including the disabled ones. For a
+    /// moment between two backups, they are those of the earlier backup.
+    #[must_use]
+    pub fn indexes(&self) -> &[Index] {
+        &self.indexes
     }
 
     /// Returns the table's description at the time of the backup.

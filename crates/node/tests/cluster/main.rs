@@ -17,6 +17,7 @@ mod damage;
 mod deadlines;
 mod flood;
 mod histories;
+mod indexes;
 mod joining;
 mod keys;
 mod leaving;

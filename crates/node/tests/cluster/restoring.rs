@@ -22,6 +22,7 @@ use bytes::Bytes;
 use tempfile::TempDir;
 use tokio::sync::Notify;
 
+use crate::indexes::{checked_rows, create_index, create_offers};
 use crate::support::{assert_rows, key, put};
 
 const HOUR: Duration = Duration::from_secs(3_600);
@@ -401,4 +402,25 @@ async fn a_backup_that_overlaps_splits_restores_every_row_once() {
     cluster::trimmed(&restored).await;
     assert_eq!(contents(&restored).await, expected);
     restored.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_backup_has_the_indexes_of_its_tables() {
+    let store = Store::new();
+    let original = temporary();
+    let node = open_again(|| NodeConfig { shards: Some(1), ..single(original.path()) }).await;
+    create_offers(&node, 100).await;
+    let index = create_index(&node, "price").await.index;
+    store.back_up(std::slice::from_ref(&node)).await;
+    node.shutdown().await;
+
+    let scratch = temporary();
+    let table = BackupTable::open(store.newest(), "offers", scratch.path()).await.expect("opens");
+    assert_eq!(table.indexes(), std::slice::from_ref(&index));
+    let data = temporary();
+    store.restore(data.path()).await.expect("restores");
+    let node = open_again(|| single(data.path())).await;
+    assert!(create_index(&node, "stock").await.index.id > index.id);
+    assert_eq!(checked_rows(&node).await, 300);
+    node.shutdown().await;
 }

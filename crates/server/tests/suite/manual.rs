@@ -103,6 +103,12 @@ fn every_limit_is_the_one_of_the_code() {
         ("functions per cluster", grouped(all::FUNCTIONS_MAX)),
         ("total size of the keys and arguments of a call", size(all::FUNCTION_INPUT_BYTES_MAX)),
         ("tables", grouped(all::TABLES_MAX)),
+        (
+            "indexes",
+            format!("{} per table, {} in all", all::TABLE_INDEXES_MAX, grouped(all::INDEXES_MAX)),
+        ),
+        ("columns of an index", grouped(all::INDEX_COLUMNS_MAX)),
+        ("name of an index, or its list of columns", size(all::INDEX_NAME_BYTES_MAX)),
         ("users", grouped(all::USERS_MAX)),
         ("grants per user", grouped(all::GRANTS_MAX)),
         ("tokens per user", grouped(all::TOKENS_MAX)),

@@ -2,6 +2,7 @@
 
 mod connections;
 mod format;
+mod indexes;
 mod methods;
 mod node;
 mod process;
@@ -45,6 +46,7 @@ impl Metrics {
         let requests = Requests::register(registry, super::grpc::method_names(&services));
         registry.register_collector(Box::new(connections));
         registry.register_collector(Box::new(NodeCollector::new(node.clone())));
+        registry.register_collector(Box::new(indexes::IndexesCollector(node.clone())));
         registry.register_collector(Box::new(ServicesCollector(node.clone(), services)));
         for other in others {
             registry.register_collector(other);

@@ -1,0 +1,213 @@
+//! Proposes the steps that build and sweep indexes, in the shards that this node leads.
+//!
+//! All progress is stored in the shards, so a new leader continues where the last one stopped.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use breccia_router::Router;
+use breccia_service::builds::{self, Unfinished};
+use breccia_store::{Reader, StoreError};
+use breccia_types::{NodeClock, NodeId, RequestError, ShardId, Timestamp};
+use futures::future::{FutureExt, join_all};
+use futures::stream::{self, StreamExt};
+use tokio::time::{Instant, sleep, timeout};
+use tokio_util::sync::CancellationToken;
+
+use super::BuildMonitor;
+use crate::base::outcome::applied;
+use crate::base::view::ClusterView;
+use crate::inspect::protocol::{InspectRequest, InspectResponse};
+use crate::rpc::Rpc;
+use crate::storage::local::LocalShard;
+use crate::storage::replicas::ShardMap;
+
+/// How often a node looks for new work while the cluster has indexes.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// How long a node works on one index of one shard before it turns to another.
+const TURN: Duration = Duration::from_secs(1);
+/// How long a step may take to be applied.
+const STEP_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a turn waits for the other replicas to report a lack of disk space.
+const SPACE_TIMEOUT: Duration = Duration::from_millis(250);
+/// In a shard with other writes, the pause after a step is this many times as long as the step.
+const PAUSE_FACTOR: u32 = 2;
+const PAUSE_MAX: Duration = Duration::from_millis(200);
+
+/// The background task that completes indexes.
+pub(crate) struct Builder {
+    pub(crate) node: NodeId,
+    pub(crate) view: Arc<ClusterView>,
+    pub(crate) shards: ShardMap,
+    pub(crate) clock: Arc<NodeClock>,
+    pub(crate) router: Router,
+    pub(crate) rpc: Rpc<InspectRequest, InspectResponse>,
+    pub(crate) monitor: Arc<BuildMonitor>,
+    /// The number of shards in which a step may be in progress.
+    pub(crate) shards_at_once: usize,
+}
+
+/// The result of a turn in one shard.
+enum Turn {
+    /// The shard had no work when it had applied this timestamp.
+    Idle {
+        shard: ShardId,
+        applied: Timestamp,
+    },
+    Advanced,
+    Blocked,
+}
+
+impl Builder {
+    /// Runs until the node stops.
+    pub(crate) async fn run(self, stop: CancellationToken) {
+        stop.run_until_cancelled(self.keep_building()).await;
+    }
+
+    async fn keep_building(&self) {
+        let mut changes = self.view.changes();
+        let mut idle = BTreeMap::new();
+        loop {
+            changes.mark_unchanged();
+            // The sender lives as long as the view, so waiting for a change cannot fail.
+            if self.view.state().is_none_or(|state| state.rules.wanted.indexes.is_empty()) {
+                self.monitor.retain(|_| false);
+                let _ = changes.changed().await;
+            } else if !self.run_round(&mut idle).await {
+                let _ = timeout(POLL_INTERVAL, changes.changed()).await;
+            }
+        }
+    }
+
+    /// Gives a turn to each shard that has applied anything since it was last idle. Returns whether
+    /// any of them advanced.
+    async fn run_round(&self, idle: &mut BTreeMap<ShardId, Timestamp>) -> bool {
+        let mut led = BTreeMap::new();
+        for shard in self.shards.load().values().filter(|shard| is_led(shard)) {
+            led.insert(shard.id(), shard.data.feeds.applied());
+        }
+        self.monitor.retain(|shard| led.contains_key(&shard));
+        idle.retain(|shard, applied| led.get(shard) == Some(&*applied));
+        led.retain(|shard, _| !idle.contains_key(shard));
+        let turns: Vec<_> = led.into_keys().map(|shard| self.take_turn(shard).boxed()).collect();
+        let turns: Vec<_> =
+            stream::iter(turns).buffer_unordered(self.shards_at_once).collect().await;
+        let mut has_advanced = false;
+        for turn in turns {
+            has_advanced |= matches!(turn, Turn::Advanced);
+            if let Turn::Idle { shard, applied } = turn {
+                idle.insert(shard, applied);
+            }
+        }
+        has_advanced
+    }
+
+    async fn take_turn(&self, id: ShardId) -> Turn {
+        let found = self.shards.load().get(&id).cloned();
+        let Some(shard) = found else { return Turn::Blocked };
+        self.work_on(&shard).await.unwrap_or_else(|error| {
+            if is_led(&shard) {
+                self.monitor.record(id, Some(error.to_string()));
+            }
+            Turn::Blocked
+        })
+    }
+
+    /// Advances one sweep and one build of a shard.
+    async fn work_on(&self, shard: &LocalShard) -> Result<Turn, RequestError> {
+        let id = shard.id();
+        let applied = shard.data.feeds.applied();
+        let unfinished = read(shard, builds::unfinished).await?;
+        let (mut sweeps, builds): (Vec<_>, Vec<_>) =
+            unfinished.into_iter().partition(|it| it.state.is_built());
+        let mut turn = Turn::Idle { shard: id, applied };
+        // The least advanced build goes first, so that a small table does not wait for a large one.
+        if let Some(build) = builds.into_iter().min_by_key(|it| it.state.rows) {
+            let obstacle = self.lack_of_space(id).await;
+            turn = Turn::Blocked;
+            if obstacle.is_none() {
+                self.advance(shard, build).await?;
+                turn = Turn::Advanced;
+            }
+            self.monitor.record(id, obstacle);
+        } else {
+            self.monitor.retain(|other| other != id);
+        }
+        // The clock picks the sweep, so one that is repeated forever cannot starve the others.
+        let millis = usize::try_from(self.clock.now().as_micros() / 1_000).unwrap_or_default();
+        if let Some(chosen) = millis.checked_rem(sweeps.len()) {
+            self.advance(shard, sweeps.swap_remove(chosen)).await?;
+            turn = Turn::Advanced;
+        }
+        Ok(turn)
+    }
+
+    /// Describes a replica whose disk is so full that a build could make its node reject writes.
+    async fn lack_of_space(&self, shard: ShardId) -> Option<String> {
+        let nodes: Vec<_> =
+            self.view.placement().replicas(shard).iter().map(|it| it.node).collect();
+        let mut asking = Vec::new();
+        for &node in &nodes {
+            let within = if node == self.node { STEP_TIMEOUT } else { SPACE_TIMEOUT };
+            asking.push((self.rpc)(node, InspectRequest::DiskReserve, within));
+        }
+        let responses = join_all(asking).await;
+        let position = responses
+            .iter()
+            .position(|it| matches!(it, Ok(InspectResponse::DiskReserve { is_near: true })))?;
+        let node = nodes.get(position)?;
+        Some(format!(
+            "the disk of node {node} is nearly full; free disk space or lower --disk-reserve, and \
+             the build resumes automatically"
+        ))
+    }
+
+    /// Proposes steps for one index until it is finished or the turn is over.
+    async fn advance(&self, shard: &LocalShard, work: Unfinished) -> Result<(), RequestError> {
+        let work = Arc::new(work);
+        let end = Instant::now() + TURN;
+        let mut position = shard.group.group_status().applied;
+        while Instant::now() < end && is_led(shard) {
+            let began = Instant::now();
+            let now = self.clock.now();
+            let own = Arc::clone(&work);
+            let planning = read(shard, move |rows| {
+                builds::next_step(rows, now, own.table, &own.rule, &own.index)
+            });
+            let Some(step) = planning.await? else { break };
+            let deadline = Instant::now() + STEP_TIMEOUT;
+            let outcomes = self.router.write(shard.id(), vec![step.command()], deadline).await?;
+            applied(shard.id(), outcomes.into_iter().next())?;
+            // The status may not show this step yet, so the expected position never falls back.
+            position = position.next();
+            let reached = shard.group.group_status().applied;
+            if reached > position {
+                position = reached;
+                sleep(PAUSE_MAX.min(began.elapsed() * PAUSE_FACTOR)).await;
+            }
+        }
+        Ok(())
+    }
+}
+
+fn is_led(shard: &LocalShard) -> bool {
+    shard.id() != ShardId::META
+        && shard.is_led_here()
+        && !shard.data.is_sealed()
+        && shard.data.health.quarantined().is_none()
+}
+
+/// Reads a snapshot of a replica on a thread that may block.
+async fn read<T: Send + 'static>(
+    shard: &LocalShard,
+    read: impl FnOnce(&dyn Reader) -> Result<T, StoreError> + Send + 'static,
+) -> Result<T, RequestError> {
+    let shard = shard.clone();
+    let reading = move || {
+        let engine = shard.data.engine();
+        let snapshot = engine.snapshot();
+        read(snapshot.as_ref()).map_err(|error| shard.on_read_error(&error))
+    };
+    tokio::task::spawn_blocking(reading).await.map_err(RequestError::internal)?
+}
