@@ -182,7 +182,8 @@ fn scan_below(plan: &Arc<dyn ExecutionPlan>) -> Option<&Leaf<Scan>> {
     }
 }
 
-fn with_leaf(
+/// Copies a chain of operators onto another leaf, with batches of at most `batch_rows` rows.
+pub(crate) fn with_leaf(
     plan: &Arc<dyn ExecutionPlan>,
     leaf: &Arc<dyn ExecutionPlan>,
     batch_rows: usize,

@@ -29,6 +29,7 @@ pub(crate) async fn answer(
     let (rest, stages, report) =
         (Arc::clone(&planned.job.plan), planned.stages.clone(), planned.report());
     let short_route = planned.short_route.clone();
+    let gatherer = Arc::clone(&planned.gatherer);
     let rest = match how {
         Explain::Plan => DisplayableExecutionPlan::new(rest.as_ref()),
         Explain::Analyze => {
@@ -41,6 +42,9 @@ pub(crate) async fn answer(
     let reports = report.stages();
     for stage in stages {
         let mut text = stage.to_string();
+        if let Some(accesses) = gatherer.accesses.lock().get(&stage.number()) {
+            text.push_str(&format!("{accesses}\n"));
+        }
         if let Some(report) = reports.iter().find(|report| report.stage == stage.number()) {
             text.push_str(&took(report));
         }

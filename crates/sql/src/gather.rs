@@ -36,6 +36,7 @@ use crate::estimate::{Sample, Size};
 use crate::guard::{account_of, guarded};
 use crate::leaf::{Leaf, Origin};
 use crate::limits::{SAMPLE_WAIT_MAX, SHARDS_PAGED_AT_ONCE};
+use crate::lookup::{Access, Accesses};
 use crate::memory::{Account, Charge};
 use crate::pushdown::sieves_of;
 use crate::query::StageReport;
@@ -60,6 +61,8 @@ pub(crate) struct Gatherer {
     pub(crate) reports: Arc<StageReports>,
     /// The estimated sizes of stages, by their number and the number of their sieves.
     pub(crate) samples: Mutex<BTreeMap<(usize, usize), Option<Size>>>,
+    /// The use that the shards have made of an index, by the number of the stage.
+    pub(crate) accesses: Mutex<BTreeMap<usize, Accesses>>,
     pub(crate) began: Instant,
     /// The node's main runtime. Stages are sent from there, not from the threads that run plans.
     pub(crate) runtime: Handle,
@@ -87,6 +90,8 @@ struct Cursor {
     oversized: usize,
     /// Where the last page ended, if that was within a Redis collection.
     resumed: Option<Pause>,
+    /// The outcome of the lookup for the first page.
+    accesses: Option<Accesses>,
 }
 
 /// The encoded rows of a page, and the charge for them.
@@ -127,6 +132,7 @@ impl Gatherer {
     fn begin(&self, stage: &Stage) -> Result<Vec<Target>> {
         let (targets, shards) = self.targets(stage)?;
         self.report(stage, |report| report.coverage.shards_asked = shards.len())?;
+        self.accesses.lock().remove(&stage.number());
         Ok(targets)
     }
 
@@ -197,6 +203,7 @@ impl Gatherer {
             charge.resize(2 * bytes)?;
             whole = combined(&stage, [whole, part], &account)?;
         }
+        self.count_accesses(&stage, whole.as_deref());
         self.decode(&stage, whole)
     }
 
@@ -231,7 +238,8 @@ impl Gatherer {
                     Ok(Some(((part, charge), cursors)))
                 }
             };
-            stream::try_unfold(vec![Cursor { target, oversized: 0, resumed: None }], next).boxed()
+            let first = Cursor { target, oversized: 0, resumed: None, accesses: None };
+            stream::try_unfold(vec![first], next).boxed()
         };
         let targets = stream::iter(targets.into_iter().map(of_target));
         Ok(targets.flatten_unordered(SHARDS_PAGED_AT_ONCE).boxed())
@@ -248,7 +256,10 @@ impl Gatherer {
         let (page, charge) = loop {
             let wanted = account.page_bytes();
             let mut charge = account.reserve(wanted.max(cursor.oversized)).await?;
-            let request = stage.with_page_bytes(wanted).resuming(cursor.resumed.clone());
+            let mut request = stage.with_page_bytes(wanted).resuming(cursor.resumed.clone());
+            if cursor.accesses.is_some_and(|first| first != Accesses::of(Access::Index)) {
+                request = request.without_lookup();
+            }
             let (page, coverage) = match self.reduce(&request, &cursor.target).await {
                 Ok(reduced) => reduced,
                 Err(error) => {
@@ -271,6 +282,9 @@ impl Gatherer {
         else {
             return Ok((None, charge, Vec::new()));
         };
+        if cursor.accesses.is_none() {
+            cursor.accesses = self.count_accesses(&stage, Some(&part));
+        }
         let next = after.map(|last| {
             let is_within = last.cursor.is_some();
             let suffix: &[u8] = if is_within { &[] } else { &[0] };
@@ -337,6 +351,15 @@ impl Gatherer {
     async fn reduce(&self, stage: &Stage, target: &Target) -> Result<(Option<Bytes>, Coverage)> {
         let scope = Scope { keys: target.keys.clone(), shard: target.shard, ..self.scope.clone() };
         self.read(stage, &scope, &self.meter).await
+    }
+
+    /// Records and returns how the shards of a result have found their rows.
+    fn count_accesses(&self, stage: &Stage, part: Option<&[u8]>) -> Option<Accesses> {
+        let accesses = stage.accesses(part?)?;
+        let mut stages = self.accesses.lock();
+        let sum = stages.entry(stage.number()).or_default();
+        *sum = sum.and(accesses);
+        Some(accesses)
     }
 
     fn decode(&self, stage: &Stage, part: Option<Bytes>) -> Result<Vec<RecordBatch>> {

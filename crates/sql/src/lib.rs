@@ -40,6 +40,7 @@ mod keys;
 mod lambda;
 mod leaf;
 mod limits;
+mod lookup;
 mod memory;
 mod monoids;
 mod nesting;

@@ -422,6 +422,7 @@ impl Sql {
             snapshots: std::sync::OnceLock::new(),
             reports: Arc::default(),
             samples: parking_lot::Mutex::default(),
+            accesses: parking_lot::Mutex::default(),
             began: Instant::now(),
             runtime: Handle::current(),
         });
@@ -429,6 +430,7 @@ impl Sql {
         let modules = self.functions.modules();
         let rest = Stage::cut(query, plan, (state, modules), &mut |stage, plan| {
             let stage = stage.with_pause_margin((!self.has_deadline).then(|| asked.within / 2));
+            let stage = stage.with_lookup(&self.node, asked.misfits);
             stages.push(stage.clone());
             Leaf::replacing(Gather { stage, gatherer: Arc::clone(&gatherer) }, plan, PARTITIONS)
         });

@@ -88,6 +88,11 @@ impl KeySet {
         self.0.iter().map(|span| range(&span.from, &span.to)).collect()
     }
 
+    pub(crate) fn contains(&self, key: &[u8]) -> bool {
+        let has_ended = |span: &Span| matches!(&span.to, End::Before(to) if to.as_ref() <= key);
+        self.0.get(self.0.partition_point(has_ended)).is_some_and(|span| span.from.as_ref() <= key)
+    }
+
     /// Whether each range is one key.
     pub(crate) fn are_single_keys(&self) -> bool {
         self.0.iter().all(|span| range(&span.from, &span.to).only_key().is_some())

@@ -1,5 +1,6 @@
 //! A stage of a query as a reduction.
 
+mod found;
 mod prepared;
 mod query;
 
@@ -8,8 +9,10 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use breccia_functions::Modules;
+use breccia_node::Node;
 use breccia_service::reduce::{Pause, Reduce, ReduceError, Reductions, Rows, unversioned};
 use breccia_types::limits::REDUCE_STATE_BYTES_MAX;
+use breccia_types::reduce::Misfits;
 use breccia_types::wire::{DecodeError, Reader, Writer};
 use breccia_types::{Level, ReductionId, TableId};
 use bytes::Bytes;
@@ -30,12 +33,14 @@ use crate::error::{MEMORY_ADVICE, SqlError, words};
 use crate::limits::{
     MEMORY_WAIT_MAX, PAGE_BYTES, PAGE_BYTES_MIN, SHARED_BYTES_MIN, STAGE_MEMORY_WAIT_MAX,
 };
+use crate::lookup::{Accesses, Lookup, NoIndex};
 use crate::memory::{Account, Charge, Memory, Refusal, Role};
 use crate::plans::{Place, QueryPlan, place_of};
 use crate::ranges::KeySet;
 use crate::short::IndexedSelection;
 use crate::sieve::Sieve;
 use crate::{sizes, widths};
+use found::Found;
 use prepared::{Batches, Prepared, Wanted};
 pub(crate) use query::Query;
 
@@ -58,6 +63,8 @@ pub struct Stage {
     prepared: OnceLock<Arc<Prepared>>,
     /// On the node that received the query, keeps its plan cached while it runs.
     _place: Option<Place>,
+    /// On the node that received the query, the reason why the request has no lookup.
+    no_index: Option<NoIndex>,
 }
 
 /// The request that is sent to other nodes, with everything needed to plan the query again.
@@ -85,6 +92,10 @@ struct Request {
     /// Where the previous page ended, if that was within a Redis collection.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     resumed: Option<Pause>,
+    /// The index entries that a shard may read instead of all rows, from [`Level::TABLE_INDEXES`].
+    /// The result then ends with [`Accesses`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    lookup: Option<Box<Lookup>>,
 }
 
 /// Adds the stages of queries to `reductions`. `modules` is the node's cache of compiled functions.
@@ -101,7 +112,7 @@ impl Stage {
     fn of(request: &[u8], modules: Arc<Modules>) -> Result<Self, DecodeError> {
         let request = serde_json::from_slice(request);
         let request = request.map_err(|_| DecodeError::OutOfRange { at: 0 })?;
-        Ok(Self { request, modules, prepared: OnceLock::new(), _place: None })
+        Ok(Self { request, modules, prepared: OnceLock::new(), _place: None, no_index: None })
     }
 
     /// Splits a plan, and returns the part that remains. Each stage is replaced with the result of
@@ -125,13 +136,14 @@ impl Stage {
                 sieves: Vec::new(),
                 is_sample: false,
                 resumed: None,
+                lookup: None,
             };
             stages.push(stage.clone());
             let replaced = Arc::clone(&stage.plan);
             let prepared = Arc::new(Prepared { stage, config: config.clone() });
             let modules = Arc::clone(modules);
             let (prepared, _place) = (OnceLock::from(prepared), Some(Arc::clone(&place)));
-            instead(Self { request, modules, prepared, _place }, replaced.as_ref())
+            instead(Self { request, modules, prepared, _place, no_index: None }, replaced.as_ref())
         })?;
         // For the shards of this node.
         *place.lock() = Some(QueryPlan { stages, config });
@@ -152,9 +164,34 @@ impl Stage {
         self.request.is_paged
     }
 
-    /// Whether it returns rows, and neither a limit nor a list of keys bounds their number.
+    /// Whether it returns rows, and no limit, list of keys or narrow lookup bounds their number.
     pub(crate) fn may_return_table(&self) -> bool {
-        self.is_paged() && !self.plan().is_ok_and(|stage| stage.keys.are_single_keys())
+        self.is_paged()
+            && !self.plan().is_ok_and(|stage| stage.keys.are_single_keys())
+            && !self.request.lookup.as_deref().is_some_and(Lookup::is_narrow)
+    }
+
+    /// The same stage, which uses the best index of its table if there is one.
+    pub(crate) fn with_lookup(mut self, node: &Node, misfits: Misfits) -> Self {
+        let stage = self.plan().ok().filter(|_| self.level() >= Level::TABLE_INDEXES);
+        match stage.and_then(|it| Lookup::of_stage(it, &node.indexes_of(it.scan.table.id), misfits))
+        {
+            Some(Ok(lookup)) => self.request.lookup = Some(Box::new(lookup)),
+            Some(Err(reason)) => self.no_index = Some(reason),
+            None => {}
+        }
+        self
+    }
+
+    /// The same stage, which scans.
+    pub(crate) fn without_lookup(mut self) -> Self {
+        self.request.lookup = None;
+        self
+    }
+
+    /// Tells how the shards of a result have found their rows, if the stage has a lookup.
+    pub(crate) fn accesses(&self, part: &[u8]) -> Option<Accesses> {
+        self.request.lookup.is_some().then(|| Accesses::at_end_of(part))
     }
 
     /// The same stage with pages of this size.
@@ -212,10 +249,13 @@ impl Stage {
         let prepared = self.prepared(account).map_err(refused)?;
         let Request { page_bytes, pause_margin, sieves, is_sample, resumed, .. } = &self.request;
         let sieves = [sieves.as_slice(), &prepared.stage.sieves].concat();
+        let lookup = self.request.lookup.as_deref();
+        let found = lookup.map(|lookup| Found::new(prepared, lookup, rows, account)).transpose()?;
+        let keys = found.as_ref().and_then(Found::keys);
         if *is_sample {
-            return Ok(encode(&prepared.sample(rows, &sieves, account)?).into());
+            return Ok(encode(&prepared.sample(rows, &sieves, keys, account)?).into());
         }
-        if prepared.reads_whole_columns() {
+        if keys.is_none() && prepared.reads_whole_columns() {
             let (scan, (_, now)) = (&prepared.stage.scan, rows.shard());
             RecentColumns::of(&self.modules).lock().note(scan.table.id, scan.members(), now);
         }
@@ -223,13 +263,15 @@ impl Stage {
         let pause_at = pause_margin.and_then(|margin| rows.stop().deadline.checked_sub(margin));
         let page_bytes = self.is_paged().then_some(page_bytes);
         let wanted = Wanted { page_bytes, pause_at, sieves, resumed: resumed.clone() };
-        let (batches, after) = prepared.partial(rows, &wanted, account)?;
+        let (batches, after) = prepared.partial(rows, &wanted, keys, account)?;
+        let accesses = found.map(|found| Accesses::of(found.access));
         let bytes: usize = batches.0.iter().map(widths::of_batch).sum();
         if !self.is_paged() && (after.is_some() || bytes >= REDUCE_STATE_BYTES_MAX) {
             return Err(ReduceError::Refused { reason: NEEDS_PAGES.to_owned() });
         }
         let header = if self.is_paged() { Page::header(after.as_ref()) } else { Vec::new() };
-        let part = to_ipc(header, &prepared.stage.plan.schema(), batches).map_err(refused)?;
+        let part =
+            to_ipc(header, &prepared.stage.plan.schema(), batches, accesses).map_err(refused)?;
         if self.is_paged() && part.len() >= REDUCE_STATE_BYTES_MAX {
             // The node would reject it too, with advice that is meant for reductions.
             let too_large = Refusal::TooLarge { needed: part.len(), limit: REDUCE_STATE_BYTES_MAX };
@@ -249,10 +291,11 @@ impl Stage {
     pub(crate) fn combined(&self, parts: [Bytes; 2], account: &Arc<Account>) -> Result<Bytes> {
         let prepared = self.prepared(account)?;
         let decoded = account.charge(parts.iter().map(Bytes::len).sum())?;
+        let accesses = parts.iter().filter_map(|part| self.accesses(part)).reduce(Accesses::and);
         let [left, right] = parts.map(from_ipc);
         let combined = prepared.combine([left?, right?].concat(), account)?;
         drop(decoded);
-        to_ipc(Vec::new(), &prepared.stage.plan.schema(), combined)
+        to_ipc(Vec::new(), &prepared.stage.plan.schema(), combined, accesses)
     }
 }
 
@@ -392,7 +435,12 @@ pub(crate) fn encode(of: &impl Serialize) -> Vec<u8> {
 }
 
 /// Appends an Arrow IPC stream to `out`. The result stays charged until it is dropped.
-fn to_ipc(mut out: Vec<u8>, schema: &SchemaRef, (batches, mut charge): Batches) -> Result<Bytes> {
+fn to_ipc(
+    mut out: Vec<u8>,
+    schema: &SchemaRef,
+    (batches, mut charge): Batches,
+    accesses: Option<Accesses>,
+) -> Result<Bytes> {
     let bytes: usize = batches.iter().map(widths::of_batch).sum();
     charge.resize(bytes * ENCODED_COPIES)?;
     out.reserve(bytes + bytes / 16);
@@ -400,7 +448,11 @@ fn to_ipc(mut out: Vec<u8>, schema: &SchemaRef, (batches, mut charge): Batches) 
     for batch in batches {
         writer.write(&batch)?;
     }
-    Ok(Bytes::from_owner(Charged { bytes: writer.into_inner()?, _charge: charge }))
+    let mut bytes = writer.into_inner()?;
+    if let Some(accesses) = accesses {
+        accesses.append_to(&mut bytes);
+    }
+    Ok(Bytes::from_owner(Charged { bytes, _charge: charge }))
 }
 
 struct Charged {
@@ -434,6 +486,12 @@ impl std::fmt::Display for Stage {
         displayable(stage.plan.as_ref()).indent(false).fmt(f)?;
         if stage.scan.has_plain_keys() && *stage.keys != KeySet::of(&stage.scan.keys) {
             writeln!(f, "reads only the keys {}", stage.keys)?;
+        }
+        if let Some(lookup) = &self.request.lookup {
+            writeln!(f, "uses the index {lookup}")?;
+        }
+        if let Some(reason) = &self.no_index {
+            writeln!(f, "uses no index: {reason}")?;
         }
         Ok(())
     }

@@ -10,7 +10,7 @@ use std::ops::ControlFlow;
 use breccia_types::kv::{Direction, Row, Version};
 use breccia_types::limits::PAGE_BYTES_MAX;
 use breccia_types::table::RowKind;
-use breccia_types::{Retention, TableId, TableView, Timestamp};
+use breccia_types::{Retention, TableId, TableRef, TableView, Timestamp};
 use bytes::Bytes;
 
 use crate::collection::bitmap;
@@ -83,6 +83,18 @@ impl<'a> TableReader<'a> {
     #[must_use]
     pub fn state(&self) -> (&'a dyn Reader, Timestamp) {
         (self.reader, self.now)
+    }
+
+    /// Returns the table that is read.
+    #[must_use]
+    pub const fn to_ref(&self) -> TableRef {
+        TableRef { id: self.table, kind: self.kind }
+    }
+
+    /// Returns the approximate number of rows and old versions in a range, or 0 if it is not known.
+    #[must_use]
+    pub fn estimated_rows(&self, range: &ScanRange) -> u64 {
+        self.reader.rows_estimate(&self.scan_bounds(range))
     }
 
     /// Returns the row with this key. In a versioned table, returns its newest version.

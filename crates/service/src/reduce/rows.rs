@@ -1,5 +1,6 @@
 //! The rows of one shard as a reduction sees them.
 
+mod keyed;
 mod members;
 
 use std::any::Any;

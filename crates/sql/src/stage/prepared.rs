@@ -86,7 +86,7 @@ fn should_pause(pump: &Pump, bytes_max: usize, pause_at: Option<Instant>) -> boo
 impl Prepared {
     /// Starts a plan whose leaf reads `feed`. It may use `limit` bytes, and `input_bytes` are
     /// reserved for what is pushed.
-    fn start(
+    pub(super) fn start(
         &self,
         plan: &Arc<dyn ExecutionPlan>,
         feed: Feed,
@@ -100,11 +100,12 @@ impl Prepared {
     }
 
     /// Runs the stage over the rows of a shard. If it stops before the last row, it also returns
-    /// the position after which to continue.
+    /// the position after which to continue. `found` has the keys that an index has nominated.
     pub(super) fn partial(
         &self,
         rows: &mut Rows<'_>,
         wanted: &Wanted,
+        found: Option<&[KeyRange]>,
         account: &Arc<Account>,
     ) -> Result<(Batches, Option<Pause>), ReduceError> {
         let feed = Feed::default();
@@ -116,7 +117,9 @@ impl Prepared {
             && !self.stage.has_groups()
             && self.stage.may_lengthen_rows();
         let batch_rows = self.config.batch_size();
-        let batch_rows = if is_wide { batch_rows.min(WIDE_BATCH_ROWS) } else { batch_rows };
+        // Rows that are read one by one are slow, and the time is checked only between batches.
+        let is_short = is_wide || found.is_some();
+        let batch_rows = if is_short { batch_rows.min(WIDE_BATCH_ROWS) } else { batch_rows };
         let batch_bytes = BATCH_BYTES.min(page_bytes);
         // An aggregation emits its groups early when it reaches its limit, which ends the page.
         let (limit, bytes_max) = match (self.stage.has_groups(), wanted.page_bytes) {
@@ -137,8 +140,9 @@ impl Prepared {
         let (sieves, pause_at, resumed) =
             (&wanted.sieves, wanted.pause_at, wanted.resumed.as_ref());
         let feeding = Feeding { decoder, pump, sieves, bytes_max, pause_at, resumed };
-        let needs_rows = is_wide || page_bytes < SEGMENTED_PAGE_BYTES_MIN;
-        let (pump, after) = match self.ranges(rows).as_slice() {
+        let needs_rows = is_short || page_bytes < SEGMENTED_PAGE_BYTES_MIN;
+        let all = self.ranges(rows);
+        let (pump, after) = match found.unwrap_or(&all) {
             [range] if self.may_use_segments() && !needs_rows => {
                 rows.set_keys(range);
                 self.feed_columns(rows, feeding)?
@@ -154,6 +158,7 @@ impl Prepared {
         &self,
         rows: &mut Rows<'_>,
         sieves: &[Sieve],
+        found: Option<&[KeyRange]>,
         account: &Arc<Account>,
     ) -> Result<Sample, ReduceError> {
         let (feed, until) = (Feed::default(), Instant::now() + SAMPLE_TIME_MAX);
@@ -164,8 +169,9 @@ impl Prepared {
         let mut pump = self.start(&plan, feed, account, limits).map_err(refused)?;
         let (decoder, mut sample) =
             (self.decoder(rows, (batch_rows, BATCH_BYTES)), Sample::default());
-        match self.ranges(rows).as_slice() {
-            [range] if self.may_use_segments() => {
+        let all = self.ranges(rows);
+        match found.unwrap_or(&all) {
+            [range] if self.may_use_segments() && found.is_none() => {
                 rows.set_keys(range);
                 let mut columns = Columns::new(rows, &self.stage, decoder, sieves);
                 for number in (1..=u32::MAX).take_while(|_| Instant::now() < until) {
@@ -192,10 +198,15 @@ impl Prepared {
         }
         let (passed, _charge) = pump.finish().map_err(refused)?;
         let passed = passed.iter().map(|batch| batch.num_rows() as u64).sum();
+        if found.is_some() && sample.is_complete {
+            // The index has ruled out the other rows, which a join must still know of.
+            let counted = sample.examined.max(rows.estimated_rows());
+            return Ok(Sample { counted, examined: counted, passed, is_complete: true });
+        }
         Ok(Sample { counted: rows.read().rows, passed, ..sample })
     }
 
-    fn decoder(&self, rows: &Rows<'_>, batch_limits: (usize, usize)) -> Decoder {
+    pub(super) fn decoder(&self, rows: &Rows<'_>, batch_limits: (usize, usize)) -> Decoder {
         Decoder::new(&self.stage.scan, rows.form().cloned(), self.stage.scanned(), batch_limits)
     }
 
@@ -277,8 +288,7 @@ impl Prepared {
         // The versions of a row are never split across pages.
         let mut page_of: Option<Bytes> = None;
         for range in ranges {
-            rows.set_keys(range);
-            rows.visit_while(|row| {
+            rows.visit_range(range, |row| {
                 if let Some(key) = page_of.as_ref().filter(|key| key.as_ref() != row.key) {
                     after = Some(key.clone());
                     return Ok(ControlFlow::Break(()));

@@ -22,6 +22,7 @@ mod json_paths;
 mod judged;
 mod keys;
 mod lambdas;
+mod lookups;
 mod memory;
 mod mixed;
 mod monoids;

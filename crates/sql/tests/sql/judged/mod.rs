@@ -2,15 +2,22 @@
 
 use std::collections::BTreeMap;
 
+use breccia_node::Node;
 use breccia_types::{ColumnType, TableOptions, instant};
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
 use crate::cluster::cluster_with;
+use crate::lookups::index;
 use crate::support::{as_json, batches, column, filled, sql};
 
 const TABLES: &str = include_str!("tables.json");
 const ANSWERS: &str = include_str!("answers.ndjson");
+const INDEXES: [(&str, &str); 3] = [
+    ("people", "id name city,score born score active"),
+    ("orders", "person,day amount day"),
+    ("numbers", "n,m"),
+];
 
 #[derive(Deserialize)]
 struct Judged {
@@ -74,11 +81,31 @@ async fn ordinary_questions_have_the_answers_that_duckdb_gives() {
         }
     })
     .await;
+    let questions = ANSWERS.lines().map(|line| serde_json::from_str(line).unwrap());
+    let mut questions: Vec<Judged> = questions.collect();
+    assert!(questions.len() >= 150);
+    assert_answers(&cluster.nodes, &questions).await;
+    for (table, indexes) in INDEXES {
+        index(&cluster.nodes[0], table, indexes).await;
+    }
+    // Planning takes most of the time, so only the questions that may use an index are repeated.
+    questions.retain(|judged| may_use_index(&judged.sql));
+    assert_answers(&cluster.nodes, &questions).await;
+    cluster.shut_down().await;
+}
+
+/// Whether a question has a limit, or a comparison with a constant in a filter.
+fn may_use_index(question: &str) -> bool {
+    let filter = question.split_once("where").map_or("", |(_, filter)| filter);
+    let is_constant = |text: &str| text.trim().starts_with(|c: char| c == '\'' || c.is_numeric());
+    question.contains("limit") || filter.split(['=', '<', '>']).skip(1).any(is_constant)
+}
+
+async fn assert_answers(nodes: &[Node], questions: &[Judged]) {
     let mut wrong = Vec::new();
-    for (number, line) in ANSWERS.lines().enumerate() {
-        let Judged { sql: question, rows } = serde_json::from_str(line).unwrap();
-        let node = &cluster.nodes[number % cluster.nodes.len()];
-        let found = match batches(&sql(node), &question).await {
+    for (number, Judged { sql: question, rows }) in questions.iter().enumerate() {
+        let node = &nodes[number % nodes.len()];
+        let found = match batches(&sql(node), question).await {
             Ok(found) => as_json(&found),
             Err(error) => {
                 wrong.push(format!("{question}\n    {error}"));
@@ -88,7 +115,7 @@ async fn ordinary_questions_have_the_answers_that_duckdb_gives() {
         let found: Vec<Vec<&Value>> =
             found.iter().map(|row| row.as_object().unwrap().values().collect()).collect();
         let is_right = found.len() == rows.len()
-            && found.iter().zip(&rows).all(|(found, judged)| {
+            && found.iter().zip(rows).all(|(found, judged)| {
                 found.len() == judged.len()
                     && found.iter().zip(judged).all(|(found, judged)| is_same(found, judged))
             });
@@ -96,6 +123,5 @@ async fn ordinary_questions_have_the_answers_that_duckdb_gives() {
             wrong.push(format!("{question}\n    found  {found:?}\n    judged {rows:?}"));
         }
     }
-    assert!(ANSWERS.lines().count() >= 150 && wrong.is_empty(), "{}", wrong.join("\n"));
-    cluster.shut_down().await;
+    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }

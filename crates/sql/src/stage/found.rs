@@ -1,0 +1,128 @@
+//! Finds the keys of a stage through an index. The stage then runs over the rows of those keys.
+
+use std::ops::ControlFlow;
+use std::sync::Arc;
+use std::time::Instant;
+
+use breccia_service::reduce::{Misfit, ReduceError, Rows};
+use breccia_store::RowRef;
+use breccia_types::reduce::KeyRange;
+use datafusion::arrow::array::RecordBatch;
+use datafusion::common::Result;
+
+use super::prepared::Prepared;
+use super::refused;
+use crate::cut::with_leaf;
+use crate::decode::Decoder;
+use crate::leaf::Leaf;
+use crate::limits::{LOOKUP_ENTRIES_MAX, PAGE_BYTES_MIN, STAGE_MEMORY_BYTES};
+use crate::lookup::{Access, Lookup, Sink, last_filter};
+use crate::memory::{Account, Charge};
+use crate::pump::Feed;
+
+/// The memory of a key besides its bytes: its place in a map, and its range.
+const KEY_OVERHEAD_BYTES: usize = 160;
+/// The charge for the keys grows in steps of this size.
+const CHARGE_STEP_BYTES: usize = 64 << 10;
+
+/// The outcome of a stage's lookup in one shard.
+pub(super) struct Found {
+    pub(super) access: Access,
+    keys: Vec<KeyRange>,
+    _charge: Charge,
+}
+
+impl Found {
+    /// Runs a lookup. If it has not ended halfway to the deadline, the shard scans, because a scan
+    /// can continue in pages.
+    pub(super) fn new(
+        prepared: &Prepared,
+        lookup: &Lookup,
+        rows: &mut Rows<'_>,
+        account: &Arc<Account>,
+    ) -> Result<Self, ReduceError> {
+        let now = Instant::now();
+        let mut counter = Counter {
+            prepared,
+            account,
+            decoder: prepared.decoder(rows, (prepared.config.batch_size(), PAGE_BYTES_MIN)),
+            passed: 0,
+            give_up_at: now + rows.stop().deadline.saturating_duration_since(now) / 2,
+            key_bytes: 0,
+            charge: account.empty(),
+        };
+        let scan = |access| Self { access, keys: Vec::new(), _charge: account.empty() };
+        // The stage reads and counts these rows again.
+        match rows.without_counting(|rows| lookup.nominate(rows, LOOKUP_ENTRIES_MAX, &mut counter))
+        {
+            Ok(nominees) if nominees.access == Access::Index => {
+                let keys = nominees.keys.into_keys().filter(|it| prepared.stage.keys.contains(it));
+                let keys = keys.map(|key| KeyRange::only(key.into())).collect();
+                Ok(Self { access: Access::Index, keys, _charge: counter.charge })
+            }
+            Ok(nominees) => Ok(scan(nominees.access)),
+            // A scan needs no memory for keys, and reports any error of the filters itself.
+            Err(ReduceError::Refused { .. }) => Ok(scan(Access::TooMany)),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// A range for each key, in ascending order, or `None` if the shard must scan.
+    pub(super) fn keys(&self) -> Option<&[KeyRange]> {
+        (self.access == Access::Index).then_some(self.keys.as_slice())
+    }
+}
+
+/// Counts the rows that pass the filters of a stage.
+struct Counter<'a> {
+    prepared: &'a Prepared,
+    account: &'a Arc<Account>,
+    decoder: Decoder,
+    passed: usize,
+    give_up_at: Instant,
+    key_bytes: usize,
+    charge: Charge,
+}
+
+impl Counter<'_> {
+    /// Each batch gets its own operators, because a filter holds rows back until its input ends.
+    fn flush(&mut self) -> Result<()> {
+        let Some(batch) = self.decoder.finish()? else { return Ok(()) };
+        let stage = &self.prepared.stage;
+        let Some(filter) = last_filter(stage) else {
+            self.passed += batch.num_rows();
+            return Ok(());
+        };
+        let feed = Feed::default();
+        let leaf = Leaf::of(feed.clone(), stage.scanned(), 1);
+        let plan = with_leaf(filter, &leaf, self.prepared.config.batch_size())?;
+        let mut pump = self.prepared.start(&plan, feed, self.account, (STAGE_MEMORY_BYTES, 0))?;
+        let _ = pump.push(batch)?;
+        let (passed, _charge) = pump.finish()?;
+        self.passed += passed.iter().map(RecordBatch::num_rows).sum::<usize>();
+        Ok(())
+    }
+}
+
+impl Sink for Counter<'_> {
+    fn push(&mut self, row: RowRef<'_>) -> Result<ControlFlow<()>, Misfit> {
+        if Instant::now() >= self.give_up_at || (self.decoder.is_full() && self.flush().is_err()) {
+            return Ok(ControlFlow::Break(()));
+        }
+        self.decoder.push(row).map(ControlFlow::Continue)
+    }
+
+    fn passed(&mut self) -> Result<usize, ReduceError> {
+        self.flush().map_err(refused)?;
+        Ok(self.passed)
+    }
+
+    fn reserve(&mut self, key: &[u8]) -> Result<(), ReduceError> {
+        // A range holds its key twice.
+        self.key_bytes += 2 * key.len() + KEY_OVERHEAD_BYTES;
+        if self.key_bytes > self.charge.bytes() {
+            self.charge.resize(self.key_bytes + CHARGE_STEP_BYTES).map_err(refused)?;
+        }
+        Ok(())
+    }
+}
