@@ -46,6 +46,9 @@ struct Arguments {
     /// them
     #[arg(long)]
     strings_only: bool,
+    /// Also look up written rows by value, while an index is created and dropped
+    #[arg(long, conflicts_with = "strings_only")]
+    indexes: bool,
     /// Use TLS between nodes, and rotate their CA continuously
     #[arg(long)]
     tls: bool,
@@ -240,6 +243,7 @@ async fn run(arguments: &Arguments, config: RunConfig) -> Result<Ended> {
     workloads.example = wallet.or(arguments.tickets.then_some(Example::Tickets));
     workloads.redis = !arguments.strings_only;
     workloads.pipelines = !arguments.strings_only;
+    workloads.indexes = arguments.indexes;
     if arguments.zones {
         let times = ScaleTimes {
             recovery_max: Duration::from_millis(arguments.recovery_max_ms),

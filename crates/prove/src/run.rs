@@ -144,6 +144,8 @@ pub struct Workloads {
     pub redis: bool,
     /// Whether clients follow a change feed, and read a table that is being replaced.
     pub pipelines: bool,
+    /// Whether clients look up their writes in indexes. This needs `pipelines`, and SQL.
+    pub indexes: bool,
 }
 
 /// How the faults of a run are chosen.
@@ -186,6 +188,7 @@ pub async fn run_scheduled(
         example: extras.wallet.then_some(Example::Wallet),
         redis: extras.redis,
         pipelines: extras.redis,
+        indexes: false,
     };
     Ok(run_drills(config, workloads, schedule, Drills::default(), say).await?.report)
 }
@@ -301,6 +304,11 @@ impl<'a> Running<'a> {
                 Ok(pipelines) => self.pipelines = Some(pipelines),
                 Err(error) => self.trouble(format!("{error:#}")),
             }
+        }
+        if let Some(pipelines) = self.pipelines.as_mut().filter(|_| workloads.indexes)
+            && let Err(error) = pipelines.start_indexes(cluster, self.config.workload.seed).await
+        {
+            self.trouble(format!("{error:#}"));
         }
     }
 

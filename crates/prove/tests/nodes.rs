@@ -144,7 +144,9 @@ fn three_nodes_whose_splits_are_interrupted_are_linearizable() {
         matches!(steps.iter().map(|step| step.form % 8).collect::<Vec<_>>()[..], [1..=3, 5..=7])
     };
     let seed = (0..1_000).find(kills_then_pauses).expect("a seed").to_string();
-    assert_kept("split,split", &["--nodes", "3", "--seed", &seed]);
+    let arguments = ["--nodes", "3", "--indexes", "--seed", &seed];
+    let report = assert_kept_by(&breccia(), "split,split", &arguments);
+    assert!(report.contains("found its writes by value"), "{report}");
 }
 
 #[test]
@@ -203,6 +205,7 @@ fn four_nodes_in_three_zones_survive_a_lost_zone_a_full_disk_a_drain_and_a_join(
 fn every_family_of_the_soak_test_runs() {
     let mut soak = Command::new(env!("CARGO_BIN_EXE_breccia-soak"));
     let report = run(soak.arg("--smoke").arg("--binary").arg(program("ledger")), b"").ok();
-    assert_eq!(report.matches("requests succeeded").count(), 21, "{report}");
+    assert_eq!(report.matches("requests succeeded").count(), 22, "{report}");
     assert_eq!(report.matches("aging: ").count(), 7, "{report}");
+    assert!(report.contains("indexed queue: "), "{report}");
 }

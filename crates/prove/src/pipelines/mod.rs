@@ -1,6 +1,7 @@
-//! Workloads that test change feeds and the replacement of tables.
+//! Workloads that test change feeds, the replacement of tables, and indexes.
 
 mod feed;
+mod indexes;
 mod loads;
 mod moments;
 mod record;
@@ -28,7 +29,7 @@ use crate::workload::WorkloadConfig;
 /// The time limit for one request.
 const DEADLINE: Duration = Duration::from_secs(10);
 
-/// The running clients of both workloads.
+/// The running clients of these workloads.
 pub(crate) struct Pipelines {
     tasks: Tasks,
     record: Record,
@@ -79,6 +80,13 @@ impl Pipelines {
         let mut pipelines = Self { tasks, record, moments, timeline };
         pipelines.check_feed(cluster, true).await?;
         Ok(pipelines)
+    }
+
+    /// Adds the clients of an indexed table.
+    pub(crate) async fn start_indexes(&mut self, cluster: &Cluster, seed: u64) -> Result<()> {
+        let client = connect(&cluster.addresses()).await?;
+        let started = indexes::start(&mut self.tasks, &client, seed).await;
+        started.context("cannot set up the indexed table")
     }
 
     /// Checks the feed once the cluster is healthy again after a fault.

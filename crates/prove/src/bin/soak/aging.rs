@@ -10,7 +10,7 @@ use breccia_testkit::redis::{Connection, Reply};
 use crate::cluster::Cluster;
 
 /// The factor by which a workload may slow down.
-const SLOWDOWN_MAX: f64 = 2.0;
+pub(crate) const SLOWDOWN_MAX: f64 = 2.0;
 /// The number of members that one command adds or removes.
 const BATCH: u64 = 1_000;
 /// The number of times that a pipeline repeats the measured commands, so that the round trip and the

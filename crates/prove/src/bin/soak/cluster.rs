@@ -71,6 +71,8 @@ impl Cluster {
             command_line.run(&format!("fn deploy {name} function.wat"), "")?;
         }
         command_line.run("table create followed --changes 30s", "")?;
+        command_line
+            .run("table create indexed --column shop:integer --column cents:integer", "")?;
         command_line.run("backup every 1d --keep 5s", "")?;
         Ok(Self { nodes, command_line, directory })
     }

@@ -32,6 +32,8 @@ pub(crate) enum Family {
     Watches,
     Feeds,
     Publishes,
+    Indexes,
+    Queue,
     Aging,
     Splits,
 }
@@ -47,7 +49,7 @@ impl Family {
     pub(crate) const fn clients(self) -> usize {
         match self {
             Self::Backups | Self::Publishes | Self::Splits => 1,
-            Self::Sql | Self::Connections | Self::Feeds => 3,
+            Self::Sql | Self::Connections | Self::Feeds | Self::Indexes => 3,
             _ => 12,
         }
     }

@@ -4,6 +4,7 @@ mod aging;
 mod cluster;
 mod family;
 mod growth;
+mod queue;
 mod redis;
 mod session;
 
@@ -30,7 +31,7 @@ const SAMPLES_PER_PERIOD: u32 = 60;
 /// only until they are full.
 const PERIODS_MAX: u32 = 3;
 const PERIOD_MIN: Duration = Duration::from_secs(20);
-/// The work of the family `aging`, which would outlast a whole run on an unoptimized build.
+/// The work of `aging` and `queue`, which would outlast a whole run on an unoptimized build.
 const AGING: Effort = if cfg!(debug_assertions) {
     Effort { members: 50_000, measuring: Duration::from_secs(2) }
 } else {
@@ -41,7 +42,7 @@ const STEP_TIMEOUT: Duration = Duration::from_secs(120);
 /// Runs one family of requests after another on three nodes, with a data set of constant size.
 ///
 /// Exits with 1, and names the family, if memory, file descriptors, threads, disk use or processor
-/// time per request keep growing, or if a Redis collection slows down with use.
+/// time per request keep growing, or if a Redis collection or an indexed queue slows down with use.
 /// Exits with 2 if a request fails.
 #[derive(Debug, Parser)]
 #[command(name = "breccia-soak")]
@@ -106,6 +107,8 @@ async fn soak(arguments: &Arguments) -> Result<ExitCode> {
             drop(cluster);
             cluster = Cluster::start(&arguments.binary)?;
             aging::check(&cluster, AGING).await
+        } else if family == Family::Queue {
+            queue::check(&cluster, AGING).await
         } else if family == Family::Splits {
             // Both children of a split keep all of their parent's request ids, so the ids that
             // earlier families have left would make the data set grow with every split.
@@ -139,6 +142,10 @@ async fn smoke_test(cluster: &Cluster, families: &[Family]) -> Result<()> {
     for &family in families {
         if family == Family::Aging {
             aging::check(cluster, Effort { members: 2_000, measuring: Duration::ZERO }).await?;
+            continue;
+        }
+        if family == Family::Queue {
+            queue::check(cluster, Effort { members: 0, measuring: Duration::ZERO }).await?;
             continue;
         }
         let mut session = Session::open(cluster, 0).await?;

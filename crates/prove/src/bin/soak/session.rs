@@ -27,6 +27,8 @@ mod proto {
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 /// How often a pipeline repeats its Redis commands.
 const PIPELINE_ROUNDS: u64 = 16;
+/// The number of steps after which an index is dropped and built again.
+const REBUILD_EVERY: u64 = 200;
 
 /// The connections of one client, most of which go to the same node.
 pub(crate) struct Session {
@@ -74,7 +76,7 @@ impl Session {
             Family::Functions => self.commands(redis::FUNCTIONS, step).await,
             Family::PubSub => self.publish(step).await,
             Family::Tracking => self.commands(redis::TRACKING, step).await,
-            Family::Aging => bail!("{family} has no steps"),
+            Family::Aging | Family::Queue => bail!("{family} has no steps"),
             Family::Rest => self.rest(step).await,
             Family::Sql => self.sql(step).await,
             Family::Connections => self.connect(step).await,
@@ -84,6 +86,7 @@ impl Session {
             Family::Watches => self.watch(step).await,
             Family::Feeds => self.follow(step).await,
             Family::Publishes => self.replace(step).await,
+            Family::Indexes => self.look_up(step).await,
             Family::Splits => self.split(step).await,
         }
     }
@@ -211,6 +214,22 @@ impl Session {
         if step % 3 == 2 {
             self.client.roll_back_table("replaced").await?;
         }
+        Ok(3)
+    }
+
+    /// Moves a row in an index, and finds it with a statement that the node has not seen before.
+    async fn look_up(&self, step: u64) -> Result<u64> {
+        if step.is_multiple_of(REBUILD_EVERY) {
+            self.client.create_index("indexed", &["cents"]).await?;
+            self.client.drop_index("indexed", "shop").await?;
+            self.client.create_index("indexed", &["shop"]).await?;
+        }
+        let (key, value) = row(step);
+        let table = self.client.table("indexed").await?;
+        table.import(stream::iter([vec![ImportRow::put(key, value)]])).await?;
+        let query = format!("select _key from indexed where cents = {step}");
+        let rows: Vec<Value> = self.client.sql(&query).rows().try_collect().await?;
+        ensure!(rows.len() == 1, "{query}: {rows:?}");
         Ok(3)
     }
 
