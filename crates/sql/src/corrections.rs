@@ -22,6 +22,7 @@ pub(crate) mod subqueries;
 pub(crate) mod sum;
 pub(crate) mod ties;
 pub(crate) mod truncate;
+pub(crate) mod tuples;
 pub(crate) mod type_names;
 pub(crate) mod typing;
 pub(crate) mod using;

@@ -39,6 +39,7 @@ use crate::corrections::set_operations::CountDuplicates;
 use crate::corrections::subqueries::JoinSubqueries;
 use crate::corrections::sum::checked_sum;
 use crate::corrections::ties;
+use crate::corrections::tuples;
 use crate::corrections::type_names::PlanTypes;
 use crate::corrections::typing;
 use crate::corrections::using;
@@ -251,6 +252,9 @@ pub(crate) fn parse(
                     json::operators::bind_tightly(inner);
                     samples::prepare(inner, state)?;
                     ties::write_default_frames(inner);
+                }
+                if level_of(state)? >= Level::TABLE_INDEXES {
+                    tuples::write_as_structs(inner);
                 }
                 order::name_columns(inner, &aggregates);
                 if level_of(state)? >= Level::SQL_PARAMETERS {

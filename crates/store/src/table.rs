@@ -9,8 +9,8 @@ use std::ops::ControlFlow;
 
 use breccia_types::kv::{Direction, Row, Version};
 use breccia_types::limits::PAGE_BYTES_MAX;
-use breccia_types::table::RowKind;
-use breccia_types::{Retention, TableId, TableRef, TableView, Timestamp};
+use breccia_types::table::{RowKind, TableRef};
+use breccia_types::{Retention, TableId, TableView, Timestamp};
 use bytes::Bytes;
 
 use crate::collection::bitmap;
