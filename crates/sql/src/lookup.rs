@@ -146,6 +146,11 @@ impl Lookup {
         &self.index.name
     }
 
+    /// The number of ranges of entries, each of which costs a seek in every shard.
+    pub(crate) fn ranges(&self) -> usize {
+        self.runs.iter().map(|run| run.spans.len()).sum()
+    }
+
     /// Whether the lookup is likely to find a small part of its table.
     pub(crate) const fn is_narrow(&self) -> bool {
         self.merit.equal_columns > 0 || self.merit.has_closed_range
@@ -154,7 +159,7 @@ impl Lookup {
 
 impl fmt::Display for Lookup {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let ranges: usize = self.runs.iter().map(|run| run.spans.len()).sum();
+        let ranges = self.ranges();
         let noun = if ranges == 1 { "range" } else { "ranges" };
         write!(f, "{}: {ranges} {noun}", self.name())?;
         let Some(Limit { rows, order, .. }) = &self.limit else { return Ok(()) };

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use super::condition::{Comparison, Condition, Test};
 use super::datum::Datum;
 use super::selection::{Collector, Input, Match, Rejection, Selection};
-use crate::limits::SHORT_ENTRIES_MAX;
+use crate::limits::{SHORT_ENTRIES_MAX, SHORT_ROWS_MAX};
 use crate::lookup::{self, Access, Lookup, Sink, Top};
 use crate::relation::KEY;
 use crate::stage;
@@ -43,7 +43,8 @@ impl IndexedSelection {
         });
         let top = fetch.map(|rows| Top { order: order.collect(), rows });
         let lookup = Lookup::choose(table, indexes, &condition, top.as_ref()).ok()?;
-        Some(Self { selection, lookup })
+        // The full path reads no shard at all for some contradictions.
+        (1..=SHORT_ROWS_MAX).contains(&lookup.ranges()).then_some(Self { selection, lookup })
     }
 }
 
