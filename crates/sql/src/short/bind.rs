@@ -38,6 +38,9 @@ pub(super) fn bind(
         Some(limit) => Some(offset + binder.count(limit).filter(|limit| *limit > 0)?),
         None => None,
     };
+    if fetch.is_some_and(|rows| rows > SHORT_ROWS_MAX) {
+        return None;
+    }
     Some(Selection {
         inputs: inputs.clone(),
         filter: binder.conditions(&select.filter)?,
@@ -123,13 +126,13 @@ impl<'a> Binder<'a> {
     }
 }
 
-/// The full path accepts only plain literals in a tuple, and may compare its decimals as floats.
+/// In a tuple, the full path may compare a decimal and a numeric literal as floats.
 fn fits_tuple(constant: &Kind, of: ColumnType) -> bool {
     match (constant, of) {
         (_, ColumnType::Boolean) => false,
-        (_, ColumnType::Decimal(decimal)) if u32::from(decimal.precision()) > f64::DIGITS => false,
-        (Kind::Number(text), _) => !text.starts_with('-'),
-        _ => matches!(constant, Kind::Untyped(_) | Kind::Text(_)),
+        (Kind::Number(_), ColumnType::Decimal(it)) => u32::from(it.precision()) <= f64::DIGITS,
+        (Kind::Cast(_, own), _) => *own == of,
+        _ => true,
     }
 }
 

@@ -189,7 +189,8 @@ impl<'s> Collector<'s> {
         let found = Match { key: Bytes::copy_from_slice(row.key), values };
         self.bytes += found.bytes();
         self.matches.push(found);
-        if self.matches.len() > SHORT_ROWS_MAX || self.bytes > SHORT_BYTES_MAX {
+        // With a margin, so that a result near the limits is not sorted again for each row.
+        if self.matches.len() > 2 * SHORT_ROWS_MAX || self.bytes > 2 * SHORT_BYTES_MAX {
             let top = self.selection.top(std::mem::take(&mut self.matches));
             self.matches = top.ok_or(Rejection::Unsupported)?;
             self.bytes = Match::bytes_of(&self.matches);
