@@ -13,9 +13,10 @@ use crate::applied;
 pub use crate::applied::{read_applied, read_durable_applied};
 use crate::changes::Feeds;
 use crate::commit::CommitCounts;
+use crate::entries::{IndexedTables, Maintainer};
 use crate::requests::{self, IdentifiedRequest};
 use crate::service::{DroppedTables, ServiceContext, Services, WriteError};
-use crate::{rules, split, upgrade};
+use crate::{builds, rules, split, upgrade};
 
 /// The name prefix of the records of dropped tables. The table's id follows as u32 BE.
 pub(crate) const DROPPED: &[u8] = b"d";
@@ -32,6 +33,7 @@ pub struct ShardMachine {
     applied: Applied,
     dropped: DroppedTables,
     feeds: Feeds,
+    indexed: IndexedTables,
     commits: CommitCounts,
     level: Level,
     is_sealed: bool,
@@ -46,6 +48,7 @@ pub struct Prepared {
     applied: Applied,
     dropped: Option<DroppedTables>,
     feeds: Feeds,
+    indexed: IndexedTables,
     changed: BTreeSet<TableId>,
     commits: CommitCounts,
     level: Level,
@@ -85,9 +88,10 @@ impl ShardMachine {
         let applied = read_applied(shard.as_ref())?;
         let dropped = DroppedTables::read(shard.as_ref())?;
         let feeds = Feeds::of(&Transaction::new(shard.as_ref()))?;
+        let indexed = IndexedTables::of(&Transaction::new(shard.as_ref()))?;
         let commits = CommitCounts::read(shard.as_ref())?;
         let is_sealed = split::sealed_at(shard.as_ref())?.is_some();
-        Ok(Self { shard, services, applied, dropped, feeds, commits, level, is_sealed })
+        Ok(Self { shard, services, applied, dropped, feeds, indexed, commits, level, is_sealed })
     }
 
     /// The position up to which the log has been applied.
@@ -145,6 +149,7 @@ impl ShardMachine {
         let (mut dropped, mut commits) = (self.dropped.clone(), self.commits.clone());
         let (mut feeds, mut changed) = (self.feeds.clone(), BTreeSet::new());
         feeds.capture_in(&mut transaction);
+        let mut indexes = Maintainer::start(self.indexed.clone(), &mut transaction);
         let (mut applied, mut level) = (self.applied, self.level);
         let mut outcomes = Vec::with_capacity(entries.len());
         let (mut fuel_used, mut is_sealed) = (0, self.is_sealed);
@@ -156,6 +161,7 @@ impl ShardMachine {
             let known = CachedRecords {
                 dropped: &mut dropped,
                 feeds: &mut feeds,
+                indexes: &mut indexes,
                 commits: &mut commits,
                 level: &mut level,
             };
@@ -174,6 +180,7 @@ impl ShardMachine {
             applied,
             dropped,
             feeds,
+            indexed: indexes.into_tables(),
             changed,
             commits,
             level,
@@ -186,14 +193,14 @@ impl ShardMachine {
     fn run_entry(
         &self,
         transaction: &mut Transaction<'_>,
-        CachedRecords { dropped, feeds, commits, level }: CachedRecords<'_>,
+        CachedRecords { dropped, feeds, indexes, commits, level }: CachedRecords<'_>,
         changed: &mut BTreeSet<TableId>,
         entry: &Entry,
     ) -> Result<EntryResult, StoreError> {
         let mut outcomes = Vec::with_capacity(entry.commands.len());
         let mut timestamp = entry.stamp;
         let (mut new_requests, mut remembered_bytes) = (0, 0);
-        let written_before = transaction.bytes_written();
+        let mut written_bytes = 0;
         let mut reply_bytes = 0;
         let (mut fuel_used, mut is_sealed) = (0, false);
         for command in &entry.commands {
@@ -203,13 +210,14 @@ impl ShardMachine {
             }
             transaction.begin(timestamp);
             timestamp = timestamp.next();
-            if transaction.bytes_written() - written_before >= ENTRY_WRITTEN_BYTES_MAX
+            if written_bytes >= ENTRY_WRITTEN_BYTES_MAX
                 || reply_bytes >= ENTRY_REPLY_BYTES_MAX
                 || fuel_used >= ENTRY_FUEL_MAX
             {
                 outcomes.push(Err(Rejected::TooMuch { service: command.service }));
                 continue;
             }
+            let written_before = transaction.bytes_written();
             let request = command
                 .request_id
                 .map(|id| IdentifiedRequest::new(id, command, (*level, &self.services)));
@@ -236,10 +244,16 @@ impl ShardMachine {
                 }
             };
             feeds.record(transaction, dropped, changed)?;
+            // Index entries do not count, so that an index never causes a command to be rejected.
+            if command.service != builds::SERVICE_ID {
+                written_bytes += transaction.bytes_written() - written_before;
+            }
+            indexes.update(transaction)?;
             if command.service == rules::SERVICE_ID {
                 *feeds = Feeds::of(transaction)?;
                 feeds.capture_in(transaction);
                 changed.extend(feeds.tables());
+                *indexes = Maintainer::start(IndexedTables::of(transaction)?, transaction);
             }
             reply_bytes += outcome.as_ref().map_or(0, Bytes::len);
             is_sealed = command.service == split::SERVICE_ID && outcome.is_ok();
@@ -260,6 +274,7 @@ impl ShardMachine {
         self.is_sealed = prepared.is_sealed;
         self.commits = prepared.commits;
         self.feeds = prepared.feeds;
+        self.indexed = prepared.indexed;
         if let Some(dropped) = prepared.dropped {
             self.dropped = dropped;
         }
@@ -287,6 +302,7 @@ struct CommandResult {
 struct CachedRecords<'k> {
     dropped: &'k mut DroppedTables,
     feeds: &'k mut Feeds,
+    indexes: &'k mut Maintainer,
     commits: &'k mut CommitCounts,
     level: &'k mut Level,
 }

@@ -3,6 +3,9 @@
 
 #![allow(clippy::expect_used, clippy::indexing_slicing, reason = "tests fail by panicking")]
 
+#[path = "determinism/indexes.rs"]
+mod indexes;
+
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
@@ -205,7 +208,8 @@ fn name() -> impl Strategy<Value = Bytes> {
 }
 
 fn value() -> impl Strategy<Value = Bytes> {
-    prop::sample::select(vec!["1", "2", "40", "x"]).prop_map(Bytes::from)
+    let objects = [r#"{"n":1}"#, r#"{"n":1,"s":"x"}"#, r#"{"n":2,"s":"x"}"#, r#"{"n":2,"s":[]}"#];
+    prop::sample::select([["1", "2", "40", "x"], objects].concat()).prop_map(Bytes::from)
 }
 
 fn expiry() -> impl Strategy<Value = Expiry> {
@@ -337,7 +341,7 @@ fn commit() -> impl Strategy<Value = Bytes> {
     })
 }
 
-/// Rules that start, change and end feeds, and retire tables. Some are older than earlier ones.
+/// Rules that start, change and end feeds and indexes, and retire tables. Some are outdated.
 fn table_rules() -> impl Strategy<Value = Bytes> {
     let tables = [PLAIN.id, VERSIONED.id, COUNTS.id, FADING.id, REDIS_TABLE_ID];
     let feed = prop::option::weighted(0.8, (1..3_u64, 1..20 * SECONDS.unsigned_abs()));
@@ -349,7 +353,9 @@ fn table_rules() -> impl Strategy<Value = Bytes> {
             Some((table, FeedRule { id, retention, partition: Partition::WholeKey, is_versioned }))
         });
         let retired = retired.into_iter().filter(|table| *table != REDIS_TABLE_ID).collect();
-        TableRules { revision, retired, feeds: feeds.collect() }.command().payload
+        let mut indexes = indexes::rules();
+        indexes.retain(|table, _| !(revision + u64::from(table.get())).is_multiple_of(4));
+        TableRules { revision, retired, feeds: feeds.collect(), indexes }.command().payload
     })
 }
 

@@ -10,6 +10,8 @@ mod console;
 mod functions;
 mod grpc;
 mod import;
+#[cfg(feature = "sql")]
+mod indexed_writes;
 mod indexes;
 mod maintenance;
 mod manual;
