@@ -31,7 +31,8 @@ const TURN: Duration = Duration::from_secs(1);
 const STEP_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a turn waits for the other replicas to report a lack of disk space.
 const SPACE_TIMEOUT: Duration = Duration::from_millis(250);
-/// In a shard with other writes, the pause after a step is this many times as long as the step.
+/// In a sweep, or in a shard with other writes, each step is followed by a pause that is this many
+/// times as long.
 const PAUSE_FACTOR: u32 = 2;
 const PAUSE_MAX: Duration = Duration::from_millis(200);
 
@@ -182,8 +183,8 @@ impl Builder {
             // The status may not show this step yet, so the expected position never falls back.
             position = position.next();
             let reached = shard.group.group_status().applied;
-            if reached > position {
-                position = reached;
+            if reached > position || work.state.is_built() {
+                position = position.max(reached);
                 sleep(PAUSE_MAX.min(began.elapsed() * PAUSE_FACTOR)).await;
             }
         }

@@ -2,7 +2,8 @@
 //!
 //! ```text
 //! `Is` | id u32 BE       version u8 = 1 | rows varint | flag [cursor bytes] | flag [sweep]
-//! sweep                  cursor bytes | from bytes | flag [to bytes] | must repeat
+//! sweep                  cursor bytes | range | flag [range]
+//! range                  from bytes | flag [to bytes]
 //! ```
 //!
 //! A cursor is the raw key at which the next step begins, or empty before the first step.
@@ -30,12 +31,18 @@ pub struct BuildState {
 pub(super) struct Sweep {
     /// The cursor in the index.
     pub(super) cursor: Bytes,
-    /// The bounds of a range of row keys that contains all deleted ranges.
+    /// The rows whose entries this pass removes.
+    deleted: KeyRange,
+    /// A range that contains all ranges deleted during this pass, and gets the next pass. If each
+    /// restarted the pass instead, frequent deletions would keep it from reaching the last entries.
+    waiting: Option<KeyRange>,
+}
+
+/// A half-open range of row keys.
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct KeyRange {
     from: Bytes,
     to: Option<Bytes>,
-    /// Whether another range was deleted during this pass. If that restarted the pass instead,
-    /// frequent deletions would keep it from ever reaching the last entries.
-    must_repeat: bool,
 }
 
 /// Whether every row in this state of a shard has its entry in an index.
@@ -58,17 +65,11 @@ pub fn on_range_deleted(
     to: Option<&[u8]>,
 ) -> Result<(), StoreError> {
     let Some(mut state) = BuildState::read(transaction, index)? else { return Ok(()) };
-    let from = Bytes::copy_from_slice(from);
-    let to = to.map(Bytes::copy_from_slice);
-    state.sweep = Some(match state.sweep.take() {
-        None => Sweep { cursor: Bytes::new(), from, to, must_repeat: false },
-        Some(running) => Sweep {
-            cursor: running.cursor,
-            from: running.from.min(from),
-            to: running.to.zip(to).map(|(one, other)| one.max(other)),
-            must_repeat: true,
-        },
-    });
+    let range = KeyRange { from: Bytes::copy_from_slice(from), to: to.map(Bytes::copy_from_slice) };
+    match &mut state.sweep {
+        None => state.sweep = Some(Sweep::new(range)),
+        Some(sweep) => sweep.waiting = Some(range.extended_to(sweep.waiting.take())),
+    }
     state.put(transaction, index);
     Ok(())
 }
@@ -126,9 +127,8 @@ impl BuildState {
         writer.put_option(self.build.as_deref(), Writer::put_bytes);
         writer.put_option(self.sweep.as_ref(), |writer, sweep| {
             writer.put_bytes(&sweep.cursor);
-            writer.put_bytes(&sweep.from);
-            writer.put_option(sweep.to.as_deref(), Writer::put_bytes);
-            writer.put_bool(sweep.must_repeat);
+            sweep.deleted.put(writer);
+            writer.put_option(sweep.waiting.as_ref(), |writer, range| range.put(writer));
         });
         stored
     }
@@ -140,9 +140,8 @@ impl BuildState {
         let sweep = reader.take_option(|reader| {
             Ok(Sweep {
                 cursor: reader.take_bytes()?,
-                from: reader.take_bytes()?,
-                to: reader.take_option(Reader::take_bytes)?,
-                must_repeat: reader.take_bool()?,
+                deleted: KeyRange::take(reader)?,
+                waiting: reader.take_option(KeyRange::take)?,
             })
         })?;
         reader.finish()?;
@@ -151,20 +150,39 @@ impl BuildState {
 }
 
 impl Sweep {
+    const fn new(deleted: KeyRange) -> Self {
+        Self { cursor: Bytes::new(), deleted, waiting: None }
+    }
+
     /// Whether a range deletion may have removed the row with this key.
     pub(super) fn covers(&self, key: &[u8]) -> bool {
-        *self.from <= *key && self.to.as_deref().is_none_or(|to| key < to)
+        *self.deleted.from <= *key && self.deleted.to.as_deref().is_none_or(|to| key < to)
     }
 
     /// Returns what remains after a step that ends at `cursor`, or at the end of the index.
     pub(super) fn advance(self, cursor: Option<Bytes>) -> Option<Self> {
         match cursor {
             Some(cursor) => Some(Self { cursor, ..self }),
-            None if self.must_repeat => {
-                Some(Self { cursor: Bytes::new(), must_repeat: false, ..self })
-            }
-            None => None,
+            None => self.waiting.map(Self::new),
         }
+    }
+}
+
+impl KeyRange {
+    /// Returns the smallest range that contains both ranges.
+    fn extended_to(self, other: Option<Self>) -> Self {
+        let Some(other) = other else { return self };
+        let to = self.to.zip(other.to).map(|(one, other)| one.max(other));
+        Self { from: self.from.min(other.from), to }
+    }
+
+    fn put(&self, writer: &mut Writer<'_>) {
+        writer.put_bytes(&self.from);
+        writer.put_option(self.to.as_deref(), Writer::put_bytes);
+    }
+
+    fn take(reader: &mut Reader) -> Result<Self, DecodeError> {
+        Ok(Self { from: reader.take_bytes()?, to: reader.take_option(Reader::take_bytes)? })
     }
 }
 
@@ -178,9 +196,11 @@ mod tests {
 
     #[test]
     fn the_record_has_a_stable_format() {
-        let sweep = Sweep { cursor: "c".into(), from: "f".into(), to: None, must_repeat: true };
+        let deleted = KeyRange { from: "f".into(), to: None };
+        let waiting = Some(KeyRange { from: "w".into(), to: Some("x".into()) });
+        let sweep = Sweep { cursor: "c".into(), deleted, waiting };
         let state = BuildState { rows: 7, build: Some("b".into()), sweep: Some(sweep) };
-        let stored = b"\x01\x07\x01\x01b\x01\x01c\x01f\x00\x01";
+        let stored = b"\x01\x07\x01\x01b\x01\x01c\x01f\x00\x01\x01w\x01\x01x";
         assert_eq!(state.encode(), stored);
         assert_eq!(BuildState::of_record(Bytes::from_static(stored)), Ok(state));
         assert_eq!(record_name(IndexId::new(17)), b"Is\0\0\0\x11");
