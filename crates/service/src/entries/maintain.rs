@@ -63,7 +63,7 @@ impl Maintainer {
         if self.tables.captured.is_none() {
             return Ok(());
         }
-        let Some(Replaced { ranges, rows }) = transaction.take_replaced()? else { return Ok(()) };
+        let Some(Replaced { ranges, rows }) = transaction.take_replaced() else { return Ok(()) };
         for range in &ranges {
             self.on_range_deleted(transaction, range)?;
         }
@@ -128,10 +128,12 @@ impl Maintainer {
                 change.move_entries(transaction, encoders, &row_key, rewrites_all)?;
             }
         } else {
-            for ReplacedRow { raw, previous } in rows {
-                let row_key = key::key_of_row(raw).unwrap_or_default();
-                let change =
-                    RowChange { before: previous.clone(), after: transaction.get_raw(raw)? };
+            for row in rows {
+                let row_key = key::key_of_row(&row.raw).unwrap_or_default();
+                let change = RowChange {
+                    before: transaction.previous(row)?,
+                    after: transaction.get_raw(&row.raw)?,
+                };
                 change.move_entries(transaction, encoders, row_key, rewrites_all)?;
             }
         }
@@ -155,7 +157,7 @@ impl RowChange {
         transaction.scan_raw::<StoreError>(&versions, Direction::Forward, |raw, stored| {
             change.after.get_or_insert_with(|| Bytes::copy_from_slice(stored));
             change.before = match written.binary_search_by(|row| row.raw.as_slice().cmp(raw)) {
-                Ok(at) => written.get(at).and_then(|row| row.previous.clone()),
+                Ok(at) => written.get(at).map_or(Ok(None), |row| transaction.previous(row))?,
                 Err(_) => Some(Bytes::copy_from_slice(stored)),
             };
             let is_found = change.before.is_some();
