@@ -37,6 +37,10 @@ pub struct ShardBatch {
     /// The tables whose writes are listed in `captured`, if there are any.
     captured_tables: Option<Arc<BTreeSet<TableId>>>,
     captured: Captured,
+    /// The tables whose writes are listed in `replaced`, if there are any.
+    replaced_tables: Option<Arc<BTreeSet<TableId>>>,
+    /// Until they are taken, the rows are listed once for each write, in the order of the writes.
+    replaced: Replaced,
 }
 
 /// The writes to some tables, each list in the order in which they were made.
@@ -48,6 +52,24 @@ pub struct Captured {
     pub keys: Vec<Vec<u8>>,
 }
 
+/// The writes to some tables, with the means to read the rows that they replaced.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Replaced {
+    /// The ranges that were deleted, in the order of the deletions.
+    pub ranges: Vec<Bounds>,
+    /// The rows that were written or deleted individually, each once and in key order.
+    pub rows: Vec<ReplacedRow>,
+}
+
+/// A row that was written or deleted. Its transaction can read the previous value.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ReplacedRow {
+    /// The raw key.
+    pub raw: Vec<u8>,
+    /// The change to the row that was pending before.
+    pub(crate) pending: Option<Pending>,
+}
+
 /// A state of a batch to which it can be rolled back.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct BatchMark {
@@ -56,6 +78,8 @@ pub(crate) struct BatchMark {
     long_rows_deleted: usize,
     captured_ranges: usize,
     captured_keys: usize,
+    replaced_ranges: usize,
+    replaced_rows: usize,
 }
 
 impl ShardBatch {
@@ -90,8 +114,12 @@ impl ShardBatch {
 
     /// Sets the pending change to a raw key.
     pub fn set(&mut self, key: Vec<u8>, pending: Pending) {
-        if self.captures(&key) {
+        if is_in(self.captured_tables.as_deref(), &key) {
             self.captured.keys.push(key.clone());
+        }
+        if is_in(self.replaced_tables.as_deref(), &key) {
+            let row = ReplacedRow { raw: key.clone(), pending: self.pending(&key).cloned() };
+            self.replaced.rows.push(row);
         }
         match &mut self.journal {
             Some(journal) => journal.push((key.clone(), self.rows.insert(key, pending))),
@@ -104,15 +132,24 @@ impl ShardBatch {
         self.captured_tables = tables;
     }
 
-    fn captures(&self, raw: &[u8]) -> bool {
-        let Some(tables) = &self.captured_tables else { return false };
-        key::table_of(raw).is_some_and(|table| tables.contains(&table))
-    }
-
     /// Returns the writes that were listed since the last call, if there are any.
     pub(crate) fn take_captured(&mut self) -> Option<Captured> {
         let Captured { ranges, keys } = &self.captured;
         (!ranges.is_empty() || !keys.is_empty()).then(|| std::mem::take(&mut self.captured))
+    }
+
+    /// Lists the rows that later writes to these tables replace, or stops listing them.
+    pub(crate) fn capture_previous(&mut self, tables: Option<Arc<BTreeSet<TableId>>>) {
+        self.replaced_tables = tables;
+    }
+
+    /// Returns what was replaced since the last call, if anything was.
+    pub(crate) fn take_replaced(&mut self) -> Option<Replaced> {
+        let Replaced { ranges, mut rows } = std::mem::take(&mut self.replaced);
+        // The sort is stable, so the first write to each row remains.
+        rows.sort_by(|a, b| a.raw.cmp(&b.raw));
+        rows.dedup_by(|a, b| a.raw == b.raw);
+        (!ranges.is_empty() || !rows.is_empty()).then_some(Replaced { ranges, rows })
     }
 
     /// Returns the current state, and starts recording what is needed to return to it.
@@ -123,6 +160,8 @@ impl ShardBatch {
             long_rows_deleted: self.long_rows_deleted.len(),
             captured_ranges: self.captured.ranges.len(),
             captured_keys: self.captured.keys.len(),
+            replaced_ranges: self.replaced.ranges.len(),
+            replaced_rows: self.replaced.rows.len(),
         }
     }
 
@@ -139,6 +178,8 @@ impl ShardBatch {
         self.long_rows_deleted.truncate(to.long_rows_deleted);
         self.captured.ranges.truncate(to.captured_ranges);
         self.captured.keys.truncate(to.captured_keys);
+        self.replaced.ranges.truncate(to.replaced_ranges);
+        self.replaced.rows.truncate(to.replaced_rows);
     }
 
     /// Invalidates all marks, and stops recording.
@@ -158,8 +199,11 @@ impl ShardBatch {
                     journal.push((key, replaced));
                 }
             }
-            if self.captures(&bounds.lower) {
+            if is_in(self.captured_tables.as_deref(), &bounds.lower) {
                 self.captured.ranges.push(bounds.clone());
+            }
+            if is_in(self.replaced_tables.as_deref(), &bounds.lower) {
+                self.replaced.ranges.push(bounds.clone());
             }
             self.deleted.push(bounds);
         }
@@ -215,4 +259,9 @@ impl ShardBatch {
     pub fn len(&self) -> usize {
         self.rows.len()
     }
+}
+
+/// Whether a raw key belongs to one of these tables.
+fn is_in(tables: Option<&BTreeSet<TableId>>, raw: &[u8]) -> bool {
+    tables.is_some_and(|tables| key::table_of(raw).is_some_and(|table| tables.contains(&table)))
 }

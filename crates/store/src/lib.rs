@@ -26,6 +26,7 @@ pub mod transaction;
 
 mod cached;
 mod claim;
+mod entries;
 mod lazy;
 mod marks;
 mod scratch;
@@ -39,7 +40,7 @@ pub mod memory;
 pub mod retention;
 pub mod rocks;
 
-pub use batch::{Captured, Pending, ShardBatch};
+pub use batch::{Captured, Pending, Replaced, ReplacedRow, ShardBatch};
 pub use cached::CachedView;
 pub use engine::{
     Applied, Bounds, Cursor, Durability, Engine, HeldSnapshot, Lookup, MemoryUsage, Reader,

@@ -8,7 +8,9 @@ use std::ops::RangeInclusive;
 
 use breccia_ring::slot_of;
 use breccia_types::redis::Database;
-use breccia_types::table::{CHANGES_TABLE_ID, EXPIRIES_TABLE_ID, MEMBERS_TABLE_ID, RowKind};
+use breccia_types::table::{
+    CHANGES_TABLE_ID, EXPIRIES_TABLE_ID, INDEX_ENTRIES_TABLE_ID, MEMBERS_TABLE_ID, RowKind,
+};
 use breccia_types::{Partition, Slot, Table, TableId};
 
 use crate::error::StoreError;
@@ -47,6 +49,8 @@ impl SlotRules {
             MEMBERS_TABLE_ID => key::slot_of_member(raw),
             // A change ends with its slot, or with an invalid one if it concerns all slots.
             CHANGES_TABLE_ID => Slot::new(u16::from_be_bytes(*key.last_chunk()?)),
+            // An index entry ends with the slot of its row.
+            INDEX_ENTRIES_TABLE_ID => Slot::new(u16::from_be_bytes(*key.last_chunk()?)),
             // The database is followed by the time of the expiry, and by the key that expires.
             EXPIRIES_TABLE_ID => {
                 Some(slot_of(Database::with_id(*key.first()?)?.partition(), key.get(1 + 8..)?))

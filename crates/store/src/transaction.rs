@@ -1,6 +1,7 @@
 //! A write command's view of its shard while the command is applied.
 
 mod raw;
+mod replaced;
 
 use std::ops::ControlFlow;
 use std::time::Duration;

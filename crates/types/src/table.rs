@@ -27,6 +27,8 @@ pub const MEMBERS_TABLE_ID: TableId = TableId::new(3);
 pub const EXPIRIES_TABLE_ID: TableId = TableId::new(4);
 /// The id of the unnamed table that stores the change feeds of all tables.
 pub const CHANGES_TABLE_ID: TableId = TableId::new(5);
+/// The id of the unnamed table that stores the entries of the indexes on ordinary tables.
+pub const INDEX_ENTRIES_TABLE_ID: TableId = TableId::new(6);
 /// The lowest id of a user-created table.
 pub const FIRST_USER_TABLE_ID: TableId = TableId::new(16);
 

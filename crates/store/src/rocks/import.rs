@@ -132,8 +132,9 @@ impl RocksEngine {
     /// Drops a family. RocksDB keeps its files while any handle to it exists. A family that cannot
     /// be dropped now is dropped when the database is next opened.
     pub(super) fn drop_family(&self, family: Family) {
-        if let Err(error) = self.database.drop_cf(&family.to_string()) {
-            tracing::warn!(%family, %error, "cannot drop a column family");
+        match self.database.drop_cf(&family.to_string()) {
+            Ok(()) => self.tuning.release_shard_family(),
+            Err(error) => tracing::warn!(%family, %error, "cannot drop a column family"),
         }
         self.damage.clear(family);
     }
@@ -180,6 +181,7 @@ impl RocksEngine {
         let obsolete = Arc::new(Obsolete::default());
         let options = self.tuning.shard_family(Arc::clone(&self.rules), Arc::clone(&obsolete))?;
         create(&family.to_string(), &options)
+            .inspect_err(|_| self.tuning.release_shard_family())
             .map_err(|error| StoreError::from_rocks(&error, "creating a shard", family.shard))?;
         self.shard_of(family, obsolete)
     }

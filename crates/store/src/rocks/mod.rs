@@ -29,6 +29,7 @@ mod export;
 mod filter;
 mod flush;
 mod foreign;
+mod gaps;
 mod generation;
 mod hidden;
 mod import;
@@ -360,8 +361,11 @@ impl Engine for RocksEngine {
         let writes: Vec<_> = opened()
             .map(|(shard, batch)| (shard.rows().begin(batch), shard.segments.begin(batch)))
             .collect();
+        let entry_writes: Vec<_> =
+            opened().filter_map(|(shard, batch)| shard.gaps.begin(batch)).collect();
         self.prepared.note(batches);
         let written = self.writer.write(&filled, durability);
+        drop(entry_writes);
         LOAD.on_written(filled.size_in_bytes());
         self.prepared.note(batches);
         writes.into_iter().for_each(|(rows, _segments)| rows.end(&written));

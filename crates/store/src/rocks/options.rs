@@ -38,6 +38,11 @@ const SEGMENT_CACHE_PERCENT: usize = 10;
 const ROW_CACHE_PERCENT: usize = 20;
 /// The share of the budget for write buffers, which is part of the cache's share.
 const WRITE_BUFFER_PERCENT: usize = 25;
+/// The share of the budget for the gaps in indexes, which is divided evenly among the shards.
+const GAPS_PERCENT: usize = 1;
+/// The bounds for the memory of one shard's gaps.
+const GAP_BYTES_MIN: usize = 8 << 10;
+const GAP_BYTES_MAX: usize = 512 << 10;
 /// The bounds for the size of one shard's write buffer.
 const WRITE_BUFFER_BYTES_MIN: usize = 4 * MEBIBYTE;
 const WRITE_BUFFER_BYTES_MAX: usize = 256 * MEBIBYTE;
@@ -110,6 +115,8 @@ pub(crate) struct Tuning {
     pub(super) base_level_bytes: usize,
     /// The size of the next shard's filter, multiplied by the number of shards.
     filters_bytes: usize,
+    gaps_bytes: usize,
+    /// The number of column families that hold shards.
     shards: AtomicUsize,
     background_jobs: i32,
 }
@@ -139,6 +146,7 @@ impl Tuning {
             // Each merge of level 0 rewrites this level, so the two should have similar sizes.
             base_level_bytes: LEVEL_0_FILES * buffer(BUSY_SHARDS),
             filters_bytes: buffers_bytes / FILTERS_DIVISOR,
+            gaps_bytes: options.memory_bytes / 100 * GAPS_PERCENT,
             shards: AtomicUsize::new(0),
             background_jobs: options.background_jobs,
         }
@@ -157,6 +165,12 @@ impl Tuning {
 
     pub(super) const fn rows(&self) -> &Arc<RowCache> {
         &self.rows
+    }
+
+    /// Returns the memory that the gaps of one shard may take, in bytes.
+    pub(super) fn gap_bytes_max(&self) -> usize {
+        let shards = self.shards.load(Ordering::Relaxed).max(1);
+        (self.gaps_bytes / shards).clamp(GAP_BYTES_MIN, GAP_BYTES_MAX)
     }
 
     /// Whether the write buffers exceed their share by more than a quarter.
@@ -193,7 +207,8 @@ impl Tuning {
         options
     }
 
-    /// The options of a family that holds a shard's rows.
+    /// The options of a family that holds a shard's rows. The family counts toward the division of
+    /// memory until [`Tuning::release_shard_family`] is called.
     pub(crate) fn shard_family(
         &self,
         rules: Arc<RetentionRules>,
@@ -220,6 +235,11 @@ impl Tuning {
             DELETION_RATIO,
         );
         Ok(options)
+    }
+
+    /// Records that a shard's family was dropped, or could not be created.
+    pub(super) fn release_shard_family(&self) {
+        self.shards.fetch_sub(1, Ordering::Relaxed);
     }
 
     /// Returns the fraction of its write buffer that the nth shard's filter takes. The final
@@ -283,7 +303,24 @@ pub(crate) fn full_compaction() -> CompactOptions {
 
 #[cfg(test)]
 mod tests {
+    use breccia_types::ShardId;
+
     use super::*;
+    use crate::{Engine, RocksEngine};
+
+    #[test]
+    fn removed_shards_do_not_shrink_the_write_buffers_of_later_ones() {
+        let options =
+            RocksOptions { memory_bytes: 64 << 20, background_jobs: 2, new: IfMissing::Create };
+        let directory = tempfile::tempdir().expect("a directory");
+        let engine = RocksEngine::open(directory.path(), &options, Arc::default()).expect("opens");
+        engine.open_shard(ShardId::new(1)).expect("creates");
+        for _ in 0..2 {
+            engine.open_shard(ShardId::new(2)).expect("creates");
+            engine.remove_shard(ShardId::new(2)).expect("removes");
+        }
+        assert_eq!(engine.tuning.shards.load(Ordering::Relaxed), 1);
+    }
 
     #[test]
     fn one_row_in_each_of_a_thousand_shards_does_not_fill_the_write_buffers() {

@@ -4,6 +4,8 @@
 //! A read never returns an older row than an earlier read did. While a shard is being written,
 //! reads bypass the cache, because the new row may already be visible in the database. A read that
 //! misses caches the value from the database only if no write to the shard has begun since the miss.
+//!
+//! Index entries are read in ranges, so they are never cached, and their writes skip the cache.
 
 use std::collections::hash_map::RandomState;
 use std::hash::BuildHasher;
@@ -14,6 +16,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 
 use crate::batch::{Pending, ShardBatch};
+use crate::entries;
 use crate::error::StoreError;
 
 use self::table::{RowKey, RowTable, Stored};
@@ -129,7 +132,7 @@ impl ShardRowCache {
     /// Looks up a row by its raw key. Never waits for another reader or writer of the database.
     pub(super) fn find(&self, key: &[u8]) -> RowLookup<'_> {
         let writes = self.writes.load(Ordering::Acquire);
-        if under_way(writes) > 0 {
+        if under_way(writes) > 0 || entries::is_entry(key) {
             return RowLookup::Nothing;
         }
         let LocatedRow { partition, key } = self.locate(key);
@@ -152,8 +155,8 @@ impl ShardRowCache {
 
     /// Updates the cached rows of a batch, and removes those whose new value cannot be cached.
     fn replace(&self, batch: &ShardBatch) {
-        let located: Vec<_> = batch.rows().map(|(key, _)| self.locate(key)).collect();
-        let mut changes = batch.rows().map(|(_, pending)| pending);
+        let located: Vec<_> = cacheable(batch).map(|(key, _)| self.locate(key)).collect();
+        let mut changes = cacheable(batch).map(|(_, pending)| pending);
         for rows in located.chunks(PREFETCHED_ROWS) {
             self.cache.prefetch(rows);
             for (LocatedRow { partition, key }, pending) in rows.iter().zip(&mut changes) {
@@ -166,7 +169,7 @@ impl ShardRowCache {
     }
 
     fn remove(&self, batch: &ShardBatch) {
-        for LocatedRow { partition, key } in batch.rows().map(|(key, _)| self.locate(key)) {
+        for LocatedRow { partition, key } in cacheable(batch).map(|(key, _)| self.locate(key)) {
             partition.lock().remove(key);
         }
     }
@@ -177,7 +180,7 @@ impl RowCacheWrite<'_> {
     /// acknowledged.
     pub(super) fn end(self, written: &Result<(), StoreError>) {
         let Self { rows, batch, writes } = self;
-        if !batch.deleted_ranges().is_empty() {
+        if !batch.deleted_ranges().iter().all(entries::contain) {
             rows.era.store(rows.cache.next_era(), Ordering::Release);
         }
         let replaces = written.is_ok() && under_way(writes) == 1;
@@ -190,6 +193,10 @@ impl RowCacheWrite<'_> {
         }
         rows.writes.fetch_sub(1, Ordering::AcqRel);
     }
+}
+
+fn cacheable(batch: &ShardBatch) -> impl Iterator<Item = (&[u8], &Pending)> {
+    batch.rows().filter(|(key, _)| !entries::is_entry(key))
 }
 
 const fn under_way(writes: u64) -> u64 {

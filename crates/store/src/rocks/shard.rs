@@ -2,6 +2,7 @@
 
 mod held;
 mod reclaiming;
+mod snapshot;
 
 use std::ops::ControlFlow;
 use std::path::Path;
@@ -12,7 +13,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use breccia_types::{ShardId, TableId, Timestamp};
 use bytes::Bytes;
 use parking_lot::Mutex;
-use rocksdb::{BoundColumnFamily, ReadOptions, ReadTier, SnapshotWithThreadMode, WriteBatch};
+use rocksdb::{BoundColumnFamily, ReadOptions, ReadTier, WriteBatch};
 
 use crate::engine::{Bounds, Cursor, Durability, HeldSnapshot, Lookup, Reader, ShardEngine, Usage};
 use crate::error::StoreError;
@@ -20,13 +21,15 @@ use crate::export::{CapturedExport, Checksums};
 use crate::lazy::FailedCursor;
 use crate::retention::RetentionRules;
 use crate::row;
-use crate::segments::{Segments, ShardSegments};
+use crate::segments::ShardSegments;
 use crate::slots::{self, SlotFilter};
 use crate::stats::{RangeStats, StatsQuery};
 
+use self::snapshot::RocksSnapshot;
 use super::cursor::RocksCursor;
 use super::damage::KnownDamage;
 use super::filter::Obsolete;
+use super::gaps::Gaps;
 use super::generation::Family;
 use super::hidden::HiddenBytes;
 use super::large_rows::RecentRows;
@@ -39,7 +42,7 @@ use super::row_cache::{RowLookup, ShardRowCache};
 use super::tombstones::SkippedTombstones;
 use super::verify::verify_family;
 use super::wal::WriteAheadLog;
-use super::{Database, OpenDatabase, disable_perf_counters, flush};
+use super::{OpenDatabase, disable_perf_counters, flush};
 
 /// The number of deleted or overwritten rows that a cursor may skip on a thread that must not block.
 const SKIPPED_AT_ONCE_MAX: u64 = 2_000;
@@ -56,6 +59,7 @@ pub struct RocksShard {
     full: ReadOptions,
     rows: ShardRowCache,
     pub(super) segments: ShardSegments,
+    pub(super) gaps: Gaps,
     /// The checksums of the files that the latest backup linked.
     pub(super) checksums: Checksums,
     /// Whether a write since the last flush bypassed the write-ahead log.
@@ -109,6 +113,7 @@ impl RocksShard {
             full: ReadOptions::default(),
             rows: ShardRowCache::new(tuning.rows()),
             segments: ShardSegments::new(&tuning.segments),
+            gaps: Gaps::default(),
             checksums: Checksums::default(),
             volatile: AtomicBool::default(),
             expiries: Mutex::default(),
@@ -447,42 +452,5 @@ impl ShardEngine for RocksShard {
 
     fn compact(&self, range: &Bounds) {
         self.compact_in_steps(range);
-    }
-}
-
-struct RocksSnapshot<'a> {
-    shard: &'a RocksShard,
-    segments: Segments<'a>,
-    snapshot: SnapshotWithThreadMode<'a, Database>,
-}
-
-impl<'a> RocksSnapshot<'a> {
-    fn new(shard: &'a RocksShard) -> Self {
-        let segments = shard.segments.before_snapshot();
-        Self { shard, segments, snapshot: shard.database.snapshot() }
-    }
-
-    fn options(&self) -> ReadOptions {
-        let mut options = ReadOptions::default();
-        options.set_snapshot(&self.snapshot);
-        options
-    }
-}
-
-impl Reader for RocksSnapshot<'_> {
-    fn segments(&self) -> Option<Segments<'_>> {
-        Some(self.segments)
-    }
-
-    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
-        self.shard.get_with(key, &self.options())
-    }
-
-    fn multi_get(&self, keys: &[Vec<u8>]) -> Result<Vec<Option<Bytes>>, StoreError> {
-        self.shard.multi_get_with(keys, &self.options())
-    }
-
-    fn cursor(&self, bounds: Bounds) -> Box<dyn Cursor + '_> {
-        self.shard.cursor_with(self.options(), bounds)
     }
 }

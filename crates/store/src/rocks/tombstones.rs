@@ -1,4 +1,4 @@
-//! Counts the tombstones that cursors skip in each large Redis collection.
+//! Counts the tombstones that cursors skip in each large Redis collection, and in indexes.
 //!
 //! RocksDB drops a tombstone only in a compaction, and nothing makes it flush or compact a range
 //! merely because reads of that range have become slow.
@@ -31,6 +31,15 @@ pub(super) struct SkipCounter<'a> {
     skipped: &'a SkippedTombstones,
     collection: Collection,
     before: u64,
+}
+
+/// Counts the keys that this thread's cursors step over, whether they are deleted or not.
+#[derive(Default)]
+pub(super) struct StepMeter {
+    context: PerfContext,
+    /// The thread's total when counting was last resumed.
+    before: u64,
+    steps: u64,
 }
 
 impl SkippedTombstones {
@@ -74,6 +83,34 @@ impl Drop for SkipCounter<'_> {
             counts.remove(&lowest);
         }
         *counts.entry(self.collection).or_default() += skipped;
+    }
+}
+
+impl StepMeter {
+    /// Starts to count. Any other read on this thread stops RocksDB's counters.
+    pub(super) fn resume(&mut self) {
+        set_perf_stats(PerfStatsLevel::EnableCount);
+        self.before = self.total();
+    }
+
+    /// Adds the steps since [`StepMeter::resume`], and stops counting.
+    pub(super) fn pause(&mut self) {
+        self.steps += self.total().saturating_sub(self.before);
+        disable_perf_counters();
+    }
+
+    pub(super) const fn add(&mut self, steps: u64) {
+        self.steps += steps;
+    }
+
+    /// Returns the count, and resets it.
+    pub(super) fn take(&mut self) -> u64 {
+        std::mem::take(&mut self.steps)
+    }
+
+    fn total(&self) -> u64 {
+        self.context.metric(PerfMetric::InternalKeySkippedCount)
+            + self.context.metric(PerfMetric::InternalDeleteSkippedCount)
     }
 }
 

@@ -30,7 +30,16 @@ impl Transaction<'_> {
     /// # Errors
     /// Any error from reading the shard.
     pub fn get_raw(&self, raw: &[u8]) -> Result<Option<Bytes>, StoreError> {
-        match self.batch.pending(raw) {
+        self.get_with_pending(raw, self.batch.pending(raw))
+    }
+
+    /// Returns the value that a raw key has in the shard once a change is applied to it.
+    pub(super) fn get_with_pending(
+        &self,
+        raw: &[u8],
+        pending: Option<&Pending>,
+    ) -> Result<Option<Bytes>, StoreError> {
+        match pending {
             None => self.shard.get(raw),
             Some(Pending::Delete) => Ok(None),
             Some(Pending::Put(stored)) => Ok(Some(Bytes::copy_from_slice(stored))),
