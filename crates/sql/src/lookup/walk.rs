@@ -227,6 +227,7 @@ impl Walk<'_, '_> {
             Ok(is_last.then(|| entry.to_vec()))
         };
         for Span { lower, upper } in spans.iter().cloned() {
+            self.rows.check_stop()?;
             let mut end = None;
             shard.visit_entries(
                 &Bounds { lower, upper },

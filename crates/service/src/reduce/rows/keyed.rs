@@ -57,6 +57,15 @@ impl Rows<'_> {
         Ok(flow)
     }
 
+    /// Checks whether the reduction may continue, during work that reads no rows.
+    ///
+    /// # Errors
+    /// [`ReduceError::Stopped`] or [`ReduceError::Late`].
+    pub fn check_stop(&mut self) -> Result<(), ReduceError> {
+        let mut monitor = ScanMonitor { stop: &self.stop, meter: self.meter, told: &mut self.told };
+        monitor.check(self.read).and_then(|()| monitor.beat(self.read))
+    }
+
     /// Runs `work`, and then removes the rows that it has read from the counts and the meter.
     pub fn without_counting<T>(&mut self, work: impl FnOnce(&mut Self) -> T) -> T {
         let read = self.read;
