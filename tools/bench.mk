@@ -35,6 +35,11 @@ bench-scale: $(BUILD_UNLESS_GIVEN) ## Measure 50 nodes, 1,024 shards, a lost zon
 	@tools/interop.sh scale.py $(or $(BINARY),$(TARGET)/release/breccia) $(OLD) \
 	  $(if $(ONLY),--only $(ONLY)) $(if $(SMALL),--small)
 
+bench-indexes: $(BUILD_UNLESS_GIVEN) ## Compare indexes and small queries with PostgreSQL and SQLite; options: BINARY, OLD, ONLY, SYSTEMS, SMALL=1
+	@tools/setup.sh python3-venv wrk:wrk
+	@tools/interop.sh indexes.py $(or $(BINARY),$(TARGET)/release/breccia) $(OLD) \
+	  $(if $(ONLY),--only $(ONLY)) $(if $(SYSTEMS),--systems $(SYSTEMS)) $(if $(SMALL),--small)
+
 bench-collections: $(BUILD_UNLESS_GIVEN) ## Compare collections with Valkey and Kvrocks; MODE=sizes compares small with large ones
 	@tools/bench-collections.sh $(MODE) $(ONLY)
 

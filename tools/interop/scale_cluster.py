@@ -70,7 +70,7 @@ class Node:
         self.peer = port + 2
         self.flags = list(flags)
         self.process: subprocess.Popen[bytes] | None = None
-        folder.mkdir()
+        folder.mkdir(exist_ok=True)
 
     def start(self) -> None:
         ports = {"http": self.http, "resp": self.resp, "peer": self.peer}
