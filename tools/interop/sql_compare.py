@@ -2,6 +2,9 @@
 
 Each round has new tables, and the rounds take turns on the servers. The nodes must have
 `--memory 64MiB`, so that small tables spill. tools/sql-compare.sh starts such nodes.
+
+A table can have a twin with the same rows and random indexes. A query then runs on both, and each
+run that takes the short path is repeated on the full path.
 """
 
 import argparse
@@ -26,6 +29,7 @@ from sql_dialect import (
 )
 from sql_engines import Answer, Breccia, DuckDb, Result
 from sql_features import Features, FeatureTables
+from sql_lookups import Index, Lookups, on_twins, random_indexes, twin_of
 from sql_queries import Queries
 from sql_samples import biased_samples
 from sql_tables import COLUMNS, SPILLING_ROWS, Table
@@ -40,6 +44,14 @@ OPERATORS = ["sort", "group", "join"]
 LONG_TABLE_ROWS = 1_100
 QUERIES_PER_SPILLING_QUERY = 300
 SPILLING_ROUND_QUERIES = 15
+LOOKUP_ROUND_QUERIES = 100
+# In the largest table, a shard can find too many entries and scan instead.
+LOOKUP_TABLE_ROWS = [30] * 6 + [400] * 10 + [LONG_TABLE_ROWS] * 3 + [10_000]
+# One in this many queries over twins is also explained, to see whether shards use an index.
+EXPLAIN_EVERY = 5
+USED_INDEX = "explained, and used an index"
+SHORT_BY_KEY = "on the short path by key"
+SHORT_BY_INDEX = "on the short path by index"
 ROWS_SHOWN = 6
 MANUAL = Path(__file__).parents[2] / "docs/internals/compatibility.md"
 
@@ -59,6 +71,18 @@ class Report:
             print(f"{count:7} like #{number}, {symptom}")
 
 
+@dataclass(frozen=True)
+class Route:
+    """One of the ways in which Breccia answers a query."""
+
+    has_indexes: bool
+    is_short: bool
+
+    def describe(self, symptom: str) -> str:
+        indexes = " with indexes" if self.has_indexes else ""
+        return symptom + indexes + (" on the short path" if self.is_short else "")
+
+
 class Round:
     """Tables that both databases have, and the comparison of queries over them."""
 
@@ -71,6 +95,10 @@ class Round:
         self.binds = self.dice.random() < 0.2
         self.tables: list[Table] = []
         self.state = "cached"
+        # The indexes of each table's twin, if the round has twins.
+        self.indexes: dict[str, list[Index]] = {}
+        # The routes of the last query that was checked.
+        self.routes: list[Route] = []
 
     def create(self, sizes: list[int]) -> None:
         for name, size in zip("tuv", sizes, strict=False):
@@ -79,13 +107,30 @@ class Round:
             self.breccia.create(table)
             self.write(table, list(table.rows))
 
+    def create_twins(self) -> None:
+        """Creates some indexes before the rows, and leaves the others to be built."""
+        dice = Random(f"indexes {self.seed}")
+        for table in self.tables:
+            twin = twin_of(table)
+            indexes = self.indexes[table.name] = random_indexes(dice)
+            self.breccia.create(twin)
+            for index in indexes[::2]:
+                self.breccia.create_index(twin, index)
+            self.breccia.write(twin, list(twin.rows))
+            for index in indexes[1::2]:
+                self.breccia.create_index(twin, index)
+
     def write(self, table: Table, keys: list[str]) -> None:
         self.breccia.write(table, keys)
+        if self.indexes:
+            self.breccia.write(twin_of(table), keys)
         self.duckdb.write(table)
 
     def drop(self) -> None:
         for table in self.tables:
             self.breccia.drop(table)
+            if self.indexes:
+                self.breccia.drop(twin_of(table))
 
     def queries(self) -> Queries:
         return Queries(self.dice, self.is_extreme, self.tables)
@@ -93,6 +138,8 @@ class Round:
     def run(self) -> None:
         first = LONG_TABLE_ROWS if self.dice.random() < 0.08 else 30
         self.create([first, self.dice.choice([0, 1, 4, 7, 7, 7]), 10])
+        if self.options.twins:
+            self.create_twins()
         features = FeatureTables(self.dice, self.breccia, self.duckdb)
         for state in STATES:
             if state == "changed":
@@ -112,6 +159,26 @@ class Round:
         while not self.compare(query := Features(self.dice, False, self.tables).feature(tables)):
             pass
         self.report.counts[f"with {query.kind}"] += 1
+
+    def run_lookups(self, count: int) -> None:
+        self.state = "changing"
+        self.binds = self.dice.random() < 0.5
+        self.create([self.dice.choice(LOOKUP_TABLE_ROWS)])
+        self.create_twins()
+        table = self.tables[0]
+        indexes = self.indexes[table.name]
+        lookups = functools.partial(Lookups, self.dice, self.is_extreme, table)
+        for number in range(count):
+            # The first queries race with the builds.
+            if number == count // 20:
+                self.breccia.wait_for_indexes(twin_of(table))
+            if self.dice.random() < 0.25:
+                keys = {lookups().write() for _ in range(self.dice.choice([1, 3, 20]))}
+                self.write(table, sorted(keys))
+            while not self.compare(query := lookups().statement(self.dice.choice(indexes))):
+                pass
+            self.report.counts[f"of the kind {query.kind}"] += 1
+        self.drop()
 
     def run_spilling(self, count: int) -> None:
         self.state = "large"
@@ -151,7 +218,30 @@ class Round:
         if self.state == "cold":
             for table in self.tables_of(query):
                 self.breccia.write(table, list(table.rows))
-        found = self.breccia.answer(*self.request(query))
+        answers = dict(self.answers(query))
+        self.routes = list(answers)
+        # A difference is attributed to the plainest route that has it.
+        for route in sorted(answers, key=lambda it: (it.has_indexes, it.is_short)):
+            verdict, found, reference = self.assess(query, answers[route], expected)
+            if verdict.symptom:
+                verdict.symptom = route.describe(verdict.symptom)
+                break
+        return verdict, found, reference
+
+    def answers(self, query: Tree) -> Iterator[tuple[Route, Answer]]:
+        has_twins = self.indexes and any(self.tables_of(query))
+        for has_indexes in [False, True] if has_twins else [False]:
+            sql, parameters = self.request(on_twins(query) if has_indexes else query)
+            found = self.breccia.answer(sql, parameters)
+            if self.breccia.was_short:
+                yield Route(has_indexes, is_short=True), found
+                found = self.breccia.answer(f"{sql} /* no_short_path */", parameters)
+                assert not self.breccia.was_short, sql
+            yield Route(has_indexes, is_short=False), found
+
+    def assess(
+        self, query: Tree, found: Answer, expected: Answer
+    ) -> tuple[Verdict, Answer, Answer]:
         verdict = judge(query, found, expected)
         if verdict.symptom and isinstance(found, Result):
             for rule, other in self.second_opinions(query):
@@ -181,11 +271,24 @@ class Round:
         counts.update(["compared", f"on {self.server}", f"over {self.state} tables"])
         counts[f"returned {outcome}"] += 1
         counts["with parameters"] += bool(parameters)
+        self.count_routes(query)
         if verdict.symptom:
             self.classify(query, verdict.symptom)
         else:
             self.report.rules.update(verdict.rules)
         return True
+
+    def count_routes(self, query: Tree) -> None:
+        counts = self.report.counts
+        if Route(has_indexes=False, is_short=True) in self.routes:
+            counts[SHORT_BY_KEY] += 1
+        elif Route(has_indexes=True, is_short=True) in self.routes:
+            counts[SHORT_BY_INDEX] += 1
+        if any(route.has_indexes for route in self.routes):
+            counts["also over indexed twins"] += 1
+            if counts["also over indexed twins"] % EXPLAIN_EVERY == 0:
+                counts["explained"] += 1
+                counts[USED_INDEX] += self.breccia.uses_index(*self.request(on_twins(query)))
 
     def classify(self, query: Tree, symptom: str) -> None:
         """Counts a difference in a class whose forms it has, or shows it as a new class."""
@@ -215,6 +318,8 @@ class Round:
                 self.shrink_rows(table, query, symptom)
             rows = [[row.get(it, key) for it in columns] for key, row in table.rows.items()]
             print(f"  {table.name}({', '.join(columns)}), {len(rows)} rows: {rows[:ROWS_SHOWN]}")
+            if self.indexes:
+                print("  indexes of its twin:", *map(",".join, self.indexes[table.name]))
         if checked := self.check(query):
             _, found, expected = checked
             print(f"  Breccia: {summary(found, expected)}")
@@ -262,21 +367,35 @@ def run_rounds(options: argparse.Namespace, report: Report) -> None:
             Round(seed, options, report).run()
 
 
+def run_lookup_rounds(options: argparse.Namespace, report: Report) -> None:
+    for seed, left in enumerate(range(options.lookups, 0, -LOOKUP_ROUND_QUERIES), options.seed):
+        if len(report.classes) < options.limit:
+            Round(seed, options, report).run_lookups(min(left, LOOKUP_ROUND_QUERIES))
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("servers", nargs="+", metavar="NAME=ADDRESS")
     parser.add_argument("--seed", type=int, required=True, help="the seed of the first round")
     parser.add_argument("--queries", type=int, required=True, help="besides those that spill")
+    parser.add_argument("--twins", action="store_true", help="repeat those queries with indexes")
+    parser.add_argument("--lookups", type=int, default=0, help="further queries that suit indexes")
     parser.add_argument("--limit", type=int, default=20, help="stop after this many classes")
     parser.add_argument("--skip", help="omit the queries that match this regular expression")
     options, report = parser.parse_args(), Report()
     try:
-        run_rounds(options, report)
+        run_lookup_rounds(options, report)
+        if options.queries:
+            run_rounds(options, report)
     finally:
         report.show()
     if unlisted := [it for it in report.rules if f"| `{it}` |" not in MANUAL.read_text()]:
         sys.exit(f"{MANUAL} does not list {unlisted}")
-    if unspilled := [it for it in OPERATORS if not report.counts[f"spilled in a {it}"]]:
+    unused = [it for it in (USED_INDEX, SHORT_BY_KEY, SHORT_BY_INDEX) if not report.counts[it]]
+    if options.lookups and unused:
+        sys.exit(f"no query was {unused[0]}")
+    unspilled = [it for it in OPERATORS if not report.counts[f"spilled in a {it}"]]
+    if options.queries and unspilled:
         sys.exit(f"no {unspilled[0]} spilled: start the nodes with --memory 64MiB")
     sys.exit(bool(report.classes))
 

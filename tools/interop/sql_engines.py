@@ -10,9 +10,9 @@ from typing import Any, NamedTuple
 import duckdb
 import pyarrow
 
-from node import Row, open_duckdb
+from node import Row, open_duckdb, wait_until
 from sql_expressions import SQL_TYPES
-from sql_tables import COLUMNS, Table, document
+from sql_tables import COLUMNS, MISFIT, Table, document
 
 ARROW = "application/vnd.apache.arrow.stream"
 RESPONSE_SECONDS_MAX = 120
@@ -62,11 +62,14 @@ def column_of(column: Any) -> tuple[str, list[Any]]:
 class Breccia:
     def __init__(self, address: str) -> None:
         self.connection = http.client.HTTPConnection(address, timeout=RESPONSE_SECONDS_MAX)
+        # Whether the last response came from the short path.
+        self.was_short = False
 
     def request(self, method: str, path: str, body: str, **headers: str) -> tuple[int, bytes]:
         content = "application/x-ndjson" if "/import" in path else "application/json"
         self.connection.request(method, path, body.encode(), {"content-type": content} | headers)
         response = self.connection.getresponse()
+        self.was_short = response.getheader("breccia-path") == "short"
         return response.status, response.read()
 
     def change(self, method: str, path: str, body: str = "") -> bytes:
@@ -86,6 +89,16 @@ class Breccia:
         path = f"/v1/tables/{options['name']}/import" + (f"?mode={mode}" if mode else "")
         summary = json.loads(self.change("POST", path, body))
         assert summary["rows_written"] == len(rows), summary
+
+    def create_index(self, table: Table, columns: tuple[str, ...]) -> None:
+        self.change("POST", f"/v1/tables/{table.name}/indexes", json.dumps({"columns": columns}))
+
+    def wait_for_indexes(self, table: Table) -> None:
+        def are_ready() -> bool:
+            listed = json.loads(self.change("GET", f"/v1/tables/{table.name}/indexes"))
+            return all(index["state"] == "ready" for index in listed["indexes"])
+
+        wait_until(f"the indexes of {table.name} are built", are_ready)
 
     def drop(self, table: Table) -> None:
         self.change("DELETE", f"/v1/tables/{table.name}")
@@ -116,6 +129,10 @@ class Breccia:
                 return f"only the Arrow response failed: {error!r}"
         return str(json.loads(body)["detail"])
 
+    def uses_index(self, sql: str, parameters: list[Any]) -> bool:
+        plan = self.answer(f"explain analyze {sql}", parameters)
+        return bool(re.search(r"used the index on [1-9]", str(plan)))
+
     def spills(self, sql: str) -> bool:
         plan = self.answer(f"explain analyze {sql}")
         return bool(re.search(r"spilled_bytes=[1-9]", str(plan)))
@@ -130,6 +147,8 @@ class DuckDb:
 
     def write(self, table: Table) -> None:
         columns = {name: [row[name] for row in table.rows.values()] for name in COLUMNS}
+        for name, values in columns.items():
+            columns[name] = [None if it == MISFIT else it for it in values]
         # In SQL, a string in a `json` column has no quotes.
         columns["j"] = [it and it.strip('"') for it in columns["j"]]
         self.database.register("texts", pyarrow.table({"_key": list(table.rows)} | columns))

@@ -57,6 +57,8 @@ EXTREME = {
     "text": ["a\\b", "a\nb", '"', "😀", "\U0010ffff", "null", "a" * 13, "a" * 300 + "b"],
     "json": ['""', "[]", "9223372036854775808"],
 }
+# The JSON of a value that fits no numeric column.
+MISFIT = '"misfit"'
 KEY_PREFIXES = ["a/", "a/", "ab/", "a_b/", "a%/", "b/", "A/", "é/", "a", "", "\U0010ffff"]
 # These rows are larger than the 4 MiB that a query may use on a node with the least memory.
 SPILLING_ROWS = 30_000

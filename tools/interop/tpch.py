@@ -2,14 +2,16 @@
 
 DuckDB generates the data and writes it as Parquet, which the node imports. Both databases then run
 each query in turn. Integers, decimals, dates and text must be equal, and floats must agree in 12
-digits. The times are not results of the official TPC-H benchmark.
+digits. The times are not results of the official TPC-H benchmark. With INDEXES=1, the columns that
+the queries filter by have indexes.
 
-    [NOT_BEFORE=seconds since 1970] tools/interop.sh tpch.py SCALE ROUNDS
+    [NOT_BEFORE=seconds since 1970] [INDEXES=1] tools/interop.sh tpch.py SCALE ROUNDS
 """
 
 import functools
 import math
 import os
+import re
 import statistics
 import sys
 import tempfile
@@ -31,6 +33,14 @@ KEYS = {
     "orders": "{o_orderkey}",
     "lineitem": "{l_orderkey}/{l_linenumber}",
 }
+INDEXES = {
+    "region": ["r_name"],
+    "nation": ["n_name"],
+    "customer": ["c_mktsegment", "c_acctbal"],
+    "part": ["p_size", "p_type", "p_name", "p_brand,p_container,p_size"],
+    "orders": ["o_orderdate", "o_orderstatus"],
+    "lineitem": ["l_shipdate", "l_returnflag", "l_shipmode,l_receiptdate", "l_quantity"],
+}
 # This query sorts by a value that several rows can share.
 QUERY_WITH_TIES = 11
 
@@ -48,6 +58,16 @@ def load(scale: float) -> duckdb.DuckDBPyConnection:
                 peer.execute(f"copy {table} to '{file}'")
                 print(run("import", table, file, "--key", key).stdout, end="", flush=True)
     return peer
+
+
+def create_indexes(queries: list[tuple[int, str]]) -> None:
+    for table, indexes in INDEXES.items():
+        for columns in indexes:
+            run("index", "create", table, columns)
+    plans = [str(query(f"explain analyze {sql}")) for _, sql in queries]
+    users = sum(bool(re.search(r"used the index on [1-9]", plan)) for plan in plans)
+    assert users, "no query uses an index"
+    print(f"{users} of 22 queries use an index")
 
 
 def check(number: int, found: list[Row], expected: list[Row]) -> None:
@@ -69,6 +89,8 @@ def main(scale: float, rounds: int) -> None:
     peer = load(scale)
     queries: list[tuple[int, str]] = peer.execute("from tpch_queries()").fetchall()
     assert len(queries) == 22
+    if os.environ.get("INDEXES") == "1":
+        create_indexes(queries)
     time.sleep(max(0, float(os.environ.get("NOT_BEFORE", "0")) - time.time()))
     ours: dict[int, list[float]] = {number: [] for number, _ in queries}
     theirs: dict[int, list[float]] = {number: [] for number, _ in queries}

@@ -12,11 +12,12 @@ fn generated_queries_return_the_results_of_duckdb() {
     // On both servers, these rounds cover ordinary values, extreme values and parameters.
     let ended = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../../tools/interop.sh"))
         .args(["sql_compare.py", "--seed", "4", "--queries", "200", "--limit", "3"])
+        .args(["--lookups", "25"])
         .arg(format!("one node={}", one.http))
         .arg(format!("three nodes={}", three.nodes[1].http))
         .output()
         .expect("starts");
     let report = String::from_utf8_lossy(&ended.stdout);
     assert!(ended.status.success(), "{report}{}", String::from_utf8_lossy(&ended.stderr));
-    assert!(report.contains("\n203 queries, 0 differences"), "{report}");
+    assert!(report.contains("\n228 queries, 0 differences"), "{report}");
 }
