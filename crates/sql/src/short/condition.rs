@@ -48,6 +48,13 @@ impl<V> Condition<V> {
         }
     }
 
+    pub(super) fn mentions(&self, column: usize) -> bool {
+        match self {
+            Self::All(parts) | Self::Any(parts) => parts.iter().any(|part| part.mentions(column)),
+            Self::Test(tested, _) => *tested == column,
+        }
+    }
+
     /// Returns the test, if the condition is a single test of this column.
     pub(super) fn test_of(&self, column: usize) -> Option<&Test<V>> {
         match self {

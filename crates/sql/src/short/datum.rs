@@ -19,12 +19,15 @@ use crate::relation::decimal_type;
 pub(super) enum Datum {
     Null,
     /// An integer, a boolean as 0 or 1, microseconds or days since 1970, the units of a decimal, or
-    /// the signed bits of a float's magnitude.
+    /// the bits of a float's magnitude, which are inverted if the float is negative.
     Number(i128),
     Text(String),
 }
 
 impl Datum {
+    /// A float that must not be compared: in SQL, it equals zero except in some sorts.
+    pub(super) const NEGATIVE_ZERO: Self = Self::Number(!0);
+
     /// Converts a constant that is compared with a column. Returns `None` unless the full path would
     /// compare the column with exactly this value, which is never null.
     pub(super) fn of_constant(constant: &Kind, column_type: ColumnType) -> Option<Self> {
@@ -44,7 +47,7 @@ impl Datum {
             Boolean => text.parse::<bool>().ok().map(Self::number),
             Integer | Float | Decimal(_) if !is_number(text) => None,
             Integer => text.parse::<i64>().ok().map(Self::number),
-            Float => Self::float(text.parse().ok()?),
+            Float => text.parse().ok().map(Self::float).filter(|it| *it != Self::NEGATIVE_ZERO),
             // With an exponent, the constant is a float, to which the column would be converted.
             Decimal(_) if text.contains(['e', 'E']) => None,
             Decimal(decimal) => decimal.parse(text).ok().map(Self::Number),
@@ -61,13 +64,9 @@ impl Datum {
         Self::Number(value.into())
     }
 
-    /// Returns `None` for a negative zero, which equals zero in a comparison but not in every sort.
-    pub(super) fn float(value: f64) -> Option<Self> {
+    pub(super) fn float(value: f64) -> Self {
         let magnitude = i128::from(value.abs().to_bits());
-        if value.is_sign_positive() {
-            return Some(Self::Number(magnitude));
-        }
-        (magnitude != 0).then_some(Self::Number(-magnitude))
+        Self::Number(if value.is_sign_positive() { magnitude } else { !magnitude })
     }
 
     pub(super) fn as_number<T: TryFrom<i128>>(&self) -> Option<T> {
@@ -81,7 +80,7 @@ impl Datum {
 
     pub(super) fn as_float(&self) -> Option<f64> {
         let bits: i64 = self.as_number()?;
-        let magnitude = f64::from_bits(bits.unsigned_abs());
+        let magnitude = f64::from_bits(bits.max(!bits).unsigned_abs());
         Some(if bits < 0 { -magnitude } else { magnitude })
     }
 

@@ -123,6 +123,11 @@ impl Selection {
         range
     }
 
+    fn compares(&self, column: usize) -> bool {
+        self.order.iter().any(|key| key.column == column)
+            || self.filter.iter().any(|part| part.mentions(column))
+    }
+
     fn key_tests(&self) -> impl Iterator<Item = &Test<Datum>> {
         let key = self.inputs.iter().position(|input| *input == Input::Key);
         self.filter.iter().filter_map(move |part| part.test_of(key?))
@@ -203,15 +208,20 @@ impl<'s> Collector<'s> {
             return Err(Rejection::Unsupported);
         }
         self.reader.read(row.value).map_err(Rejection::Misfit)?;
-        let mut members = (0..).map(|at| self.reader.scalar(at).and_then(datum));
+        let mut members = (0..).map(|at| self.reader.scalar(at).map(datum));
         let mut values = Vec::with_capacity(self.selection.inputs.len());
-        for input in &self.selection.inputs {
+        for (column, input) in self.selection.inputs.iter().enumerate() {
             let value = match input {
                 Input::Key => Some(text(row.key)?),
                 Input::Value => Some(text(row.value)?),
                 Input::Version => row.version.map(|version| Datum::number(version.as_micros())),
                 Input::Member(_) => members.next().flatten(),
             };
+            let is_negative_zero =
+                input.column_type() == ColumnType::Float && value == Some(Datum::NEGATIVE_ZERO);
+            if is_negative_zero && self.selection.compares(column) {
+                return Err(Rejection::Unsupported);
+            }
             values.push(value.ok_or(Rejection::Unsupported)?);
         }
         Ok(values)
@@ -230,14 +240,14 @@ fn text(bytes: &[u8]) -> Result<Datum, Rejection> {
     }
 }
 
-fn datum(scalar: Scalar<'_>) -> Option<Datum> {
-    Some(match scalar {
+fn datum(scalar: Scalar<'_>) -> Datum {
+    match scalar {
         Scalar::Null => Datum::Null,
         Scalar::Boolean(value) => Datum::number(value),
         Scalar::Integer(value) | Scalar::Instant(value) => Datum::number(value),
-        Scalar::Float(value) => Datum::float(value)?,
+        Scalar::Float(value) => Datum::float(value),
         Scalar::Date(days) => Datum::number(days),
         Scalar::Decimal(units) => Datum::Number(units),
         Scalar::Text(text) => Datum::Text(text.into_owned()),
-    })
+    }
 }

@@ -22,6 +22,7 @@ const COLUMNS: &str =
 const SHORT: &str = r#"
     select * from t where _key = $1 | 000007
     select * from t where _key = 'none'
+    select f from t where _key = 'zero'
     select _key, _value from t where 'bad' = _key;
     SELECT o.N AS "Count", "f" FROM T o WHERE o._key IN (?, ?, ?) ORDER BY 2 | 000003 000001 000003
     select n from t where _key in ('000001', '000002', '000003') and not ok order by n desc
@@ -47,7 +48,7 @@ const SHORT: &str = r#"
 /// Queries that take the full path, where some of them fail.
 const FULL: &str = r#"
     select * from t where _key = 'bad'
-    select f from t where _key = 'zero'
+    select f from t where _key = 'zero' and f = 0
     select n from t where _key = 7
     select n from t where _key = $1
     select n from t where _key = $2 | a b
