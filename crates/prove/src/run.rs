@@ -269,7 +269,7 @@ impl<'a> Running<'a> {
 
     /// Makes the final checks, and stops the cluster.
     async fn finish(mut self, mut cluster: Cluster, start: Instant) -> DrillReport {
-        self.check_extras().await;
+        self.check_extras(&cluster).await;
         self.audit().await;
         self.judge(&mut cluster).await;
         let config = self.config.clone();
@@ -421,13 +421,13 @@ impl<'a> Running<'a> {
     }
 
     /// Stops the Redis and pipeline workloads, if they run, and checks their final state.
-    async fn check_extras(&mut self) {
+    async fn check_extras(&mut self, cluster: &Cluster) {
         let mut results = Vec::new();
         if let Some(redis) = &mut self.redis {
             results.extend(redis.finish(LAST_LOOK_WITHIN).await);
         }
         if let Some(pipelines) = &mut self.pipelines {
-            results.extend(pipelines.finish().await);
+            results.extend(pipelines.finish(cluster).await);
         }
         for checked in results {
             match checked {

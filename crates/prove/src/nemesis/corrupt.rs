@@ -85,7 +85,7 @@ pub(super) async fn until_rebuilt(
 }
 
 /// Checks all shards, because a split may have passed the damaged file on.
-async fn check_all(cluster: &Cluster, observer: usize) -> Result<()> {
+pub(crate) async fn check_all(cluster: &Cluster, observer: usize) -> Result<()> {
     let operator = cluster.operator(observer)?;
     for shard in operator.shards().await? {
         let check = operator.check(&shard.name).await?;

@@ -25,3 +25,4 @@ pub(crate) use self::plan::Incident;
 pub use self::plan::{Drills, Planner, Step, Victim};
 pub use self::rows::check_room;
 use crate::retry;
+pub(crate) use corrupt::check_all;

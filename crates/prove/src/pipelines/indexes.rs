@@ -8,8 +8,8 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
-use breccia_client::{Client, Column, ColumnType, Error, ImportRow, Table, TableOptions};
+use anyhow::{Context, Result, bail, ensure};
+use breccia_client::{Client, Code, Column, ColumnType, Error, ImportRow, Table, TableOptions};
 use futures::{TryStreamExt, stream};
 use rand::rngs::StdRng;
 use rand::seq::IteratorRandom;
@@ -94,6 +94,7 @@ pub(super) async fn start(tasks: &mut Tasks, client: &Client, seed: u64) -> Resu
         owner.load(tasks.shared.patience).await?;
         tasks.spawn(|shared| owner.run(shared));
     }
+    client.create_index(TABLE, &[REBUILT]).deadline(tasks.shared.patience).await?;
     tasks.spawn(|shared| rebuild(shared, client.clone(), StdRng::seed_from_u64(seed ^ 30)));
     Ok(())
 }
@@ -104,7 +105,7 @@ async fn rebuild(
     client: Client,
     mut random: StdRng,
 ) -> Result<Option<String>> {
-    let mut created = 0;
+    let mut created = 1;
     let mut dropped = 0;
     while shared.continues_after(REBUILD_PAUSE_MAX, &mut random).await {
         if random.random_ratio(1, 2) {
@@ -144,11 +145,12 @@ impl Owner {
             }
             for tag in touched {
                 let lookup = self.lookup_from(tag);
-                if let Ok(rows) = lookup.send(&self.client, "").await {
-                    let found = parse(&rows)?;
-                    self.model.check(&lookup, &found)?;
-                    checked += 1;
+                match lookup.send(&self.client, "").await {
+                    Ok(rows) => self.model.check(&lookup, &parse(&rows)?)?,
+                    Err(error) if is_unexplained(&error) => bail!("{lookup:?} failed: {error}"),
+                    Err(_) => continue,
                 }
+                checked += 1;
             }
         }
         ensure!(checked > 0 || !shared.uses_sql, "no lookup by an indexed column succeeded");
@@ -248,6 +250,12 @@ impl Model {
         );
         Ok(())
     }
+}
+
+/// Whether no fault can cause this error of a query.
+fn is_unexplained(error: &Error) -> bool {
+    use Code::{Internal, InvalidArgument, InvalidQuery, UnfitRow};
+    matches!(error.code(), Some(Internal | InvalidArgument | InvalidQuery | UnfitRow))
 }
 
 fn document(tag: u32) -> String {

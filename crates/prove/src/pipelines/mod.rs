@@ -23,7 +23,8 @@ use self::moments::Moments;
 use self::record::Record;
 use crate::cluster::Cluster;
 use crate::example::connect;
-use crate::nemesis::Fault;
+use crate::nemesis::{Fault, check_all};
+use crate::retry::until_passed;
 use crate::workload::WorkloadConfig;
 
 /// The time limit for one request.
@@ -36,6 +37,7 @@ pub(crate) struct Pipelines {
     /// Absent if the nodes have no backup store.
     moments: Option<Moments>,
     timeline: Arc<Mutex<Timeline>>,
+    has_indexes: bool,
 }
 
 struct Tasks {
@@ -77,7 +79,7 @@ impl Pipelines {
         let timeline = timeline.context("cannot publish the first load")?;
         let has_backups = faults.contains(&Fault::Backup);
         let moments = has_backups.then(|| Moments::new(StdRng::seed_from_u64(seed ^ 20)));
-        let mut pipelines = Self { tasks, record, moments, timeline };
+        let mut pipelines = Self { tasks, record, moments, timeline, has_indexes: false };
         pipelines.check_feed(cluster, true).await?;
         Ok(pipelines)
     }
@@ -85,6 +87,7 @@ impl Pipelines {
     /// Adds the clients of an indexed table.
     pub(crate) async fn start_indexes(&mut self, cluster: &Cluster, seed: u64) -> Result<()> {
         let client = connect(&cluster.addresses()).await?;
+        self.has_indexes = true;
         let started = indexes::start(&mut self.tasks, &client, seed).await;
         started.context("cannot set up the indexed table")
     }
@@ -101,11 +104,17 @@ impl Pipelines {
     }
 
     /// Stops the clients, and returns their summaries and the remaining violations.
-    pub(crate) async fn finish(&mut self) -> Vec<Result<String>> {
+    pub(crate) async fn finish(&mut self, cluster: &Cluster) -> Vec<Result<String>> {
         self.tasks.shared.is_stopping.store(true, Ordering::SeqCst);
         let mut results = Vec::new();
         while let Some(ended) = self.tasks.running.join_next().await {
             results.extend(ended.context("a client failed").flatten().transpose());
+        }
+        if self.has_indexes {
+            // The lookups have read only the leaders.
+            let check = async || check_all(cluster, 0).await;
+            let checked = until_passed(self.tasks.shared.patience, check).await;
+            results.push(checked.map(|()| "no replica lacks an index entry".to_owned()));
         }
         let updated = self.record.update(self.tasks.shared.patience).await;
         let checked = self.record.checked;

@@ -38,6 +38,7 @@ pub(crate) async fn check(cluster: &Cluster, effort: Effort) -> Result<Vec<Strin
             used.advance(WAITING).await?;
             used.look_up().await?;
         }
+        used.check_plan().await?;
         let mut new = Queue::create(cluster, &format!("new{stage}")).await?;
         let jobs = used.head;
         let [before, after] = measure([&mut new, &mut used], effort.measuring / stages).await?;
@@ -98,11 +99,23 @@ impl Queue {
         Ok(())
     }
 
+    fn query(&self) -> String {
+        format!("select _key from {} order by due limit {NEXT}", self.name)
+    }
+
+    /// Checks that every shard uses the index, because a scan of so few rows would also be fast.
+    async fn check_plan(&self) -> Result<()> {
+        let rows = self.client.sql(format!("explain analyze {}", self.query())).rows::<Value>();
+        let plan = Value::Array(rows.try_collect().await?).to_string();
+        let is_used = plan.contains("used the index on") && !plan.contains("scanned because");
+        ensure!(is_used, "not every shard uses the index: {plan}");
+        Ok(())
+    }
+
     /// Checks the next jobs, and returns the time that the query took.
     async fn look_up(&self) -> Result<Duration> {
-        let sql = format!("select _key from {} order by due limit {NEXT}", self.name);
         let began = Instant::now();
-        let found: Vec<Value> = self.client.sql(sql).rows().try_collect().await?;
+        let found: Vec<Value> = self.client.sql(self.query()).rows().try_collect().await?;
         let took = began.elapsed();
         let jobs = self.head..self.head + NEXT;
         let expected: Vec<_> = jobs.map(|job| json!({ "_key": job.to_string() })).collect();
