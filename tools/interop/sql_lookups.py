@@ -121,6 +121,10 @@ class Lookups(Expressions):
         if self.chance(0.12):
             return self.constant(self.comparable(column_named(name).kind))
         key = self.row_key if self.chance(0.7) else self.dice.choice(list(self.table.rows))
+        stored = self.table.rows[key].get(name)
+        if stored and self.chance(0.1) and not self.is_extreme:
+            # The command line sends every parameter as text.
+            return literal("text", stored)
         return self.stored(name, key)
 
     def filled(self, name: str, *texts: str) -> Tree:
@@ -154,6 +158,15 @@ class Lookups(Expressions):
     def after(self, names: list[str], operator: str) -> Tree:
         """Returns the condition for the rows that follow the chosen one."""
         operands = (column_named(names[0]), self.stored(names[0], self.row_key))
+        values = [self.table.rows[self.row_key].get(name, "") for name in names]
+        if len(names) > 1 and None not in values and not self.is_extreme and self.chance(0.3):
+            # The databases order the nulls in a tuple differently.
+            guard = " and ".join(f"{name} is not null" for name in names)
+            text = f"({guard} and ({', '.join(names)}) {operator} ({{}}))"
+            row = [self.stored(name, self.row_key) for name in names]
+            return Tree(
+                "boolean", text, (Tree("row", ", ".join("{}" for _ in row), tuple(row)),), "tuple"
+            )
         if len(names) == 1:
             return predicate(f"{{}} {operator} {{}}", *operands)
         text = self.choose(
