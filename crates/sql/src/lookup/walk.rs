@@ -220,24 +220,20 @@ impl Walk<'_, '_> {
     ) -> Result<Option<Vec<u8>>, Halt> {
         let (shard, now) = self.rows.shard();
         let direction = if is_descending { Direction::Reverse } else { Direction::Forward };
-        let mut step = |entry: &[u8]| -> Result<Option<Vec<u8>>, Halt> {
-            self.count_entry()?;
-            let key = parse(entry)?.row_key();
-            let is_last = self.is_wanted(&key) && take(self, entry, &key)?.is_break();
-            Ok(is_last.then(|| entry.to_vec()))
-        };
         for Span { lower, upper } in spans.iter().cloned() {
             self.rows.check_stop()?;
+            let mut step = |entry: &[u8]| -> Result<Option<Vec<u8>>, Halt> {
+                self.count_entry()?;
+                let key = parse(entry)?.row_key();
+                let is_last = self.is_wanted(&key) && take(self, entry, &key)?.is_break();
+                Ok(is_last.then(|| entry.to_vec()))
+            };
+            let bounds = Bounds { lower, upper };
             let mut end = None;
-            shard.visit_entries(
-                &Bounds { lower, upper },
-                direction,
-                now,
-                &mut |entry: &[u8]| {
-                    end = step(entry).transpose();
-                    if end.is_some() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
-                },
-            )?;
+            shard.visit_entries(&bounds, direction, now, &mut |entry: &[u8]| {
+                end = step(entry).transpose();
+                if end.is_some() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+            })?;
             if end.is_some() {
                 return end.transpose();
             }
