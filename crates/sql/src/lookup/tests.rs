@@ -23,7 +23,7 @@ fn condition(text: &str) -> Condition {
     let comparison = match operator {
         "is" => return Condition::IsNull(column.into()),
         "not" => return Condition::IsNotNull(column.into()),
-        "like" => return Condition::like(column, value),
+        "like" => return Condition::like(column, &expanded(value)),
         "=" => Comparison::Equal,
         "<" => Comparison::Less,
         "<=" => Comparison::LessOrEqual,
@@ -37,8 +37,13 @@ fn scalar(text: &str) -> Scalar<'static> {
     match text.parse() {
         Ok(integer) => Scalar::Integer(integer),
         Err(_) if text == "null" => Scalar::Null,
-        Err(_) => Scalar::Text(text.replace('~', &"z".repeat(300)).into()),
+        Err(_) => Scalar::Text(expanded(text).into()),
     }
+}
+
+/// Replaces `~` with a text that is too long for an entry.
+fn expanded(text: &str) -> String {
+    text.replace('~', &"z".repeat(300))
 }
 
 /// Chooses among indexes such as `"a,s b"`. An order comes with a limit of five rows.

@@ -12,6 +12,7 @@ use breccia_types::kv::{Expiry, KvWrite};
 use breccia_types::reduce::{Misfits, Read};
 use breccia_types::{AccessMode, ColumnType, Grant, Right, TableKind, TableOptions, Timestamp};
 use bytes::Bytes;
+use datafusion::arrow::array::RecordBatch;
 use futures::TryStreamExt;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -227,6 +228,25 @@ async fn a_page_is_cheap_among_many_equal_values_and_a_large_lookup_scans() {
     ] {
         assert_explains(&sql, query, expected).await;
     }
+    node.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_lookup_continues_where_a_shard_has_ended_its_page() {
+    let node = in_memory(1).await;
+    // The matching rows exceed the largest page.
+    let filler = "x".repeat(5_000);
+    let values = (0..1_200).map(|row| format!(r#"{{"a":{},"s":"{filler}"}}"#, row % 10));
+    loaded(&node, "t", "a:integer s:text", values).await;
+    index(&node, "t", "a").await;
+    let sql = sql(&node).without_short_path();
+    let query = "select _key, s from t where a > 0";
+    let answer = sql.query(query, &Asked::default(), &Arc::default()).await.unwrap();
+    let batches: Vec<RecordBatch> = answer.batches.try_collect().await.unwrap();
+    let keys: Vec<_> = batches.iter().map(|batch| batch.project(&[0]).unwrap()).collect();
+    let expected = (0..1_200).filter(|row| row % 10 > 0).map(|row| format!("{row:06}"));
+    assert_eq!(as_text(&keys), expected.collect::<Vec<_>>().join(" "));
+    assert_explains(&sql, query, "used the index on 1 of 1 shards read 1080 rows").await;
     node.shutdown().await;
 }
 
