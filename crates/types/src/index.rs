@@ -58,6 +58,9 @@ pub enum IndexError {
     /// The row's key is listed as a column.
     #[error("every index ends with `_key` already; omit that column")]
     Key,
+    /// A column is `_version` or `_value`, which in a query never refers to a member of the row.
+    #[error("the built-in columns `_version` and `_value` cannot be indexed")]
+    BuiltIn,
     /// A column has the type `json`.
     #[error(
         "column {column:?} has the type json, which cannot be indexed; declare another type with \
@@ -162,6 +165,7 @@ impl From<IndexError> for RequestError {
 fn check_column(name: &str, declared: &[Column]) -> Result<(), IndexError> {
     match type_of(name, declared) {
         _ if name == "_key" => Err(IndexError::Key),
+        _ if matches!(name, "_version" | "_value") => Err(IndexError::BuiltIn),
         None => Err(IndexError::Undeclared { column: name.to_owned() }),
         Some(ColumnType::Json) => Err(IndexError::Json { column: name.to_owned() }),
         Some(_) => Ok(()),
@@ -195,6 +199,8 @@ mod tests {
             ("a b", None, Some(IndexError::Undeclared { column: "b".into() })),
             ("a j", None, Some(IndexError::Json { column: "j".into() })),
             ("a _key", None, Some(IndexError::Key)),
+            ("a _version", None, Some(IndexError::BuiltIn)),
+            ("_value", None, Some(IndexError::BuiltIn)),
         ] {
             let columns: Vec<_> = columns.split_whitespace().map(str::to_owned).collect();
             assert_eq!(Index::check(&table, &columns, name).err(), expected, "{columns:?}");
