@@ -32,8 +32,11 @@ impl Catalog for NodeCatalog {
 
     fn sees_size(&self, name: &str) -> bool {
         let rights = [Right::Read, Right::Manage, Right::Observe];
-        let user = self.node.signed_in().filter(|_| self.node.access_mode() != AccessMode::Open);
-        user.is_none_or(|user| rights.into_iter().any(|right| user.may(right, name, Keys::ALL)))
+        match self.node.signed_in().filter(|_| self.node.access_mode() != AccessMode::Open) {
+            Some(user) => rights.into_iter().any(|right| user.may(right, name, Keys::ALL)),
+            // A token may have expired or been revoked while the shards were being asked.
+            None => self.node.may_observe(),
+        }
     }
 
     fn check_prefix(&self, table: &Table, prefix: &[u8]) -> Result<(), RequestError> {

@@ -1,6 +1,7 @@
 //! The REST routes for indexes, on one node.
 
 use breccia_testkit::waiting::wait_until;
+use breccia_types::{AccessMode, Grant, Right};
 use serde_json::json;
 
 use crate::support::Running;
@@ -30,4 +31,39 @@ async fn creating_and_dropping_an_index_can_be_repeated() {
         assert_eq!(server.delete(&format!("{path}/a%2Fb,c")).await.ok()["dropped"], dropped);
     }
     assert_eq!(server.get(path).await.ok(), json!({ "indexes": [] }));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_list_hides_the_row_count_from_a_user_who_cannot_read_the_whole_table() {
+    let server = Running::start().await;
+    let columns = json!([{ "name": "a", "type": "integer" }]);
+    server.post("/v1/tables", &json!({ "name": "t", "columns": columns })).await;
+    server.put("/v1/tables/t/rows/secret", br#"{"a":1}"#).await.ok();
+    let path = "/v1/tables/t/indexes";
+    server.post(path, &json!({ "columns": ["a"] })).await;
+    wait_until("the index is built", async || {
+        server.get(path).await.ok()["indexes"][0]["state"] == "ready"
+    })
+    .await;
+
+    let partial = Grant { right: Right::Read, on: Some("t".into()), prefix: Some("own/".into()) };
+    // The administrator comes first, because a cluster cannot be secured without one.
+    for (user, grant, rows) in [
+        ("root", Grant::everywhere(Right::Admin), 1),
+        ("reader", Grant::everywhere(Right::Read), 1),
+        ("writer", Grant::everywhere(Right::Write), 0),
+        ("tenant", partial, 0),
+    ] {
+        server.node.create_user(user).await.expect("created");
+        server.node.set_grant(user, grant, true).await.expect("granted");
+        let token = server.node.create_token(user, None).await.expect("a token");
+        if user == "root" {
+            server.node.set_access_mode(AccessMode::Required).await.expect("secured");
+        }
+        let bearer = format!("Bearer {}", token.secret);
+        for path in [path, "/v1/indexes"] {
+            let listed = server.send("GET", path, &[("authorization", &bearer)], b"").await.ok();
+            assert_eq!(listed["indexes"][0]["rows"], rows, "{user} {path}");
+        }
+    }
 }
