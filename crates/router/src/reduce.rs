@@ -29,7 +29,7 @@ use breccia_types::reduce::{Coverage, Gaps, Meter, Order, Part, Progress};
 use breccia_types::{Actor, RequestError, ShardId};
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use futures::stream::{self, StreamExt};
+use futures::stream::{self, BoxStream, StreamExt};
 use tokio::time::{Instant, timeout_at};
 
 use crate::attempt::Obstacle;
@@ -48,12 +48,25 @@ pub const METHOD: Method = Method(0x41);
 /// a thread.
 const SHARDS_AT_ONCE: usize = 16;
 
+type Pieces<'a> = BoxStream<'a, Result<Gathered, RequestError>>;
+
 /// The local part of reductions. The node implements this trait for its replicas.
 pub trait LocalReduce: Send + Sync + 'static {
     /// Reduces one shard, from a single state that a read may observe now. Dropping the future
     /// stops the scan shortly afterwards. Rows are reported to the meter as they are read; on
     /// failure, the meter is restored to its previous value.
     fn reduce(&self, shard: ShardId, work: &Work) -> BoxFuture<'static, Result<Part, LocalError>>;
+
+    /// Reduces several shards to one part, or returns `None` if that would save no work. After a
+    /// temporary failure, the meter is unchanged, and the caller reduces each shard separately.
+    #[doc(hidden)]
+    fn reduce_together(
+        &self,
+        _shards: &[ShardId],
+        _work: &Work,
+    ) -> Option<BoxFuture<'static, Result<Part, LocalError>>> {
+        None
+    }
 
     /// Combines two partials of a reduction.
     fn combine(
@@ -191,18 +204,38 @@ impl ReducerState {
         others: Vec<Task>,
         work: &Work,
     ) -> Result<Gathered, RequestError> {
-        let here = stream::iter(own).map(|shard| self.here(shard, work));
+        let here = self.all_here(own, work);
         let asked = stream::iter(branches(others, self.fan_in));
         let there = asked.map(|branch| self.ask(branch, work));
-        let mut pieces = stream::select(
-            here.buffer_unordered(SHARDS_AT_ONCE).boxed(),
-            there.buffer_unordered(self.fan_in).boxed(),
-        );
+        let mut pieces = stream::select(here, there.buffer_unordered(self.fan_in).boxed());
         let mut gathered = Gathered::default();
         while let Some(piece) = pieces.next().await {
             gathered = self.join(gathered, piece?, work).await?;
         }
         Ok(gathered)
+    }
+
+    /// Reduces the shards of this node, together if possible.
+    fn all_here<'a>(&'a self, own: Vec<ShardId>, work: &'a Work) -> Pieces<'a> {
+        let together = if own.len() > 1 { self.local.reduce_together(&own, work) } else { None };
+        let Some(together) = together else { return self.each_here(own, work) };
+        let reducing: BoxFuture<'a, Pieces<'a>> = Box::pin(async move {
+            let piece = match timeout_at(work.deadline, together).await {
+                Ok(Ok(part)) => {
+                    work.meter.add(Progress { shards: own.len() as u64, ..Progress::default() });
+                    Ok(Gathered { part, covered: own.into_iter().collect(), missed: Vec::new() })
+                }
+                Ok(Err(LocalError::Failed(error))) if !may_pass(&error) => Err(error),
+                Ok(Err(_)) | Err(_) => return self.each_here(own, work),
+            };
+            stream::iter([piece]).boxed()
+        });
+        stream::once(reducing).flatten().boxed()
+    }
+
+    fn each_here<'a>(&'a self, own: Vec<ShardId>, work: &'a Work) -> Pieces<'a> {
+        let pieces = stream::iter(own).map(move |shard| self.here(shard, work));
+        pieces.buffer_unordered(SHARDS_AT_ONCE).boxed()
     }
 
     /// Reduces a shard of this node.

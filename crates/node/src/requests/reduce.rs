@@ -1,6 +1,8 @@
 //! Reductions: starting them across the cluster, and running them on this node's replicas.
 
+mod brief;
 mod counters;
+mod reader;
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -10,10 +12,9 @@ use breccia_ring::{slot_of, slot_of_prefix};
 use breccia_router::{LocalError, LocalReduce, Reduced, Work};
 use breccia_service::RowFormat;
 use breccia_service::reduce::{
-    AnyReduce, Reduce, ReduceError, Reductions, Rows, Stop, decode_partial, encode_aggregate,
-    encode_request,
+    AnyReduce, Reduce, Reductions, Stop, decode_partial, encode_aggregate, encode_request,
 };
-use breccia_store::{HeldSnapshot, Reader, Scratch, TableReader};
+use breccia_store::{HeldSnapshot, Scratch};
 use breccia_types::access::Keys;
 use breccia_types::reduce::{
     Aggregate, Coverage, Gaps, KeyRange, Meter, MissingShard, Order, Part, Scope,
@@ -25,6 +26,7 @@ use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
 use self::counters::ReduceCounters;
+use self::reader::ShardReader;
 use crate::node::Node;
 use crate::requests::check::check_key;
 use crate::requests::local::LocalExecutor;
@@ -68,6 +70,7 @@ pub(crate) struct LocalReducer {
     threads: Arc<Semaphore>,
     /// The permits of brief reductions, which must not wait for scans.
     brief_threads: Arc<Semaphore>,
+    brief_threads_max: usize,
     counters: Arc<ReduceCounters>,
     pub(crate) leases: Arc<Leases>,
 }
@@ -303,9 +306,18 @@ impl LocalReducer {
         leases: Arc<Leases>,
     ) -> Self {
         let permits = |count: usize| Semaphore::new(count.clamp(1, Semaphore::MAX_PERMITS)).into();
-        let brief_threads = permits(threads.saturating_mul(BRIEF_PER_THREAD));
+        let brief_threads_max = threads.saturating_mul(BRIEF_PER_THREAD);
+        let brief_threads = permits(brief_threads_max);
         let threads = permits(threads);
-        Self { local, reductions, threads, brief_threads, counters: Arc::default(), leases }
+        Self {
+            local,
+            reductions,
+            threads,
+            brief_threads,
+            brief_threads_max,
+            counters: Arc::default(),
+            leases,
+        }
     }
 
     fn decode(
@@ -347,6 +359,16 @@ impl LocalReducer {
         form.map_err(|awaited| LocalError::NotNow { reason: awaited.to_string() })
     }
 
+    fn shard_reader(&self, work: Work, given_up: &CancelOnDrop) -> Result<ShardReader, LocalError> {
+        Ok(ShardReader {
+            form: self.form(work.order.table.id)?,
+            stop: Stop { deadline: work.deadline.into_std(), is_given_up: Arc::clone(&given_up.0) },
+            clock: Arc::clone(&self.local.clock),
+            counters: Arc::clone(&self.counters),
+            work,
+        })
+    }
+
     /// Reduces a held snapshot of a replica, or else its current state.
     async fn read(
         self,
@@ -355,52 +377,17 @@ impl LocalReducer {
         held: Option<Arc<dyn HeldSnapshot>>,
         work: Work,
     ) -> Result<Part, LocalError> {
-        let (shard, form) = (found.id(), self.form(work.order.table.id)?);
+        let given_up = CancelOnDrop::default();
+        let reader = self.shard_reader(work, &given_up)?;
         let executor = reduction.executor();
         let threads = if reduction.is_brief() { &self.brief_threads } else { &self.threads };
         let thread = match executor {
             Some(_) => None,
             None => Some(Arc::clone(threads).acquire_owned().await.map_err(internal)?),
         };
-        let given_up = CancelOnDrop::default();
-        let is_given_up = Arc::clone(&given_up.0);
-        let stop = Stop { deadline: work.deadline.into_std(), is_given_up };
-        let clock = Arc::clone(&self.local.clock);
-        let counters = Arc::clone(&self.counters);
         let reading = move || {
-            let running = counters.begin();
-            let (order, meter) = (&work.order, &work.meter);
-            let engine = found.data.engine();
-            let current;
-            let (state, now): (&dyn Reader, _) = match &held {
-                Some(held) => (held.reader(), held.now()),
-                None => {
-                    current = engine.snapshot();
-                    // A write that finds its row expired leaves the row's index entries in place.
-                    // At a time from before the snapshot, they could still be visible.
-                    (current.as_ref(), clock.now())
-                }
-            };
-            let table = TableReader::new(state, order.table, now);
-            let rows = Rows::new(table, &order.keys, order.misfits, stop, meter);
-            let mut rows = rows.with_form(form);
-            let partial = reduction.partial_bytes(&mut rows);
-            let partial = partial.map_err(|error| failed(&found, error));
-            let checked = partial.and_then(|partial| {
-                let id = order.table.id;
-                if !reduction.reads_previous_copy(id) || found.data.dropped().is_gone(id) {
-                    found.data.check_table(id)?;
-                }
-                Ok(Part { partial: Some(partial), read: rows.read() })
-            });
-            let (name, read) = (reduction.name(), rows.read());
-            tracing::debug!(%shard, name, read.rows, is_whole = checked.is_ok(), "reduced a shard");
-            match checked {
-                Ok(_) => running.has_finished(),
-                Err(_) => meter.take_back(rows.told()),
-            }
-            drop(thread);
-            checked.map_err(|error| found.or_retry(error))
+            let _thread = thread;
+            reader.read(reduction.as_ref(), &found, held)
         };
         let part = |partial| Part { partial: Some(partial), ..Part::default() };
         match executor {
@@ -415,6 +402,20 @@ impl LocalReducer {
 impl LocalReduce for LocalReducer {
     fn reduce(&self, shard: ShardId, work: &Work) -> BoxFuture<'static, Result<Part, LocalError>> {
         self.clone().reduce_shard(shard, work.clone()).boxed()
+    }
+
+    fn reduce_together(
+        &self,
+        shards: &[ShardId],
+        work: &Work,
+    ) -> Option<BoxFuture<'static, Result<Part, LocalError>>> {
+        // Requests for held snapshots are not registered reductions, and so end here.
+        let reduction =
+            self.reductions.decode(work.order.reduction, work.order.request.clone()).ok()?;
+        if !reduction.is_brief() {
+            return None;
+        }
+        Some(self.clone().reduce_in_groups(reduction.into(), shards.to_vec(), work.clone()).boxed())
     }
 
     fn combine(
@@ -460,13 +461,6 @@ struct CancelOnDrop(Arc<AtomicBool>);
 impl Drop for CancelOnDrop {
     fn drop(&mut self) {
         self.0.store(true, Ordering::Relaxed);
-    }
-}
-
-fn failed(shard: &LocalShard, error: ReduceError) -> RequestError {
-    match error {
-        ReduceError::Store(error) => shard.on_read_error(&error),
-        error => error.into(),
     }
 }
 
