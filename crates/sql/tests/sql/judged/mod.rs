@@ -9,13 +9,13 @@ use serde_json::{Map, Value};
 
 use crate::cluster::cluster_with;
 use crate::lookups::index;
-use crate::support::{as_json, batches, column, filled, sql};
+use crate::support::{as_json, batches, column, filled, sql, text};
 
 const TABLES: &str = include_str!("tables.json");
 const ANSWERS: &str = include_str!("answers.ndjson");
 const INDEXES: [(&str, &str); 3] = [
-    ("people", "id name city,score born score active"),
-    ("orders", "person,day amount day"),
+    ("people", "id name city,score born till score active"),
+    ("orders", "person,day product amount day"),
     ("numbers", "n,m"),
 ];
 
@@ -88,17 +88,23 @@ async fn ordinary_questions_have_the_answers_that_duckdb_gives() {
     for (table, indexes) in INDEXES {
         index(&cluster.nodes[0], table, indexes).await;
     }
+    let query = "explain analyze select n from numbers where n between 2 and 7";
+    let plan = text(&sql(&cluster.nodes[0]), query).await.unwrap();
+    assert!(plan.contains("used the index on") && !plan.contains("scanned because"), "{plan}");
     // Planning takes most of the time, so only the questions that may use an index are repeated.
     questions.retain(|judged| may_use_index(&judged.sql));
     assert_answers(&cluster.nodes, &questions).await;
     cluster.shut_down().await;
 }
 
-/// Whether a question has a limit, or a comparison with a constant in a filter.
+/// Whether a question has a limit, or a filter that tests a value against a constant.
 fn may_use_index(question: &str) -> bool {
     let filter = question.split_once("where").map_or("", |(_, filter)| filter);
-    let is_constant = |text: &str| text.trim().starts_with(|c: char| c == '\'' || c.is_numeric());
-    question.contains("limit") || filter.split(['=', '<', '>']).skip(1).any(is_constant)
+    let is_constant = |rest: &str| rest.trim().starts_with(|c: char| c == '\'' || c.is_numeric());
+    let operators = ["=", "<", ">", " in (", " between ", " like ", " timestamp "];
+    question.contains("limit")
+        || filter.contains(" is null")
+        || operators.into_iter().any(|operator| filter.split(operator).skip(1).any(is_constant))
 }
 
 async fn assert_answers(nodes: &[Node], questions: &[Judged]) {
