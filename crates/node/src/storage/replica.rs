@@ -11,7 +11,7 @@ use breccia_replication::raft::{MachineSource, ReplicaMachine, ReplicaStore};
 use breccia_service::applied::{read_durable_position, read_position};
 use breccia_service::commit::CommitCounts;
 use breccia_service::machine::read_applied;
-use breccia_service::{DroppedTables, Services, ShardMachine};
+use breccia_service::{DroppedTables, Services, ShardMachine, builds};
 use breccia_store::{Durability, Engine, RowMarks, ShardEngine, StoreError};
 use breccia_types::{Entry, Level, Outcome, ReplicaId, RequestError, ShardId, TableId};
 use bytes::Bytes;
@@ -356,6 +356,11 @@ impl ReplicaMachine for LocalMachine {
         }
         self.publish();
         Ok(outcomes)
+    }
+
+    /// A step of an index build names two keys, but writes thousands of index entries.
+    fn ends_batch(&self, entry: &Entry) -> bool {
+        entry.commands.iter().any(|command| command.service == builds::SERVICE_ID)
     }
 
     fn store(&self) -> Arc<dyn ReplicaStore> {

@@ -83,7 +83,8 @@ impl Replica {
     /// Applies the entries up to `upto`, in as many batches as necessary.
     fn apply(&self, machine: &mut dyn ReplicaMachine, upto: LogIndex) {
         while let Some(position) = self.position_before(upto) {
-            let batch = self.read_batch(position, upto).map_err(|error| on_log_error(&error));
+            let batch = self.read_batch(machine, position, upto);
+            let batch = batch.map_err(|error| on_log_error(&error));
             match batch.and_then(|batch| self.apply_batch(machine, batch)) {
                 Ok(()) => {}
                 Err(ApplyError::ReadOnly { reason }) => {
@@ -113,19 +114,23 @@ impl Replica {
         None
     }
 
-    fn read_batch(&self, position: Position, upto: LogIndex) -> Result<ApplyBatch, LogError> {
+    fn read_batch(
+        &self,
+        machine: &dyn ReplicaMachine,
+        position: Position,
+        upto: LogIndex,
+    ) -> Result<ApplyBatch, LogError> {
         let first = position.log_id.index.next();
         let found = match self.log.get(first, BATCH_BYTES_MAX) {
             Some(found) => found,
             None => self.log.read(first..upto.next(), BATCH_BYTES_MAX)?,
         };
-        let mut batch = ApplyBatch { entries: Vec::new(), ids: Vec::new(), position, bytes: 0 };
+        let mut batch = ApplyBatch::after(position);
         let wanted = found.into_iter().take_while(|entry| entry.id.index <= upto);
-        for entry in wanted {
-            let (group, record) = (self.log.key(), Record::Entry(entry.id.index.get()));
-            let corrupt =
-                |error| LogError::Corrupt { group, record, damage: Damage::Fields(error) };
-            batch.push(entry).map_err(corrupt)?;
+        if let Err(error) = batch.fill(wanted, |entry| machine.ends_batch(entry)) {
+            let group = self.log.key();
+            let record = Record::Entry(batch.position.log_id.index.next().get());
+            return Err(LogError::Corrupt { group, record, damage: Damage::Fields(error) });
         }
         if batch.ids.is_empty() {
             return Err(LogError::Missing { group: self.log.key(), index: first.get() });
@@ -192,6 +197,26 @@ fn with_outcomes(
 }
 
 impl ApplyBatch {
+    const fn after(position: Position) -> Self {
+        Self { entries: Vec::new(), ids: Vec::new(), position, bytes: 0 }
+    }
+
+    /// Adds entries until one ends the batch. After an error, the position is that of the last
+    /// entry before the corrupt one.
+    fn fill(
+        &mut self,
+        entries: impl Iterator<Item = LogEntry>,
+        ends_batch: impl Fn(&Entry) -> bool,
+    ) -> Result<(), DecodeError> {
+        for entry in entries {
+            self.push(entry)?;
+            if self.entries.last().is_some_and(&ends_batch) {
+                break;
+            }
+        }
+        Ok(())
+    }
+
     fn push(&mut self, entry: LogEntry) -> Result<(), DecodeError> {
         self.bytes += entry.bytes();
         let has_commands = match entry.content {
@@ -217,7 +242,21 @@ impl ApplyBatch {
 
 #[cfg(test)]
 mod tests {
+    use breccia_types::Timestamp;
+
     use super::*;
+
+    #[test]
+    fn the_state_machine_can_end_a_batch_early() {
+        let entry = |index| LogEntry {
+            id: LogId { index: LogIndex::new(index), ..LogId::default() },
+            content: Content::Commands(codec::encode_payload(Timestamp::from_micros(1), &[])),
+        };
+        let mut batch = ApplyBatch::after(Position::default());
+        batch.fill((1..=3).map(entry), |entry| entry.index.get() == 2).expect("decodes");
+        assert_eq!(batch.entries.len(), 2);
+        assert_eq!(batch.position.log_id.index, LogIndex::new(2));
+    }
 
     #[test]
     fn entries_gather_for_a_moment_where_nobody_waits_for_them() {

@@ -39,6 +39,12 @@ pub trait ReplicaMachine: Send + 'static {
         position: Bytes,
     ) -> Result<Vec<Vec<Outcome>>, ApplyError>;
 
+    /// Whether no later entry may be applied in the same call as this one. The size of the entries
+    /// limits a batch, which does not bound its memory if they write far more than they contain.
+    fn ends_batch(&self, _entry: &Entry) -> bool {
+        false
+    }
+
     /// The store that the machine writes to.
     fn store(&self) -> Arc<dyn ReplicaStore>;
 
