@@ -189,7 +189,7 @@ redis-libraries: $(BUILD_UNLESS_GIVEN) ## Test Redis libraries on three nodes, a
 moments-compare: $(BUILD_UNLESS_GIVEN) ## Compare restores to a moment with what Valkey held then; options: MOMENTS (40), SEED
 	@tools/moments-compare.sh
 
-sql-compare: $(BUILD_UNLESS_GIVEN) ## Compare the results of random queries with DuckDB's; options: QUERIES (50000), SEED, SKIP
+sql-compare: $(BUILD_UNLESS_GIVEN) ## Compare the results of random queries with DuckDB's; options: QUERIES (50000), LOOKUPS, SEED, SKIP
 	@tools/sql-compare.sh
 
 test-spark: build ## Exchange Parquet files with PySpark in both directions
