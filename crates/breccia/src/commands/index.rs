@@ -6,6 +6,7 @@ pub(super) mod definitions;
 use anyhow::Result;
 use breccia_api::v1;
 use breccia_client::{CreatedIndex, TableIndex};
+use breccia_types::table::live_name;
 use clap::{Args, Subcommand};
 
 use self::builds::Awaited;
@@ -104,7 +105,17 @@ async fn create(server: &Server, index: &NewIndex) -> Result<CreatedIndex, Failu
     let declared = &table.description().options.columns;
     let declared: Vec<_> = declared.iter().map(|column| column.name.as_str()).collect();
     let request = server.create_index(&index.table, &split_columns(&index.columns, &declared));
-    server.ask(set(request, index.name.as_deref(), |request, name| request.name(name))).await
+    let request = set(request, index.name.as_deref(), |request, name| request.name(name));
+    server.ask(request).await.map_err(|failure| name_table(&failure, &index.table))
+}
+
+/// Completes the grant that a denial suggests. A node rejects a user who may manage no table before
+/// it reads the request, so it cannot name the table.
+fn name_table(failure: &Failure, table: &str) -> Failure {
+    let grant = format!(" manage {}", live_name(table).unwrap_or(table));
+    let message = failure.to_string();
+    let completed = message.strip_suffix(" manage TABLE").map(|start| format!("{start}{grant}"));
+    Failure::new(failure.exit(), completed.unwrap_or(message))
 }
 
 /// Splits a list at its commas, and trims the names, unless that would break up a known name.
@@ -192,7 +203,8 @@ async fn drop_index(
     };
     let named = existing.iter().find(|index| index.name == name);
     if let Some(index) = named.or_else(|| existing.iter().find(has_columns)) {
-        server.ask(server.drop_index(table, &index.name)).await?;
+        let request = server.drop_index(table, &index.name);
+        server.ask(request).await.map_err(|failure| name_table(&failure, table))?;
         return Ok(true);
     }
     if if_exists {
@@ -205,7 +217,17 @@ async fn drop_index(
 
 #[cfg(test)]
 mod tests {
+    use breccia_types::{RequestError, Right};
+
     use super::*;
+
+    #[test]
+    fn a_suggested_grant_names_the_table() {
+        let denial =
+            RequestError::NotPermitted { user: "w".to_owned(), right: Right::Manage, table: None };
+        let message = name_table(&Failure::fix(denial.to_string()), "offers").to_string();
+        assert!(message.ends_with("breccia grant w manage offers"), "{message}");
+    }
 
     #[test]
     fn a_list_is_split_at_the_commas_that_are_not_part_of_a_name() {

@@ -60,10 +60,13 @@ fn an_index_is_created_once_and_invalid_ones_are_rejected_with_the_cause() {
         ("index create t a,a", "twice"),
         ("index create t a,b,id,c,d", "1 to 4 columns"),
         ("index create t id --name b,a", "already exists"),
+        ("index create t id --name .", "part of a URL"),
+        ("index create t id --name ..", "part of a URL"),
         ("index drop t a,b", "no index \"a,b\""),
     ] {
         assert_fails(&run(&node, line), 4, &[cause]);
     }
+    assert_fails(&node.run(&["index", "create", "t", "a,b desc"]), 4, &["both directions"]);
     for columns in ["a", "b", "id", "a,b", "a,id", "b,id", "id,a"] {
         run(&node, &format!("index create t {columns} --no-wait")).ok();
     }
@@ -75,7 +78,7 @@ fn an_index_is_created_once_and_invalid_ones_are_rejected_with_the_cause() {
 
 #[test]
 fn an_index_follows_its_table_through_publishes_exports_restores_and_new_types() {
-    let (_folder, node) = start();
+    let (folder, node) = start();
     run(&node, "index create t b --name by_b").ok();
     let widened = run(&node, "import t halves.json --key {id} --replace");
     assert!(widened.code == 0 && widened.err.contains("is being rebuilt"), "{widened:?}");
@@ -84,12 +87,22 @@ fn an_index_follows_its_table_through_publishes_exports_restores_and_new_types()
     assert_indexed(&node, "t");
 
     run_all(&node, &["export t --to out", "import imported out"]);
-    run_all(&node, &["backup now", "backup restore t --as restored"]);
+    run_all(&node, &["backup now", "index create t a --no-wait"]);
+    let restored = run(&node, "backup restore t --as restored");
+    for note in ["restored has the index by_b (b)", "lacks the index a that t has now"] {
+        assert!(restored.code == 0 && restored.err.contains(note), "{restored:?}");
+    }
+    run(&node, "index drop t a").ok();
     for table in ["imported", "restored"] {
         let described = document(&node, &format!("table describe {table}"));
         assert_eq!(described["indexes"], json!([{ "name": "by_b", "columns": ["b"] }]));
     }
     assert_indexed(&node, "restored");
+
+    fs::write(folder.path().join("lists.json"), r#"{"id":1,"a":"s","b":[1],"tags":[]}"#)
+        .expect("writes");
+    let replaced = run(&node, "import restored lists.json --key {id} --replace");
+    assert_eq!(replaced.err.matches("is disabled").count(), 1, "{replaced:?}");
 
     let disabled = run(&node, "table alter t --column b:json");
     assert!(disabled.err.contains("warning: index by_b of t is disabled"), "{disabled:?}");

@@ -107,7 +107,7 @@ impl Catalog for NodeCatalog {
                     return Err(IndexError::Owned.into());
                 }
                 RulesChange::CreateIndex { columns, index, .. } => {
-                    Index::check(&table, columns, index.as_deref())?;
+                    check_new_index(&table, columns, index.as_deref())?;
                 }
                 RulesChange::DropIndex { index, .. } if index.len() > INDEX_NAME_BYTES_MAX => {
                     return Err(IndexError::Name.into());
@@ -125,4 +125,32 @@ impl Catalog for NodeCatalog {
     fn finish_changes(&self) -> BoxFuture<'_, ()> {
         Box::pin(self.node.finish_changes())
     }
+}
+
+/// Checks the definition of an index, and that a URL can contain its name.
+fn check_new_index(
+    table: &Table,
+    columns: &[String],
+    name: Option<&str>,
+) -> Result<(), RequestError> {
+    let invalid = |reason: String| RequestError::InvalidArgument { argument: "index", reason };
+    let checked = Index::check(table, columns, name);
+    if let Err(IndexError::Undeclared { column }) = &checked
+        && let Some((_, order)) = column.rsplit_once([' ', ':'])
+        && (order.eq_ignore_ascii_case("asc") || order.eq_ignore_ascii_case("desc"))
+    {
+        return Err(invalid(format!(
+            "column {column:?} is not declared; omit {order:?}, because an index serves both \
+             directions"
+        )));
+    }
+    checked?;
+    // An HTTP client turns a request to drop the index `..` into one for the table's URL.
+    let name = name.map_or_else(|| columns.join(","), str::to_owned);
+    if matches!(name.as_str(), "." | "..") {
+        return Err(invalid(format!(
+            "the name {name:?} cannot be part of a URL; choose another with --name"
+        )));
+    }
+    Ok(())
 }

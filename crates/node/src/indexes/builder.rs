@@ -159,7 +159,8 @@ impl Builder {
             .position(|it| matches!(it, Ok(InspectResponse::DiskReserve { is_near: true })))?;
         let node = nodes.get(position)?;
         Some(format!(
-            "the disk of node {node} is nearly full; free disk space or lower --disk-reserve, and \
+            "the disk of node {node} is nearly full: a build needs 2 % of the disk (128 MiB to \
+             2 GiB) free in addition to --disk-reserve; free disk space or lower the reserve, and \
              the build resumes automatically"
         ))
     }
@@ -180,6 +181,10 @@ impl Builder {
             let deadline = Instant::now() + STEP_TIMEOUT;
             let outcomes = self.router.write(shard.id(), vec![step.command()], deadline).await?;
             applied(shard.id(), outcomes.into_iter().next())?;
+            // A sweep also runs while the shard's builds are paused.
+            if !work.state.is_built() {
+                self.monitor.record(shard.id(), None);
+            }
             // The status may not show this step yet, so the expected position never falls back.
             position = position.next();
             let reached = shard.group.group_status().applied;

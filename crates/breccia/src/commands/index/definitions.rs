@@ -2,6 +2,7 @@
 
 use breccia_client::{IndexState, TableIndex};
 use breccia_types::Index;
+use breccia_types::table::live_name;
 use serde::{Deserialize, Serialize};
 
 use crate::client::Server;
@@ -34,12 +35,30 @@ pub(crate) async fn of(server: &Server, table: &str) -> Result<Vec<TableIndex>, 
 /// Creates the indexes of a backup or an export. A failure causes only a warning, because the rows
 /// are usable without an index, and a restore may already have emptied the table.
 pub(crate) async fn restore(server: &Server, table: &str, indexes: &[IndexDefinition]) {
+    let live = live_name(table).unwrap_or(table);
     for IndexDefinition { name, columns } in missing(server, table, indexes).await {
         if let Err(failure) = server.ask(server.create_index(table, columns).name(name)).await {
             eprintln!(
-                "warning: table {table} needs `breccia index create` for its index on {}, which \
+                "warning: table {live} needs `breccia index create` for its index on {}, which \
                  was not restored: {failure}",
                 columns.join(",")
+            );
+        }
+    }
+}
+
+/// Names the indexes of a restored table, and those that only the original table has now.
+pub(crate) async fn report_restored(server: &Server, table: &str, original: &str) {
+    let Ok(restored) = of(server, table).await else { return };
+    for index in &restored {
+        eprintln!("note: table {table} has the index {}", label(index));
+    }
+    for index in of(server, original).await.unwrap_or_default() {
+        if restored.iter().all(|it| it.columns != index.columns) {
+            eprintln!(
+                "note: table {table} lacks the index {} that {original} has now; to add it, use \
+                 `breccia index create`",
+                label(&index)
             );
         }
     }
@@ -91,7 +110,9 @@ fn describe_change(old: &TableIndex, after: &[TableIndex]) -> Option<String> {
     };
     let was_disabled = old.state() == IndexState::Disabled;
     if new.state() == IndexState::Disabled {
-        return (!was_disabled).then(|| format!("warning: {}", describe_disabled(new)));
+        // The command that publishes a staged copy warns of its disabled indexes.
+        let should_warn = !was_disabled && live_name(table).is_none();
+        return should_warn.then(|| format!("warning: {}", describe_disabled(new)));
     }
     (was_disabled || new.id != old.id).then(|| {
         format!(

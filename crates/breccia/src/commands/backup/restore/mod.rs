@@ -86,6 +86,7 @@ pub(super) async fn run(args: RestoreArgs, server_args: &ServerArgs) -> Result<E
     let server = server_args.connect().await?;
     let (at, discard) = (args.at, args.discard);
     let may_replace = args.replace;
+    let original = args.table.clone();
     let (mut advice, mut staged) = ("nothing was changed".to_owned(), None);
     let restored = until_signal(async {
         let (table, mut plan) = prepare(args, &server).await?;
@@ -131,6 +132,7 @@ pub(super) async fn run(args: RestoreArgs, server_args: &ServerArgs) -> Result<E
     let (copied, plan, backup) =
         restored.map_err(|error| Failure::new(exit_of(&error), format!("{error:#}; {advice}")))?;
     print_result(&copied, &plan, (&backup, at), server_args.json)?;
+    definitions::report_restored(&server, &plan.name, &original).await;
     // Any row that was written after the backup may be meant for other columns.
     let extent = if at.is_some() { Extent::AllRows } else { Extent::Sample };
     hidden_rows::warn(&server, &plan.name, &plan.options.columns, extent).await;
