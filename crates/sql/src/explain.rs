@@ -50,6 +50,12 @@ pub(crate) async fn answer(
         }
         parts.push((format!("stage {}, at the shards", stage.number()), text));
     }
+    let must_scan = gatherer.accesses.lock().values().any(|it| it.rule_out_short_path());
+    let short_route = short_route.map(|route| match how {
+        Explain::Plan => route,
+        Explain::Analyze if must_scan => "abandoned, because a shard must scan".to_owned(),
+        Explain::Analyze => format!("{route}, unless that exceeds a limit; not measured here"),
+    });
     parts.extend(short_route.map(|route| ("short path".to_owned(), route)));
     rows(&parts, report)
 }

@@ -1,11 +1,13 @@
 //! Finds rows through an index.
 //!
-//! The node that receives a query describes its filter as a [`Condition`], and chooses a [`Lookup`]:
-//! an index and ranges of its entries (`region`). Each shard then reads those entries (`walk`), or
-//! decides to scan. An index only nominates rows, and the caller still filters and sorts them, so a
-//! lookup may find too many rows but never too few. Only `plan` and `operand` know DataFusion.
+//! The node that receives a query describes its filter as a [`Condition`], and offers the shards a
+//! [`Choice`] of lookups. A [`Lookup`] is an index and ranges of its entries (`region`). Each shard
+//! reads the entries of one (`walk`), or decides to scan. An index only nominates rows, and the caller
+//! still filters and sorts them, so a lookup may find too many rows but never too few. Only `plan`
+//! and `operand` know DataFusion.
 
 mod access;
+mod choice;
 mod condition;
 mod operand;
 mod plan;
@@ -23,6 +25,7 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 pub(crate) use self::access::{Access, Accesses};
+pub(crate) use self::choice::Choice;
 pub(crate) use self::condition::{Comparison, Condition, SortKey, Top};
 pub(crate) use self::plan::last_filter;
 use self::region::Region;
@@ -33,7 +36,7 @@ use crate::relation::{KEY, VALUE, VERSION};
 
 /// The entries of an index that a query needs.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct Lookup {
+struct Lookup {
     index: Index,
     #[serde(with = "breccia_types::table::as_text")]
     partition: Partition,
@@ -92,7 +95,7 @@ pub(crate) enum NoIndex {
     Disabled { name: String },
     #[error(
         "the query must compare the first column of an index ({columns}) with constants of its \
-         type, in every branch of an `or`, or sort by that column with a limit"
+         type, or sort by that column with a limit; the same index must serve every branch of an `or`"
     )]
     Unrestricted { columns: String },
     #[error("the values to look up exceed {} KiB", LOOKUP_BOUNDS_BYTES_MAX >> 10)]
@@ -106,13 +109,13 @@ pub(crate) enum NoIndex {
 }
 
 impl Lookup {
-    /// Chooses the index of a table that serves a query best.
-    pub(crate) fn choose(
+    /// Returns a lookup for each index that serves a query, with the most promising first.
+    fn ranked(
         table: &Table,
         indexes: &[Index],
         condition: &Condition,
         top: Option<&Top>,
-    ) -> Result<Self, NoIndex> {
+    ) -> Result<Vec<Self>, NoIndex> {
         // In a query, these names never refer to declared columns.
         let is_hidden = |name: &str| [KEY, VERSION, VALUE].contains(&name);
         let is_usable = |index: &Index| {
@@ -121,9 +124,17 @@ impl Lookup {
         };
         let candidates = indexes.iter().filter(|index| is_usable(index));
         let candidates = candidates.filter_map(|index| Candidate::of(index, condition, top));
-        if let Some(best) = candidates.max_by_key(|it| (it.merit, Reverse(it.index.columns.len())))
-        {
-            return best.into_lookup(table.options.partition);
+        let mut candidates: Vec<_> = candidates.collect();
+        if !candidates.is_empty() {
+            candidates.sort_by_key(|it| (it.merit, Reverse(it.index.columns.len())));
+            let mut bytes_left = LOOKUP_BOUNDS_BYTES_MAX;
+            let mut lookups = Vec::<Self>::new();
+            for candidate in candidates.into_iter().rev() {
+                if !lookups.iter().any(|better| better.supersedes(&candidate)) {
+                    lookups.extend(candidate.into_lookup(table.options.partition, &mut bytes_left));
+                }
+            }
+            return if lookups.is_empty() { Err(NoIndex::TooLarge) } else { Ok(lookups) };
         }
         let mut columns = Vec::new();
         for index in indexes {
@@ -141,18 +152,25 @@ impl Lookup {
         Err(NoIndex::Unrestricted { columns: columns.join(" or ") })
     }
 
+    /// Whether this lookup already uses every column and any limit that `other` would use.
+    fn supersedes(&self, other: &Candidate<'_>) -> bool {
+        let own = used_columns(&self.index, self.merit, self.limit.as_ref());
+        let others = used_columns(other.index, other.merit, other.limit.as_ref());
+        (self.limit.is_some() || other.limit.is_none()) && others.iter().all(|it| own.contains(it))
+    }
+
     /// The name of the index.
-    pub(crate) fn name(&self) -> &str {
+    fn name(&self) -> &str {
         &self.index.name
     }
 
     /// The number of ranges of entries, each of which costs a seek in every shard.
-    pub(crate) fn ranges(&self) -> usize {
+    fn ranges(&self) -> usize {
         self.runs.iter().map(|run| run.spans.len()).sum()
     }
 
     /// Whether the lookup is likely to find a small part of its table.
-    pub(crate) const fn is_narrow(&self) -> bool {
+    const fn is_narrow(&self) -> bool {
         self.merit.equal_columns > 0 || self.merit.has_closed_range
     }
 }
@@ -167,6 +185,13 @@ impl fmt::Display for Lookup {
         let matching = if *rows == 1 { "row matches" } else { "rows match" };
         write!(f, ", {manner}until {rows} {matching}")
     }
+}
+
+/// The leading columns of an index, which decide where a lookup starts and ends.
+fn used_columns<'a>(index: &'a Index, merit: Merit, limit: Option<&Limit>) -> Vec<&'a str> {
+    let bounded = merit.equal_columns + usize::from(merit.has_range);
+    let sorted = limit.and_then(|it| it.order.first()).map_or(0, |it| it.position + 1);
+    index.columns.iter().take(bounded.max(sorted)).map(|it| it.name.as_str()).collect()
 }
 
 /// An index that can serve a query.
@@ -195,7 +220,8 @@ impl<'a> Candidate<'a> {
         (merit != Merit::default()).then_some(Self { index, regions, limit, merit })
     }
 
-    fn into_lookup(self, partition: Partition) -> Result<Lookup, NoIndex> {
+    /// Deducts the bounds from `bytes_left`, or returns `None` if they exceed it.
+    fn into_lookup(self, partition: Partition, bytes_left: &mut usize) -> Option<Lookup> {
         let Self { index, regions, limit, merit } = self;
         let start = Prefix::new(index.id);
         let fitting = Span::from(start.all());
@@ -206,14 +232,15 @@ impl<'a> Candidate<'a> {
         for region in &regions {
             let span = region.span(start.as_bytes());
             bytes += span.lower.len() + span.upper.len();
-            if bytes > LOOKUP_BOUNDS_BYTES_MAX {
-                return Err(NoIndex::TooLarge);
+            if bytes > *bytes_left {
+                return None;
             }
             let prefix = region.prefix(start.as_bytes(), shared_columns);
             runs.entry(prefix).or_default().extend(span.and(&fitting));
         }
         let runs = runs.into_iter().map(|(prefix, all)| Run { prefix, spans: span::merged(all) });
-        Ok(Lookup { index: index.clone(), partition, runs: runs.collect(), limit, merit })
+        *bytes_left -= bytes;
+        Some(Lookup { index: index.clone(), partition, runs: runs.collect(), limit, merit })
     }
 }
 

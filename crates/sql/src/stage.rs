@@ -33,7 +33,7 @@ use crate::error::{MEMORY_ADVICE, SqlError, words};
 use crate::limits::{
     MEMORY_WAIT_MAX, PAGE_BYTES, PAGE_BYTES_MIN, SHARED_BYTES_MIN, STAGE_MEMORY_WAIT_MAX,
 };
-use crate::lookup::{Accesses, Lookup, NoIndex};
+use crate::lookup::{Accesses, Choice, NoIndex};
 use crate::memory::{Account, Charge, Memory, Refusal, Role};
 use crate::plans::{Place, QueryPlan, place_of};
 use crate::ranges::KeySet;
@@ -95,7 +95,7 @@ struct Request {
     /// The index entries that a shard may read instead of all rows, from [`Level::TABLE_INDEXES`].
     /// The result then ends with [`Accesses`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    lookup: Option<Box<Lookup>>,
+    lookup: Option<Box<Choice>>,
 }
 
 /// Adds the stages of queries to `reductions`. `modules` is the node's cache of compiled functions.
@@ -168,13 +168,13 @@ impl Stage {
     pub(crate) fn may_return_table(&self) -> bool {
         self.is_paged()
             && !self.plan().is_ok_and(|stage| stage.keys.are_single_keys())
-            && !self.request.lookup.as_deref().is_some_and(Lookup::is_narrow)
+            && !self.request.lookup.as_deref().is_some_and(Choice::is_narrow)
     }
 
-    /// The same stage, which uses the best index of its table if there is one.
+    /// The same stage, which uses an index of its table if any serves it.
     pub(crate) fn with_lookup(mut self, node: &Node, misfits: Misfits) -> Self {
         let stage = self.plan().ok().filter(|_| self.level() >= Level::TABLE_INDEXES);
-        match stage.and_then(|it| Lookup::of_stage(it, &node.indexes_of(it.scan.table.id), misfits))
+        match stage.and_then(|it| Choice::of_stage(it, &node.indexes_of(it.scan.table.id), misfits))
         {
             Some(Ok(lookup)) => self.request.lookup = Some(Box::new(lookup)),
             Some(Err(reason)) => self.no_index = Some(reason),

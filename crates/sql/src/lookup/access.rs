@@ -12,11 +12,21 @@ pub(crate) enum Access {
     TooMany,
     /// Too many rows have no valid values for the index, and every lookup must read those.
     Misfits,
+    /// Too many texts are equal in the part that an entry holds.
+    CutTexts,
+    /// The keys exceed their limit, or the memory for queries.
+    Memory,
+    /// Half of the time until the deadline has passed.
+    Late,
+    /// The receiver of the rows has ended the lookup.
+    Interrupted,
 }
+
+const KINDS: usize = Access::Interrupted as usize + 1;
 
 /// The number of shards with each kind of [`Access`], in the order of its variants.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(crate) struct Accesses([u32; 4]);
+pub(crate) struct Accesses([u32; KINDS]);
 
 impl Accesses {
     pub(crate) fn of(access: Access) -> Self {
@@ -30,6 +40,12 @@ impl Accesses {
         self
     }
 
+    /// Whether a shard has scanned for a reason that applies to the short path too.
+    pub(crate) fn rule_out_short_path(self) -> bool {
+        let [_, unbuilt, too_many, misfits, cut_texts, ..] = self.0;
+        [unbuilt, too_many, misfits, cut_texts] != [0; 4]
+    }
+
     /// Appends the counts to the result of a stage. Readers of Arrow streams stop before them.
     pub(crate) fn append_to(self, part: &mut Vec<u8>) {
         part.extend(self.0.into_iter().flat_map(u32::to_be_bytes));
@@ -37,20 +53,24 @@ impl Accesses {
 
     /// Reads the counts that [`Accesses::append_to`] has appended.
     pub(crate) fn at_end_of(part: &[u8]) -> Self {
-        let counts = part.as_rchunks::<4>().1.last_chunk::<4>();
+        let counts = part.as_rchunks::<4>().1.last_chunk::<KINDS>();
         counts.map_or_else(Self::default, |counts| Self(counts.map(u32::from_be_bytes)))
     }
 }
 
 impl fmt::Display for Accesses {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let [used, unbuilt, too_many, misfits] = self.0;
+        let [used, unbuilt, too_many, misfits, cut_texts, memory, late, interrupted] = self.0;
         let all: u64 = self.0.into_iter().map(u64::from).sum();
         write!(f, "used the index on {used} of {all} shards")?;
         for (shards, reason) in [
             (unbuilt, "it is not built there yet"),
             (too_many, "too many rows match"),
             (misfits, "too many rows do not fit the types of its columns"),
+            (cut_texts, "too many texts share their first 256 bytes"),
+            (memory, "the keys of the lookup need too much memory"),
+            (late, "the lookup took half of the time until the deadline"),
+            (interrupted, "the filter failed or ran out of memory during the lookup"),
         ] {
             if shards > 0 {
                 write!(f, "; {shards} scanned because {reason}")?;

@@ -21,15 +21,15 @@ use datafusion::physical_plan::projection::ProjectionExec;
 use datafusion::physical_plan::sorts::sort::SortExec;
 
 use super::operand::Operand;
-use super::{Comparison, Condition, Lookup, NoIndex, SortKey, Top};
+use super::{Choice, Comparison, Condition, NoIndex, SortKey, Top};
 use crate::cut::{Kind, StagePlan};
 use crate::relation::Source;
 use crate::view::View;
 
 type Expression = Arc<dyn PhysicalExpr>;
 
-impl Lookup {
-    /// Chooses an index for a stage. Returns `None` if the table has none, and none could help.
+impl Choice {
+    /// Finds the indexes for a stage. Returns `None` if the table has none, and none could help.
     pub(crate) fn of_stage(
         stage: &StagePlan,
         indexes: &[Index],
@@ -53,7 +53,7 @@ impl Lookup {
             return Some(Err(obstacle));
         }
         let (condition, top) = selection(stage);
-        Some(Self::choose(&scan.table, indexes, &condition, top.as_ref()))
+        Some(Self::new(&scan.table, indexes, &condition, top.as_ref()))
     }
 }
 

@@ -46,8 +46,8 @@ fn expanded(text: &str) -> String {
     text.replace('~', &"z".repeat(300))
 }
 
-/// Chooses among indexes such as `"a,s b"`. An order comes with a limit of five rows.
-fn choose(indexes: &str, condition: &Condition, order: &str) -> Result<Lookup, NoIndex> {
+/// Ranks indexes such as `"a,s b"`. An order comes with a limit of five rows.
+fn ranked(indexes: &str, condition: &Condition, order: &str) -> Result<Vec<Lookup>, NoIndex> {
     let types = [("a", ColumnType::Integer), ("b", ColumnType::Integer), ("s", ColumnType::Text)];
     let columns =
         types.map(|(name, column_type)| Column { name: name.into(), column_type, nullable: true });
@@ -62,7 +62,25 @@ fn choose(indexes: &str, condition: &Condition, order: &str) -> Result<Lookup, N
     let top = Top { order: order.split_whitespace().map(key).collect(), rows: 5 };
     let options = TableOptions { columns: columns.to_vec(), ..TableOptions::default() };
     let table = Table { id: TableId::new(16), name: "t".into(), options };
-    Lookup::choose(&table, &indexes, condition, (!order.is_empty()).then_some(&top))
+    Lookup::ranked(&table, &indexes, condition, (!order.is_empty()).then_some(&top))
+}
+
+fn choose(indexes: &str, condition: &Condition, order: &str) -> Result<Lookup, NoIndex> {
+    ranked(indexes, condition, order).map(|mut lookups| lookups.remove(0))
+}
+
+#[test]
+fn an_alternative_must_use_another_column_or_a_limit() {
+    for (filter, order, expected) in [
+        ("a = 1 and b > 2", "b", "a,b"),
+        ("a = 1 and s > x", "", "a s"),
+        ("a = 1", "s", "a s"),
+        ("a = 1 and b > 2 and b < 9", "_key", "a,b a"),
+    ] {
+        let lookups = ranked("a,b a b s", &condition(filter), order).expect(filter);
+        let names: Vec<_> = lookups.iter().map(Lookup::name).collect();
+        assert_eq!(names.join(" "), expected, "{filter}");
+    }
 }
 
 #[test]

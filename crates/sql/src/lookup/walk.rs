@@ -21,11 +21,15 @@ use crate::limits::{LOOKUP_ENTRIES_MIN, LOOKUP_KEY_BYTES_MAX, SCANNED_ROWS_PER_E
 
 /// Receives the rows of a lookup, each at most once and in no particular order.
 pub(crate) trait Sink {
-    /// Takes a row. `Break` ends the lookup with [`Access::TooMany`].
+    /// Takes a row. `Break` ends the lookup with [`Access::Interrupted`].
     fn push(&mut self, row: RowRef<'_>) -> Result<ControlFlow<()>, Misfit>;
 
     /// The number of rows so far that pass the filter of the query.
     fn passed(&mut self) -> Result<usize, ReduceError>;
+
+    /// Prepares for the lookup in another index, which may push the same rows again. Returns
+    /// `false` if that is not possible.
+    fn restart(&mut self) -> bool;
 
     /// Accounts for the memory of one more key, before the lookup stores it.
     fn reserve(&mut self, _key: &[u8]) -> Result<(), ReduceError> {
@@ -42,40 +46,30 @@ pub(crate) struct Nominees {
 }
 
 impl Lookup {
-    /// Pushes rows that include the result of the query, unless the shard must scan.
-    pub(crate) fn visit(
+    /// Counts the ranges and the permitted entries, without reading rows. Returns `None` if there
+    /// are more than `cap`, or if the shard cannot read the index.
+    pub(super) fn cost(
         &self,
         rows: &mut Rows<'_>,
-        entries_max: usize,
+        cap: usize,
         sink: &mut dyn Sink,
-    ) -> Result<Access, ReduceError> {
-        let Nominees { access, keys } = self.nominate(rows, entries_max, sink)?;
-        for (key, is_pushed) in keys {
-            if !is_pushed && rows.visit_key(&key, |row| sink.push(row))?.is_break() {
-                return Ok(Access::TooMany);
-            }
+    ) -> Result<Option<usize>, ReduceError> {
+        match Walk::new(self, rows, LOOKUP_ENTRIES_MIN, sink).cost(cap) {
+            Ok(cost) => Ok(Some(cost)),
+            Err(Halt::Scan(_)) => Ok(None),
+            Err(Halt::Failed(error)) => Err(error),
         }
-        Ok(access)
     }
 
     /// Finds the keys within [`Rows::keys`] that the query may need. The sink receives only the rows
     /// that count toward a limit.
-    pub(crate) fn nominate(
+    pub(super) fn nominate(
         &self,
         rows: &mut Rows<'_>,
         entries_max: usize,
         sink: &mut dyn Sink,
     ) -> Result<Nominees, ReduceError> {
-        let mut walk = Walk {
-            lookup: self,
-            permitted: rows.keys(),
-            rows,
-            sink,
-            keys: BTreeMap::new(),
-            key_bytes: 0,
-            entries: 0,
-            entries_max,
-        };
+        let mut walk = Walk::new(self, rows, entries_max, sink);
         match walk.run() {
             Ok(()) => Ok(Nominees { access: Access::Index, keys: walk.keys }),
             Err(Halt::Scan(access)) => Ok(Nominees { access, keys: BTreeMap::new() }),
@@ -101,7 +95,50 @@ enum Halt {
     Failed(ReduceError),
 }
 
-impl Walk<'_, '_> {
+impl<'w, 'r> Walk<'w, 'r> {
+    fn new(
+        lookup: &'w Lookup,
+        rows: &'w mut Rows<'r>,
+        entries_max: usize,
+        sink: &'w mut dyn Sink,
+    ) -> Self {
+        let permitted = rows.keys();
+        Self {
+            lookup,
+            rows,
+            sink,
+            permitted,
+            keys: BTreeMap::new(),
+            key_bytes: 0,
+            entries: 0,
+            entries_max,
+        }
+    }
+
+    fn cost(&mut self, cap: usize) -> Result<usize, Halt> {
+        let Lookup { index, runs, .. } = self.lookup;
+        let mut cost = self.lookup.ranges();
+        if cost > cap {
+            return Err(Halt::Scan(Access::TooMany));
+        }
+        if !builds::is_readable(self.rows.shard().0, index.id)? {
+            return Err(Halt::Scan(Access::Unbuilt));
+        }
+        let mut count = |_: &mut Self, _: &[u8], _: &[u8]| -> Result<ControlFlow<()>, Halt> {
+            cost += 1;
+            if cost > cap {
+                Err(Halt::Scan(Access::TooMany))
+            } else {
+                Ok(ControlFlow::Continue(()))
+            }
+        };
+        for run in runs {
+            self.read_entries(&run.spans, false, &mut count)?;
+        }
+        self.read_entries(&[bounds_of_misfits(index.id).into()], false, &mut count)?;
+        Ok(cost)
+    }
+
     fn run(&mut self) -> Result<(), Halt> {
         let Lookup { index, runs, limit, .. } = self.lookup;
         if !builds::is_readable(self.rows.shard().0, index.id)? {
@@ -202,7 +239,7 @@ impl Walk<'_, '_> {
             if is_current { sink.push(row) } else { Ok(ControlFlow::Continue(())) }
         })?;
         if flow.is_break() {
-            return Err(Halt::Scan(Access::TooMany));
+            return Err(Halt::Scan(Access::Interrupted));
         }
         if is_current {
             self.keep(key, true)?;
@@ -222,13 +259,15 @@ impl Walk<'_, '_> {
         let direction = if is_descending { Direction::Reverse } else { Direction::Forward };
         for Span { lower, upper } in spans.iter().cloned() {
             self.rows.check_stop()?;
+            let bounds = Bounds { lower, upper };
             let mut step = |entry: &[u8]| -> Result<Option<Vec<u8>>, Halt> {
-                self.count_entry()?;
+                if !self.admit_entry() {
+                    return Err(Halt::Scan(cause_of_excess(entry, &bounds.lower)?));
+                }
                 let key = parse(entry)?.row_key();
                 let is_last = self.is_wanted(&key) && take(self, entry, &key)?.is_break();
                 Ok(is_last.then(|| entry.to_vec()))
             };
-            let bounds = Bounds { lower, upper };
             let mut end = None;
             shard.visit_entries(&bounds, direction, now, &mut |entry: &[u8]| {
                 end = step(entry).transpose();
@@ -241,14 +280,14 @@ impl Walk<'_, '_> {
         Ok(None)
     }
 
-    /// Counts an entry, and gives up once a scan would be faster.
-    fn count_entry(&mut self) -> Result<(), Halt> {
+    /// Counts an entry, and returns `false` once a scan would be faster.
+    fn admit_entry(&mut self) -> bool {
         self.entries += 1;
         if self.entries == LOOKUP_ENTRIES_MIN + 1 {
             let share = self.rows.estimated_rows() / SCANNED_ROWS_PER_ENTRY;
             self.entries_max = self.entries_max.min(share.try_into().unwrap_or(usize::MAX));
         }
-        if self.entries > self.entries_max { Err(Halt::Scan(Access::TooMany)) } else { Ok(()) }
+        self.entries <= self.entries_max
     }
 
     fn is_wanted(&self, key: &[u8]) -> bool {
@@ -262,7 +301,7 @@ impl Walk<'_, '_> {
     fn keep(&mut self, key: &[u8], is_pushed: bool) -> Result<(), Halt> {
         self.key_bytes += key.len();
         if self.key_bytes > LOOKUP_KEY_BYTES_MAX {
-            return Err(Halt::Scan(Access::TooMany));
+            return Err(Halt::Scan(Access::Memory));
         }
         self.sink.reserve(key)?;
         self.keys.insert(key.to_vec(), is_pushed);
@@ -301,6 +340,14 @@ fn unread_ties(tied: &[u8], last: &[u8], is_descending: bool) -> Span {
     } else {
         Span { lower: [last, &[0]].concat(), ..all }
     }
+}
+
+/// Tells why the span that starts at `lower` has exceeded the limit at `entry`.
+fn cause_of_excess(entry: &[u8], lower: &[u8]) -> Result<Access, ReduceError> {
+    let shares_cut_text = parse(entry)?
+        .value_ends()
+        .any(|end| end.is_cut && entry.get(..end.offset) == lower.get(..end.offset));
+    Ok(if shares_cut_text { Access::CutTexts } else { Access::TooMany })
 }
 
 fn parse(entry: &[u8]) -> Result<EntryRef<'_>, ReduceError> {

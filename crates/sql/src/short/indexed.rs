@@ -14,7 +14,7 @@ use super::condition::{Comparison, Condition, Test};
 use super::datum::Datum;
 use super::selection::{Collector, Input, Match, Rejection, Selection};
 use crate::limits::{SHORT_ENTRIES_MAX, SHORT_ROWS_MAX};
-use crate::lookup::{self, Access, Lookup, Sink, Top};
+use crate::lookup::{self, Access, Choice, Sink, Top};
 use crate::relation::KEY;
 use crate::stage;
 
@@ -22,13 +22,14 @@ use crate::stage;
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct IndexedSelection {
     pub(super) selection: Selection,
-    pub(super) lookup: Lookup,
+    pub(super) lookup: Choice,
 }
 
 /// Receives the rows that the index of one shard nominates.
 struct Candidates<'s> {
     collector: Collector<'s>,
     passed: usize,
+    has_rows: bool,
 }
 
 impl IndexedSelection {
@@ -42,7 +43,7 @@ impl IndexedSelection {
             nulls_first: key.nulls_first,
         });
         let top = fetch.map(|rows| Top { order: order.collect(), rows });
-        let lookup = Lookup::choose(table, indexes, &condition, top.as_ref()).ok()?;
+        let lookup = Choice::new(table, indexes, &condition, top.as_ref()).ok()?;
         // The full path reads no shard at all for some contradictions.
         (1..=SHORT_ROWS_MAX).contains(&lookup.ranges()).then_some(Self { selection, lookup })
     }
@@ -67,7 +68,8 @@ impl Reduce for IndexedSelection {
     }
 
     fn partial(&self, rows: &mut Rows<'_>) -> Result<Vec<Match>, ReduceError> {
-        let mut candidates = Candidates { collector: Collector::new(&self.selection), passed: 0 };
+        let mut candidates =
+            Candidates { collector: Collector::new(&self.selection), passed: 0, has_rows: false };
         match self.lookup.visit(rows, SHORT_ENTRIES_MAX, &mut candidates)? {
             Access::Index => candidates.collector.finish().ok_or_else(needs_full_path),
             _ => Err(needs_full_path()),
@@ -95,6 +97,7 @@ impl Reduce for IndexedSelection {
 
 impl Sink for Candidates<'_> {
     fn push(&mut self, row: RowRef<'_>) -> Result<ControlFlow<()>, Misfit> {
+        self.has_rows = true;
         match self.collector.push(row) {
             Ok(has_passed) => {
                 self.passed += usize::from(has_passed);
@@ -107,6 +110,10 @@ impl Sink for Candidates<'_> {
 
     fn passed(&mut self) -> Result<usize, ReduceError> {
         Ok(self.passed)
+    }
+
+    fn restart(&mut self) -> bool {
+        !self.has_rows
     }
 }
 

@@ -16,7 +16,7 @@ use crate::cut::with_leaf;
 use crate::decode::Decoder;
 use crate::leaf::Leaf;
 use crate::limits::{LOOKUP_ENTRIES_MAX, PAGE_BYTES_MIN, STAGE_MEMORY_BYTES};
-use crate::lookup::{Access, Lookup, Sink, last_filter};
+use crate::lookup::{Access, Choice, Sink, last_filter};
 use crate::memory::{Account, Charge};
 use crate::pump::Feed;
 
@@ -37,7 +37,7 @@ impl Found {
     /// can continue in pages.
     pub(super) fn new(
         prepared: &Prepared,
-        lookup: &Lookup,
+        lookup: &Choice,
         rows: &mut Rows<'_>,
         account: &Arc<Account>,
     ) -> Result<Self, ReduceError> {
@@ -48,6 +48,7 @@ impl Found {
             decoder: prepared.decoder(rows, (prepared.config.batch_size(), PAGE_BYTES_MIN)),
             passed: 0,
             give_up_at: now + rows.stop().deadline.saturating_duration_since(now) / 2,
+            obstacle: Access::Interrupted,
             key_bytes: 0,
             charge: account.empty(),
         };
@@ -60,9 +61,9 @@ impl Found {
                 let keys = keys.map(|key| KeyRange::only(key.into())).collect();
                 Ok(Self { access: Access::Index, keys, _charge: counter.charge })
             }
-            Ok(nominees) => Ok(scan(nominees.access)),
+            Ok(nominees) if nominees.access != Access::Interrupted => Ok(scan(nominees.access)),
             // A scan needs no memory for keys, and reports any error of the filters itself.
-            Err(ReduceError::Refused { .. }) => Ok(scan(Access::TooMany)),
+            Ok(_) | Err(ReduceError::Refused { .. }) => Ok(scan(counter.obstacle)),
             Err(error) => Err(error),
         }
     }
@@ -80,6 +81,8 @@ struct Counter<'a> {
     decoder: Decoder,
     passed: usize,
     give_up_at: Instant,
+    /// The reason to report if the counter ends the lookup.
+    obstacle: Access,
     key_bytes: usize,
     charge: Charge,
 }
@@ -106,7 +109,11 @@ impl Counter<'_> {
 
 impl Sink for Counter<'_> {
     fn push(&mut self, row: RowRef<'_>) -> Result<ControlFlow<()>, Misfit> {
-        if Instant::now() >= self.give_up_at || (self.decoder.is_full() && self.flush().is_err()) {
+        if Instant::now() >= self.give_up_at {
+            self.obstacle = Access::Late;
+            return Ok(ControlFlow::Break(()));
+        }
+        if self.decoder.is_full() && self.flush().is_err() {
             return Ok(ControlFlow::Break(()));
         }
         self.decoder.push(row).map(ControlFlow::Continue)
@@ -117,11 +124,18 @@ impl Sink for Counter<'_> {
         Ok(self.passed)
     }
 
+    fn restart(&mut self) -> bool {
+        // A walk only looks at the growth of `passed`, so earlier rows do not matter.
+        self.key_bytes = 0;
+        true
+    }
+
     fn reserve(&mut self, key: &[u8]) -> Result<(), ReduceError> {
         // A range holds its key twice.
         self.key_bytes += 2 * key.len() + KEY_OVERHEAD_BYTES;
         if self.key_bytes > self.charge.bytes() {
-            self.charge.resize(self.key_bytes + CHARGE_STEP_BYTES).map_err(refused)?;
+            let resized = self.charge.resize(self.key_bytes + CHARGE_STEP_BYTES);
+            resized.inspect_err(|_| self.obstacle = Access::Memory).map_err(refused)?;
         }
         Ok(())
     }

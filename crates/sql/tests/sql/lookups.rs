@@ -232,6 +232,41 @@ async fn a_page_is_cheap_among_many_equal_values_and_a_large_lookup_scans() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_shard_chooses_among_indexes_and_tells_why_it_scans() {
+    let node = in_memory(1).await;
+    let long = "x".repeat(300);
+    let value = |row: usize| json!({ "s": "a", "n": row, "m": row, "b": row < 900, "u": long });
+    loaded(&node, "t", "s:text n:integer m:integer b:boolean u:text", (0..2_110).map(value)).await;
+    index(&node, "t", "s,m n b u").await;
+    let any_path = sql(&node);
+    let full_path = any_path.clone().without_short_path();
+    for (clauses, expected, count) in [
+        ("n = 7 and b = true", "7", 1),
+        ("s = 'a' and n < 2 order by n", "0 1", 2),
+        ("s = 'a' order by n desc, _key desc limit 2", "2109 2108", 2),
+        // The walk of `s,m` reads rows before it gives up.
+        ("s = 'a' and n >= 2060 order by m limit 2", "2060 2061", 50),
+    ] {
+        let query = format!("select n from t where {clauses}");
+        for path in [&any_path, &full_path] {
+            let Outcome { rows, read } = run(path, &query, Misfits::Count).await.expect(&query);
+            assert_eq!(rows, expected, "{query}");
+            assert_eq!(read.rows, count, "{query}");
+        }
+    }
+    let cut = format!("u = '{long}y'");
+    for (filter, expected) in [
+        ("s = 'a' and n < 2", "s,m: 1 range; or n: 1 range (each shard chooses)"),
+        ("s = 'a'", "abandoned, because a shard must scan"),
+        ("s = 'a' or n = 1", "the same index must serve every branch"),
+        (cut.as_str(), "too many texts share their first 256 bytes"),
+    ] {
+        assert_explains(&any_path, &format!("select n from t where {filter}"), expected).await;
+    }
+    node.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_lookup_continues_where_a_shard_has_ended_its_page() {
     let node = in_memory(1).await;
     // The matching rows exceed the largest page.
