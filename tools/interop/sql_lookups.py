@@ -160,7 +160,7 @@ class Lookups(Expressions):
         operands = (column_named(names[0]), self.stored(names[0], self.row_key))
         values = [self.table.rows[self.row_key].get(name, "") for name in names]
         if len(names) > 1 and None not in values and not self.is_extreme and self.chance(0.3):
-            # The databases order the nulls in a tuple differently.
+            # DuckDB orders the nulls in a tuple, whereas Breccia follows PostgreSQL.
             guard = " and ".join(f"{name} is not null" for name in names)
             text = f"({guard} and ({', '.join(names)}) {operator} ({{}}))"
             row = [self.stored(name, self.row_key) for name in names]

@@ -254,7 +254,7 @@ pub(crate) fn parse(
                     ties::write_default_frames(inner);
                 }
                 if level_of(state)? >= Level::TABLE_INDEXES {
-                    tuples::write_as_structs(inner);
+                    tuples::expand(inner, state)?;
                 }
                 order::name_columns(inner, &aggregates);
                 if level_of(state)? >= Level::SQL_PARAMETERS {

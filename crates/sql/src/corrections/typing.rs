@@ -10,7 +10,7 @@
 mod dates;
 mod expression;
 mod frames;
-mod lists;
+pub(super) mod lists;
 mod numerals;
 mod operands;
 mod plan;

@@ -98,9 +98,6 @@ impl<'a> Binder<'a> {
     }
 
     fn value(&mut self, operand: &'a Operand, of: ColumnType) -> Option<Datum> {
-        if let Operand::InTuple(part) = operand {
-            return Datum::of_constant(self.constant(part).filter(|it| fits_tuple(it, of))?, of);
-        }
         if matches!(operand, Operand::Now) && of == ColumnType::Timestamp {
             let now = self.now_micros.get_or_insert_with(|| self.clock.now().as_micros());
             return Some(Datum::number(*now));
@@ -121,18 +118,8 @@ impl<'a> Binder<'a> {
         match operand {
             Operand::Literal(value) => Some(value.kind()),
             Operand::Placeholder(index) => self.parameters.get(*index).map(Parameter::kind),
-            Operand::Now | Operand::InTuple(_) => None,
+            Operand::Now => None,
         }
-    }
-}
-
-/// In a tuple, the full path may compare a decimal and a numeric literal as floats.
-fn fits_tuple(constant: &Kind, of: ColumnType) -> bool {
-    match (constant, of) {
-        (_, ColumnType::Boolean) => false,
-        (Kind::Number(_), ColumnType::Decimal(it)) => u32::from(it.precision()) <= f64::DIGITS,
-        (Kind::Cast(_, own), _) => *own == of,
-        _ => true,
     }
 }
 

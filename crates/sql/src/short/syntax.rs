@@ -14,7 +14,6 @@ use super::condition::{Comparison, Condition, Test};
 use super::selection::SortKey;
 use crate::limits::{SHORT_COLUMNS_MAX, SHORT_DEPTH_MAX, SHORT_TESTS_MAX};
 use crate::parameter::Parameter;
-use crate::relation::KEY;
 
 /// A statement with this comment takes the full path.
 const OPT_OUT: &str = "no_short_path";
@@ -56,8 +55,6 @@ pub(super) enum Operand {
     /// The parameter with this index.
     Placeholder(usize),
     Now,
-    /// A part of a tuple, for which the full path has other rules.
-    InTuple(Box<Operand>),
 }
 
 impl Select {
@@ -238,19 +235,14 @@ impl<'t> Parser<'t> {
         }
         let mut later = None;
         for (column, value) in columns.into_iter().zip(values).rev() {
-            let value = Operand::InTuple(Box::new(value));
             let compare = |how| Condition::Test(column, Test::Compare(how, value.clone()));
-            let mut parts = match later {
-                None => vec![compare(last)],
+            later = Some(match later {
+                None => compare(last),
                 Some(later) => {
-                    vec![compare(strict), Condition::All(vec![compare(Comparison::Equal), later])]
+                    let tied = Condition::All(vec![compare(Comparison::Equal), later]);
+                    Condition::Any(vec![compare(strict), tied])
                 }
-            };
-            // In a tuple, null is less than any value.
-            if strict == Comparison::Less && self.select.columns.get(column)? != KEY {
-                parts.push(Condition::Test(column, Test::IsNull));
-            }
-            later = if parts.len() == 1 { parts.pop() } else { Some(Condition::Any(parts)) };
+            });
         }
         later
     }

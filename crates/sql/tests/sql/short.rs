@@ -41,6 +41,7 @@ const SHORT: &str = r#"
     select _key from t where seller = 's1' and (t.price, _key) < (1.5, '000013') order by 1
     select _key, f, n from t where seller = 's1' and (f, n) > (-1.5, 16) order by 1
     select _key from t where (due, _key) > (timestamp '2020-01-01 00:30:00', '1') order by due limit 3
+    select _key from t where seller = 's2' and (ok, _key) > ($1, '000013') order by 1 | false
     select _key from t where due <= now() order by due limit 5
     select _key from t where due > '2020-01-01T01:30:00+01:00' and f >= 1e0 order by due
 "#;
@@ -62,6 +63,7 @@ const FULL: &str = r#"
     select _key from t where seller like 's_%' order by 1
     select _key from t where seller = 's1' and (n = 0 or _key = 'bad')
     select _key from t where seller = 's1' and (f, n) > (-1.5, 16) order by 1
+    select _key from t where seller = 's1' and (price, _key) > ($1, $2) order by 1 | 1.495 z
     select _key from t where seller = 's1' limit 0
 "#;
 

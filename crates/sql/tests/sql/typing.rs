@@ -64,6 +64,36 @@ async fn a_decimal_and_a_float_are_compared_as_doubles() {
 }
 
 #[tokio::test]
+async fn tuples_are_compared_item_by_item() {
+    let cases = "(price, id) > ('4.065', 9) => 2 3
+        (due, id) > ('2026-03-02 12:00:00', 1) => 3
+        (id, qty) > ('1.5', 9) => 2 3
+        (id > 1, id) > ('false', 9) => 2 3
+        (price, id) in (('4.065', 2), ('8.2', 3)) => 3
+        (price, id) = any([('4.065', 2), ('8.2', 3)]) => 3
+        (price, id) between ('2.504', 0) and ('8.195', 9) => 2
+        (-1, qty, (0, id), 5) <= (-1, 1, (0, 1), 5) => 1
+        (arrived, id) < ('2027-01-01', 9) => 1 2
+        (id, arrived) >= (2, null) => 3
+        (id, arrived) <> (2, null) => 1 3
+        (id, arrived) not in ((3, '2027-01-01'), (1, null)) => 2
+        (id, arrived) is distinct from (3, null) => 1 2
+        (id, qty) = (1, 2, 3) => !tuples of 2 and 3 items
+        (random(), id) > (0.5, 1) => !more than once";
+    let nested = (0..6).fold("true".to_owned(), |inner, _| {
+        format!("({inner}, 1) in ({})", ["(true, 1)"; 10].join(", "))
+    });
+    let long = Vec::from_iter((2..170).map(|id| format!("({id}, '8.2')"))).join(", ");
+    let cases = format!(
+        "{cases}
+        (id, price) in ({long}) => 3
+        (id, price) not in ({long}, (1, null)) => 2
+        {nested} => !too many tuples"
+    );
+    check("select id from t where {} order by id", &cases).await;
+}
+
+#[tokio::test]
 async fn a_literal_is_exact_wherever_it_stands() {
     let cases = "round(price * qty * 1.19, 2), round(1.19 * qty * price, 2) => 2.98,2.98
         round(price * case when qty = 1 then 1.19 else 1.07 end, 2) => 2.98

@@ -19,7 +19,8 @@ pub(super) fn rewrite(statement: &mut Statement) {
     });
 }
 
-fn as_list(expr: &Expr) -> Option<Expr> {
+/// Returns the `IN` form of a comparison with an array literal.
+pub(crate) fn as_list(expr: &Expr) -> Option<Expr> {
     let (value, items, negated) = match expr {
         Expr::AnyOp { left, compare_op: BinaryOperator::Eq, right, .. } => (left, right, false),
         Expr::AllOp { left, compare_op: BinaryOperator::NotEq, right } => (left, right, true),

@@ -10,7 +10,7 @@ use datafusion::common::{Result, plan_err};
 use datafusion::execution::SessionState;
 use datafusion::logical_expr::Volatility;
 use datafusion::sql::sqlparser::ast::{
-    CteAsMaterialized, Expr, ObjectName, Query, Statement, TableFactor, VisitorMut,
+    CteAsMaterialized, Expr, ObjectName, Query, Statement, TableFactor, Visit, VisitorMut,
 };
 
 use crate::walk::{visit_expressions, walk};
@@ -43,7 +43,9 @@ impl VisitorMut for Samples<'_> {
         let all = tables_of(query);
         for cte in query.with.iter_mut().flat_map(|with| &mut with.cte_tables) {
             let own = tables_of(&mut cte.query);
-            if self.calls_volatile(&cte.query) || own.iter().any(|it| self.volatile.contains(it)) {
+            if calls_volatile(&*cte.query, self.state)
+                || own.iter().any(|it| self.volatile.contains(it))
+            {
                 let name = cte.alias.name.value.to_lowercase();
                 let uses = |tables: &[String]| tables.iter().filter(|it| **it == name).count();
                 if uses(&all) > uses(&own) + 1 {
@@ -64,20 +66,19 @@ impl VisitorMut for Samples<'_> {
     }
 }
 
-impl Samples<'_> {
-    fn calls_volatile(&self, query: &Query) -> bool {
-        let functions = self.state.scalar_functions();
-        let search = visit_expressions(query, |expr| {
-            if let Expr::Function(call) = expr
-                && let Some(function) = functions.get(&last_part(&call.name))
-                && function.signature().volatility == Volatility::Volatile
-            {
-                return ControlFlow::Break(());
-            }
-            ControlFlow::Continue(())
-        });
-        search.is_break()
-    }
+/// Whether a part of a statement calls a function such as `random()`.
+pub(crate) fn calls_volatile(node: &impl Visit, state: &SessionState) -> bool {
+    let functions = state.scalar_functions();
+    let search = visit_expressions(node, |expr| {
+        if let Expr::Function(call) = expr
+            && let Some(function) = functions.get(&last_part(&call.name))
+            && function.signature().volatility == Volatility::Volatile
+        {
+            return ControlFlow::Break(());
+        }
+        ControlFlow::Continue(())
+    });
+    search.is_break()
 }
 
 /// Returns the lowercase name in each of a query's references to a table.
