@@ -19,6 +19,9 @@ const DEPTH_MAX: usize = 400;
 /// The maximum number of selects, of joins, and of set operations in a query. Each one can add a
 /// level to the plan.
 const SELECTS_MAX: usize = 64;
+/// The maximum number of ANDs and ORs in a query. The optimizer can join them all into one chain,
+/// however they were grouped.
+const CONNECTIVES_MAX: usize = 2_500;
 /// The stack of a thread that plans, in bytes.
 const PLANNING_STACK_BYTES: usize = 64 << 20;
 
@@ -33,6 +36,7 @@ pub(crate) fn check(sql: &str) -> Result<(), SqlError> {
         selects: 0,
         joins: 0,
         unions: 0,
+        connectives: 0,
         last: Keyword::NoKeyword,
     };
     tokens.iter().try_for_each(|token| nesting.take(token))
@@ -61,6 +65,8 @@ struct Nesting {
     joins: usize,
     /// Unions, intersections and differences.
     unions: usize,
+    /// ANDs and ORs.
+    connectives: usize,
     /// The word before this place; `IS` also before the `DISTINCT` of a comparison.
     last: Keyword,
 }
@@ -102,6 +108,11 @@ impl Nesting {
                 "a query may have at most {SELECTS_MAX} selects, {SELECTS_MAX} joins and \
                  {SELECTS_MAX} unions"
             )
+        } else if self.connectives > CONNECTIVES_MAX {
+            format!(
+                "a query may have at most {CONNECTIVES_MAX} ANDs and ORs; use IN (...) or a join \
+                 for a long list of alternatives"
+            )
         } else {
             return Ok(());
         };
@@ -117,6 +128,10 @@ impl Nesting {
             }
             Keyword::FROM if self.last == Keyword::IS => self.operator(),
             Keyword::NoKeyword => {}
+            Keyword::AND | Keyword::OR => {
+                self.connectives += 1;
+                self.operator();
+            }
             Keyword::CASE => self.open(),
             Keyword::END => self.close(),
             Keyword::SELECT => {
@@ -196,7 +211,9 @@ mod tests {
     #[test]
     fn what_is_flat_may_be_long_and_what_nests_may_not() {
         let many = |text: &str, count: usize, between: &str| vec![text; count].join(between);
+        let hundred = format!("({})", many("a", 100, " and "));
         for flat in [
+            format!("select 1 from t where {}", many(&hundred, 25, " and ")),
             format!("select a from t where a in ({})", many("1", 5_000, ", ")),
             format!("select {} from t", many("a + 1", 1_000, ", ")),
             format!("select case {} end from t", many("when a = 1 then 2", 500, " ")),
@@ -209,6 +226,7 @@ mod tests {
             assert_eq!(check(&flat), Ok(()), "{flat:.80}");
         }
         for deep in [
+            format!("select 1 from t where {}", many(&hundred, 26, " and ")),
             format!("select {}", many("1", DEPTH_MAX + 2, " + ")),
             format!("select {}1{}", many("(", 401, ""), many(")", 401, "")),
             format!("select {} 1", many("-", 401, " ")),
