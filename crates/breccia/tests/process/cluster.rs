@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use breccia_testkit::cluster::free_address;
 use breccia_testkit::data::random_ascii;
 use breccia_testkit::effort::repetitions;
 use breccia_testkit::process::{
@@ -97,11 +98,30 @@ fn a_node_killed_under_load_loses_nothing_and_the_others_serve_within_seconds() 
     }
 }
 
+/// Starts three nodes at peer addresses that no other test can take while they are down.
+fn cluster_on_private_addresses() -> Cluster {
+    let folders: Vec<_> = (0..3).map(|_| tempfile::tempdir().expect("a folder")).collect();
+    let mut nodes: Vec<Node> = Vec::new();
+    for folder in &folders {
+        let peer = free_address(&[]);
+        let mut args = vec!["--memory", "64MiB", "--log", "warn", "--peer", &peer];
+        match nodes.first() {
+            Some(first) => args.extend(["--join", &first.peer]),
+            None => args.extend(["--shards", "4"]),
+        }
+        let node = Node::start_with(folder.path(), &args);
+        nodes.push(node);
+    }
+    let cluster = Cluster { nodes, folders };
+    cluster.wait_until_whole();
+    cluster
+}
+
 /// The first node had not yet written down that the third had joined when it was killed, and
 /// could not answer it afterwards.
 #[test]
 fn any_two_nodes_go_on_after_all_were_killed() {
-    let mut cluster = Cluster::start();
+    let mut cluster = cluster_on_private_addresses();
     assert_eq!(Connection::open(&cluster.nodes[0].resp).ask(&["SET", "k", "v"]), "+OK");
     let peers: Vec<_> = cluster.nodes.iter().map(|node| node.peer.clone()).collect();
     let folders: Vec<_> = cluster.folders.iter().map(|folder| folder.path().to_owned()).collect();
@@ -267,24 +287,23 @@ fn a_node_killed_while_snapshots_fill_it_is_read_right_or_not_at_all_as_soon_as_
         Instant::now()
     };
     write_all("before");
-    let mut address = None::<String>;
+    let address = free_address(&[]);
     let mut kills = 0;
     for bytes in [0, 4 << 20, u64::MAX] {
         // Each time a new node, in the place of the one before, whose copies it gets.
         let folder = tempfile::tempdir().expect("a folder");
-        let start_third = |address: Option<&String>| {
+        let start_third = || {
             let mut args = vec!["--memory", "64MiB", "--log", "warn", "--join", &first.peer];
-            args.extend(address.into_iter().flat_map(|address| ["--peer", address]));
+            args.extend(["--peer", &address]);
             Node::start_with(folder.path(), &args)
         };
-        let third = start_third(address.as_ref());
+        let third = start_third();
         let has_come = wait_for_arrival(folder.path(), bytes);
         kills += u32::from(has_come);
-        address = Some(third.peer.clone());
         drop(third);
         let value = format!("after {kills} kills");
         let written = write_all(&value);
-        let third = start_third(address.as_ref());
+        let third = start_third();
         let mut through_it = Connection::open(&third.resp);
         for key in 0..KEYS {
             assert_eq!(through_it.ask(&["GET", &format!("k{key}")]), value, "key {key}");
