@@ -74,8 +74,10 @@ impl Level {
     pub const ZONES: Self = Self(21);
     /// Level 22: tables can have indexes on their columns.
     pub const TABLE_INDEXES: Self = Self(22);
+    /// Level 23: the stages of a query can evaluate PostgreSQL's expressions and aggregates.
+    pub const POSTGRES_QUERIES: Self = Self(23);
     /// The highest level that this build supports.
-    pub const KNOWN: Self = Self::TABLE_INDEXES;
+    pub const KNOWN: Self = Self::POSTGRES_QUERIES;
 
     /// Creates a level from its number.
     #[must_use]
