@@ -54,7 +54,7 @@ pub struct SlowRequest {
 /// What a front end knows about a request.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Source {
-    /// `redis`, `grpc` or `rest`.
+    /// `redis`, `postgres`, `grpc` or `rest`.
     pub protocol: String,
     /// The command, method or route.
     pub operation: String,

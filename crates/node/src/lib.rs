@@ -109,6 +109,8 @@ pub use admin::maintenance::{Maintenance, MaintenanceTarget};
 pub use base::context::RequestContext;
 pub use base::keys::KeysError;
 pub use base::member_page::MemberPage;
+#[doc(hidden)]
+pub use cluster::cancellations::Cancellations;
 pub use cluster::driver::load::{LeaderLoad, LoadAction, LoadReport};
 pub use cluster::driver::preview::{MoveAction, MovePlan, PlanOptions, PlannedMove};
 pub use cluster::founding::FoundingError;

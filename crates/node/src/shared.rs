@@ -1,6 +1,6 @@
 //! The state that the components of a node share.
 
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use breccia_activity::Activity;
@@ -13,6 +13,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::base::view::ClusterView;
 use crate::cluster::alone::Alone;
+use crate::cluster::cancellations::CancelHandler;
 use crate::redis::messenger::Messenger;
 use crate::report::certificates::Certificates;
 use crate::report::methods::MethodMonitor;
@@ -42,6 +43,8 @@ pub(crate) struct NodeShared {
     pub(crate) certificates: Certificates,
     /// Set if the node runs services.
     pub(crate) method_monitor: OnceLock<MethodMonitor>,
+    /// Set if the node serves the PostgreSQL protocol.
+    pub(crate) cancel_handler: parking_lot::Mutex<Option<Weak<CancelHandler>>>,
 }
 
 impl NodeShared {
@@ -77,6 +80,7 @@ impl NodeShared {
             activity: Arc::default(),
             certificates: Certificates::default(),
             method_monitor: OnceLock::new(),
+            cancel_handler: parking_lot::Mutex::default(),
         }
     }
 

@@ -1,1 +1,24 @@
+//! PostgreSQL's SQL: the names and types in a statement, its translation, and the catalog.
 //!
+//! [`parse`] reads statements, and [`analyze()`] resolves a query into a typed [`tree`]. A query
+//! that reads no user table runs in [`local`]. [`translate()`] turns any other into Breccia's SQL.
+
+pub mod statement;
+pub mod syntax;
+
+mod analyze;
+pub mod tree;
+
+pub mod catalog;
+
+pub mod evaluate;
+pub mod local;
+pub mod translate;
+
+pub use analyze::{Analyzed, analyze};
+pub use catalog::{Catalog, Scope, Session, SystemTable, TableColumn, UserTable};
+pub use evaluate::{Environment, evaluate};
+pub use local::Budget;
+pub use statement::{Statement, parse};
+pub use syntax::QuerySyntax;
+pub use translate::{Translation, translate};

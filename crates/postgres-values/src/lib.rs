@@ -1,1 +1,41 @@
+//! PostgreSQL's types, with their text and binary forms, casts, operators and functions.
 //!
+//! A [`Value`] does not know its [`Type`], so most functions take both. The list of [`routines`] is
+//! closed: each gives PostgreSQL's result or an error.
+
+mod error;
+mod sql_state;
+
+mod modifier;
+mod types;
+mod value;
+
+pub mod binary;
+pub mod cast;
+pub mod limits;
+pub mod order;
+pub mod text;
+
+mod routine;
+pub mod routines;
+
+mod aggregates;
+mod arrays;
+mod comparisons;
+pub mod datetime;
+mod json;
+mod numbers;
+mod numeric;
+mod strings;
+
+pub use aggregates::{Accumulator, Aggregate};
+pub use cast::Coercion;
+pub use datetime::{Date, Interval, Time, Timestamp, Zone};
+pub use error::{Error, Result};
+pub use modifier::Modifier;
+pub use numeric::Numeric;
+pub use routine::{Body, Call, Context, Items, Pattern, Routine};
+pub use sql_state::SqlState;
+pub use strings::{keywords, quote_identifier};
+pub use types::{Scalar, Type};
+pub use value::{Field, Object, Value};

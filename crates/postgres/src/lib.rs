@@ -1,1 +1,35 @@
+//! The PostgreSQL protocol: connections, prepared statements, portals and settings.
 //!
+//! A [`Front`] serves byte streams, and reaches its node through a [`Backend`]. Statements are
+//! parsed and analyzed by `breccia-postgres-dialect`.
+//!
+//! This crate is internal to Breccia. Its items can change in any release, unless a supported crate
+//! re-exports them. See "API stability" in `docs/rust.md`.
+
+mod backend;
+mod front;
+pub mod limits;
+
+mod request;
+mod response;
+mod socket;
+mod startup;
+
+mod connection;
+mod copy;
+mod portal;
+mod prepared;
+mod session;
+mod settings;
+mod transaction;
+
+mod cancel;
+mod metrics;
+mod workers;
+
+pub use backend::{
+    Backend, Database, Login, QueryEvent, QueryMode, QueryOptions, Results, StatementRecord, Stream,
+};
+pub use cancel::CancelKey;
+pub use front::{Front, TOO_MANY_CONNECTIONS};
+pub use metrics::Metrics;

@@ -32,6 +32,7 @@ tokio::task_local! {
 pub struct RequestContext {
     deadline: Option<Instant>,
     allows_future_versions: bool,
+    pub(crate) has_current_tables: bool,
 }
 
 impl RequestContext {
@@ -53,6 +54,14 @@ impl RequestContext {
     #[must_use]
     pub const fn allowing_future_versions(self) -> Self {
         Self { allows_future_versions: true, ..self }
+    }
+
+    /// States that the node has refreshed its tables since the request arrived, which saves a
+    /// lookup a second round trip to the meta shard.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn with_current_tables(self) -> Self {
+        Self { has_current_tables: true, ..self }
     }
 
     /// Returns the deadline, if one is set.

@@ -150,6 +150,8 @@ pub(crate) enum Ask {
         /// What to do.
         request: InspectRequest,
     },
+    /// Cancel the statement of the PostgreSQL connection that has this key.
+    Cancel { key: u64 },
 }
 
 /// A control response.

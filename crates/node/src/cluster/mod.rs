@@ -3,6 +3,7 @@
 
 pub(crate) mod admission;
 pub(crate) mod alone;
+pub(crate) mod cancellations;
 pub(crate) mod clocks;
 pub(crate) mod control;
 pub(crate) mod discovery;

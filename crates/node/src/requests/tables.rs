@@ -132,12 +132,32 @@ impl Node {
     }
 
     /// Whether [`Node::known_tables`] is certainly up to date, because this node holds the lease of
-    /// the meta shard.
+    /// the meta shard or has refreshed them for the current request.
     #[doc(hidden)]
     #[must_use]
     pub fn knows_current_tables(&self) -> bool {
+        if context::RequestContext::current().has_current_tables {
+            return true;
+        }
         let local = &self.inner.requests.local;
         local.shards.load().get(&ShardId::META).is_some_and(|meta| local.may_read_at_once(meta))
+    }
+
+    /// Brings [`Node::known_tables`] up to date, without listing them.
+    ///
+    /// # Errors
+    /// Any error of reading the meta shard.
+    #[doc(hidden)]
+    pub fn refresh_tables(&self) -> BoxFuture<'_, Result<(), RequestError>> {
+        Box::pin(self.refresh_for_read())
+    }
+
+    /// Returns a number that changes whenever this node applies a change of the cluster state, which
+    /// includes tables, indexes and permissions.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn state_revision(&self) -> u64 {
+        self.inner.shared.view.present().as_ref().map_or(0, |state| state.applied.get())
     }
 
     /// Creates a table. If a table of the same name is still being dropped, that drop is finished

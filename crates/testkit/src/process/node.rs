@@ -42,6 +42,8 @@ pub struct Node {
     pub resp: String,
     /// Where it serves the standalone endpoint of the Redis protocol, if it was told to.
     pub resp_standalone: Option<String>,
+    /// Where it serves the PostgreSQL protocol, if it was told to.
+    pub postgres: Option<String>,
     /// Where other nodes reach it.
     pub peer: String,
 }
@@ -90,6 +92,7 @@ impl Node {
         });
         let (mut http, mut resp, mut peer) = (None, None, None);
         let (start, mut resp_standalone) = (Instant::now(), None);
+        let mut postgres = None;
         loop {
             let left = DEADLINE.saturating_sub(start.elapsed());
             let line = told.recv_timeout(left).expect("the node says that it is ready");
@@ -97,6 +100,7 @@ impl Node {
                 Some(("http", address)) => http = Some(address.to_owned()),
                 Some(("resp", address)) => resp = Some(address.to_owned()),
                 Some(("resp-standalone", address)) => resp_standalone = Some(address.to_owned()),
+                Some(("postgres", address)) => postgres = Some(address.to_owned()),
                 Some(("peer", address)) => peer = Some(address.to_owned()),
                 _ if line == "ready" => break,
                 _ => {}
@@ -104,7 +108,7 @@ impl Node {
         }
         let (http, resp) = (http.expect("http address"), resp.expect("resp address"));
         let peer = peer.expect("peer address");
-        Self { process, folder: folder.to_owned(), http, resp, resp_standalone, peer }
+        Self { process, folder: folder.to_owned(), http, resp, resp_standalone, postgres, peer }
     }
 
     /// Runs a client command against the node.

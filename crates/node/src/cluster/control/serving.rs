@@ -13,6 +13,7 @@ use futures::future::{BoxFuture, FutureExt};
 use super::{Answer, Ask, Change, LedShard, MembersSeen, StorageReport, decode_request, encode};
 use crate::access::key_exchange::KeyIssuer;
 use crate::cluster::admission::Admission;
+use crate::cluster::cancellations::Cancellations;
 use crate::cluster::driver::preview::{LatestLook, PlannedChange};
 use crate::cluster::driver::splits::DeclinedSplits;
 use crate::cluster::leaders::LeaderReport;
@@ -133,6 +134,7 @@ impl Control {
                 let serve = |node: Node| async move { node.serve_inspection(request).await };
                 self.on_node(serve, |response| Answer::Inspect { response }).await
             }
+            Ask::Cancel { key } => self.cancel(key),
             Ask::Plan { change } => self.report_plan(&change),
             Ask::Transfer { shard, to } => match self.group(shard) {
                 Some(group) => done(group.transfer_leader(to).await),
@@ -144,6 +146,13 @@ impl Control {
     async fn probe(&self, peers: BTreeSet<NodeId>) -> Answer {
         let serve = |node: Node| async move { Ok(Probe::run(&node.inner, peers).await) };
         self.on_node(serve, |probe| Answer::Probe { probe }).await
+    }
+
+    fn cancel(&self, key: u64) -> Answer {
+        if let Some(node) = self.reporter.node() {
+            Cancellations::deliver(&node, key);
+        }
+        Answer::Done
     }
 
     fn report_plan(&self, change: &PlannedChange) -> Answer {

@@ -1,0 +1,125 @@
+//! The tables that a user can see, and the system tables and functions that describe them.
+
+mod contents;
+mod names;
+mod oids;
+mod relation;
+pub(crate) mod routines;
+mod rows;
+mod scope;
+mod session;
+mod system_table;
+#[cfg(test)]
+mod tests;
+mod user_table;
+
+use std::collections::{BTreeMap, HashMap};
+use std::fmt;
+use std::sync::Arc;
+
+pub use relation::{IndexRelation, Relation, Schema};
+pub use rows::SystemRow;
+pub use scope::Scope;
+pub use session::{CursorEntry, PreparedEntry, Session, SettingEntry};
+pub use system_table::SystemTable;
+pub use user_table::{TableColumn, TableIndex, UserTable};
+
+/// An immutable view of the tables that a user may read.
+///
+/// A catalog holds nothing else about the user, so users with equal permissions can share one.
+#[derive(Default)]
+pub struct Catalog {
+    tables: Vec<Arc<UserTable>>,
+    by_name: HashMap<String, Entry>,
+    by_oid: BTreeMap<u32, Entry>,
+    rows: rows::Cache,
+}
+
+#[derive(Clone)]
+enum Entry {
+    Table(Arc<UserTable>),
+    Index(Arc<IndexRelation>),
+}
+
+impl Entry {
+    fn relation(&self) -> Relation<'_> {
+        match self {
+            Self::Table(table) => Relation::Table(table),
+            Self::Index(index) => Relation::Index(index),
+        }
+    }
+}
+
+impl Catalog {
+    /// Creates a catalog of `tables`, whose names and ids must be distinct.
+    #[must_use]
+    pub fn new(mut tables: Vec<Arc<UserTable>>) -> Self {
+        tables.sort_by_key(|table| table.id);
+        let mut catalog = Self::default();
+        for table in &tables {
+            catalog.insert(Entry::Table(Arc::clone(table)));
+        }
+        // Tables and indexes share one namespace, in which the tables keep their names.
+        for mut index in tables.iter().flat_map(IndexRelation::all_of) {
+            while catalog.by_name.contains_key(&index.name) {
+                index.name = format!("{}_{}", index.name, index.oid);
+            }
+            catalog.insert(Entry::Index(Arc::new(index)));
+        }
+        catalog.tables = tables;
+        catalog
+    }
+
+    fn insert(&mut self, entry: Entry) {
+        let relation = entry.relation();
+        if relation.oid() != oids::INVALID {
+            self.by_oid.insert(relation.oid(), entry.clone());
+        }
+        self.by_name.insert(relation.name().to_owned(), entry);
+    }
+
+    /// Returns the user tables, ordered by id.
+    #[must_use]
+    pub fn tables(&self) -> &[Arc<UserTable>] {
+        &self.tables
+    }
+
+    /// Returns the user table with exactly this name.
+    #[must_use]
+    pub fn table(&self, name: &str) -> Option<&Arc<UserTable>> {
+        match self.by_name.get(name)? {
+            Entry::Table(table) => Some(table),
+            Entry::Index(_) => None,
+        }
+    }
+
+    /// Returns the relation with exactly this name in `schema`.
+    ///
+    /// [`Scope::find_relation`] also applies the search path.
+    #[must_use]
+    pub fn relation(&self, schema: Schema, name: &str) -> Option<Relation<'_>> {
+        if schema == Schema::Public {
+            self.by_name.get(name).map(Entry::relation)
+        } else {
+            SystemTable::named(schema, name).map(Relation::System)
+        }
+    }
+
+    /// Returns the relation with this OID.
+    #[must_use]
+    pub fn relation_with_oid(&self, oid: u32) -> Option<Relation<'_>> {
+        let own = self.by_oid.get(&oid).map(Entry::relation);
+        own.or_else(|| SystemTable::with_oid(oid).map(Relation::System))
+    }
+
+    /// Returns the user tables and their indexes, ordered by OID.
+    fn user_relations(&self) -> impl Iterator<Item = Relation<'_>> {
+        self.by_oid.values().map(Entry::relation)
+    }
+}
+
+impl fmt::Debug for Catalog {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.debug_struct("Catalog").field("tables", &self.tables).finish_non_exhaustive()
+    }
+}

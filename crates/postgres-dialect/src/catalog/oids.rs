@@ -1,0 +1,61 @@
+//! The OIDs of Breccia's objects.
+//!
+//! Each table id and index id selects a block of OIDs, and each kind of object has its own offset
+//! in a block. OIDs are therefore equal on all nodes, and never collide.
+
+/// The OID of no object, and of objects whose id is too large. System tables omit those.
+pub(super) const INVALID: u32 = 0;
+/// The only database.
+pub(super) const DATABASE: u32 = 5;
+/// The role that owns every object.
+pub(super) const OWNER: u32 = 10;
+/// The signed-in user, unless that user has the owner's name.
+pub(super) const USER: u32 = FIRST_BLOCK - 1;
+/// The access method of tables.
+pub(super) const HEAP: u32 = 2;
+/// The access method of indexes.
+pub(super) const BTREE: u32 = 403;
+/// The tablespace `pg_default`.
+pub(super) const TABLESPACE: u32 = 1663;
+/// The collation `default`.
+pub(super) const DEFAULT_COLLATION: u32 = 100;
+/// The collation `C`.
+pub(super) const C_COLLATION: u32 = 950;
+
+/// Clients assume that lower OIDs belong to built-in objects.
+const FIRST_BLOCK: u32 = 16_384;
+const BLOCK_LENGTH: u32 = 64;
+
+pub(super) fn table(table_id: u32) -> u32 {
+    in_block(table_id, 0)
+}
+
+pub(super) fn primary_index(table_id: u32) -> u32 {
+    in_block(table_id, 1)
+}
+
+pub(super) fn primary_key(table_id: u32) -> u32 {
+    in_block(table_id, 2)
+}
+
+pub(super) fn index(index_id: u32) -> u32 {
+    in_block(index_id, 3)
+}
+
+/// Returns the OID of a table's not-null constraint; `ordinal` counts them from zero.
+pub(super) fn not_null(table_id: u32, ordinal: u32) -> u32 {
+    in_block(table_id, ordinal.saturating_add(4))
+}
+
+/// Returns the OID of the table to which a constraint would belong.
+pub(super) fn table_of_constraint(oid: u32) -> u32 {
+    oid - oid % BLOCK_LENGTH
+}
+
+fn in_block(id: u32, offset: u32) -> u32 {
+    if offset >= BLOCK_LENGTH {
+        return INVALID;
+    }
+    let start = id.checked_mul(BLOCK_LENGTH);
+    start.and_then(|start| start.checked_add(FIRST_BLOCK + offset)).unwrap_or(INVALID)
+}

@@ -1,0 +1,88 @@
+//! The definitions of the tables and views of `pg_catalog` and `information_schema`.
+
+use std::sync::LazyLock;
+
+use breccia_postgres_values::Type;
+
+use super::{Schema, TableColumn};
+
+/// The output of `tools/postgres-catalog.sql`, which describes the format.
+const DEFINITIONS: &str = include_str!("definitions.txt");
+
+/// Ordered by OID.
+static TABLES: LazyLock<Vec<SystemTable>> =
+    LazyLock::new(|| definitions("relation").filter_map(SystemTable::parse).collect());
+
+/// Returns the lines of one section of the generated file.
+pub(super) fn definitions(section: &str) -> impl Iterator<Item = &'static str> {
+    let mut sections = DEFINITIONS.split("\n[");
+    let lines = sections.find_map(|text| text.strip_prefix(section)?.strip_prefix("]\n"));
+    lines.unwrap_or_default().lines()
+}
+
+/// A table or view of PostgreSQL 18's catalog. [`Scope::rows`](super::Scope::rows) reads it.
+#[derive(Debug)]
+pub struct SystemTable {
+    /// The OID that the table has in PostgreSQL.
+    pub oid: u32,
+    /// The schema, which is never [`Schema::Public`].
+    pub schema: Schema,
+    /// The name, which is unique across both schemas.
+    pub name: &'static str,
+    /// Whether PostgreSQL defines the relation as a view.
+    pub is_view: bool,
+    /// The columns. A domain of `information_schema` is replaced by its base type.
+    pub columns: Vec<TableColumn>,
+}
+
+impl SystemTable {
+    /// Returns all system tables, ordered by OID.
+    #[must_use]
+    pub fn all() -> &'static [Self] {
+        &TABLES
+    }
+
+    /// Returns the system table with exactly this name in `schema`.
+    #[must_use]
+    pub fn named(schema: Schema, name: &str) -> Option<&'static Self> {
+        // The name of every user table is looked up here first.
+        if schema == Schema::Catalog && !name.starts_with("pg_") {
+            return None;
+        }
+        TABLES.iter().find(|table| table.name == name && table.schema == schema)
+    }
+
+    /// Returns the system table with this OID.
+    #[must_use]
+    pub fn with_oid(oid: u32) -> Option<&'static Self> {
+        TABLES.get(TABLES.binary_search_by_key(&oid, |table| table.oid).ok()?)
+    }
+
+    /// Returns the position of the column with exactly this name.
+    #[must_use]
+    pub fn position(&self, column: &str) -> Option<usize> {
+        self.columns.iter().position(|candidate| candidate.name == column)
+    }
+
+    fn parse(line: &'static str) -> Option<Self> {
+        let mut words = line.split(' ');
+        let oid = words.next()?.parse().ok()?;
+        let (schema, name) = words.next()?.split_once('.')?;
+        let is_view = words.next()? == "v";
+        let columns = words.map(parse_column).collect::<Option<_>>()?;
+        Some(Self { oid, schema: Schema::named(schema)?, name, is_view, columns })
+    }
+}
+
+impl PartialEq for SystemTable {
+    fn eq(&self, other: &Self) -> bool {
+        self.oid == other.oid
+    }
+}
+
+fn parse_column(word: &str) -> Option<TableColumn> {
+    let (name, type_name) = word.trim_end_matches('!').split_once(':')?;
+    // Only empty tables, such as the planner's statistics, have types that we lack.
+    let ty = Type::from_name(type_name).unwrap_or(Type::TEXT);
+    Some(TableColumn { is_nullable: !word.ends_with('!'), ..TableColumn::new(name, ty) })
+}

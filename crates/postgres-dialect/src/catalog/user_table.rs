@@ -1,0 +1,72 @@
+//! A Breccia table as PostgreSQL's clients see it.
+
+use breccia_postgres_values::{Modifier, Type};
+
+use super::oids;
+
+/// A table in the schema `public`.
+#[derive(Debug, Clone, PartialEq, Default)]
+pub struct UserTable {
+    /// Breccia's id of the table, which is never reused.
+    pub id: u32,
+    /// The name, which is case-sensitive and may be longer than PostgreSQL's 63 bytes.
+    pub name: String,
+    /// The columns, with hidden ones last. A column's attribute number is its position plus one.
+    pub columns: Vec<TableColumn>,
+    /// The secondary indexes. The primary key is implied by the column [`UserTable::KEY`].
+    pub indexes: Vec<TableIndex>,
+    /// Whether the table keeps a history for each key.
+    pub is_versioned: bool,
+}
+
+impl UserTable {
+    /// The name of the column that is the primary key.
+    pub const KEY: &'static str = "_key";
+
+    /// Returns the table's OID, which is equal on all nodes, or zero if its id is too large.
+    #[must_use]
+    pub fn oid(&self) -> u32 {
+        oids::table(self.id)
+    }
+
+    /// Returns the position of the column with exactly this name.
+    #[must_use]
+    pub fn position(&self, column: &str) -> Option<usize> {
+        self.columns.iter().position(|candidate| candidate.name == column)
+    }
+}
+
+/// A column of a user table or a system table.
+#[derive(Debug, Clone, PartialEq)]
+pub struct TableColumn {
+    /// The name, which is case-sensitive.
+    pub name: String,
+    /// The type of the values.
+    pub ty: Type,
+    /// The type's modifier, such as the precision and scale of a `numeric`.
+    pub modifier: Modifier,
+    /// Whether the column can be null.
+    pub is_nullable: bool,
+    /// Whether `*` and the system tables omit the column. A query can still name it.
+    pub is_hidden: bool,
+}
+
+impl TableColumn {
+    /// Creates a visible, nullable column without a modifier.
+    #[must_use]
+    pub fn new(name: &str, ty: Type) -> Self {
+        let name = name.to_owned();
+        Self { name, ty, modifier: Modifier::NONE, is_nullable: true, is_hidden: false }
+    }
+}
+
+/// A secondary index of a user table.
+#[derive(Debug, Clone, PartialEq)]
+pub struct TableIndex {
+    /// Breccia's id of the index, which is unique in the cluster.
+    pub id: u32,
+    /// Breccia's name of the index, which is unique only within its table.
+    pub name: String,
+    /// The names of the columns. The catalog omits an index on a column that the table lacks.
+    pub columns: Vec<String>,
+}

@@ -1,0 +1,123 @@
+//! The traits through which a connection reaches its client and its node.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use breccia_postgres_dialect::{Catalog, Translation};
+use breccia_postgres_values::{Error, Result, Value};
+use futures::future::BoxFuture;
+use futures::stream::BoxStream;
+use tokio::io::{AsyncRead, AsyncWrite};
+
+use crate::cancel::CancelKey;
+
+/// The byte stream of a connection, which starts in plain text.
+pub trait Stream: AsyncRead + AsyncWrite + Unpin + Send + Sync {
+    /// Whether the stream is in plain text and the node has a certificate.
+    fn offers_tls(&self) -> bool;
+
+    /// Switches to TLS, after the client has been told to. The next read performs the handshake.
+    fn start_tls(&mut self);
+
+    /// Whether the stream is in plain text although this client may sign in only over TLS.
+    fn lacks_required_tls(&self) -> bool;
+}
+
+/// A node, as seen by clients that have not signed in.
+pub trait Backend: Send + Sync {
+    /// The node's id, which its cancel keys name.
+    fn node_id(&self) -> u64;
+
+    /// Admits a client. The first call has no password. If it returns `None`, the client is asked
+    /// for its password, and a second call follows.
+    ///
+    /// # Errors
+    /// 57P03 if the node is not ready, or 28P01 if the password is wrong.
+    fn sign_in<'a>(&'a self, login: Login<'a>) -> BoxFuture<'a, Result<Option<Arc<dyn Database>>>>;
+
+    /// Passes a key to [`Front::cancel`](crate::Front::cancel) on the other nodes that it
+    /// [names](CancelKey::names_node).
+    fn forward_cancel(&self, key: CancelKey) -> BoxFuture<'_, ()>;
+}
+
+/// The credentials of a client.
+#[derive(Clone, Copy)]
+pub struct Login<'a> {
+    /// The user's name in the startup message.
+    pub user: &'a str,
+    /// A password or a token.
+    pub password: Option<&'a str>,
+    /// The client's address.
+    pub peer: SocketAddr,
+}
+
+/// A node, as seen by one client that has signed in.
+pub trait Database: Send + Sync {
+    /// The name of the user whose permissions apply.
+    fn user(&self) -> &str;
+
+    /// Returns the tables that the user may see now: the same `Arc` while nothing has changed.
+    /// This is called whenever a query is prepared, bound or continued, so it must be fast.
+    ///
+    /// # Errors
+    /// If the user's credentials are no longer valid. An error of class 28 closes the connection.
+    fn catalog(&self) -> BoxFuture<'_, Result<Arc<Catalog>>>;
+
+    /// Checks the user's permissions, and runs a query. Dropping the stream cancels the query. A
+    /// query that cannot deliver all of its rows must yield an error.
+    ///
+    /// The stream is polled within `charge_reads_to`, and the caller charges the rows that it gets.
+    fn query(&self, translation: Translation, options: QueryOptions) -> Results;
+
+    /// Records a statement that has ended, for the log of slow requests and the audit log.
+    fn record(&self, statement: &StatementRecord<'_>);
+}
+
+/// The output of a query.
+pub type Results = BoxStream<'static, Result<QueryEvent>>;
+
+/// A part of the output of a query.
+#[derive(Debug)]
+pub enum QueryEvent {
+    /// Rows with the types of the query's outputs.
+    Rows(Vec<Vec<Value>>),
+    /// A warning for the client, such as the number of skipped rows.
+    Warning(Error),
+}
+
+/// The settings of a connection that affect a query.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct QueryOptions {
+    /// Whether to return rows or a plan.
+    pub mode: QueryMode,
+    /// Whether a row that does not fit its columns causes an error instead of a warning.
+    pub is_strict: bool,
+    /// Whether an unavailable shard causes a warning instead of an error.
+    pub allows_partial: bool,
+    /// How stale the rows may be. Reads are linearizable if this is `None`.
+    pub staleness_max: Option<Duration>,
+}
+
+/// The kind of output of a query. A plan has one text column, with a row for each line.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum QueryMode {
+    /// The query's rows.
+    #[default]
+    Rows,
+    /// The plan, without running the query.
+    Explain,
+    /// The plan with the measurements of a run.
+    ExplainAnalyze,
+}
+
+/// A statement that has ended or has been suspended.
+#[derive(Debug, Clone, Copy)]
+pub struct StatementRecord<'a> {
+    /// The text that contains the statement, without the values of parameters.
+    pub text: &'a str,
+    /// The time that the statement took.
+    pub elapsed: Duration,
+    /// The reason why the statement failed, if it did.
+    pub error: Option<&'a Error>,
+}
