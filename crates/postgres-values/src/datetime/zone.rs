@@ -129,7 +129,7 @@ impl Zone {
         if !time.is_finite() {
             return Ok(time);
         }
-        Timestamp::finite(time.0.saturating_add(self.offset_at(time.0)))
+        Timestamp::finite(self.local_micros(time))
     }
 
     /// Converts local time to UTC. A skipped or repeated time means the later of its two possible
@@ -138,7 +138,17 @@ impl Zone {
         if !local.is_finite() {
             return Ok(local);
         }
-        Timestamp::finite(local.0.saturating_sub(self.offset_of_local(local.0)))
+        self.instant(local.0)
+    }
+
+    /// The local time of a finite instant, which may lie just outside the range of timestamps.
+    pub(super) fn local_micros(&self, time: Timestamp) -> i64 {
+        time.0.saturating_add(self.offset_at(time.0))
+    }
+
+    /// The instant of a local time, which may have saturated. Fails if the result is out of range.
+    pub(super) fn instant(&self, local: i64) -> Result<Timestamp> {
+        Timestamp::finite(local.saturating_sub(self.offset_of_local(local)))
     }
 
     pub(super) fn utc() -> &'static Self {
@@ -153,7 +163,7 @@ impl Zone {
         }
     }
 
-    pub(super) fn offset_of_local(&self, local: i64) -> i64 {
+    fn offset_of_local(&self, local: i64) -> i64 {
         let zone = match &self.rules.offsets {
             Offsets::Fixed(offset) => return *offset,
             Offsets::Varying(zone) => zone,
@@ -192,7 +202,7 @@ impl Zone {
             }
         }
         Self::named(name).ok_or_else(|| {
-            let message = format!("time zone \"{name}\" not recognized");
+            let message = format!("time zone \"{name:.200}\" not recognized");
             Error::new(SqlState::INVALID_PARAMETER_VALUE, message)
         })
     }
@@ -206,7 +216,8 @@ impl Zone {
         if (offset / HOUR).abs() > OFFSET_HOURS_MAX {
             return None;
         }
-        let east = output::offset(offset / SECOND * SECOND);
+        let mut east = String::new();
+        output::write_offset(offset / SECOND * SECOND, &mut east);
         let sign = if east.starts_with('-') { '+' } else { '-' };
         Self::posix(&format!("<{east}>{sign}{}", east.get(1..)?))
     }

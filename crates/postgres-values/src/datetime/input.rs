@@ -1,0 +1,269 @@
+//! Parses dates, times and timestamps.
+
+use super::calendar::{Civil, Clock, MONTHS, WEEKDAYS, abbreviated, complete_year};
+use super::scanner::Scanner;
+use super::types::{DAY, UNIX_DAYS, to_micros};
+use super::{Date, Time, Timestamp, Zone, cast, interval_input};
+use crate::{Context, Error, Result, SqlState, Type, Value};
+
+/// The length of a date, a time or an interval, without the spaces around it.
+pub(super) const TEXT_BYTES_MAX: usize = 256;
+
+/// The reason why a text is not a value.
+pub(super) enum Fault {
+    Syntax,
+    Range,
+    Offset,
+    Other(Error),
+}
+
+impl Fault {
+    pub(super) fn into_error(self, ty: Type, text: &str) -> Error {
+        let (state, problem) = match self {
+            Self::Syntax => (SqlState::INVALID_DATETIME_FORMAT, "invalid input syntax"),
+            Self::Range if ty == Type::INTERVAL => {
+                (SqlState::INTERVAL_FIELD_OVERFLOW, "field out of range")
+            }
+            Self::Range => (SqlState::DATETIME_FIELD_OVERFLOW, "field out of range"),
+            Self::Offset => {
+                (SqlState::INVALID_TIME_ZONE_DISPLACEMENT_VALUE, "time zone offset out of range")
+            }
+            Self::Other(error) => return error,
+        };
+        Error::new(state, format!("{problem} for type {ty}: \"{text:.200}\""))
+    }
+}
+
+impl From<Error> for Fault {
+    fn from(error: Error) -> Self {
+        Self::Other(error)
+    }
+}
+
+/// Parses the text form of a date, a time, a timestamp or an interval.
+pub(crate) fn parse_text(text: &str, ty: Type, context: &Context) -> Result<Value> {
+    if ty == Type::INTERVAL {
+        return interval_input::parse(text).map(Value::from);
+    }
+    parse(text, ty, context).map_err(|fault| fault.into_error(ty, text))
+}
+
+fn parse(text: &str, ty: Type, context: &Context) -> Result<Value, Fault> {
+    let text = text.trim_ascii().to_ascii_lowercase();
+    let special = match text.as_str() {
+        _ if text.len() > TEXT_BYTES_MAX => return Err(Fault::Syntax),
+        "now" => {
+            return Ok(cast(&context.transaction_time.into(), Type::TIMESTAMPTZ, ty, context)?);
+        }
+        "infinity" | "+infinity" => Timestamp::MAX,
+        "-infinity" => Timestamp::MIN,
+        "epoch" => Timestamp(-UNIX_DAYS * DAY),
+        text => return Parts::read(text, ty, context)?.value(ty, context),
+    };
+    match ty {
+        Type::TIME => Err(Fault::Syntax),
+        Type::DATE => Ok(cast(&special.into(), Type::TIMESTAMP, ty, context)?),
+        _ => Ok(special.into()),
+    }
+}
+
+#[derive(Default)]
+struct Parts<'a> {
+    /// The numbers of the date, in the order of the text.
+    numbers: Vec<&'a str>,
+    named_month: Option<i64>,
+    named_day: Option<Civil>,
+    clock: Option<Clock>,
+    zone: Option<Zone>,
+    is_pm: Option<bool>,
+    is_bc: Option<bool>,
+}
+
+impl<'a> Parts<'a> {
+    fn read(text: &'a str, ty: Type, context: &Context) -> Result<Self, Fault> {
+        let mut parts = Self::default();
+        let mut scanner = Scanner::new(text);
+        while let Some(next) = scanner.peek() {
+            if let Some(clock) = scanner.clock() {
+                set_once(&mut parts.clock, clock)?;
+            } else if next.is_ascii_digit() {
+                parts.read_number(&mut scanner, ty)?;
+            } else if next.is_ascii_alphabetic() {
+                parts.read_word(&mut scanner, ty, context)?;
+            } else {
+                set_once(&mut parts.zone, Zone::of_offset(read_offset(&mut scanner)?))?;
+            }
+            scanner.take_while(|byte| byte.is_ascii_whitespace() || *byte == b',');
+        }
+        Ok(parts)
+    }
+
+    fn date_fields(&self) -> usize {
+        self.numbers.len() + self.named_month.map_or(0, |_| 1) + self.named_day.map_or(0, |_| 3)
+    }
+
+    fn read_number(&mut self, scanner: &mut Scanner<'a>, ty: Type) -> Result<(), Fault> {
+        let digits = scanner.digits();
+        let stands_alone = self.date_fields() == 0 && !matches!(scanner.peek(), Some('-' | '/'));
+        if self.date_fields() >= 3 || (stands_alone && ty == Type::TIME) {
+            let packed = match digits.len() {
+                4 => number(digits)? * 100,
+                6 => number(digits)?,
+                _ => return Err(Fault::Syntax),
+            };
+            let micro = scanner.fraction().map_or(0, to_micros);
+            let clock = Clock {
+                hour: packed / 10_000,
+                minute: packed / 100 % 100,
+                second: packed % 100,
+                micro,
+            };
+            return set_once(&mut self.clock, clock);
+        }
+        if self.clock.is_some() && self.named_month.is_none() {
+            return Err(Fault::Syntax);
+        }
+        if stands_alone && digits.len() >= 7 {
+            let (year, rest) = digits.split_at(digits.len() - 4);
+            let (month, day) = rest.split_at(2);
+            self.numbers = vec![year, month, day];
+        } else {
+            self.numbers.push(digits);
+        }
+        self.read_separator(scanner)
+    }
+
+    fn read_separator(&self, scanner: &mut Scanner<'_>) -> Result<(), Fault> {
+        let is_separated = scanner.eat("-") || scanner.eat("/") || scanner.eat(".");
+        if is_separated && self.date_fields() >= 3 { Err(Fault::Syntax) } else { Ok(()) }
+    }
+
+    fn read_word(
+        &mut self,
+        scanner: &mut Scanner<'_>,
+        ty: Type,
+        context: &Context,
+    ) -> Result<(), Fault> {
+        let start = *scanner;
+        let word = scanner.letters();
+        let relative = |days: i64| -> Result<Civil> {
+            Ok(Civil::of_micros(context.zone.to_local(context.transaction_time)?.0 + days * DAY))
+        };
+        let has_date = ty != Type::TIME;
+        let precedes_digit = scanner.peek().is_some_and(|next| next.is_ascii_digit());
+        match word {
+            "t" if precedes_digit && self.date_fields() == if has_date { 3 } else { 0 } => Ok(()),
+            "at" | "on" => Ok(()),
+            "am" | "pm" => set_once(&mut self.is_pm, word == "pm"),
+            "ad" | "bc" => set_once(&mut self.is_bc, word == "bc"),
+            "yesterday" if has_date => set_once(&mut self.named_day, relative(-1)?),
+            "today" if has_date => set_once(&mut self.named_day, relative(0)?),
+            "tomorrow" if has_date => set_once(&mut self.named_day, relative(1)?),
+            "allballs" if !has_date => set_once(&mut self.clock, Clock::default()),
+            _ if has_date && position(WEEKDAYS, word).is_some() => Ok(()),
+            _ => {
+                if let Some(month) = position(MONTHS, word).filter(|_| has_date) {
+                    set_once(&mut self.named_month, month)?;
+                    return self.read_separator(scanner);
+                }
+                *scanner = start;
+                let name = scanner
+                    .take_while(|byte| byte.is_ascii_alphanumeric() || b"/_+-:".contains(byte));
+                match context.zone.resolve(name) {
+                    _ if word == "t" || (has_date && self.date_fields() < 2) => Err(Fault::Syntax),
+                    Err(error)
+                        if name == word && error.state() == SqlState::INVALID_PARAMETER_VALUE =>
+                    {
+                        Err(Fault::Syntax)
+                    }
+                    zone => set_once(&mut self.zone, zone?),
+                }
+            }
+        }
+    }
+
+    fn value(&self, ty: Type, context: &Context) -> Result<Value, Fault> {
+        let time = self.time().ok_or(Fault::Range)?;
+        if ty == Type::TIME {
+            let needs_date = self.zone.as_ref().is_some_and(|zone| zone.fixed_offset().is_none());
+            if needs_date || self.date_fields() > 0 {
+                self.date()?;
+            }
+            return self.clock.map(|_| Time(time).into()).ok_or(Fault::Syntax);
+        }
+        let date = self.date()?;
+        Ok(match ty {
+            Type::DATE => Date::finite(date.days())?.into(),
+            Type::TIMESTAMP => Timestamp::finite(date.at(time))?.into(),
+            _ => self.zone.as_ref().unwrap_or(&context.zone).instant(date.at(time))?.into(),
+        })
+    }
+
+    fn time(&self) -> Option<i64> {
+        let clock = self.clock.unwrap_or_default();
+        let hour = match self.is_pm {
+            Some(_) if clock.hour > 12 => return None,
+            Some(is_pm) => clock.hour % 12 + 12 * i64::from(is_pm),
+            None => clock.hour,
+        };
+        Clock { hour, ..clock }.time_of_day()
+    }
+
+    fn date(&self) -> Result<Civil, Fault> {
+        let (year_digits, month, day) =
+            match (self.named_day, self.named_month, self.numbers.as_slice()) {
+                (Some(day), None, []) if self.is_bc.is_none() => return Ok(day),
+                (None, Some(month), [year, day]) if year.len() > 2 => (year, month, day),
+                (None, Some(month), [day, year]) => (year, month, day),
+                (None, None, [_, middle, _]) if middle.len() > 2 => return Err(Fault::Syntax),
+                (None, None, [year, month, day]) if year.len() > 2 => (year, number(month)?, day),
+                (None, None, [month, day, year]) => (year, number(month)?, day),
+                _ => return Err(Fault::Syntax),
+            };
+        let is_bc = self.is_bc == Some(true);
+        let year = match number(year_digits)? {
+            year if year_digits.len() <= 2 && !is_bc => complete_year(year),
+            0 => return Err(Fault::Range),
+            year if is_bc => 1 - year,
+            year => year,
+        };
+        let date = Civil { year, month, day: number(day)? };
+        date.is_valid().then_some(date).ok_or(Fault::Range)
+    }
+}
+
+/// Reads `+H`, `+HHMM`, `+H:M` or `+H:M:S` as microseconds east of Greenwich.
+pub(super) fn read_offset(scanner: &mut Scanner<'_>) -> Result<i64, Fault> {
+    let sign = scanner.sign().ok_or(Fault::Syntax)?;
+    let clock = if let Some(clock) = scanner.clock() {
+        clock
+    } else {
+        let digits = scanner.digits();
+        let packed = number(digits)? * if digits.len() > 2 { 1 } else { 100 };
+        Clock { hour: packed / 100, minute: packed % 100, ..Clock::default() }
+    };
+    Ok(sign * offset_length(clock)?)
+}
+
+pub(super) fn offset_length(clock: Clock) -> Result<i64, Fault> {
+    let is_valid = clock.hour < 16 && clock.second < 60 && clock.micro == 0;
+    clock.length().filter(|_| is_valid).ok_or(Fault::Offset)
+}
+
+/// Parses a field, which must fit in 32 bits.
+pub(super) fn number(digits: &str) -> Result<i64, Fault> {
+    let fault = if digits.is_empty() { Fault::Syntax } else { Fault::Range };
+    digits.parse::<i32>().map(i64::from).or(Err(fault))
+}
+
+/// The position, from 1, of a full or abbreviated name.
+fn position(names: &[&str], word: &str) -> Option<i64> {
+    let is_word = |name: &str| name.eq_ignore_ascii_case(word);
+    (1..)
+        .zip(names)
+        .find_map(|(index, name)| (is_word(name) || is_word(abbreviated(name))).then_some(index))
+}
+
+fn set_once<T>(slot: &mut Option<T>, value: T) -> Result<(), Fault> {
+    if slot.replace(value).is_some() { Err(Fault::Syntax) } else { Ok(()) }
+}
