@@ -16,7 +16,7 @@ BUILD_UNLESS_GIVEN = $(if $(BINARY),,build)
 # Builds two targets in parallel. make's job server limits their jobs to the number of processors.
 SIDE_BY_SIDE := $(MAKE) --no-print-directory -j$(shell nproc)
 
-.PHONY: help setup build run cluster install package image compose test-examples test-install test-deploy test-spark test format lint soak sanitize prove prove-scale prove-repetitions prove-splits simulate-placement bench example-wallet example-tickets redis-suite redis-py-suite redis-compare redis-libraries moments-compare round-trip sql-compare clean
+.PHONY: help setup build run cluster install package image compose test-examples test-install test-deploy test-spark test format lint soak sanitize prove prove-scale prove-repetitions prove-splits simulate-placement bench example-wallet example-tickets redis-suite redis-py-suite redis-compare redis-libraries moments-compare round-trip sql-compare postgres-clients clean
 
 help:
 	@sed -nE 's/^## (.*)/\n\1:/p; s/^([a-z%-]+):.*## /  \1\t/p' Makefile | sed 1d | expand -t 22
@@ -29,6 +29,10 @@ run: start ## Start three nodes in one process with the flights sample, until Ct
 	@if (: </dev/tcp/127.0.0.1/6379) 2>/dev/null; then \
 	  echo "run: port 6379 is in use; for a standalone Redis endpoint, set BRECCIA_RESP_STANDALONE=127.0.0.1:PORT" >&2; \
 	else export BRECCIA_RESP_STANDALONE=$${BRECCIA_RESP_STANDALONE-127.0.0.1:6379}; fi; \
+	used=$$(for port in 5432 5433 5434; do if (: </dev/tcp/127.0.0.1/$$port) 2>/dev/null; then echo $$port; break; fi; done); \
+	if [ -n "$$used" ] && [ ! -v BRECCIA_POSTGRES ]; then \
+	  echo "run: port $$used is in use; for the PostgreSQL protocol, set BRECCIA_POSTGRES=127.0.0.1:PORT" >&2; \
+	else export BRECCIA_POSTGRES=$${BRECCIA_POSTGRES-127.0.0.1:5432}; fi; \
 	exec $(TARGET)/$(PROFILE)/breccia dev --nodes 3 --data $(DATA) --sample flights
 
 cluster: start ## Start three nodes as three processes, until Ctrl-C
@@ -90,11 +94,12 @@ image: $(BUILD_UNLESS_GIVEN) ## Build the container image in target/image, witho
 	@tools/setup.sh buildah:buildah ca-certificates
 	@tools/image.sh
 
-compose: image ## Start three secured nodes with Docker Compose
+compose: image ## Start three secured nodes with Docker Compose; POSTGRES_PORTS=1 also publishes 5432 to 5434
 	@docker load --input $(TARGET)/image/breccia.tar
 	@install -d -m 700 packaging/secrets # The containers' user must be able to read the file itself.
 	@[ -s packaging/secrets/cluster ] || { umask 022; head -c 32 /dev/urandom | base64 >packaging/secrets/cluster; }
-	@docker compose --project-name breccia --file packaging/compose.yaml up --detach --wait
+	@docker compose --project-name breccia --file packaging/compose.yaml \
+	  $(if $(POSTGRES_PORTS),--file packaging/compose.postgres.yaml) up --detach --wait
 	@echo "The console is at https://localhost:7400/console; to sign in, create a token with:" \
 	  "docker compose -p breccia exec breccia-1 breccia token admin"
 
@@ -191,6 +196,10 @@ moments-compare: $(BUILD_UNLESS_GIVEN) ## Compare restores to a moment with what
 
 sql-compare: $(BUILD_UNLESS_GIVEN) ## Compare the results of random queries with DuckDB's; options: QUERIES (50000), LOOKUPS, SEED, SKIP
 	@tools/sql-compare.sh
+
+postgres-clients: $(BUILD_UNLESS_GIVEN) ## Compare what psql, drivers and a notebook get from three secured nodes and from PostgreSQL; option: ONLY
+	@tools/setup.sh python3-venv nodejs:node npm:npm default-jdk-headless:javac libpostgresql-jdbc-java
+	@tools/postgres-clients.sh $(ONLY)
 
 test-spark: build ## Exchange Parquet files with PySpark in both directions
 	@tools/setup.sh python3-venv default-jre-headless:java

@@ -36,6 +36,8 @@ step "Compose accepts its file"
 docker-compose --file packaging/compose.yaml config --images | grep -cx "breccia:$version" | grep -qx 3
 docker-compose --file packaging/compose.yaml config --format json |
   jq -e 'all(.services[]; .environment.BRECCIA_MEMORY)' >/dev/null
+docker-compose --file packaging/compose.yaml --file packaging/compose.postgres.yaml config --format json |
+  jq -e 'all(.services[]; [.ports[].target] | contains([5432, 7400]))' >/dev/null
 
 step "Helm installs and upgrades the chart"
 openssl genrsa -out "$work/accounts.key" 2048 2>/dev/null

@@ -21,6 +21,9 @@ pub struct Extensions {
     pub(crate) page: Option<&'static str>,
     /// The origins whose pages may call the node.
     pub(crate) cors_origins: Vec<Origin>,
+    /// The query engine, if another front end has already created it.
+    #[cfg(feature = "sql")]
+    pub(crate) sql: Option<breccia_sql::Sql>,
 }
 
 impl std::fmt::Debug for Extensions {
@@ -35,7 +38,14 @@ impl Extensions {
     #[cfg(feature = "functions")]
     #[must_use]
     pub const fn with_modules(modules: Arc<Modules>) -> Self {
-        Self { modules, services: None, page: None, cors_origins: Vec::new() }
+        Self {
+            modules,
+            services: None,
+            page: None,
+            cors_origins: Vec::new(),
+            #[cfg(feature = "sql")]
+            sql: None,
+        }
     }
 
     /// Adds the application's own services.

@@ -5,6 +5,8 @@
 //! release, unless a supported crate re-exports them. See "API stability" in `docs/rust.md`.
 
 pub mod http;
+#[cfg(feature = "sql")]
+pub mod postgres;
 pub mod resp;
 
 pub mod status;

@@ -1,5 +1,8 @@
 //! A client connection. One port serves both plain text and TLS, told apart by the first byte.
 
+#[cfg(feature = "sql")]
+mod postgres;
+
 use std::io;
 use std::mem::MaybeUninit;
 use std::os::fd::AsFd;
@@ -17,6 +20,8 @@ use tokio::time::{Instant, Sleep, Timeout, sleep, timeout};
 use tokio_rustls::server::TlsStream;
 use tokio_rustls::{Accept, TlsAcceptor};
 
+#[cfg(feature = "sql")]
+pub(crate) use self::postgres::PostgresStream;
 use crate::tls::{self, Certificate};
 
 /// How long a TLS handshake may take.
@@ -24,7 +29,7 @@ const HANDSHAKE_MAX: Duration = Duration::from_secs(5);
 /// How often a silent plain-text connection from another machine checks whether TLS has become
 /// required. After that it has the same time to send the responses that are in flight.
 const PLAIN_TEXT_CHECK: Duration = Duration::from_secs(1);
-/// The first byte of a TLS handshake record. No Redis command or HTTP request starts with it.
+/// The first byte of a TLS handshake record. No request in plain text starts with it.
 pub(crate) const HANDSHAKE: u8 = 0x16;
 
 /// The fatal TLS alert "handshake failure", which a node without a certificate sends.
@@ -38,6 +43,8 @@ pub(crate) struct Tls {
     node: Node,
     /// The bytes that remote plain-text clients receive if the cluster requires TLS.
     refusal: &'static [u8],
+    /// Whether clients ask for TLS in plain text. The protocol then rejects those that do not.
+    is_negotiated: bool,
 }
 
 /// A client connection.
@@ -74,7 +81,7 @@ impl Tls {
         if let Some(own) = &own {
             own.report_to(&node);
         }
-        Self { own, protocols, node, refusal }
+        Self { own, protocols, node, refusal, is_negotiated: false }
     }
 
     fn acceptor_for(&self, stream: &TcpStream) -> Option<TlsAcceptor> {
@@ -170,10 +177,13 @@ impl Stream {
         else {
             return;
         };
+        let lacks_tls = !is_tls && is_remote(&stream) && tls.is_required();
         if is_tls && let Some(acceptor) = tls.acceptor_for(&stream) {
             let handshake = timeout(HANDSHAKE_MAX, acceptor.accept(stream));
             self.state = StreamState::Handshake(Box::pin(handshake));
-        } else if is_tls || (is_remote(&stream) && tls.is_required()) {
+        } else if lacks_tls && tls.is_negotiated {
+            self.state = StreamState::Plain(stream);
+        } else if is_tls || lacks_tls {
             // Unread input would make the operating system discard the response. The write never
             // blocks, because a new connection's send buffer is empty.
             let _read = stream.try_read(&mut [0; 4 << 10]);

@@ -64,6 +64,7 @@ spec:
         - --http={{ $host }}:7400
         - --resp={{ $host }}:7379
         - --resp-standalone={{ $host }}:6379
+        - --postgres={{ $host }}:5432
         - --peer={{ $host }}:7401
         - --advertise=$(POD_NAME).{{ include "breccia.domain" . }}
         - --peers={{ include "breccia.peers" . }}
@@ -106,6 +107,7 @@ spec:
         - { name: https, containerPort: 7400 }
         - { name: redis, containerPort: 7379 }
         - { name: redis-single, containerPort: 6379 }
+        - { name: postgres, containerPort: 5432 }
         - { name: peer, containerPort: 7401 }
         - { name: gossip, containerPort: 7401, protocol: UDP }
       {{- if semverCompare ">=1.30.0-0" .Capabilities.KubeVersion.Version }}

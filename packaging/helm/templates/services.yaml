@@ -24,3 +24,4 @@ spec:
     - { name: https, port: 7400 }
     - { name: redis, port: 7379 }
     - { name: redis-single, port: 6379 }
+    - { name: postgres, port: 5432 }

@@ -38,7 +38,7 @@ enum UserCommand {
     },
     /// List the users, with their permissions and tokens
     List,
-    /// Set a user's password, for Redis clients and browsers. The command prompts for it, or reads
+    /// Set a user's password, for database clients and browsers. The command prompts for it, or reads
     /// it from standard input
     Password {
         /// The user

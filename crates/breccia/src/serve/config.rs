@@ -46,6 +46,8 @@ pub(crate) struct Config {
     pub(crate) sentinel_names: Vec<String>,
     /// The keys that SCAN, KEYS and DBSIZE cover.
     pub(crate) resp_keys: RespKeys,
+    /// Where the PostgreSQL protocol is served, if anywhere.
+    pub(crate) postgres: Option<SocketAddr>,
     /// The listen address for other nodes.
     pub(crate) peer: SocketAddr,
     /// Join tokens, or peer addresses of the cluster to join.
@@ -114,11 +116,24 @@ impl Settings {
         {
             return Err(Failure::usage(format!("--replicas {replicas}: use 1 to {REPLICAS_MAX}")));
         }
+        if self.postgres.is_some() && !cfg!(feature = "sql") {
+            let message =
+                "--postgres requires SQL: add the feature \"sql\" to breccia in Cargo.toml";
+            return Err(Failure::usage(message));
+        }
         if self.tls_cert.is_some() != self.tls_key.is_some() {
             let message = "--tls-cert and --tls-key must be given together";
             return Err(Failure::usage(message));
         }
         Ok(())
+    }
+
+    /// The host names in the addresses for clients, followed by `--tls-names`.
+    fn certificate_names(&self) -> Vec<String> {
+        let named = [&self.http, &self.resp, &self.resp_standalone, &self.postgres];
+        let hosts = named.into_iter().flatten().filter(|at| at.parse::<SocketAddr>().is_err());
+        let hosts = hosts.filter_map(|at| Some(at.rsplit_once(':')?.0.to_owned()));
+        hosts.chain(self.tls_names.iter().cloned()).collect()
     }
 
     /// Applies the defaults and validates the result.
@@ -144,29 +159,27 @@ impl Settings {
                  specify the one that other nodes connect to",
             )));
         }
-        let named = [&self.http, &self.resp, &self.resp_standalone].into_iter().flatten();
-        let hosts = named.filter(|at| at.parse::<SocketAddr>().is_err());
-        let hosts = hosts.filter_map(|at| Some(at.rsplit_once(':')?.0.to_owned()));
-        let tls_names = hosts.chain(self.tls_names.iter().cloned()).collect();
         let http = address("http", &self.http()?)?;
         let resp = address("resp", &self.resp()?)?;
         let standalone = self.resp_standalone.as_ref().map(|at| address("resp-standalone", at));
         let resp_standalone = standalone.transpose()?;
+        let postgres = self.postgres.as_ref().map(|at| address("postgres", at)).transpose()?;
         let (join, join_ignored) = join::read_all(&self.join, &data)?;
         let disk_reserve_bytes = self.disk_reserve.as_deref().map(parse_size).transpose();
         let fsync = self.fsync()?.parse::<FsyncPolicy>();
-        let mut addresses = [http, resp, peer].into_iter().chain(resp_standalone);
+        let mut addresses = [http, resp, peer].into_iter().chain(resp_standalone).chain(postgres);
         let requires_users = !remote && addresses.any(|at| !at.ip().is_loopback());
         Ok(Config {
             data,
             requires_users,
             discovery: discovery::read(&self.peers, self.secret.as_deref(), requires_users)?,
             slow_threshold: slow_threshold(&self.slow_threshold()?)?,
-            tls_names,
+            tls_names: self.certificate_names(),
             cors_origins: cors_origins(&self.cors_origins)?,
             http,
             resp,
             resp_standalone,
+            postgres,
             sentinel_names: self.sentinel_names.clone(),
             resp_keys: self.resp_keys()?,
             peer,
@@ -308,6 +321,8 @@ mod tests {
             Settings { http: Some("0.0.0.0:0".into()), ..with_data() },
             Settings { resp: Some("10.0.0.1:0".into()), ..with_data() },
             Settings { peer: Some("10.0.0.1:0".into()), ..with_data() },
+            #[cfg(feature = "sql")]
+            Settings { postgres: Some("10.0.0.1:0".into()), ..with_data() },
         ] {
             assert!(open.clone().complete().expect("valid").requires_users);
             assert!(!allowed(open).complete().expect("valid").requires_users);
@@ -326,6 +341,7 @@ mod tests {
             Settings { threads: Some(0), ..with_data() },
             Settings { fsync: Some("sometimes".into()), ..with_data() },
             Settings { http: Some("here".into()), ..with_data() },
+            Settings { postgres: Some("here".into()), ..with_data() },
             Settings { cors_origins: vec!["localhost:5173".into()], ..with_data() },
             Settings { tls_cert: Some("without.key".into()), ..with_data() },
             Settings { backup_url: Some("without-key".into()), ..with_data() },
@@ -358,7 +374,7 @@ mod tests {
         // Defaults that depend on the machine, and names that are examples.
         let shown = Settings { threads: None, disk_reserve: None, advertise: None, ..shown };
         let shown = Settings { tls_cert: None, tls_key: None, resp_standalone: None, ..shown };
-        let shown = Settings { memory: None, shards: None, ..shown };
+        let shown = Settings { memory: None, shards: None, postgres: None, ..shown };
         let shown = Settings { backup_url: None, backup_key: None, secret: None, ..shown };
         let silent = Settings { data: shown.data.clone(), ..Settings::default() };
         let defaults =

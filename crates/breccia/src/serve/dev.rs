@@ -41,8 +41,9 @@ const SAMPLE_ROW: &str = "UA/1545/EWR/2013-01-01T10:00:00Z/515";
 This command accepts the options, environment variables and configuration file of `breccia serve`, \
 with different defaults for --data (./breccia-data), --log (warn) and --backup-key (none). With \
 --nodes N, the first node uses the given ports and data directory. Each further node adds 10 to \
-the --http and --peer ports, adds 1 to the --resp port, and uses the data directory DIR-2, DIR-3 \
-and so on. Only the first node serves --resp-standalone. The nodes share the memory budget and the threads.")]
+the --http and --peer ports, adds 1 to the --resp and --postgres ports, and uses the data \
+directory DIR-2, DIR-3 and so on. Only the first node serves --resp-standalone. The nodes share \
+the memory budget and the threads.")]
 pub(crate) struct DevArgs {
     /// The number of nodes
     #[arg(long, value_name = "N", default_value_t = 1,
@@ -145,6 +146,7 @@ fn configs_of(first: Config, nodes: u16) -> Result<Vec<Config>> {
             http: after(first.http, 10, node)?,
             resp: after(first.resp, 1, node)?,
             resp_standalone: None,
+            postgres: first.postgres.map(|address| after(address, 1, node)).transpose()?,
             peer: after(first.peer, 10, node)?,
             join: vec![first.peer.to_string()],
             ..first.clone()
@@ -157,7 +159,8 @@ fn configs_of(first: Config, nodes: u16) -> Result<Vec<Config>> {
 fn check_free(config: &Config) -> Result<()> {
     let addresses = [("--http", config.http), ("--resp", config.resp), ("--peer", config.peer)];
     let standalone = config.resp_standalone.map(|address| ("--resp-standalone", address));
-    for (flag, address) in addresses.into_iter().chain(standalone) {
+    let postgres = config.postgres.map(|address| ("--postgres", address));
+    for (flag, address) in addresses.into_iter().chain(standalone).chain(postgres) {
         TcpListener::bind(address).map_err(|error| cannot_listen(flag, address, &error))?;
     }
     Ok(())
@@ -261,6 +264,7 @@ impl Cluster {
             tracing::info!(
                 http = %node.http,
                 resp = %node.resp,
+                postgres = node.postgres.map(tracing::field::display),
                 peer = %node.peer,
                 "started an additional node"
             );
@@ -329,6 +333,9 @@ fn suggest(running: &Running, nodes: u16, has_flights: bool, program: &Program) 
              carrier'{server}"
         )?;
         writeln!(out, "  {command} get {SAMPLE_TABLE} {SAMPLE_ROW}{server}")?;
+    }
+    if let Some(address) = running.postgres {
+        writeln!(out, "  psql -h {} -p {} breccia -c '\\dt'", address.ip(), address.port())?;
     }
     writeln!(
         out,

@@ -10,12 +10,16 @@ use tokio::net::TcpListener;
 
 use crate::exit::Failure;
 use crate::serve::config::Config;
+#[cfg(feature = "sql")]
+use crate::serve::postgres::PostgresPort;
 
 /// The sockets and the certificate for client connections.
 pub(super) struct Listeners {
     pub(super) http: TcpListener,
     pub(super) resp: TcpListener,
     pub(super) resp_standalone: Option<TcpListener>,
+    #[cfg(feature = "sql")]
+    pub(super) postgres: Option<PostgresPort>,
     pub(super) tls: Option<Certificate>,
 }
 
@@ -32,7 +36,14 @@ impl Listeners {
         let http = bind("--http", config.http).await?;
         let tls = config.tls.as_ref().map(|(certificate, key)| Certificate::read(certificate, key));
         let unusable = |error| Failure::usage(format!("{:#}", anyhow::Error::from(error)));
-        Ok(Self { http, resp, resp_standalone, tls: tls.transpose().map_err(unusable)? })
+        Ok(Self {
+            http,
+            resp,
+            resp_standalone,
+            #[cfg(feature = "sql")]
+            postgres: config.postgres.map(PostgresPort::bind).transpose()?,
+            tls: tls.transpose().map_err(unusable)?,
+        })
     }
 }
 

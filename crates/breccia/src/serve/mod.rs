@@ -7,6 +7,8 @@ mod first_admin;
 mod listeners;
 pub(crate) mod logging;
 mod open;
+#[cfg(feature = "sql")]
+mod postgres;
 mod restore;
 pub(crate) mod sample;
 
@@ -70,7 +72,8 @@ authentication. The data directory then contains the token of the first user (ad
 CA certificate that clients must trust (ca.pem).
 
 The node prints its addresses on standard output, one per line (`http ADDRESS`, `resp ADDRESS`, \
-`peer ADDRESS`), followed by `ready`. SIGINT or SIGTERM stops the node after the requests in \
+`peer ADDRESS`, and those of the optional ports), followed by `ready`. \
+SIGINT or SIGTERM stops the node after the requests in \
 flight have finished. A second signal stops it immediately; with --fsync always, no acknowledged \
 write is lost.")]
 pub(crate) struct ServeArgs {
@@ -168,6 +171,8 @@ pub(crate) struct Running {
     pub(crate) resp: SocketAddr,
     /// Where the standalone endpoint of the Redis protocol is served, if anywhere.
     pub(crate) resp_standalone: Option<SocketAddr>,
+    /// Where the PostgreSQL protocol is served, if anywhere.
+    pub(crate) postgres: Option<SocketAddr>,
     /// Where other nodes reach this one.
     pub(crate) peer: String,
     stop: CancellationToken,
@@ -272,11 +277,15 @@ impl Running {
         http_config.extensions = extensions;
         http_config.tls = tls;
         #[cfg(feature = "sql")]
-        {
+        let postgres = {
             // All concurrent queries together may use a quarter of the budget.
             let queries_at_once = http_config.sql.queries_at_once;
             http_config.sql.memory_bytes = config.memory_bytes / 4 / queries_at_once;
-        }
+            let port = listeners.postgres;
+            port.map(|it| it.serve(&node, &mut http_config, &mut front_ends, &stop)).transpose()?
+        };
+        #[cfg(not(feature = "sql"))]
+        let postgres = None;
         http_config.collectors.push(Box::new(resp.metrics()));
         let admin = match AdminSocket::listen(&config.data) {
             Ok((socket, listener)) => {
@@ -305,6 +314,7 @@ impl Running {
             http: http_address,
             resp: resp_address,
             resp_standalone,
+            postgres,
             peer,
             stop,
             front_ends,
@@ -343,6 +353,9 @@ impl Running {
         writeln!(out, "http {}\nresp {}", self.http, self.resp)?;
         if let Some(address) = self.resp_standalone {
             writeln!(out, "resp-standalone {address}")?;
+        }
+        if let Some(address) = self.postgres {
+            writeln!(out, "postgres {address}")?;
         }
         writeln!(out, "peer {}\nready", self.peer)?;
         out.flush()
@@ -467,8 +480,8 @@ fn warn_if_memory_is_short(config: &Config) {
 }
 
 fn warn_if_open(config: &Config, node: &Node) {
-    for address in [config.http, config.resp, config.peer].into_iter().chain(config.resp_standalone)
-    {
+    let optional = config.resp_standalone.into_iter().chain(config.postgres);
+    for address in [config.http, config.resp, config.peer].into_iter().chain(optional) {
         if node.access_mode() != AccessMode::Required && !address.ip().is_loopback() {
             tracing::warn!(
                 %address,

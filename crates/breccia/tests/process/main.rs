@@ -33,6 +33,7 @@ mod observing;
 mod outages;
 mod peers;
 mod pipelines;
+mod postgres;
 mod power;
 mod redis_clients;
 mod released;

@@ -12,7 +12,8 @@ use breccia_testkit::process::program;
 const MARK: &str = "<<next block>>";
 /// Starts what `make run` starts.
 const NODES: &str = "
-breccia dev --nodes 3 --sample flights --resp-standalone 127.0.0.1:6379 > dev.log 2>&1 &
+breccia dev --nodes 3 --sample flights --resp-standalone 127.0.0.1:6379 --postgres 127.0.0.1:5432 \
+  > dev.log 2>&1 &
 trap 'kill %1; wait' EXIT
 until grep -qx ready dev.log; do kill -0 %1; sleep 0.1; done
 ";

@@ -111,7 +111,14 @@ fn requiring_tls_closes_the_plain_text_connections_of_other_machines() {
 fn a_node_that_other_machines_can_reach_refuses_strangers_from_its_first_start() {
     let curl = |more| format!("curl -sS --cacert n1/ca.pem {more}:7400/v1/tables");
     let bare = format!("{MACHINES}\nserve() {{ exec breccia serve --data n1 \"${{@:2}}\"; }}");
-    let everywhere = "start 1 --http 0.0.0.0:7400 --resp 0.0.0.0:7379 --tls-names db.example";
+    let everywhere = "start 1 --http 0.0.0.0:7400 --resp 0.0.0.0:7379 --postgres 0.0.0.0:5432 \
+                      --tls-names db.example";
+    let psql = |options| {
+        format!(
+            "until pg_isready -qh localhost; do sleep 0.1; done; PGPASSWORD=$(cat n1/admin.token) \
+             psql -X 'host=10.1.1.1 user=admin dbname=breccia {options}' -c 'select 6000 + 1'"
+        )
+    };
     check(
         &bare,
         &[
@@ -122,6 +129,8 @@ fn a_node_that_other_machines_can_reach_refuses_strangers_from_its_first_start()
             ("breccia get redis key", "this cluster requires authentication"),
             ("redis-cli --tls --cacert n1/ca.pem -h 10.1.1.1 -p 7379 get key", "NOAUTH"),
             ("redis-cli -p 7379 get key", "NOAUTH"),
+            (&psql("sslmode=disable"), "TLS"),
+            (&psql("sslmode=verify-full sslrootcert=n1/ca.pem"), "6001"),
             (&curl("https://10.1.1.3"), "unauthenticated"),
             (&curl("--resolve db.example:7400:10.1.1.1 https://db.example"), "unauthenticated"),
             (&curl("--resolve no.example:7400:10.1.1.1 https://no.example"), "subject name"),

@@ -113,7 +113,9 @@ impl Server {
             page: config.extensions.page,
             cors_origins: config.extensions.cors_origins.into(),
             #[cfg(feature = "sql")]
-            sql: breccia_sql::Sql::new(node.clone(), functions.clone(), config.sql),
+            sql: config.extensions.sql.unwrap_or_else(|| {
+                breccia_sql::Sql::new(node.clone(), functions.clone(), config.sql)
+            }),
             #[cfg(feature = "functions")]
             functions,
             node,

@@ -111,6 +111,10 @@ settings! {
     #[arg(value_name = "OF")]
     resp_keys: Option<RespKeys>, default = "cluster";
 
+    /// The address for the PostgreSQL protocol, which psql, drivers and BI tools use
+    #[arg(value_name = "ADDR")]
+    postgres: Option<String>, default_note = "none";
+
     /// The address for other nodes, over TCP and UDP
     #[arg(value_name = "ADDR")]
     peer: Option<String>, default = "127.0.0.1:7401";

@@ -1,0 +1,39 @@
+//! The PostgreSQL port of real nodes.
+
+use std::io::{Read, Write};
+use std::net::{TcpListener, TcpStream};
+use std::process::Command;
+
+use breccia_testkit::process::{self, Node, Signal, breccia, serve};
+
+#[test]
+fn python_drivers_query_three_secured_nodes_and_survive_the_loss_of_one() {
+    let mut command = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../../tools/interop.sh"));
+    command.arg("postgres_drivers.py").env("BRECCIA", env!("CARGO_BIN_EXE_breccia"));
+    let ended = command.output().expect("starts");
+    assert!(ended.status.success(), "{}", String::from_utf8_lossy(&ended.stderr));
+}
+
+#[test]
+fn a_node_without_a_certificate_declines_tls_and_stops_despite_a_silent_client() {
+    const SSL_REQUEST: [u8; 8] = [0, 0, 0, 8, 4, 210, 22, 47];
+    let folder = tempfile::tempdir().expect("a folder");
+    let node = Node::start_with(folder.path(), &["--postgres", "127.0.0.1:0"]);
+    let address = node.postgres.as_ref().expect("an address");
+    let mut client = TcpStream::connect(address).expect("connects");
+    let mut response = [0];
+    client.write_all(&SSL_REQUEST).expect("writes");
+    client.read_exact(&mut response).expect("reads");
+    assert_eq!(&response, b"N");
+    assert_eq!(node.metric("breccia_postgres_connections"), 1);
+    assert!(node.end_by(Signal::TERM).success());
+}
+
+#[test]
+fn a_postgres_port_that_is_in_use_is_named() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let other = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let address = other.local_addr().expect("an address").to_string();
+    let said = process::run(&mut serve(breccia(folder.path()), &["--postgres", &address]), b"");
+    assert!(said.code != 0 && said.err.contains("another address with --postgres"), "{said:?}");
+}

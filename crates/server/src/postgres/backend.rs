@@ -1,0 +1,130 @@
+//! Signs PostgreSQL clients in, and passes their cancellations between nodes.
+
+use std::sync::{Arc, OnceLock, Weak};
+use std::time::Duration;
+
+use breccia_node::{Cancellations, Credentials, Identity, Node};
+use breccia_postgres::{Backend, CancelKey, Database, Front, Login};
+use breccia_postgres_values::{Error, Result, SqlState};
+use breccia_sql::Sql;
+use breccia_types::{AccessMode, RequestError};
+use futures::future::BoxFuture;
+use tokio::time::timeout;
+
+use super::catalogs::Catalogs;
+use super::database::NodeDatabase;
+
+/// How long a sign-in waits for the list of users in `mixed` mode.
+const USERS_TIMEOUT: Duration = Duration::from_secs(1);
+
+pub(super) struct NodeBackend {
+    /// A handle with full access, which is never passed to a connection.
+    node: Node,
+    sql: Sql,
+    catalogs: Arc<Catalogs>,
+    /// Weak, because the registration holds the front end, which holds this backend.
+    cancellations: OnceLock<Weak<Cancellations>>,
+}
+
+impl NodeBackend {
+    pub(super) fn new(node: Node, sql: Sql) -> Self {
+        let catalogs = Arc::new(Catalogs::new(node.clone()));
+        Self { node, sql, catalogs, cancellations: OnceLock::new() }
+    }
+
+    /// Sends cancellations to other nodes, and passes theirs to `front`, until the result is dropped.
+    pub(super) fn exchange_cancellations(&self, front: Front) -> Arc<Cancellations> {
+        let handler = Arc::new(move |key: u64| {
+            let _is_known = front.cancel(unpack(key));
+        });
+        let cancellations = Arc::new(Cancellations::listen(self.node.clone(), handler));
+        self.cancellations.get_or_init(|| Arc::downgrade(&cancellations));
+        cancellations
+    }
+
+    /// A client sends a password only when asked, and fails if it has none. In `mixed` mode, its
+    /// user name therefore decides whether it signs in.
+    async fn needs_password(&self, name: &str) -> bool {
+        let mode = self.node.access_mode();
+        if mode != AccessMode::Mixed {
+            return mode != AccessMode::Open;
+        }
+        match timeout(USERS_TIMEOUT, self.node.users()).await {
+            Ok(Ok(users)) => users.iter().any(|user| user.name == name),
+            _ => true,
+        }
+    }
+
+    async fn verify(&self, login: Login<'_>, secret: &str) -> Result<Identity> {
+        let credentials = Credentials {
+            user: Some(login.user.to_owned()),
+            secret: secret.to_owned(),
+            from: Some(login.peer.ip().to_canonical()),
+        };
+        self.node.sign_in(credentials).await.map_err(|error| match error {
+            RequestError::Unauthenticated { reason } => {
+                Error::new(SqlState::INVALID_PASSWORD, reason)
+            }
+            error => Error::new(SqlState::CANNOT_CONNECT_NOW, error.to_string()),
+        })
+    }
+}
+
+impl Backend for NodeBackend {
+    fn node_id(&self) -> u64 {
+        self.node.id().get()
+    }
+
+    fn sign_in<'a>(&'a self, login: Login<'a>) -> BoxFuture<'a, Result<Option<Arc<dyn Database>>>> {
+        Box::pin(async move {
+            if let Err(reason) = self.node.check_serving() {
+                return Err(Error::new(SqlState::CANNOT_CONNECT_NOW, reason));
+            }
+            let identity = if let Some(secret) = login.password {
+                self.verify(login, secret).await?
+            } else if self.needs_password(login.user).await {
+                return Ok(None);
+            } else {
+                Identity::Anonymous
+            };
+            let node = self.node.asked_by(identity);
+            let database: Arc<dyn Database> =
+                Arc::new(NodeDatabase::new(node, login, &self.sql, Arc::clone(&self.catalogs)));
+            Ok(Some(database))
+        })
+    }
+
+    fn forward_cancel(&self, key: CancelKey) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let Some(cancellations) = self.cancellations.get().and_then(Weak::upgrade) else {
+                return;
+            };
+            for member in self.node.members() {
+                if member.node != self.node.id() && key.names_node(member.node.get()) {
+                    cancellations.forward(member.node, pack(key)).await;
+                }
+            }
+        })
+    }
+}
+
+fn pack(key: CancelKey) -> u64 {
+    (u64::from(key.process_id.cast_unsigned()) << u32::BITS) | u64::from(key.secret.cast_unsigned())
+}
+
+fn unpack(key: u64) -> CancelKey {
+    let [a, b, c, d, secret @ ..] = key.to_be_bytes();
+    CancelKey { process_id: i32::from_be_bytes([a, b, c, d]), secret: i32::from_be_bytes(secret) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_cancel_key_with_a_negative_secret_reaches_another_node_unchanged() {
+        let key = CancelKey { process_id: 0x0102_0304, secret: -2 };
+        assert_eq!(pack(key), 0x0102_0304_ffff_fffe);
+        assert_eq!(unpack(pack(key)), key);
+    }
+}

@@ -1,0 +1,125 @@
+//! Builds the catalogs of a node's connections, and shares them among users who see the same tables.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use breccia_node::Node;
+use breccia_postgres_dialect::{Catalog, UserTable};
+use breccia_sql::postgres::user_table;
+use breccia_types::AccessMode;
+use parking_lot::Mutex;
+use tokio::time::timeout;
+
+use super::refresh::SharedRefresh;
+
+/// How long a statement waits for the meta shard before it is analyzed with the tables that the node
+/// knows. Without this limit, `select 1` and stale reads would need a majority.
+const REFRESH_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The catalogs of one node.
+pub(super) struct Catalogs {
+    /// A handle with full access.
+    node: Node,
+    refresh: SharedRefresh,
+    cache: Mutex<Cache>,
+}
+
+#[derive(Default)]
+struct Cache {
+    /// The revision of the cluster state that `complete` is at least as new as.
+    revision: Option<u64>,
+    complete: Arc<Catalog>,
+    /// The subsets of `complete` that connections use, by the ids of their tables.
+    subsets: HashMap<Vec<u32>, Weak<Catalog>>,
+}
+
+impl Catalogs {
+    pub(super) fn new(node: Node) -> Self {
+        Self { node, refresh: SharedRefresh::new(), cache: Mutex::default() }
+    }
+
+    /// Tries to apply all earlier changes of tables and permissions, made through any node. Returns
+    /// whether that has succeeded.
+    pub(super) async fn refresh(&self) -> bool {
+        if self.node.knows_current_tables() {
+            return true;
+        }
+        let refreshing = self.refresh.run(async { self.node.refresh_tables().await.is_ok() });
+        self.node.reaches_majority() && timeout(REFRESH_TIMEOUT, refreshing).await.unwrap_or(false)
+    }
+
+    /// Returns the tables that the user of a handle may see.
+    pub(super) fn visible_to(&self, caller: &Node) -> Arc<Catalog> {
+        let mut cache = self.cache.lock();
+        let revision = Some(self.node.state_revision());
+        if cache.revision != revision {
+            let tables = self.node.known_tables();
+            cache.update(tables.iter().map(|table| user_table(&self.node, table)).collect());
+            cache.revision = revision;
+        }
+        if caller.identity().user().is_none() || caller.access_mode() == AccessMode::Open {
+            return Arc::clone(&cache.complete);
+        }
+        let user = caller.signed_in();
+        cache.subset(|name| user.as_ref().is_some_and(|user| user.sees(name)))
+    }
+}
+
+impl Cache {
+    /// Keeps the catalogs if no table has changed, because a new catalog makes every connection
+    /// analyze its prepared statements again.
+    fn update(&mut self, mut tables: Vec<UserTable>) {
+        tables.sort_unstable_by_key(|table| table.id);
+        let reuse = |table: UserTable| match self.complete.table(&table.name) {
+            Some(known) if **known == table => Arc::clone(known),
+            _ => Arc::new(table),
+        };
+        let tables: Vec<_> = tables.into_iter().map(reuse).collect();
+        if tables != self.complete.tables() {
+            self.complete = Arc::new(Catalog::new(tables));
+            self.subsets.clear();
+        }
+    }
+
+    fn subset(&mut self, sees: impl Fn(&str) -> bool) -> Arc<Catalog> {
+        let all = self.complete.tables();
+        let tables: Vec<_> = all.iter().filter(|table| sees(&table.name)).cloned().collect();
+        if tables.len() == all.len() {
+            return Arc::clone(&self.complete);
+        }
+        let ids: Vec<_> = tables.iter().map(|table| table.id).collect();
+        if let Some(catalog) = self.subsets.get(&ids).and_then(Weak::upgrade) {
+            return catalog;
+        }
+        let catalog = Arc::new(Catalog::new(tables));
+        self.subsets.retain(|_, subset| subset.strong_count() > 0);
+        self.subsets.insert(ids, Arc::downgrade(&catalog));
+        catalog
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn table(id: u32, name: &str) -> UserTable {
+        UserTable { id, name: name.to_owned(), ..UserTable::default() }
+    }
+
+    #[test]
+    fn a_catalog_has_only_visible_tables_and_is_shared_until_a_table_changes() {
+        let mut cache = Cache::default();
+        cache.update(vec![table(2, "orders"), table(1, "salaries")]);
+        let first = cache.subset(|name| name == "orders");
+        assert_eq!(first.tables(), [Arc::new(table(2, "orders"))]);
+        assert!(cache.subset(|name| name == "salaries").table("orders").is_none());
+
+        cache.update(vec![table(2, "orders"), table(1, "salaries")]);
+        assert!(Arc::ptr_eq(&first, &cache.subset(|name| name != "salaries")));
+
+        let changed = UserTable { is_versioned: true, ..table(2, "orders") };
+        cache.update(vec![changed.clone(), table(1, "salaries")]);
+        assert_eq!(cache.subset(|name| name == "orders").tables(), [Arc::new(changed)]);
+    }
+}

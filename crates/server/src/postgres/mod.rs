@@ -1,0 +1,12 @@
+//! The PostgreSQL protocol port. It accepts connections, and passes them and the node to
+//! `breccia-postgres`.
+
+mod server;
+
+mod backend;
+mod database;
+
+mod catalogs;
+mod refresh;
+
+pub use server::Server;
