@@ -1,9 +1,13 @@
 //! The tables that a user can see, and the system tables and functions that describe them.
 
+mod cache;
 mod contents;
+mod definitions;
 mod names;
 mod oids;
+mod procedure;
 mod relation;
+mod role;
 pub(crate) mod routines;
 mod rows;
 mod scope;
@@ -11,6 +15,7 @@ mod session;
 mod system_table;
 #[cfg(test)]
 mod tests;
+mod types;
 mod user_table;
 
 use std::collections::{BTreeMap, HashMap};
@@ -32,7 +37,7 @@ pub struct Catalog {
     tables: Vec<Arc<UserTable>>,
     by_name: HashMap<String, Entry>,
     by_oid: BTreeMap<u32, Entry>,
-    rows: rows::Cache,
+    rows: cache::Cache,
 }
 
 #[derive(Clone)]

@@ -21,6 +21,12 @@ pub(super) const TABLESPACE: u32 = 1663;
 pub(super) const DEFAULT_COLLATION: u32 = 100;
 /// The collation `C`.
 pub(super) const C_COLLATION: u32 = 950;
+/// The language of built-in functions.
+pub(super) const INTERNAL_LANGUAGE: u32 = 12;
+/// Callable functions are numbered from here, in a range that PostgreSQL's releases leave free.
+pub(super) const FIRST_FUNCTION: u32 = 7_000;
+/// The number of the only encoding.
+pub(super) const UTF8: i64 = 6;
 
 /// Clients assume that lower OIDs belong to built-in objects.
 const FIRST_BLOCK: u32 = 16_384;

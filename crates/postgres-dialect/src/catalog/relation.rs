@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use breccia_postgres_values::quote_identifier;
+use breccia_postgres_values::{Result, SqlState, quote_identifier};
 
-use super::{Catalog, SystemTable, TableColumn, UserTable, oids};
+use super::{Catalog, SystemTable, TableColumn, UserTable, names, oids, types};
 
 /// One of the three schemas.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -107,6 +107,25 @@ impl<'a> Relation<'a> {
 
     pub(super) fn qualified_name(self) -> String {
         format!("{}.{}", self.schema().name(), quote_identifier(self.name()))
+    }
+
+    pub(super) fn require_column(self, name: &str) -> Result<()> {
+        if self.columns().iter().any(|column| column.name == name) {
+            return Ok(());
+        }
+        Err(names::missing(SqlState::UNDEFINED_COLUMN, "column", name))
+    }
+
+    /// Returns the OID of a column's collation, or zero if its type has none.
+    pub(super) fn collation(self, column: &TableColumn) -> u32 {
+        match types::collation(column.ty) {
+            oids::DEFAULT_COLLATION if matches!(self, Self::System(_)) => oids::C_COLLATION,
+            collation => collation,
+        }
+    }
+
+    pub(super) fn is_index(self) -> bool {
+        matches!(self, Self::Index(_))
     }
 
     pub(super) fn is_view(self) -> bool {

@@ -4,7 +4,9 @@ use std::sync::Arc;
 
 use breccia_postgres_values::{Call, Context, Result, Routine, Type, Value};
 
-use super::{Catalog, Relation, Schema, Session, SystemRow, SystemTable, contents, names, routines};
+use super::{
+    Catalog, Relation, Schema, Session, SystemRow, SystemTable, contents, names, routines,
+};
 use crate::evaluate::Environment;
 
 /// Everything that a statement can read on the node that receives it.
@@ -61,7 +63,7 @@ impl<'a> Scope<'a> {
     /// # Errors
     /// The table would be too large.
     pub fn rows(&self, table: &SystemTable) -> Result<Arc<[SystemRow]>> {
-        Ok(contents::rows(self, table)?.all())
+        contents::rows(self, table)
     }
 
     /// Returns the rows in which the column at position `column` equals `value`, through an index.
@@ -70,7 +72,7 @@ impl<'a> Scope<'a> {
     /// interchangeable, as are `text`, `varchar`, `name` and `"char"`. Null equals nothing.
     ///
     /// # Errors
-    /// The table would be too large, or the column's type has no equality.
+    /// The table would be too large.
     pub fn rows_where(
         &self,
         table: &SystemTable,

@@ -4,21 +4,11 @@ use std::sync::LazyLock;
 
 use breccia_postgres_values::Type;
 
-use super::{Schema, TableColumn};
-
-/// The output of `tools/postgres-catalog.sql`, which describes the format.
-const DEFINITIONS: &str = include_str!("definitions.txt");
+use super::{Schema, TableColumn, definitions};
 
 /// Ordered by OID.
 static TABLES: LazyLock<Vec<SystemTable>> =
-    LazyLock::new(|| definitions("relation").filter_map(SystemTable::parse).collect());
-
-/// Returns the lines of one section of the generated file.
-pub(super) fn definitions(section: &str) -> impl Iterator<Item = &'static str> {
-    let mut sections = DEFINITIONS.split("\n[");
-    let lines = sections.find_map(|text| text.strip_prefix(section)?.strip_prefix("]\n"));
-    lines.unwrap_or_default().lines()
-}
+    LazyLock::new(|| definitions::lines("relation").filter_map(SystemTable::parse).collect());
 
 /// A table or view of PostgreSQL 18's catalog. [`Scope::rows`](super::Scope::rows) reads it.
 #[derive(Debug)]
@@ -36,6 +26,9 @@ pub struct SystemTable {
 }
 
 impl SystemTable {
+    /// The hidden last column, which holds the table's own OID.
+    pub(super) const OID_COLUMN: &'static str = "tableoid";
+
     /// Returns all system tables, ordered by OID.
     #[must_use]
     pub fn all() -> &'static [Self] {
@@ -69,7 +62,11 @@ impl SystemTable {
         let oid = words.next()?.parse().ok()?;
         let (schema, name) = words.next()?.split_once('.')?;
         let is_view = words.next()? == "v";
-        let columns = words.map(parse_column).collect::<Option<_>>()?;
+        let mut columns: Vec<_> = words.map(parse_column).collect::<Option<_>>()?;
+        if !is_view {
+            let column = TableColumn::new(Self::OID_COLUMN, Type::OID);
+            columns.push(TableColumn { is_nullable: false, is_hidden: true, ..column });
+        }
         Some(Self { oid, schema: Schema::named(schema)?, name, is_view, columns })
     }
 }

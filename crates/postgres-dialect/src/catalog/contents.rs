@@ -1,0 +1,154 @@
+//! Selects the function that fills each system table. Tables without one are empty.
+
+mod built_in;
+mod connection;
+mod information;
+mod relations;
+
+use std::sync::Arc;
+
+use breccia_postgres_values::{Error, Result, Value};
+
+use super::cache::Key;
+use super::rows::{Builder, Rows};
+use super::{Relation, Schema, Scope, SystemRow, SystemTable};
+
+type Describe = fn(&Scope<'_>, Relation<'_>, &mut Builder<'_>);
+
+#[derive(Clone, Copy)]
+enum Filler {
+    /// Rows that describe one relation at a time. The listed columns hold its OID or its name.
+    Relations(Describe, &'static [&'static str]),
+    /// Rows that never change.
+    Fixed(fn(&Scope<'_>, &mut Builder<'_>)),
+    /// Rows that depend on the connection, and are never cached.
+    Connection(fn(&Scope<'_>, &mut Builder<'_>)),
+}
+
+fn filler(table: &SystemTable) -> Option<Filler> {
+    use Filler::{Connection, Fixed, Relations};
+    Some(match table.name {
+        "pg_class" => Relations(relations::class, &["oid", "relname"]),
+        "pg_attribute" => Relations(relations::attributes, &["attrelid"]),
+        "pg_index" => Relations(relations::index, &["indexrelid"]),
+        "pg_constraint" => Relations(relations::constraints, &["conrelid"]),
+        "pg_tables" => Relations(relations::table, &["tablename"]),
+        "pg_views" => Relations(relations::view, &["viewname"]),
+        "pg_indexes"
+        | "pg_stat_all_indexes"
+        | "pg_stat_user_indexes"
+        | "pg_statio_all_indexes"
+        | "pg_statio_user_indexes" => Relations(relations::index_summary, &[]),
+        "pg_stat_all_tables"
+        | "pg_stat_user_tables"
+        | "pg_statio_all_tables"
+        | "pg_statio_user_tables" => Relations(relations::table_statistics, &["relid", "relname"]),
+        "pg_namespace" | "schemata" => Fixed(built_in::schemas),
+        "pg_type" | "pg_am" | "pg_opclass" | "pg_collation" | "pg_language" | "pg_tablespace" => {
+            Fixed(built_in::generated)
+        }
+        "pg_proc" => Fixed(built_in::procedures),
+        "pg_database" | "information_schema_catalog_name" => Connection(connection::database),
+        "pg_roles" | "pg_authid" | "pg_user" => Connection(connection::roles),
+        "pg_settings" => Connection(connection::settings),
+        "pg_prepared_statements" => Connection(connection::prepared_statements),
+        "pg_cursors" => Connection(connection::cursors),
+        "pg_stat_activity" | "enabled_roles" => Connection(connection::activity),
+        "pg_timezone_names" => Connection(connection::time_zones),
+        "tables" | "views" => Relations(information::table, &["table_name"]),
+        "columns" | "column_udt_usage" => Relations(information::columns, &["table_name"]),
+        "table_constraints"
+        | "check_constraints"
+        | "key_column_usage"
+        | "constraint_column_usage"
+        | "constraint_table_usage" => Relations(information::constraints, &["table_name"]),
+        "table_privileges" | "role_table_grants" => {
+            Relations(information::table_privilege, &["table_name"])
+        }
+        "column_privileges" | "role_column_grants" => {
+            Relations(information::column_privileges, &["table_name"])
+        }
+        "routines" => Fixed(information::routines),
+        "parameters" => Fixed(information::parameters),
+        "character_sets" => Fixed(information::character_set),
+        "collations" => Fixed(information::collations),
+        _ => return None,
+    })
+}
+
+pub(super) fn rows(scope: &Scope<'_>, table: &SystemTable) -> Result<Arc<[SystemRow]>> {
+    let Some(filler) = filler(table) else { return Ok(Arc::default()) };
+    Ok(load(scope, table, filler, None)?.all())
+}
+
+pub(super) fn rows_where(
+    scope: &Scope<'_>,
+    table: &SystemTable,
+    position: usize,
+    value: &Value,
+) -> Result<Arc<[SystemRow]>> {
+    let Some(filler) = filler(table).filter(|_| !value.is_null()) else {
+        return Ok(Arc::default());
+    };
+    let column = table.columns.get(position).ok_or_else(|| Error::internal("no such column"))?;
+    if !matches!(filler, Filler::Relations(_, keys) if keys.contains(&column.name.as_str())) {
+        return Ok(load(scope, table, filler, None)?.matching(position, column.ty, value));
+    }
+    // Describing one table must not cost time or memory for all the others.
+    if let Value::Text(name) = value {
+        let mut rows = Vec::new();
+        for relation in
+            Schema::ALL.iter().filter_map(|&schema| scope.catalog.relation(schema, name))
+        {
+            rows.extend_from_slice(&load(scope, table, filler, Some(relation))?.all());
+        }
+        return Ok(rows.into());
+    }
+    match u32::try_from(value.int()?).ok().and_then(|oid| scope.catalog.relation_with_oid(oid)) {
+        Some(relation) => Ok(load(scope, table, filler, Some(relation))?.all()),
+        None => Ok(Arc::default()),
+    }
+}
+
+fn load(
+    scope: &Scope<'_>,
+    table: &SystemTable,
+    filler: Filler,
+    only: Option<Relation<'_>>,
+) -> Result<Arc<Rows>> {
+    let build = || build(scope, table, filler, only);
+    if matches!(filler, Filler::Connection(_)) {
+        return build().map(Arc::new);
+    }
+    let names_database = table.schema == Schema::Information;
+    let names_user = names_database && table.position("grantee").is_some();
+    let key = Key {
+        table: table.oid,
+        relation: only.map(Relation::oid),
+        database: names_database.then(|| scope.session.database().to_owned()),
+        user: names_user.then(|| scope.session.user().to_owned()),
+    };
+    scope.catalog.rows.get_or_build(key, &build)
+}
+
+fn build(
+    scope: &Scope<'_>,
+    table: &SystemTable,
+    filler: Filler,
+    only: Option<Relation<'_>>,
+) -> Result<Rows> {
+    let mut rows = Builder::new(table);
+    match (filler, only) {
+        (Filler::Fixed(fill) | Filler::Connection(fill), _) => fill(scope, &mut rows),
+        (Filler::Relations(..), Some(relation)) if relation.oid() == super::oids::INVALID => {}
+        (Filler::Relations(describe, _), Some(relation)) => describe(scope, relation, &mut rows),
+        (Filler::Relations(describe, _), None) => {
+            let system = SystemTable::all().iter().map(Relation::System);
+            for relation in scope.catalog.user_relations().chain(system) {
+                describe(scope, relation, &mut rows);
+                rows.check_size()?;
+            }
+        }
+    }
+    Ok(rows.finish())
+}

@@ -1,0 +1,84 @@
+//! The catalog's functions that depend only on their arguments, and so can run on any node.
+
+use breccia_postgres_values::{
+    Call, Error, Field, Items, Modifier, Pattern as P, Result, Routine, Type, Value,
+};
+
+use super::first_oid;
+use crate::catalog::rows::array;
+use crate::catalog::{names, oids, types};
+
+pub(super) const ROUTINES: &[Routine] = &[
+    Routine::scalar("pg_typeof", &[P::Any], P::REGTYPE, type_of).accepting_nulls(),
+    Routine::scalar("format_type", &[P::OID, P::INT4], P::TEXT, format_type).accepting_nulls(),
+    Routine::scalar("oidvectortypes", &[P::OID_VECTOR], P::TEXT, format_types),
+    Routine::scalar("parse_ident", &[P::TEXT], P::TEXT_ARRAY, parse_identifier),
+    Routine::scalar("pg_encoding_to_char", &[P::INT4], P::NAME, |call| {
+        (call.int(0)? == oids::UTF8).then(|| "UTF8".into()).ok_or_else(other_encoding)
+    }),
+    Routine::scalar("pg_char_to_encoding", &[P::NAME], P::INT4, |call| {
+        let is_utf8 = call.text(0)?.replace('-', "").eq_ignore_ascii_case("utf8");
+        is_utf8.then_some(Value::Int(oids::UTF8)).ok_or_else(other_encoding)
+    }),
+    Routine::set("pg_options_to_table", &[P::TEXT_ARRAY], P::RECORD, options)
+        .with_fields(&[("option_name", P::TEXT), ("option_value", P::TEXT)]),
+];
+
+fn type_of(call: &Call<'_>) -> Result<Value> {
+    let ty = call.ty(0)?;
+    Ok(Value::object(ty.oid(), ty.to_string()))
+}
+
+fn format_type(call: &Call<'_>) -> Result<Value> {
+    if call.value(0)?.is_null() {
+        return Ok(Value::Null);
+    }
+    let modifier = call.int(1).ok().and_then(|bits| i32::try_from(bits).ok()).map(Modifier);
+    Ok(type_name(first_oid(call)?, modifier).into())
+}
+
+fn format_types(call: &Call<'_>) -> Result<Value> {
+    let mut list = String::new();
+    for oid in call.array(0)? {
+        list.push_str(if list.is_empty() { "" } else { ", " });
+        list.push_str(&type_name(names::oid_of(oid)?, None));
+    }
+    Ok(list.into())
+}
+
+fn type_name(oid: u32, modifier: Option<Modifier>) -> String {
+    let placeholder = if oid == oids::INVALID { "-" } else { "???" };
+    types::format(oid, modifier).unwrap_or_else(|| placeholder.to_owned())
+}
+
+fn parse_identifier(call: &Call<'_>) -> Result<Value> {
+    let text = call.text(0)?;
+    let parts = names::split_checking(text, '.', |word| {
+        let can_start = |next: char| next.is_ascii_alphabetic() || next == '_' || !next.is_ascii();
+        let can_follow = |next: char| can_start(next) || next.is_ascii_digit() || next == '$';
+        word.starts_with(can_start) && word.chars().all(can_follow)
+    });
+    let parts = parts.filter(|parts| !parts.iter().any(String::is_empty));
+    parts.map(array).ok_or_else(|| {
+        Error::invalid_parameter(format!("\"{text:.200}\" is not a valid identifier"))
+    })
+}
+
+fn other_encoding() -> Error {
+    Error::unsupported("an encoding other than UTF8")
+}
+
+fn field(name: &str, ty: Type, value: Value) -> Field {
+    Field { name: name.into(), ty, value }
+}
+
+fn options(call: &Call<'_>) -> Result<Items> {
+    let items = call.array(0)?.to_vec();
+    Ok(Box::new(items.into_iter().map(|item| {
+        let text = item.text().map_err(|_| Error::invalid_parameter("an option is null"))?;
+        let mut parts = text.splitn(2, '=');
+        let name = field("option_name", Type::TEXT, parts.next().into());
+        let value = field("option_value", Type::TEXT, parts.next().into());
+        Ok(Value::Record([name, value].into()))
+    })))
+}
