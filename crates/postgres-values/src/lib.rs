@@ -27,6 +27,10 @@ mod json;
 mod numbers;
 mod numeric;
 mod strings;
+mod uuid;
+
+#[cfg(test)]
+mod tests;
 
 pub use aggregates::{Accumulator, Aggregate};
 pub use cast::Coercion;

@@ -17,6 +17,9 @@ pub const NUMERIC_SCALE_MAX: i64 = 16_383;
 /// The digits to which a logarithm or an inexact power is computed, which bounds its time.
 pub const SERIES_DIGITS_MAX: i64 = 4_000;
 
+/// The greatest number whose factorial fits a `numeric`.
+pub const FACTORIAL_MAX: i64 = 32_177;
+
 /// Fails with `54000` if `bytes` exceeds [`VALUE_BYTES_MAX`]. Call it before allocating.
 pub fn check_size(bytes: usize) -> Result<()> {
     if bytes > VALUE_BYTES_MAX {

@@ -77,26 +77,54 @@ impl Routine {
         result: Pattern,
         body: Body,
     ) -> Self {
-        Self { name, arguments, result, body, is_strict: true, is_variadic: false, is_volatile: false, fields: &[] }
+        Self {
+            name,
+            arguments,
+            result,
+            body,
+            is_strict: true,
+            is_variadic: false,
+            is_volatile: false,
+            fields: &[],
+        }
     }
 
     /// Defines a strict function that returns one value.
-    pub const fn scalar(name: &'static str, arguments: &'static [Pattern], result: Pattern, function: fn(&Call<'_>) -> Result<Value>) -> Self {
+    pub const fn scalar(
+        name: &'static str,
+        arguments: &'static [Pattern],
+        result: Pattern,
+        function: fn(&Call<'_>) -> Result<Value>,
+    ) -> Self {
         Self::new(name, arguments, result, Body::Scalar(function))
     }
 
     /// Defines a strict function that returns a set.
-    pub const fn set(name: &'static str, arguments: &'static [Pattern], result: Pattern, function: fn(&Call<'_>) -> Result<Items>) -> Self {
+    pub const fn set(
+        name: &'static str,
+        arguments: &'static [Pattern],
+        result: Pattern,
+        function: fn(&Call<'_>) -> Result<Items>,
+    ) -> Self {
         Self::new(name, arguments, result, Body::Set(function))
     }
 
     /// Defines an aggregate. Its accumulator takes every row, and skips nulls where it must.
-    pub const fn aggregate(name: &'static str, arguments: &'static [Pattern], result: Pattern, aggregate: Aggregate) -> Self {
+    pub const fn aggregate(
+        name: &'static str,
+        arguments: &'static [Pattern],
+        result: Pattern,
+        aggregate: Aggregate,
+    ) -> Self {
         Self::new(name, arguments, result, Body::Aggregate(aggregate)).accepting_nulls()
     }
 
     /// Defines a strict function that needs the session or the catalog.
-    pub const fn session(name: &'static str, arguments: &'static [Pattern], result: Pattern) -> Self {
+    pub const fn session(
+        name: &'static str,
+        arguments: &'static [Pattern],
+        result: Pattern,
+    ) -> Self {
         Self::new(name, arguments, result, Body::Session)
     }
 
