@@ -7,7 +7,7 @@ use crate::{
     Call, Error, Field, Pattern as P, Result, Routine, SqlState, Type, Value, numbers, order,
 };
 
-/// Dates and timestamps of different types are compared in [`crate::datetime`].
+/// Other pairs, such as a date and a timestamp, reach one of these through implicit casts.
 const ORDERED: Signatures = &[
     &[P::INT2, P::INT2, P::BOOL],
     &[P::INT2, P::INT4, P::BOOL],

@@ -40,6 +40,6 @@ pub use modifier::Modifier;
 pub use numeric::Numeric;
 pub use routine::{Body, Call, Context, Items, Pattern, Routine};
 pub use sql_state::SqlState;
-pub use strings::{keywords, quote_identifier};
+pub use strings::{Keyword, keywords, quote_identifier};
 pub use types::{Scalar, Type};
 pub use value::{Field, Object, Value};

@@ -28,3 +28,42 @@ pub fn check_size(bytes: usize) -> Result<()> {
     }
     Ok(())
 }
+
+/// The nesting of arrays and objects in a `jsonb`.
+pub const JSONB_DEPTH_MAX: usize = 256;
+
+/// The length of a regular expression.
+pub const REGEXP_BYTES_MAX: usize = 32 << 10;
+
+/// The nesting of parentheses in a regular expression.
+pub const REGEXP_DEPTH_MAX: usize = 16;
+
+/// The size of a compiled regular expression.
+pub const REGEXP_COMPILED_BYTES_MAX: usize = 4 << 20;
+
+/// The number of compiled regular expressions that the process caches.
+pub const REGEXP_CACHE_ENTRIES_MAX: usize = 32;
+
+/// Bounds a search whose worst case is quadratic, because a routine cannot be canceled.
+pub(crate) struct Effort {
+    subject: &'static str,
+    steps_left: usize,
+}
+
+impl Effort {
+    const STEPS_MIN: usize = 1 << 25;
+    const STEPS_PER_BYTE: usize = 8;
+
+    pub(crate) fn new(subject: &'static str, input_bytes: usize) -> Self {
+        Self { subject, steps_left: Self::STEPS_MIN + input_bytes * Self::STEPS_PER_BYTE }
+    }
+
+    pub(crate) fn spend(&mut self, steps: usize) -> Result<()> {
+        if steps > self.steps_left {
+            let message = format!("{} needs too many comparisons", self.subject);
+            return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
+        }
+        self.steps_left -= steps;
+        Ok(())
+    }
+}
