@@ -14,16 +14,17 @@ from pathlib import Path
 
 import psycopg
 from psycopg.pq import DiagnosticField, ExecStatus
+from psycopg.pq.abc import PGconn
 
 
-def cell(value):
+def cell(value: bytes | None) -> str:
     if value is None:
         return r"\N"
     text = bytes(value).decode()
     return text.replace("\\", r"\\").replace("\n", r"\n").replace("\r", r"\r") or r"\E"
 
 
-def answer(connection, type_names, statement):
+def answer(connection: PGconn, type_names: dict[int, str], statement: str) -> list[str]:
     connection.exec_(b"begin; set local timezone = 'UTC'; set local statement_timeout = '10s'")
     result = connection.exec_(statement.encode())
     connection.exec_(b"rollback")
@@ -33,12 +34,13 @@ def answer(connection, type_names, statement):
             sys.exit(f"no rows and no SQLSTATE for: {statement}")
         return [f"error {state.decode()}"]
     columns = range(result.nfields)
-    lines = [[f"{result.fname(i).decode()} {type_names[result.ftype(i)]}" for i in columns]]
+    names = [(result.fname(i) or b"").decode() for i in columns]
+    lines = [[f"{names[i]} {type_names[result.ftype(i)]}" for i in columns]]
     lines += [[cell(result.get_value(row, i)) for i in columns] for row in range(result.ntuples)]
     return [" | ".join(line) or "()" for line in lines]
 
 
-def record(connection, type_names, block):
+def record(connection: PGconn, type_names: dict[int, str], block: str) -> str:
     lines = block.split("\n")
     if "----" in lines:
         lines = lines[: lines.index("----")]
@@ -48,11 +50,11 @@ def record(connection, type_names, block):
     return "\n".join(lines)
 
 
-def main():
+def main() -> None:
     if len(sys.argv) < 2 or sys.argv[1].startswith("-"):
         sys.exit(__doc__)
     with psycopg.connect(autocommit=True, client_encoding="UTF8") as connection:
-        type_names = dict(connection.execute("select oid, typname from pg_type").fetchall())
+        type_names: dict[int, str] = dict(connection.execute("select oid, typname from pg_type"))
         for path in map(Path, sys.argv[1:]):
             blocks = re.split(r"\n\n+", path.read_text("utf-8").strip("\n"))
             blocks = [record(connection.pgconn, type_names, block) for block in blocks]

@@ -1,4 +1,32 @@
 //! A row interpreter for queries that read no user table.
+//!
+//! Every column of the statement has one register. A producer loads a row into the registers and
+//! calls its consumer, so correlated and lateral references need no special treatment. Joins are
+//! nested loops whose inner sides are indexed, and any stored result is reused for as long as the
+//! registers that it depends on keep their values.
+
+mod machine;
+mod memory;
+mod reads;
+
+mod query;
+mod select;
+
+mod join;
+mod plan;
+mod scan;
+
+mod cte;
+mod frame;
+mod group;
+mod index;
+mod subquery;
+mod window;
+
+use breccia_postgres_values::{Result, Value};
+
+use self::machine::Machine;
+use crate::{Analyzed, Scope};
 
 /// The memory and time that a query may use.
 pub trait Budget {
@@ -14,7 +42,7 @@ pub trait Budget {
 
 /// Returns whether [`run`] supports the query. Other queries must be translated.
 pub fn can_run(analyzed: &Analyzed) -> bool {
-    todo!()
+    analyzed.tables.is_empty()
 }
 
 /// Runs the query on the calling thread, and returns its rows. Everything that was charged is
@@ -25,5 +53,6 @@ pub fn run(
     scope: &Scope<'_>,
     budget: &dyn Budget,
 ) -> Result<Vec<Vec<Value>>> {
-    todo!()
+    let machine = Machine::new(&analyzed.query, parameters, *scope, budget);
+    Ok(machine.collect(&analyzed.query, usize::MAX)?.rows)
 }

@@ -40,7 +40,8 @@ pub(crate) fn collect(elements: &mut dyn Iterator<Item = Result<Value>>) -> Resu
 
 /// Returns the elements of an array as a set. Null has none.
 pub(crate) fn items(array: Value) -> Items {
-    Box::new((0_usize..).map_while(move |index| array.array().ok()?.get(index).cloned().map(Ok)))
+    let Value::Array(elements) = array else { return Box::new(std::iter::empty()) };
+    Box::new((0..elements.len()).map(move |index| Ok(elements.get(index).cloned().into())))
 }
 
 /// Builds an item of a set from the name, type and value of each field.

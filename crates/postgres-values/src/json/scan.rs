@@ -187,6 +187,6 @@ impl<'a> Scanner<'a> {
     }
 
     fn skip_separators(&mut self) {
-        self.rest = self.rest.trim_start_matches(|next| matches!(next, ..=' ' | ',' | ':'));
+        self.rest = self.rest.trim_start_matches(|next| matches!(next, '\0'..=' ' | ',' | ':'));
     }
 }
