@@ -15,12 +15,13 @@ threads=$((($(nproc) + 2) / 3))  # for each of three nodes that share the cores
 
 # start_cluster BINARY NAME PORT FLAG...: node I has the folder $work/NAME-I, HTTP at PORT + I, and
 # the Redis protocol at PORT + 3 + I. Returns when every shard has three replicas, and leaders are spread.
+# If $postgres_base is set, node I also has the PostgreSQL protocol at that port + I.
 start_cluster() {
   local binary=$1 name=$2 port=$3 join=() i
   for i in 1 2 3; do
     "$binary" serve --data "$work/$name-$i" --http "127.0.0.1:$((port + i))" \
       --resp "127.0.0.1:$((port + 3 + i))" --peer "127.0.0.1:$((port + 6 + i))" "${@:4}" "${join[@]}" \
-      >"$work/$name-$i.log" 2>&1 &
+      ${postgres_base:+--postgres "127.0.0.1:$((postgres_base + i))"} >"$work/$name-$i.log" 2>&1 &
     pids+=($!)
     join=(--join "127.0.0.1:$((port + 7))")
   done

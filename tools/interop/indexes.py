@@ -7,8 +7,6 @@ or a result is wrong; a slow run does not count as a failure.
 import argparse
 import dataclasses
 import functools
-import os
-import shutil
 import signal
 import sqlite3
 import subprocess
@@ -20,8 +18,9 @@ from pathlib import Path
 
 import indexes_measurements as measure
 from indexes_data import GROUP_ROWS
-from indexes_databases import Breccia, Postgres, Sqlite, output_of
+from indexes_databases import Breccia, Postgres, Sqlite
 from indexes_measurements import Run, Sizes, System
+from postgres_server import find_programs, output_of
 from scale import show
 from scale_cluster import Failure
 
@@ -113,14 +112,14 @@ def system_named(name: str, arguments: argparse.Namespace) -> System:
     if name == "breccia":
         print(output_of(arguments.binary.resolve(), "--version"), end="")
         return System(name, functools.partial(Breccia, arguments.binary.resolve()))
-    server = shutil.which("postgres", path=os.environ.get("POSTGRES_BIN"))
-    if not server:
+    programs = find_programs()
+    if not programs:
         sys.exit(
             "indexes: cannot find postgres: set POSTGRES_BIN to the directory of PostgreSQL's "
             "programs, or choose the systems breccia,sqlite"
         )
-    print(output_of(server, "--version"), end="")
-    return System(name, functools.partial(Postgres, Path(server).resolve().parent))
+    print(output_of(programs / "postgres", "--version"), end="")
+    return System(name, functools.partial(Postgres, programs))
 
 
 def run_of(system: System, arguments: argparse.Namespace) -> Run:

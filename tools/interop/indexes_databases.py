@@ -3,11 +3,8 @@
 import contextlib
 import http.client
 import json
-import os
 import random
 import re
-import shutil
-import signal
 import sqlite3
 import subprocess
 import time
@@ -16,7 +13,8 @@ from typing import Any
 
 from indexes_data import LATER, QUERIES, TITLE, Database, Request, Row, Setup, upsert
 from node import open_duckdb
-from scale_cluster import Failure, Node, NotYet, require, retry
+from postgres_server import ENVIRONMENT, output_of, serving
+from scale_cluster import Failure, Node, require, retry
 from scale_proxy import NODE_HOST
 
 START_SECONDS_MAX = 300
@@ -24,19 +22,6 @@ SETTLE_SECONDS_MAX = 120
 SETTLE_POLL_SECONDS = 0.25
 # A node that uses less than this share of a core is not compacting.
 IDLE_SHARE = 0.1
-# PostgreSQL does not run as root.
-POSTGRES_USER = "nobody" if os.geteuid() == 0 else None
-# The caller's settings could direct the clients to another server.
-ENVIRONMENT = {name: value for name, value in os.environ.items() if not name.startswith("PG")}
-
-
-def output_of(*command: object, **options: Any) -> str:
-    words = [str(word) for word in command]
-    ended = subprocess.run(
-        words, capture_output=True, text=True, check=False, env=ENVIRONMENT, **options
-    )
-    require(ended.returncode == 0, f"{words[0]} failed: {(ended.stdout + ended.stderr)[-400:]}")
-    return str(ended.stdout)
 
 
 class Breccia(Database):
@@ -142,33 +127,17 @@ class Postgres(Database):
         self.processes = contextlib.ExitStack()
 
     def start(self) -> None:
-        folder = self.setup.folder
-        owner: dict[str, Any] = {"user": POSTGRES_USER, "cwd": folder}
-        if not (folder / "data").exists():
-            if POSTGRES_USER:
-                shutil.chown(folder, POSTGRES_USER)
-            output_of(self.programs / "initdb", "-Ubench", "--locale=C", "-N", "data", **owner)
         flags = [
-            f"--listen_addresses={NODE_HOST}",
-            f"--port={self.setup.port}",
-            "--unix_socket_directories=",
             f"--shared_buffers={self.setup.memory_mebibytes}MB",
             "--client_min_messages=warning",
             "--wal_level=minimal",
             "--max_wal_senders=0",
         ]
-        with open(folder / "log", "wb") as log:
-            command = [str(self.programs / "postgres"), "-Ddata", *flags]
-            server = subprocess.Popen(command, stderr=log, env=ENVIRONMENT, **owner)
-        self.processes.enter_context(server)
-        self.processes.callback(server.send_signal, signal.SIGINT)
-
-        def check_ready() -> None:
-            logged = (folder / "log").read_text()
-            require(server.poll() is None, f"PostgreSQL has exited: {logged[-400:]}")
-            require("ready to accept" in logged, "PostgreSQL is still starting", NotYet)
-
-        retry(check_ready, START_SECONDS_MAX, pause=0.02)
+        self.processes.enter_context(
+            serving(
+                self.programs, self.setup.folder, self.setup.port, ["-Ubench", "--locale=C"], flags
+            )
+        )
         command = [str(self.programs / "psql"), "-XAtq", "-vON_ERROR_STOP=1", self.address]
         self.client = subprocess.Popen(
             command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True, env=ENVIRONMENT

@@ -1,0 +1,320 @@
+"""Runs seeded random queries over Breccia's PostgreSQL port and in PostgreSQL 18.
+
+It compares values, column names, types, modifiers and SQLSTATEs, and prints a small query for each
+cause of differences. Queries that Breccia rejects as unsupported are counted separately.
+
+Each round has its own time zone and tables, and the rounds take turns on the servers. A server
+without an HTTP address gets no tables. tools/sql-compare.sh starts suitable nodes.
+"""
+
+import argparse
+import contextlib
+import functools
+import os
+import re
+import sys
+from collections import Counter
+from dataclasses import dataclass, field
+from random import Random
+from typing import NamedTuple
+
+import postgres_server
+import sql_tables
+from postgres_queries import Relational, Typed, parts_of, request_of
+from postgres_session import Answer, Error, Reference, Request, Result, Session
+from postgres_verdict import DATA_EXCEPTION, Outcome, Verdict, judge
+from scale_cluster import Failure
+from sql_engines import Breccia
+from sql_lookups import Lookups, on_twins, random_indexes, twin_of
+from sql_tables import Table
+from sql_tree import Tree, shrink
+
+# The queries of one round. Lookups come last, because their writes repeat values of `id`.
+PARTS = {"constants": 30, "columns": 20, "relational": 35, "lookups": 15}
+ZONES = ["UTC"] * 3 + ["Europe/Berlin", "America/New_York", "Asia/Kolkata", "GMT+03:30"]
+FIRST_TABLE_ROWS = [30] * 9 + [400]
+REJECTED_SHARE_MAX = 0.02
+# A short run may exceed that share by chance.
+REJECTED_ALWAYS_ALLOWED = 5
+ATTEMPTS_MAX = 1000
+ROWS_SHOWN = 5
+
+
+class Server(NamedTuple):
+    name: str
+    url: str
+    http: str
+
+
+class Check(NamedTuple):
+    verdict: Verdict
+    request: Request
+    found: Answer
+    expected: Answer
+
+
+class Finding(NamedTuple):
+    symptom: str
+    # The constructs in the smallest query that has the symptom.
+    forms: frozenset[str]
+
+
+@dataclass
+class Report:
+    counts: Counter[str] = field(default_factory=Counter)
+    rules: Counter[str] = field(default_factory=Counter)
+    # The SQL of the rejected queries, by message.
+    rejections: dict[str, list[str]] = field(default_factory=dict)
+    findings: Counter[Finding] = field(default_factory=Counter)
+
+    def rejected(self) -> int:
+        return sum(map(len, self.rejections.values()))
+
+    def show(self) -> None:
+        for title, counts in (("queries", self.counts), ("tolerated differences", self.rules)):
+            print(f"\n{title}:", *(f"{n:7} {name}" for name, n in sorted(counts.items())), sep="\n")
+        print("\nrejected as unsupported:")
+        for message, queries in sorted(self.rejections.items(), key=lambda it: -len(it[1])):
+            print(f"{len(queries):7} {message}\n          {min(queries, key=len)}")
+        print(f"\n{self.counts['compared']} queries, {self.rejected()} rejected, ", end="")
+        print(f"{self.findings.total()} differences")
+        for number, (finding, count) in enumerate(self.findings.items(), 1):
+            print(f"{count:7} like #{number}, {finding.symptom}")
+
+
+class Round(contextlib.ExitStack):
+    """Tables that both databases have, and the comparison of queries over them."""
+
+    def __init__(self, seed: int, options: argparse.Namespace, report: Report) -> None:
+        super().__init__()
+        self.seed = seed
+        self.options = options
+        self.report = report
+        self.dice = Random(seed)
+        self.server: Server = options.servers[seed % len(options.servers)]
+        self.zone = self.dice.choice(ZONES)
+        self.is_extreme = self.dice.random() < 0.3
+        self.breccia = self.enter_context(contextlib.closing(Session(self.server.url, self.zone)))
+        self.reference = self.enter_context(
+            contextlib.closing(Reference(options.reference, self.zone))
+        )
+        self.tables: list[Table] = []
+        self.indexes = random_indexes(self.dice)
+        # How the current query is sent.
+        self.binds = False
+        self.is_binary = False
+
+    def run(self) -> None:
+        parts = self.options.parts if self.server.http else ["constants"]
+        if parts != ["constants"]:
+            self.create_tables()
+        for part in (it for it in PARTS if it in parts):
+            # Each part has its own dice, so that it can be repeated alone.
+            self.dice = Random(f"{part} {self.seed}")
+            for _ in range(PARTS[part]):
+                if not any(self.compare(part, self.generate(part)) for _ in range(ATTEMPTS_MAX)):
+                    raise Failure(f"no query of the part {part} could be compared")
+
+    def rest(self) -> Breccia:
+        """Returns a new connection, because a node closes those that stay idle."""
+        return Breccia(self.server.http)
+
+    def create_tables(self) -> None:
+        rest = self.rest()
+        sizes = [self.dice.choice(FIRST_TABLE_ROWS), self.dice.choice([0, 1, 4, 7, 7, 7]), 10]
+        for name, size in zip("tuv", sizes, strict=True):
+            table = sql_tables.table(self.dice, f"{name}{self.seed}", size, self.is_extreme)
+            self.tables.append(table)
+            self.reference.create(table)
+            for copy in (table, twin_of(table)):
+                rest.create(copy)
+                self.callback(self.drop, copy)
+            for index in self.indexes:
+                rest.create_index(twin_of(table), index)
+            self.write(table, list(table.rows))
+        for table in self.tables:
+            rest.wait_for_indexes(twin_of(table))
+
+    def drop(self, table: Table) -> None:
+        self.rest().drop(table)
+
+    def write(self, table: Table, keys: list[str]) -> None:
+        self.reference.write(table, keys)
+        for copy in (table, twin_of(table)):
+            self.rest().write(copy, keys)
+
+    def generate(self, part: str) -> Tree:
+        self.binds = self.dice.random() < (0.6 if part == "lookups" else 0.2)
+        self.is_binary = part != "relational" and self.dice.random() < 0.15
+        if part == "relational":
+            return Relational(self.dice, self.is_extreme, self.tables).statement()
+        if part == "lookups":
+            lookups = functools.partial(Lookups, self.dice, self.is_extreme, self.tables[0])
+            if self.dice.random() < 0.2:
+                self.write(self.tables[0], sorted({lookups().write() for _ in range(3)}))
+            return lookups().statement(self.dice.choice(self.indexes))
+        query = Typed(self.dice, self.tables[-1].name if part == "columns" else None).statement()
+        if self.state_of(query):
+            # Of several errors, either may be reported, so only the innermost one is compared.
+            return next(filter(self.state_of, parts_of(query)), query)
+        return query
+
+    def request(self, query: Tree) -> Request:
+        return request_of(query, self.binds, self.is_binary)
+
+    def state_of(self, query: Tree) -> str | None:
+        """Returns the SQLSTATE with which a query fails in PostgreSQL."""
+        answer = self.reference.answer(self.request(query))
+        return answer.state if isinstance(answer, Error) else None
+
+    def check(self, query: Tree) -> Check | None:
+        """Runs a query without and with indexes, unless it is not in PostgreSQL's dialect."""
+        expected = self.reference.answer(self.request(query))
+        is_typed = query.kind.startswith("expression")
+        if isinstance(expected, Error) and not is_typed and expected.state[:2] != DATA_EXCEPTION:
+            return None
+        routes = {"": query}
+        if self.tables and re.search(r" (where|order by|join) |(min|max)\(", query.sql()):
+            routes[" with indexes"] = on_twins(query)
+        for route, variant in routes.items():
+            request = self.request(variant)
+            found = self.breccia.answer(request)
+            verdict = judge(query, found, expected, self.is_binary)
+            if verdict.outcome is Outcome.DIFFERENT and self.is_eager(query, found):
+                verdict = Verdict(Outcome.TOLERATED, "evaluation-order")
+            if verdict.outcome in (Outcome.DIFFERENT, Outcome.REJECTED):
+                return Check(
+                    verdict._replace(cause=verdict.cause + route), request, found, expected
+                )
+        return Check(verdict, request, found, expected)
+
+    def is_eager(self, query: Tree, found: Answer) -> bool:
+        """Whether an error comes from an operand that PostgreSQL skips, but is free to evaluate."""
+        if isinstance(found, Result) or re.search(r"case|coalesce", query.sql()):
+            return False
+        return found.state[:2] == DATA_EXCEPTION and found.state in map(
+            self.state_of, parts_of(query)
+        )
+
+    def compare(self, part: str, query: Tree) -> bool:
+        """Records the verdict on a query. Returns false if there is none."""
+        counts = self.report.counts
+        if self.options.skip and re.search(self.options.skip, self.request(query).sql):
+            counts["not compared: skipped"] += 1
+            return False
+        if not (check := self.check(query)):
+            counts["not compared: not in PostgreSQL's dialect"] += 1
+            return False
+        expected = check.expected
+        result = (
+            "an error" if isinstance(expected, Error) else "rows" if expected.rows else "no rows"
+        )
+        counts.update(
+            ["compared", f"on {self.server.name}", f"in the part {part}", f"expecting {result}"]
+        )
+        counts["with parameters"] += bool(check.request.parameters)
+        counts["with binary results"] += self.is_binary
+        match check.verdict:
+            case Verdict(Outcome.TOLERATED, rule):
+                self.report.rules[rule] += 1
+            case Verdict(Outcome.REJECTED, message):
+                self.report.rejections.setdefault(message, []).append(check.request.sql)
+            case Verdict(Outcome.DIFFERENT):
+                self.classify(part, query, check)
+        return True
+
+    def classify(self, part: str, query: Tree, check: Check) -> None:
+        """Counts a difference under a finding whose forms it has, or shows it as a new one."""
+        findings = self.report.findings
+        symptom = check.verdict.cause
+        known = next(
+            (it for it in findings if it.symptom == symptom and it.forms <= query.forms()), None
+        )
+        if not known:
+            fails = functools.partial(self.has_verdict, check.verdict)
+            query = shrink(next(filter(fails, parts_of(query)), query), fails)
+            known = Finding(
+                symptom, frozenset() if isinstance(check.found, Error) else query.forms()
+            )
+        if known not in findings and len(findings) < self.options.limit:
+            print(
+                f"\n#{len(findings) + 1} {symptom} (seed {self.seed}, {part}, {self.server.name}, {self.zone})"
+            )
+            self.show(query, self.check(query) or check)
+        findings[known] += 1
+
+    def has_verdict(self, verdict: Verdict, query: Tree) -> bool:
+        check = self.check(query)
+        return check is not None and check.verdict == verdict
+
+    def show(self, query: Tree, check: Check) -> None:
+        print(f"  {check.request.sql}", *map(tuple, check.request.parameters))
+        names = [it for it in ["_key", *sql_tables.COLUMNS] if re.search(rf"\b{it}\b", query.sql())]
+        for table in (it for it in self.tables if it.name in query.sql()):
+            rows = [[row.get(it, key) for it in names] for key, row in table.rows.items()]
+            print(
+                f"  {table.name}({', '.join(names)}), {len(rows)} rows: {rows[: 2 * ROWS_SHOWN]}"[
+                    :800
+                ]
+            )
+        print(f"  Breccia:    {summary(check.found, check.expected)[:600]}")
+        print(f"  PostgreSQL: {summary(check.expected, check.found)[:600]}", flush=True)
+
+
+def summary(answer: Answer, other: Answer) -> str:
+    """Describes an answer, and prefers the parts that the other answer lacks."""
+    if isinstance(answer, Error):
+        return f"{answer.state} {answer.message}"
+    rows = answer.rows
+    if isinstance(other, Result):
+        if answer.columns != other.columns:
+            return str(list(map(tuple, answer.columns)))
+        rows = list(Counter(rows) - Counter(other.rows)) or rows
+    return f"{len(answer.rows)} rows: {rows[:ROWS_SHOWN]}"
+
+
+def server_of(text: str) -> Server:
+    name, addresses = text.split("=", 1)
+    postgres, _, http = addresses.partition(",")
+    return Server(name, f"postgresql://postgres@{postgres}/postgres", http)
+
+
+def parse_options() -> argparse.Namespace:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument(
+        "servers", nargs="+", type=server_of, metavar="NAME=POSTGRES_ADDRESS[,HTTP_ADDRESS]"
+    )
+    parser.add_argument("--reference", metavar="URL", help="default: start one from $POSTGRES_BIN")
+    parser.add_argument("--seed", type=int, required=True, help="the seed of the first round")
+    parser.add_argument("--queries", type=int, default=20_000, help="rounded up to whole rounds")
+    parser.add_argument("--parts", nargs="+", choices=list(PARTS), default=list(PARTS))
+    parser.add_argument("--limit", type=int, default=20, help="stop after this many findings")
+    parser.add_argument("--skip", help="omit the queries that match this regular expression")
+    return parser.parse_args()
+
+
+def main() -> None:
+    options = parse_options()
+    report = Report()
+    for name in os.environ.keys() - postgres_server.ENVIRONMENT.keys():
+        del os.environ[name]
+    with contextlib.ExitStack() as stack:
+        options.reference = options.reference or stack.enter_context(postgres_server.reference())
+        stack.callback(report.show)
+        seed = options.seed
+        while report.counts["compared"] < options.queries and len(report.findings) < options.limit:
+            with Round(seed, options, report) as current:
+                current.run()
+            seed += 1
+    if report.rejected() > max(
+        REJECTED_ALWAYS_ALLOWED, REJECTED_SHARE_MAX * report.counts["compared"]
+    ):
+        raise Failure(f"more than {REJECTED_SHARE_MAX:.0%} of the queries were rejected")
+    sys.exit(bool(report.findings))
+
+
+if __name__ == "__main__":
+    try:
+        main()
+    except Failure as failure:
+        sys.exit(f"sql-compare: {failure}")

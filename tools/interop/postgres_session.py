@@ -1,0 +1,120 @@
+"""A connection over the PostgreSQL protocol whose answers keep the bytes that the server sent."""
+
+from dataclasses import dataclass
+from typing import NamedTuple
+
+import psycopg
+from psycopg.pq import DiagnosticField, ExecStatus
+
+from sql_tables import COLUMNS, MISFIT, Table
+
+Row = tuple[bytes | None, ...]
+
+# PostgreSQL's types for Breccia's, where the names differ.
+TYPES = {
+    "boolean": "bool",
+    "integer": "int8",
+    "float": "float8",
+    "decimal": "numeric",
+    "json": "jsonb",
+}
+CONNECTION_FAILURE = "08006"
+
+
+class Parameter(NamedTuple):
+    # The name of a type, or "" to let the server infer it.
+    type: str
+    value: str
+
+
+class Request(NamedTuple):
+    sql: str
+    parameters: tuple[Parameter, ...] = ()
+    is_binary: bool = False
+
+
+class Column(NamedTuple):
+    name: str
+    type: str
+    modifier: int
+
+
+@dataclass
+class Result:
+    columns: list[Column]
+    rows: list[Row]
+
+
+@dataclass
+class Error:
+    state: str
+    message: str
+
+
+Answer = Result | Error
+
+
+def type_name(oid: int) -> str:
+    info = psycopg.postgres.types.get(oid)
+    return info.name + ("[]" if oid == info.array_oid else "") if info else str(oid)
+
+
+class Session:
+    def __init__(self, url: str, zone: str) -> None:
+        self.url = url
+        self.zone = zone
+        self.connection = self.connect()
+
+    def connect(self) -> psycopg.Connection:
+        connection = psycopg.connect(self.url, autocommit=True, client_encoding="UTF8")
+        connection.execute(f"set timezone = '{self.zone}'; set statement_timeout = '60s'")
+        return connection
+
+    def close(self) -> None:
+        self.connection.close()
+
+    def answer(self, request: Request) -> Answer:
+        if self.connection.closed:
+            self.connection = self.connect()
+        sql, parameters, is_binary = request
+        if parameters or is_binary:
+            values = [it.value.encode() for it in parameters]
+            oids = [psycopg.postgres.types.get_oid(it.type) if it.type else 0 for it in parameters]
+            result = self.connection.pgconn.exec_params(sql.encode(), values, oids, None, is_binary)
+        else:
+            result = self.connection.pgconn.exec_(sql.encode())
+        if result.status != ExecStatus.TUPLES_OK:
+            state = result.error_field(DiagnosticField.SQLSTATE)
+            message = result.error_field(DiagnosticField.MESSAGE_PRIMARY) or result.error_message
+            return Error(
+                state.decode() if state else CONNECTION_FAILURE, message.decode(errors="replace")
+            )
+        fields = range(result.nfields)
+        return Result(
+            [
+                Column(
+                    (result.fname(at) or b"").decode(), type_name(result.ftype(at)), result.fmod(at)
+                )
+                for at in fields
+            ],
+            [tuple(result.get_value(row, at) for at in fields) for row in range(result.ntuples)],
+        )
+
+
+class Reference(Session):
+    """PostgreSQL itself. Its tables are temporary, so an existing database stays unchanged."""
+
+    def create(self, table: Table) -> None:
+        columns = ", ".join(f"{name} {TYPES.get(it, it)}" for name, it in COLUMNS.items())
+        self.connection.execute("set jit = off")
+        self.connection.execute(
+            f"create temp table {table.name} (_key text primary key, {columns})"
+        )
+
+    def write(self, table: Table, keys: list[str]) -> None:
+        """Writes these rows, and deletes those that the table no longer has."""
+        self.connection.execute(f"delete from pg_temp.{table.name} where _key = any(%s)", [keys])
+        with self.connection.cursor().copy(f"copy pg_temp.{table.name} from stdin") as copy:
+            for key in keys:
+                if row := table.rows.get(key):
+                    copy.write_row([key, *(None if it == MISFIT else it for it in row.values())])
