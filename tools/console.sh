@@ -9,7 +9,7 @@ tools/test-clients.sh
 modules=$(realpath "${CARGO_TARGET_DIR:-target}")/tmp/clients
 PATH=$modules/node_modules/.bin:$PATH
 biome check --error-on-warnings "$@" crates/server/console crates/breccia/tests/clients/{browsers,console}.js \
-  examples/clients
+  examples/clients tools/postgres-clients
 openapi-typescript crates/server/openapi.json --silent --output "$modules/openapi.d.ts" >/dev/null
 cat >"$modules/tsconfig.json" <<END
 {

@@ -136,7 +136,7 @@ report_times() {
 
 lint_scripts() {
   shellcheck --external-sources .ci/run tools/{build,check-reuse,lint,moments-compare,round-trip,sanitize}.sh \
-    tools/{setup,shared-target,test,test-{needs,package,rollouts,tiers,time}}.sh &&
+    tools/{postgres-clients,setup,shared-target,test,test-{needs,package,rollouts,tiers,time}}.sh &&
     tools/console.sh && tools/interop.sh lint && tools/redis-libraries.sh lint
 }
 
