@@ -17,6 +17,8 @@
 //!
 //! The `corrections` replace those parts of DataFusion that return wrong results.
 //!
+//! Queries from PostgreSQL's clients arrive translated, with functions of their own ([`postgres`]).
+//!
 //! This crate is internal to Breccia. Items that were added after version 0.1.0 can change in any
 //! release, unless a supported crate re-exports them. See "API stability" in `docs/rust.md`.
 
@@ -68,6 +70,7 @@ mod walk;
 mod widths;
 
 pub mod format;
+pub mod postgres;
 
 pub use buffer::Buffer;
 pub use error::SqlError;

@@ -13,7 +13,12 @@ use datafusion::common::{DataFusionError, Result, SchemaError};
 use crate::relation::Relation;
 
 /// The column of a monoid's principal number.
-const NUMBER: &str = "_number";
+pub(crate) const NUMBER: &str = "_number";
+
+/// The columns for all fields that [`type_of`] knows.
+const FIELD_COLUMNS: &str = "_count _sum _mean _min _max _variance _stddev _sample_variance \
+    _sample_stddev _estimate _relative_error _cardinality _total _error_bound _timestamp_micros \
+    _p25 _p50 _p75 _p90 _p95 _p99 _p999";
 
 /// A number in the readable form of a state.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -25,6 +30,12 @@ pub(crate) struct StateColumn {
 }
 
 impl StateColumn {
+    /// Returns all columns that the table can have.
+    pub(crate) fn all(table: &Table) -> Vec<Self> {
+        let names = [NUMBER].into_iter().chain(FIELD_COLUMNS.split(' '));
+        names.filter_map(|name| Self::named(table, name)).collect()
+    }
+
     /// Returns the column of this name, if the table has one.
     pub(crate) fn named(table: &Table, name: &str) -> Option<Self> {
         let TableKind::Monoid(monoid) = table.options.kind else { return None };

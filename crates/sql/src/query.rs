@@ -1,6 +1,7 @@
 //! Runs queries and returns their results.
 
 mod copies;
+mod postgres;
 mod restart;
 mod short;
 
@@ -72,6 +73,8 @@ pub struct Sql {
     has_deadline: bool,
     short_path: Arc<ShortPath>,
     tries_short_path: bool,
+    /// The encoded programs, in the copy that runs a query translated from PostgreSQL's SQL.
+    programs: Option<Arc<str>>,
 }
 
 /// The options of a query.
@@ -198,6 +201,7 @@ impl Sql {
             has_deadline: true,
             short_path: Arc::new(ShortPath::new(Arc::clone(&memory))),
             tries_short_path: true,
+            programs: None,
             node,
             functions,
             limits,
@@ -284,7 +288,8 @@ impl Sql {
         let begun = tokio::time::Instant::now();
         let (within, account) = (request.asked.within, Arc::clone(&request.account));
         let values: usize = request.parameters.iter().map(Parameter::bytes).sum();
-        let text = account.reserve(2 * (request.sql.len() + values)).await;
+        let programs = self.programs.as_deref().map_or(0, str::len);
+        let text = account.reserve(2 * (request.sql.len() + values + programs)).await;
         let _text = text.map_err(|error| SqlError::of_running(&error, &account))?;
         let turn = self.turns.take(within).await?;
         let context = breccia_node::RequestContext::default();
@@ -372,6 +377,9 @@ impl Sql {
         let used = Used::default();
         let views = view::functions(&Arc::new(by_name.collect()), &used, level);
         let mut state = session::open(relations, (aggregates, views), at, level)?;
+        if let Some(programs) = &self.programs {
+            crate::postgres::register(&mut state, programs)?;
+        }
         let (sql, statement, explain) = match session::parse(&state, &request.sql, parameters)? {
             Statement::Explain(explain) => {
                 let how = if explain.options.analyze { Explain::Analyze } else { Explain::Plan };
@@ -394,7 +402,8 @@ impl Sql {
             named.iter().any(|name| name.table() == table.name) || viewed.contains_key(&table.name)
         };
         let named = tables.iter().filter(is_named).map(|table| table.as_ref().clone()).collect();
-        let query = Query::new((sql, parameters.clone()), at, named, functions, level);
+        let mut query = Query::new((sql, parameters.clone()), at, named, functions, level);
+        query.programs.clone_from(&self.programs);
         let planned = self.divide(request, &query, (&plan, &state), turn)?;
         let route =
             || self.short_path.explain(&self.node, &request.sql, parameters, &request.asked);

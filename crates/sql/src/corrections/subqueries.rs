@@ -26,6 +26,9 @@ use datafusion::optimizer::analyzer::type_coercion::TypeCoercion;
 
 use shapes::{has_subquery, is_correlated, needs_join, outer_columns, subquery_of};
 
+/// The start of the error for a scalar subquery with several rows.
+pub(crate) const SEVERAL_ROWS: &str = "a scalar subquery returned more than one row";
+
 /// The maximum number of operators after a rewrite. Each level of nesting can double it.
 const OPERATORS_MAX: usize = 1_000;
 

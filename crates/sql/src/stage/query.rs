@@ -12,6 +12,7 @@ use crate::cut::cut;
 use crate::function::aggregate;
 use crate::parameter::Parameter;
 use crate::plans::QueryPlan;
+use crate::postgres;
 use crate::relation::Relation;
 use crate::session;
 use crate::view::{self, Used};
@@ -33,6 +34,9 @@ pub(crate) struct Query {
     /// The values of its placeholders, from [`Level::SQL_PARAMETERS`].
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     parameters: Vec<Parameter>,
+    /// The encoded programs of a translated query, from [`Level::POSTGRES_QUERIES`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) programs: Option<Arc<str>>,
 }
 
 impl Query {
@@ -43,7 +47,15 @@ impl Query {
         functions: Vec<FunctionVersion>,
         level: Level,
     ) -> Self {
-        Self { sql, at_micros: at.as_micros(), tables, functions, level, parameters }
+        Self {
+            sql,
+            at_micros: at.as_micros(),
+            tables,
+            functions,
+            level,
+            parameters,
+            programs: None,
+        }
     }
 
     /// Whether the query names the table with this id as a previous copy.
@@ -54,7 +66,7 @@ impl Query {
 
 impl QueryPlan {
     pub(super) fn new(query: &Query, modules: &Arc<Modules>) -> Result<Self> {
-        let Query { sql, at_micros, tables, functions, level, parameters } = query;
+        let Query { sql, at_micros, tables, functions, level, parameters, programs } = query;
         let relation = |table: &Table| Arc::new(Relation::new(Arc::new(table.clone()), *level));
         let relations = tables.iter().map(relation);
         let at = Timestamp::from_micros(*at_micros);
@@ -62,6 +74,9 @@ impl QueryPlan {
         let by_name = tables.iter().map(|table| (table.name.clone(), Arc::new(table.clone())));
         let views = view::functions(&Arc::new(by_name.collect()), &Used::default(), *level);
         let mut state = session::open(relations, (functions, views), at, *level)?;
+        if let Some(programs) = programs {
+            postgres::register(&mut state, programs)?;
+        }
         let statement = session::parse(&state, sql, parameters)?;
         let plan = session::plan(&mut state, statement)?;
         let mut stages = Vec::new();

@@ -26,6 +26,7 @@ mod lookups;
 mod memory;
 mod mixed;
 mod monoids;
+mod postgres;
 mod redis;
 mod repeated;
 mod samples;

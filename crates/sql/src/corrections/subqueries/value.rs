@@ -14,9 +14,9 @@ use datafusion::logical_expr::{
     ScalarUDFImpl, Signature, Volatility, binary_expr, ident, lit, when,
 };
 
-use super::columns_of;
 use super::domain::{Domain, Keyed};
 use super::shapes::{has_subquery, is_correlated, is_native};
+use super::{SEVERAL_ROWS, columns_of};
 
 /// Outer rows, and the values of subqueries that have been joined to them.
 pub(super) struct Values<'a> {
@@ -148,8 +148,7 @@ impl ScalarUDFImpl for SingleValue {
         let rows = rows.into_array(call.number_rows)?;
         if rows.as_primitive::<Int64Type>().iter().flatten().any(|rows| rows > 1) {
             return exec_err!(
-                "a scalar subquery returned more than one row; use an aggregate, add ORDER BY and \
-                 LIMIT 1, or compare with IN"
+                "{SEVERAL_ROWS}; use an aggregate, add ORDER BY and LIMIT 1, or compare with IN"
             );
         }
         Ok(value)

@@ -1,0 +1,109 @@
+//! Translates a query over user tables into Breccia's SQL.
+//!
+//! The engine's own operators are used only where they agree with PostgreSQL's and cannot fail
+//! (`native`). Every other expression becomes a [`Program`], which the text calls as a function.
+//! Parameters and other constants are evaluated first (`fold`), so that the engine can derive key
+//! ranges and choose indexes. A simple `lookup` is translated only once, with placeholders.
+
+mod fold;
+mod form;
+mod literal;
+mod lookup;
+
+mod block;
+mod expression;
+mod grouping;
+mod native;
+mod query;
+mod sets;
+mod source;
+mod window;
+
+mod aggregation;
+mod program;
+
+use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
+
+use breccia_postgres_values::{Result, Type, Value};
+
+pub use aggregation::Aggregation;
+pub use form::{Form, read_date, read_encoded, read_text, read_timestamp};
+pub(crate) use lookup::LookupCache;
+pub use lookup::{Argument, Projection};
+pub use program::{Program, ProgramKind};
+
+use crate::tree::{ColumnId, CteId, ExprKind};
+use crate::{Analyzed, Scope};
+
+/// The name of a function that the engine must provide. It converts a 64-bit integer to a
+/// `decimal(19, 0)`, without the checks that make a cast slow.
+pub const WIDEN: &str = "pg_widen";
+
+/// One execution of a query, in Breccia's SQL.
+#[derive(Debug, Clone)]
+pub struct Translation {
+    /// The text of the query.
+    pub sql: Arc<str>,
+    /// The values of the placeholders in `sql`.
+    pub arguments: Vec<Argument>,
+    /// The input of [`Program::decode_all`], unless the query is a lookup, which calls no function.
+    pub programs: Option<Arc<str>>,
+    /// The types of the columns that `sql` returns. Any further column must be ignored.
+    pub types: Arc<[Type]>,
+    /// The computation of the outputs from those columns, unless they are the outputs.
+    pub projection: Option<Projection>,
+}
+
+/// The state of one translation.
+struct Translator<'a> {
+    scope: &'a Scope<'a>,
+    /// The columns that any expression reads.
+    used: HashSet<ColumnId>,
+    /// The way to read each column in the `select` that is being built.
+    bindings: HashMap<ColumnId, block::Sql>,
+    ctes: HashMap<CteId, sets::NamedRows>,
+    programs: Vec<program::Definition>,
+    /// The number of names and columns that have been generated.
+    generated: u32,
+    /// The number of limits and windows so far, whose results can depend on the order of arrival.
+    arbitrary_choices: usize,
+}
+
+/// Translates a query for one execution with these parameters.
+///
+/// # Errors
+/// A constant expression fails, or the query is too large or not supported on user tables.
+pub fn translate(
+    analyzed: &Analyzed,
+    parameters: &[Value],
+    scope: &Scope<'_>,
+) -> Result<Translation> {
+    if let Some(translation) = analyzed.lookup.translate(&analyzed.query, parameters, scope) {
+        return Ok(translation);
+    }
+    let mut query = analyzed.query.clone();
+    fold::Folder { parameters, scope }.query(&mut query)?;
+    let mut used = HashSet::new();
+    query.walk(&mut |expr| {
+        if let ExprKind::Column(id) = expr.kind {
+            used.insert(id);
+        }
+    });
+    let mut translator = Translator {
+        scope,
+        used,
+        bindings: HashMap::new(),
+        ctes: HashMap::new(),
+        programs: Vec::new(),
+        generated: 0,
+        arbitrary_choices: 0,
+    };
+    Ok(Translation {
+        sql: translator.statement(&query)?.into(),
+        arguments: Vec::new(),
+        programs: Some(program::encode_all(translator.programs, scope.context)?.into()),
+        types: query.outputs.iter().map(|output| output.ty).collect(),
+        projection: None,
+    })
+}

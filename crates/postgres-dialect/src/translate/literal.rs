@@ -1,0 +1,165 @@
+//! Constants as the engine reads them.
+
+use std::ops::Range;
+
+use breccia_postgres_values::{Context, Date, Numeric, Timestamp, Type, Value, cast, text};
+
+use super::form::Form;
+
+const DAY_MICROS: i64 = 86_400_000_000;
+/// The years 1 to 9999, which the engine can parse, in days since 2000.
+const PLAIN_DAYS: Range<i64> = -730_119..2_921_940;
+/// Longer text travels in a program, because the text of a query is limited.
+const TEXT_BYTES_MAX: usize = 32 << 10;
+
+pub(super) fn identifier(name: &str) -> String {
+    format!("\"{}\"", name.replace('"', "\"\""))
+}
+
+/// `explain` prints a query and parses it again, and only escaped strings keep all their quotes.
+pub(super) fn quoted(text: &str) -> String {
+    if text.contains('\'') {
+        format!("E'{}'", text.replace('\\', "\\\\").replace('\'', "\\'"))
+    } else {
+        format!("'{text}'")
+    }
+}
+
+/// Returns an expression that equals the value and has this form, if there is one.
+pub(super) fn literal(value: &Value, form: Form) -> Option<String> {
+    if value.is_null() {
+        return Some(form.cast("null"));
+    }
+    let spelled = spell(value, form)?;
+    Some(match form {
+        Form::Bool | Form::Int => spelled,
+        Form::Text => quoted(&spelled),
+        _ => form.cast(&quoted(&spelled)),
+    })
+}
+
+/// Returns the text from which the engine parses exactly this value, which must not be null.
+pub(super) fn spell(value: &Value, form: Form) -> Option<String> {
+    let written = |ty| text::to_string(value, ty, &Context::default()).ok();
+    match (value, form) {
+        (Value::Bool(truth), Form::Bool) => Some(truth.to_string()),
+        (Value::Int(number), Form::Int) => Some(number.to_string()),
+        (Value::Float(number), Form::Float) if number.is_finite() => Some(format!("{number:e}")),
+        (Value::Text(text), Form::Text) if text.len() <= TEXT_BYTES_MAX => {
+            Some(String::from(&**text))
+        }
+        (Value::Numeric(number), Form::Decimal { precision, scale }) => {
+            let units = number.to_mantissa(scale.into())?;
+            let fits = units.unsigned_abs() < 10_u128.checked_pow(precision.into())?;
+            fits.then(|| Numeric::new(units, scale.into()).to_string())
+        }
+        (Value::Date(date), Form::Date) if PLAIN_DAYS.contains(&date.0.into()) => {
+            written(Type::DATE)
+        }
+        (Value::Timestamp(time), Form::Timestamp)
+            if PLAIN_DAYS.contains(&time.0.div_euclid(DAY_MICROS)) =>
+        {
+            Some(written(Type::TIMESTAMP)?.replace(' ', "T") + "Z")
+        }
+        _ => None,
+    }
+}
+
+/// Returns the comparison that gives the same result for swapped operands, or `None` if `operator`
+/// is not a comparison.
+pub(super) fn mirrored(operator: &str) -> Option<&'static str> {
+    Some(match operator {
+        "=" => "=",
+        "<>" => "<>",
+        "<" => ">",
+        "<=" => ">=",
+        ">" => "<",
+        ">=" => "<=",
+        _ => return None,
+    })
+}
+
+/// A test of the form `operand operator constant`.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Test {
+    pub(super) operand: Type,
+    pub(super) operator: &'static str,
+    pub(super) constant: Type,
+}
+
+impl Test {
+    /// Returns a constant of the operand's type with which the engine gives PostgreSQL's result.
+    /// The operand then needs no conversion, so its index applies.
+    pub(super) fn adapt(self, value: &Value, context: &Context) -> Option<Value> {
+        match (self.operand, self.constant, value) {
+            (_, _, Value::Text(text)) => self.accepts_text(text).then(|| value.clone()),
+            (Type::DATE | Type::TIMESTAMP, Type::TIMESTAMPTZ, Value::Timestamp(instant)) => {
+                let local = unambiguous_local(*instant, context)?;
+                Self { constant: Type::TIMESTAMP, ..self }.adapt(&local.into(), context)
+            }
+            (Type::DATE, Type::TIMESTAMP, Value::Timestamp(time)) => {
+                let day = i32::try_from(time.0.div_euclid(DAY_MICROS))
+                    .ok()
+                    .filter(|_| time.is_finite())?;
+                match self.operator {
+                    _ if time.0 % DAY_MICROS == 0 => Some(Date(day).into()),
+                    "<=" | ">" => Some(Date(day).into()),
+                    "<" | ">=" => Some(Date(day + 1).into()),
+                    _ => None,
+                }
+            }
+            (to, from, Value::Date(_) | Value::Timestamp(_)) if to != from => {
+                cast::cast(value.clone(), from, to, context).ok()
+            }
+            _ => Some(value.clone()),
+        }
+    }
+
+    /// The engine differs in some escapes, and it rewrites `starts_with` as a pattern.
+    fn accepts_text(self, text: &str) -> bool {
+        match self.operator {
+            "~~" | "!~~" => text.split('\\').skip(1).all(|rest| rest.starts_with('_')),
+            "starts_with" => !text.contains(['\\', '%']),
+            _ => true,
+        }
+    }
+}
+
+/// Returns the local time, unless the clocks change nearby. Local times then have another order
+/// than their instants.
+fn unambiguous_local(instant: Timestamp, context: &Context) -> Option<Timestamp> {
+    let offset = |days: i64| {
+        let probe = Timestamp(instant.0.checked_add(days * DAY_MICROS)?);
+        let local = cast::cast(probe.into(), Type::TIMESTAMPTZ, Type::TIMESTAMP, context).ok()?;
+        local.timestamp().ok()?.0.checked_sub(probe.0)
+    };
+    let own = offset(0).filter(|_| instant.is_finite())?;
+    (offset(-2)? == own && offset(2)? == own).then_some(Timestamp(instant.0 + own))
+}
+
+#[cfg(test)]
+mod tests {
+    use breccia_postgres_values::Zone;
+
+    use super::*;
+
+    #[test]
+    fn an_instant_takes_the_type_of_its_operand_only_if_the_test_stays_the_same() {
+        let context =
+            Context { zone: Zone::from_setting("Europe/Vienna").unwrap(), ..Context::default() };
+        for (operand, operator, instant, expected) in [
+            (Type::TIMESTAMP, "<", "2026-07-01 10:00Z", Some("2026-07-01T12:00:00Z")),
+            (Type::TIMESTAMP, "<", "2026-10-25 00:30Z", None),
+            (Type::TIMESTAMP, "<", "infinity", None),
+            (Type::DATE, ">=", "1999-07-01 10:00Z", Some("1999-07-02")),
+            (Type::DATE, ">", "1999-07-01 10:00Z", Some("1999-07-01")),
+            (Type::DATE, "=", "2026-07-01 22:00Z", Some("2026-07-02")),
+            (Type::DATE, "=", "2026-07-01 10:00Z", None),
+        ] {
+            let value = text::parse(instant, Type::TIMESTAMPTZ, &context).unwrap();
+            let test = Test { operand, operator, constant: Type::TIMESTAMPTZ };
+            let spelled = test.adapt(&value, &context).and_then(|it| spell(&it, Form::of(operand)));
+            assert_eq!(spelled.as_deref(), expected, "{operand} {operator} {instant}");
+        }
+    }
+}

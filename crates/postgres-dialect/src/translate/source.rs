@@ -1,0 +1,208 @@
+//! Translates the sources of rows: tables, joins, set-returning functions and constant rows.
+
+use breccia_postgres_values::{Error, Result, Type, Value};
+
+use super::Translator;
+use super::block::{Block, Item, Sql};
+use super::fold::constant;
+use super::form::Form;
+use super::literal::{identifier, quoted, spell};
+use super::program::{Generator, Operation};
+use super::query::{Rows, required_constant};
+use crate::tree::{
+    Column, Expr, ExprKind, Join, JoinKind, Output, SetCall, SortKey, Source, TableFunction,
+    TableView,
+};
+use crate::{SystemTable, UserTable};
+
+/// The nominal type of a row that travels as an array of values with different types.
+const PACKED: Type = Type::UNKNOWN.array();
+
+impl Translator<'_> {
+    pub(super) fn source(&mut self, source: &Source) -> Result<Block> {
+        match source {
+            Source::Table { table, view, columns, names } => {
+                self.table(table, view, columns, names)
+            }
+            Source::System { table, columns } => self.system_table(table, columns),
+            Source::Subquery { query, columns, .. } => {
+                let rows = self.rows(query)?;
+                self.derived(rows, columns)
+            }
+            Source::Cte { id, columns } => self.read_cte(*id, columns),
+            Source::Function { calls, ordinality, .. } => {
+                let mut block = Block::default();
+                self.expand(&mut block, calls, *ordinality, false)?;
+                Ok(block)
+            }
+            Source::Join(join) => self.join(join),
+        }
+    }
+
+    fn table(
+        &mut self,
+        table: &UserTable,
+        view: &TableView,
+        columns: &[Column],
+        names: &[String],
+    ) -> Result<Block> {
+        let source = match view {
+            TableView::Current => identifier(&table.name),
+            TableView::Versions => format!("versions({})", quoted(&table.name)),
+            TableView::Members => format!("members({})", quoted(&table.name)),
+            TableView::AsOf(time) => {
+                let time = spell(required_constant(time, "as_of")?, Form::Timestamp);
+                let invalid =
+                    || Error::invalid_parameter("as_of needs a time in the years 1 to 9999");
+                format!("as_of({}, '{}')", quoted(&table.name), time.ok_or_else(invalid)?)
+            }
+        };
+        let alias = self.name("t");
+        let mut block = Block { from: Some(format!("{source} {alias}")), ..Block::default() };
+        for (column, name) in columns.iter().zip(names) {
+            let text = format!("{alias}.{}", identifier(name));
+            self.bind(&mut block, column.id, Sql { text, form: Form::stored(*column) });
+        }
+        Ok(block)
+    }
+
+    fn join(&mut self, join: &Join) -> Result<Block> {
+        let mut left = self.operand(&join.left)?;
+        left.order.clear();
+        let condition =
+            join.condition.as_ref().filter(|it| constant(it) != Some(&Value::Bool(true)));
+        if let Source::Function { calls, ordinality, is_lateral: true } = &join.right
+            && (join.kind == JoinKind::Inner || condition.is_none())
+        {
+            self.expand(&mut left, calls, *ordinality, join.kind == JoinKind::Left)?;
+            self.filter(&mut left, condition)?;
+            return Ok(left);
+        }
+        let mut right = self.operand(&join.right)?;
+        let lateral = match &join.right {
+            Source::Subquery { is_lateral: true, .. }
+            | Source::Function { is_lateral: true, .. } => "lateral ",
+            Source::Join(_) => {
+                self.extend(&mut right, Vec::new())?;
+                if reads_any(&join.right, &left) { "lateral " } else { "" }
+            }
+            _ => "",
+        };
+        let kind = match join.kind {
+            JoinKind::Inner if condition.is_none() => "cross",
+            JoinKind::Inner => "inner",
+            JoinKind::Left => "left",
+            JoinKind::Right => "right",
+            JoinKind::Full => "full",
+        };
+        let from = left.from.get_or_insert_default();
+        *from += &format!(" {kind} join {lateral}{}", right.from.unwrap_or_default());
+        match condition {
+            Some(condition) => from.extend([" on ", &self.expr(condition)?.text]),
+            None if join.kind == JoinKind::Inner => {}
+            None => *from += " on true",
+        }
+        left.columns.extend(right.columns);
+        Ok(left)
+    }
+
+    /// Translates a side of a join, which cannot have a `where` of its own.
+    fn operand(&mut self, source: &Source) -> Result<Block> {
+        let mut block = self.source(source)?;
+        if !block.filters.is_empty() {
+            self.extend(&mut block, Vec::new())?;
+        }
+        Ok(block)
+    }
+
+    /// Expands the set-returning calls of a select list, and returns the order of their items.
+    pub(super) fn set_calls(
+        &mut self,
+        block: &mut Block,
+        calls: &[SetCall],
+    ) -> Result<Option<SortKey>> {
+        if calls.is_empty() {
+            return Ok(None);
+        }
+        let functions = calls.iter().cloned().map(|SetCall { column, routine, arguments }| {
+            TableFunction { routine, arguments, ty: column.ty, columns: vec![column] }
+        });
+        let ordinal = self.column(Type::INT8);
+        self.expand(block, &Vec::from_iter(functions), Some(ordinal), false)?;
+        Ok(Some(SortKey { expr: ordinal.into(), is_descending: false, nulls_first: false }))
+    }
+
+    /// Repeats each row for the items of the calls. With `keeps_empty`, a row without items stays.
+    fn expand(
+        &mut self,
+        block: &mut Block,
+        calls: &[TableFunction],
+        ordinality: Option<Column>,
+        keeps_empty: bool,
+    ) -> Result<()> {
+        let generators = calls.iter().map(Generator::of).collect();
+        let mut arguments =
+            Vec::from_iter(calls.iter().flat_map(|call| call.arguments.iter().cloned()));
+        self.compute(block, arguments.iter_mut().filter(|it| it.has_subquery()).collect())?;
+        let list =
+            self.program(Operation::Generate { generators, keeps_empty }, arguments, Form::List)?;
+        let columns = calls.iter().flat_map(|call| call.columns.iter().copied()).chain(ordinality);
+        self.unnest(block, &list, &Vec::from_iter(columns))
+    }
+
+    fn unnest(&mut self, block: &mut Block, list: &Sql, columns: &[Column]) -> Result<()> {
+        let row = self.column(PACKED);
+        let sql = Sql { text: format!("unnest({})", list.text), form: Form::Encoded };
+        self.extend(block, vec![Item { id: row.id, sql }])?;
+        block.columns.retain(|id| *id != row.id);
+        let mut items = Vec::new();
+        for (position, column) in (1..).zip(columns) {
+            if self.used.contains(&column.id) {
+                let index = Box::new(Expr::constant(Value::Int(position), Type::INT4));
+                let field = ExprKind::Subscript { array: Box::new(row.into()), index };
+                items.push(Item { id: column.id, sql: self.expr(&Expr::new(field, column.ty))? });
+            }
+        }
+        self.extend(block, items)
+    }
+
+    fn system_table(&mut self, table: &SystemTable, columns: &[Column]) -> Result<Block> {
+        let is_used = |column: &Column| self.used.contains(&column.id);
+        let mut rows = Vec::new();
+        for row in self.scope.rows(table)?.iter() {
+            let used = row.iter().zip(columns).filter(|(_, column)| is_used(column));
+            rows.push(Value::Array(used.map(|(value, _)| value.clone()).collect()));
+        }
+        let columns: Vec<Column> = columns.iter().copied().filter(is_used).collect();
+        self.constant_rows(rows, &columns)
+    }
+
+    pub(super) fn values(&mut self, rows: &[Vec<Expr>], outputs: &[Output]) -> Result<Rows> {
+        let pack = |row: &Vec<Expr>| {
+            row.iter().map(|it| constant(it).cloned()).collect::<Option<_>>().map(Value::Array)
+        };
+        let Some(packed) = rows.iter().map(pack).collect() else {
+            let terms =
+                rows.iter().map(|row| Rows { block: Block::default(), targets: row.clone() });
+            return self.union_all(&Vec::from_iter(terms));
+        };
+        let columns: Vec<Column> = outputs.iter().map(|output| self.column(output.ty)).collect();
+        let block = self.constant_rows(packed, &columns)?;
+        Ok(Rows { block, targets: columns.into_iter().map(Expr::from).collect() })
+    }
+
+    fn constant_rows(&mut self, rows: Vec<Value>, columns: &[Column]) -> Result<Block> {
+        let list = self.program(Operation::Rows(rows), Vec::new(), Form::List)?;
+        let mut block = Block::default();
+        self.unnest(&mut block, &list, columns)?;
+        Ok(block)
+    }
+}
+
+fn reads_any(source: &Source, block: &Block) -> bool {
+    let mut is_found = false;
+    source.walk(&mut |expr| {
+        is_found |= matches!(expr.kind, ExprKind::Column(id) if block.columns.contains(&id));
+    });
+    is_found
+}

@@ -1,0 +1,38 @@
+//! Runs the queries of PostgreSQL's clients, which `breccia-postgres-dialect` has translated.
+//!
+//! A translation is ordinary SQL that may call programs. The programs travel with the query, and
+//! every node registers them as `functions` and `aggregates` before it plans the query.
+
+mod tables;
+
+mod aggregates;
+mod arrays;
+mod errors;
+mod functions;
+pub(crate) mod results;
+
+use breccia_postgres_values::{Error, Value};
+
+pub use errors::error_of;
+pub(crate) use functions::register;
+pub use tables::user_table;
+
+/// The kind of output of a query. A plan has one text column, with a row for each line.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Mode {
+    /// The query's rows.
+    Rows,
+    /// The plan, without running the query.
+    Explain,
+    /// The plan with the measurements of a run.
+    ExplainAnalyze,
+}
+
+/// A part of the output of a query.
+#[derive(Debug)]
+pub enum Event {
+    /// One or more rows, of about 1 MiB at most unless a single row is larger.
+    Rows(Vec<Vec<Value>>),
+    /// A warning that the result omits rows or shards.
+    Warning(Error),
+}

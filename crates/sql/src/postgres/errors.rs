@@ -1,0 +1,84 @@
+//! Gives the errors of queries their SQLSTATEs.
+//!
+//! A shard reports a failure as one line of text. The error of a program is therefore encoded in
+//! that text, and the engine's own failures are classified here, by the constants that they use.
+
+use breccia_postgres_values::{Error, SqlState};
+use breccia_types::{Actor, RequestError};
+use datafusion::error::DataFusionError;
+
+use crate::corrections::subqueries::SEVERAL_ROWS;
+use crate::error::{MEMORY_ADVICE, SqlError};
+
+/// The text that precedes an error in JSON.
+const MARKER: &str = "PostgreSQL error ";
+
+/// Wraps the error of a program so that [`error_of`] can restore it on any node.
+pub(super) fn raised(error: Error) -> DataFusionError {
+    let encoded = serde_json::to_string(&error).unwrap_or_default();
+    DataFusionError::Execution(format!("{MARKER}{encoded}"))
+}
+
+fn restored(reason: &str) -> Option<Error> {
+    let (_, encoded) = reason.split_once(MARKER)?;
+    serde_json::Deserializer::from_str(encoded).into_iter::<Error>().next()?.ok()
+}
+
+/// Converts an error to the one that a PostgreSQL client receives.
+#[must_use]
+pub fn error_of(error: SqlError) -> Error {
+    let state = match &error {
+        // The analyzer has accepted the query, and the position refers to its translation.
+        SqlError::Invalid { reason, .. } => {
+            let unsupported = || {
+                let message = format!("this query is not supported on tables: {reason}");
+                Error::new(SqlState::FEATURE_NOT_SUPPORTED, message)
+            };
+            return restored(reason).unwrap_or_else(unsupported);
+        }
+        SqlError::Failed { reason } | SqlError::Request(RequestError::InvalidQuery { reason }) => {
+            return restored(reason).unwrap_or_else(|| failure(reason));
+        }
+        SqlError::TooLong { .. } => SqlState::PROGRAM_LIMIT_EXCEEDED,
+        SqlError::OverLimit { .. } | SqlError::Cancelled => SqlState::OUT_OF_MEMORY,
+        SqlError::Busy => SqlState::INSUFFICIENT_RESOURCES,
+        SqlError::Request(error) => state_of(error),
+    };
+    Error::new(state, error.to_string())
+}
+
+fn failure(reason: &str) -> Error {
+    let state = if reason.contains(SEVERAL_ROWS) {
+        SqlState::CARDINALITY_VIOLATION
+    } else if reason.contains(MEMORY_ADVICE) {
+        SqlState::OUT_OF_MEMORY
+    } else {
+        SqlState::DATA_EXCEPTION
+    };
+    Error::new(state, reason.trim_start_matches("Execution error: "))
+}
+
+fn state_of(error: &RequestError) -> SqlState {
+    match error {
+        RequestError::Unauthenticated { .. } => SqlState::INVALID_AUTHORIZATION_SPECIFICATION,
+        RequestError::NotPermitted { .. } | RequestError::KeysNotPermitted(_) => {
+            SqlState::INSUFFICIENT_PRIVILEGE
+        }
+        RequestError::UnknownTable { .. } => SqlState::UNDEFINED_TABLE,
+        RequestError::UnfitRow { .. } => SqlState::DATA_EXCEPTION,
+        RequestError::KeyTooLong { .. } | RequestError::TooManyKeys { .. } => {
+            SqlState::PROGRAM_LIMIT_EXCEEDED
+        }
+        RequestError::Busy { .. } => SqlState::INSUFFICIENT_RESOURCES,
+        // Clients retry this state, whereas class 08 would make a pool discard the connection.
+        RequestError::TableDropped { .. } | RequestError::ShardUnavailable { .. } => {
+            SqlState::SERIALIZATION_FAILURE
+        }
+        RequestError::OutcomeUnknown { .. } => SqlState::STATEMENT_COMPLETION_UNKNOWN,
+        RequestError::DeadlineExceeded => SqlState::QUERY_CANCELED,
+        RequestError::ShuttingDown => SqlState::ADMIN_SHUTDOWN,
+        RequestError::Storage { .. } => SqlState::IO_ERROR,
+        other if other.actor() == Actor::Fix => SqlState::INVALID_PARAMETER_VALUE,
+        _ => SqlState::INTERNAL_ERROR,
+    }
+}

@@ -1,0 +1,81 @@
+//! Starts a query that has been translated from PostgreSQL's SQL.
+
+use std::sync::Arc;
+
+use breccia_postgres_dialect::Translation;
+use breccia_postgres_dialect::translate::Argument;
+use breccia_postgres_values::{Error, Result, SqlState};
+use breccia_types::Level;
+use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
+
+use super::{Asked, Sql};
+use crate::nesting;
+use crate::parameter::{Parameter, ParameterError};
+use crate::postgres::results::Results;
+use crate::postgres::{Event, Mode, error_of};
+
+impl Sql {
+    /// Runs a translated query with the permissions of this engine's node handle. The query starts
+    /// when the stream is first polled, and stops on all nodes when the stream is dropped.
+    #[must_use]
+    pub fn query_postgres(
+        &self,
+        translation: Translation,
+        asked: Asked,
+        mode: Mode,
+    ) -> BoxStream<'static, Result<Event>> {
+        let started = stream::once(self.clone().start_translated(translation, asked, mode));
+        started.map_ok(|results| stream::try_unfold(results, step)).try_flatten().boxed()
+    }
+
+    async fn start_translated(
+        self,
+        translation: Translation,
+        mut asked: Asked,
+        mode: Mode,
+    ) -> Result<Results> {
+        if self.node.cluster_level() < Level::POSTGRES_QUERIES {
+            let level = Level::POSTGRES_QUERIES.get();
+            let message =
+                format!("reading tables over this protocol requires feature level {level}");
+            return Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+                .with_hint("Upgrade all nodes, and then run `breccia upgrade finish`."));
+        }
+        let parameters = translation.arguments.iter().map(parameter);
+        let parameters = parameters.collect::<Result<Vec<_>, _>>().map_err(Error::internal)?;
+        if mode == Mode::Rows && self.tries_short_path {
+            let answer = self.query_short(&translation.sql, &parameters, &mut asked).await;
+            if let Some(answer) = answer {
+                return Ok(Results::short(translation, answer));
+            }
+        }
+        let prefix = match mode {
+            Mode::Rows => "",
+            Mode::Explain => "explain ",
+            Mode::ExplainAnalyze => "explain analyze ",
+        };
+        let sql = format!("{prefix}{}", translation.sql);
+        nesting::check(&sql).map_err(|error| {
+            Error::new(SqlState::STATEMENT_TOO_COMPLEX, "the query is too complex")
+                .with_detail(format!("After its translation, {error}."))
+        })?;
+        let engine =
+            Self { programs: translation.programs.clone(), tries_short_path: false, ..self };
+        let meter = Arc::default();
+        let answer = engine.query_with(&sql, parameters, &asked, &meter).await.map_err(error_of)?;
+        Ok(Results::streamed(translation, mode, answer))
+    }
+}
+
+async fn step(mut results: Results) -> Result<Option<(Event, Results)>> {
+    let event = results.next().await?;
+    Ok(event.map(|event| (event, results)))
+}
+
+fn parameter(argument: &Argument) -> Result<Parameter, ParameterError> {
+    let typed = |text: &String| Parameter::typed(Some(text.as_str()), argument.type_name);
+    match argument.texts.as_slice() {
+        [text] => typed(text),
+        texts => Parameter::list(texts.iter().map(typed).collect::<Result<Vec<_>, _>>()?),
+    }
+}

@@ -1,0 +1,182 @@
+//! Translated queries give PostgreSQL's results, and keep the fast paths and the permissions.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use breccia_node::{Credentials, Node};
+use breccia_postgres_dialect::catalog::SettingEntry;
+use breccia_postgres_dialect::{Catalog, Scope, Session, Statement, analyze, parse, translate};
+use breccia_postgres_values::{Context, Error, Result, Type, Value, text};
+use breccia_sql::Asked;
+use breccia_sql::postgres::{Event, Mode, user_table};
+use breccia_types::{AccessMode, Grant, Right};
+use futures::TryStreamExt;
+
+use crate::cluster::cluster_with;
+use crate::lookups::index;
+use crate::support::{loaded, node, sql};
+
+/// Each table is a line with its name and columns, and a line for each row.
+const TABLES: &str = include_str!("tables.txt");
+/// The answers of PostgreSQL 18 for the same rows, in UTC and with the locale C.UTF-8.
+const ANSWERS: &str = include_str!("answers.txt");
+
+struct Client;
+
+impl Session for Client {
+    fn user(&self) -> &str {
+        "test"
+    }
+
+    fn database(&self) -> &str {
+        "breccia"
+    }
+
+    fn process_id(&self) -> i32 {
+        1
+    }
+
+    fn setting(&self, _: &str) -> Option<String> {
+        None
+    }
+
+    fn set_setting(&self, name: &str, _: Option<&str>, _: bool) -> Result<()> {
+        Err(Error::unsupported(name))
+    }
+
+    fn settings(&self) -> Vec<SettingEntry> {
+        Vec::new()
+    }
+
+    fn sleep(&self, _: Duration) -> Result<()> {
+        Ok(())
+    }
+}
+
+async fn fill(node: &Node) {
+    for table in TABLES.split("\n\n") {
+        let mut lines = table.lines();
+        let (name, columns) = lines.next().unwrap().split_once(' ').unwrap();
+        loaded(node, name, columns, lines).await;
+    }
+}
+
+/// Returns a line for each row and each warning. The parameters are in their text form.
+async fn run(node: &Node, query: &str, parameters: &[&str], mode: Mode) -> Result<Vec<String>> {
+    let tables = node.tables().await.unwrap();
+    let catalog = Catalog::new(tables.iter().map(|it| Arc::new(user_table(node, it))).collect());
+    let context = &Context::default();
+    let scope = Scope { catalog: &catalog, session: &Client, context };
+    let Statement::Query(syntax) = parse(query)?.remove(0) else { panic!("not a query: {query}") };
+    let analyzed = analyze(&syntax, &[], &scope)?;
+    let values = parameters.iter().zip(&analyzed.parameters);
+    let values =
+        Vec::from_iter(values.map(|(value, ty)| text::parse(value, *ty, context).unwrap()));
+    let translation = translate(&analyzed, &values, &scope)?;
+    let show = |(at, value): (usize, &Value)| {
+        let ty = if mode == Mode::Rows { analyzed.query.outputs[at].ty } else { Type::TEXT };
+        if value.is_null() {
+            "null".to_owned()
+        } else {
+            text::to_string(value, ty, context).unwrap()
+        }
+    };
+    let engine = sql(node);
+    let mut events = engine.query_postgres(translation, Asked::default(), mode);
+    let mut lines = Vec::new();
+    while let Some(event) = events.try_next().await? {
+        match event {
+            Event::Warning(warning) => lines.push(warning.to_string()),
+            Event::Rows(rows) => {
+                for row in rows {
+                    lines.push(Vec::from_iter(row.iter().enumerate().map(show)).join("|"));
+                }
+            }
+        }
+    }
+    Ok(lines)
+}
+
+async fn answer(node: &Node, query: &str) -> String {
+    match run(node, query, &[], Mode::Rows).await {
+        Ok(lines) => lines.join("; "),
+        Err(error) => format!("error {}", error.state().as_str()),
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn queries_have_the_answers_of_postgresql() {
+    let node = node().await;
+    fill(&node).await;
+    let mut wrong = Vec::new();
+    for case in ANSWERS.trim_end().split("\n\n") {
+        let (query, expected) = case.split_once("\n=> ").unwrap();
+        let found = answer(&node, query).await;
+        if found != expected {
+            wrong.push(format!("{case}\nfound {found}"));
+        }
+    }
+    assert!(wrong.is_empty(), "{}", wrong.join("\n\n"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn programs_and_their_errors_cross_nodes() {
+    let cluster = cluster_with(fill).await;
+    for node in &cluster.nodes {
+        let query = "select string_agg(upper(name), '' order by n desc), sum(n ^ 2) from u";
+        assert_eq!(answer(node, query).await, "YTX|5");
+        assert_eq!(answer(node, "select sum(1 / a) from t").await, "error 22012");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn lookups_take_the_short_path_and_scans_use_keys_indexes_and_native_sums() {
+    let node = node().await;
+    fill(&node).await;
+    index(&node, "t", "d at").await;
+    for (query, parameter, expected) in [
+        ("select *, upper(s) from t where _key = $1", "000001", "gets 1 key"),
+        ("select 1 from t where _key = any ($1)", "{a,b}", "gets 2 keys"),
+        ("select j from t where d = $1", "1.5", "looks up the index d"),
+        ("select a from t where at <= now() order by at limit $1", "5", "looks up the index at"),
+        ("select count(*) from t where d = $1 and a % 2 = 0", "2", "uses the index d"),
+        ("select max(a % 2) from t where _key like $1 || '%'", "00", "prefix=00"),
+        ("select s, sum(a) from t where b = $1 group by s", "t", "sum(pg_widen("),
+    ] {
+        let plan = run(&node, query, &[parameter], Mode::Explain).await.unwrap().join("\n");
+        assert!(plan.contains(expected), "{query}\n{plan}");
+    }
+}
+
+#[tokio::test]
+async fn a_skipped_row_raises_a_warning() {
+    let node = node().await;
+    loaded(&node, "t", "a:integer", [r#"{"a":1}"#, r#"{"a":"one"}"#]).await;
+    let warning = "skipped 1 row that does not fit the table's columns";
+    assert_eq!(answer(&node, "select sum(a) from t").await, format!("{warning}; 1"));
+    assert_eq!(answer(&node, "select a from t where _key = '000001'").await, warning);
+}
+
+#[tokio::test]
+async fn a_user_reads_only_the_permitted_keys() {
+    let node = node().await;
+    fill(&node).await;
+    let prefix = Grant { right: Right::Read, on: Some("u".into()), prefix: Some("000001".into()) };
+    let mut tokens = Vec::new();
+    for (name, grant) in [("admin", Grant::everywhere(Right::Admin)), ("shop", prefix)] {
+        node.create_user(name).await.unwrap();
+        node.set_grant(name, grant, true).await.unwrap();
+        tokens.push(node.create_token(name, None).await.unwrap());
+    }
+    node.set_access_mode(AccessMode::Mixed).await.unwrap();
+    let credentials = Credentials { user: None, secret: tokens.remove(1).secret, from: None };
+    let user = node.asked_by(node.sign_in(credentials).await.unwrap());
+    for (query, expected) in [
+        ("select n from u where _key = '000001'", "2"),
+        ("select sum(n + 1) from u where _key like '000001%'", "3"),
+        ("select n from u where _key = '000000'", "error 42501"),
+        ("select sum(n + 1) from u", "error 42501"),
+    ] {
+        assert_eq!(answer(&user, query).await, expected, "{query}");
+    }
+}
