@@ -24,6 +24,9 @@ mod number_template;
 mod template;
 mod to_char;
 
+#[cfg(test)]
+mod tests;
+
 pub(crate) use conversions::{apply_precision, cast, coercion, parse_binary, write_binary};
 pub(crate) use input::parse_text;
 pub use interval_input::parse_qualified_interval;

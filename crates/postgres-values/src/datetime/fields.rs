@@ -88,9 +88,7 @@ pub(super) fn extract(call: &Call<'_>) -> Result<Value> {
     match part.ok_or_else(|| unsupported_unit(call))? {
         Part::Whole(count) if is_exact => Ok(Numeric::from(count).into()),
         Part::Whole(count) => Ok(Value::Float(count as f64)),
-        Part::Decimal { digits, scale, .. } if is_exact => {
-            Ok(Numeric::new(digits, scale).into())
-        }
+        Part::Decimal { digits, scale, .. } if is_exact => Ok(Numeric::new(digits, scale).into()),
         Part::Decimal { float, .. } => Ok(float.into()),
         Part::OfInfinity { grows: false, .. } => Ok(Value::Null),
         Part::OfInfinity { is_positive, .. } => {

@@ -146,11 +146,12 @@ impl Reader<'_> {
             Kind::Year | Kind::IsoYear if field.width < 4 && digits.len() < 4 => {
                 self.set(field.kind, complete_year(count))
             }
+            Kind::Fraction if self.has_any(&[field.kind]) => {
+                Err(unsupported(field.spelling).into())
+            }
             Kind::Fraction => {
                 let places = digits.len().min(if precision.is_some() { 6 } else { field.width });
-                let earlier =
-                    self.fields[Kind::Fraction as usize].replace(count * power_of_ten(6 - places));
-                if earlier.is_some() { Err(unsupported(field.spelling).into()) } else { Ok(()) }
+                self.set(field.kind, count * power_of_ten(6 - places))
             }
             Kind::Hour12 => self.set(Kind::Hour24, count).and(self.set(field.kind, count)),
             kind => self.set(kind, count),

@@ -146,6 +146,10 @@ impl Interval {
         self.add_signed(other, -1)
     }
 
+    pub(crate) fn times(self, factor: f64) -> Result<Self> {
+        super::intervals::multiply(self, factor)
+    }
+
     /// The quotient, in which fractions of months and days move to the smaller units.
     pub fn divided_by(self, divisor: f64) -> Result<Self> {
         super::intervals::divide(self, divisor)
