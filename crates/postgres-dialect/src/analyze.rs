@@ -1,0 +1,88 @@
+//! Resolves the names and types of a query by PostgreSQL's rules.
+
+mod analyzer;
+mod namespace;
+
+mod ctes;
+mod grouping;
+mod joins;
+mod queries;
+mod select;
+mod sources;
+mod windows;
+
+mod calls;
+mod coercion;
+mod comparisons;
+mod containers;
+mod expressions;
+mod overloads;
+
+use std::sync::Arc;
+
+use breccia_postgres_values::limits::NAME_BYTES_MAX;
+use breccia_postgres_values::{Error, Result, SqlState, Type};
+
+use crate::translate::LookupCache;
+use crate::tree::{ExprKind, Query};
+use crate::{QuerySyntax, Scope, UserTable};
+use analyzer::Analyzer;
+
+/// A query whose names and types are resolved. It is valid until a table that it names changes.
+#[derive(Clone, Debug)]
+pub struct Analyzed {
+    /// The typed tree.
+    pub query: Query,
+    /// The declared or inferred type of each parameter.
+    pub parameters: Vec<Type>,
+    /// The user tables that the query reads, without repetitions.
+    pub tables: Vec<Arc<UserTable>>,
+    /// The number of column IDs in the tree.
+    pub column_count: usize,
+    pub(crate) lookup: LookupCache,
+}
+
+/// Analyzes a query. The type of a parameter that is `None` or beyond the list is inferred.
+pub fn analyze(
+    syntax: &QuerySyntax,
+    parameters: &[Option<Type>],
+    scope: &Scope<'_>,
+) -> Result<Analyzed> {
+    let parameters = parameters.iter().map(|ty| ty.unwrap_or(Type::UNKNOWN)).collect();
+    let mut analyzer = Analyzer::new(*scope, parameters);
+    let mut query = *analyzer.query(&syntax.0)?;
+    check_parameters(&query, &analyzer.parameters)?;
+    // Names are not truncated earlier, because those of Breccia's tables may be longer.
+    for output in &mut query.outputs {
+        output.name.truncate(output.name.floor_char_boundary(NAME_BYTES_MAX));
+    }
+    Ok(Analyzed {
+        query,
+        parameters: analyzer.parameters,
+        tables: analyzer.tables,
+        column_count: analyzer.columns.len(),
+        lookup: LookupCache::default(),
+    })
+}
+
+fn check_parameters(query: &Query, parameters: &[Type]) -> Result<()> {
+    let failure = |state, index: usize| {
+        fail(state, format!("could not determine data type of parameter ${}", index + 1))
+    };
+    if let Some(index) = parameters.iter().position(|ty| *ty == Type::UNKNOWN) {
+        return failure(SqlState::INDETERMINATE_DATATYPE, index);
+    }
+    let mut outcome = Ok(());
+    if !parameters.is_empty() {
+        query.walk(&mut |expr| {
+            if let (ExprKind::Parameter(index), Type::UNKNOWN) = (&expr.kind, expr.ty) {
+                outcome = failure(SqlState::AMBIGUOUS_PARAMETER, *index);
+            }
+        });
+    }
+    outcome
+}
+
+fn fail<T>(state: SqlState, message: impl Into<String>) -> Result<T> {
+    Err(Error::new(state, message))
+}

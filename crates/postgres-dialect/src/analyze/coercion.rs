@@ -1,0 +1,231 @@
+//! Casts, the types of literals and parameters, and the common type of several values.
+
+use breccia_postgres_values::cast::{self, coercion};
+use breccia_postgres_values::{
+    Coercion, Error, Modifier, Numeric, Result, SqlState, Type, Value, datetime, text,
+};
+
+use super::analyzer::Analyzer;
+use super::fail;
+use crate::evaluate::Environment;
+use crate::syntax::ast::{Kind, Node, TypeName};
+use crate::syntax::syntax_error;
+use crate::tree::{Expr, ExprKind};
+
+impl<'a> Analyzer<'a> {
+    pub(super) fn cast(&mut self, operand: &'a Node, name: &TypeName) -> Result<Expr> {
+        let ty = self.named_type(name)?;
+        let modifier = name.position.locate(Modifier::new(ty, &name.arguments))?;
+        let expr = match &*operand.kind {
+            kind if !name.units.is_empty() => qualified_interval(kind, &name.units),
+            Kind::Array(items) if ty.is_array => self.array(items, ty.element()),
+            _ => self.expr(operand),
+        }?;
+        let expr = self.convert(expr, ty, Coercion::Explicit)?;
+        if expr.modifier == modifier {
+            return Ok(expr);
+        }
+        Ok(Expr { kind: ExprKind::Cast(Box::new(expr)), ty, modifier })
+    }
+
+    fn named_type(&self, name: &TypeName) -> Result<Type> {
+        name.resolve().map_err(|error| {
+            let quoted = format!("\"{}\"", name.name.last);
+            let exists = name.name.is_built_in()
+                && !name.is_array
+                && self.scope.cast_object(quoted.into(), Type::TEXT, Type::REGTYPE).is_ok();
+            if exists {
+                Error::unsupported(format_args!("the type {}", name.name)).at(name.position.0)
+            } else {
+                error
+            }
+        })
+    }
+
+    /// Converts the argument of a clause or a keyword to the type that it requires.
+    pub(super) fn assign(&mut self, expr: Expr, ty: Type, place: &str) -> Result<Expr> {
+        if coercion(expr.ty, ty).is_none_or(|least| least > Coercion::Assignment) {
+            return fail(
+                SqlState::DATATYPE_MISMATCH,
+                format!("argument of {place} must be type {ty}, not type {}", expr.ty),
+            );
+        }
+        self.convert(expr, ty, Coercion::Assignment)
+    }
+
+    pub(super) fn coerce(&mut self, expr: &mut Expr, ty: Type) -> Result<()> {
+        if expr.ty != ty {
+            *expr = self.convert(std::mem::replace(expr, null()), ty, Coercion::Implicit)?;
+        }
+        Ok(())
+    }
+
+    /// Makes a literal or a parameter `text` if nothing has decided its type.
+    pub(super) fn settle(&mut self, expr: &mut Expr) -> Result<()> {
+        self.coerce(expr, or_text(expr.ty))
+    }
+
+    /// Prepares a value for sorting or grouping.
+    pub(super) fn settle_key(&mut self, expr: &mut Expr) -> Result<()> {
+        self.settle(expr)?;
+        check_ordered(expr.ty)
+    }
+
+    pub(super) fn convert(&mut self, expr: Expr, ty: Type, context: Coercion) -> Result<Expr> {
+        if expr.ty == ty {
+            return Ok(expr);
+        }
+        if ty == Type::UNKNOWN || coercion(expr.ty, ty).is_none_or(|least| least > context) {
+            return fail(SqlState::CANNOT_COERCE, format!("cannot cast type {} to {ty}", expr.ty));
+        }
+        match (&expr.kind, expr.ty) {
+            (ExprKind::Constant(Value::Null), _) => return Ok(Expr::constant(Value::Null, ty)),
+            (ExprKind::Constant(Value::Text(text)), Type::UNKNOWN) => {
+                let literal = self.literal(text, ty);
+                return match self.literals.get(&**text) {
+                    Some(position) => position.locate(literal),
+                    None => literal,
+                };
+            }
+            (ExprKind::Parameter(index), Type::UNKNOWN) => return self.infer(*index, ty),
+            // These casts depend on no setting. One that fails may never be evaluated.
+            (ExprKind::Constant(value), from)
+                if matches!((from.category(), ty.category()), ('N', 'N') | ('S', 'S'))
+                    && !ty.is_object() =>
+            {
+                if let Ok(value) = cast::cast(value.clone(), from, ty, self.scope.context) {
+                    return self.constant(value, ty);
+                }
+            }
+            _ => {}
+        }
+        Ok(Expr::new(ExprKind::Cast(Box::new(expr)), ty))
+    }
+
+    fn literal(&self, text: &str, ty: Type) -> Result<Expr> {
+        self.spend(text.len())?;
+        if ty.is_object() {
+            return self.constant(self.scope.cast_object(text.into(), Type::TEXT, ty)?, ty);
+        }
+        if ty.element().is_some_and(Type::is_object) {
+            return Ok(Expr::new(
+                ExprKind::Cast(Box::new(self.literal(text, Type::TEXT.array())?)),
+                ty,
+            ));
+        }
+        self.constant(text::parse(text, ty, self.scope.context)?, ty)
+    }
+
+    fn constant(&self, value: Value, ty: Type) -> Result<Expr> {
+        self.spend(value.size_bytes())?;
+        Ok(Expr::constant(value, ty))
+    }
+
+    /// Gives a number the smallest of the types `integer`, `bigint` and `numeric` that holds it.
+    pub(super) fn number(&self, digits: &str) -> Result<Expr> {
+        if let Ok(value) = text::parse(digits, Type::INT8, self.scope.context) {
+            let ty = if i32::try_from(value.int()?).is_ok() { Type::INT4 } else { Type::INT8 };
+            return Ok(Expr::constant(value, ty));
+        }
+        match Numeric::parse(digits) {
+            Err(error) if error.state() == SqlState::INVALID_TEXT_REPRESENTATION => {
+                Err(syntax_error(format!("invalid number \"{digits:.200}\"")))
+            }
+            number => self.constant(number?.into(), Type::NUMERIC),
+        }
+    }
+
+    pub(super) fn parameter(&mut self, index: usize) -> Expr {
+        if index >= self.parameters.len() {
+            self.parameters.resize(index + 1, Type::UNKNOWN);
+        }
+        Expr::new(
+            ExprKind::Parameter(index),
+            self.parameters.get(index).copied().unwrap_or(Type::UNKNOWN),
+        )
+    }
+
+    fn infer(&mut self, index: usize, ty: Type) -> Result<Expr> {
+        match self.parameters.get_mut(index) {
+            Some(known) if *known == Type::UNKNOWN || *known == ty => *known = ty,
+            _ => {
+                return fail(
+                    SqlState::AMBIGUOUS_PARAMETER,
+                    format!("inconsistent types deduced for parameter ${}", index + 1),
+                );
+            }
+        }
+        Ok(Expr::new(ExprKind::Parameter(index), ty))
+    }
+
+    /// Converts values to their common type. Returns a null of that type, with their common modifier.
+    pub(super) fn unify(&mut self, mut exprs: Vec<&mut Expr>, place: &str) -> Result<Expr> {
+        let types: Vec<Type> = exprs.iter().map(|expr| expr.ty).collect();
+        let mut common = Expr::constant(Value::Null, common_type(&types, place)?);
+        for expr in &mut exprs {
+            self.coerce(expr, common.ty)?;
+        }
+        if let Some(first) = exprs.first()
+            && exprs.iter().all(|expr| expr.modifier == first.modifier)
+        {
+            common.modifier = first.modifier;
+        }
+        Ok(common)
+    }
+}
+
+fn qualified_interval(operand: &Kind, units: &[String]) -> Result<Expr> {
+    let (Kind::String(text), Some(leading)) = (operand, units.first()) else {
+        return Err(Error::unsupported("a cast to an interval with fields"));
+    };
+    let interval =
+        datetime::parse_qualified_interval(text, leading, units.get(1).map(String::as_str))?;
+    Ok(Expr::constant(interval.into(), Type::INTERVAL))
+}
+
+pub(super) fn common_type(types: &[Type], place: &str) -> Result<Type> {
+    let mut known = types.iter().copied().filter(|ty| *ty != Type::UNKNOWN);
+    let mut common = known.next().unwrap_or(Type::TEXT);
+    for ty in known {
+        if ty.category() != common.category() {
+            return fail(
+                SqlState::DATATYPE_MISMATCH,
+                format!("{place} types {common} and {ty} cannot be matched"),
+            );
+        }
+        if !common.is_preferred() && is_implicit(common, ty) && !is_implicit(ty, common) {
+            common = ty;
+        }
+    }
+    match types.iter().find(|ty| !is_implicit(**ty, common)) {
+        Some(ty) => fail(
+            SqlState::CANNOT_COERCE,
+            format!("{place} could not convert type {ty} to {common}"),
+        ),
+        None => Ok(common),
+    }
+}
+
+pub(super) fn is_implicit(from: Type, to: Type) -> bool {
+    coercion(from, to) == Some(Coercion::Implicit)
+}
+
+pub(super) fn or_text(ty: Type) -> Type {
+    if ty == Type::UNKNOWN { Type::TEXT } else { ty }
+}
+
+pub(super) fn check_ordered(ty: Type) -> Result<()> {
+    if ty.is_ordered() {
+        Ok(())
+    } else {
+        fail(
+            SqlState::UNDEFINED_FUNCTION,
+            format!("values of type {ty} cannot be sorted or compared"),
+        )
+    }
+}
+
+/// The literal `null`, which has no type yet.
+pub(super) fn null() -> Expr {
+    Expr::constant(Value::Null, Type::UNKNOWN)
+}

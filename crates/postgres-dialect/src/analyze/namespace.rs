@@ -1,0 +1,204 @@
+//! Finds the tables and columns that names refer to.
+
+use breccia_postgres_values::{Error, Modifier, Result, SqlState, Type, Value};
+
+use super::analyzer::{Analyzer, Clause, Role};
+use super::containers::record;
+use super::fail;
+use crate::catalog::Schema;
+use crate::syntax::ast::{Name, Position};
+use crate::syntax::syntax_error;
+use crate::tree::{Column, ColumnId, Expr, ExprKind, When};
+
+/// An item of `from`, as names see it.
+#[derive(Default)]
+pub(super) struct Range {
+    pub name: Option<String>,
+    /// The schema of a table without an alias.
+    pub schema: Option<Schema>,
+    pub columns: Vec<Named>,
+    /// Whether a join has taken over the columns, so that only qualified names reach them here.
+    pub is_merged: bool,
+    /// Whether the range's name stands for its only column, rather than for a record.
+    pub is_scalar: bool,
+    /// Whether an outer join can omit the row.
+    pub is_optional: bool,
+    /// A column that is null only if an outer join has omitted the row.
+    pub witness: Option<Column>,
+    /// The first column of a subquery, which gets a witness on demand.
+    pub subquery: Option<ColumnId>,
+}
+
+pub(super) struct Named {
+    pub name: String,
+    pub expr: Expr,
+    pub is_hidden: bool,
+}
+
+impl Named {
+    pub(super) fn new(name: &str, expr: Expr) -> Self {
+        Self { name: name.to_owned(), expr, is_hidden: false }
+    }
+}
+
+/// A range, and the depth of its query.
+#[derive(Clone, Copy)]
+struct Found<'r> {
+    range: &'r Range,
+    depth: usize,
+}
+
+impl Analyzer<'_> {
+    pub(super) fn column(&mut self, name: &Name, position: Position) -> Result<Expr> {
+        let Some(expr) = self.find_column(name)? else {
+            let table = std::slice::from_ref(&name.last);
+            if name.qualifiers.is_empty() && self.find_range(table).is_ok() {
+                return self.whole_row(table);
+            }
+            let quote = if name.qualifiers.is_empty() { "\"" } else { "" };
+            return fail(
+                SqlState::UNDEFINED_COLUMN,
+                format!("column {quote}{name}{quote} does not exist"),
+            );
+        };
+        if let ExprKind::Column(id) = expr.kind
+            && !matches!(self.level.clause, Clause::Scalar(_))
+            && let Some(facts) = self.columns.get_mut(id.index())
+        {
+            facts.position.get_or_insert(position);
+        }
+        Ok(expr)
+    }
+
+    fn find_column(&self, name: &Name) -> Result<Option<Expr>> {
+        if !name.qualifiers.is_empty() {
+            let range = self.find_range(&name.qualifiers)?.range;
+            return self.only_column(&mut range.columns.iter(), &name.last);
+        }
+        for level in self.outer.iter().chain([&self.level]).rev() {
+            let ranges = level.ranges.get(level.first_visible..).unwrap_or_default();
+            if let Some(expr) = self.only_column(&mut columns_of(ranges), &name.last)? {
+                return Ok(Some(expr));
+            }
+        }
+        Ok(None)
+    }
+
+    pub(super) fn only_column(
+        &self,
+        columns: &mut dyn Iterator<Item = &Named>,
+        name: &str,
+    ) -> Result<Option<Expr>> {
+        let mut found = None;
+        let mut steps = 0;
+        for column in columns {
+            steps += 1;
+            if column.name == name && found.replace(&column.expr).is_some() {
+                return fail(
+                    SqlState::AMBIGUOUS_COLUMN,
+                    format!("column reference \"{name}\" is ambiguous"),
+                );
+            }
+        }
+        self.spend(steps)?;
+        found.map(|expr| self.copy(expr)).transpose()
+    }
+
+    fn find_range(&self, parts: &[String]) -> Result<Found<'_>> {
+        let (name, qualifiers) =
+            parts.split_last().ok_or_else(|| syntax_error("* is not allowed here"))?;
+        let schema = self.schema(qualifiers)?;
+        let mut problem = "missing";
+        for depth in (0..=self.depth()).rev() {
+            let level = self.outer.get(depth).unwrap_or(&self.level);
+            for (index, range) in level.ranges.iter().enumerate().rev() {
+                if range.name.as_ref() != Some(name) {
+                    continue;
+                }
+                if index >= level.first_visible
+                    && (schema.is_none() || schema == range.schema.map(Schema::name))
+                {
+                    return Ok(Found { range, depth });
+                }
+                problem = "invalid reference to";
+            }
+        }
+        fail(SqlState::UNDEFINED_TABLE, format!("{problem} FROM-clause entry for table \"{name}\""))
+    }
+
+    /// Returns the schema among the qualifiers of a table or a function.
+    pub(super) fn schema<'n>(&self, qualifiers: &'n [String]) -> Result<Option<&'n str>> {
+        match qualifiers {
+            [] => Ok(None),
+            [database, _] if database != self.scope.session.database() => {
+                Err(Error::unsupported("a reference to another database"))
+            }
+            [schema] | [_, schema] => Ok(Some(schema)),
+            _ => Err(syntax_error("a name has too many parts")),
+        }
+    }
+
+    /// Expands `*` or `table.*`.
+    pub(super) fn star(&self, table: &[String]) -> Result<Vec<Named>> {
+        let columns: Vec<&Named> = if !table.is_empty() {
+            self.find_range(table)?.range.columns.iter().collect()
+        } else if self.level.ranges.is_empty() {
+            return Err(syntax_error("SELECT * needs a table"));
+        } else {
+            columns_of(&self.level.ranges).collect()
+        };
+        columns
+            .into_iter()
+            .filter(|column| !column.is_hidden)
+            .map(|column| self.copy_named(column))
+            .collect()
+    }
+
+    pub(super) fn copy_named(&self, column: &Named) -> Result<Named> {
+        self.spend(column.name.len())?;
+        Ok(Named {
+            name: column.name.clone(),
+            expr: self.copy(&column.expr)?,
+            is_hidden: column.is_hidden,
+        })
+    }
+
+    /// Returns a table's row as a record, which is null if an outer join has omitted the row.
+    pub(super) fn whole_row(&mut self, table: &[String]) -> Result<Expr> {
+        let Found { range, depth } = self.find_range(table)?;
+        if range.is_scalar
+            && let [only] = range.columns.as_slice()
+        {
+            return self.copy(&only.expr);
+        }
+        let row = record(self.star(table)?);
+        let witness = match (range.witness, range.subquery) {
+            _ if !range.is_optional => return Ok(row),
+            (Some(witness), _) => witness,
+            (None, Some(first)) => {
+                let witness = self.define_at(depth, Type::BOOL, Role::Source)?;
+                *self.level_at(depth).witnesses.entry(first).or_insert(witness)
+            }
+            (None, None) => {
+                return Err(Error::unsupported("a reference to this whole row in an outer join"));
+            }
+        };
+        let condition = Expr::new(ExprKind::IsNull(Box::new(witness.into())), Type::BOOL);
+        let branches = vec![When { condition, result: Expr::constant(Value::Null, Type::RECORD) }];
+        Ok(Expr::new(ExprKind::Case { branches, otherwise: Box::new(row) }, Type::RECORD))
+    }
+
+    /// Defines a column of the current query or an enclosing one.
+    pub(super) fn define_at(&mut self, depth: usize, ty: Type, role: Role) -> Result<Column> {
+        let column = self.define(ty, Modifier::NONE, role)?;
+        if let Some(facts) = self.columns.last_mut() {
+            facts.depth = depth;
+        }
+        Ok(column)
+    }
+}
+
+/// The columns that unqualified names can reach.
+pub(super) fn columns_of(ranges: &[Range]) -> impl Iterator<Item = &Named> {
+    ranges.iter().filter(|range| !range.is_merged).flat_map(|range| &range.columns)
+}

@@ -1,0 +1,56 @@
+//! The tokens of a statement, and the grammar of queries.
+//!
+//! The tokens come from `sqlparser`, but the grammar is PostgreSQL's alone. The library's parser
+//! accepts other dialects' clauses, keeps no position for operators, and builds a tree as deep as a
+//! list of conditions is long.
+
+pub(crate) mod ast;
+mod calls;
+mod operands;
+mod operators;
+mod parser;
+mod queries;
+mod sources;
+mod tokens;
+mod types;
+
+use breccia_postgres_values::{Result, Type};
+
+pub(crate) use parser::{Parser, syntax_error, too_complex};
+pub use tokens::{Token, TokenKind, tokenize};
+
+/// The size of a text of statements.
+pub const TEXT_BYTES_MAX: usize = 512 << 10;
+
+/// The depth of a query's tree, which bounds the stack of every later step.
+///
+/// An operator or a call counts once, a join or a query of `with` twice, and a subquery five times.
+/// Lists, including chains of `and`, `or` and `union`, do not add depth.
+pub const DEPTH_MAX: usize = 200;
+
+/// A query whose names and types are not resolved yet.
+#[derive(Debug, Clone, PartialEq)]
+pub struct QuerySyntax(pub(crate) std::sync::Arc<ast::Query>);
+
+impl QuerySyntax {
+    /// Parses one query without a final semicolon.
+    pub fn parse(text: &str) -> Result<Self> {
+        Self::from_tokens(&tokenize(text)?)
+    }
+
+    /// Parses all of `tokens` as one query. A query that writes or locks rows fails with `25006`.
+    pub fn from_tokens(tokens: &[Token]) -> Result<Self> {
+        let mut parser = Parser::new(tokens)?;
+        let query = parser.query()?;
+        parser.finish()?;
+        Ok(Self(query.into()))
+    }
+}
+
+/// Parses all of `tokens` as the name of a type, and discards its length or precision.
+pub fn parse_type(tokens: &[Token]) -> Result<Type> {
+    let mut parser = Parser::new(tokens)?;
+    let name = parser.type_name()?;
+    parser.finish()?;
+    name.resolve()
+}
