@@ -58,7 +58,7 @@ pub trait Database: Send + Sync {
     fn user(&self) -> &str;
 
     /// Returns the tables that the user may see now: the same `Arc` while nothing has changed.
-    /// This is called whenever a query is prepared, bound or continued, so it must be fast.
+    /// This is called once for each query, unless its messages arrive separately.
     ///
     /// # Errors
     /// If the user's credentials are no longer valid. An error of class 28 closes the connection.
@@ -114,8 +114,6 @@ pub enum QueryMode {
 /// A statement that has ended or has been suspended.
 #[derive(Debug, Clone, Copy)]
 pub struct StatementRecord<'a> {
-    /// The text that contains the statement, without the values of parameters.
-    pub text: &'a str,
     /// The time that the statement took.
     pub elapsed: Duration,
     /// The reason why the statement failed, if it did.

@@ -10,6 +10,7 @@ use tokio_util::sync::CancellationToken;
 use crate::backend::{Backend, Stream};
 use crate::cancel::{CancelKey, CancelRegistry};
 use crate::connection::Connection;
+use crate::interrupts::Interrupts;
 use crate::limits::ALLOWANCE_BYTES;
 use crate::metrics::Metrics;
 use crate::socket::Socket;
@@ -56,8 +57,11 @@ impl Front {
     ) -> BoxFuture<'static, ()> {
         let shared = Arc::clone(&self.0);
         let account = Account::new(&shared.memory, ALLOWANCE_BYTES);
-        let mut socket = Socket::new(stream, &account, shared.metrics.clone(), stop.child_token());
+        let stop = stop.child_token();
         Box::pin(async move {
+            let interrupts =
+                Interrupts::new(shared.cancels.register(shared.backend.node_id()), stop);
+            let mut socket = Socket::new(stream, &account, shared.metrics.clone(), interrupts);
             let _open = shared.metrics.on_connect();
             let result = match startup::admit(&shared, &mut socket, peer).await {
                 Ok(Some(client)) => Connection::new(&shared, &mut socket, client).run().await,

@@ -17,6 +17,7 @@ mod startup;
 
 mod connection;
 mod copy;
+mod parameters;
 mod portal;
 mod prepared;
 mod session;
@@ -24,6 +25,8 @@ mod settings;
 mod transaction;
 
 mod cancel;
+mod interrupts;
+mod memory;
 mod metrics;
 mod workers;
 

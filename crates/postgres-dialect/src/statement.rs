@@ -1,0 +1,186 @@
+//! Splits a text into statements, and parses those that are not queries.
+
+mod copy;
+mod cursors;
+mod queries;
+mod settings;
+mod transactions;
+
+use breccia_postgres_values::{Error, Result, SqlState, Type};
+
+pub use copy::{CopyFormat, CopyOptions, ForcedQuotes};
+pub use cursors::{Declare, Direction, Fetch};
+pub use settings::Assignment;
+pub use transactions::TransactionCommand;
+
+use crate::syntax::{Parser, QuerySyntax, Token, tokenize};
+
+/// The first words of the statements that change rows, the schema or permissions.
+const WRITES: &[&str] = &[
+    "alter", "comment", "create", "delete", "drop", "grant", "import", "insert", "merge",
+    "reassign", "refresh", "revoke", "security", "truncate", "update",
+];
+const UNSUPPORTED: &[&str] = &[
+    "analyse",
+    "analyze",
+    "call",
+    "checkpoint",
+    "cluster",
+    "do",
+    "listen",
+    "load",
+    "lock",
+    "notify",
+    "reindex",
+    "vacuum",
+];
+
+/// One statement of a text.
+#[derive(Debug)]
+pub enum Statement {
+    /// A query.
+    Query(QuerySyntax),
+    /// Any other supported statement.
+    Command {
+        /// The action.
+        command: Command,
+        /// The query that the command contains, if any.
+        query: Option<QuerySyntax>,
+    },
+    /// A statement that fails when its turn comes, unlike a syntax error, which fails the text.
+    Rejected(Error),
+}
+
+/// A statement that the connection runs itself. An absent name stands for `all`.
+#[derive(Debug, Clone)]
+pub enum Command {
+    /// `explain`, with a query.
+    Explain {
+        /// Whether the query runs.
+        analyzes: bool,
+    },
+    /// `copy … to stdout`, with a query.
+    Copy(CopyOptions),
+    /// `prepare`, with a query.
+    Prepare {
+        /// The name of the new statement.
+        name: String,
+        /// The types of the first parameters. `None` is inferred.
+        types: Vec<Option<Type>>,
+    },
+    /// `execute`. If there are arguments, a query returns them as its only row.
+    Execute(String),
+    /// `deallocate`.
+    Deallocate(Option<String>),
+    /// `declare`, with a query.
+    Declare(Declare),
+    /// `fetch` or `move`.
+    Fetch(Fetch),
+    /// `close`.
+    Close(Option<String>),
+    /// A statement that controls the transaction.
+    Transaction(TransactionCommand),
+    /// Any form of `set`.
+    Set {
+        /// The changes.
+        assignments: Vec<Assignment>,
+        /// Whether the changes end with the transaction.
+        is_local: bool,
+    },
+    /// `reset`.
+    Reset(Option<String>),
+    /// `show`.
+    Show(Option<String>),
+    /// `discard all`.
+    DiscardAll,
+    /// The command tag of a statement that removes what a connection cannot have here.
+    NoOp(&'static str),
+}
+
+impl Command {
+    fn with(self, query: QuerySyntax) -> Statement {
+        Statement::Command { command: self, query: Some(query) }
+    }
+}
+
+/// Parses statements that semicolons separate, and omits empty ones.
+///
+/// # Errors
+/// The text is too long, or has a syntax error anywhere.
+pub fn parse(text: &str) -> Result<Vec<Statement>> {
+    let tokens = tokenize(text)?;
+    let mut statements = Vec::new();
+    for tokens in tokens.split(|token| token.symbol() == ";").filter(|tokens| !tokens.is_empty()) {
+        statements.push(match statement(tokens) {
+            Ok(statement) => statement,
+            Err(error) if error.state() == SqlState::SYNTAX_ERROR => return Err(error),
+            Err(error) => Statement::Rejected(error),
+        });
+    }
+    Ok(statements)
+}
+
+fn statement(tokens: &[Token]) -> Result<Statement> {
+    let parser = &mut Parser::new(tokens)?;
+    let command = match parser.advance() {
+        "explain" => return queries::explain(parser),
+        "prepare" => return queries::prepare(parser),
+        "execute" => return queries::execute(parser),
+        "copy" => return copy::copy(parser),
+        "declare" => return cursors::declare(parser),
+        "deallocate" => {
+            parser.eat("prepare");
+            Command::Deallocate(name_or_all(parser)?)
+        }
+        word @ ("fetch" | "move") => Command::Fetch(cursors::fetch(parser, word == "move")?),
+        "close" => Command::Close(name_or_all(parser)?),
+        word @ ("begin" | "start" | "commit" | "end" | "rollback" | "abort" | "savepoint"
+        | "release") => Command::Transaction(transactions::command(word, parser)?),
+        "set" => settings::set(parser)?,
+        "reset" => Command::Reset(settings::name_or_all(parser)?),
+        "show" => Command::Show(settings::name_or_all(parser)?),
+        "discard" => discard(parser)?,
+        "unlisten" => {
+            if !parser.eat("*") {
+                parser.identifier()?;
+            }
+            Command::NoOp("UNLISTEN")
+        }
+        word if UNSUPPORTED.contains(&word) => return Err(Error::unsupported(word.to_uppercase())),
+        _ => return query(tokens).map(Statement::Query),
+    };
+    parser.finish()?;
+    Ok(Statement::Command { command, query: None })
+}
+
+fn name_or_all(parser: &mut Parser<'_>) -> Result<Option<String>> {
+    if parser.eat("all") { Ok(None) } else { parser.identifier().map(Some) }
+}
+
+fn discard(parser: &mut Parser<'_>) -> Result<Command> {
+    let command = match parser.peek() {
+        "all" => Command::DiscardAll,
+        "plans" => Command::NoOp("DISCARD PLANS"),
+        "sequences" => Command::NoOp("DISCARD SEQUENCES"),
+        "temp" | "temporary" => Command::NoOp("DISCARD TEMP"),
+        _ => return Err(parser.unexpected()),
+    };
+    parser.advance();
+    Ok(command)
+}
+
+fn query(tokens: &[Token]) -> Result<QuerySyntax> {
+    match tokens.first().map(Token::symbol) {
+        Some(word) if WRITES.contains(&word) => Err(read_only(&word.to_uppercase())),
+        _ => QuerySyntax::from_tokens(tokens),
+    }
+}
+
+/// The error for a statement that writes.
+pub(crate) fn read_only(statement: &str) -> Error {
+    let message = format!("cannot execute {statement} in a read-only transaction");
+    Error::new(SqlState::READ_ONLY_SQL_TRANSACTION, message).with_hint(
+        "The PostgreSQL port is read-only. Write through the command line, HTTP, gRPC or the \
+         Redis protocol.",
+    )
+}

@@ -1,0 +1,229 @@
+//! Parses `copy`, with the current and the old syntax for its options.
+
+use breccia_postgres_values::{Error, Result, SqlState, quote_identifier};
+
+use super::queries::{enclosed, flag};
+use super::settings::value;
+use super::{Command, Statement, query, read_only};
+use crate::syntax::{Parser, QuerySyntax, syntax_error, tokenize};
+
+/// The options of `copy`, checked and with their defaults.
+#[derive(Debug, Clone)]
+pub struct CopyOptions {
+    /// The format of the data.
+    pub format: CopyFormat,
+    /// Whether the first line has the names of the columns.
+    pub has_header: bool,
+    /// The ASCII character between fields.
+    pub delimiter: u8,
+    /// The text of a null.
+    pub null: String,
+    /// The ASCII character around a quoted CSV field.
+    pub quote: u8,
+    /// The ASCII character before a quote within a CSV field.
+    pub escape: u8,
+    /// The CSV columns that are always quoted.
+    pub forced_quotes: ForcedQuotes,
+}
+
+/// The formats of `copy`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum CopyFormat {
+    /// Lines with backslash escapes.
+    Text,
+    /// Comma-separated values.
+    Csv,
+    /// The binary forms of the values.
+    Binary,
+}
+
+/// The value of `force_quote`.
+#[derive(Debug, Clone)]
+pub enum ForcedQuotes {
+    /// All columns.
+    All,
+    /// The columns with these names.
+    Columns(Vec<String>),
+}
+
+/// The options that a statement names.
+#[derive(Default)]
+struct GivenOptions {
+    format: Option<String>,
+    has_header: Option<bool>,
+    delimiter: Option<String>,
+    null: Option<String>,
+    quote: Option<String>,
+    escape: Option<String>,
+    encoding: Option<String>,
+    forced_quotes: Option<ForcedQuotes>,
+}
+
+pub(super) fn copy(parser: &mut Parser<'_>) -> Result<Statement> {
+    let mut given = GivenOptions {
+        format: parser.eat("binary").then(|| "binary".to_owned()),
+        ..GivenOptions::default()
+    };
+    let source = if parser.peek() == "(" { query(enclosed(parser)?)? } else { table(parser)? };
+    if parser.eat("from") {
+        return Err(read_only("COPY FROM"));
+    }
+    parser.expect("to")?;
+    if parser.token().is_some_and(|token| token.symbol() != "stdout") {
+        return Err(parser
+            .unsupported("COPY to a file or a program")
+            .with_hint("Use COPY TO STDOUT, or \\copy in psql."));
+    }
+    parser.expect("stdout")?;
+    parser.eat("with");
+    if parser.eat("(") {
+        given.read(parser)?;
+        while parser.eat(",") {
+            given.read(parser)?;
+        }
+        parser.expect(")")?;
+        parser.finish()?;
+    }
+    while parser.token().is_some() {
+        given.read_old(parser)?;
+    }
+    Ok(Command::Copy(given.resolve()?).with(source))
+}
+
+/// Reads a table with an optional list of columns, and returns the query that selects them.
+fn table(parser: &mut Parser<'_>) -> Result<QuerySyntax> {
+    let position = parser.position().0;
+    let quoted = |parser: &mut Parser<'_>| Ok(quote_identifier(&parser.label()?).into_owned());
+    let mut name = vec![quoted(parser)?];
+    while parser.eat(".") {
+        name.push(quoted(parser)?);
+    }
+    let columns =
+        if parser.peek() == "(" { parser.enclosed_list(quoted)?.join(",") } else { "*".to_owned() };
+    let mut tokens = tokenize(&format!("select {columns} from {}", name.join(".")))?;
+    for token in &mut tokens {
+        token.position = position;
+    }
+    query(&tokens)
+}
+
+impl GivenOptions {
+    fn read(&mut self, parser: &mut Parser<'_>) -> Result<()> {
+        let name = parser.label()?;
+        let option = match name.as_str() {
+            "header" => return set_once(&mut self.has_header, flag(parser, &name)?),
+            "force_quote" => return set_once(&mut self.forced_quotes, forced_quotes(parser)?),
+            "format" => &mut self.format,
+            "delimiter" => &mut self.delimiter,
+            "null" => &mut self.null,
+            "quote" => &mut self.quote,
+            "escape" => &mut self.escape,
+            "encoding" => &mut self.encoding,
+            _ => return Err(syntax_error(format!("COPY TO has no option \"{name}\""))),
+        };
+        parser.eat("as");
+        set_once(option, value(parser)?)
+    }
+
+    fn read_old(&mut self, parser: &mut Parser<'_>) -> Result<()> {
+        if matches!(parser.peek(), "csv" | "binary") {
+            set_once(&mut self.format, parser.label()?)
+        } else if parser.eat("header") {
+            set_once(&mut self.has_header, true)
+        } else if parser.eat("force quote") {
+            set_once(&mut self.forced_quotes, forced_quotes(parser)?)
+        } else {
+            self.read(parser)
+        }
+    }
+
+    fn resolve(self) -> Result<CopyOptions> {
+        let format = match self.format.as_deref() {
+            None | Some("text") => CopyFormat::Text,
+            Some("csv") => CopyFormat::Csv,
+            Some("binary") => CopyFormat::Binary,
+            Some(other) => {
+                return Err(Error::invalid_parameter(format!("unknown COPY format \"{other}\"")));
+            }
+        };
+        let is_csv = format == CopyFormat::Csv;
+        let has_header = self.has_header == Some(true);
+        if format == CopyFormat::Binary && (self.delimiter.is_some() || self.null.is_some()) {
+            return Err(syntax_error("the binary format has no DELIMITER or NULL"));
+        }
+        if format == CopyFormat::Binary && has_header {
+            return Err(Error::unsupported("HEADER in the binary format"));
+        }
+        if !is_csv
+            && (self.quote.is_some() || self.escape.is_some() || self.forced_quotes.is_some())
+        {
+            return Err(Error::unsupported("QUOTE, ESCAPE or FORCE_QUOTE without the CSV format"));
+        }
+        if self
+            .encoding
+            .is_some_and(|name| !name.replace(['-', '_'], "").eq_ignore_ascii_case("utf8"))
+        {
+            return Err(Error::unsupported("an encoding other than UTF8"));
+        }
+        let quote = character(self.quote, b'"')?;
+        let options = CopyOptions {
+            format,
+            has_header,
+            delimiter: character(self.delimiter, if is_csv { b',' } else { b'\t' })?,
+            null: self.null.unwrap_or_else(|| if is_csv { "" } else { "\\N" }.to_owned()),
+            quote,
+            escape: character(self.escape, quote)?,
+            forced_quotes: self.forced_quotes.unwrap_or(ForcedQuotes::Columns(Vec::new())),
+        };
+        options.check_unambiguous()?;
+        Ok(options)
+    }
+}
+
+impl CopyOptions {
+    fn check_unambiguous(&self) -> Result<()> {
+        let is_csv = self.format == CopyFormat::Csv;
+        let is_reserved = |byte| matches!(byte, b'\r' | b'\n') || (is_csv && byte == self.quote);
+        let is_escape =
+            !is_csv && matches!(self.delimiter, b'\\' | b'.' | b'a'..=b'z' | b'0'..=b'9');
+        if is_escape || is_reserved(self.delimiter) {
+            return Err(Error::invalid_parameter(
+                "the COPY delimiter has another meaning in this format",
+            ));
+        }
+        if self.null.bytes().any(|byte| byte == self.delimiter || is_reserved(byte)) {
+            return Err(Error::invalid_parameter(
+                "the text for NULL contains a line break, the delimiter or the quote",
+            ));
+        }
+        Ok(())
+    }
+}
+
+fn forced_quotes(parser: &mut Parser<'_>) -> Result<ForcedQuotes> {
+    if parser.eat("*") {
+        Ok(ForcedQuotes::All)
+    } else if parser.peek() == "(" {
+        parser.enclosed_list(value).map(ForcedQuotes::Columns)
+    } else {
+        parser.list(Parser::identifier).map(ForcedQuotes::Columns)
+    }
+}
+
+fn set_once<T>(option: &mut Option<T>, value: T) -> Result<()> {
+    if option.replace(value).is_some() {
+        return Err(syntax_error("a COPY option is repeated"));
+    }
+    Ok(())
+}
+
+fn character(given: Option<String>, default: u8) -> Result<u8> {
+    match given.as_deref().map(str::as_bytes) {
+        None => Ok(default),
+        Some(&[byte]) => Ok(byte),
+        Some(_) => Err(Error::new(
+            SqlState::FEATURE_NOT_SUPPORTED,
+            "DELIMITER, QUOTE and ESCAPE must each be one ASCII character",
+        )),
+    }
+}

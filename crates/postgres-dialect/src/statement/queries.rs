@@ -1,0 +1,95 @@
+//! Parses `explain`, `prepare` and `execute`.
+
+use breccia_postgres_values::{Error, Result, Type, text};
+
+use super::settings::value;
+use super::{Command, Statement, query};
+use crate::syntax::{Parser, Token, syntax_error, tokenize};
+
+pub(super) fn explain(parser: &mut Parser<'_>) -> Result<Statement> {
+    let mut analyzes = false;
+    if parser.peek() == "(" && !parser.is_query_ahead(0) {
+        analyzes = parser
+            .enclosed_list(explain_option)?
+            .into_iter()
+            .flatten()
+            .next_back()
+            .unwrap_or(analyzes);
+    } else {
+        analyzes = parser.eat("analyze") || parser.eat("analyse");
+        parser.eat("verbose");
+    }
+    if matches!(parser.peek(), "execute" | "declare") {
+        return Err(parser.unsupported("EXPLAIN of a statement that is not a query"));
+    }
+    Ok(Command::Explain { analyzes }.with(query(parser.rest())?))
+}
+
+/// Returns the value of `analyze`. The other options only select details of PostgreSQL's plans.
+fn explain_option(parser: &mut Parser<'_>) -> Result<Option<bool>> {
+    let name = parser.label()?;
+    match name.as_str() {
+        "analyze" | "analyse" => flag(parser, &name).map(Some),
+        "buffers" | "costs" | "memory" | "settings" | "summary" | "timing" | "verbose" | "wal" => {
+            flag(parser, &name).map(|_| None)
+        }
+        "format" => match value(parser)?.as_str() {
+            "text" => Ok(None),
+            format => Err(Error::unsupported(format_args!("the EXPLAIN format \"{format}\""))),
+        },
+        "generic_plan" | "serialize" => {
+            Err(Error::unsupported(format_args!("the EXPLAIN option \"{name}\"")))
+        }
+        _ => Err(syntax_error(format!("unrecognized EXPLAIN option \"{name}\""))),
+    }
+}
+
+/// Reads the value of a Boolean option in a list, which is true if it is omitted.
+pub(super) fn flag(parser: &mut Parser<'_>, name: &str) -> Result<bool> {
+    if matches!(parser.peek(), "," | ")") {
+        return Ok(true);
+    }
+    text::parse_bool(&value(parser)?)
+        .ok_or_else(|| syntax_error(format!("{name} requires a Boolean value")))
+}
+
+pub(super) fn prepare(parser: &mut Parser<'_>) -> Result<Statement> {
+    let name = parser.identifier()?;
+    let mut types = Vec::new();
+    if parser.peek() == "(" {
+        types = parser.enclosed_list(|parser| {
+            Ok(Some(parser.type_name()?.resolve()?).filter(|&ty| ty != Type::UNKNOWN))
+        })?;
+    } else if name == "transaction" && parser.peek() != "as" {
+        return Err(Error::unsupported("two-phase commit"));
+    }
+    parser.expect("as")?;
+    Ok(Command::Prepare { name, types }.with(query(parser.rest())?))
+}
+
+pub(super) fn execute(parser: &mut Parser<'_>) -> Result<Statement> {
+    let command = Command::Execute(parser.identifier()?);
+    let arguments = parser.rest();
+    if arguments.is_empty() {
+        return Ok(Statement::Command { command, query: None });
+    }
+    enclosed(parser)?;
+    parser.finish()?;
+    Ok(command.with(query(&[&tokenize("values")?, arguments].concat())?))
+}
+
+/// Consumes a pair of parentheses, and returns the tokens between them.
+pub(super) fn enclosed<'a>(parser: &mut Parser<'a>) -> Result<&'a [Token]> {
+    parser.expect("(")?;
+    let tokens = parser.rest();
+    let mut depth = 0_usize;
+    for length in 0..tokens.len() {
+        match parser.advance() {
+            ")" if depth == 0 => return Ok(tokens.split_at(length).0),
+            ")" => depth -= 1,
+            "(" => depth += 1,
+            _ => {}
+        }
+    }
+    Err(parser.unexpected())
+}

@@ -1,0 +1,229 @@
+//! Handles the messages of the simple and the extended protocol.
+
+use std::sync::Arc;
+
+use breccia_postgres_dialect::statement::Command;
+use breccia_postgres_values::{Error, Result, SqlState, Timestamp, Value};
+use bytes::Bytes;
+use pgwire::messages::data::{NoData, ParameterDescription};
+use pgwire::messages::extendedquery::{
+    Bind, BindComplete, CloseComplete, Execute, Parse, ParseComplete, PortalSuspended,
+};
+use pgwire::messages::response::{CommandComplete, EmptyQueryResponse};
+
+use super::Connection;
+use super::portals::{Outcome, unknown_portal};
+use crate::parameters;
+use crate::prepared::{LIGHT_VALUES_BYTES_MAX, Prepared};
+use crate::request::{Frame, Request, Target, violation};
+use crate::response::Formats;
+
+/// The memory for decoding each byte of a parameter. Two bytes of an array can become a value.
+const DECODING_BYTES_PER_BYTE: usize = 8;
+
+impl Connection<'_> {
+    pub(super) async fn handle(&mut self, frame: Frame) -> Result<()> {
+        let request = frame.into_request()?;
+        if !matches!(
+            request,
+            Request::Sync | Request::Flush | Request::Close(_) | Request::CopyInput
+        ) {
+            if self.busy_since.is_none() {
+                self.statement_time = Timestamp::now();
+            }
+            self.start_work()?;
+        }
+        match request {
+            Request::Query(text) => self.on_query(text).await,
+            Request::Parse(message) => self.on_parse(message).await,
+            Request::Bind(message) => self.on_bind(message).await,
+            Request::Describe(target) => self.on_describe(target).await,
+            Request::Execute(message) => self.on_execute(message).await,
+            Request::Close(target) => {
+                match target {
+                    Target::Statement(name) => self.remove_statement(&name),
+                    Target::Portal(name) => drop(self.portals.remove(&name)),
+                }
+                self.socket.responses.push(&CloseComplete::new())
+            }
+            Request::Flush => self.socket.flush().await,
+            Request::Sync => {
+                self.commit_implicit();
+                Ok(())
+            }
+            Request::CopyInput => Ok(()),
+        }
+    }
+
+    async fn on_query(&mut self, text: String) -> Result<()> {
+        self.remove_statement("");
+        self.portals.remove("");
+        let script = self.script(text).await?;
+        let parsed = self.parse(&script).await?;
+        let count = parsed.statements.len();
+        if count == 0 {
+            self.commit_implicit();
+            return self.conclude(Outcome::Empty);
+        }
+        for (index, statement) in parsed.statements.into_iter().enumerate() {
+            if count > 1 {
+                self.start_work()?;
+                self.enter_implicit_block();
+            }
+            let prepared = self.prepare(&script, index, Some(statement), Vec::new()).await?;
+            let outcome = self.run_simple(prepared).await?;
+            // The last statement must not be reported as complete before its commit.
+            if index + 1 == count {
+                self.commit_implicit();
+            }
+            self.conclude(outcome)?;
+            if self.socket.is_full() {
+                self.socket.flush().await?;
+            }
+            tokio::task::coop::consume_budget().await;
+        }
+        Ok(())
+    }
+
+    async fn run_simple(&mut self, prepared: Arc<Prepared>) -> Result<Outcome> {
+        if let count @ 1.. = prepared.parameter_types.len() {
+            return Err(Error::new(
+                SqlState::UNDEFINED_PARAMETER,
+                format!("there is no parameter ${count}"),
+            ));
+        }
+        let mut portal = self.new_portal("", prepared, Arc::default()).await?;
+        if let Some(Command::Fetch(fetch)) = &portal.prepared.command
+            && let Some(cursor) =
+                self.portals.get(&fetch.cursor).and_then(|portal| portal.cursor.as_ref())
+        {
+            portal.formats = Formats::uniform(cursor.is_binary);
+        }
+        if let Some(columns) = &portal.columns {
+            self.socket.responses.row_description(columns, &portal.formats)?;
+        }
+        self.run_portal(&mut portal, None).await
+    }
+
+    async fn on_parse(&mut self, message: Parse) -> Result<()> {
+        let name = message.name.unwrap_or_default();
+        if name.is_empty() {
+            self.remove_statement("");
+        }
+        let script = self.script(message.query).await?;
+        let mut parsed = self.parse(&script).await?;
+        if parsed.statements.len() > 1 {
+            return Err(Error::new(
+                SqlState::SYNTAX_ERROR,
+                "cannot insert multiple commands into a prepared statement",
+            ));
+        }
+        let types =
+            message.type_oids.into_iter().map(parameters::declared_type).collect::<Result<_>>()?;
+        let prepared = self.prepare(&script, 0, parsed.statements.pop(), types).await?;
+        // A statement that cannot be described, such as `show` of an unknown name, fails now.
+        self.columns_of(&prepared)?;
+        self.add_statement(name, prepared, false).await?;
+        self.socket.responses.push(&ParseComplete::new())
+    }
+
+    async fn on_bind(&mut self, message: Bind) -> Result<()> {
+        let statement_name = message.statement_name.unwrap_or_default();
+        let prepared = Arc::clone(self.statement(&statement_name)?);
+        let count = message.parameters.len();
+        if count != prepared.parameter_types.len() {
+            return Err(violation(format!(
+                "bind message supplies {count} parameters, but prepared statement \
+                 \"{statement_name}\" requires {}",
+                prepared.parameter_types.len()
+            )));
+        }
+        let formats = Formats::new(message.parameter_format_codes, count)?;
+        self.check_not_failed(prepared.command.as_ref())?;
+        let name = message.portal_name.unwrap_or_default();
+        self.make_room_for_portal(&name)?;
+        let prepared = self.revalidate(&statement_name, prepared).await?;
+        let values =
+            self.decode_parameters(Arc::clone(&prepared), message.parameters, formats).await?;
+        let mut portal = self.new_portal(&name, prepared, values).await?;
+        if let Some(columns) = &portal.columns {
+            portal.formats = Formats::new(message.result_column_format_codes, columns.len())?;
+        }
+        self.portals.insert(name, portal);
+        self.socket.responses.push(&BindComplete::new())
+    }
+
+    async fn decode_parameters(
+        &mut self,
+        prepared: Arc<Prepared>,
+        encoded: Vec<Option<Bytes>>,
+        formats: Formats,
+    ) -> Result<Arc<[Value]>> {
+        if encoded.is_empty() {
+            return Ok(Arc::default());
+        }
+        let bytes: usize = encoded.iter().flatten().map(Bytes::len).sum();
+        self.compute(bytes <= LIGHT_VALUES_BYTES_MAX, move |scope, budget| {
+            budget.charge(bytes * DECODING_BYTES_PER_BYTE)?;
+            let typed = encoded.iter().zip(&prepared.parameter_types).enumerate();
+            let values = typed.map(|(index, (bytes, &ty))| match bytes {
+                Some(bytes) => parameters::decode(bytes, ty, formats.is_binary(index), scope),
+                None => Ok(Value::Null),
+            });
+            values.collect()
+        })
+        .await
+    }
+
+    async fn on_describe(&mut self, target: Target) -> Result<()> {
+        let text = Formats::default();
+        let (columns, formats) = match target {
+            Target::Statement(name) => {
+                let prepared = Arc::clone(self.statement(&name)?);
+                if self.columns_of(&prepared)?.is_some() {
+                    self.check_not_failed(None)?;
+                }
+                let oids = prepared.parameter_types.iter().map(|ty| ty.oid()).collect();
+                self.socket.responses.push(&ParameterDescription::new(oids))?;
+                let prepared = self.revalidate(&name, prepared).await?;
+                (self.columns_of(&prepared)?, &text)
+            }
+            Target::Portal(name) => {
+                let portal =
+                    self.portals.get(&name).ok_or_else(|| unknown_portal("portal", &name))?;
+                if portal.columns.is_some() {
+                    self.check_not_failed(None)?;
+                }
+                (portal.columns.clone(), &portal.formats)
+            }
+        };
+        match columns {
+            Some(columns) => self.socket.responses.row_description(&columns, formats),
+            None => self.socket.responses.push(&NoData::new()),
+        }
+    }
+
+    async fn on_execute(&mut self, message: Execute) -> Result<()> {
+        let name = message.name.unwrap_or_default();
+        let mut portal =
+            self.portals.remove(&name).ok_or_else(|| unknown_portal("portal", &name))?;
+        let limit = u64::try_from(message.max_rows).ok().filter(|&limit| limit > 0);
+        let outcome = self.run_portal(&mut portal, limit).await;
+        // A portal that has ended its transaction ends with it.
+        if self.transaction.is_some() {
+            self.portals.entry(name).or_insert(portal);
+            self.enter_implicit_block();
+        }
+        self.conclude(outcome?)
+    }
+
+    fn conclude(&mut self, outcome: Outcome) -> Result<()> {
+        self.apply_settings();
+        self.record_statement(None);
+        match outcome {
+            Outcome::Complete(tag) => self.socket.responses.push(&CommandComplete::new(tag)),
+            Outcome::Suspended => self.socket.responses.push(&PortalSuspended::new()),
+            Outcome::Empty => self.socket.responses.push(&EmptyQueryResponse::new()),
+        }
+    }
+}

@@ -1,0 +1,208 @@
+//! Creates and runs portals, and delivers their rows.
+
+use std::sync::Arc;
+
+use breccia_postgres_dialect::statement::Command;
+use breccia_postgres_dialect::tree::Output;
+use breccia_postgres_values::{Error, Modifier, Result, SqlState, Type, Value};
+use pgwire::messages::data::MESSAGE_TYPE_BYTE_DATA_ROW as DATA_ROW;
+
+use super::Connection;
+use crate::copy::CopyWriter;
+use crate::limits::PORTALS_MAX;
+use crate::memory::row_bytes;
+use crate::portal::{Portal, PortalState, Rows};
+use crate::prepared::{Prepared, check_columns};
+use crate::response::{Formats, RowEncoder};
+use crate::settings::Settings;
+
+/// Other tasks get a turn after this many rows at the latest.
+const ROWS_PER_TURN: u64 = 4_096;
+
+/// The end of one execution of a portal.
+pub(super) enum Outcome {
+    /// The statement has ended with this command tag.
+    Complete(String),
+    /// The row limit was reached.
+    Suspended,
+    Empty,
+}
+
+/// The result of starting a command.
+pub(super) enum Started {
+    Rows(Rows),
+    /// The command has ended with this tag.
+    Complete(String),
+}
+
+/// The destination of rows.
+pub(super) enum Sink<'a, 'b> {
+    Client(&'a Formats),
+    Copy(&'a mut CopyWriter<'b>),
+    Buffer(&'a mut Rows),
+    Discard,
+}
+
+impl Connection<'_> {
+    pub(super) fn make_room_for_portal(&mut self, name: &str) -> Result<()> {
+        if name.is_empty() {
+            self.portals.remove(name);
+        } else if self.portals.contains_key(name) {
+            return Err(Error::new(
+                SqlState::DUPLICATE_CURSOR,
+                format!("cursor \"{name}\" already exists"),
+            ));
+        } else if self.portals.len() >= PORTALS_MAX {
+            let message = format!("a connection may have {PORTALS_MAX} open portals and cursors");
+            return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
+        }
+        Ok(())
+    }
+
+    pub(super) async fn new_portal(
+        &mut self,
+        name: &str,
+        prepared: Arc<Prepared>,
+        parameters: Arc<[Value]>,
+    ) -> Result<Box<Portal>> {
+        let bytes = size_of::<Portal>() + name.len() + row_bytes(&parameters);
+        let memory = self.socket.reserve_for(name, bytes).await?;
+        let number = self.next_portal_number;
+        self.next_portal_number += 1;
+        Ok(Box::new(Portal {
+            columns: self.columns_of(&prepared)?,
+            prepared,
+            parameters,
+            formats: Formats::default(),
+            state: PortalState::Unstarted,
+            number,
+            cursor: None,
+            _memory: memory,
+        }))
+    }
+
+    /// Returns the columns of a statement's result, or `None` if it returns no rows.
+    pub(super) fn columns_of(&self, prepared: &Prepared) -> Result<Option<Arc<[Output]>>> {
+        let of_query = |query: &Prepared| query.plan.as_ref().map(|plan| Arc::clone(&plan.columns));
+        Ok(match &prepared.command {
+            None => of_query(prepared),
+            Some(Command::Execute(name)) => {
+                self.statement(name).ok().and_then(|query| of_query(query))
+            }
+            Some(Command::Fetch(fetch)) if !fetch.is_move => {
+                self.portals.get(&fetch.cursor).and_then(|cursor| cursor.columns.clone())
+            }
+            Some(Command::Explain { .. }) => Some(text_columns(&["QUERY PLAN"])),
+            Some(Command::Show(None)) => Some(text_columns(&["name", "setting", "description"])),
+            Some(Command::Show(Some(name))) => {
+                self.settings.show(name)?;
+                Some(text_columns(&[Settings::canonical_name(name)]))
+            }
+            Some(_) => None,
+        })
+    }
+
+    /// Starts or continues a portal, and sends at most `limit` rows.
+    pub(super) async fn run_portal(
+        &mut self,
+        portal: &mut Portal,
+        limit: Option<u64>,
+    ) -> Result<Outcome> {
+        if portal.prepared.is_empty() {
+            return Ok(Outcome::Empty);
+        }
+        self.check_not_failed(portal.prepared.command.as_ref())?;
+        let mut rows = match (&portal.prepared.command, &portal.state) {
+            (Some(command), PortalState::Unstarted) => {
+                portal.state = PortalState::Spent;
+                match Box::pin(self.start_command(command, portal, limit.is_some())).await? {
+                    Started::Complete(tag) => return Ok(Outcome::Complete(tag)),
+                    Started::Rows(rows) => {
+                        check_columns(
+                            portal.columns.as_deref().unwrap_or_default(),
+                            &rows.columns,
+                        )?;
+                        rows
+                    }
+                }
+            }
+            _ => self.take_rows(portal).await?,
+        };
+        let count = self.deliver(&mut rows, limit, Sink::Client(&portal.formats)).await?;
+        portal.state = PortalState::Open(rows);
+        if limit == Some(count) {
+            return Ok(Outcome::Suspended);
+        }
+        Ok(Outcome::Complete(match portal.prepared.command {
+            Some(Command::Show(_)) => "SHOW".to_owned(),
+            Some(Command::Explain { .. }) => "EXPLAIN".to_owned(),
+            Some(Command::Fetch(_)) => format!("FETCH {count}"),
+            _ => format!("SELECT {count}"),
+        }))
+    }
+
+    /// Takes a portal's rows, and starts its query if necessary. The portal is spent unless the
+    /// caller puts the rows back.
+    pub(super) async fn take_rows(&mut self, portal: &mut Portal) -> Result<Rows> {
+        match std::mem::replace(&mut portal.state, PortalState::Spent) {
+            // Reading the catalog checks that the user's credentials are still valid.
+            PortalState::Open(rows) => self.catalog().await.map(|_| rows),
+            PortalState::Unstarted
+                if portal.prepared.command.is_none() && !portal.prepared.is_empty() =>
+            {
+                self.start_query(portal.prepared.plan()?, &portal.parameters).await
+            }
+            _ => Err(Error::new(
+                SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
+                "the portal cannot be run",
+            )),
+        }
+    }
+
+    /// Passes at most `limit` rows to `sink`, and returns their number.
+    pub(super) async fn deliver(
+        &mut self,
+        rows: &mut Rows,
+        limit: Option<u64>,
+        mut sink: Sink<'_, '_>,
+    ) -> Result<u64> {
+        let columns = Arc::clone(&rows.columns);
+        let mut encoder = RowEncoder::new(&columns, self.context());
+        let mut count = 0;
+        while limit != Some(count)
+            && let Some(row) = rows.next(self.socket).await?
+        {
+            let responses = &mut self.socket.responses;
+            match &mut sink {
+                Sink::Client(formats) => {
+                    responses.push_with(DATA_ROW, |output| encoder.write(&row, formats, output))?
+                }
+                Sink::Copy(writer) => writer.write(&row, &mut encoder, responses)?,
+                Sink::Buffer(buffer) => buffer.push(row, self.socket).await?,
+                Sink::Discard => {}
+            }
+            count += 1;
+            if self.socket.is_full() || count.is_multiple_of(ROWS_PER_TURN) {
+                self.socket.flush().await?;
+                tokio::task::yield_now().await;
+                self.socket.interrupts.check()?;
+            }
+        }
+        Ok(count)
+    }
+}
+
+fn text_columns(names: &[&str]) -> Arc<[Output]> {
+    let column = |&name: &&str| Output {
+        name: name.to_owned(),
+        ty: Type::TEXT,
+        modifier: Modifier::NONE,
+        origin: None,
+    };
+    names.iter().map(column).collect()
+}
+
+/// `noun` is the client's word: SQL has cursors, and the protocol has portals.
+pub(super) fn unknown_portal(noun: &str, name: &str) -> Error {
+    Error::new(SqlState::INVALID_CURSOR_NAME, format!("{noun} \"{name}\" does not exist"))
+}

@@ -1,0 +1,178 @@
+//! Starts and ends transactions. Each one ends in `commit` or `roll_back`.
+
+use std::sync::Arc;
+
+use breccia_postgres_dialect::statement::{Command, TransactionCommand};
+use breccia_postgres_values::{Error, Result, SqlState};
+use tokio::time::Instant;
+
+use super::Connection;
+use crate::portal::PortalState;
+use crate::transaction::{Block, Checkpoint, Savepoint, Transaction};
+
+impl Connection<'_> {
+    /// Returns the current transaction, and starts one if there is none.
+    pub(super) fn transaction(&mut self) -> &mut Transaction {
+        self.transaction.get_or_insert_with(|| {
+            let timeout = self.settings.values().transaction_timeout;
+            self.socket.interrupts.transaction_deadline =
+                timeout.map(|timeout| Instant::now() + timeout);
+            let start = Checkpoint {
+                settings: self.settings.clone(),
+                portal_number: self.next_portal_number,
+            };
+            Transaction::new(self.statement_time, start)
+        })
+    }
+
+    pub(super) fn enter_implicit_block(&mut self) {
+        let transaction = self.transaction();
+        if transaction.block == Block::Single {
+            transaction.block = Block::Implicit;
+        }
+    }
+
+    /// Fails if the transaction has failed, unless `command` ends that state.
+    pub(super) fn check_not_failed(&self, command: Option<&Command>) -> Result<()> {
+        use TransactionCommand::{End, RollBackTo};
+        if self.transaction.as_ref().is_none_or(|transaction| transaction.block != Block::Failed)
+            || matches!(command, Some(Command::Transaction(End { .. } | RollBackTo(_))))
+        {
+            return Ok(());
+        }
+        Err(Error::new(
+            SqlState::IN_FAILED_SQL_TRANSACTION,
+            "current transaction is aborted, commands ignored until end of transaction block",
+        ))
+    }
+
+    /// Runs a command, and returns its tag.
+    pub(super) async fn control_transaction(
+        &mut self,
+        command: &TransactionCommand,
+    ) -> Result<&'static str> {
+        match command {
+            TransactionCommand::Begin { modes, tag } => {
+                if self.transaction().is_explicit() {
+                    self.warn(&Error::new(
+                        SqlState::ACTIVE_SQL_TRANSACTION,
+                        "there is already a transaction in progress",
+                    ))?;
+                }
+                self.set(modes, false)?;
+                self.transaction().block = Block::Explicit;
+                Ok(tag)
+            }
+            TransactionCommand::End { commits, chains } => self.end_block(*commits, *chains),
+            TransactionCommand::Savepoint(name) => {
+                let bytes =
+                    2 * (size_of::<Savepoint>() + self.settings.values().size_bytes) + name.len();
+                let memory = self.socket.reserve(bytes).await?;
+                let checkpoint = Checkpoint {
+                    settings: self.settings.clone(),
+                    portal_number: self.next_portal_number,
+                };
+                self.explicit_block("SAVEPOINT")?.save(Savepoint {
+                    name: name.clone(),
+                    checkpoint,
+                    _memory: memory,
+                });
+                Ok("SAVEPOINT")
+            }
+            TransactionCommand::Release(name) => {
+                self.explicit_block("RELEASE SAVEPOINT")?.release(name)?;
+                Ok("RELEASE")
+            }
+            TransactionCommand::RollBackTo(name) => {
+                let checkpoint =
+                    self.explicit_block("ROLLBACK TO SAVEPOINT")?.roll_back_to(name)?;
+                self.restore(checkpoint);
+                Ok("ROLLBACK")
+            }
+        }
+    }
+
+    fn explicit_block(&mut self, statement: &str) -> Result<&mut Transaction> {
+        self.transaction
+            .as_mut()
+            .filter(|transaction| transaction.is_explicit())
+            .ok_or_else(|| outside_block(statement))
+    }
+
+    fn end_block(&mut self, commits: bool, chains: bool) -> Result<&'static str> {
+        if chains {
+            self.explicit_block("AND CHAIN")?;
+        } else if !self.transaction().is_explicit() {
+            self.warn(&Error::new(
+                SqlState::NO_ACTIVE_SQL_TRANSACTION,
+                "there is no transaction in progress",
+            ))?;
+        }
+        let previous = Arc::clone(self.settings.values());
+        let tag = if commits && self.transaction().block != Block::Failed {
+            self.commit();
+            "COMMIT"
+        } else {
+            self.roll_back();
+            "ROLLBACK"
+        };
+        if chains {
+            self.transaction().block = Block::Explicit;
+            self.settings.inherit_modes(&previous)?;
+        }
+        Ok(tag)
+    }
+
+    /// Commits the transaction unless `begin` has started it.
+    pub(super) fn commit_implicit(&mut self) {
+        if self.transaction.as_ref().is_some_and(|transaction| !transaction.is_explicit()) {
+            self.commit();
+        }
+    }
+
+    /// Undoes the work since the latest savepoint, after an error.
+    pub(super) fn abort(&mut self) {
+        let Some(transaction) =
+            self.transaction.as_mut().filter(|transaction| transaction.is_explicit())
+        else {
+            return self.roll_back();
+        };
+        transaction.block = Block::Failed;
+        let checkpoint = transaction.latest();
+        self.settings = checkpoint.settings.clone();
+        // The queries stop now, but the names of their portals exist until the rollback.
+        for portal in
+            self.portals.values_mut().filter(|portal| portal.number >= checkpoint.portal_number)
+        {
+            portal.state = PortalState::Spent;
+        }
+    }
+
+    fn commit(&mut self) {
+        self.transaction = None;
+        self.settings.commit();
+        self.portals.retain(|_, portal| {
+            portal.is_holdable() && matches!(portal.state, PortalState::Open(_))
+        });
+        self.apply_settings();
+    }
+
+    fn roll_back(&mut self) {
+        if let Some(transaction) = self.transaction.take() {
+            self.restore(transaction.start);
+        }
+    }
+
+    fn restore(&mut self, checkpoint: Checkpoint) {
+        self.settings = checkpoint.settings;
+        self.portals.retain(|_, portal| portal.number < checkpoint.portal_number);
+        self.apply_settings();
+    }
+}
+
+pub(super) fn outside_block(statement: &str) -> Error {
+    Error::new(
+        SqlState::NO_ACTIVE_SQL_TRANSACTION,
+        format!("{statement} can only be used in transaction blocks"),
+    )
+}

@@ -1,0 +1,29 @@
+//! The limits of a connection, beyond those on values and queries.
+
+use std::time::Duration;
+
+/// The size of a message with a statement or with parameters. A longer one closes the connection.
+pub const MESSAGE_BYTES_MAX: usize = 16 << 20;
+/// The size of any other message, including those of a client that has not signed in.
+pub const SHORT_MESSAGE_BYTES_MAX: usize = 10_000;
+/// The size of one encoded row.
+pub const ROW_BYTES_MAX: usize = 64 << 20;
+/// The memory of a connection's statements, portals, savepoints and catalog queries together.
+pub const CONNECTION_BYTES_MAX: usize = 256 << 20;
+/// The memory that a connection holds without drawing on the node's pool.
+pub const ALLOWANCE_BYTES: usize = 24 << 10;
+/// The size of the settings that a connection has changed.
+pub const SETTINGS_BYTES_MAX: usize = 64 << 10;
+/// The open portals and cursors of a connection.
+pub const PORTALS_MAX: usize = 256;
+/// The threads of a node that analyze long statements and run queries without user tables.
+pub const WORKERS_MAX: usize = 128;
+
+/// How long a statement waits for one of those threads before it fails.
+pub const WORKER_TIMEOUT: Duration = Duration::from_secs(20);
+/// The time in which a client must sign in.
+pub const STARTUP_TIMEOUT: Duration = Duration::from_secs(10);
+/// The time after which a connection is closed if its client reads none of its pending responses.
+pub const UNREAD_TIMEOUT: Duration = Duration::from_secs(300);
+/// The time that an open transaction has to finish once the node is stopping.
+pub const STOP_GRACE: Duration = Duration::from_secs(5);

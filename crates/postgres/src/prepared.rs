@@ -1,0 +1,181 @@
+//! Statements that have been parsed and analyzed.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
+
+use breccia_postgres_dialect::catalog::PreparedEntry;
+use breccia_postgres_dialect::statement::Command;
+use breccia_postgres_dialect::tree::{Body, Expr, ExprKind, Output, Query, Source};
+use breccia_postgres_dialect::{Analyzed, Budget, Catalog, local};
+use breccia_postgres_values::{Error, Result, SqlState, Timestamp, Type};
+use breccia_resources::memory::Reservation;
+
+/// Light work takes microseconds and little stack, so it runs on the connection's own task.
+const LIGHT_TEXT_BYTES_MAX: usize = 256;
+const LIGHT_BRACKETS_MAX: usize = 3;
+const LIGHT_EXPRESSIONS_MAX: usize = 256;
+pub(crate) const LIGHT_VALUES_BYTES_MAX: usize = 4 << 10;
+
+/// A connection's prepared statements by name. The unnamed statement has the empty name.
+pub(crate) type Statements = BTreeMap<String, NamedStatement>;
+
+#[derive(Clone)]
+pub(crate) struct NamedStatement {
+    pub(crate) prepared: Arc<Prepared>,
+    pub(crate) prepared_at: Timestamp,
+    pub(crate) is_from_sql: bool,
+    pub(crate) _memory: Arc<Reservation>,
+}
+
+/// A statement that is ready to be bound. It does not keep its syntax tree, which is much larger
+/// than its text and is needed again only if the catalog changes.
+#[derive(Clone)]
+pub(crate) struct Prepared {
+    pub(crate) script: Arc<Script>,
+    /// The statement's position in the script.
+    pub(crate) index: usize,
+    /// `None` for a plain query, and for an empty statement.
+    pub(crate) command: Option<Command>,
+    /// The query that the statement is or contains.
+    pub(crate) plan: Option<Arc<Plan>>,
+    pub(crate) parameter_types: Vec<Type>,
+}
+
+/// The SQL text of one message.
+pub(crate) struct Script {
+    pub(crate) text: String,
+    pub(crate) _memory: Reservation,
+}
+
+/// An analyzed query, and the state in which its names were resolved.
+pub(crate) struct Plan {
+    pub(crate) analyzed: Analyzed,
+    pub(crate) columns: Arc<[Output]>,
+    pub(crate) is_local: bool,
+    /// Whether translating the query, or running it if it is local, is light work.
+    pub(crate) is_light: bool,
+    catalog: Weak<Catalog>,
+    search_path: Option<Arc<str>>,
+    _memory: Reservation,
+}
+
+impl NamedStatement {
+    pub(crate) fn entry(&self, name: &str) -> PreparedEntry {
+        let plan = self.prepared.plan.as_ref().filter(|_| self.prepared.command.is_none());
+        PreparedEntry {
+            name: name.to_owned(),
+            statement: self.prepared.script.excerpt(),
+            prepared_at: self.prepared_at,
+            parameter_types: self.prepared.parameter_types.clone(),
+            result_types: plan.map(|plan| plan.columns.iter().map(|column| column.ty).collect()),
+            is_from_sql: self.is_from_sql,
+        }
+    }
+}
+
+impl Prepared {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.command.is_none() && self.plan.is_none()
+    }
+
+    pub(crate) fn plan(&self) -> Result<&Arc<Plan>> {
+        self.plan.as_ref().ok_or_else(|| Error::internal("the statement has no query"))
+    }
+
+    /// Returns the query within `declare` or `prepare` as a statement of its own.
+    pub(crate) fn inner_query(&self) -> Result<Arc<Self>> {
+        let parameter_types = self.plan()?.analyzed.parameters.clone();
+        Ok(Arc::new(Self { command: None, parameter_types, ..self.clone() }))
+    }
+}
+
+impl Script {
+    /// Thousands of statements can share a long script, so system views show only its start.
+    const EXCERPT_CHARS_MAX: usize = 4 << 10;
+
+    /// Whether parsing and analyzing the text is light work.
+    pub(crate) fn is_light(&self) -> bool {
+        self.text.len() <= LIGHT_TEXT_BYTES_MAX
+            && self.text.matches(['(', '[']).count() <= LIGHT_BRACKETS_MAX
+    }
+
+    pub(crate) fn excerpt(&self) -> String {
+        self.text.chars().take(Self::EXCERPT_CHARS_MAX).collect()
+    }
+}
+
+impl Plan {
+    /// Charges an estimate of the plan's size to `budget`, which may wait, and then to `memory`.
+    pub(crate) fn new(
+        analyzed: Analyzed,
+        catalog: Weak<Catalog>,
+        search_path: Option<Arc<str>>,
+        memory: Reservation,
+        budget: &dyn Budget,
+    ) -> Result<Self> {
+        let query = &analyzed.query;
+        let mut expressions = 0;
+        let mut constant_bytes = 0;
+        let mut is_light = reads_one_table_at_most(query);
+        query.walk(&mut |expr| {
+            expressions += 1;
+            is_light &= is_cheap(expr);
+            if let ExprKind::Constant(value) = &expr.kind {
+                constant_bytes += value.size_bytes();
+            }
+        });
+        let tree_bytes = expressions * size_of::<Expr>() + size_of_val(&*query.outputs);
+        let bytes = 2 * (size_of::<Self>() + tree_bytes) + constant_bytes;
+        budget.charge(bytes)?;
+        memory.set(bytes);
+        Ok(Self {
+            columns: query.outputs.as_slice().into(),
+            is_local: local::can_run(&analyzed),
+            is_light: is_light
+                && expressions <= LIGHT_EXPRESSIONS_MAX
+                && constant_bytes <= LIGHT_VALUES_BYTES_MAX,
+            analyzed,
+            catalog,
+            search_path,
+            _memory: memory,
+        })
+    }
+
+    pub(crate) fn is_current(&self, catalog: &Arc<Catalog>, search_path: Option<&str>) -> bool {
+        self.catalog.as_ptr() == Arc::as_ptr(catalog) && self.search_path.as_deref() == search_path
+    }
+}
+
+fn reads_one_table_at_most(query: &Query) -> bool {
+    let Body::Select(select) = &query.body else { return false };
+    query.ctes.is_empty()
+        && select.set_calls.is_empty()
+        && matches!(select.from, None | Some(Source::Table { .. }))
+}
+
+/// A call on constants is evaluated during translation, and can take any time.
+fn is_cheap(expr: &Expr) -> bool {
+    match &expr.kind {
+        ExprKind::Call { routine, .. } => {
+            matches!(routine.name, "=" | "<>" | "<" | "<=" | ">" | ">=" | "||" | "->" | "->>")
+        }
+        ExprKind::Quantified { operator, .. } => operator.name == "=",
+        ExprKind::Subquery(_) => false,
+        _ => true,
+    }
+}
+
+/// Fails if a client that was told about the columns `described` would misread the rows.
+pub(crate) fn check_columns(described: &[Output], actual: &[Output]) -> Result<()> {
+    let is_equal =
+        |(a, b): (&Output, &Output)| a.name == b.name && a.ty == b.ty && a.modifier == b.modifier;
+    if described.len() == actual.len() && described.iter().zip(actual).all(is_equal) {
+        return Ok(());
+    }
+    Err(changed_columns())
+}
+
+/// The error on which drivers prepare a statement again.
+pub(crate) fn changed_columns() -> Error {
+    Error::new(SqlState::FEATURE_NOT_SUPPORTED, "cached plan must not change result type")
+}

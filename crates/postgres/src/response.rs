@@ -1,0 +1,186 @@
+//! Encodes the messages for a client.
+
+use breccia_postgres_dialect::tree::Output;
+use breccia_postgres_values::{Context, Error, Result, SqlState, Value, binary, text};
+use bytes::{BufMut, BytesMut};
+use pgwire::messages::Message;
+use pgwire::messages::data::{FieldDescription, RowDescription};
+use pgwire::messages::response::{ErrorResponse, NoticeResponse};
+
+use crate::limits::ROW_BYTES_MAX;
+use crate::prepared::changed_columns;
+use crate::request::violation;
+
+/// An error may quote its input, which can be long.
+const ERROR_FIELD_CHARS_MAX: usize = 4_000;
+
+/// Messages that have not been sent yet. A failure never leaves a partial message.
+#[derive(Default)]
+pub(crate) struct Responses {
+    pub(crate) bytes: BytesMut,
+}
+
+/// The text or binary format of each parameter or column. The default is text for all.
+#[derive(Clone, Default)]
+pub(crate) struct Formats(Vec<i16>);
+
+/// Encodes the rows of one result.
+pub(crate) struct RowEncoder<'a> {
+    pub(crate) columns: &'a [Output],
+    context: Context,
+    text: String,
+    binary: Vec<u8>,
+}
+
+impl Responses {
+    pub(crate) fn push(&mut self, message: &impl Message) -> Result<()> {
+        let start = self.bytes.len();
+        message.encode(&mut self.bytes).map_err(|error| {
+            self.bytes.truncate(start);
+            Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, error.to_string())
+        })
+    }
+
+    /// Writes a message's body in place, which saves a buffer and a copy for each row.
+    pub(crate) fn push_with(
+        &mut self,
+        tag: u8,
+        write_body: impl FnOnce(&mut BytesMut) -> Result<()>,
+    ) -> Result<()> {
+        let start = self.bytes.len();
+        self.bytes.put_slice(&[tag, 0, 0, 0, 0]);
+        let length = write_body(&mut self.bytes)
+            .and_then(|()| row_length(self.bytes.len() - start - 1))
+            .inspect_err(|_| self.bytes.truncate(start))?;
+        if let Some(prefix) = self.bytes.get_mut(start + 1..start + 5) {
+            prefix.copy_from_slice(&length.to_be_bytes());
+        }
+        Ok(())
+    }
+
+    pub(crate) fn error(&mut self, severity: &str, error: &Error) -> Result<()> {
+        self.push(&ErrorResponse::new(fields(severity, error)))
+    }
+
+    pub(crate) fn warning(&mut self, warning: &Error) -> Result<()> {
+        self.push(&NoticeResponse::new(fields("WARNING", warning)))
+    }
+
+    pub(crate) fn row_description(&mut self, columns: &[Output], formats: &Formats) -> Result<()> {
+        column_count(columns)?;
+        let fields = columns.iter().enumerate().map(|(index, column)| {
+            FieldDescription::new(
+                column.name.replace('\0', "\u{fffd}"),
+                column.origin.map_or(0, |origin| origin.table.cast_signed()),
+                column.origin.map_or(0, |origin| origin.attribute),
+                column.ty.oid(),
+                column.ty.length(),
+                column.modifier.0,
+                formats.is_binary(index).into(),
+            )
+        });
+        self.push(&RowDescription::new(fields.collect()))
+    }
+}
+
+fn fields(severity: &str, error: &Error) -> Vec<(u8, String)> {
+    let mut fields = Vec::new();
+    let mut add = |code: u8, text: Option<&str>| {
+        let chars = text.map(|text| text.chars().filter(|&char| char != '\0'));
+        fields.extend(chars.map(|chars| (code, chars.take(ERROR_FIELD_CHARS_MAX).collect())));
+    };
+    add(b'S', Some(severity));
+    add(b'V', Some(severity));
+    add(b'C', Some(error.state().as_str()));
+    add(b'M', Some(error.message()));
+    add(b'D', error.detail());
+    add(b'H', error.hint());
+    add(b'P', error.position().map(|position| position.to_string()).as_deref());
+    // asyncpg and JDBC recognize this error by the name of PostgreSQL's function that raises it.
+    add(b'R', (*error == changed_columns()).then_some("RevalidateCachedQuery"));
+    fields
+}
+
+impl Formats {
+    /// Checks the format codes for `count` values. A single code applies to all values.
+    pub(crate) fn new(codes: Vec<i16>, count: usize) -> Result<Self> {
+        if codes.len() > 1 && codes.len() != count {
+            return Err(violation(format!(
+                "bind message has {} formats for {count} values",
+                codes.len()
+            )));
+        }
+        if let Some(code) = codes.iter().find(|code| !matches!(code, 0 | 1)) {
+            return Err(Error::invalid_parameter(format!("unsupported format code: {code}")));
+        }
+        Ok(Self(codes))
+    }
+
+    pub(crate) fn uniform(is_binary: bool) -> Self {
+        Self(vec![is_binary.into()])
+    }
+
+    pub(crate) fn is_binary(&self, index: usize) -> bool {
+        self.0.get(index).or(self.0.first()) == Some(&1)
+    }
+}
+
+impl<'a> RowEncoder<'a> {
+    pub(crate) fn new(columns: &'a [Output], context: Context) -> Self {
+        Self { columns, context, text: String::new(), binary: Vec::new() }
+    }
+
+    /// Writes the body of a `DataRow`, which is also a row of a binary `copy`.
+    pub(crate) fn write(
+        &mut self,
+        row: &[Value],
+        formats: &Formats,
+        output: &mut BytesMut,
+    ) -> Result<()> {
+        output.put_i16(column_count(self.columns)?);
+        for (index, (value, column)) in row.iter().zip(self.columns).enumerate() {
+            if value.is_null() {
+                output.put_i32(-1);
+                continue;
+            }
+            let bytes = if formats.is_binary(index) {
+                self.binary.clear();
+                binary::write(value, column.ty, &self.context, &mut self.binary)?;
+                &self.binary
+            } else {
+                self.text(value, column)?.as_bytes()
+            };
+            row_length(output.len() + bytes.len())?;
+            output.put_i32(row_length(bytes.len())?);
+            output.put_slice(bytes);
+        }
+        Ok(())
+    }
+
+    /// Returns the text form of a value that is not null.
+    pub(crate) fn text(&mut self, value: &Value, column: &Output) -> Result<&str> {
+        self.text.clear();
+        text::write(value, column.ty, &self.context, &mut self.text)?;
+        // Other interfaces can store this character, at which libpq's users would cut the value.
+        if self.text.contains('\0') {
+            let message =
+                format!("a value of column \"{}\" contains a null character", column.name);
+            return Err(Error::new(SqlState::CHARACTER_NOT_IN_REPERTOIRE, message)
+                .with_hint("Select convert_to(column, 'UTF8'), or use the binary format."));
+        }
+        Ok(&self.text)
+    }
+}
+
+pub(crate) fn column_count(columns: &[Output]) -> Result<i16> {
+    i16::try_from(columns.len())
+        .map_err(|_| Error::new(SqlState::TOO_MANY_COLUMNS, "the result has too many columns"))
+}
+
+/// Converts a length within a row, and fails if it exceeds the limit for rows.
+pub(crate) fn row_length(bytes: usize) -> Result<i32> {
+    i32::try_from(bytes).ok().filter(|_| bytes <= ROW_BYTES_MAX).ok_or_else(|| {
+        let message = format!("a row exceeds the limit of {ROW_BYTES_MAX} bytes");
+        Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message)
+    })
+}

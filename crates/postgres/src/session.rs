@@ -1,0 +1,133 @@
+//! The view of its connection that a statement has while it is analyzed or evaluated.
+
+use std::cell::Cell;
+use std::sync::Arc;
+use std::time::Duration;
+
+use breccia_postgres_dialect::catalog::{CursorEntry, PreparedEntry, SettingEntry};
+use breccia_postgres_dialect::{Budget, Session};
+use breccia_postgres_values::{Error, Result};
+use breccia_resources::memory::Reservation;
+use parking_lot::Mutex;
+use tokio::runtime::Handle;
+use tokio_util::sync::CancellationToken;
+
+use crate::interrupts::canceling;
+use crate::memory;
+use crate::portal::Cursor;
+use crate::prepared::Statements;
+use crate::settings::Settings;
+use crate::startup::Client;
+
+/// A budget reserves at least this much at a time, so that few rows lock the account.
+const STEP_BYTES: usize = 16 << 10;
+
+/// A copy of a connection's state. The connection adopts the settings if the work succeeds, so a
+/// worker that outlives its canceled statement changes nothing.
+pub(crate) struct SessionView {
+    pub(crate) client: Arc<Client>,
+    pub(crate) settings: Mutex<Settings>,
+    pub(crate) statements: Arc<Statements>,
+    pub(crate) cursors: Vec<Arc<Cursor>>,
+    /// `None` on the connection's own task, which must not block.
+    pub(crate) waiter: Option<Waiter>,
+}
+
+/// Lets a worker block until its statement is canceled at the latest.
+pub(crate) struct Waiter {
+    pub(crate) runtime: Handle,
+    pub(crate) canceled: CancellationToken,
+}
+
+/// Charges the memory of an evaluation to the connection, until this is dropped.
+pub(crate) struct SessionBudget<'a> {
+    waiter: Option<&'a Waiter>,
+    memory: Reservation,
+    used_bytes: Cell<usize>,
+}
+
+impl Session for SessionView {
+    fn user(&self) -> &str {
+        self.client.database.user()
+    }
+
+    fn database(&self) -> &str {
+        self.client.database_name
+    }
+
+    fn process_id(&self) -> i32 {
+        self.client.key.process_id
+    }
+
+    fn setting(&self, name: &str) -> Option<String> {
+        self.settings.lock().show(name).ok()
+    }
+
+    fn set_setting(&self, name: &str, value: Option<&str>, is_local: bool) -> Result<()> {
+        self.settings.lock().set(name, value, is_local)
+    }
+
+    fn settings(&self) -> Vec<SettingEntry> {
+        self.settings.lock().entries()
+    }
+
+    fn sleep(&self, duration: Duration) -> Result<()> {
+        let waiter =
+            self.waiter.as_ref().ok_or_else(|| Error::unsupported("pg_sleep in this position"))?;
+        // The block delays creating the timer until the connection's runtime is current.
+        waiter.block_on(async { tokio::time::sleep(duration).await })
+    }
+
+    fn prepared_statements(&self) -> Vec<PreparedEntry> {
+        let named = self.statements.iter().filter(|(name, _)| !name.is_empty());
+        named.map(|(name, statement)| statement.entry(name)).collect()
+    }
+
+    fn cursors(&self) -> Vec<CursorEntry> {
+        self.cursors.iter().map(|cursor| cursor.entry()).collect()
+    }
+}
+
+impl Waiter {
+    fn block_on<T>(&self, future: impl Future<Output = T>) -> Result<T> {
+        self.runtime.block_on(async {
+            tokio::select! {
+                biased;
+                () = self.canceled.cancelled() => Err(canceling("user request")),
+                output = future => Ok(output),
+            }
+        })
+    }
+}
+
+impl<'a> SessionBudget<'a> {
+    pub(crate) fn new(session: &'a SessionView, memory: Reservation) -> Self {
+        Self { waiter: session.waiter.as_ref(), memory, used_bytes: Cell::new(0) }
+    }
+}
+
+impl Budget for SessionBudget<'_> {
+    fn charge(&self, bytes: usize) -> Result<()> {
+        let used = self.used_bytes.get().saturating_add(bytes);
+        let missing = used.saturating_sub(self.memory.bytes());
+        // Work on the connection's own task is small.
+        if missing > 0
+            && let Some(waiter) = self.waiter
+        {
+            waiter.block_on(memory::grow(&self.memory, missing.max(STEP_BYTES)))??;
+        }
+        self.used_bytes.set(used);
+        Ok(())
+    }
+
+    fn release(&self, bytes: usize) {
+        self.used_bytes.set(self.used_bytes.get().saturating_sub(bytes));
+    }
+
+    fn check(&self) -> Result<()> {
+        if self.waiter.is_some_and(|waiter| waiter.canceled.is_cancelled()) {
+            return Err(canceling("user request"));
+        }
+        Ok(())
+    }
+}

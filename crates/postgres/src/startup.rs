@@ -1,0 +1,204 @@
+//! The start of a connection: encryption, the protocol's version, sign-in and initial settings.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use breccia_postgres_values::{Error, Result, SqlState, text};
+use bytes::{Buf, BufMut, BytesMut};
+use pgwire::messages::startup::{Authentication, NegotiateProtocolVersion, Password};
+
+use crate::backend::{Database, Login};
+use crate::cancel::CancelKey;
+use crate::front::Shared;
+use crate::interrupts::Activity;
+use crate::limits::STARTUP_TIMEOUT;
+use crate::request::{Phase, take_string, violation};
+use crate::settings::Settings;
+use crate::socket::Socket;
+
+const PROTOCOL_3_0: i32 = 3 << 16;
+const CANCEL_REQUEST: i32 = (1234 << 16) | 5678;
+const TLS_REQUEST: i32 = (1234 << 16) | 5679;
+const GSS_REQUEST: i32 = (1234 << 16) | 5680;
+
+/// The names of the only database. Many tools connect to `postgres` by default.
+const DATABASE_NAMES: [&str; 2] = ["breccia", "postgres"];
+
+/// A client that has signed in.
+pub(crate) struct Client {
+    pub(crate) database: Arc<dyn Database>,
+    pub(crate) database_name: &'static str,
+    pub(crate) key: CancelKey,
+    pub(crate) initial_settings: Settings,
+}
+
+/// The content of a startup message.
+#[derive(Default)]
+struct Startup {
+    version: i32,
+    user: String,
+    database: String,
+    /// Names and values. Later ones take precedence.
+    settings: Vec<(String, String)>,
+    extensions: Vec<String>,
+}
+
+/// Returns `None` if the client has disconnected, or has only sent a cancellation.
+pub(crate) async fn admit(
+    shared: &Shared,
+    socket: &mut Socket,
+    peer: SocketAddr,
+) -> Result<Option<Client>> {
+    socket.interrupts.enter(Activity::Starting, Some(STARTUP_TIMEOUT));
+    let Some(startup) = negotiate(shared, socket).await? else { return Ok(None) };
+    if startup.version != PROTOCOL_3_0 || !startup.extensions.is_empty() {
+        socket.responses.push(&NegotiateProtocolVersion::new(PROTOCOL_3_0, startup.extensions))?;
+    }
+    if socket.stream.lacks_required_tls() {
+        return Err(Error::new(
+            SqlState::INVALID_AUTHORIZATION_SPECIFICATION,
+            "this connection requires TLS",
+        )
+        .with_hint("Connect with sslmode=verify-full."));
+    }
+    let login = Login { user: &startup.user, password: None, peer };
+    let Some(database) = sign_in(shared, socket, login).await? else { return Ok(None) };
+    socket.responses.push(&Authentication::Ok)?;
+    let name = if startup.database.is_empty() { &startup.user } else { &startup.database };
+    let Some(database_name) = DATABASE_NAMES.into_iter().find(|known| known == name) else {
+        return Err(Error::new(
+            SqlState::INVALID_CATALOG_NAME,
+            format!("database \"{name}\" does not exist"),
+        )
+        .with_hint("Connect to the database \"breccia\"."));
+    };
+    let initial_settings = Settings::new(database.user(), &startup.settings)?;
+    Ok(Some(Client {
+        database,
+        database_name,
+        key: socket.interrupts.cancels.key(),
+        initial_settings,
+    }))
+}
+
+async fn negotiate(shared: &Shared, socket: &mut Socket) -> Result<Option<Startup>> {
+    let mut answered = Vec::new();
+    while let Some(frame) = socket.receive(Phase::Startup).await? {
+        let mut body = frame.body;
+        match take_integer(&mut body)? {
+            code @ (TLS_REQUEST | GSS_REQUEST) if !answered.contains(&code) => {
+                answered.push(code);
+                // An attacker on the network could have added these bytes to the client's session.
+                if socket.has_input() || !body.is_empty() {
+                    return Err(violation("unencrypted data followed the request for encryption"));
+                }
+                let accepts = code == TLS_REQUEST && socket.stream.offers_tls();
+                socket.responses.bytes.put_u8(if accepts { b'S' } else { b'N' });
+                socket.flush().await?;
+                if accepts {
+                    socket.stream.start_tls();
+                }
+            }
+            CANCEL_REQUEST => {
+                let key = CancelKey {
+                    process_id: take_integer(&mut body)?,
+                    secret: take_integer(&mut body)?,
+                };
+                // Some clients disconnect at once, which must not stop the forwarding.
+                if body.is_empty() && !shared.cancels.cancel(key) {
+                    let _best_effort =
+                        tokio::time::timeout(STARTUP_TIMEOUT, shared.backend.forward_cancel(key))
+                            .await;
+                }
+                break;
+            }
+            version if version >> 16 == 3 => return Startup::parse(version, &body).map(Some),
+            version => {
+                return Err(Error::unsupported(format_args!(
+                    "protocol {}.{}",
+                    version >> 16,
+                    version & 0xffff
+                )));
+            }
+        }
+    }
+    Ok(None)
+}
+
+fn take_integer(body: &mut BytesMut) -> Result<i32> {
+    body.try_get_i32().map_err(|_| violation("the startup message is too short"))
+}
+
+async fn sign_in(
+    shared: &Shared,
+    socket: &mut Socket,
+    login: Login<'_>,
+) -> Result<Option<Arc<dyn Database>>> {
+    if let Some(database) = socket.wait(shared.backend.sign_in(login)).await? {
+        return Ok(Some(database));
+    }
+    socket.responses.push(&Authentication::CleartextPassword)?;
+    let Some(frame) = socket.receive(Phase::Password).await? else { return Ok(None) };
+    let password = frame.decode::<Password>(1)?.password;
+    socket.wait(shared.backend.sign_in(Login { password: Some(&password), ..login })).await
+}
+
+impl Startup {
+    fn parse(version: i32, mut body: &[u8]) -> Result<Self> {
+        let mut startup = Self { version, ..Self::default() };
+        while body != [0] {
+            let name = take_string(&mut body)?;
+            let value = take_string(&mut body)?.to_owned();
+            match name {
+                "" => return Err(violation("the startup message continues after its end")),
+                "user" => startup.user = value,
+                "database" => startup.database = value,
+                "options" => startup.settings = [parse_options(&value)?, startup.settings].concat(),
+                "replication" if text::parse_bool(&value) == Some(false) => {}
+                "replication" => return Err(Error::unsupported("the replication protocol")),
+                _ if name.starts_with("_pq_.") => startup.extensions.push(name.to_owned()),
+                _ => startup.settings.push((name.to_owned(), value)),
+            }
+        }
+        if startup.user.is_empty() {
+            return Err(Error::new(
+                SqlState::INVALID_AUTHORIZATION_SPECIFICATION,
+                "the startup message has no user name",
+            ));
+        }
+        Ok(startup)
+    }
+}
+
+/// Parses `-c name=value` and `--name=value`. A backslash escapes a space.
+fn parse_options(options: &str) -> Result<Vec<(String, String)>> {
+    let mut words = Vec::new();
+    let mut word = String::new();
+    let mut chars = options.chars();
+    while let Some(char) = chars.next() {
+        match char {
+            '\\' => word.extend(chars.next()),
+            _ if char.is_ascii_whitespace() => words.push(std::mem::take(&mut word)),
+            _ => word.push(char),
+        }
+    }
+    words.push(word);
+    let mut words = words.iter().map(String::as_str).filter(|word| !word.is_empty());
+    let mut settings = Vec::new();
+    while let Some(word) = words.next() {
+        let assignment = if word == "-c" {
+            words.next()
+        } else {
+            word.strip_prefix("-c").or_else(|| word.strip_prefix("--"))
+        };
+        let Some((name, value)) = assignment.and_then(|text| text.split_once('=')) else {
+            return Err(Error::new(
+                SqlState::SYNTAX_ERROR,
+                format!("invalid startup option: {word}"),
+            )
+            .with_hint("Write each option as -c name=value."));
+        };
+        settings.push((name.replace('-', "_"), value.to_owned()));
+    }
+    Ok(settings)
+}

@@ -1,0 +1,81 @@
+//! The state of a connection's transaction and its savepoints.
+
+use breccia_postgres_values::{Error, Result, SqlState, Timestamp};
+use breccia_resources::memory::Reservation;
+
+use crate::settings::Settings;
+
+/// A transaction. Every statement runs in one.
+pub(crate) struct Transaction {
+    pub(crate) block: Block,
+    pub(crate) started_at: Timestamp,
+    pub(crate) start: Checkpoint,
+    savepoints: Vec<Savepoint>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Block {
+    /// One statement so far, without `begin`.
+    Single,
+    /// Several statements in one Query message or before one Sync, which commit at its end.
+    Implicit,
+    /// Started by `begin`.
+    Explicit,
+    /// An explicit block that accepts nothing but a rollback.
+    Failed,
+}
+
+/// Everything that a rollback restores. Prepared statements are not transactional.
+#[derive(Clone)]
+pub(crate) struct Checkpoint {
+    pub(crate) settings: Settings,
+    /// The number of the next portal.
+    pub(crate) portal_number: u64,
+}
+
+pub(crate) struct Savepoint {
+    pub(crate) name: String,
+    pub(crate) checkpoint: Checkpoint,
+    pub(crate) _memory: Reservation,
+}
+
+impl Transaction {
+    pub(crate) fn new(started_at: Timestamp, start: Checkpoint) -> Self {
+        Self { block: Block::Single, started_at, start, savepoints: Vec::new() }
+    }
+
+    pub(crate) fn is_explicit(&self) -> bool {
+        matches!(self.block, Block::Explicit | Block::Failed)
+    }
+
+    pub(crate) fn save(&mut self, savepoint: Savepoint) {
+        self.savepoints.push(savepoint);
+    }
+
+    /// Forgets a savepoint and all later ones.
+    pub(crate) fn release(&mut self, name: &str) -> Result<()> {
+        self.savepoints.truncate(self.position(name)?);
+        Ok(())
+    }
+
+    /// Forgets the savepoints after the named one, and returns the state to restore.
+    pub(crate) fn roll_back_to(&mut self, name: &str) -> Result<Checkpoint> {
+        self.savepoints.truncate(self.position(name)? + 1);
+        self.block = Block::Explicit;
+        Ok(self.latest().clone())
+    }
+
+    /// Returns the latest state to which the transaction can return.
+    pub(crate) fn latest(&self) -> &Checkpoint {
+        self.savepoints.last().map_or(&self.start, |savepoint| &savepoint.checkpoint)
+    }
+
+    fn position(&self, name: &str) -> Result<usize> {
+        self.savepoints.iter().rposition(|savepoint| savepoint.name == name).ok_or_else(|| {
+            Error::new(
+                SqlState::INVALID_SAVEPOINT_SPECIFICATION,
+                format!("savepoint \"{name}\" does not exist"),
+            )
+        })
+    }
+}

@@ -1,0 +1,13 @@
+//! Tests of the protocol, through in-memory connections to a mock node.
+
+#![cfg(test)]
+
+mod client;
+mod node;
+
+mod fuzz;
+mod interruptions;
+mod resources;
+mod startup;
+mod tables;
+mod transcript;

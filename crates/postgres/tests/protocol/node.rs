@@ -1,0 +1,165 @@
+//! A node whose tables have made-up rows.
+
+use std::io;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+
+use breccia_postgres::{
+    Backend, CancelKey, Database, Login, QueryEvent, QueryOptions, Results, StatementRecord, Stream,
+};
+use breccia_postgres_dialect::{Catalog, TableColumn, Translation, UserTable};
+use breccia_postgres_values::{Error, Result, SqlState, Type, text};
+use futures::future::{BoxFuture, ready};
+use futures::stream::{self, StreamExt};
+use parking_lot::{Mutex, MutexGuard};
+use tokio::io::{AsyncRead, AsyncWrite, DuplexStream, ReadBuf};
+
+/// Each table's rows count from 1. The table's name decides what follows the third row.
+const TABLES: [&str; 5] = ["three", "endless", "stuck", "broken", "misfit"];
+
+#[derive(Clone, Default)]
+pub(crate) struct MockNode(Arc<Mutex<State>>);
+
+#[derive(Default)]
+pub(crate) struct State {
+    pub(crate) catalog: Arc<Catalog>,
+    pub(crate) is_user_removed: bool,
+    pub(crate) requires_tls: bool,
+    pub(crate) forwarded: Vec<CancelKey>,
+    pub(crate) options: QueryOptions,
+    /// Each running query holds a clone.
+    pub(crate) running: Arc<()>,
+    /// The calls to the node and to the sockets.
+    pub(crate) calls: Vec<&'static str>,
+}
+
+/// The server's end of a connection, which only pretends to encrypt.
+pub(crate) struct MockStream {
+    pub(crate) pipe: DuplexStream,
+    pub(crate) node: MockNode,
+    pub(crate) is_encrypted: bool,
+}
+
+/// Returns the tables, whose column `n` has this type.
+pub(crate) fn catalog(ty: Type) -> Arc<Catalog> {
+    let table = |(name, id): (&str, u32)| {
+        let columns = vec![TableColumn::new("_key", Type::TEXT), TableColumn::new("n", ty)];
+        Arc::new(UserTable { id, name: name.to_owned(), columns, ..UserTable::default() })
+    };
+    Arc::new(Catalog::new(TABLES.into_iter().zip(1..).map(table).collect()))
+}
+
+impl MockNode {
+    pub(crate) fn state(&self) -> MutexGuard<'_, State> {
+        self.0.lock()
+    }
+}
+
+impl Backend for MockNode {
+    fn node_id(&self) -> u64 {
+        1
+    }
+
+    fn sign_in<'a>(&'a self, login: Login<'a>) -> BoxFuture<'a, Result<Option<Arc<dyn Database>>>> {
+        let database: Arc<dyn Database> = Arc::new(self.clone());
+        Box::pin(ready(match login.password {
+            None if login.user == "guarded" => Ok(None),
+            None | Some("right") => Ok(Some(database)),
+            Some(_) => Err(Error::new(SqlState::INVALID_PASSWORD, "wrong password")),
+        }))
+    }
+
+    fn forward_cancel(&self, key: CancelKey) -> BoxFuture<'_, ()> {
+        Box::pin(async move { self.state().forwarded.push(key) })
+    }
+}
+
+impl Database for MockNode {
+    fn user(&self) -> &str {
+        "postgres"
+    }
+
+    fn catalog(&self) -> BoxFuture<'_, Result<Arc<Catalog>>> {
+        Box::pin(async {
+            let mut state = self.state();
+            state.calls.push("catalog");
+            if state.is_user_removed {
+                return Err(Error::new(SqlState::INVALID_AUTHORIZATION_SPECIFICATION, "no user"));
+            }
+            Ok(Arc::clone(&state.catalog))
+        })
+    }
+
+    fn query(&self, translation: Translation, options: QueryOptions) -> Results {
+        let mut state = self.state();
+        state.calls.push("query");
+        state.options = options;
+        let running = Arc::clone(&state.running);
+        let rows = stream::iter(1_u64..).map(move |number| {
+            let _held = &running;
+            let parse =
+                |&ty| text::parse(&number.to_string(), ty, &Default::default()).unwrap_or_default();
+            Ok(QueryEvent::Rows(vec![translation.types.iter().map(parse).collect()]))
+        });
+        let end = match TABLES.into_iter().find(|name| translation.sql.contains(name)) {
+            Some("endless") => return rows.boxed(),
+            Some("stuck") => return stream::select(rows.take(3), stream::pending()).boxed(),
+            Some("broken") => Some(Err(Error::new(SqlState::OUT_OF_MEMORY, "evicted"))),
+            Some("misfit") => {
+                Some(Ok(QueryEvent::Warning(Error::new(SqlState::WARNING, "skipped"))))
+            }
+            _ => None,
+        };
+        rows.take(3).chain(stream::iter(end)).boxed()
+    }
+
+    fn record(&self, _: &StatementRecord<'_>) {
+        self.state().calls.push("record");
+    }
+}
+
+impl Stream for MockStream {
+    fn offers_tls(&self) -> bool {
+        self.lacks_required_tls()
+    }
+
+    fn start_tls(&mut self) {
+        self.is_encrypted = true;
+    }
+
+    fn lacks_required_tls(&self) -> bool {
+        self.node.state().requires_tls && !self.is_encrypted
+    }
+}
+
+impl AsyncRead for MockStream {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.pipe)
+            .poll_read(context, buffer)
+            .map_ok(|()| self.node.state().calls.push("read"))
+    }
+}
+
+impl AsyncWrite for MockStream {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        self.node.state().calls.push("write");
+        Pin::new(&mut self.pipe).poll_write(context, bytes)
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.pipe).poll_flush(context)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.pipe).poll_shutdown(context)
+    }
+}

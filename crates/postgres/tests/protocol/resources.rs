@@ -1,0 +1,86 @@
+//! Clients that send too much, read too little, or keep too much open.
+
+use breccia_postgres::limits::{PORTALS_MAX, UNREAD_TIMEOUT};
+use tokio::time::{sleep, timeout};
+
+use crate::client::Server;
+
+#[tokio::test(start_paused = true)]
+async fn an_announced_length_is_checked_and_reserves_nothing() {
+    let server = Server::new();
+    for header in [b"Q\0\0\0\x03", b"Q\x01\0\0\x01", b"B\xff\xff\xff\xff", b"S\0\x01\0\0"] {
+        let mut client = server.connect().await;
+        client.write(header).await;
+        assert_eq!(client.receive(1).await, "E(FATAL,08P01)");
+    }
+    let mut client = server.connect().await;
+    client.write(b"Q\x01\0\0\0select").await;
+    sleep(UNREAD_TIMEOUT).await;
+    assert!(!client.task.is_finished());
+    assert_eq!(server.pool.usage().reserved_bytes, 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_client_that_never_reads_holds_little_memory_and_is_closed() {
+    let server = Server::new();
+    let mut client = server.connect().await;
+    client.send("Q table endless").await;
+    sleep(UNREAD_TIMEOUT / 2).await;
+    assert!((1..64 << 10).contains(&server.pool.usage().reserved_bytes));
+    assert!(server.connect().await.exchange("Q table three").await.ends_with("C(SELECT 3) Z(I)"));
+    timeout(UNREAD_TIMEOUT, client.task).await.unwrap().unwrap();
+    server.wait_for_queries(0).await;
+}
+
+#[tokio::test]
+async fn an_abandoned_cursor_yields_its_memory_to_another_client() {
+    let server = Server::new();
+    let mut idle = server.connect().await;
+    let declare = "Q declare c cursor with hold for select repeat('x', 2000000)";
+    assert_eq!(idle.exchange(declare).await, "C(DECLARE CURSOR) Z(I)");
+    assert_eq!(server.connect().await.exchange(declare).await, "C(DECLARE CURSOR) Z(I)");
+    assert_eq!(idle.receive(1).await, "E(FATAL,08006)");
+}
+
+#[tokio::test]
+async fn limits_give_errors_after_which_the_memory_is_free() {
+    let server = Server::new();
+    let mut client = server.connect().await;
+    let portals: String =
+        (0..=PORTALS_MAX).map(|name| format!("B {name} - | E {name} 1 | ")).collect();
+    for messages in [
+        format!("P - table endless | {portals}S"),
+        format!("Q select '{}'", "x".repeat(1 << 20)),
+        format!("Q set app.a = '{}'", "x".repeat(64 << 10)),
+        "Q select x from repeat('x', 1000000) x, generate_series(1, 300)".to_owned(),
+    ] {
+        let responses = client.exchange(&messages).await;
+        assert!(responses.ends_with("E(54000) Z(I)"), "{messages:.40}: {responses:.80}");
+        assert_eq!(client.exchange("Q").await, "I Z(I)");
+        assert_eq!(server.pool.usage().reserved_bytes, 0);
+    }
+    server.wait_for_queries(0).await;
+}
+
+#[tokio::test]
+async fn deep_statements_do_not_overflow_the_stack() {
+    let mut client = Server::new().connect().await;
+    for (prefix, suffix) in [
+        ("(", ")"),
+        ("+", ""),
+        ("", "+n"),
+        ("", "::text::int8"),
+        ("", "||''"),
+        ("coalesce(", ",n)"),
+    ] {
+        for depth in [30, 95, 190, 1_000] {
+            let sql =
+                format!("Q select {}n{} from three", prefix.repeat(depth), suffix.repeat(depth));
+            let responses = client.exchange(&sql).await;
+            assert!(
+                responses.contains("D(") || responses.contains("E(54001)"),
+                "{sql}: {responses}"
+            );
+        }
+    }
+}

@@ -1,0 +1,95 @@
+//! Statements that reach the node, and those that it must reject.
+
+use std::time::Duration;
+
+use breccia_postgres::{QueryMode, QueryOptions};
+use breccia_postgres_values::Type;
+
+use crate::client::Server;
+use crate::node::catalog;
+
+#[tokio::test]
+async fn a_prepared_lookup_takes_one_read_one_write_and_one_poll() {
+    let server = Server::new();
+    let mut client = server.connect().await;
+    client.exchange("P a select n from three where _key = $1 | S").await;
+    server.node.state().calls.clear();
+    client.send("B - a key | D P - | E - | S").await;
+    tokio::task::yield_now().await;
+    assert_eq!(server.node.state().calls, ["read", "catalog", "query", "record", "write"]);
+}
+
+/// xtdb#4570
+#[tokio::test]
+async fn a_prepared_statement_fails_only_while_its_columns_differ() {
+    let server = Server::new();
+    let mut client = server.connect().await;
+    client
+        .exchange("Q prepare b as select _key from three; prepare a as select n from three")
+        .await;
+    server.node.state().catalog = catalog(Type::TEXT);
+    assert_eq!(client.exchange("B - a | E - | S").await, "E(0A000,RevalidateCachedQuery) Z(I)");
+    assert_eq!(client.exchange("B - b | E - 1 | S").await, "2 D(1) s Z(I)");
+    server.node.state().catalog = catalog(Type::INT8);
+    assert_eq!(client.exchange("B - a | E - 1 | S").await, "2 D(1) s Z(I)");
+    server.node.state().catalog = Default::default();
+    assert_eq!(client.exchange("B - a | S").await, "E(42P01) Z(I)");
+}
+
+#[tokio::test]
+async fn missing_rows_are_never_silent() {
+    let mut client = Server::new().connect().await;
+    client.exchange("Q set client_min_messages = error").await;
+    assert!(client.exchange("Q table misfit").await.ends_with("N(01000) C(SELECT 3) Z(I)"));
+    assert!(client.exchange("Q copy broken to stdout").await.ends_with(r"d(3\t3\n) E(53200) Z(I)"));
+    client.exchange("Q begin; declare c cursor for select n from broken; savepoint s").await;
+    assert_eq!(client.exchange("E c | S").await, "D(1) D(2) D(3) E(53200) Z(E)");
+    assert_eq!(client.exchange("Q rollback to s; move c").await, "C(ROLLBACK) E(55000) Z(E)");
+}
+
+#[tokio::test]
+async fn a_removed_user_cannot_continue_a_cursor() {
+    let server = Server::new();
+    let mut client = server.connect().await;
+    client.exchange("Q declare c cursor with hold for table endless").await;
+    server.node.state().is_user_removed = true;
+    assert_eq!(client.exchange("E c 1 | S").await, "E(FATAL,28000)");
+}
+
+#[tokio::test]
+async fn settings_and_explain_reach_the_node() {
+    let server = Server::new();
+    let mut client = server.connect().await;
+    client.exchange("Q set breccia.strict = on; set breccia.max_staleness = '2s'").await;
+    let responses = client.exchange("Q explain (analyze, costs off) select _key from three").await;
+    assert_eq!(responses, "T(QUERY PLAN:25) D(1) D(2) D(3) C(EXPLAIN) Z(I)");
+    let expected = QueryOptions {
+        mode: QueryMode::ExplainAnalyze,
+        is_strict: true,
+        allows_partial: false,
+        staleness_max: Some(Duration::from_secs(2)),
+    };
+    assert_eq!(server.node.state().options, expected);
+}
+
+#[tokio::test]
+async fn writes_and_guarantees_that_are_not_given_are_rejected() {
+    let mut client = Server::new().connect().await;
+    for (sql, state) in [
+        ("insert into three values ('a', 1)", "25006"),
+        ("copy three from stdin", "25006"),
+        ("explain analyze delete from three", "25006"),
+        ("with gone as (delete from three returning *) table gone", "25006"),
+        ("begin isolation level repeatable read", "0A000"),
+        ("set default_transaction_isolation = serializable", "0A000"),
+        ("set standard_conforming_strings = off", "0A000"),
+        ("set datestyle = iso, dmy", "0A000"),
+        ("set role other", "0A000"),
+        ("set breccia.strictt = on", "42704"),
+        ("copy three to 'file'", "0A000"),
+        ("declare c scroll cursor for table three", "0A000"),
+        ("listen news", "0A000"),
+    ] {
+        assert_eq!(client.exchange(&format!("Q {sql}")).await, format!("E({state}) Z(I)"), "{sql}");
+    }
+}
