@@ -114,13 +114,17 @@ impl Translator<'_> {
     ) -> Result<Vec<Item>> {
         let mut calls = calls.to_vec();
         calls.iter_mut().for_each(absorb_filter);
-        // An average reads its argument twice.
-        let averaged = calls.iter_mut().filter(|call| call.routine.name == "avg");
-        let arguments = averaged.flat_map(|call| &mut call.arguments);
-        self.compute(
-            block,
-            arguments.filter(|it| it.is_volatile() || it.has_subquery()).collect(),
-        )?;
+        // An average reads its argument twice. The engine also identifies a call by a text without
+        // casts and parentheses, so different native arguments could collide.
+        let may_collide = calls.len() > 1;
+        let needs_column = |argument: &Expr| match argument.kind {
+            ExprKind::Column(_) | ExprKind::Constant(_) => false,
+            _ if argument.is_volatile() || argument.has_subquery() => true,
+            _ => may_collide && self.native(argument).is_some(),
+        };
+        let plain = calls.iter_mut().filter(|call| is_plain(call));
+        let arguments = plain.flat_map(|call| &mut call.arguments).filter(|it| needs_column(it));
+        self.compute(block, arguments.collect())?;
         let mut items = Vec::new();
         for mut call in calls {
             if call.routine.name.ends_with("_agg") && call.order_by.is_empty() && !call.is_distinct

@@ -78,16 +78,9 @@ impl Translator<'_> {
             self.filter(&mut left, condition)?;
             return Ok(left);
         }
-        let mut right = self.operand(&join.right)?;
-        let lateral = match &join.right {
-            Source::Subquery { is_lateral: true, .. }
-            | Source::Function { is_lateral: true, .. } => "lateral ",
-            Source::Join(_) => {
-                self.extend(&mut right, Vec::new())?;
-                if reads_any(&join.right, &left) { "lateral " } else { "" }
-            }
-            _ => "",
-        };
+        let outer = columns_read(&join.right, &left);
+        let lateral = if outer.is_empty() { "" } else { "lateral " };
+        let right = self.right_operand(&join.right, outer)?;
         let kind = match join.kind {
             JoinKind::Inner if condition.is_none() => "cross",
             JoinKind::Inner => "inner",
@@ -110,6 +103,21 @@ impl Translator<'_> {
     fn operand(&mut self, source: &Source) -> Result<Block> {
         let mut block = self.source(source)?;
         if !block.filters.is_empty() {
+            self.extend(&mut block, Vec::new())?;
+        }
+        Ok(block)
+    }
+
+    /// Translates the right side of a join, which reads the columns `outer` of the left side.
+    fn right_operand(&mut self, source: &Source, mut outer: Vec<Expr>) -> Result<Block> {
+        let mut block = self.operand(source)?;
+        let mut has_subquery = false;
+        source.walk(&mut |expr| has_subquery |= matches!(expr.kind, ExprKind::Subquery(_)));
+        if has_subquery {
+            // The engine overlooks a lateral reference that occurs only in a nested subquery.
+            self.compute(&mut block, outer.iter_mut().collect())?;
+        }
+        if matches!(source, Source::Join(_)) {
             self.extend(&mut block, Vec::new())?;
         }
         Ok(block)
@@ -199,10 +207,13 @@ impl Translator<'_> {
     }
 }
 
-fn reads_any(source: &Source, block: &Block) -> bool {
-    let mut is_found = false;
+/// Returns the columns of a block that a source reads.
+fn columns_read(source: &Source, block: &Block) -> Vec<Expr> {
+    let mut found = Vec::new();
     source.walk(&mut |expr| {
-        is_found |= matches!(expr.kind, ExprKind::Column(id) if block.columns.contains(&id));
+        if matches!(expr.kind, ExprKind::Column(id) if block.columns.contains(&id)) {
+            found.push(expr.clone());
+        }
     });
-    is_found
+    found
 }
