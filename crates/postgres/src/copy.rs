@@ -14,7 +14,7 @@ const BINARY_HEADER: &[u8] = b"PGCOPY\n\xff\r\n\0\0\0\0\0\0\0\0\0";
 /// Writes one `CopyData` message for each row.
 pub(crate) struct CopyWriter<'a> {
     options: &'a CopyOptions,
-    formats: Formats,
+    pub(crate) formats: Formats,
     /// Whether each column is quoted regardless of its value.
     forced: Vec<bool>,
     /// The binary header until it is sent. ADBC expects it in one message with the first row.

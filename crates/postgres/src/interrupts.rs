@@ -34,7 +34,7 @@ pub(crate) struct Interrupts {
     pub(crate) cancels: CancelListener,
     stop: CancellationToken,
     stopped: Pin<Box<WaitForCancellationFutureOwned>>,
-    /// Serves all deadlines. It is reset when it has fired or would be late, not for each statement.
+    /// Serves all deadlines. It is reset only when it has fired or would be late.
     timer: Pin<Box<Sleep>>,
 }
 

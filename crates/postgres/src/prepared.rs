@@ -97,6 +97,7 @@ impl Script {
     pub(crate) fn is_light(&self) -> bool {
         self.text.len() <= LIGHT_TEXT_BYTES_MAX
             && self.text.matches(['(', '[']).count() <= LIGHT_BRACKETS_MAX
+            && !may_have_large_exponent(&self.text)
     }
 
     pub(crate) fn excerpt(&self) -> String {
@@ -146,6 +147,22 @@ impl Plan {
     }
 }
 
+/// A literal as short as `1e131071` takes milliseconds to expand. Escapes and continuation lines
+/// could hide one.
+fn may_have_large_exponent(text: &str) -> bool {
+    let is_exponent = |rest: &str| {
+        rest.bytes().take_while(|byte| matches!(byte, b'0'..=b'9' | b'+' | b'_')).count() > 3
+    };
+    text.contains('\\')
+        || (text.contains('\n') && text.contains('\''))
+        || text.split(['e', 'E']).skip(1).any(is_exponent)
+}
+
+/// Whether a few bytes of input can stand for a very long value of this type.
+pub(crate) fn can_expand(ty: Type) -> bool {
+    matches!(Type::of(ty.scalar), Type::NUMERIC | Type::JSONB)
+}
+
 fn reads_one_table_at_most(query: &Query) -> bool {
     let Body::Select(select) = &query.body else { return false };
     query.ctes.is_empty()
@@ -160,6 +177,7 @@ fn is_cheap(expr: &Expr) -> bool {
             matches!(routine.name, "=" | "<>" | "<" | "<=" | ">" | ">=" | "||" | "->" | "->>")
         }
         ExprKind::Quantified { operator, .. } => operator.name == "=",
+        ExprKind::Cast(operand) => !can_expand(expr.ty) || operand.ty.category() == 'N',
         ExprKind::Subquery(_) => false,
         _ => true,
     }

@@ -1,7 +1,7 @@
 //! Encodes the messages for a client.
 
 use breccia_postgres_dialect::tree::Output;
-use breccia_postgres_values::{Context, Error, Result, SqlState, Value, binary, text};
+use breccia_postgres_values::{Context, Error, Result, SqlState, Type, Value, binary, text};
 use bytes::{BufMut, BytesMut};
 use pgwire::messages::Message;
 use pgwire::messages::data::{FieldDescription, RowDescription};
@@ -13,6 +13,8 @@ use crate::request::violation;
 
 /// An error may quote its input, which can be long.
 const ERROR_FIELD_CHARS_MAX: usize = 4_000;
+/// The cost of a row that takes about a millisecond to encode.
+const LIGHT_COST_MAX: usize = 8 << 10;
 
 /// Messages that have not been sent yet. A failure never leaves a partial message.
 #[derive(Default)]
@@ -27,6 +29,8 @@ pub(crate) struct Formats(Vec<i16>);
 /// Encodes the rows of one result.
 pub(crate) struct RowEncoder<'a> {
     pub(crate) columns: &'a [Output],
+    /// Whether the values of the current row are results of [`convert`].
+    pub(crate) is_converted: bool,
     context: Context,
     text: String,
     binary: Vec<u8>,
@@ -127,7 +131,7 @@ impl Formats {
 
 impl<'a> RowEncoder<'a> {
     pub(crate) fn new(columns: &'a [Output], context: Context) -> Self {
-        Self { columns, context, text: String::new(), binary: Vec::new() }
+        Self { columns, is_converted: false, context, text: String::new(), binary: Vec::new() }
     }
 
     /// Writes the body of a `DataRow`, which is also a row of a binary `copy`.
@@ -145,7 +149,8 @@ impl<'a> RowEncoder<'a> {
             }
             let bytes = if formats.is_binary(index) {
                 self.binary.clear();
-                binary::write(value, column.ty, &self.context, &mut self.binary)?;
+                let ty = if self.is_converted { Type::BYTEA } else { column.ty };
+                binary::write(value, ty, &self.context, &mut self.binary)?;
                 &self.binary
             } else {
                 self.text(value, column)?.as_bytes()
@@ -160,7 +165,8 @@ impl<'a> RowEncoder<'a> {
     /// Returns the text form of a value that is not null.
     pub(crate) fn text(&mut self, value: &Value, column: &Output) -> Result<&str> {
         self.text.clear();
-        text::write(value, column.ty, &self.context, &mut self.text)?;
+        let ty = if self.is_converted { Type::TEXT } else { column.ty };
+        text::write(value, ty, &self.context, &mut self.text)?;
         // Other interfaces can store this character, at which libpq's users would cut the value.
         if self.text.contains('\0') {
             let message =
@@ -169,6 +175,40 @@ impl<'a> RowEncoder<'a> {
                 .with_hint("Select convert_to(column, 'UTF8'), or use the binary format."));
         }
         Ok(&self.text)
+    }
+}
+
+/// Whether a row has such long numbers or arrays that a worker must [`convert`] its values.
+pub(crate) fn is_slow_to_encode(row: &[Value]) -> bool {
+    row.iter().map(cost).sum::<usize>() > LIGHT_COST_MAX
+}
+
+fn cost(value: &Value) -> usize {
+    1 + match value {
+        Value::Numeric(number) => {
+            number.size_bytes() + usize::try_from(number.scale()).unwrap_or(0)
+        }
+        Value::Array(items) => items.iter().map(cost).sum(),
+        Value::Record(fields) => fields.iter().map(|field| cost(&field.value)).sum(),
+        _ => 0,
+    }
+}
+
+/// Returns a value's binary form as a `bytea`, or its text form as a `text`.
+pub(crate) fn convert(
+    value: &Value,
+    ty: Type,
+    is_binary: bool,
+    context: &Context,
+) -> Result<Value> {
+    if value.is_null() {
+        Ok(Value::Null)
+    } else if is_binary {
+        let mut bytes = Vec::new();
+        binary::write(value, ty, context, &mut bytes)?;
+        Ok(Value::Bytes(bytes.into()))
+    } else {
+        text::to_string(value, ty, context).map(Value::from)
     }
 }
 

@@ -14,7 +14,7 @@ use pgwire::messages::response::{CommandComplete, EmptyQueryResponse};
 use super::Connection;
 use super::portals::{Outcome, unknown_portal};
 use crate::parameters;
-use crate::prepared::{LIGHT_VALUES_BYTES_MAX, Prepared};
+use crate::prepared::{LIGHT_VALUES_BYTES_MAX, Prepared, can_expand};
 use crate::request::{Frame, Request, Target, violation};
 use crate::response::Formats;
 
@@ -163,7 +163,9 @@ impl Connection<'_> {
             return Ok(Arc::default());
         }
         let bytes: usize = encoded.iter().flatten().map(Bytes::len).sum();
-        self.compute(bytes <= LIGHT_VALUES_BYTES_MAX, move |scope, budget| {
+        let is_light = bytes <= LIGHT_VALUES_BYTES_MAX
+            && !prepared.parameter_types.iter().copied().any(can_expand);
+        self.compute(is_light, move |scope, budget| {
             budget.charge(bytes * DECODING_BYTES_PER_BYTE)?;
             let typed = encoded.iter().zip(&prepared.parameter_types).enumerate();
             let values = typed.map(|(index, (bytes, &ty))| match bytes {

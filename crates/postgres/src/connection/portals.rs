@@ -13,7 +13,7 @@ use crate::limits::PORTALS_MAX;
 use crate::memory::row_bytes;
 use crate::portal::{Portal, PortalState, Rows};
 use crate::prepared::{Prepared, check_columns};
-use crate::response::{Formats, RowEncoder};
+use crate::response::{Formats, RowEncoder, convert, is_slow_to_encode};
 use crate::settings::Settings;
 
 /// Other tasks get a turn after this many rows at the latest.
@@ -170,8 +170,16 @@ impl Connection<'_> {
         let mut encoder = RowEncoder::new(&columns, self.context());
         let mut count = 0;
         while limit != Some(count)
-            && let Some(row) = rows.next(self.socket).await?
+            && let Some(mut row) = rows.next(self.socket).await?
         {
+            encoder.is_converted = false;
+            if let Some(formats) = sink.formats()
+                && is_slow_to_encode(&row)
+            {
+                row =
+                    Box::pin(self.convert_row(row, Arc::clone(&columns), formats.clone())).await?;
+                encoder.is_converted = true;
+            }
             let responses = &mut self.socket.responses;
             match &mut sink {
                 Sink::Client(formats) => {
@@ -189,6 +197,34 @@ impl Connection<'_> {
             }
         }
         Ok(count)
+    }
+
+    async fn convert_row(
+        &mut self,
+        mut row: Vec<Value>,
+        columns: Arc<[Output]>,
+        formats: Formats,
+    ) -> Result<Vec<Value>> {
+        self.compute(false, move |scope, budget| {
+            for (index, (value, column)) in row.iter_mut().zip(columns.iter()).enumerate() {
+                budget.check()?;
+                *value = convert(value, column.ty, formats.is_binary(index), scope.context)?;
+                budget.charge(value.size_bytes())?;
+            }
+            Ok(row)
+        })
+        .await
+    }
+}
+
+impl Sink<'_, '_> {
+    /// Returns `None` if the rows are not encoded.
+    fn formats(&self) -> Option<&Formats> {
+        match self {
+            Self::Client(formats) => Some(formats),
+            Self::Copy(writer) => Some(&writer.formats),
+            Self::Buffer(_) | Self::Discard => None,
+        }
     }
 }
 

@@ -44,7 +44,8 @@ pub(crate) struct MockStream {
 /// Returns the tables, whose column `n` has this type.
 pub(crate) fn catalog(ty: Type) -> Arc<Catalog> {
     let table = |(name, id): (&str, u32)| {
-        let columns = vec![TableColumn::new("_key", Type::TEXT), TableColumn::new("n", ty)];
+        let key = TableColumn { is_nullable: false, ..TableColumn::new("_key", Type::TEXT) };
+        let columns = vec![key, TableColumn::new("n", ty)];
         Arc::new(UserTable { id, name: name.to_owned(), columns, ..UserTable::default() })
     };
     Arc::new(Catalog::new(TABLES.into_iter().zip(1..).map(table).collect()))

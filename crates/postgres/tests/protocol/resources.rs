@@ -84,3 +84,18 @@ async fn deep_statements_do_not_overflow_the_stack() {
         }
     }
 }
+
+#[tokio::test]
+async fn long_numbers_are_encoded_on_a_worker_with_the_same_result() {
+    let mut client = Server::new().connect().await;
+    let query = "values (1e20000, null), (2, 'x')";
+    let long = format!("1{}", "0".repeat(20_000));
+    let responses =
+        client.exchange(&format!("P - {query} | B - - | E - | B - - binary | E - 1 | S")).await;
+    assert_eq!(
+        responses.replace(&long, "long"),
+        r"1 2 D(long,null) D(2,x) C(SELECT 2) 2 D(\0\x01\x13\x88\0\0\0\0\0\x01,null) s Z(I)"
+    );
+    let responses = client.exchange(&format!("Q copy ({query}) to stdout csv")).await;
+    assert!(responses.contains(&format!(r"d({long},\n) d(2,x\n)")));
+}
