@@ -18,6 +18,9 @@ mod containers;
 mod expressions;
 mod overloads;
 
+#[cfg(test)]
+mod tests;
+
 use std::sync::Arc;
 
 use breccia_postgres_values::limits::NAME_BYTES_MAX;
@@ -37,8 +40,6 @@ pub struct Analyzed {
     pub parameters: Vec<Type>,
     /// The user tables that the query reads, without repetitions.
     pub tables: Vec<Arc<UserTable>>,
-    /// The number of column IDs in the tree.
-    pub column_count: usize,
     pub(crate) lookup: LookupCache,
 }
 
@@ -51,7 +52,7 @@ pub fn analyze(
     let parameters = parameters.iter().map(|ty| ty.unwrap_or(Type::UNKNOWN)).collect();
     let mut analyzer = Analyzer::new(*scope, parameters);
     let mut query = *analyzer.query(&syntax.0)?;
-    check_parameters(&query, &analyzer.parameters)?;
+    check(&query, &analyzer.parameters)?;
     // Names are not truncated earlier, because those of Breccia's tables may be longer.
     for output in &mut query.outputs {
         output.name.truncate(output.name.floor_char_boundary(NAME_BYTES_MAX));
@@ -60,12 +61,12 @@ pub fn analyze(
         query,
         parameters: analyzer.parameters,
         tables: analyzer.tables,
-        column_count: analyzer.columns.len(),
         lookup: LookupCache::default(),
     })
 }
 
-fn check_parameters(query: &Query, parameters: &[Type]) -> Result<()> {
+/// Makes the checks that need the finished tree.
+fn check(query: &Query, parameters: &[Type]) -> Result<()> {
     let failure = |state, index: usize| {
         fail(state, format!("could not determine data type of parameter ${}", index + 1))
     };
@@ -73,13 +74,13 @@ fn check_parameters(query: &Query, parameters: &[Type]) -> Result<()> {
         return failure(SqlState::INDETERMINATE_DATATYPE, index);
     }
     let mut outcome = Ok(());
-    if !parameters.is_empty() {
-        query.walk(&mut |expr| {
-            if let (ExprKind::Parameter(index), Type::UNKNOWN) = (&expr.kind, expr.ty) {
-                outcome = failure(SqlState::AMBIGUOUS_PARAMETER, *index);
-            }
-        });
-    }
+    query.walk(&mut |expr| match (&expr.kind, expr.ty) {
+        _ if outcome.is_err() => {}
+        (ExprKind::Parameter(index), Type::UNKNOWN) => {
+            outcome = failure(SqlState::AMBIGUOUS_PARAMETER, *index)
+        }
+        _ => outcome = containers::check_vector_casts(expr),
+    });
     outcome
 }
 

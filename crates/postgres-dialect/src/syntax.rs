@@ -14,7 +14,7 @@ mod sources;
 mod tokens;
 mod types;
 
-use breccia_postgres_values::{Result, Type};
+use breccia_postgres_values::Result;
 
 pub(crate) use parser::{Parser, syntax_error, too_complex};
 pub use tokens::{Token, TokenKind, tokenize};
@@ -25,7 +25,7 @@ pub const TEXT_BYTES_MAX: usize = 512 << 10;
 /// The depth of a query's tree, which bounds the stack of every later step.
 ///
 /// An operator or a call counts once, a join or a query of `with` twice, and a subquery five times.
-/// Lists, including chains of `and`, `or` and `union`, do not add depth.
+/// Lists, including chains of `and`, `or` and `union`, add little or no depth.
 pub const DEPTH_MAX: usize = 200;
 
 /// A query whose names and types are not resolved yet.
@@ -45,12 +45,4 @@ impl QuerySyntax {
         parser.finish()?;
         Ok(Self(query.into()))
     }
-}
-
-/// Parses all of `tokens` as the name of a type, and discards its length or precision.
-pub fn parse_type(tokens: &[Token]) -> Result<Type> {
-    let mut parser = Parser::new(tokens)?;
-    let name = parser.type_name()?;
-    parser.finish()?;
-    name.resolve()
 }

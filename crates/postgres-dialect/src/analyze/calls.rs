@@ -67,6 +67,14 @@ impl<'a> Analyzer<'a> {
         if schema != home || is_operator(name) {
             return Err(undefined(&call.name.to_string(), &types_of(arguments)));
         }
+        // PostgreSQL takes untyped bounds for a pattern and its escape character.
+        if name == "substring"
+            && arguments.len() == 3
+            && arguments.iter().all(|argument| matches!(argument.ty.category(), 'S' | 'X'))
+        {
+            return Err(Error::unsupported("substring with a SIMILAR pattern")
+                .with_hint("If the arguments are positions, cast them to integer."));
+        }
         if !call.labels.is_empty() {
             place_named(call, arguments)?;
         }
@@ -291,7 +299,7 @@ fn cast_target(call: &Call, arguments: &[Expr]) -> Option<Type> {
         && call.labels.is_empty()
         && call.over.is_none()
         && !has_aggregate_clause(call);
-    let ty = Type::from_name(&call.name.last).filter(|_| is_plain)?;
+    let ty = Type::from_name(&call.name.last).filter(|_| is_plain && operand.ty != Type::RECORD)?;
     coercion(operand.ty, ty).map(|_| ty)
 }
 

@@ -80,6 +80,12 @@ impl<'a> Analyzer<'a> {
         }
         match (&expr.kind, expr.ty) {
             (ExprKind::Constant(Value::Null), _) => return Ok(Expr::constant(Value::Null, ty)),
+            // A table's name can exceed 63 bytes, and `relname = '…'` must still find it.
+            (ExprKind::Constant(name), Type::UNKNOWN)
+                if ty == Type::NAME && context == Coercion::Implicit =>
+            {
+                return self.constant(name.clone(), ty);
+            }
             (ExprKind::Constant(Value::Text(text)), Type::UNKNOWN) => {
                 let literal = self.literal(text, ty);
                 return match self.literals.get(&**text) {
@@ -158,7 +164,7 @@ impl<'a> Analyzer<'a> {
         Ok(Expr::new(ExprKind::Parameter(index), ty))
     }
 
-    /// Converts values to their common type. Returns a null of that type, with their common modifier.
+    /// Converts values to their common type. Returns a null with that type and their modifier.
     pub(super) fn unify(&mut self, mut exprs: Vec<&mut Expr>, place: &str) -> Result<Expr> {
         let types: Vec<Type> = exprs.iter().map(|expr| expr.ty).collect();
         let mut common = Expr::constant(Value::Null, common_type(&types, place)?);

@@ -158,7 +158,8 @@ impl<'a> Analyzer<'a> {
     ) -> Result<Expr> {
         let name = if is_negated { "<>" } else { "=" };
         let (mut fixed, mut others): (Vec<_>, Vec<_>) = items.into_iter().partition(|item| {
-            matches!(item.as_slice(), [only] if left.len() == 1 && !only.contains(&|part| self.has_role(part, Role::Source)))
+            let is_column = |part: &Expr| self.has_role(part, Role::Source);
+            left.len() == 1 && matches!(item.as_slice(), [only] if !only.contains(&is_column))
         });
         let types: Vec<Type> =
             left.iter().chain(fixed.iter().flatten()).map(|expr| expr.ty).collect();

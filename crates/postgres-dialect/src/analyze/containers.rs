@@ -292,14 +292,10 @@ fn element_of(array: &Expr) -> Result<Type> {
 }
 
 /// Returns the vector that `expr` casts to an array. In PostgreSQL, such an array counts from 0.
-pub(super) fn cast_vector(expr: &Expr) -> Option<&Expr> {
+fn cast_vector(expr: &Expr) -> Option<&Expr> {
     match &expr.kind {
         ExprKind::Cast(operand) if expr.ty.is_array && operand.ty.element().is_some() => {
-            if operand.ty.is_array {
-                cast_vector(operand)
-            } else {
-                Some(operand)
-            }
+            if operand.ty.is_array { cast_vector(operand) } else { Some(operand) }
         }
         _ => None,
     }
@@ -310,6 +306,35 @@ pub(super) fn restore_vector(expr: &mut Expr) {
     if let Some(vector) = cast_vector(expr) {
         *expr = vector.clone();
     }
+}
+
+/// Rejects a vector that is cast to an array, unless its use is independent of the subscripts.
+pub(super) fn check_vector_casts(expr: &Expr) -> Result<()> {
+    let ignores_bounds = match &expr.kind {
+        ExprKind::Quantified { .. } | ExprKind::IsNull(_) => true,
+        ExprKind::Cast(_) => expr.ty.is_array,
+        ExprKind::Call { routine, .. } => {
+            routine.name.contains("json")
+                || matches!(
+                    routine.name,
+                    "array_to_string" | "array_length" | "cardinality" | "@>" | "<@" | "&&"
+                )
+        }
+        _ => false,
+    };
+    if ignores_bounds {
+        Ok(())
+    } else {
+        expr.children().into_iter().try_for_each(require_ordinary_bounds)
+    }
+}
+
+pub(super) fn require_ordinary_bounds(expr: &Expr) -> Result<()> {
+    if cast_vector(expr).is_some() {
+        return Err(Error::unsupported("an array whose subscripts start at 0")
+            .with_hint("Use the vector itself, or its slice [:]."));
+    }
+    Ok(())
 }
 
 fn several_dimensions() -> Error {

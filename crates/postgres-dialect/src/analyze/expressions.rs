@@ -156,6 +156,19 @@ impl<'a> Analyzer<'a> {
         Ok(case)
     }
 
+    /// `nullif` of a date and a timestamp keeps the first type, although `=` casts its operands.
+    fn null_if_same_time(&mut self, mut pair: [Expr; 2]) -> Result<Expr> {
+        let mut shared = Shared::default();
+        self.share(&mut pair[0], &mut shared)?;
+        let otherwise = Box::new(pair[0].clone());
+        let Expr { ty, modifier, .. } = *otherwise;
+        let routine = self.resolve("=", &mut pair)?.routine;
+        let condition = Expr::new(ExprKind::Call { routine, arguments: pair.into() }, Type::BOOL);
+        let branches = vec![When { condition, result: Expr::constant(Value::Null, ty) }];
+        let kind = ExprKind::Case { branches, otherwise };
+        Ok(shared.around(Expr { kind, ty, modifier }))
+    }
+
     fn special(&mut self, name: &str, mut arguments: Vec<Expr>) -> Result<Expr> {
         if name == "grouping" {
             return self.grouping_call(arguments);
@@ -163,6 +176,9 @@ impl<'a> Analyzer<'a> {
         if name == "nullif" {
             let mut pair = <[Expr; 2]>::try_from(arguments)
                 .map_err(|_| syntax_error("NULLIF takes two arguments"))?;
+            if pair[0].ty != pair[1].ty && pair.iter().all(|operand| operand.ty.category() == 'D') {
+                return self.null_if_same_time(pair);
+            }
             let operator = self.resolve("=", &mut pair)?.routine;
             let [left, right] = pair.map(Box::new);
             return Ok(Expr {

@@ -41,6 +41,10 @@ impl<'a> Analyzer<'a> {
             let factor = self.sets(group, targets, &mut keys)?;
             sets = self.product(&sets, &factor)?;
         }
+        if sets.len() > 1 && targets.iter().filter(|target| target.is_grouped).count() > keys.len()
+        {
+            return Err(Error::unsupported("one expression under two names in grouping sets"));
+        }
         targets.truncate(width);
         if syntax.has_distinct_sets {
             let mut seen = HashSet::new();
@@ -134,15 +138,25 @@ impl<'a> Analyzer<'a> {
             return Ok(positions);
         }
         let index = self.key(node, targets, "GROUP BY")?;
-        let expr = &targets.get(index).ok_or_else(|| Error::internal("a key has no target"))?.expr;
-        let expr = self.copy(expr)?;
-        if let Some(position) = keys.iter().position(|key| key.expr == expr) {
+        let target =
+            targets.get_mut(index).ok_or_else(|| Error::internal("a key has no target"))?;
+        target.is_grouped = true;
+        let expr = self.copy(&target.expr)?;
+        // A constant is a key only in the target that is named. Equal constants are never null.
+        let is_constant = matches!(expr.kind, ExprKind::Constant(_));
+        let is_same =
+            |key: &GroupKey| expr == key.column.into() || (!is_constant && key.expr == expr);
+        if let Some(position) = keys.iter().position(is_same) {
             return Ok(vec![position]);
         }
         for role in [Role::Aggregate, Role::Window] {
             node.position.locate(self.forbid(&expr, role, "GROUP BY"))?;
         }
-        keys.push(GroupKey { column: self.define_like(&expr, Role::Internal)?, expr });
+        let column = self.define_like(&expr, Role::Internal)?;
+        if is_constant {
+            target.expr = column.into();
+        }
+        keys.push(GroupKey { column, expr });
         Ok(vec![keys.len() - 1])
     }
 
@@ -158,13 +172,6 @@ impl<'a> Analyzer<'a> {
             );
         }
         self.expand_before_grouping(grouping, &mut select.set_calls, &mut select.from)?;
-        // A constant is a key only where it is the listed target, and is otherwise never null.
-        for key in grouping.keys.iter().filter(|key| matches!(key.expr.kind, ExprKind::Constant(_)))
-        {
-            if let Some(target) = select.targets.iter_mut().find(|target| **target == key.expr) {
-                *target = key.column.into();
-            }
-        }
         // The direct arguments of an aggregate are only checked, because it reads the input.
         let ordered = grouping.aggregates.iter().filter(|call| call.routine.is_ordered_set());
         let mut direct: Vec<Expr> =
@@ -186,7 +193,7 @@ impl<'a> Analyzer<'a> {
         Ok(())
     }
 
-    /// Moves the set-returning calls that the keys read, as in `group by unnest(tags)`, into `from`.
+    /// Moves the set-returning calls that keys read, as in `group by unnest(tags)`, into `from`.
     fn expand_before_grouping(
         &mut self,
         grouping: &Grouping,

@@ -4,6 +4,7 @@ use breccia_postgres_values::{Error, Modifier, Result, SqlState, Type};
 
 use super::analyzer::{Analyzer, Clause, Role};
 use super::coercion::{check_ordered, common_type, or_text};
+use super::containers::require_ordinary_bounds;
 use super::fail;
 use super::select::ordinal;
 use crate::syntax::ast::{self, Kind, Node, Step};
@@ -73,6 +74,7 @@ impl<'a> Analyzer<'a> {
         for row in nodes {
             rows.push(self.expanded(row)?);
         }
+        rows.iter().flatten().try_for_each(require_ordinary_bounds)?;
         let width = rows.first().map_or(0, Vec::len);
         if rows.iter().any(|row| row.len() != width) {
             return Err(syntax_error("VALUES lists must all be the same length"));

@@ -1,9 +1,9 @@
 //! A `select`: its list, the names of its columns, `order by` and `distinct`.
 
-use breccia_postgres_values::{Error, Result, SqlState};
+use breccia_postgres_values::{Result, SqlState};
 
 use super::analyzer::{Analyzer, Clause, check_width};
-use super::containers::cast_vector;
+use super::containers::require_ordinary_bounds;
 use super::fail;
 use super::namespace::columns_of;
 use super::queries::{add_order, plain};
@@ -17,6 +17,8 @@ pub(super) struct Target<'a> {
     /// The syntax, by which subqueries are matched: two copies of one define different columns.
     node: Option<&'a Node>,
     pub expr: Expr,
+    /// Whether `group by` names the target.
+    pub is_grouped: bool,
 }
 
 impl<'a> Analyzer<'a> {
@@ -67,21 +69,21 @@ impl<'a> Analyzer<'a> {
                     name: Some(column.name),
                     node: None,
                     expr: column.expr,
+                    is_grouped: false,
                 }));
             } else {
                 let expr = self.expr(node)?;
-                if cast_vector(&expr).is_some() {
-                    let error =
-                        Error::unsupported("selecting an array whose subscripts start at 0");
-                    return Err(error
-                        .with_hint("Select the vector, or its slice [:].")
-                        .at(node.position.0));
-                }
+                node.position.locate(require_ordinary_bounds(&expr))?;
                 let name = alias
                     .as_deref()
                     .or_else(|| self.own_name(node))
                     .unwrap_or_else(|| fallback_name(node));
-                targets.push(Target { name: Some(name.to_owned()), node: Some(node), expr });
+                targets.push(Target {
+                    name: Some(name.to_owned()),
+                    node: Some(node),
+                    expr,
+                    is_grouped: false,
+                });
             }
             check_width(targets.len())?;
         }
@@ -123,7 +125,7 @@ impl<'a> Analyzer<'a> {
             None => {
                 let expr = self.expr(node)?;
                 targets.iter().position(|target| target.expr == expr).unwrap_or_else(|| {
-                    targets.push(Target { name: None, node: Some(node), expr });
+                    targets.push(Target { name: None, node: Some(node), expr, is_grouped: false });
                     targets.len() - 1
                 })
             }

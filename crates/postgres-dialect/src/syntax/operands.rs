@@ -81,7 +81,9 @@ impl Parser<'_> {
             return Ok(literal);
         }
         let is_call = self.ahead(1) == "(";
-        if !matches!((category, is_call), (Some('U' | 'C'), _) | (Some('T'), true)) {
+        if !matches!((category, is_call), (Some('U'), _) | (Some('C'), false) | (Some('T'), true))
+            && self.peek() != "json"
+        {
             return Err(self.unexpected());
         }
         let mut name = self.name()?;

@@ -1,6 +1,6 @@
 //! Queries and their clauses.
 
-use breccia_postgres_values::{Error, Result, SqlState};
+use breccia_postgres_values::{Error, Result};
 
 use super::ast::{
     Body, Cte, Group, Item, Kind, Position, Query, Select, Sort, SourceKind, Step, Window,
@@ -244,10 +244,7 @@ impl Parser<'_> {
     }
 
     fn read_only(&self, command: &str) -> Error {
-        let message = format!("cannot execute {command} in a read-only transaction");
-        Error::new(SqlState::READ_ONLY_SQL_TRANSACTION, message)
-            .with_hint("The PostgreSQL port is read-only. Write through the command line, HTTP, gRPC or the Redis protocol.")
-            .at(self.position().0)
+        crate::statement::read_only(command).at(self.position().0)
     }
 }
 
