@@ -1,6 +1,6 @@
 //! The dispatch over all expressions, with conditions, conditional values and subqueries.
 
-use breccia_postgres_values::{Error, Result, SqlState, Type};
+use breccia_postgres_values::{Error, Result, SqlState, Type, Value};
 
 use super::analyzer::{Analyzer, NODE_STEPS, Role};
 use super::coercion::{check_ordered, null};
