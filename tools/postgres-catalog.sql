@@ -28,23 +28,24 @@ where c.relkind in ('r', 'v') and c.oid < 16384
 group by c.oid order by c.oid;
 \pset tuples_only off
 
--- Omits row types, ranges, geometry and text search.
+-- Omits row types, domains, ranges and geometry.
 create temporary view types as
 select t.* from pg_type t join pg_type scalar on t.oid in (scalar.oid, scalar.typarray)
 where scalar.typtype in ('b', 'p') and scalar.typcategory <> 'G'
-    and scalar.typname !~ '^_|range|handler|trigger|^g?ts|brin';
+    and scalar.typname !~ '^_|range|brin';
 
 \echo [pg_type]
 select oid, typname, typlen, typbyval, typtype, typcategory, typispreferred, typsubscript::oid,
     typelem, typarray, typinput::oid, typoutput::oid, typreceive::oid, typsend::oid, typmodin::oid,
-    typmodout::oid, typalign, typstorage, typcollation
+    typmodout::oid, typanalyze::oid, typalign, typstorage, typcollation
 from types order by oid;
 
 -- Drivers recognize types by these functions.
 \echo [pg_proc]
 select oid, proname, prorettype, replace(proargtypes::text, ' ', ',') as proargtypes from pg_proc
 where oid in (
-    select unnest(array[typsubscript, typinput, typoutput, typreceive, typsend, typmodin, typmodout])
+    select unnest(array[
+        typsubscript, typinput, typoutput, typreceive, typsend, typmodin, typmodout, typanalyze])
     from types)
 order by oid;
 

@@ -118,8 +118,13 @@ impl<'a> Relation<'a> {
 
     /// Returns the OID of a column's collation, or zero if its type has none.
     pub(super) fn collation(self, column: &TableColumn) -> u32 {
+        let uses_c = match self.schema() {
+            Schema::Catalog => !self.is_view(),
+            Schema::Public => false,
+            Schema::Information => true,
+        };
         match types::collation(column.ty) {
-            oids::DEFAULT_COLLATION if matches!(self, Self::System(_)) => oids::C_COLLATION,
+            oids::DEFAULT_COLLATION if uses_c => oids::C_COLLATION,
             collation => collation,
         }
     }

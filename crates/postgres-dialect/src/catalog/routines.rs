@@ -11,6 +11,7 @@ use std::sync::LazyLock;
 
 use breccia_postgres_values::{Call, Error, Pattern, Result, Routine, Value};
 
+pub(super) use self::pure::time_zones;
 use super::Scope;
 
 type Implementation = fn(&Scope<'_>, &Call<'_>) -> Result<Value>;

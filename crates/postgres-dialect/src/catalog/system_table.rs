@@ -63,6 +63,9 @@ impl SystemTable {
         let (schema, name) = words.next()?.split_once('.')?;
         let is_view = words.next()? == "v";
         let mut columns: Vec<_> = words.map(parse_column).collect::<Option<_>>()?;
+        if let Some(former) = former_column(name) {
+            columns.push(TableColumn { is_hidden: true, ..TableColumn::new(former, Type::TEXT) });
+        }
         if !is_view {
             let column = TableColumn::new(Self::OID_COLUMN, Type::OID);
             columns.push(TableColumn { is_nullable: false, is_hidden: true, ..column });
@@ -74,6 +77,15 @@ impl SystemTable {
 impl PartialEq for SystemTable {
     fn eq(&self, other: &Self) -> bool {
         self.oid == other.oid
+    }
+}
+
+/// Returns a column that PostgreSQL 17 renamed, but that psql 15 and 16 read for `\l` and `\dO`.
+fn former_column(table: &str) -> Option<&'static str> {
+    match table {
+        "pg_database" => Some("daticulocale"),
+        "pg_collation" => Some("colliculocale"),
+        _ => None,
     }
 }
 

@@ -11,13 +11,13 @@ use super::*;
 use crate::tree::RoutineRef;
 use crate::{Budget, Statement, analyze, local, parse};
 
-struct Client {
+pub(crate) struct Client {
     user: &'static str,
     database: &'static str,
     search_path: &'static str,
 }
 
-const ANN: Client = Client { user: "ann", database: "breccia", search_path: "public" };
+pub(crate) const ANN: Client = Client { user: "ann", database: "breccia", search_path: "public" };
 
 impl Session for Client {
     fn user(&self) -> &str {
@@ -237,4 +237,20 @@ fn functions_have_distinct_oids_and_signatures() {
         let distinct: HashSet<_> = overloads.iter().map(|overload| overload.arguments).collect();
         assert_eq!(distinct.len(), overloads.len(), "{}", routine.name);
     }
+}
+
+#[test]
+fn a_long_name_is_not_mistaken_for_its_first_63_bytes() {
+    let name = "n".repeat(128);
+    let catalog = catalog(&[&name[..63], &name]);
+    let sql = format!(
+        "select length(relname), oid = '{name}'::regclass from pg_class where relname = '{name}'"
+    );
+    assert_eq!(ANN.query(&catalog, &sql), ["128|t"]);
+}
+
+#[test]
+fn psql_15_can_list_databases() {
+    let sql = "select datname, daticulocale from pg_database";
+    assert_eq!(ANN.query(&catalog(&[]), sql), ["breccia|null"]);
 }

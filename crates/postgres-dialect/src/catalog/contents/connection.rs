@@ -1,10 +1,10 @@
 //! The rows that describe the connection, its user and its database.
 
-use breccia_postgres_values::{Interval, Type, Value, Zone};
+use breccia_postgres_values::{Type, Value};
 
 use crate::catalog::role::{OWNER, Role};
 use crate::catalog::rows::{Builder, array};
-use crate::catalog::{Scope, oids};
+use crate::catalog::{Scope, oids, routines};
 
 pub(super) fn database(scope: &Scope<'_>, rows: &mut Builder<'_>) {
     rows.row().set("oid", oids::DATABASE).set("datdba", OWNER.oid);
@@ -71,10 +71,10 @@ pub(super) fn activity(scope: &Scope<'_>, rows: &mut Builder<'_>) {
 }
 
 pub(super) fn time_zones(scope: &Scope<'_>, rows: &mut Builder<'_>) {
-    for name in Zone::names() {
-        let Ok(zone) = Zone::from_setting(name) else { continue };
-        let state = zone.state_at(scope.context.transaction_time);
-        rows.row().set("name", name).set("abbrev", state.abbreviation).set("is_dst", state.is_dst);
-        rows.set("utc_offset", Interval { months: 0, days: 0, micros: state.offset_micros });
+    for fields in routines::time_zones(scope.context.transaction_time) {
+        rows.row();
+        for field in fields {
+            rows.set(&field.name, field.value);
+        }
     }
 }

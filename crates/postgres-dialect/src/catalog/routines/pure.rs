@@ -1,7 +1,8 @@
-//! The catalog's functions that depend only on their arguments, and so can run on any node.
+//! The catalog's functions that need no scope, and so can run on any node.
 
 use breccia_postgres_values::{
-    Call, Error, Field, Items, Modifier, Pattern as P, Result, Routine, Type, Value,
+    Call, Error, Field, Interval, Items, Modifier, Pattern as P, Result, Routine, Timestamp, Type,
+    Value, Zone,
 };
 
 use super::first_oid;
@@ -22,6 +23,16 @@ pub(super) const ROUTINES: &[Routine] = &[
     }),
     Routine::set("pg_options_to_table", &[P::TEXT_ARRAY], P::RECORD, options)
         .with_fields(&[("option_name", P::TEXT), ("option_value", P::TEXT)]),
+    Routine::set("pg_timezone_names", &[], P::RECORD, |call| {
+        let zones = time_zones(call.context.transaction_time);
+        Ok(Box::new(zones.map(|fields| Ok(Value::Record(fields.into())))))
+    })
+    .with_fields(&[
+        ("name", P::TEXT),
+        ("abbrev", P::TEXT),
+        ("utc_offset", P::INTERVAL),
+        ("is_dst", P::BOOL),
+    ]),
 ];
 
 fn type_of(call: &Call<'_>) -> Result<Value> {
@@ -70,6 +81,20 @@ fn other_encoding() -> Error {
 
 fn field(name: &str, ty: Type, value: Value) -> Field {
     Field { name: name.into(), ty, value }
+}
+
+/// Returns the rows of `pg_timezone_names`, which is both a view and a function.
+pub(in crate::catalog) fn time_zones(now: Timestamp) -> impl Iterator<Item = [Field; 4]> {
+    Zone::names().into_iter().filter_map(move |name| {
+        let state = Zone::from_setting(name).ok()?.state_at(now);
+        let offset = Interval { months: 0, days: 0, micros: state.offset_micros };
+        Some([
+            field("name", Type::TEXT, name.into()),
+            field("abbrev", Type::TEXT, state.abbreviation.into()),
+            field("utc_offset", Type::INTERVAL, offset.into()),
+            field("is_dst", Type::BOOL, state.is_dst.into()),
+        ])
+    })
 }
 
 fn options(call: &Call<'_>) -> Result<Items> {
