@@ -80,8 +80,10 @@ impl Budget for Allowance {
 fn answer(sql: &str, catalog: &Catalog, bytes: usize, checks: usize) -> Result<String> {
     let context = &Context::default();
     let scope = Scope { catalog, session: &Superuser, context };
-    let Statement::Query(syntax) = parse(sql)?.remove(0) else {
-        return Err(Error::internal("the statement is not a query"));
+    let syntax = match parse(sql)?.remove(0) {
+        Statement::Query(syntax) => syntax,
+        Statement::Rejected(error) => return Err(error),
+        _ => return Err(Error::internal("the statement is not a query")),
     };
     let analyzed = analyze(&syntax, &[], &scope)?;
     let budget = Allowance { bytes: bytes.into(), checks: checks.into() };
@@ -147,7 +149,8 @@ fn statements_give_the_recorded_answers() {
 #[test]
 fn joins_and_subqueries_take_linear_time() {
     const ROWS: u32 = 300;
-    let columns = vec![TableColumn::new(UserTable::KEY, Type::TEXT)];
+    let columns =
+        vec![TableColumn { is_nullable: false, ..TableColumn::new(UserTable::KEY, Type::TEXT) }];
     let table = |id| UserTable {
         id,
         name: format!("t{id}"),
@@ -219,9 +222,11 @@ fn long_queries_run_in_constant_memory_until_they_are_canceled() {
 
 #[test]
 fn depth_that_arises_while_running_is_an_error() {
-    let chain: String = (1..900).map(|n| format!(", t{n} as (select * from t{})", n - 1)).collect();
+    // The syntax is shallow, but each lateral source runs inside all that precede it.
+    let inner: String = (0..30).map(|n| format!(", generate_series(x, x) g{n}")).collect();
+    let outer = format!(", lateral (select from (select){inner})").repeat(30);
     for sql in [
-        &format!("with t0 as (select 1){chain} select * from t899"),
+        &format!("select from (select 1 x){outer}"),
         "with recursive t(r) as (select row(1) union all select row(r) from t) select from t",
         "select (repeat('[', 9999) || repeat(']', 9999))::jsonb",
     ] {
@@ -234,6 +239,7 @@ fn oversized_values_are_rejected() {
     for value in [
         "repeat('ab', 2000000000)",
         "lpad('', 2000000000)",
+        "repeat('a', 2000000) ~ 'a.{255}b'",
         "format('%2000000000s', 1)",
         "replace(repeat('a', 100000), 'a', repeat('b', 100000))",
         "regexp_replace(repeat('a', 100), '', repeat('b', 1000000), 'g')",

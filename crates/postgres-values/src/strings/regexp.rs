@@ -4,11 +4,14 @@ mod compiled;
 mod shape;
 mod syntax;
 
+use std::time::Instant;
+
 use regex::Captures;
 
-use self::compiled::Compiled;
+use self::compiled::{Compiled, too_costly};
 use self::syntax::Options;
 use super::{BOOL, INT4, TEXT, append, clamp, count, optional_int, split_after, text_or};
+use crate::limits::{Effort, REGEXP_TIME_MAX};
 use crate::{Call, Error, Items, Pattern, Result, Routine, Value, arrays};
 
 pub(super) const ROUTINES: &[Routine] = &[
@@ -57,14 +60,19 @@ fn find<'a>(
     call: &Call<'a>,
     flags: &str,
     skipped: usize,
-) -> Result<impl Iterator<Item = Captures<'a>> + use<'a>> {
+) -> Result<impl Iterator<Item = Result<Captures<'a>>> + use<'a>> {
     let text = call.text(0)?;
     let compiled = Compiled::for_text(text, call.text(1)?, Options::default().with(flags)?)?;
     compiled.require_exact_positions()?;
     let (before, _) = split_after(text, skipped);
     let mut next = (before.chars().count() == skipped).then_some(before.len());
+    let started = Instant::now();
+    let mut is_late = false;
     // Unlike the crate's iterator, PostgreSQL accepts an empty match right after another match.
     Ok(std::iter::from_fn(move || {
+        if is_late {
+            return Some(Err(too_costly()));
+        }
         let captures = compiled.regex.captures_at(text, next?)?;
         let whole = captures.get_match();
         let step = if whole.is_empty() {
@@ -73,8 +81,19 @@ fn find<'a>(
             Some(0)
         };
         next = step.map(|step| whole.end() + step);
-        Some(captures)
+        is_late = started.elapsed() > REGEXP_TIME_MAX;
+        Some(Ok(captures))
     }))
+}
+
+/// Skips the matches before `first`, but no error.
+fn starting_at<T>(
+    matches: impl Iterator<Item = Result<T>>,
+    first: usize,
+) -> impl Iterator<Item = Result<T>> {
+    matches
+        .enumerate()
+        .filter_map(move |(index, found)| (index >= first || found.is_err()).then_some(found))
 }
 
 /// Returns an optional integer argument, which must not be less than `minimum`.
@@ -95,12 +114,13 @@ fn group(captures: &Captures<'_>, number: usize) -> Value {
     captures.get(number).map(|found| found.as_str()).into()
 }
 
-fn groups(captures: Captures<'_>) -> Result<Value> {
+fn groups(captures: Result<Captures<'_>>) -> Result<Value> {
+    let captures = captures?;
     arrays::collect(&mut (1..captures.len().max(2)).map(|number| Ok(group(&captures, number))))
 }
 
 fn substring(call: &Call<'_>) -> Result<Value> {
-    Ok(find(call, "", 0)?.next().map(|captures| group(&captures, 1)).into())
+    Ok(find(call, "", 0)?.next().transpose()?.map(|captures| group(&captures, 1)).into())
 }
 
 fn first_match(call: &Call<'_>) -> Result<Value> {
@@ -115,13 +135,16 @@ fn all_matches(call: &Call<'_>) -> Result<Items> {
 }
 
 fn count_matches(call: &Call<'_>) -> Result<Value> {
-    Ok(count(find(call, text_or(call, 3, "")?, at_least(call, 2, 1, 1)? - 1)?.count()))
+    let mut matches = find(call, text_or(call, 3, "")?, at_least(call, 2, 1, 1)? - 1)?;
+    matches.try_fold(0, |total, found| found.map(|_| total + 1)).map(count)
 }
 
 fn nth_match(call: &Call<'_>) -> Result<Value> {
-    let mut matches = find(call, text_or(call, 4, "")?, at_least(call, 2, 1, 1)? - 1)?;
+    let matches = find(call, text_or(call, 4, "")?, at_least(call, 2, 1, 1)? - 1)?;
     let number = at_least(call, 5, 0, 0)?;
-    Ok(matches.nth(at_least(call, 3, 1, 1)? - 1).map(|captures| group(&captures, number)).into())
+    let index = at_least(call, 3, 1, 1)? - 1;
+    let found = starting_at(matches, index).next().transpose()?;
+    Ok(found.map(|captures| group(&captures, number)).into())
 }
 
 fn replace(call: &Call<'_>) -> Result<Value> {
@@ -139,10 +162,11 @@ fn substitute(call: &Call<'_>, flags: &str, skipped: usize, only: Option<usize>)
     let text = call.text(0)?;
     let replacement = call.text(2)?;
     let matches = find(call, &flags.replace('g', ""), skipped)?;
-    let mut effort = crate::limits::Effort::new("the replacement", text.len());
+    let mut effort = Effort::new("the replacement", text.len());
     let mut result = String::new();
     let mut copied = 0;
-    for captures in matches.skip(only.unwrap_or(0)).take(only.map_or(usize::MAX, |_| 1)) {
+    for captures in starting_at(matches, only.unwrap_or(0)).take(only.map_or(usize::MAX, |_| 1)) {
+        let captures = captures?;
         effort.spend(replacement.len())?;
         let whole = captures.get_match();
         append(&mut result, text.get(copied..whole.start()).unwrap_or_default())?;
@@ -177,7 +201,7 @@ fn split(call: &Call<'_>) -> Result<Value> {
     let mut parts = arrays::Builder::default();
     let mut start = 0;
     for captures in find(call, text_or(call, 2, "")?, 0)? {
-        let delimiter = captures.get_match();
+        let delimiter = captures?.get_match();
         if delimiter.start() < text.len() && delimiter.end() > start {
             parts.push(text.get(start..delimiter.start()).into())?;
             start = delimiter.end();

@@ -6,8 +6,8 @@ use std::sync::{Arc, PoisonError, RwLock};
 use regex::{Regex, RegexBuilder};
 
 use super::syntax::{self, Options};
-use crate::limits::{REGEXP_CACHE_ENTRIES_MAX, REGEXP_COMPILED_BYTES_MAX};
-use crate::{Error, Result};
+use crate::limits::{REGEXP_CACHE_ENTRIES_MAX, REGEXP_COMPILED_BYTES_MAX, REGEXP_STEPS_MAX};
+use crate::{Error, Result, SqlState};
 
 /// The latest expressions, newest first. A cache per thread would multiply their memory.
 static CACHE: RwLock<VecDeque<Arc<Compiled>>> = RwLock::new(VecDeque::new());
@@ -19,6 +19,7 @@ pub(super) struct Compiled {
     pattern: String,
     options: Options,
     pub(super) regex: Regex,
+    atoms: usize,
     has_exact_positions: bool,
     /// Finds the characters at which the expression's word boundaries would be wrong.
     disputed: Option<Regex>,
@@ -28,6 +29,9 @@ impl Compiled {
     /// Returns an expression that matches `text` exactly if `pattern` does in PostgreSQL.
     pub(super) fn for_text(text: &str, pattern: &str, options: Options) -> Result<Arc<Self>> {
         let compiled = Self::cached(pattern, Options { is_ascii: text.is_ascii(), ..options })?;
+        if compiled.atoms.saturating_mul(text.len()) > REGEXP_STEPS_MAX {
+            return Err(too_costly());
+        }
         if compiled.disputed.as_ref().is_some_and(|disputed| disputed.is_match(text)) {
             return Err(Error::unsupported(
                 "a word boundary in text with combining marks or non-ASCII digits",
@@ -60,6 +64,7 @@ impl Compiled {
             pattern: pattern.to_owned(),
             options,
             regex: compile(&translation.pattern)?,
+            atoms: translation.atoms,
             has_exact_positions: translation.has_exact_positions,
             disputed: may_dispute.then(|| compile(DISPUTED_WORD_CHARACTERS)).transpose()?,
         });
@@ -68,6 +73,10 @@ impl Compiled {
         cache.truncate(REGEXP_CACHE_ENTRIES_MAX);
         Ok(compiled)
     }
+}
+
+pub(super) fn too_costly() -> Error {
+    Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "the text is too long for this regular expression")
 }
 
 fn compile(pattern: &str) -> Result<Regex> {

@@ -16,6 +16,8 @@ const ALTERNATIVES_MAX: usize = 256;
 /// Facts about the matches of a part of a pattern. The default describes an empty match.
 #[derive(Clone, Default)]
 pub(super) struct Shape {
+    /// The number of atoms once bounds such as `{3}` are written out.
+    pub(super) atoms: usize,
     length_min: usize,
     length_max: usize,
     /// The characters at the first positions of every match.
@@ -33,10 +35,18 @@ pub(super) struct Shape {
 
 impl Shape {
     pub(super) fn character(set: Characters) -> Self {
-        Self { length_min: 1, length_max: 1, prefix: vec![set], first: set, ..Self::default() }
+        Self {
+            atoms: 1,
+            length_min: 1,
+            length_max: 1,
+            prefix: vec![set],
+            first: set,
+            ..Self::default()
+        }
     }
 
     pub(super) fn append(&mut self, next: &Self) {
+        self.atoms = self.atoms.saturating_add(next.atoms);
         let is_split_unique = self.continuation & next.first == 0;
         self.is_ambiguous |= next.is_ambiguous || (next.may_fall_short && !is_split_unique);
         self.may_fall_short |= next.may_fall_short;
@@ -62,6 +72,7 @@ impl Shape {
         for (index, branch) in branches.iter().enumerate() {
             all.length_min = all.length_min.min(branch.length_min);
             all.length_max = all.length_max.max(branch.length_max);
+            all.atoms = all.atoms.saturating_add(branch.atoms);
             all.first |= branch.first;
             all.continuation |= branch.continuation;
             all.is_ambiguous |= branch.is_ambiguous;
@@ -80,6 +91,7 @@ impl Shape {
     }
 
     pub(super) fn repeat(&mut self, min: usize, max: usize) {
+        self.atoms = self.atoms.saturating_mul(if max == usize::MAX { min.max(1) } else { max });
         let is_split_unique = max == 1 || self.continuation & self.first == 0;
         self.is_ambiguous |= max == 0 || self.length_min == 0 || !is_split_unique;
         if min != max {

@@ -53,6 +53,7 @@ impl Options {
 #[derive(Default)]
 pub(super) struct Translation {
     pub(super) pattern: String,
+    pub(super) atoms: usize,
     /// Whether matches and groups are proven to lie where they do in PostgreSQL.
     pub(super) has_exact_positions: bool,
     pub(super) has_word_boundary: bool,
@@ -73,6 +74,7 @@ pub(super) fn translate(pattern: &str, options: Options) -> Result<Translation> 
         parser.rest = rest;
     }
     let shape = parser.alternatives(0)?;
+    parser.result.atoms = shape.atoms;
     // If every quantifier is non-greedy, the proof for the longest match holds for the shortest.
     let is_uniform = !parser.has_lazy || !(parser.has_greedy || shape.may_fall_short);
     parser.result.has_exact_positions = match trimmed_part(pattern) {
