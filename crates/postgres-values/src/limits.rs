@@ -41,6 +41,14 @@ pub const REGEXP_DEPTH_MAX: usize = 16;
 /// The size of a compiled regular expression.
 pub const REGEXP_COMPILED_BYTES_MAX: usize = 4 << 20;
 
+/// The length of a text times that of a regular expression with its bounds written out. The worst
+/// case of one search is proportional to this product.
+pub const REGEXP_STEPS_MAX: usize = 1 << 28;
+
+/// The time for finding all matches in one text. Each search may read the rest of the text, but the
+/// `regex` crate does not report how much it has read.
+pub const REGEXP_TIME_MAX: std::time::Duration = std::time::Duration::from_secs(10);
+
 /// The number of compiled regular expressions that the process caches.
 pub const REGEXP_CACHE_ENTRIES_MAX: usize = 32;
 
