@@ -85,6 +85,9 @@ impl<'a> Parts<'a> {
         let mut scanner = Scanner::new(text);
         while let Some(next) = scanner.peek() {
             if let Some(clock) = scanner.clock() {
+                if clock.length().is_none_or(|micros| micros > DAY && ty != Type::TIME) {
+                    return Err(Fault::Range);
+                }
                 set_once(&mut parts.clock, clock)?;
             } else if next.is_ascii_digit() {
                 parts.read_number(&mut scanner, ty)?;
@@ -154,8 +157,9 @@ impl<'a> Parts<'a> {
         match word {
             "t" if precedes_digit && self.date_fields() == if has_date { 3 } else { 0 } => Ok(()),
             "at" | "on" => Ok(()),
-            "am" | "pm" => set_once(&mut self.is_pm, word == "pm"),
-            "ad" | "bc" => set_once(&mut self.is_bc, word == "bc"),
+            // A word before a minus, as in `pm-8`, is a POSIX zone.
+            "am" | "pm" if scanner.peek() != Some('-') => set_once(&mut self.is_pm, word == "pm"),
+            "ad" | "bc" if scanner.peek() != Some('-') => set_once(&mut self.is_bc, word == "bc"),
             "yesterday" if has_date => set_once(&mut self.named_day, relative(-1)?),
             "today" if has_date => set_once(&mut self.named_day, relative(0)?),
             "tomorrow" if has_date => set_once(&mut self.named_day, relative(1)?),

@@ -126,6 +126,9 @@ impl Sum {
             let amount = Amount::read(&mut scanner, sign)?;
             if amount.fraction == 0.0 && scanner.eat("-") {
                 let months = scanner.number().filter(|months| *months < 12).ok_or(Fault::Range)?;
+                if scanner.peek().is_some_and(|next| !next.is_ascii_whitespace()) {
+                    return Err(Fault::Syntax);
+                }
                 let count = amount.count * 12 + i128::from(sign * months);
                 self.add(Amount { count, ..amount }, Unit::Month)?;
                 continue;

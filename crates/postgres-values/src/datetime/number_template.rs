@@ -184,9 +184,15 @@ impl Template {
     fn cells(&self, magnitude: &str) -> Result<String> {
         let (integer, fraction) = magnitude.split_once('.').unwrap_or((magnitude, ""));
         let width = self.integer_digits;
-        let is_bare_point = self.has_point && fraction.is_empty();
-        if (is_bare_point && self.has_suffix()) || (width == 0 && self.sign != Sign::Plain) {
-            return Err(Error::unsupported("a sign next to the decimal point of a template"));
+        // Where a float runs out of reliable digits, PostgreSQL may drop the rest of the template.
+        let lacks_digits = self.has_point && fraction.len() < self.fraction_digits.max(1);
+        let continues =
+            self.has_suffix() || !matches!(self.items.last(), Some(Item::Digit | Item::Point));
+        if (lacks_digits && continues) || (width == 0 && self.sign != Sign::Plain) {
+            let error = Error::unsupported("a sign or a text next to omitted digits");
+            return Err(
+                error.with_hint("Cast to numeric, and use digits on both sides of the point.")
+            );
         }
         if integer.len() > width {
             let point = if self.has_point { "." } else { "" };

@@ -141,7 +141,9 @@ impl Numeric {
         let exponent = self.exponent();
         let padding = usize::try_from(3 - exponent.rem_euclid(4)).map_err(Error::internal)?;
         let count = if digits.is_empty() { 0 } else { (padding + digits.len()).div_ceil(4) };
-        for field in [signed(count), exponent.div_euclid(4), sign.into(), self.scale()] {
+        // Clients ignore the scale of an infinity, for which PostgreSQL sends 32.
+        let scale = if matches!(self.0, Form::Infinite { .. }) { 32 } else { self.scale() };
+        for field in [signed(count), exponent.div_euclid(4), sign.into(), scale] {
             let [.., high, low] = field.to_be_bytes();
             out.extend_from_slice(&[high, low]);
         }
