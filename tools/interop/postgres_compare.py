@@ -22,7 +22,7 @@ import postgres_server
 import sql_tables
 from postgres_queries import Relational, Typed, parts_of, request_of
 from postgres_session import Answer, Error, Reference, Request, Result, Session
-from postgres_verdict import DATA_EXCEPTION, Outcome, Verdict, judge
+from postgres_verdict import CONDITIONAL, DATA_EXCEPTION, Outcome, Verdict, judge
 from scale_cluster import Failure
 from sql_engines import Breccia
 from sql_lookups import Lookups, on_twins, random_indexes, twin_of
@@ -190,7 +190,7 @@ class Round(contextlib.ExitStack):
 
     def is_eager(self, query: Tree, found: Answer) -> bool:
         """Whether an error comes from an operand that PostgreSQL skips, but is free to evaluate."""
-        if isinstance(found, Result) or re.search(r"case|coalesce", query.sql()):
+        if isinstance(found, Result) or CONDITIONAL.search(query.sql()):
             return False
         return found.state[:2] == DATA_EXCEPTION and found.state in map(
             self.state_of, parts_of(query)

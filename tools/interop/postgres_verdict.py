@@ -14,6 +14,11 @@ from sql_tree import Tree
 
 UNSUPPORTED = "0A000"
 DATA_EXCEPTION = "22"
+AMBIGUOUS = "42725"
+DATATYPE_MISMATCH = "42804"
+# Breccia's and PostgreSQL's codes for an integer or an interval that is malformed and too large.
+TWO_FAULTS = [("22P02", "22003"), ("22015", "22007")]
+CONDITIONAL = re.compile(r"case|coalesce")
 FLOATS = {"float4": "!f", "float8": "!d"}
 # These constructs return any one of several equal values, such as 1.0 and 1.00, or 0 and -0.
 PICKS_ANY = re.compile(
@@ -35,16 +40,35 @@ class Verdict(NamedTuple):
 
 
 def judge(query: Tree, found: Answer, expected: Answer, is_binary: bool) -> Verdict:
+    if isinstance(expected, Error) and is_ambiguous_only_there(found, expected):
+        return Verdict(Outcome.TOLERATED, "fewer-overloads")
     if isinstance(found, Error):
         return judge_error(query, found, expected)
     if isinstance(expected, Error):
         return Verdict(Outcome.DIFFERENT, f"rows instead of error {expected.state}")
-    for aspect in ("type", "name", "modifier"):
-        if [getattr(it, aspect) for it in found.columns] != [
-            getattr(it, aspect) for it in expected.columns
-        ]:
-            return Verdict(Outcome.DIFFERENT, f"column {aspect}s")
-    return judge_rows(query, found, expected, is_binary)
+    if [it.type for it in found.columns] != [it.type for it in expected.columns]:
+        return Verdict(Outcome.DIFFERENT, "column types")
+    if [it.name for it in found.columns] != [it.name for it in expected.columns]:
+        return Verdict(Outcome.DIFFERENT, "column names")
+    verdict = judge_rows(query, found, expected, is_binary)
+    pairs = zip(found.columns, expected.columns, strict=True)
+    modified = [ours for ours, theirs in pairs if ours != theirs]
+    if not modified or verdict.outcome is Outcome.DIFFERENT:
+        return verdict
+    # PostgreSQL can report the modifier of one branch, depending on its plan.
+    has_branches = re.search(r"case|coalesce|intersect|except", query.sql())
+    if all(it.modifier == -1 and (has_branches or it.type == "interval") for it in modified):
+        return Verdict(Outcome.TOLERATED, "no-modifier")
+    return Verdict(Outcome.DIFFERENT, "column modifiers")
+
+
+def is_ambiguous_only_there(found: Answer, expected: Error) -> bool:
+    """Whether untyped arguments also fit one of the types that only PostgreSQL has."""
+    if expected.state != AMBIGUOUS:
+        return False
+    if isinstance(found, Error):
+        return found.state == DATATYPE_MISMATCH
+    return "trunc(unknown)" in expected.message
 
 
 def judge_error(query: Tree, found: Error, expected: Answer) -> Verdict:
@@ -54,6 +78,8 @@ def judge_error(query: Tree, found: Error, expected: Answer) -> Verdict:
         return Verdict(Outcome.EQUAL)
     if found.state == UNSUPPORTED:
         return Verdict(Outcome.REJECTED, message)
+    if (found.state, wanted) in TWO_FAULTS and "untyped" in query.forms():
+        return Verdict(Outcome.TOLERATED, "two-faults")
     if query.kind != "expression" and found.state[:2] == wanted[:2] == DATA_EXCEPTION:
         return Verdict(Outcome.TOLERATED, "first-failing-row")
     return Verdict(Outcome.DIFFERENT, f"error {found.state} instead of {wanted}: {message}")
