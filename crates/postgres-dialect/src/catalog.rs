@@ -14,7 +14,7 @@ mod scope;
 mod session;
 mod system_table;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 mod types;
 mod user_table;
 
