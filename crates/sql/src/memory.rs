@@ -186,6 +186,11 @@ impl Charge {
         self.bytes
     }
 
+    /// Whether the query that is charged has been canceled.
+    pub(crate) fn is_cancelled(&self) -> bool {
+        self.account.cancelled.is_cancelled()
+    }
+
     /// Changes the size. Blocks the thread while it waits for more memory.
     pub(crate) fn resize(&mut self, bytes: usize) -> Result<()> {
         if bytes > self.bytes {

@@ -12,7 +12,7 @@ use datafusion::logical_expr::{Accumulator, AggregateUDFImpl, Signature};
 
 use super::arrays;
 use super::errors::raised;
-use super::functions::{Function, ROWS_PER_CHECK};
+use super::functions::{Function, ROWS_PER_CHECK, check_cancelled};
 use crate::limits::FUNCTION_BYTES_MAX;
 use crate::memory::scratch;
 
@@ -84,7 +84,7 @@ impl Accumulator for Group {
         let mut inputs = Vec::new();
         for at in 0..row_count(columns) {
             if at % ROWS_PER_CHECK == 0 {
-                scratch::check_cancelled()?;
+                check_cancelled()?;
             }
             arrays::read_row(columns, self.program.inputs(), at, &mut inputs).map_err(raised)?;
             self.aggregation.push(&inputs).map_err(raised)?;
@@ -120,7 +120,7 @@ impl Accumulator for Group {
     }
 
     fn evaluate(&mut self) -> Result<ScalarValue> {
-        scratch::check_cancelled()?;
+        check_cancelled()?;
         let result = self.aggregation.result().map_err(raised)?;
         charge(result.size_bytes())?;
         ScalarValue::try_from_array(&arrays::collect(self.program.form(), &[result]), 0)

@@ -8,7 +8,7 @@ use datafusion::arrow::array::{ArrayRef, Decimal128Array};
 use datafusion::arrow::datatypes::DataType;
 use datafusion::common::cast::as_int64_array;
 use datafusion::common::utils::take_function_args;
-use datafusion::common::{Result, ScalarValue, resources_err};
+use datafusion::common::{Result, ScalarValue, exec_err, resources_err};
 use datafusion::execution::SessionState;
 use datafusion::logical_expr::registry::FunctionRegistry;
 use datafusion::logical_expr::{
@@ -69,6 +69,14 @@ fn widen(arguments: &[ColumnarValue]) -> Result<ColumnarValue> {
     Ok(ColumnarValue::Array(Arc::new(wide.with_data_type(WIDE_INTEGER))))
 }
 
+/// Fails if this thread's query has been canceled, so that a slow program stops within a batch.
+pub(super) fn check_cancelled() -> Result<()> {
+    if scratch::charge(0)?.is_some_and(|charge| charge.is_cancelled()) {
+        return exec_err!("the query was canceled");
+    }
+    Ok(())
+}
+
 /// A scalar or aggregate program. Its name identifies it within its session.
 #[derive(Debug)]
 pub(super) struct Function {
@@ -120,7 +128,7 @@ impl ScalarUDFImpl for Function {
         let mut charged_bytes = 0;
         for at in 0..rows {
             if at % ROWS_PER_CHECK == 0 {
-                scratch::check_cancelled()?;
+                check_cancelled()?;
             }
             arrays::read_row(&columns, self.program.inputs(), at, &mut inputs).map_err(raised)?;
             let result = self.program.call(&inputs).map_err(raised)?;
