@@ -145,6 +145,8 @@ fn the_commands_of_the_manual_print_what_it_shows() {
         "docs/functions.md",
         "docs/changes.md",
         "docs/replacement.md",
+        "docs/postgres.md",
+        "docs/postgres-sql.md",
     ];
     check(&pages, NODES);
 }
