@@ -10,8 +10,8 @@ stop() {
 }
 trap stop EXIT
 
-base=$((20000 + RANDOM % 10000)) # the first port
-threads=$((($(nproc) + 2) / 3))  # for each of three nodes that share the cores
+base=${FIRST_PORT:-$((20000 + RANDOM % 10000))}
+threads=$((($(nproc) + 2) / 3)) # for each of three nodes that share the cores
 
 # start_cluster BINARY NAME PORT FLAG...: node I has the folder $work/NAME-I, HTTP at PORT + I, and
 # the Redis protocol at PORT + 3 + I. Returns when every shard has three replicas, and leaders are spread.

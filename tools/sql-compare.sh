@@ -12,6 +12,7 @@
 #   SEED=N         of the first round, and one more for each further round; default: the time
 #   LIMIT=20       the number of classes that ends the run
 #   SKIP=REGEX     omit the queries that match, to look past a known difference
+#   FIRST_PORT=N   of the 24 ports that the nodes use; default: random
 #   BINARY=path    default: the release build
 set -euo pipefail
 cd "$(dirname "$0")/.."

@@ -13,6 +13,7 @@ import functools
 import os
 import re
 import sys
+import time
 from collections import Counter
 from dataclasses import dataclass, field
 from random import Random
@@ -66,6 +67,7 @@ class Report:
     # The SQL of the rejected queries, by message.
     rejections: dict[str, list[str]] = field(default_factory=dict)
     findings: Counter[Finding] = field(default_factory=Counter)
+    started: float = field(default_factory=time.monotonic)
 
     def rejected(self) -> int:
         return sum(map(len, self.rejections.values()))
@@ -77,7 +79,7 @@ class Report:
         for message, queries in sorted(self.rejections.items(), key=lambda it: -len(it[1])):
             print(f"{len(queries):7} {message}\n          {min(queries, key=len)}")
         print(f"\n{self.counts['compared']} queries, {self.rejected()} rejected, ", end="")
-        print(f"{self.findings.total()} differences")
+        print(f"{self.findings.total()} differences, in {time.monotonic() - self.started:.0f} s")
         for number, (finding, count) in enumerate(self.findings.items(), 1):
             print(f"{count:7} like #{number}, {finding.symptom}")
 
@@ -154,6 +156,9 @@ class Round(contextlib.ExitStack):
                 self.write(self.tables[0], sorted({lookups().write() for _ in range(3)}))
             return lookups().statement(self.dice.choice(self.indexes))
         query = Typed(self.dice, self.tables[-1].name if part == "columns" else None).statement()
+        if "row(" in query.sql() and "untyped" in query.forms():
+            # A binary record has the types of its fields, where Breccia reports unknown as text.
+            self.is_binary = False
         if self.state_of(query):
             # Of several errors, either may be reported, so only the innermost one is compared.
             return next(filter(self.state_of, parts_of(query)), query)
@@ -176,25 +181,50 @@ class Round(contextlib.ExitStack):
         routes = {"": query}
         if self.tables and re.search(r" (where|order by|join) |(min|max)\(", query.sql()):
             routes[" with indexes"] = on_twins(query)
+        checks = []
         for route, variant in routes.items():
             request = self.request(variant)
             found = self.breccia.answer(request)
             verdict = judge(query, found, expected, self.is_binary)
-            if verdict.outcome is Outcome.DIFFERENT and self.is_eager(query, found):
-                verdict = Verdict(Outcome.TOLERATED, "evaluation-order")
-            if verdict.outcome in (Outcome.DIFFERENT, Outcome.REJECTED):
-                return Check(
-                    verdict._replace(cause=verdict.cause + route), request, found, expected
-                )
-        return Check(verdict, request, found, expected)
+            check = Check(verdict, request, found, expected)
+            if verdict.outcome is Outcome.DIFFERENT and (rule := self.confirmed_rule(query, check)):
+                check = check._replace(verdict=Verdict(Outcome.TOLERATED, rule))
+            if check.verdict.outcome in (Outcome.DIFFERENT, Outcome.REJECTED):
+                return check._replace(verdict=verdict._replace(cause=verdict.cause + route))
+            checks.append(check)
+        return max(checks, key=lambda it: it.verdict.outcome is Outcome.TOLERATED)
 
-    def is_eager(self, query: Tree, found: Answer) -> bool:
-        """Whether an error comes from an operand that PostgreSQL skips, but is free to evaluate."""
-        if isinstance(found, Result) or CONDITIONAL.search(query.sql()):
-            return False
-        return found.state[:2] == DATA_EXCEPTION and found.state in map(
-            self.state_of, parts_of(query)
+    def confirmed_rule(self, query: Tree, check: Check) -> str | None:
+        """Returns the rule for a difference if PostgreSQL can also give Breccia's answer."""
+        found = check.found
+        if isinstance(found, Result):
+            if check.verdict.cause != "column modifiers":
+                return None
+            declared = self.reference.declared_modifiers(self.request(query))
+            return (
+                "declared-modifier" if declared == [it.modifier for it in found.columns] else None
+            )
+        if found.state[:2] != DATA_EXCEPTION:
+            return None
+        if isinstance(check.expected, Error) and found.state in self.states_by_row(query):
+            return "first-failing-row"
+        if any(map(CONDITIONAL.search, query.forms())):
+            return None
+        for part in parts_of(query):
+            if found.state in (self.state_of(part), *self.states_by_row(part)):
+                return "evaluation-order"
+        return None
+
+    def states_by_row(self, query: Tree) -> set[str | None]:
+        """Returns PostgreSQL's SQLSTATEs for a typed query over each single row of its table."""
+        if query.kind != "expression over columns":
+            return set()
+        table = query.children[-1]
+        texts = (
+            f"(select * from {table.text} where id = {row['id']} offset 0)"
+            for row in self.tables[-1].rows.values()
         )
+        return {self.state_of(query.substitute(table, Tree("table", it))) for it in texts}
 
     def compare(self, part: str, query: Tree) -> bool:
         """Records the verdict on a query. Returns false if there is none."""

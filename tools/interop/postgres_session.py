@@ -32,6 +32,9 @@ class Request(NamedTuple):
     parameters: tuple[Parameter, ...] = ()
     is_binary: bool = False
 
+    def oids(self) -> list[int]:
+        return [psycopg.postgres.types.get_oid(it.type) if it.type else 0 for it in self.parameters]
+
 
 class Column(NamedTuple):
     name: str
@@ -79,7 +82,7 @@ class Session:
         sql, parameters, is_binary = request
         if parameters or is_binary:
             values = [it.value.encode() for it in parameters]
-            oids = [psycopg.postgres.types.get_oid(it.type) if it.type else 0 for it in parameters]
+            oids = request.oids()
             result = self.connection.pgconn.exec_params(sql.encode(), values, oids, None, is_binary)
         else:
             result = self.connection.pgconn.exec_(sql.encode())
@@ -110,6 +113,12 @@ class Reference(Session):
         self.connection.execute(
             f"create temp table {table.name} (_key text primary key, {columns})"
         )
+
+    def declared_modifiers(self, request: Request) -> list[int]:
+        """Returns the modifiers of the columns before planning, which can change them."""
+        self.connection.pgconn.prepare(b"", request.sql.encode(), request.oids())
+        description = self.connection.pgconn.describe_prepared(b"")
+        return [description.fmod(at) for at in range(description.nfields)]
 
     def write(self, table: Table, keys: list[str]) -> None:
         """Writes these rows, and deletes those that the table no longer has."""

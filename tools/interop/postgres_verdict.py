@@ -5,12 +5,13 @@ import re
 import struct
 from collections import Counter
 from collections.abc import Callable
-from decimal import Decimal
 from enum import Enum
 from typing import NamedTuple
 
-from postgres_session import Answer, Error, Result
+from postgres_session import Answer, Column, Error, Result, Row
 from sql_tree import Tree
+
+Reader = Callable[[Column, bytes], bytes]
 
 UNSUPPORTED = "0A000"
 DATA_EXCEPTION = "22"
@@ -18,11 +19,19 @@ AMBIGUOUS = "42725"
 DATATYPE_MISMATCH = "42804"
 # Breccia's and PostgreSQL's codes for an integer or an interval that is malformed and too large.
 TWO_FAULTS = [("22P02", "22003"), ("22015", "22007")]
-CONDITIONAL = re.compile(r"case|coalesce")
+# Applications rely on these constructs to skip an operand that would fail.
+CONDITIONAL = re.compile(r"case|coalesce|<bool> (and|or)")
+QUALIFIED_INTERVAL = re.compile(r"interval '[^']*' (year|month|day|hour|minute|second)")
+# The engine has rejected a translation, for another reason than the form of a subquery.
+MISTRANSLATED = re.compile(r"not supported on tables: (?!.*(subquer|lateral))")
 FLOATS = {"float4": "!f", "float8": "!d"}
 # These constructs return any one of several equal values, such as 1.0 and 1.00, or 0 and -0.
 PICKS_ANY = re.compile(
     r"distinct(?! from)|group by|union(?! all)|intersect|except|min\(|max\(|order by \d"
+)
+# Without these constructs, all values of a numeric column have the same scale.
+MIXES_SCALES = re.compile(
+    r"case|coalesce|least|greatest|union|intersect|except|values|lag\(|lead\(| / "
 )
 
 
@@ -55,10 +64,9 @@ def judge(query: Tree, found: Answer, expected: Answer, is_binary: bool) -> Verd
     modified = [ours for ours, theirs in pairs if ours != theirs]
     if not modified or verdict.outcome is Outcome.DIFFERENT:
         return verdict
-    # PostgreSQL can report the modifier of one branch, depending on its plan.
-    has_branches = re.search(r"case|coalesce|intersect|except", query.sql())
-    if all(it.modifier == -1 and (has_branches or it.type == "interval") for it in modified):
-        return Verdict(Outcome.TOLERATED, "no-modifier")
+    are_intervals = all(it.modifier == -1 and it.type == "interval" for it in modified)
+    if are_intervals and QUALIFIED_INTERVAL.search(query.sql()):
+        return Verdict(Outcome.TOLERATED, "interval-fields")
     return Verdict(Outcome.DIFFERENT, "column modifiers")
 
 
@@ -67,7 +75,7 @@ def is_ambiguous_only_there(found: Answer, expected: Error) -> bool:
     if expected.state != AMBIGUOUS:
         return False
     if isinstance(found, Error):
-        return found.state == DATATYPE_MISMATCH
+        return found.state == DATATYPE_MISMATCH and "unnest(unknown)" in expected.message
     return "trunc(unknown)" in expected.message
 
 
@@ -76,72 +84,83 @@ def judge_error(query: Tree, found: Error, expected: Answer) -> Verdict:
     message = re.sub(r'".*"|\'.*\'|\b\d+', "…", found.message.partition("\n")[0])[:120]
     if found.state == wanted:
         return Verdict(Outcome.EQUAL)
-    if found.state == UNSUPPORTED:
+    if found.state == UNSUPPORTED and not MISTRANSLATED.search(found.message):
         return Verdict(Outcome.REJECTED, message)
-    if (found.state, wanted) in TWO_FAULTS and "untyped" in query.forms():
+    if (
+        isinstance(expected, Error)
+        and "untyped" in query.forms()
+        and has_two_faults(found, expected)
+    ):
         return Verdict(Outcome.TOLERATED, "two-faults")
-    if query.kind != "expression" and found.state[:2] == wanted[:2] == DATA_EXCEPTION:
-        return Verdict(Outcome.TOLERATED, "first-failing-row")
     return Verdict(Outcome.DIFFERENT, f"error {found.state} instead of {wanted}: {message}")
+
+
+def has_two_faults(found: Error, expected: Error) -> bool:
+    """Whether both reject the same literal, which has more than a number that is too large."""
+    ours, theirs = (it.message.partition('"')[2].rpartition('"')[0] for it in (found, expected))
+    is_mixed = re.search(r"\d[^\d\s]", ours) is not None
+    return (found.state, expected.state) in TWO_FAULTS and ours == theirs and is_mixed
 
 
 def judge_rows(query: Tree, found: Result, expected: Result, is_binary: bool) -> Verdict:
     is_ordered = (
         query.is_ordered() or query.kind == "expression" or "{1} order by {0}" in query.form
     )
+    mixes_scales = MIXES_SCALES.search(query.sql())
 
-    def exact(kind: str, cell: bytes) -> object:
+    def exact(column: Column, cell: bytes) -> bytes:
         # The bits of a NaN depend on the processor.
-        return repr(struct.unpack(FLOATS[kind], cell)[0]) if is_binary and kind in FLOATS else cell
+        if is_binary and column.type in FLOATS:
+            return repr(struct.unpack(FLOATS[column.type], cell)[0]).encode()
+        return cell
 
-    def by_value(kind: str, cell: bytes) -> object:
-        if kind in FLOATS:
-            number = struct.unpack(FLOATS[kind], cell)[0] if is_binary else float(cell)
-            return "NaN" if math.isnan(number) else number + 0.0
-        return (
-            Decimal(cell.decode())
-            if kind == "numeric" and not is_binary and cell != b"NaN"
-            else cell
-        )
+    def by_value(column: Column, cell: bytes) -> bytes:
+        if column.type in FLOATS and cell == b"-0":
+            return b"0"
+        if column.type == "numeric" and column.modifier == -1 and mixes_scales and b"." in cell:
+            return cell.rstrip(b"0").rstrip(b".")
+        return cell
 
-    def agree(read: Callable[[str, bytes], object]) -> bool:
+    def agree(read: Reader) -> bool:
         ours, theirs = (rows_of(it, read) for it in (found, expected))
         return ours == theirs if is_ordered else Counter(ours) == Counter(theirs)
 
-    def are_close(relative: float, absolute: float) -> bool:
-        ours, theirs = (sorted(rows_of(it, by_value), key=sort_key) for it in (found, expected))
-        return all(
-            math.isclose(a, b, rel_tol=relative, abs_tol=absolute)
-            if isinstance(a, float) and isinstance(b, float)
-            else a == b
-            for pair in zip(ours, theirs, strict=True)
-            for a, b in zip(*pair, strict=True)
+    def are_close(read: Reader, relative: float, absolute: float) -> bool:
+        """Whether only the last column differs, and only by rounding."""
+        ours, theirs = (sorted(rows_of(it, read), key=repr) for it in (found, expected))
+        return found.columns[-1].type in FLOATS and all(
+            a == b or (a[:-1] == b[:-1] and is_near(a[-1], b[-1], relative, absolute))
+            for a, b in zip(ours, theirs, strict=True)
         )
 
     if len(found.rows) != len(expected.rows):
         return Verdict(Outcome.DIFFERENT, "number of rows")
     if agree(exact):
         return Verdict(Outcome.EQUAL)
-    if PICKS_ANY.search(query.sql()) and agree(by_value):
+    # A typed query never returns its keys.
+    picks_any = not query.kind.startswith("expression") and PICKS_ANY.search(query.sql())
+    if picks_any and not is_binary and agree(by_value):
         return Verdict(Outcome.TOLERATED, "equal-numbers")
-    if query.kind == "statistics" and are_close(1e-9, 1e-9):
+    if query.kind == "statistics" and are_close(by_value if picks_any else exact, 1e-12, 1e-11):
         return Verdict(Outcome.TOLERATED, "summation-order")
-    if any(it.kind == "inexact" for it in query.children) and are_close(1e-15, 0):
+    if any(it.kind == "inexact" for it in query.children) and are_close(exact, 1e-15, 0):
         return Verdict(Outcome.TOLERATED, "math-library")
     has_same_rows = Counter(found.rows) == Counter(expected.rows)
     return Verdict(Outcome.DIFFERENT, "order of rows" if has_same_rows else "values")
 
 
-def rows_of(result: Result, read: Callable[[str, bytes], object]) -> list[tuple[object, ...]]:
-    kinds = [column.type for column in result.columns]
+def is_near(ours: bytes | None, theirs: bytes | None, relative: float, absolute: float) -> bool:
+    """Whether two floats differ slightly. Two spellings of the same float do not qualify."""
+    if ours is None or theirs is None or float(ours) == float(theirs):
+        return False
+    return math.isclose(float(ours), float(theirs), rel_tol=relative, abs_tol=absolute)
+
+
+def rows_of(result: Result, read: Reader) -> list[Row]:
     return [
         tuple(
-            None if cell is None else read(kind, cell)
-            for kind, cell in zip(kinds, row, strict=True)
+            None if cell is None else read(column, cell)
+            for column, cell in zip(result.columns, row, strict=True)
         )
         for row in result.rows
     ]
-
-
-def sort_key(row: tuple[object, ...]) -> list[tuple[str, object]]:
-    return [(type(cell).__name__, cell) for cell in row]
