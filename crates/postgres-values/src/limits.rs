@@ -17,6 +17,9 @@ pub const NUMERIC_SCALE_MAX: i64 = 16_383;
 /// The digits to which a logarithm or an inexact power is computed, which bounds its time.
 pub const SERIES_DIGITS_MAX: i64 = 4_000;
 
+/// The digits of an argument of `gcd` or `lcm`, whose time is quadratic.
+pub const GCD_DIGITS_MAX: i64 = 4_000;
+
 /// The greatest number whose factorial fits a `numeric`.
 pub const FACTORIAL_MAX: i64 = 32_177;
 

@@ -4,7 +4,7 @@ use breccia_postgres_values::cast::coercion;
 use breccia_postgres_values::{Body, Coercion, Error, Result, SqlState, Type};
 
 use super::analyzer::{Analyzer, Clause, PendingGrouping, Role, check_width};
-use super::containers::restore_vector;
+use super::containers::{require_ordinary_bounds, restore_vector};
 use super::fail;
 use super::overloads::{Overload, is_operator, undefined};
 use crate::catalog::Schema;
@@ -36,6 +36,9 @@ impl<'a> Analyzer<'a> {
         let overload = self.resolve_call(call, &mut arguments)?;
         let routine = overload.routine;
         let ty = overload.result()?;
+        if matches!(routine.body, Body::Aggregate(_) | Body::Window) {
+            arguments.iter().try_for_each(require_ordinary_bounds)?;
+        }
         match (routine.body, &call.over) {
             (_, Some(window)) => self.window_call(call, window, overload, arguments),
             (Body::Aggregate(_), _) => self.aggregate(call, overload, arguments),

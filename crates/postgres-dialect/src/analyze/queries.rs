@@ -145,6 +145,7 @@ impl<'a> Analyzer<'a> {
                     && (target.ty == Type::UNKNOWN || (is_plain && select.distinct == Distinct::No))
                 {
                     self.coerce(target, ty)?;
+                    require_ordinary_bounds(target)?;
                     *output = self.output(&output.name, target);
                 }
             }

@@ -108,7 +108,9 @@ impl<'a> Parts<'a> {
     fn read_number(&mut self, scanner: &mut Scanner<'a>, ty: Type) -> Result<(), Fault> {
         let digits = scanner.digits();
         let stands_alone = self.date_fields() == 0 && !matches!(scanner.peek(), Some('-' | '/'));
-        if self.date_fields() >= 3 || (stands_alone && ty == Type::TIME) {
+        let is_time = ty == Type::TIME
+            && (stands_alone || (self.date_fields() == 0 && is_final_offset(*scanner)));
+        if self.date_fields() >= 3 || is_time {
             let packed = match digits.len() {
                 4 => number(digits)? * 100,
                 6 => number(digits)?,
@@ -234,6 +236,11 @@ impl<'a> Parts<'a> {
         let date = Civil { year, month, day: number(day)? };
         date.is_valid().then_some(date).ok_or(Fault::Range)
     }
+}
+
+/// Whether only a negative offset remains, as after the hours and minutes of `1030-08`.
+fn is_final_offset(mut rest: Scanner<'_>) -> bool {
+    rest.eat("-") && rest.number().is_some() && rest.is_done()
 }
 
 /// Reads `+H`, `+HHMM`, `+H:M` or `+H:M:S` as microseconds east of Greenwich.

@@ -17,6 +17,8 @@ pub(crate) const FAMILIES: &[Family] = &[
     Family::scalar("/", BINARY, |call| binary(call, Numeric::divided_by)),
     Family::scalar("% mod", BINARY, |call| binary(call, Numeric::remainder)),
     Family::scalar("div", BINARY, |call| binary(call, Numeric::whole_quotient)),
+    Family::scalar("gcd", BINARY, |call| binary(call, Numeric::gcd)),
+    Family::scalar("lcm", BINARY, |call| binary(call, Numeric::lcm)),
     Family::scalar("^ pow power", BINARY, |call| binary(call, Numeric::power)),
     Family::scalar("log", BINARY, |call| binary(call, |base, x| x.log(base))),
     Family::scalar("+", UNARY, |call| call.value(0).cloned()),

@@ -4,7 +4,7 @@ use bigdecimal::num_bigint::BigInt;
 use bigdecimal::{Signed, ToPrimitive};
 
 use super::{Form, Numeric, big_power, small_power};
-use crate::limits::{NUMERIC_INTEGER_DIGITS_MAX, NUMERIC_SCALE_MAX};
+use crate::limits::{GCD_DIGITS_MAX, NUMERIC_INTEGER_DIGITS_MAX, NUMERIC_SCALE_MAX};
 use crate::{Error, Result, SqlState};
 
 /// An inexact result has about this many significant digits, unless an operand has more.
@@ -95,6 +95,34 @@ impl Numeric {
             return Ok(self.clone());
         }
         self.minus(&self.whole_quotient(divisor)?.times(divisor)?)
+    }
+
+    /// The greatest common divisor, at the greater of the two scales.
+    pub(crate) fn gcd(&self, other: &Self) -> Result<Self> {
+        if !self.is_finite() || !other.is_finite() {
+            return Ok(Self::NAN);
+        }
+        let scale = self.scale().max(other.scale());
+        if self.exponent().max(other.exponent()) + scale >= GCD_DIGITS_MAX {
+            let message = format!("gcd and lcm take numbers of at most {GCD_DIGITS_MAX} digits");
+            return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
+        }
+        let mut divisor = self.big_at(scale);
+        let mut rest = other.big_at(scale);
+        while rest.bits() > 0 {
+            divisor %= &rest;
+            std::mem::swap(&mut divisor, &mut rest);
+        }
+        Self::from_big(divisor.abs(), scale)
+    }
+
+    /// The least common multiple, at the greater of the two scales.
+    pub(crate) fn lcm(&self, other: &Self) -> Result<Self> {
+        let divisor = self.gcd(other)?;
+        if divisor.is_zero() || divisor.is_nan() {
+            return Ok(divisor);
+        }
+        self.whole_quotient(&divisor)?.times(other)?.abs().truncate(divisor.scale())
     }
 
     /// Rounds to `scale`, which may be negative. Halves go away from zero. Fails on overflow.
