@@ -92,6 +92,7 @@ fn parameters_are_rejected_by_an_older_node_and_until_its_upgrade_is_finished() 
 
 #[test]
 fn the_recipe_for_pandas_keeps_values_exact_and_reports_incomplete_results() {
-    let (_dir, node) = Node::alone();
-    interop::run(&node, &["recipes.py"]);
+    let folder = tempfile::tempdir().expect("a folder");
+    let node = Node::start_with(folder.path(), &["--postgres", "127.0.0.1:0"]);
+    interop::run(&node, &["recipes.py", node.postgres.as_deref().expect("an address")]);
 }

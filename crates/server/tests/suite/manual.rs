@@ -159,6 +159,35 @@ fn the_limits_of_connections_and_memory_are_those_of_the_code() {
     assert_same(page, code.map(|(what, limit)| format!("| {what} | {limit}")));
 }
 
+#[cfg(feature = "sql")]
+#[test]
+fn the_limits_of_postgres_connections_are_those_of_the_code() {
+    use breccia_postgres::limits as postgres;
+
+    let code = [
+        ("message with a statement or parameters", size(postgres::MESSAGE_BYTES_MAX)),
+        ("any other message, or one before signing in", size(postgres::SHORT_MESSAGE_BYTES_MAX)),
+        ("result row", size(postgres::ROW_BYTES_MAX)),
+        ("open portals and cursors", grouped(postgres::PORTALS_MAX)),
+        ("changed settings", size(postgres::SETTINGS_BYTES_MAX)),
+        (
+            "memory for statements, portals, savepoints and queries without user tables",
+            size(postgres::CONNECTION_BYTES_MAX),
+        ),
+        ("memory that does not count against the node's pool", size(postgres::ALLOWANCE_BYTES)),
+        (
+            "threads per node for long statements, catalog queries and `pg_sleep`",
+            grouped(postgres::WORKERS_MAX),
+        ),
+        ("time that a statement waits for such a thread", time(postgres::WORKER_TIMEOUT)),
+        ("time to sign in", time(postgres::STARTUP_TIMEOUT)),
+        ("time that a client may leave responses unread", time(postgres::UNREAD_TIMEOUT)),
+        ("time for a transaction to finish when its node stops", time(postgres::STOP_GRACE)),
+    ];
+    let page = rows(include_str!("../../../../docs/postgres-limits.md"), &["Connections"], 2);
+    assert_same(page, code.map(|(what, limit)| format!("| {what} | {limit}")));
+}
+
 #[test]
 fn every_error_code_has_its_statuses_and_a_remedy() {
     let code = ERRORS.lines().map(|line| {
