@@ -34,7 +34,7 @@ pub use lookup::{Argument, Projection};
 pub use program::{Program, ProgramKind};
 
 use crate::tree::{ColumnId, CteId, ExprKind};
-use crate::{Analyzed, Scope};
+use crate::{Analyzed, Scope, UserTable};
 
 /// The name of a function that the engine must provide. It converts a 64-bit integer to a
 /// `decimal(19, 0)`, without the checks that make a cast slow.
@@ -49,6 +49,8 @@ pub struct Translation {
     pub arguments: Vec<Argument>,
     /// The input of [`Program::decode_all`], unless the query is a lookup, which calls no function.
     pub programs: Option<Arc<str>>,
+    /// The tables that `sql` reads. With other column types, the same text has another meaning.
+    pub tables: Vec<Arc<UserTable>>,
     /// The types of the columns that `sql` returns. Any further column must be ignored.
     pub types: Arc<[Type]>,
     /// The computation of the outputs from those columns, unless they are the outputs.
@@ -79,7 +81,7 @@ pub fn translate(
     parameters: &[Value],
     scope: &Scope<'_>,
 ) -> Result<Translation> {
-    if let Some(translation) = analyzed.lookup.translate(&analyzed.query, parameters, scope) {
+    if let Some(translation) = analyzed.lookup.translate(analyzed, parameters, scope) {
         return Ok(translation);
     }
     let mut query = analyzed.query.clone();
@@ -103,6 +105,7 @@ pub fn translate(
         sql: translator.statement(&query)?.into(),
         arguments: Vec::new(),
         programs: Some(program::encode_all(translator.programs, scope.context)?.into()),
+        tables: analyzed.tables.clone(),
         types: query.outputs.iter().map(|output| output.ty).collect(),
         projection: None,
     })

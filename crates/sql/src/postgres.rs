@@ -16,6 +16,7 @@ use breccia_postgres_values::{Error, Value};
 pub use errors::error_of;
 pub(crate) use functions::register;
 pub use tables::user_table;
+pub(crate) use tables::{check_tables, keeps_columns};
 
 /// The kind of output of a query. A plan has one text column, with a row for each line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

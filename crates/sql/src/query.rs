@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 
 use breccia_functions::{FunctionVersion, Functions};
 use breccia_node::{Consistency, Node, RequestContext};
+use breccia_postgres_dialect::UserTable;
 use breccia_types::limits::REQUEST_DEADLINE_DEFAULT;
 use breccia_types::reduce::{Coverage, Gaps, Meter, Misfits, Scope};
 use breccia_types::{Level, RequestError, Table};
@@ -75,6 +76,8 @@ pub struct Sql {
     tries_short_path: bool,
     /// The encoded programs, in the copy that runs a query translated from PostgreSQL's SQL.
     programs: Option<Arc<str>>,
+    /// The tables for which a query was translated, in the copy that runs it.
+    described_tables: Vec<Arc<UserTable>>,
 }
 
 /// The options of a query.
@@ -202,6 +205,7 @@ impl Sql {
             short_path: Arc::new(ShortPath::new(Arc::clone(&memory))),
             tries_short_path: true,
             programs: None,
+            described_tables: Vec::new(),
             node,
             functions,
             limits,
@@ -361,6 +365,7 @@ impl Sql {
         tables: &[Arc<Table>],
         turn: Turn,
     ) -> Result<(Planned, Option<Explain>), DataFusionError> {
+        crate::postgres::check_tables(&self.described_tables, tables)?;
         let (at, level) = (self.node.clock().now(), self.node.cluster_level());
         let parameters = &request.parameters;
         if level < Level::SQL_PARAMETERS && !parameters.is_empty() {

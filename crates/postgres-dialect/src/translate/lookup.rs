@@ -10,7 +10,7 @@ use super::form::Form;
 use super::literal::{Test, identifier, mirrored, spell};
 use super::program::extract_inputs;
 use crate::tree::{Body, Column, Distinct, Expr, ExprKind, Query, Source, TableView};
-use crate::{Scope, UserTable, evaluate};
+use crate::{Analyzed, Scope, UserTable, evaluate};
 
 /// A query with more tests or larger values is beyond the short path's own limits.
 const TESTS_MAX: usize = 32;
@@ -68,11 +68,11 @@ impl LookupCache {
     /// Returns `None` if the query or one of its values needs the general translation.
     pub(super) fn translate(
         &self,
-        query: &Query,
+        analyzed: &Analyzed,
         parameters: &[Value],
         scope: &Scope<'_>,
     ) -> Option<Translation> {
-        let lookup = self.0.get_or_init(|| Lookup::compile(query)).as_ref()?;
+        let lookup = self.0.get_or_init(|| Lookup::compile(&analyzed.query)).as_ref()?;
         let arguments = lookup.placeholders.iter().map(|it| it.bind(parameters, scope));
         let arguments: Vec<Argument> = arguments.collect::<Option<_>>()?;
         let bytes: usize = arguments.iter().flat_map(|it| &it.texts).map(String::len).sum();
@@ -80,6 +80,7 @@ impl LookupCache {
             sql: Arc::clone(&lookup.sql),
             arguments,
             programs: None,
+            tables: analyzed.tables.clone(),
             types: Arc::clone(&lookup.types),
             projection: lookup.outputs.clone().map(|outputs| Projection {
                 outputs,
@@ -149,7 +150,11 @@ impl Lookup {
         let mut outputs = select.targets.get(..query.outputs.len())?.to_vec();
         let inputs = extract_inputs(&mut outputs);
         let list = inputs.iter().map(|input| compiler.column(input)).collect::<Option<Vec<_>>>()?;
-        let list = if list.is_empty() { UserTable::KEY.to_owned() } else { list.join(", ") };
+        let list = if list.is_empty() {
+            compiler.tested_column(select.filter.as_ref()?)?
+        } else {
+            list.join(", ")
+        };
         let mut sql = format!("select {list} from {} as t", identifier(&table.name));
         if let Some(filter) = &select.filter {
             sql += &format!(" where {}", compiler.condition(filter)?);
@@ -250,6 +255,14 @@ impl Compiler<'_> {
         }
         self.placeholders.push(Placeholder { value: value.clone(), form, test });
         Some(format!("${}", self.placeholders.len()))
+    }
+
+    /// Returns a column to select if no output reads one. A column that the filter does not read,
+    /// even the key, could make the engine skip further rows.
+    fn tested_column(&self, filter: &Expr) -> Option<String> {
+        let mut found = None;
+        filter.walk(&mut |expr| found = found.take().or_else(|| self.column(expr)));
+        found
     }
 
     fn column(&self, expr: &Expr) -> Option<String> {

@@ -1,19 +1,77 @@
-//! Describes Breccia's tables in PostgreSQL's types.
+//! Describes Breccia's tables in PostgreSQL's types, and detects outdated descriptions.
 
 use std::sync::Arc;
 
 use breccia_node::Node;
 use breccia_postgres_dialect::catalog::TableIndex;
 use breccia_postgres_dialect::{TableColumn, UserTable};
-use breccia_postgres_values::{Modifier, Type};
+use breccia_postgres_values::{Error, Modifier, SqlState, Type};
 use breccia_types::{ColumnType, Level, Table, TableKind};
+use datafusion::common::Result;
 
+use super::errors::raised;
 use crate::monoids::{NUMBER, StateColumn};
-use crate::relation::{Relation, Source, declared_columns};
+use crate::relation::{KEY, Relation, Source, VALUE, VERSION, declared_columns};
 
 /// Describes a table and its indexes. No permission is checked.
 #[must_use]
 pub fn user_table(node: &Node, table: &Arc<Table>) -> UserTable {
+    let indexes = node.indexes_of(table.id).into_iter().map(|index| TableIndex {
+        id: index.id.get(),
+        columns: index.column_names(),
+        name: index.name,
+    });
+    UserTable {
+        id: table.id.get(),
+        name: table.name.clone(),
+        columns: columns(table),
+        indexes: indexes.collect(),
+        is_versioned: table.options.kind == TableKind::Versioned,
+    }
+}
+
+/// Fails unless the tables still have the columns for which a query was translated. They can change
+/// after a portal is bound, while the query waits for its turn, and before it restarts.
+pub(crate) fn check_tables(described: &[Arc<UserTable>], tables: &[Arc<Table>]) -> Result<()> {
+    for description in described {
+        let name = &description.name;
+        let Some(table) = tables.iter().find(|table| table.name == *name) else {
+            let message = format!("relation \"{name}\" does not exist");
+            return Err(raised(Error::new(SqlState::UNDEFINED_TABLE, message)));
+        };
+        if !keeps_columns(table, description) {
+            let message = format!("the columns of \"{name}\" changed while the query started");
+            let error = Error::new(SqlState::SERIALIZATION_FAILURE, message);
+            return Err(raised(error.with_hint("Run the statement again.")));
+        }
+    }
+    Ok(())
+}
+
+/// Returns whether a table has all columns of an earlier description, with the same types.
+pub(crate) fn keeps_columns(table: &Arc<Table>, description: &UserTable) -> bool {
+    // Every lookup runs this check, so the usual case allocates nothing.
+    let mut declared = declared_columns(table);
+    let is_unchanged = description.columns.iter().all(|old| {
+        [KEY, VERSION, VALUE].contains(&old.name.as_str())
+            || declared.next().is_some_and(|new| {
+                new.name == old.name
+                    && type_of(new.column_type) == old.ty
+                    && modifier_of(new.column_type) == old.modifier
+            })
+    });
+    if is_unchanged {
+        return true;
+    }
+    let current = columns(table);
+    description.columns.iter().all(|old| {
+        current
+            .iter()
+            .any(|new| new.name == old.name && new.ty == old.ty && new.modifier == old.modifier)
+    })
+}
+
+fn columns(table: &Arc<Table>) -> Vec<TableColumn> {
     let mut sources = Relation::new(Arc::clone(table), Level::POSTGRES_QUERIES).into_sources();
     for number in StateColumn::all(table) {
         if sources.iter().all(|source| source.name() != number.name) {
@@ -23,18 +81,7 @@ pub fn user_table(node: &Node, table: &Arc<Table>) -> UserTable {
     let declares_columns = declared_columns(table).next().is_some();
     let mut columns = Vec::from_iter(sources.iter().map(|it| column(it, declares_columns)));
     columns.sort_by_key(|column| column.is_hidden);
-    let indexes = node.indexes_of(table.id).into_iter().map(|index| TableIndex {
-        id: index.id.get(),
-        columns: index.column_names(),
-        name: index.name,
-    });
-    UserTable {
-        id: table.id.get(),
-        name: table.name.clone(),
-        columns,
-        indexes: indexes.collect(),
-        is_versioned: table.options.kind == TableKind::Versioned,
-    }
+    columns
 }
 
 fn column(source: &Source, declares_columns: bool) -> TableColumn {
@@ -52,7 +99,14 @@ fn column(source: &Source, declares_columns: bool) -> TableColumn {
 }
 
 fn typed(name: &str, column_type: ColumnType) -> TableColumn {
-    let ty = match column_type {
+    TableColumn {
+        modifier: modifier_of(column_type),
+        ..TableColumn::new(name, type_of(column_type))
+    }
+}
+
+const fn type_of(column_type: ColumnType) -> Type {
+    match column_type {
         ColumnType::Boolean => Type::BOOL,
         ColumnType::Integer => Type::INT8,
         ColumnType::Float => Type::FLOAT8,
@@ -60,11 +114,12 @@ fn typed(name: &str, column_type: ColumnType) -> TableColumn {
         ColumnType::Date => Type::DATE,
         ColumnType::Text => Type::TEXT,
         ColumnType::Json => Type::JSONB,
-        ColumnType::Decimal(decimal) => {
-            let digits = [i32::from(decimal.precision()), i32::from(decimal.scale())];
-            let modifier = Modifier::new(Type::NUMERIC, &digits).unwrap_or_default();
-            return TableColumn { modifier, ..TableColumn::new(name, Type::NUMERIC) };
-        }
-    };
-    TableColumn::new(name, ty)
+        ColumnType::Decimal(_) => Type::NUMERIC,
+    }
+}
+
+fn modifier_of(column_type: ColumnType) -> Modifier {
+    let ColumnType::Decimal(decimal) = column_type else { return Modifier::NONE };
+    let digits = [i32::from(decimal.precision()), i32::from(decimal.scale())];
+    Modifier::new(Type::NUMERIC, &digits).unwrap_or_default()
 }

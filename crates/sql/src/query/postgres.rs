@@ -12,7 +12,7 @@ use super::{Asked, Sql};
 use crate::nesting;
 use crate::parameter::{Parameter, ParameterError};
 use crate::postgres::results::Results;
-use crate::postgres::{Event, Mode, error_of};
+use crate::postgres::{Event, Mode, error_of, keeps_columns};
 
 impl Sql {
     /// Runs a translated query with the permissions of this engine's node handle. The query starts
@@ -45,7 +45,9 @@ impl Sql {
         let parameters = parameters.collect::<Result<Vec<_>, _>>().map_err(Error::internal)?;
         if mode == Mode::Rows && self.tries_short_path {
             let answer = self.query_short(&translation.sql, &parameters, &mut asked).await;
-            if let Some(answer) = answer {
+            if let Some(answer) = answer
+                && translation.tables.iter().all(|it| keeps_columns(&answer.table, it))
+            {
                 return Ok(Results::short(translation, answer));
             }
         }
@@ -59,8 +61,12 @@ impl Sql {
             Error::new(SqlState::STATEMENT_TOO_COMPLEX, "the query is too complex")
                 .with_detail(format!("After its translation, {error}."))
         })?;
-        let engine =
-            Self { programs: translation.programs.clone(), tries_short_path: false, ..self };
+        let engine = Self {
+            programs: translation.programs.clone(),
+            described_tables: translation.tables.clone(),
+            tries_short_path: false,
+            ..self
+        };
         let meter = Arc::default();
         let answer = engine.query_with(&sql, parameters, &asked, &meter).await.map_err(error_of)?;
         Ok(Results::streamed(translation, mode, answer))

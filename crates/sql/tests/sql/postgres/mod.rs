@@ -9,12 +9,13 @@ use breccia_postgres_dialect::{Catalog, Scope, Session, Statement, analyze, pars
 use breccia_postgres_values::{Context, Error, Result, Type, Value, text};
 use breccia_sql::Asked;
 use breccia_sql::postgres::{Event, Mode, user_table};
-use breccia_types::{AccessMode, Grant, Right};
+use breccia_types::{AccessMode, ColumnType, Grant, Right};
+use bytes::Bytes;
 use futures::TryStreamExt;
 
 use crate::cluster::cluster_with;
 use crate::lookups::index;
-use crate::support::{loaded, node, sql};
+use crate::support::{column, loaded, node, sql};
 
 /// Each table is a line with its name and columns, and a line for each row.
 const TABLES: &str = include_str!("tables.txt");
@@ -61,12 +62,21 @@ async fn fill(node: &Node) {
     }
 }
 
-/// Returns a line for each row and each warning. The parameters are in their text form.
-async fn run(node: &Node, query: &str, parameters: &[&str], mode: Mode) -> Result<Vec<String>> {
+async fn catalog_of(node: &Node) -> Catalog {
     let tables = node.tables().await.unwrap();
-    let catalog = Catalog::new(tables.iter().map(|it| Arc::new(user_table(node, it))).collect());
+    Catalog::new(tables.iter().map(|it| Arc::new(user_table(node, it))).collect())
+}
+
+/// Returns a line for each row and each warning. The parameters are in their text form.
+async fn run(
+    node: &Node,
+    catalog: &Catalog,
+    query: &str,
+    parameters: &[&str],
+    mode: Mode,
+) -> Result<Vec<String>> {
     let context = &Context::default();
-    let scope = Scope { catalog: &catalog, session: &Client, context };
+    let scope = Scope { catalog, session: &Client, context };
     let Statement::Query(syntax) = parse(query)?.remove(0) else { panic!("not a query: {query}") };
     let analyzed = analyze(&syntax, &[], &scope)?;
     let values = parameters.iter().zip(&analyzed.parameters);
@@ -98,7 +108,11 @@ async fn run(node: &Node, query: &str, parameters: &[&str], mode: Mode) -> Resul
 }
 
 async fn answer(node: &Node, query: &str) -> String {
-    match run(node, query, &[], Mode::Rows).await {
+    answer_with(node, &catalog_of(node).await, query).await
+}
+
+async fn answer_with(node: &Node, catalog: &Catalog, query: &str) -> String {
+    match run(node, catalog, query, &[], Mode::Rows).await {
         Ok(lines) => lines.join("; "),
         Err(error) => format!("error {}", error.state().as_str()),
     }
@@ -134,6 +148,7 @@ async fn lookups_take_the_short_path_and_scans_use_keys_indexes_and_native_sums(
     let node = node().await;
     fill(&node).await;
     index(&node, "t", "d at").await;
+    let catalog = catalog_of(&node).await;
     for (query, parameter, expected) in [
         ("select *, upper(s) from t where _key = $1", "000001", "gets 1 key"),
         ("select 1 from t where _key = any ($1)", "{a,b}", "gets 2 keys"),
@@ -143,7 +158,8 @@ async fn lookups_take_the_short_path_and_scans_use_keys_indexes_and_native_sums(
         ("select max(a % 2) from t where _key like $1 || '%'", "00", "prefix=00"),
         ("select s, sum(a) from t where b = $1 group by s", "t", "sum(pg_widen("),
     ] {
-        let plan = run(&node, query, &[parameter], Mode::Explain).await.unwrap().join("\n");
+        let plan =
+            run(&node, &catalog, query, &[parameter], Mode::Explain).await.unwrap().join("\n");
         assert!(plan.contains(expected), "{query}\n{plan}");
     }
 }
@@ -155,6 +171,35 @@ async fn a_skipped_row_raises_a_warning() {
     let warning = "skipped 1 row that does not fit the table's columns";
     assert_eq!(answer(&node, "select sum(a) from t").await, format!("{warning}; 1"));
     assert_eq!(answer(&node, "select a from t where _key = '000001'").await, warning);
+}
+
+#[tokio::test]
+async fn a_binary_key_does_not_hide_its_row_from_a_query_without_columns() {
+    let node = node().await;
+    let table = loaded(&node, "t", "a:integer", ["{}"]).await;
+    let put = table.put(Bytes::from_static(b"\xff"), Bytes::from_static(br#"{"a":7}"#));
+    node.write(&table, put, None).await.unwrap();
+    assert_eq!(answer(&node, "select 1 from t where a = 7 limit 1").await, "1");
+    assert_eq!(answer(&node, "select 1 from t limit 5").await, "1; 1");
+}
+
+#[tokio::test]
+async fn a_query_fails_if_its_columns_have_changed_since_its_analysis() {
+    let node = node().await;
+    loaded(&node, "t", "a:text", [r#"{"a":"x"}"#]).await;
+    let catalog = catalog_of(&node).await;
+    let queries = ["select a from t where _key = '000000'", "select max(a) from t"];
+    for (ty, expected) in [(ColumnType::Text, "x"), (ColumnType::Json, "error 40001")] {
+        let columns = vec![column("added", ColumnType::Date), column("a", ty)];
+        node.describe_columns("t", columns, None).await.unwrap();
+        for query in queries {
+            assert_eq!(answer_with(&node, &catalog, query).await, expected, "{query}");
+        }
+    }
+    node.drop_table("t").await.unwrap();
+    for query in queries {
+        assert_eq!(answer_with(&node, &catalog, query).await, "error 42P01", "{query}");
+    }
 }
 
 #[tokio::test]
