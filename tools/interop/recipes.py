@@ -38,8 +38,8 @@ def check_postgres_recipe(address: str) -> None:
     acme = [(1, 2.5, date(2026, 3, 2)), (2, 24.0, date(2026, 4, 1))]
     assert list(recipe["frame"].itertuples(index=False)) == acme
 
-    sql = f"select price, nullif(id, 1) + {2**62} from stock order by id"
-    exact = pandas.read_sql(sql, recipe["url"], coerce_float=False, dtype_backend="pyarrow")
+    sql = f"select price, nullif(id, 1)::numeric + {2**62} from stock order by id"
+    exact = pandas.read_sql(sql, recipe["url"], coerce_float=False)
     assert list(exact.itertuples(index=False))[-1] == (Decimal("8.20"), 2**62 + 3)
 
     run("put", "stock", "unfit", '{"price": "unknown"}')
