@@ -40,6 +40,11 @@ bench-indexes: $(BUILD_UNLESS_GIVEN) ## Compare indexes and small queries with P
 	@tools/interop.sh indexes.py $(or $(BINARY),$(TARGET)/release/breccia) $(OLD) \
 	  $(if $(ONLY),--only $(ONLY)) $(if $(SYSTEMS),--systems $(SYSTEMS)) $(if $(SMALL),--small)
 
+bench-postgres: $(BUILD_UNLESS_GIVEN) ## Compare the PostgreSQL protocol on three nodes with PostgreSQL; options: BINARY, ONLY, SMALL=1
+	@tools/setup.sh python3-venv
+	@tools/interop.sh postgres_bench.py $(or $(BINARY),$(TARGET)/release/breccia) \
+	  $(if $(ONLY),--only $(ONLY)) $(if $(SMALL),--small)
+
 bench-collections: $(BUILD_UNLESS_GIVEN) ## Compare collections with Valkey and Kvrocks; MODE=sizes compares small with large ones
 	@tools/bench-collections.sh $(MODE) $(ONLY)
 

@@ -39,11 +39,7 @@ class Breccia(Database):
 
     def stop(self) -> None:
         self.connection.close()
-        if self.node.process:
-            self.node.process.terminate()
-            with contextlib.suppress(subprocess.TimeoutExpired):
-                self.node.process.wait(START_SECONDS_MAX)
-            self.node.kill()
+        stop([self.node])
 
     def load(self) -> None:
         file = self.setup.folder / "offers.parquet"
@@ -101,17 +97,34 @@ class Breccia(Database):
     def settle(self) -> None:
         # The node would close a connection that stays idle.
         self.connection.close()
-        deadline = time.monotonic() + SETTLE_SECONDS_MAX
-        while time.monotonic() < deadline:
-            before = self.node.processor_seconds()
-            time.sleep(SETTLE_POLL_SECONDS)
-            if self.node.processor_seconds() - before < IDLE_SHARE * SETTLE_POLL_SECONDS:
-                return
-        print(f"  the node is still busy after {SETTLE_SECONDS_MAX} s", flush=True)
+        settle([self.node])
 
     def peak_mebibytes(self) -> float:
         status = Path(f"/proc/{self.node.running().pid}/status").read_text()
         return int(status.partition("VmHWM:")[2].split()[0]) / 1024
+
+
+def stop(nodes: list[Node]) -> None:
+    processes = [node.process for node in nodes if node.process]
+    for process in processes:
+        process.terminate()
+    for process in processes:
+        with contextlib.suppress(subprocess.TimeoutExpired):
+            process.wait(START_SECONDS_MAX)
+    for node in nodes:
+        node.kill()
+
+
+def settle(nodes: list[Node]) -> None:
+    """Waits until all nodes are idle."""
+    deadline = time.monotonic() + SETTLE_SECONDS_MAX
+    while time.monotonic() < deadline:
+        before = {node: node.processor_seconds() for node in nodes}
+        time.sleep(SETTLE_POLL_SECONDS)
+        used = max(node.processor_seconds() - before[node] for node in nodes)
+        if used < IDLE_SHARE * SETTLE_POLL_SECONDS:
+            return
+    print(f"  a node is still busy after {SETTLE_SECONDS_MAX} s", flush=True)
 
 
 def document(row: Row) -> str:
@@ -174,10 +187,15 @@ class Postgres(Database):
         else:
             lines.append(f"\\set due random({LATER}, {2 * LATER})")
             lines.append(upsert(f"(:drawn, :due, 1, '{TITLE}')"))
-        flags = ["-n", "-Mprepared", f"-c{connections}", f"-T{seconds}", "-f-", self.address]
-        report = output_of(self.programs / "pgbench", *flags, input="\n".join(lines) + ";\n")
-        require("failed transactions: 0 " in report, f"{request.value}: {report}")
-        return float(re.findall(r"tps = ([\d.]+)", report)[0])
+        return pgbench(self.programs, self.address, "\n".join(lines) + ";\n", seconds, connections)
+
+
+def pgbench(programs: Path, url: str, script: str, seconds: int, connections: int) -> float:
+    """Returns the runs of a prepared script per second. Fails if any run does."""
+    flags = ["-n", "-Mprepared", f"-c{connections}", f"-T{seconds}", "-f-", url]
+    report = output_of(programs / "pgbench", *flags, input=script)
+    require("failed transactions: 0 " in report, f"{script}: {report}")
+    return float(re.findall(r"tps = ([\d.]+)", report)[0])
 
 
 class Sqlite(Database):
