@@ -45,11 +45,12 @@ class Sizes:
     sum_rows: int = 10_000_000
     tables: int = 1_000
     memory_mebibytes: int = 2048
-    seconds: int = 2
-    rounds: int = 5
+    # A round includes connecting, and PostgreSQL's new processes start with cold caches.
+    seconds: int = 5
+    rounds: int = 3
 
 
-SMALL = Sizes(read_rows=1_000, sum_rows=2_000, tables=10, memory_mebibytes=256, seconds=1, rounds=1)
+SMALL = Sizes(read_rows=1_000, sum_rows=2_000, tables=10, memory_mebibytes=256, seconds=3, rounds=1)
 
 
 class Run(contextlib.ExitStack):
@@ -105,7 +106,7 @@ def reads(run: Run) -> Figures:
         return pgbench(run.programs, url, script, run.sizes.seconds, CONNECTIONS)
 
     urls = [url_of(*breccia.ports), postgres.url(), breccia.url()]
-    for url in urls:
+    for url in urls[:2]:
         rate(url, verified)
     spread, baseline, single = run.alternate(*(partial(rate, url, f"{read};\n") for url in urls))
     return {
