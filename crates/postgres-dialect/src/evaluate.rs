@@ -2,7 +2,7 @@
 
 use breccia_postgres_values::limits::check_size;
 use breccia_postgres_values::{
-    Body, Call, Context, Error, Field, Result, Routine, SqlState, Type, Value, cast, order,
+    Body, Call, Context, Error, Field, Result, Routine, SqlState, Type, Value, cast, meter, order,
 };
 
 use crate::tree::{ColumnId, Expr, ExprKind, Subquery, When};
@@ -62,7 +62,7 @@ pub(crate) trait CurrentRow<'q> {
 
     /// Fails if the query must stop.
     fn check(&self) -> Result<()> {
-        Ok(())
+        meter::check()
     }
 }
 
@@ -149,13 +149,27 @@ impl<'a, 'q> Evaluator<'a, 'q> {
     fn values(&self, exprs: &'q [Expr]) -> Result<Vec<Value>> {
         let mut values = Vec::with_capacity(exprs.len());
         let mut bytes = 0;
+        let mut held = meter::Hold::default();
         for expr in exprs {
             let value = self.value(expr)?;
             bytes += value.size_bytes();
             check_size(bytes)?;
+            held.grow_to(bytes)?;
             values.push(value);
         }
         Ok(values)
+    }
+
+    fn pair(&self, left: &'q Expr, right: &'q Expr) -> Result<[Value; 2]> {
+        let left = self.value(left)?;
+        let right = self.value_beside(&left, right)?;
+        Ok([left, right])
+    }
+
+    /// Evaluates an operand while an earlier one stays in memory, as it can at every level.
+    fn value_beside(&self, earlier: &Value, expr: &'q Expr) -> Result<Value> {
+        let _held = meter::hold(earlier)?;
+        self.value(expr)
     }
 
     fn column(&self, id: ColumnId) -> Result<Value> {
@@ -171,7 +185,7 @@ impl<'a, 'q> Evaluator<'a, 'q> {
 
     fn bind(&self, column: ColumnId, value: &'q Expr, body: &'q Expr) -> Result<Value> {
         let binding = Binding { column, value: self.value(value)?, outer: self.binding };
-        Evaluator { binding: Some(&binding), ..*self }.value(body)
+        Evaluator { binding: Some(&binding), ..*self }.value_beside(&binding.value, body)
     }
 
     fn call_unary(&self, routine: &Routine, operand: &'q Expr, result: Type) -> Result<Value> {
@@ -185,7 +199,7 @@ impl<'a, 'q> Evaluator<'a, 'q> {
         right: &'q Expr,
         result: Type,
     ) -> Result<Value> {
-        self.apply(routine, &[self.value(left)?, self.value(right)?], &[left.ty, right.ty], result)
+        self.apply(routine, &self.pair(left, right)?, &[left.ty, right.ty], result)
     }
 
     fn call(&self, routine: &Routine, arguments: &'q [Expr], result: Type) -> Result<Value> {
@@ -232,7 +246,7 @@ impl<'a, 'q> Evaluator<'a, 'q> {
     }
 
     fn is_distinct(&self, equals: &Routine, left: &'q Expr, right: &'q Expr) -> Result<Value> {
-        match [self.value(left)?, self.value(right)?] {
+        match self.pair(left, right)? {
             [Value::Null, other] | [other, Value::Null] => Ok((!other.is_null()).into()),
             values => self.apply(equals, &values, &[left.ty, right.ty], Type::BOOL).map(negate),
         }
@@ -258,7 +272,7 @@ impl<'a, 'q> Evaluator<'a, 'q> {
     }
 
     fn null_if(&self, equals: &Routine, left: &'q Expr, right: &'q Expr) -> Result<Value> {
-        let values = [self.value(left)?, self.value(right)?];
+        let values = self.pair(left, right)?;
         let is_equal = self.apply(equals, &values, &[left.ty, right.ty], Type::BOOL)?;
         let [value, _] = values;
         Ok(if is_equal == Value::Bool(true) { Value::Null } else { value })
@@ -267,7 +281,7 @@ impl<'a, 'q> Evaluator<'a, 'q> {
     fn extreme(&self, is_greatest: bool, arguments: &'q [Expr]) -> Result<Value> {
         let mut best = Value::Null;
         for argument in arguments {
-            let value = self.value(argument)?;
+            let value = self.value_beside(&best, argument)?;
             let ordering = order::compare(&value, &best, argument.ty);
             let is_better = if is_greatest { ordering.is_gt() } else { ordering.is_lt() };
             if best.is_null() || (is_better && !value.is_null()) {
@@ -285,6 +299,7 @@ impl<'a, 'q> Evaluator<'a, 'q> {
         array: &'q Expr,
     ) -> Result<Value> {
         let value = self.value(left)?;
+        let _held = meter::hold(&value)?;
         if operator.name == if is_all { "<>" } else { "=" }
             && let Some(is_member) = self.row.is_member(&value, left.ty, array)?
         {
@@ -323,7 +338,9 @@ impl<'a, 'q> Evaluator<'a, 'q> {
     }
 
     fn subscript(&self, array: &'q Expr, index: &'q Expr) -> Result<Value> {
-        let Value::Array(elements) = self.value(array)? else { return Ok(Value::Null) };
+        let value = self.value(array)?;
+        let _held = meter::hold(&value)?;
+        let Value::Array(elements) = value else { return Ok(Value::Null) };
         let Value::Int(index) = self.value(index)? else { return Ok(Value::Null) };
         let position = usize::try_from(index - first_subscript(array)).ok();
         Ok(position.and_then(|position| elements.get(position)).cloned().into())
@@ -338,7 +355,9 @@ impl<'a, 'q> Evaluator<'a, 'q> {
         let bound = |bound: Option<&'q Expr>, default: i32| {
             bound.map_or(Ok(default.into()), |bound| self.value(bound))
         };
-        let Value::Array(elements) = self.value(array)? else { return Ok(Value::Null) };
+        let value = self.value(array)?;
+        let _held = meter::hold(&value)?;
+        let Value::Array(elements) = value else { return Ok(Value::Null) };
         let Value::Int(lower) = bound(lower, i32::MIN)? else { return Ok(Value::Null) };
         let Value::Int(upper) = bound(upper, i32::MAX)? else { return Ok(Value::Null) };
         let position = |index: i64| {

@@ -13,6 +13,7 @@ mod value;
 pub mod binary;
 pub mod cast;
 pub mod limits;
+pub mod meter;
 pub mod order;
 pub mod text;
 

@@ -1,6 +1,6 @@
 //! Limits on values.
 
-use crate::{Error, Result, SqlState};
+use crate::{Error, Result, SqlState, meter};
 
 /// The size of a computed value.
 pub const VALUE_BYTES_MAX: usize = 16 << 20;
@@ -23,13 +23,15 @@ pub const GCD_DIGITS_MAX: i64 = 4_000;
 /// The greatest number whose factorial fits a `numeric`.
 pub const FACTORIAL_MAX: i64 = 32_177;
 
-/// Fails with `54000` if `bytes` exceeds [`VALUE_BYTES_MAX`]. Call it before allocating.
+/// Fails with `54000` if `bytes` exceeds [`VALUE_BYTES_MAX`]. Call it before allocating. A large
+/// size is also reported to the [`meter`], which may wait for memory or stop the computation.
 pub fn check_size(bytes: usize) -> Result<()> {
     if bytes > VALUE_BYTES_MAX {
         let message = format!("a value exceeds the limit of {VALUE_BYTES_MAX} bytes");
         return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
     }
-    Ok(())
+    // A finished value is copied out of its buffer.
+    if bytes > meter::LARGE_BYTES { meter::need(2 * bytes) } else { Ok(()) }
 }
 
 /// The nesting of arrays and objects in a `jsonb`.

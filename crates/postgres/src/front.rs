@@ -30,7 +30,7 @@ pub(crate) struct Shared {
     pub(crate) backend: Arc<dyn Backend>,
     pub(crate) metrics: Metrics,
     pub(crate) cancels: CancelRegistry,
-    pub(crate) workers: Workers,
+    pub(crate) workers: Arc<Workers>,
     memory: MemoryPool,
 }
 
@@ -42,7 +42,7 @@ impl Front {
             backend,
             metrics: Metrics::default(),
             cancels: CancelRegistry::default(),
-            workers: Workers::new(),
+            workers: Arc::new(Workers::new()),
             memory,
         }))
     }

@@ -10,6 +10,12 @@ pub const SHORT_MESSAGE_BYTES_MAX: usize = 10_000;
 pub const ROW_BYTES_MAX: usize = 64 << 20;
 /// The memory of a connection's statements, portals, savepoints and catalog queries together.
 pub const CONNECTION_BYTES_MAX: usize = 256 << 20;
+/// A connection is also limited to the size of the node's pool, but not to less than this.
+pub const CONNECTION_BYTES_MIN: usize = 128 << 20;
+/// The cached rows of system tables, for all connections together.
+pub const CATALOG_BYTES_MAX: usize = 256 << 20;
+/// The cache is also limited to the size of the node's pool, but not to less than this.
+pub const CATALOG_BYTES_MIN: usize = 64 << 20;
 /// The memory that a connection holds without drawing on the node's pool.
 pub const ALLOWANCE_BYTES: usize = 24 << 10;
 /// The size of the settings that a connection has changed.
@@ -18,8 +24,12 @@ pub const SETTINGS_BYTES_MAX: usize = 64 << 10;
 pub const PORTALS_MAX: usize = 256;
 /// The threads of a node that analyze long statements and run queries without user tables.
 pub const WORKERS_MAX: usize = 128;
+/// The threads that slow statements may occupy, so that short statements always get a turn.
+pub const SLOW_WORKERS_MAX: usize = 96;
 
-/// How long a statement waits for one of those threads before it fails.
+/// The time on a thread after which a statement is slow, and must yield memory that others need.
+pub const SLOW_AFTER: Duration = Duration::from_secs(5);
+/// How long a statement waits for a thread before it fails.
 pub const WORKER_TIMEOUT: Duration = Duration::from_secs(20);
 /// The time in which a client must sign in.
 pub const STARTUP_TIMEOUT: Duration = Duration::from_secs(10);

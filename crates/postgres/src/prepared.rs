@@ -100,6 +100,18 @@ impl Script {
             && !may_have_large_exponent(&self.text)
     }
 
+    /// Estimates the memory of the tokens and the syntax tree. For the tokenizer, even a space is a
+    /// token, but a run of letters or of digits is at most one.
+    pub(crate) fn syntax_bytes(&self) -> usize {
+        const BYTES_PER_TOKEN: usize = 256;
+        const TEXT_COPIES: usize = 8;
+        let runs = self.text.as_bytes().chunk_by(|a, b| {
+            (a.is_ascii_alphabetic() && b.is_ascii_alphabetic())
+                || (a.is_ascii_digit() && b.is_ascii_digit())
+        });
+        runs.count() * BYTES_PER_TOKEN + self.text.len() * TEXT_COPIES
+    }
+
     pub(crate) fn excerpt(&self) -> String {
         self.text.chars().take(Self::EXCERPT_CHARS_MAX).collect()
     }
@@ -177,8 +189,11 @@ fn is_cheap(expr: &Expr) -> bool {
             matches!(routine.name, "=" | "<>" | "<" | "<=" | ">" | ">=" | "||" | "->" | "->>")
         }
         ExprKind::Quantified { operator, .. } => operator.name == "=",
+        // Padding, and the quotes of nested arrays and records, turn a few bytes into megabytes.
+        ExprKind::Cast(_) if Type::of(expr.ty.scalar) == Type::BPCHAR => false,
+        ExprKind::Cast(operand) if operand.ty.is_array && !expr.ty.is_array => false,
         ExprKind::Cast(operand) => !can_expand(expr.ty) || operand.ty.category() == 'N',
-        ExprKind::Subquery(_) => false,
+        ExprKind::Row { .. } | ExprKind::Subquery(_) => false,
         _ => true,
     }
 }

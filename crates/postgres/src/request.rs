@@ -1,7 +1,7 @@
 //! The messages of a client, with the checks of length and encoding that `pgwire` lacks.
 
 use breccia_postgres_values::{Error, Result, SqlState, text};
-use bytes::BytesMut;
+use bytes::{Buf, BytesMut};
 use pgwire::messages::extendedquery::{self, Bind, Close, Describe, Execute, Flush, Parse};
 use pgwire::messages::simplequery::Query;
 use pgwire::messages::{DecodeContext, Message};
@@ -88,6 +88,9 @@ impl Frame {
         Ok(match self.tag {
             b'Q' => Request::Query(self.decode::<Query>(1)?.query),
             b'P' => Request::Parse(self.decode(2)?),
+            b'B' if has_negative_length(&self.body) == Some(true) => {
+                return Err(violation("a parameter has a negative length"));
+            }
             b'B' => Request::Bind(self.decode(2)?),
             b'E' => Request::Execute(self.decode(1)?),
             b'D' => {
@@ -127,6 +130,21 @@ impl Target {
             _ => Err(violation(format!("invalid message subtype {kind}"))),
         }
     }
+}
+
+/// In a Bind message, only the length -1 means null, but `pgwire` accepts any negative length.
+/// Returns `None` if the message is too short.
+fn has_negative_length(body: &[u8]) -> Option<bool> {
+    let mut rest = body.splitn(3, |&byte| byte == 0).nth(2)?;
+    let formats = rest.try_get_u16().ok()?;
+    rest = rest.get(2 * usize::from(formats)..)?;
+    for _ in 0..rest.try_get_u16().ok()? {
+        match rest.try_get_i32().ok()? {
+            ..-1 => return Some(true),
+            length => rest = rest.get(usize::try_from(length).unwrap_or(0)..)?,
+        }
+    }
+    Some(false)
 }
 
 /// Removes a null-terminated UTF-8 string from the start of `bytes`.

@@ -6,18 +6,15 @@ use std::time::Duration;
 
 use breccia_postgres_dialect::catalog::{CursorEntry, PreparedEntry, SettingEntry};
 use breccia_postgres_dialect::{Budget, Session};
-use breccia_postgres_values::{Error, Result};
+use breccia_postgres_values::{Error, Result, meter};
 use breccia_resources::memory::Reservation;
 use parking_lot::Mutex;
-use tokio::runtime::Handle;
-use tokio_util::sync::CancellationToken;
 
-use crate::interrupts::canceling;
-use crate::memory;
 use crate::portal::Cursor;
 use crate::prepared::Statements;
 use crate::settings::Settings;
 use crate::startup::Client;
+use crate::workers::Waiter;
 
 /// A budget reserves at least this much at a time, so that few rows lock the account.
 const STEP_BYTES: usize = 16 << 10;
@@ -31,12 +28,6 @@ pub(crate) struct SessionView {
     pub(crate) cursors: Vec<Arc<Cursor>>,
     /// `None` on the connection's own task, which must not block.
     pub(crate) waiter: Option<Waiter>,
-}
-
-/// Lets a worker block until its statement is canceled at the latest.
-pub(crate) struct Waiter {
-    pub(crate) runtime: Handle,
-    pub(crate) canceled: CancellationToken,
 }
 
 /// Charges the memory of an evaluation to the connection, until this is dropped.
@@ -78,6 +69,10 @@ impl Session for SessionView {
         waiter.block_on(async { tokio::time::sleep(duration).await })
     }
 
+    fn catalog_bytes_max(&self) -> usize {
+        self.client.catalog_bytes_max
+    }
+
     fn prepared_statements(&self) -> Vec<PreparedEntry> {
         let named = self.statements.iter().filter(|(name, _)| !name.is_empty());
         named.map(|(name, statement)| statement.entry(name)).collect()
@@ -85,18 +80,6 @@ impl Session for SessionView {
 
     fn cursors(&self) -> Vec<CursorEntry> {
         self.cursors.iter().map(|cursor| cursor.entry()).collect()
-    }
-}
-
-impl Waiter {
-    fn block_on<T>(&self, future: impl Future<Output = T>) -> Result<T> {
-        self.runtime.block_on(async {
-            tokio::select! {
-                biased;
-                () = self.canceled.cancelled() => Err(canceling("user request")),
-                output = future => Ok(output),
-            }
-        })
     }
 }
 
@@ -110,11 +93,10 @@ impl Budget for SessionBudget<'_> {
     fn charge(&self, bytes: usize) -> Result<()> {
         let used = self.used_bytes.get().saturating_add(bytes);
         let missing = used.saturating_sub(self.memory.bytes());
-        // Work on the connection's own task is small.
-        if missing > 0
-            && let Some(waiter) = self.waiter
-        {
-            waiter.block_on(memory::grow(&self.memory, missing.max(STEP_BYTES)))??;
+        match self.waiter {
+            Some(waiter) if missing > 0 => waiter.grow(&self.memory, missing.max(STEP_BYTES))?,
+            Some(_) => {}
+            None => meter::need(used)?,
         }
         self.used_bytes.set(used);
         Ok(())
@@ -125,9 +107,6 @@ impl Budget for SessionBudget<'_> {
     }
 
     fn check(&self) -> Result<()> {
-        if self.waiter.is_some_and(|waiter| waiter.canceled.is_cancelled()) {
-            return Err(canceling("user request"));
-        }
-        Ok(())
+        self.waiter.map_or(Ok(()), Waiter::check)
     }
 }

@@ -11,7 +11,7 @@ use crate::backend::{Database, Login};
 use crate::cancel::CancelKey;
 use crate::front::Shared;
 use crate::interrupts::Activity;
-use crate::limits::STARTUP_TIMEOUT;
+use crate::limits::{CATALOG_BYTES_MAX, CATALOG_BYTES_MIN, STARTUP_TIMEOUT};
 use crate::request::{Phase, take_string, violation};
 use crate::settings::Settings;
 use crate::socket::Socket;
@@ -30,6 +30,7 @@ pub(crate) struct Client {
     pub(crate) database_name: &'static str,
     pub(crate) key: CancelKey,
     pub(crate) initial_settings: Settings,
+    pub(crate) catalog_bytes_max: usize,
 }
 
 /// The content of a startup message.
@@ -73,11 +74,13 @@ pub(crate) async fn admit(
         .with_hint("Connect to the database \"breccia\"."));
     };
     let initial_settings = Settings::new(database.user(), &startup.settings)?;
+    let pool_bytes = socket.account().pool().usage().capacity_bytes;
     Ok(Some(Client {
         database,
         database_name,
         key: socket.interrupts.cancels.key(),
         initial_settings,
+        catalog_bytes_max: pool_bytes.clamp(CATALOG_BYTES_MIN, CATALOG_BYTES_MAX),
     }))
 }
 

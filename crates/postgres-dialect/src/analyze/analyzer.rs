@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::rc::Rc;
 use std::sync::Arc;
 
-use breccia_postgres_values::{Modifier, Result, SqlState, Type};
+use breccia_postgres_values::{Modifier, Result, SqlState, Type, meter};
 
 use super::ctes::CteEntry;
 use super::fail;
@@ -24,7 +24,7 @@ const COLUMNS_MAX: usize = 1664;
 /// memory of statements that grow when they are expanded, for example through `*`.
 const STEPS_MAX: usize = 50_000_000;
 
-/// The steps that one new node or column counts.
+/// The steps that one new node or column counts. A step is also charged as a byte of memory.
 pub(super) const NODE_STEPS: usize = 100;
 
 pub(super) struct Analyzer<'a> {
@@ -165,7 +165,7 @@ impl<'a> Analyzer<'a> {
 
     pub(super) fn spend(&self, steps: usize) -> Result<()> {
         self.steps.set(self.steps.get().saturating_add(steps));
-        if self.steps.get() > STEPS_MAX { Err(too_complex()) } else { Ok(()) }
+        if self.steps.get() > STEPS_MAX { Err(too_complex()) } else { meter::retain(steps) }
     }
 
     pub(super) fn copy(&self, expr: &Expr) -> Result<Expr> {

@@ -8,10 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use breccia_postgres_values::Result;
 
-use super::rows::{Rows, TABLE_BYTES_MAX};
-
-/// The store is emptied when it would exceed this size. Both sides of any join fit.
-const STORE_BYTES_MAX: usize = 2 * TABLE_BYTES_MAX;
+use super::rows::Rows;
 
 static STORE: Mutex<Store> = Mutex::new(Store { by_catalog: BTreeMap::new(), bytes: 0 });
 
@@ -41,9 +38,11 @@ pub(super) struct Cache {
 }
 
 impl Cache {
+    /// The store is emptied when it would exceed `store_bytes_max`.
     pub(super) fn get_or_build(
         &self,
         key: Key,
+        store_bytes_max: usize,
         build: &dyn Fn() -> Result<Rows>,
     ) -> Result<Arc<Rows>> {
         if let Some(rows) = store().by_catalog.get(&self.id).and_then(|part| part.get(&key)) {
@@ -53,7 +52,7 @@ impl Cache {
         // Declared before the guard, so that the rows are freed outside the lock.
         let _evicted;
         let mut store = store();
-        if store.bytes + rows.size_bytes() > STORE_BYTES_MAX {
+        if store.bytes + rows.size_bytes() > store_bytes_max {
             _evicted = std::mem::take(&mut store.by_catalog);
             store.bytes = 0;
         }

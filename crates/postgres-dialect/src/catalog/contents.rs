@@ -128,7 +128,7 @@ fn load(
         database: names_database.then(|| scope.session.database().to_owned()),
         user: names_user.then(|| scope.session.user().to_owned()),
     };
-    scope.catalog.rows.get_or_build(key, &build)
+    scope.catalog.rows.get_or_build(key, scope.session.catalog_bytes_max(), &build)
 }
 
 fn build(
@@ -146,7 +146,8 @@ fn build(
             let system = SystemTable::all().iter().map(Relation::System);
             for relation in scope.catalog.user_relations().chain(system) {
                 describe(scope, relation, &mut rows);
-                rows.check_size()?;
+                // Both sides of a join must fit the cache.
+                rows.check_size(scope.session.catalog_bytes_max() / 2)?;
             }
         }
     }

@@ -3,12 +3,9 @@
 use std::collections::HashMap;
 use std::sync::{Arc, OnceLock};
 
-use breccia_postgres_values::{Error, Result, SqlState, Type, Value, order};
+use breccia_postgres_values::{Error, Result, SqlState, Type, Value, meter, order};
 
 use super::{SystemTable, TableColumn};
-
-/// The size of the rows of one system table.
-pub(super) const TABLE_BYTES_MAX: usize = 128 << 20;
 
 /// A value for each column of a system table.
 pub type SystemRow = Arc<[Value]>;
@@ -104,13 +101,14 @@ impl<'a> Builder<'a> {
         self.rows.last_mut()?.get_mut(self.table.position(column)?)
     }
 
-    pub(super) fn check_size(&self) -> Result<()> {
-        if estimate_bytes(self.rows.len(), self.blank.len()) <= TABLE_BYTES_MAX {
-            return Ok(());
+    pub(super) fn check_size(&self, bytes_max: usize) -> Result<()> {
+        let bytes = estimate_bytes(self.rows.len(), self.blank.len());
+        if bytes <= bytes_max {
+            return meter::need(bytes);
         }
-        let message = format!("{} exceeds the limit of {TABLE_BYTES_MAX} bytes", self.table.name);
+        let message = format!("{} exceeds the limit of {bytes_max} bytes", self.table.name);
         let error = Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message);
-        Err(error.with_hint("Restrict the query to one table, by its name or its OID."))
+        Err(error.with_hint("Restrict the query to one table, by name or OID, or raise --memory."))
     }
 
     pub(super) fn finish(self) -> Rows {

@@ -36,6 +36,11 @@ pub trait Session: Send + Sync {
     /// The statement was canceled or timed out.
     fn sleep(&self, duration: Duration) -> Result<()>;
 
+    /// Returns the size of the node's cache of system tables.
+    fn catalog_bytes_max(&self) -> usize {
+        usize::MAX
+    }
+
     /// Returns the named prepared statements.
     fn prepared_statements(&self) -> Vec<PreparedEntry> {
         Vec::new()

@@ -5,7 +5,7 @@
 
 use std::mem::{replace, take};
 
-use breccia_postgres_values::{Result, Type, Value};
+use breccia_postgres_values::{Result, Type, Value, meter};
 
 use crate::tree::{Expr, ExprKind, Query, When};
 use crate::{Scope, evaluate};
@@ -69,7 +69,12 @@ impl Folder<'_> {
             _ => {}
         }
         let is_constant = expr.children().into_iter().all(|child| constant(child).is_some());
-        is_constant.then(|| evaluate(expr, &[], self.parameters, self.scope)).transpose()
+        if !is_constant {
+            return Ok(None);
+        }
+        let value = evaluate(expr, &[], self.parameters, self.scope)?;
+        meter::retain(value.size_bytes())?;
+        Ok(Some(value))
     }
 
     /// Folds `and` or `or`, whose result is `decisive` as soon as one operand is.

@@ -1,14 +1,18 @@
 //! The expressions that a query carries to every node, and calls there as functions.
 
 use std::collections::HashMap;
+use std::io;
 
-use breccia_postgres_values::{Body, Call, Context, Error, Items, Result, SqlState, Type, Value};
+use breccia_postgres_values::{
+    Body, Call, Context, Error, Items, Result, SqlState, Type, Value, meter,
+};
 use serde::{Deserialize, Serialize};
 
 use super::aggregation::AggregateCall;
 use super::block::too_complex;
 use super::fold::detach;
 use super::form::Form;
+use super::window::frame_key;
 use crate::evaluate;
 use crate::tree::{ColumnId, Expr, ExprKind, RoutineRef, TableFunction};
 
@@ -48,6 +52,8 @@ pub(super) struct Definition {
 pub(super) enum Operation {
     /// Returns the only operand.
     Scalar,
+    /// Returns the only operand, a date or timestamp, if the engine can add an offset to it.
+    FrameKey,
     /// Returns these rows, each of which is an array.
     Rows(Vec<Value>),
     /// Returns rows of the generators' items and their number. The operands are their arguments.
@@ -74,8 +80,26 @@ struct Programs {
 
 pub(super) fn encode_all(definitions: Vec<Definition>, context: &Context) -> Result<String> {
     let programs = Programs { context: context.clone(), definitions };
-    let encoded = serde_json::to_string(&programs).map_err(Error::internal)?;
-    if encoded.len() > ENCODED_BYTES_MAX { Err(too_complex()) } else { Ok(encoded) }
+    let mut encoded = Encoded(Vec::new());
+    serde_json::to_writer(&mut encoded, &programs)
+        .map_err(|error| if error.is_io() { too_complex() } else { Error::internal(error) })?;
+    String::from_utf8(encoded.0).map_err(Error::internal)
+}
+
+/// Fails as soon as the limit is reached, because a shared constant is written for each use.
+struct Encoded(Vec<u8>);
+
+impl io::Write for Encoded {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if self.0.len() + bytes.len() > ENCODED_BYTES_MAX {
+            return Err(io::ErrorKind::OutOfMemory.into());
+        }
+        self.0.write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
 }
 
 impl Program {
@@ -130,6 +154,9 @@ impl Program {
     pub fn call(&self, row: &[Value]) -> Result<Value> {
         match (&self.definition.operation, self.definition.exprs.as_slice()) {
             (Operation::Scalar, [expr]) => self.form().write(self.evaluate(expr, row)?, expr.ty),
+            (Operation::FrameKey, [expr]) => {
+                self.form().write(frame_key(self.evaluate(expr, row)?)?, expr.ty)
+            }
             (Operation::Rows(rows), _) => {
                 rows.iter().cloned().map(pack).collect::<Result<_>>().map(Value::Array)
             }
@@ -151,9 +178,13 @@ impl Program {
     fn generate(&self, generators: &[Generator], input: &[Value]) -> Result<Vec<Value>> {
         let mut arguments = self.definition.exprs.iter().map(|expr| self.evaluate(expr, input));
         let mut sets = Vec::new();
+        let mut held = Vec::new();
         for generator in generators {
             let values: Vec<_> =
                 arguments.by_ref().take(generator.arguments.len()).collect::<Result<_>>()?;
+            for value in &values {
+                held.push(meter::hold(value)?);
+            }
             sets.push(generator.start(&values, &self.context)?.fuse());
         }
         let mut rows = Vec::new();
@@ -181,6 +212,7 @@ impl Program {
                 let message = format!("a function returns more than {SET_BYTES_MAX} bytes of rows");
                 return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
             }
+            meter::need(bytes)?;
             rows.push(packed);
         }
         Ok(rows)

@@ -6,7 +6,7 @@ use bytes::{Buf, BufMut};
 
 use super::{Builder, collect, element_type, lower_bound};
 use crate::limits::check_size;
-use crate::{Context, Error, Result, SqlState, Type, Value, binary, text};
+use crate::{Context, Error, Result, SqlState, Type, Value, binary, meter, text};
 
 const SPACES: [char; 6] = [' ', '\t', '\n', '\r', '\x0b', '\x0c'];
 
@@ -174,6 +174,7 @@ pub(crate) fn write_binary(
         if element.is_null() {
             output.put_i32(-1);
         } else {
+            meter::check()?;
             binary::write(element, element_type(ty), context, &mut written)?;
             output.put_i32(written.len().try_into().map_err(Error::internal)?);
             output.append(&mut written);

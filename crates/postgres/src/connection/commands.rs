@@ -9,6 +9,7 @@ use super::Connection;
 use super::portals::{Sink, Started, unknown_portal};
 use super::transactions::outside_block;
 use crate::copy::CopyWriter;
+use crate::memory::retained;
 use crate::parameters;
 use crate::portal::{Portal, Rows};
 use crate::transaction::Block;
@@ -103,9 +104,10 @@ impl Connection<'_> {
         let columns = Arc::clone(&rows.columns);
         let values = self
             .compute(false, move |scope, _| {
-                let typed = row.into_iter().zip(columns.iter()).zip(types);
+                let typed = row.iter().cloned().zip(columns.iter()).zip(&types);
                 typed
-                    .map(|((value, column), ty)| parameters::assign(value, column.ty, ty, scope))
+                    .map(|((value, column), &ty)| parameters::assign(value, column.ty, ty, scope))
+                    .map(retained)
                     .collect()
             })
             .await?;

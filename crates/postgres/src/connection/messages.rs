@@ -13,13 +13,11 @@ use pgwire::messages::response::{CommandComplete, EmptyQueryResponse};
 
 use super::Connection;
 use super::portals::{Outcome, unknown_portal};
+use crate::memory::retained;
 use crate::parameters;
 use crate::prepared::{LIGHT_VALUES_BYTES_MAX, Prepared, can_expand};
 use crate::request::{Frame, Request, Target, violation};
 use crate::response::Formats;
-
-/// The memory for decoding each byte of a parameter. Two bytes of an array can become a value.
-const DECODING_BYTES_PER_BYTE: usize = 8;
 
 impl Connection<'_> {
     pub(super) async fn handle(&mut self, frame: Frame) -> Result<()> {
@@ -166,13 +164,13 @@ impl Connection<'_> {
         let is_light = bytes <= LIGHT_VALUES_BYTES_MAX
             && !prepared.parameter_types.iter().copied().any(can_expand);
         self.compute(is_light, move |scope, budget| {
-            budget.charge(bytes * DECODING_BYTES_PER_BYTE)?;
+            budget.charge(bytes)?;
             let typed = encoded.iter().zip(&prepared.parameter_types).enumerate();
             let values = typed.map(|(index, (bytes, &ty))| match bytes {
                 Some(bytes) => parameters::decode(bytes, ty, formats.is_binary(index), scope),
                 None => Ok(Value::Null),
             });
-            values.collect()
+            values.map(retained).collect()
         })
         .await
     }

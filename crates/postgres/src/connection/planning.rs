@@ -12,9 +12,6 @@ use super::Connection;
 
 use crate::prepared::{NamedStatement, Plan, Prepared, Script, check_columns};
 
-/// An estimate of the memory of tokens and syntax trees, for each byte of text.
-const SYNTAX_BYTES_PER_BYTE: usize = 128;
-
 /// The statements of a script.
 pub(super) struct Parsed {
     pub(super) statements: Vec<Statement>,
@@ -36,10 +33,11 @@ impl Connection<'_> {
         if script.is_light() {
             return Ok(Parsed { statements: parse(&script.text)?, _memory: None });
         }
-        let memory = self.socket.reserve(script.text.len() * SYNTAX_BYTES_PER_BYTE).await?;
+        let memory = self.socket.reserve(script.syntax_bytes()).await?;
         let script = Arc::clone(script);
-        let work = move || Ok(Parsed { statements: parse(&script.text)?, _memory: Some(memory) });
-        self.socket.wait(Box::pin(self.shared.workers.run(work))).await
+        let work = move |_| Ok(Parsed { statements: parse(&script.text)?, _memory: Some(memory) });
+        let account = self.socket.account().clone();
+        self.socket.wait(Box::pin(self.shared.workers.run(account, work))).await
     }
 
     /// Analyzes the statement at `index` of a script. `None` is the empty statement.
@@ -86,10 +84,11 @@ impl Connection<'_> {
     ) -> Result<Arc<Plan>> {
         let catalog = Arc::downgrade(&self.catalog().await?);
         let search_path = self.settings.values().search_path.clone();
-        let memory = self.socket.account().reservation();
+        let account = self.socket.account().clone();
         self.compute(script.is_light(), move |scope, budget| {
             let analyzed = analyze(&query, &declared, scope)?;
-            Plan::new(analyzed, catalog, search_path, memory, budget).map(Arc::new)
+            Plan::new(analyzed, catalog.clone(), search_path.clone(), account.reservation(), budget)
+                .map(Arc::new)
         })
         .await
     }

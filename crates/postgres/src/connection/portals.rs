@@ -10,7 +10,7 @@ use pgwire::messages::data::MESSAGE_TYPE_BYTE_DATA_ROW as DATA_ROW;
 use super::Connection;
 use crate::copy::CopyWriter;
 use crate::limits::PORTALS_MAX;
-use crate::memory::row_bytes;
+use crate::memory::{retained, row_bytes};
 use crate::portal::{Portal, PortalState, Rows};
 use crate::prepared::{Prepared, check_columns};
 use crate::response::{Formats, RowEncoder, convert, is_slow_to_encode};
@@ -201,17 +201,16 @@ impl Connection<'_> {
 
     async fn convert_row(
         &mut self,
-        mut row: Vec<Value>,
+        row: Vec<Value>,
         columns: Arc<[Output]>,
         formats: Formats,
     ) -> Result<Vec<Value>> {
-        self.compute(false, move |scope, budget| {
-            for (index, (value, column)) in row.iter_mut().zip(columns.iter()).enumerate() {
-                budget.check()?;
-                *value = convert(value, column.ty, formats.is_binary(index), scope.context)?;
-                budget.charge(value.size_bytes())?;
-            }
-            Ok(row)
+        self.compute(false, move |scope, _| {
+            let values =
+                row.iter().zip(columns.iter()).enumerate().map(|(index, (value, column))| {
+                    convert(value, column.ty, formats.is_binary(index), scope.context)
+                });
+            values.map(retained).collect()
         })
         .await
     }

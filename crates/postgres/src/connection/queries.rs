@@ -2,19 +2,22 @@
 
 use std::sync::Arc;
 
+use breccia_postgres_dialect::translate::Projection;
 use breccia_postgres_dialect::{Budget, Catalog, Scope, local, translate};
-use breccia_postgres_values::{Result, Value};
+use breccia_postgres_values::{Error, Result, Value, meter};
+use futures::{StreamExt, TryStreamExt};
 use parking_lot::Mutex;
-use tokio::runtime::Handle;
-use tokio_util::sync::CancellationToken;
 
 use super::Connection;
 use super::portals::Sink;
-use crate::backend::{QueryMode, QueryOptions, Results};
-use crate::memory::row_bytes;
+use crate::backend::{QueryEvent, QueryMode, QueryOptions, Results};
+use crate::memory::{retained, row_bytes};
 use crate::portal::{Portal, Rows};
 use crate::prepared::{LIGHT_VALUES_BYTES_MAX, Plan};
-use crate::session::{SessionBudget, SessionView, Waiter};
+use crate::session::{SessionBudget, SessionView};
+
+/// Light work that turns out to need more memory than this starts again on a worker.
+const LIGHT_MEMORY_BYTES_MAX: usize = 512 << 10;
 
 impl Connection<'_> {
     pub(super) async fn start_query(
@@ -23,16 +26,16 @@ impl Connection<'_> {
         parameters: &Arc<[Value]>,
     ) -> Result<Rows> {
         let columns = Arc::clone(&plan.columns);
-        let memory = self.socket.account().reservation();
+        let account = self.socket.account().clone();
         if !plan.is_local {
             let results = self.submit(plan, parameters, QueryMode::Rows).await?;
-            return Ok(Rows::streamed(columns, results, memory));
+            return Ok(Rows::streamed(columns, results, account.reservation()));
         }
         let plan = Arc::clone(plan);
         let parameters = Arc::clone(parameters);
         self.compute(is_light(&plan, &parameters), move |scope, budget| {
             let rows = local::run(&plan.analyzed, &parameters, scope, budget)?;
-            Ok(Rows::complete(columns, rows, memory))
+            Ok(Rows::complete(Arc::clone(&columns), rows, account.reservation()))
         })
         .await
     }
@@ -63,15 +66,35 @@ impl Connection<'_> {
     ) -> Result<Results> {
         let plan = Arc::clone(plan);
         let parameters = Arc::clone(parameters);
-        let translation = self
-            .compute(is_light(&plan, &parameters), move |scope, _| {
-                translate(&plan.analyzed, &parameters, scope)
-            })
+        let is_light = is_light(&plan, &parameters);
+        let mut translation = self
+            .compute(is_light, move |scope, _| translate(&plan.analyzed, &parameters, scope))
             .await?;
-        Ok(self
-            .client
-            .database
-            .query(translation, QueryOptions { mode, ..self.settings.values().query }))
+        let projection = translation.projection.take_if(|_| !is_light && mode == QueryMode::Rows);
+        let options = QueryOptions { mode, ..self.settings.values().query };
+        let results = self.client.database.query(translation, options);
+        Ok(match projection {
+            Some(projection) => self.project_on_workers(results, projection),
+            None => results,
+        })
+    }
+
+    /// The outputs of a lookup can take any time, and the engine would compute them on this task.
+    fn project_on_workers(&self, results: Results, projection: Projection) -> Results {
+        let workers = Arc::clone(&self.shared.workers);
+        let account = self.socket.account().clone();
+        let projected = results.and_then(move |event| {
+            let workers = Arc::clone(&workers);
+            let account = account.clone();
+            let projection = projection.clone();
+            async move {
+                let QueryEvent::Rows(rows) = event else { return Ok(event) };
+                let project = move |row: Vec<Value>| projection.apply(&row).map(retained).collect();
+                let work = move |_| rows.into_iter().map(project).collect();
+                workers.run(account, work).await.map(QueryEvent::Rows)
+            }
+        });
+        projected.boxed()
     }
 
     pub(super) async fn catalog(&mut self) -> Result<Arc<Catalog>> {
@@ -86,32 +109,47 @@ impl Connection<'_> {
     pub(super) async fn compute<T: Send + 'static>(
         &mut self,
         is_light: bool,
-        work: impl FnOnce(&Scope<'_>, &dyn Budget) -> Result<T> + Send + 'static,
+        work: impl Fn(&Scope<'_>, &dyn Budget) -> Result<T> + Send + 'static,
     ) -> Result<T> {
         let catalog = self.catalog().await?;
         let context = self.context();
-        let memory = self.socket.account().reservation();
-        let canceled = (!is_light).then(CancellationToken::new);
-        let _cancel_on_exit = canceled.clone().map(CancellationToken::drop_guard);
-        let session = SessionView {
+        let account = self.socket.account().clone();
+        let run = move |session: SessionView| -> Result<_> {
+            let scope = Scope { catalog: &catalog, session: &session, context: &context };
+            let output = work(&scope, &SessionBudget::new(&session, account.reservation()))?;
+            Ok((output, session.settings.into_inner()))
+        };
+        if is_light && let Ok(result) = meter::run(Box::new(grant_light), || run(self.session())) {
+            let (output, settings) = result?;
+            self.settings = settings;
+            return Ok(output);
+        }
+        let session = self.session();
+        let running =
+            Box::pin(self.shared.workers.run(self.socket.account().clone(), move |waiter| {
+                run(SessionView { waiter: Some(waiter), ..session })
+            }));
+        let (output, settings) = self.socket.wait(running).await?;
+        self.settings = settings;
+        Ok(output)
+    }
+
+    fn session(&self) -> SessionView {
+        SessionView {
             client: Arc::clone(&self.client),
             settings: Mutex::new(self.settings.clone()),
             statements: Arc::clone(&self.statements),
             cursors: self.portals.values().filter_map(|portal| portal.cursor.clone()).collect(),
-            waiter: canceled.map(|canceled| Waiter { runtime: Handle::current(), canceled }),
-        };
-        let run = move || {
-            let scope = Scope { catalog: &catalog, session: &session, context: &context };
-            let output = work(&scope, &SessionBudget::new(&session, memory))?;
-            Ok((output, session.settings.into_inner()))
-        };
-        let (output, settings) = if is_light {
-            run()?
-        } else {
-            self.socket.wait(Box::pin(self.shared.workers.run(run))).await?
-        };
-        self.settings = settings;
-        Ok(output)
+            waiter: None,
+        }
+    }
+}
+
+fn grant_light(bytes: usize) -> Result<()> {
+    if bytes > LIGHT_MEMORY_BYTES_MAX {
+        Err(Error::internal("the work is not light"))
+    } else {
+        Ok(())
     }
 }
 

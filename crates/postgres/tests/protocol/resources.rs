@@ -1,6 +1,7 @@
 //! Clients that send too much, read too little, or keep too much open.
 
 use breccia_postgres::limits::{PORTALS_MAX, UNREAD_TIMEOUT};
+use breccia_resources::memory::Account;
 use tokio::time::{sleep, timeout};
 
 use crate::client::Server;
@@ -48,11 +49,17 @@ async fn limits_give_errors_after_which_the_memory_is_free() {
     let mut client = server.connect().await;
     let portals: String =
         (0..=PORTALS_MAX).map(|name| format!("B {name} - | E {name} 1 | ")).collect();
+    let large = "repeat('x', 16000000)";
+    let list = [large; 12].join(",");
     for messages in [
         format!("P - table endless | {portals}S"),
         format!("Q select '{}'", "x".repeat(1 << 20)),
         format!("Q set app.a = '{}'", "x".repeat(64 << 10)),
         "Q select x from repeat('x', 1000000) x, generate_series(1, 300)".to_owned(),
+        format!("Q select 1 in ({}1)", "1,".repeat(255 << 10)),
+        format!("Q select {list} from three"),
+        format!("Q select {list} from three where _key = 'a'"),
+        format!("Q select {}''{}", format!("left({large}, length(").repeat(12), "))".repeat(12)),
     ] {
         let responses = client.exchange(&messages).await;
         assert!(responses.ends_with("E(54000) Z(I)"), "{messages:.40}: {responses:.80}");
@@ -98,4 +105,29 @@ async fn long_numbers_are_encoded_on_a_worker_with_the_same_result() {
     );
     let responses = client.exchange(&format!("Q copy ({query}) to stdout csv")).await;
     assert!(responses.contains(&format!(r"d({long},\n) d(2,x\n)")));
+}
+
+#[tokio::test]
+async fn a_short_statement_that_expands_waits_for_memory() {
+    let server = Server::new();
+    let mut client = server.connect().await;
+    client.exchange("Q set statement_timeout = 200").await;
+    let taken = Account::new(&server.pool, 0).reservation();
+    taken.set(2 << 20);
+    let parse = format!(
+        "P - select {}a from (select *,*,*,*,*,*,*,* from pg_class) a | S",
+        "a,".repeat(60)
+    );
+    assert_eq!(client.exchange(&parse).await, "E(57014) Z(I)");
+    drop(taken);
+    assert_eq!(server.connect().await.exchange(&parse).await, "1 Z(I)");
+}
+
+#[tokio::test]
+async fn only_the_length_minus_one_makes_a_parameter_null() {
+    let mut client = Server::new().connect().await;
+    for (length, expected) in [("ffffffff", "1 2 Z(I)"), ("fffffffe", "1 E(08P01) Z(I)")] {
+        let messages = format!("P - select $1 | B 0x0000_0000_0001_{length}_0000 | S");
+        assert_eq!(client.exchange(&messages).await, expected);
+    }
 }
