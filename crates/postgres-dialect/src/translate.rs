@@ -40,6 +40,13 @@ use crate::{Analyzed, Scope, UserTable};
 /// `decimal(19, 0)`, without the checks that make a cast slow.
 pub const WIDEN: &str = "pg_widen";
 
+/// The name of a function that the engine must provide. From a `json` column, the row's value and
+/// the column's name, it returns the stored JSON. The column alone lacks the quotes of a string.
+pub const DOCUMENT: &str = "pg_document";
+
+/// The column that holds a row's whole value.
+const VALUE: &str = "_value";
+
 /// One execution of a query, in Breccia's SQL.
 #[derive(Debug, Clone)]
 pub struct Translation {
@@ -51,7 +58,8 @@ pub struct Translation {
     pub programs: Option<Arc<str>>,
     /// The tables that `sql` reads. With other column types, the same text has another meaning.
     pub tables: Vec<Arc<UserTable>>,
-    /// The types of the columns that `sql` returns. Any further column must be ignored.
+    /// The types of the columns that `sql` returns. Any further column is not an output. A lookup
+    /// with a `jsonb` column also returns `_value`, and leaves [`DOCUMENT`] to its reader.
     pub types: Arc<[Type]>,
     /// The computation of the outputs from those columns, unless they are the outputs.
     pub projection: Option<Projection>,

@@ -7,6 +7,7 @@ mod tables;
 
 mod aggregates;
 mod arrays;
+mod documents;
 mod errors;
 mod functions;
 pub(crate) mod results;

@@ -388,7 +388,16 @@ impl Sql {
         let (sql, statement, explain) = match session::parse(&state, &request.sql, parameters)? {
             Statement::Explain(explain) => {
                 let how = if explain.options.analyze { Explain::Analyze } else { Explain::Plan };
-                let sql = explain.statement.to_string();
+                let sql = if self.described_tables.is_empty() {
+                    explain.statement.to_string()
+                } else {
+                    // Printing a translation would lose some quotes in the names of columns.
+                    request
+                        .sql
+                        .trim_start_matches("explain ")
+                        .trim_start_matches("analyze ")
+                        .to_owned()
+                };
                 let statement = session::parse(&state, &sql, parameters)?;
                 (sql, statement, Some(how))
             }

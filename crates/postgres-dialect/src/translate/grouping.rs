@@ -155,6 +155,10 @@ impl Translator<'_> {
             order: call.order_by.iter().map(Direction::of).collect(),
         });
         let Sql { text, form } = self.program(operation, exprs, Form::of(call.column.ty))?;
+        if call.routine.name == "regr_count" {
+            // In a correlated subquery without rows, the engine takes a program's result as null.
+            return Ok(Sql { text: format!("coalesce({text}{over}, 0)"), form });
+        }
         Ok(Sql { text: text + over, form })
     }
 

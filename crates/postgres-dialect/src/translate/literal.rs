@@ -6,7 +6,7 @@ use breccia_postgres_values::{Context, Date, Numeric, Timestamp, Type, Value, ca
 
 use super::form::Form;
 
-const DAY_MICROS: i64 = 86_400_000_000;
+pub(super) const DAY_MICROS: i64 = 86_400_000_000;
 /// The years 1 to 9999, which the engine can parse, in days since 2000.
 const PLAIN_DAYS: Range<i64> = -730_119..2_921_940;
 /// Longer text travels in a program, because the text of a query is limited.
@@ -16,7 +16,7 @@ pub(super) fn identifier(name: &str) -> String {
     format!("\"{}\"", name.replace('"', "\"\""))
 }
 
-/// `explain` prints a query and parses it again, and only escaped strings keep all their quotes.
+/// The engine may print an expression, and only escaped strings keep all their quotes.
 pub(super) fn quoted(text: &str) -> String {
     if text.contains('\'') {
         format!("E'{}'", text.replace('\\', "\\\\").replace('\'', "\\'"))

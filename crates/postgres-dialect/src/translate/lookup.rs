@@ -4,11 +4,11 @@ use std::sync::{Arc, OnceLock};
 
 use breccia_postgres_values::{Body as RoutineBody, Context, Result, Type, Value};
 
-use super::Translation;
 use super::block::direction;
 use super::form::Form;
 use super::literal::{Test, identifier, mirrored, spell};
 use super::program::extract_inputs;
+use super::{Translation, VALUE};
 use crate::tree::{Body, Column, Distinct, Expr, ExprKind, Query, Source, TableView};
 use crate::{Analyzed, Scope, UserTable, evaluate};
 
@@ -149,7 +149,12 @@ impl Lookup {
         };
         let mut outputs = select.targets.get(..query.outputs.len())?.to_vec();
         let inputs = extract_inputs(&mut outputs);
-        let list = inputs.iter().map(|input| compiler.column(input)).collect::<Option<Vec<_>>>()?;
+        let mut list =
+            inputs.iter().map(|input| compiler.column(input)).collect::<Option<Vec<_>>>()?;
+        let value = format!("t.{}", identifier(VALUE));
+        if inputs.iter().any(|input| input.ty == Type::JSONB) && !list.contains(&value) {
+            list.push(value);
+        }
         let list = if list.is_empty() {
             compiler.tested_column(select.filter.as_ref()?)?
         } else {

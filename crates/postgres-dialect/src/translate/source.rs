@@ -2,13 +2,13 @@
 
 use breccia_postgres_values::{Error, Result, Type, Value};
 
-use super::Translator;
 use super::block::{Block, Item, Sql};
 use super::fold::constant;
 use super::form::Form;
 use super::literal::{identifier, quoted, spell};
 use super::program::{Generator, Operation};
 use super::query::{Rows, required_constant};
+use super::{DOCUMENT, Translator, VALUE};
 use crate::tree::{
     Column, Expr, ExprKind, Join, JoinKind, Output, SetCall, SortKey, Source, TableFunction,
     TableView,
@@ -60,8 +60,15 @@ impl Translator<'_> {
         let alias = self.name("t");
         let mut block = Block { from: Some(format!("{source} {alias}")), ..Block::default() };
         for (column, name) in columns.iter().zip(names) {
-            let text = format!("{alias}.{}", identifier(name));
+            let mut text = format!("{alias}.{}", identifier(name));
+            if column.ty == Type::JSONB {
+                text = format!("{DOCUMENT}({text}, {alias}.{VALUE}, {})", quoted(name));
+            }
             self.bind(&mut block, column.id, Sql { text, form: Form::stored(*column) });
+        }
+        if columns.iter().any(|it| it.ty == Type::JSONB && self.used.contains(&it.id)) {
+            // Otherwise, the shards would send whole values to a join or a window.
+            self.extend(&mut block, Vec::new())?;
         }
         Ok(block)
     }

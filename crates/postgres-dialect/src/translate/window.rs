@@ -7,8 +7,14 @@ use super::block::{Block, Item, Sql, distinct_list};
 use super::fold::constant;
 use super::form::Form;
 use super::grouping::{absorb_filter, is_plain};
+use super::literal::DAY_MICROS;
+use super::program::Operation;
 use super::query::required_constant;
 use crate::tree::{Aggregate, Column, Expr, FrameBound, FrameUnit, SortKey, WindowCall};
+
+/// About 50,000 years, for a key and for each part of an offset. Beyond 262,000 years, the engine
+/// silently extends the frames of this row and later ones to the end of the partition.
+const FRAME_DAYS_MAX: i64 = 18_000_000;
 
 impl Translator<'_> {
     /// Adds a column with each row's `rank` or `row_number`, in the block's order.
@@ -34,6 +40,7 @@ impl Translator<'_> {
         let mut inputs = Vec::new();
         for call in &mut calls {
             inherit_order(call, &block.order);
+            self.guard_key(call)?;
             let mut aggregate = as_aggregate(call);
             absorb_filter(&mut aggregate);
             if is_plain(&aggregate) || matches!(call.routine.body, Body::Window) {
@@ -58,6 +65,23 @@ impl Translator<'_> {
         self.extend(block, items)
     }
 
+    /// Passes the key of a frame through [`frame_key`], if an offset is an interval.
+    fn guard_key(&mut self, call: &mut WindowCall) -> Result<()> {
+        let spans = intervals(call);
+        for span in &spans {
+            check_days(i64::from(span.months) * 30)?;
+            check_days(span.days.into())?;
+            check_days(span.micros / DAY_MICROS)?;
+        }
+        if let Some(SortKey { expr, .. }) = call.order_by.first_mut().filter(|_| !spans.is_empty())
+        {
+            let guarded =
+                self.program(Operation::FrameKey, vec![expr.clone()], Form::of(expr.ty))?;
+            *expr = self.embed(guarded, expr.ty);
+        }
+        Ok(())
+    }
+
     fn window(&mut self, partition: &[Expr], order: &[SortKey]) -> Result<String> {
         self.arbitrary_choices += 1;
         let keys = partition.iter().map(|key| Ok(self.key(key)?.text)).collect::<Result<_>>()?;
@@ -74,7 +98,9 @@ impl Translator<'_> {
         let form = match call.order_by.first() {
             Some(key) if call.frame.unit == FrameUnit::Range => {
                 self.check_zone(call, key.expr.ty)?;
-                self.key(&key.expr)?.form
+                let form = self.key(&key.expr)?.form;
+                // If a bound overflows, the engine extends the frame to the nulls.
+                if form == Form::Int { Form::WIDE_INT } else { form }
             }
             _ => Form::Int,
         };
@@ -87,10 +113,8 @@ impl Translator<'_> {
 
     /// The engine adds days and months in UTC.
     fn check_zone(&self, call: &WindowCall, key: Type) -> Result<()> {
-        for bound in [&call.frame.start, &call.frame.end] {
-            if let FrameBound::Preceding(distance) | FrameBound::Following(distance) = bound
-                && let Some(Value::Interval(span)) = constant(distance)
-                && (span.months != 0 || span.days != 0)
+        for span in intervals(call) {
+            if (span.months != 0 || span.days != 0)
                 && key == Type::TIMESTAMPTZ
                 && !self.scope.context.zone.is_utc()
             {
@@ -135,6 +159,38 @@ impl Translator<'_> {
         };
         Ok(Sql { text, form })
     }
+}
+
+/// Returns the offsets of a frame that are intervals.
+fn intervals(call: &WindowCall) -> Vec<Interval> {
+    let mut spans = Vec::new();
+    for bound in [&call.frame.start, &call.frame.end] {
+        if let FrameBound::Preceding(distance) | FrameBound::Following(distance) = bound
+            && let Some(Value::Interval(span)) = constant(distance)
+        {
+            spans.push(*span);
+        }
+    }
+    spans
+}
+
+/// Returns the sort key of a row, unless adding the offset of a frame to it could overflow.
+pub(super) fn frame_key(key: Value) -> Result<Value> {
+    match key {
+        Value::Date(date) => check_days(date.0.into())?,
+        Value::Timestamp(time) => check_days(time.0 / DAY_MICROS)?,
+        _ => {}
+    }
+    Ok(key)
+}
+
+fn check_days(days: i64) -> Result<()> {
+    if days.abs() > FRAME_DAYS_MAX {
+        return Err(Error::unsupported(
+            "a RANGE frame whose key or offset is infinite or exceeds about 50,000 years",
+        ));
+    }
+    Ok(())
 }
 
 /// Gives a window without an order that of a sorted subquery, where the result depends on it.
@@ -188,6 +244,8 @@ fn offset(distance: &Expr, key: Form) -> Result<String> {
                 "a RANGE offset from a time, an interval or a computed numeric",
             ));
         }
+        // The fraction makes the engine convert the key to its widest decimal.
+        Value::Int(span) if key == Form::WIDE_INT => (*span >= 0).then(|| format!("{span}.0")),
         Value::Int(rows) => (*rows >= 0).then(|| rows.to_string()),
         Value::Float(number) if number.is_finite() => {
             (*number >= 0.0).then(|| format!("{:e}", number.abs()))

@@ -75,7 +75,7 @@ pub(super) fn items(array: &str) -> Option<impl Iterator<Item = &str>> {
 }
 
 /// Returns the last member with this name, as `json_text` does.
-pub(super) fn member<'j>(object: &'j str, wanted: &str) -> Result<Option<&'j str>, Malformed> {
+pub(crate) fn member<'j>(object: &'j str, wanted: &str) -> Result<Option<&'j str>, Malformed> {
     let mut json = Scanner::new(object.as_bytes())?;
     let (mut rest, mut found) = (json.open_object()?, None);
     while let Some(name) = json.next_name(&mut rest)? {

@@ -16,8 +16,8 @@ use datafusion::logical_expr::{
     Volatility, create_udf,
 };
 
-use super::arrays;
 use super::errors::raised;
+use super::{arrays, documents};
 use crate::limits::FUNCTION_BYTES_MAX;
 use crate::memory::scratch;
 
@@ -43,6 +43,7 @@ pub(crate) fn register(state: &mut SessionState, programs: &str) -> Result<()> {
         Arc::new(widen),
     );
     state.register_udf(Arc::new(widening))?;
+    state.register_udf(Arc::new(documents::function()))?;
     for program in Program::decode_all(programs).map_err(raised)? {
         let volatility =
             if program.is_volatile() { Volatility::Volatile } else { Volatility::Immutable };

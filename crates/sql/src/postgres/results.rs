@@ -10,7 +10,7 @@ use breccia_types::reduce::Coverage;
 use datafusion::arrow::array::RecordBatch;
 use futures::TryStreamExt;
 
-use super::{Event, Mode, arrays, error_of};
+use super::{Event, Mode, arrays, documents, error_of};
 use crate::limits::{FUNCTION_BYTES_MAX, RESULT_BATCH_BYTES};
 use crate::query::Answer;
 use crate::short::ShortAnswer;
@@ -33,11 +33,11 @@ pub(crate) struct Results {
 }
 
 impl Results {
-    pub(crate) fn short(translation: Translation, answer: ShortAnswer) -> Self {
-        let mut results =
-            Self { batch: Some(answer.batch), ..Self::empty(translation, Mode::Rows) };
+    pub(crate) fn short(translation: Translation, answer: ShortAnswer) -> Result<Self> {
+        let mut results = Self::empty(translation, Mode::Rows);
+        results.accept(answer.batch)?;
         results.warn(answer.coverage);
-        results
+        Ok(results)
     }
 
     pub(crate) fn streamed(translation: Translation, mode: Mode, answer: Answer) -> Self {
@@ -70,13 +70,20 @@ impl Results {
                 return Ok(Some(Event::Rows(rows)));
             }
             let Some(answer) = &mut self.answer else { return Ok(None) };
-            self.batch = answer.batches.try_next().await.map_err(error_of)?;
+            let batch = answer.batches.try_next().await.map_err(error_of)?;
             let coverage = answer.report.coverage();
-            if self.batch.is_none() {
-                self.answer = None;
+            match batch {
+                Some(batch) => self.accept(batch)?,
+                None => self.answer = None,
             }
             self.warn(coverage);
         }
+    }
+
+    fn accept(&mut self, batch: RecordBatch) -> Result<()> {
+        let batch = documents::recover_all(batch, &self.translation.types);
+        self.batch = Some(batch.map_err(Error::internal)?);
+        Ok(())
     }
 
     /// Reports the first omission at once, because a client may never fetch the last row, and any

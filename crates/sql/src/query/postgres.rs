@@ -48,7 +48,7 @@ impl Sql {
             if let Some(answer) = answer
                 && translation.tables.iter().all(|it| keeps_columns(&answer.table, it))
             {
-                return Ok(Results::short(translation, answer));
+                return Results::short(translation, answer);
             }
         }
         let prefix = match mode {

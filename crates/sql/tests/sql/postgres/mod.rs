@@ -156,6 +156,7 @@ async fn lookups_take_the_short_path_and_scans_use_keys_indexes_and_native_sums(
         ("select a from t where at <= now() order by at limit $1", "5", "looks up the index at"),
         ("select count(*) from t where d = $1 and a % 2 = 0", "2", "uses the index d"),
         ("select max(a % 2) from t where _key like $1 || '%'", "00", "prefix=00"),
+        ("select count(j) from t where _key like $1 || '%'", "00", "prefix=00"),
         ("select s, sum(a) from t where b = $1 group by s", "t", "sum(pg_widen("),
     ] {
         let plan =
@@ -171,6 +172,41 @@ async fn a_skipped_row_raises_a_warning() {
     let warning = "skipped 1 row that does not fit the table's columns";
     assert_eq!(answer(&node, "select sum(a) from t").await, format!("{warning}; 1"));
     assert_eq!(answer(&node, "select a from t where _key = '000001'").await, warning);
+}
+
+#[tokio::test]
+async fn a_string_in_a_json_column_stays_a_string() {
+    let node = node().await;
+    let rows = [r#""1""#, "1", r#""a b""#, "null"].map(|json| format!(r#"{{"j":{json}}}"#));
+    loaded(&node, "t", "j:json", rows).await;
+    for (query, expected) in [
+        ("select * from t where _key = '000000'", r#"000000|"1""#),
+        ("select _value, j from t where _key = '000002'", r#"{"j":"a b"}|"a b""#),
+        ("select j from t order by _key", r#""1"; 1; "a b"; null"#),
+        ("select _key from t where j = '1'", "000001"),
+        ("select count(*) from t x join t y using (j)", "3"),
+    ] {
+        assert_eq!(answer(&node, query).await, expected, "{query}");
+    }
+}
+
+#[tokio::test]
+async fn explain_keeps_the_quotes_in_the_names_of_columns() {
+    let node = node().await;
+    loaded(&node, "t", r#"a""b:text c\"d:text"#, ["{}"]).await;
+    let catalog = catalog_of(&node).await;
+    let plan = run(&node, &catalog, "table t", &[], Mode::ExplainAnalyze).await.unwrap().concat();
+    assert!(plan.contains(r#"columns=[_key, a""b, c\"d]"#), "{plan}");
+}
+
+#[tokio::test]
+async fn a_frame_whose_bound_would_overflow_is_rejected() {
+    let node = node().await;
+    fill(&node).await;
+    for window in ["coalesce(at, 'infinity') range '1 day'", "day range '270000 years'"] {
+        let query = format!("select count(*) over (order by {window} preceding) from t");
+        assert_eq!(answer(&node, &query).await, "error 0A000", "{query}");
+    }
 }
 
 #[tokio::test]
