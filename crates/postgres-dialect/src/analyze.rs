@@ -1,6 +1,7 @@
 //! Resolves the names and types of a query by PostgreSQL's rules.
 
 mod analyzer;
+mod hints;
 mod namespace;
 
 mod ctes;

@@ -4,7 +4,7 @@ use breccia_postgres_values::{Error, Modifier, Result, SqlState, Type, Value};
 
 use super::analyzer::{Analyzer, Clause, Role};
 use super::containers::record;
-use super::fail;
+use super::{fail, hints};
 use crate::catalog::Schema;
 use crate::syntax::ast::{Name, Position};
 use crate::syntax::syntax_error;
@@ -55,11 +55,7 @@ impl Analyzer<'_> {
             if name.qualifiers.is_empty() && self.find_range(table).is_ok() {
                 return self.whole_row(table);
             }
-            let quote = if name.qualifiers.is_empty() { "\"" } else { "" };
-            return fail(
-                SqlState::UNDEFINED_COLUMN,
-                format!("column {quote}{name}{quote} does not exist"),
-            );
+            return Err(self.undefined_column(name));
         };
         if let ExprKind::Column(id) = expr.kind
             && !matches!(self.level.clause, Clause::Scalar(_))
@@ -82,6 +78,19 @@ impl Analyzer<'_> {
             }
         }
         Ok(None)
+    }
+
+    fn undefined_column(&self, name: &Name) -> Error {
+        let quote = if name.qualifiers.is_empty() { "\"" } else { "" };
+        let message = format!("column {quote}{name}{quote} does not exist");
+        let table = name.qualifiers.last();
+        let levels = self.outer.iter().chain([&self.level]).rev();
+        let mut names = levels
+            .flat_map(|level| level.ranges.iter().skip(level.first_visible))
+            .filter(|range| table.is_none() || table == range.name.as_ref())
+            .flat_map(|range| &range.columns)
+            .map(|column| column.name.as_str());
+        hints::suggest(Error::new(SqlState::UNDEFINED_COLUMN, message), &name.last, &mut names)
     }
 
     pub(super) fn only_column(

@@ -4,7 +4,7 @@ use breccia_postgres_values::{Error, Modifier, Pattern, Result, SqlState, Type};
 
 use super::coercion::{common_type, is_implicit};
 use super::containers::array_of;
-use super::fail;
+use super::{fail, hints};
 use crate::tree::{Output, RoutineRef};
 
 /// An overload, and the types for which its polymorphic arguments stand.
@@ -194,7 +194,7 @@ pub(super) fn undefined(name: &str, types: &[Type]) -> Error {
     let hint = if RoutineRef::named(name).is_empty() {
         "Breccia has only some of PostgreSQL's functions and operators."
     } else {
-        "No overload takes these types. The arguments may need explicit casts."
+        hints::for_arguments(name, types)
     };
     Error::new(SqlState::UNDEFINED_FUNCTION, describe(name, types, "does not exist"))
         .with_hint(hint)

@@ -5,11 +5,11 @@ use std::sync::Arc;
 use breccia_postgres_values::{Body as Implementation, Error, Modifier, Result, SqlState, Type};
 
 use super::analyzer::{Analyzer, Clause, NODE_STEPS, Role};
-use super::fail;
 use super::joins::cross;
 use super::namespace::{Named, Range};
 use super::queries::plain;
 use super::select::fallback_name;
+use super::{fail, hints};
 use crate::catalog::{Relation, Schema};
 use crate::syntax::ast::{self, Alias, Call, Kind, Name, Node, SourceKind};
 use crate::tree::{
@@ -105,7 +105,12 @@ impl<'a> Analyzer<'a> {
             Some(Relation::Index(_)) => {
                 fail(SqlState::WRONG_OBJECT_TYPE, format!("\"{name}\" is an index"))
             }
-            None => fail(SqlState::UNDEFINED_TABLE, format!("relation \"{name}\" does not exist")),
+            None => {
+                let message = format!("relation \"{name}\" does not exist");
+                let error = Error::new(SqlState::UNDEFINED_TABLE, message);
+                let mut names = self.scope.catalog.tables().iter().map(|table| table.name.as_str());
+                Err(hints::suggest(error, &name.last, &mut names))
+            }
         }
     }
 

@@ -210,3 +210,22 @@ proptest! {
         prop_assert_ne!(names(&sql), "XX000");
     }
 }
+
+#[test]
+fn common_mistakes_get_a_hint() {
+    let quoted = r#"Did you mean "userId"? This name needs its double quotes."#;
+    for (sql, expected) in [
+        (r#"select userId from (select 1 user_id, 2 "userId") s"#, Some(quoted)),
+        ("select key from t", Some("Did you mean _key?")),
+        ("select (select t._vaule) from t", Some("Did you mean _value?")),
+        ("select s.key from t, (select 1) s", None),
+        ("select m from t", None),
+        ("select _volume from t", None),
+        (r#"table "T""#, Some("Did you mean t?")),
+        ("table pg_catalog.t", None),
+        ("select round(n::float, 1) from t", Some("Cast the first argument with ::numeric.")),
+        ("select make_date(n, 1, 1) from t", Some("Cast the bigint arguments with ::integer.")),
+    ] {
+        assert_eq!(analyzed(sql).unwrap_err().hint(), expected, "{sql}");
+    }
+}

@@ -61,7 +61,11 @@ impl Kind {
                     "utf8" | "unicode" => Some("UTF8".to_owned()),
                     // psql asks for this in the C locale. It means that nothing is converted.
                     "sqlascii" => Some("SQL_ASCII".to_owned()),
-                    _ => return Err(unsupported().with_hint("Use UTF8.")),
+                    _ => {
+                        return Err(
+                            unsupported().with_hint("Use UTF8, as with PGCLIENTENCODING=UTF8.")
+                        );
+                    }
                 }
             }
             Self::DateStyle => {
