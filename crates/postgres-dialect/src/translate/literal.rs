@@ -2,9 +2,12 @@
 
 use std::ops::Range;
 
-use breccia_postgres_values::{Context, Date, Numeric, Timestamp, Type, Value, cast, text};
+use breccia_postgres_values::{
+    Context, Date, Modifier, Numeric, Timestamp, Type, Value, cast, text,
+};
 
 use super::form::Form;
+use crate::tree::{Expr, ExprKind};
 
 pub(super) const DAY_MICROS: i64 = 86_400_000_000;
 /// The years 1 to 9999, which the engine can parse, in days since 2000.
@@ -77,6 +80,21 @@ pub(super) fn mirrored(operator: &str) -> Option<&'static str> {
         ">=" => "<=",
         _ => return None,
     })
+}
+
+/// Returns the operand of a cast that widens a date or a timestamp, or else the expression itself.
+/// [`Test::adapt`] converts the constant instead.
+pub(super) fn without_widening(expr: &Expr) -> &Expr {
+    match &expr.kind {
+        ExprKind::Cast(operand)
+            if expr.modifier == Modifier::NONE
+                && matches!(operand.ty, Type::DATE | Type::TIMESTAMP)
+                && matches!(expr.ty, Type::TIMESTAMP | Type::TIMESTAMPTZ) =>
+        {
+            operand
+        }
+        _ => expr,
+    }
 }
 
 /// A test of the form `operand operator constant`.

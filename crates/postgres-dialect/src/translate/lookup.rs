@@ -6,7 +6,7 @@ use breccia_postgres_values::{Body as RoutineBody, Context, Result, Type, Value}
 
 use super::block::direction;
 use super::form::Form;
-use super::literal::{Test, identifier, mirrored, spell};
+use super::literal::{Test, identifier, mirrored, spell, without_widening};
 use super::program::extract_inputs;
 use super::{Translation, VALUE};
 use crate::tree::{Body, Column, Distinct, Expr, ExprKind, Query, Source, TableView};
@@ -214,7 +214,7 @@ impl Compiler<'_> {
                 Some(format!("{} = {truth}", self.column(operand)?))
             }
             ExprKind::Call { routine, arguments } => match arguments.as_slice() {
-                [left, right] if self.position(left).is_some() => {
+                [left, right] if self.position(without_widening(left)).is_some() => {
                     self.test(left, routine.name, right)
                 }
                 [left, right] => self.test(right, mirrored(routine.name)?, left),
@@ -236,6 +236,7 @@ impl Compiler<'_> {
     }
 
     fn test(&mut self, operand: &Expr, operator: &'static str, value: &Expr) -> Option<String> {
+        let operand = without_widening(operand);
         let position = self.position(operand)?;
         let name = self.names.get(position)?;
         let is_indexed = name == UserTable::KEY

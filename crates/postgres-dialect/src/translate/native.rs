@@ -6,7 +6,7 @@ use super::Translator;
 use super::block::Sql;
 use super::fold::constant;
 use super::form::{Form, PRECISION_MAX};
-use super::literal::{Test, literal, mirrored};
+use super::literal::{Test, literal, mirrored, without_widening};
 use crate::tree::{Expr, ExprKind, When};
 
 /// The engine limits the nesting and the text of a query, so larger expressions become programs.
@@ -133,6 +133,7 @@ impl Native<'_> {
     }
 
     fn comparison(self, left: &Expr, operator: &'static str, right: &Expr) -> Option<String> {
+        let left = if constant(right).is_some() { without_widening(left) } else { left };
         let own = self.expr(left).filter(|sql| sql.form.is_comparable())?;
         let test = Test { operand: left.ty, operator, constant: right.ty };
         if let Some(value) = constant(right).and_then(|value| self.adapted(test, value, own.form)) {
@@ -164,6 +165,7 @@ impl Native<'_> {
         if items.is_empty() {
             return Some((operator != "in").to_string());
         }
+        let left = without_widening(left);
         let own = self.expr(left).filter(|sql| sql.form.is_comparable())?;
         let test = Test { operand: left.ty, operator, constant: array.ty.element()? };
         let mut list = String::new();
