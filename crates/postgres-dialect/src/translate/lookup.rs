@@ -105,6 +105,7 @@ impl Placeholder {
             None => u64::try_from(value.int().ok()?).ok().map(|count| count.to_string()),
         };
         let texts = match evaluate(&self.value, &[], parameters, scope).ok()? {
+            value if value.size_bytes() > 2 * ARGUMENT_BYTES_MAX => return None,
             Value::Array(items) if (1..=LIST_ITEMS_MAX).contains(&items.len()) => {
                 items.iter().map(text).collect::<Option<_>>()?
             }

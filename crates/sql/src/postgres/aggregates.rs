@@ -12,7 +12,7 @@ use datafusion::logical_expr::{Accumulator, AggregateUDFImpl, Signature};
 
 use super::arrays;
 use super::errors::raised;
-use super::functions::{Function, ROWS_PER_CHECK, check_cancelled};
+use super::functions::{Function, ROWS_PER_CHECK, check_cancelled, metered};
 use crate::limits::FUNCTION_BYTES_MAX;
 use crate::memory::scratch;
 
@@ -82,18 +82,22 @@ impl Accumulator for Group {
     fn update_batch(&mut self, columns: &[ArrayRef]) -> Result<()> {
         let bytes_before = self.size();
         let mut inputs = Vec::new();
-        for at in 0..row_count(columns) {
-            if at % ROWS_PER_CHECK == 0 {
-                check_cancelled()?;
+        metered(|| {
+            for at in 0..row_count(columns) {
+                if at % ROWS_PER_CHECK == 0 {
+                    check_cancelled()?;
+                }
+                arrays::read_row(columns, self.program.inputs(), at, &mut inputs)
+                    .map_err(raised)?;
+                self.aggregation.push(&inputs).map_err(raised)?;
+                if self.size() > bytes_before + FUNCTION_BYTES_MAX {
+                    return resources_err!(
+                        "an aggregate collects more than {FUNCTION_BYTES_MAX} bytes from one batch of rows"
+                    );
+                }
             }
-            arrays::read_row(columns, self.program.inputs(), at, &mut inputs).map_err(raised)?;
-            self.aggregation.push(&inputs).map_err(raised)?;
-            if self.size() > bytes_before + FUNCTION_BYTES_MAX {
-                return resources_err!(
-                    "an aggregate collects more than {FUNCTION_BYTES_MAX} bytes from one batch of rows"
-                );
-            }
-        }
+            Ok(())
+        })?;
         charge(self.size().saturating_sub(bytes_before))
     }
 

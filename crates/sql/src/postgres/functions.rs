@@ -4,6 +4,7 @@ use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
 use breccia_postgres_dialect::translate::{Form, Program, ProgramKind, WIDEN};
+use breccia_postgres_values::{Error, SqlState, meter};
 use datafusion::arrow::array::{ArrayRef, Decimal128Array};
 use datafusion::arrow::datatypes::DataType;
 use datafusion::common::cast::as_int64_array;
@@ -78,6 +79,22 @@ pub(super) fn check_cancelled() -> Result<()> {
     Ok(())
 }
 
+/// Charges the temporary values of `work` to this thread's query, and stops it even within a row if
+/// the query is canceled.
+pub(super) fn metered<T>(work: impl FnOnce() -> Result<T>) -> Result<T> {
+    let Some(mut charge) = scratch::charge(0)? else { return work() };
+    let grant = move |bytes: usize| {
+        if charge.is_cancelled() {
+            return Err(Error::new(SqlState::QUERY_CANCELED, "the query was canceled"));
+        }
+        if bytes <= charge.bytes() {
+            return Ok(());
+        }
+        charge.resize(bytes).map_err(|error| Error::new(SqlState::OUT_OF_MEMORY, error.to_string()))
+    };
+    meter::run(Box::new(grant), work).map_err(raised)?
+}
+
 /// A scalar or aggregate program. Its name identifies it within its session.
 #[derive(Debug)]
 pub(super) struct Function {
@@ -119,6 +136,12 @@ impl ScalarUDFImpl for Function {
     }
 
     fn invoke_with_args(&self, call: ScalarFunctionArgs) -> Result<ColumnarValue> {
+        metered(|| self.call_for_each_row(call))
+    }
+}
+
+impl Function {
+    fn call_for_each_row(&self, call: ScalarFunctionArgs) -> Result<ColumnarValue> {
         let rows = call.number_rows;
         let columns = call.args.into_iter().map(|argument| argument.into_array(rows));
         let columns = columns.collect::<Result<Vec<ArrayRef>>>()?;
