@@ -14,6 +14,8 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import urlencode
 
+from psycopg import pq
+
 NODES = range(3)
 USER = "anna"
 PASSWORD = "a-long-password"
@@ -97,6 +99,9 @@ class Cluster:
                 self.run("put", table, key, json.dumps(fields))
         self.run("index", "create", "orders", "customer,amount")
 
+    def accepts_clients(self, *nodes: int) -> bool:
+        return all(pq.PGconn.ping(self.url(node).encode()) == pq.Ping.OK for node in nodes)
+
     def is_replicated(self) -> bool:
         shards = json.loads(self.run("shards", "--json"))
         return all(sum(it["votes"] for it in shard["replicas"]) == len(NODES) for shard in shards)
@@ -113,6 +118,7 @@ def secured_cluster() -> Iterator[Cluster]:
                 cluster.start_node("--join", cluster.run("join-token"))
             cluster.load()
             wait_until("every shard has three voters", cluster.is_replicated)
+            wait_until("every node has caught up", lambda: cluster.accepts_clients(*NODES))
             yield cluster
         finally:
             for process in cluster.processes:

@@ -107,7 +107,19 @@ def check_permissions(cluster: Cluster) -> None:
             column(connection, lookup, "other/1")
         with failing("42501"):
             column(connection, "select sum(n) from salaries")
-        cluster.run("revoke", USER, "read", "salaries", "--prefix=own/")
+        with (
+            failing("42501"),
+            psycopg.connect(cluster.url(1)) as other,
+            other.cursor("open") as cursor,
+        ):
+            # The result has several batches, and the connection holds only the first.
+            cursor.execute(
+                "select repeat(_key, 40000) || i from salaries, generate_series(1, 20) i"
+                " where _key = 'own/1'"
+            )
+            assert cursor.fetchone()
+            cluster.run("revoke", USER, "read", "salaries", "--prefix=own/")
+            cursor.fetchall()
         with failing("42P01"):
             column(connection, lookup, "own/1")
 
@@ -202,6 +214,7 @@ def check_failover(cluster: Cluster) -> None:
         with contextlib.suppress(psycopg.OperationalError):
             connection.execute(count)
         assert connection.broken
+    wait_until("another node has a leader", lambda: cluster.accepts_clients(1))
     with connect(url) as connection:
         assert column(connection, count) == [4]
         for process in cluster.processes[1:]:

@@ -192,7 +192,7 @@ def with_jupysql(url: str) -> Transcript:
             return shell.run_line_magic(*line.split(" ", 1))
 
     magic("load_ext sql")
-    magic("sql engine")
+    magic("sql engine --alias server")
     yield from sorted(str(magic("sqlcmd tables")).splitlines())
     yield magic("sqlcmd columns --table orders")
     yield magic(f"sql {ALL_ORDERS}")
@@ -202,6 +202,7 @@ def with_jupysql(url: str) -> Transcript:
         assert sum(heights) == 3, heights
         yield chart, heights
         axes.figure.clear()
+    magic("sql --close server")
 
 
 CLIENTS: dict[str, Callable[[str], Transcript]] = {

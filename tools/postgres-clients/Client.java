@@ -6,7 +6,9 @@ import java.sql.PreparedStatement;
 import java.sql.ResultSet;
 import java.sql.ResultSetMetaData;
 import java.sql.SQLException;
+import java.sql.Types;
 import java.time.LocalDate;
+import java.util.Arrays;
 import java.util.List;
 import java.util.Set;
 
@@ -56,7 +58,8 @@ public final class Client {
         show("identifier", () -> metadata.getBestRowIdentifier(null, "public", "orders", 0, false));
         show("procedures", () -> metadata.getProcedures(null, "public", "%"));
         show("functions", () -> metadata.getFunctions(null, "public", "%"));
-        show("own types", () -> metadata.getUDTs(null, "public", "%", null));
+        // Only domains are compared, because Breccia's tables have no row types.
+        show("domains", () -> metadata.getUDTs(null, "public", "%", new int[] {Types.DISTINCT}));
         ResultSet types = metadata.getTypeInfo();
         while (types.next()) {
             if (types.getString("TYPE_NAME").equals("numeric")) {
@@ -83,7 +86,8 @@ public final class Client {
                 for (int at = 1; at <= columns.getColumnCount(); at++) {
                     String name = columns.getColumnLabel(at);
                     if (!STATISTICS.contains(name.toLowerCase())) {
-                        System.out.println(name + " " + columns.getColumnType(at) + " " + rows.getObject(at));
+                        Object[] cell = {name, columns.getColumnType(at), rows.getObject(at)};
+                        System.out.println(Arrays.deepToString(cell));
                     }
                 }
             }

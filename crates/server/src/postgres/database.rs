@@ -15,12 +15,14 @@ use breccia_postgres_dialect::{Catalog, Translation};
 use breccia_postgres_values::Result;
 use breccia_sql::postgres::{Event, Mode, error_of};
 use breccia_sql::{Asked, Sql};
+use breccia_types::User;
 use breccia_types::reduce::{Gaps, Misfits};
 use futures::future::BoxFuture;
-use futures::stream::{self, StreamExt, TryStreamExt};
+use futures::stream::{self, StreamExt};
 use parking_lot::Mutex;
 
 use super::catalogs::Catalogs;
+use super::revocation::RevocationCheck;
 
 pub(super) struct NodeDatabase {
     /// A handle that checks the user's current permissions at every read.
@@ -37,6 +39,7 @@ pub(super) struct NodeDatabase {
 struct CachedCatalog {
     revision: u64,
     catalog: Arc<Catalog>,
+    user: Option<Arc<User>>,
 }
 
 impl NodeDatabase {
@@ -60,8 +63,18 @@ impl NodeDatabase {
             return Arc::clone(&cached.catalog);
         }
         let catalog = self.catalogs.visible_to(&self.node);
-        *cached = Some(CachedCatalog { revision, catalog: Arc::clone(&catalog) });
+        let user = self.node.signed_in().map(Arc::new);
+        *cached = Some(CachedCatalog { revision, catalog: Arc::clone(&catalog), user });
         catalog
+    }
+
+    /// Returns `None` for a client that has not signed in.
+    fn revocation_check(&self, translation: &Translation) -> Option<RevocationCheck> {
+        let guard = self.cached.lock();
+        let cached = guard.as_ref()?;
+        let user = cached.user.clone()?;
+        let tables = translation.tables.clone();
+        Some(RevocationCheck { node: self.node.clone(), user, revision: cached.revision, tables })
     }
 
     /// Omits the text of the statement, because its literals are values.
@@ -101,6 +114,7 @@ impl Database for NodeDatabase {
             QueryMode::Explain => Mode::Explain,
             QueryMode::ExplainAnalyze => Mode::ExplainAnalyze,
         };
+        let revocation_check = self.revocation_check(&translation);
         let reading_stale = |max| self.sql.at(self.node.reading(Consistency::Stale { max }));
         let stale = options.staleness_max.map(reading_stale);
         let mut events =
@@ -111,9 +125,15 @@ impl Database for NodeDatabase {
         }
         let events =
             stream::poll_fn(move |context| pin!(request.scope(events.next())).poll(context));
-        Box::pin(events.map_ok(|event| match event {
-            Event::Rows(rows) => QueryEvent::Rows(rows),
-            Event::Warning(warning) => QueryEvent::Warning(warning),
+        Box::pin(events.map(move |event: Result<Event>| -> Result<QueryEvent> {
+            let event = event?;
+            if let Some(check) = &revocation_check {
+                check.run().map_err(|error| error_of(error.into()))?;
+            }
+            Ok(match event {
+                Event::Rows(rows) => QueryEvent::Rows(rows),
+                Event::Warning(warning) => QueryEvent::Warning(warning),
+            })
         }))
     }
 

@@ -8,5 +8,6 @@ mod database;
 
 mod catalogs;
 mod refresh;
+mod revocation;
 
 pub use server::Server;

@@ -1,0 +1,36 @@
+//! Ends a result when its user loses a permission that the query may have relied on.
+//!
+//! The node checks permissions when it reads rows, but a cursor can deliver them much later.
+
+use std::sync::Arc;
+
+use breccia_node::Node;
+use breccia_postgres_dialect::UserTable;
+use breccia_types::{RequestError, Right, User};
+
+/// The permissions with which a query began.
+pub(super) struct RevocationCheck {
+    pub(super) node: Node,
+    /// The user's record at `revision` of the cluster state.
+    pub(super) user: Arc<User>,
+    pub(super) revision: u64,
+    pub(super) tables: Vec<Arc<UserTable>>,
+}
+
+impl RevocationCheck {
+    /// A user who has lost a prefix of a table may continue only with permission for all its keys.
+    pub(super) fn run(&self) -> Result<(), RequestError> {
+        if self.node.state_revision() == self.revision {
+            return Ok(());
+        }
+        let Some(current) = self.node.signed_in() else { return self.node.check_signed_in() };
+        for table in &self.tables {
+            let before = self.user.prefixes(Right::Read, &table.name);
+            let now = current.prefixes(Right::Read, &table.name);
+            if !before.iter().all(|old| now.iter().any(|new| old.starts_with(*new))) {
+                self.node.check_right_on(Right::Read, &table.name)?;
+            }
+        }
+        Ok(())
+    }
+}
