@@ -34,6 +34,7 @@ from sql_tree import Tree, shrink
 PARTS = {"constants": 30, "columns": 20, "relational": 35, "lookups": 15}
 ZONES = ["UTC"] * 3 + ["Europe/Berlin", "America/New_York", "Asia/Kolkata", "GMT+03:30"]
 FIRST_TABLE_ROWS = [30] * 9 + [400]
+DECIMALS = {name for name, kind in sql_tables.KINDS.items() if kind == "decimal"}
 REJECTED_SHARE_MAX = 0.02
 # A short run may exceed that share by chance.
 REJECTED_ALWAYS_ALLOWED = 5
@@ -102,6 +103,8 @@ class Round(contextlib.ExitStack):
         )
         self.tables: list[Table] = []
         self.indexes = random_indexes(self.dice)
+        # The engine chooses other types for a query whose tables declare no decimals.
+        self.omitted = DECIMALS if seed % 3 == 0 else set()
         # How the current query is sent.
         self.binds = False
         self.is_binary = False
@@ -123,15 +126,16 @@ class Round(contextlib.ExitStack):
 
     def create_tables(self) -> None:
         rest = self.rest()
+        types = {name: it for name, it in sql_tables.COLUMNS.items() if name not in self.omitted}
         sizes = [self.dice.choice(FIRST_TABLE_ROWS), self.dice.choice([0, 1, 4, 7, 7, 7]), 10]
         for name, size in zip("tuv", sizes, strict=True):
             table = sql_tables.table(self.dice, f"{name}{self.seed}", size, self.is_extreme)
             self.tables.append(table)
             self.reference.create(table)
             for copy in (table, twin_of(table)):
-                rest.create(copy)
+                rest.create(copy, types)
                 self.callback(self.drop, copy)
-            for index in self.indexes:
+            for index in filter(self.omitted.isdisjoint, self.indexes):
                 rest.create_index(twin_of(table), index)
             self.write(table, list(table.rows))
         for table in self.tables:
@@ -173,7 +177,9 @@ class Round(contextlib.ExitStack):
         return answer.state if isinstance(answer, Error) else None
 
     def check(self, query: Tree) -> Check | None:
-        """Runs a query without and with indexes, unless it is not in PostgreSQL's dialect."""
+        """Runs a query without and with indexes, unless it is invalid in this round."""
+        if self.reads_omitted(query):
+            return None
         expected = self.reference.answer(self.request(query))
         is_typed = query.kind.startswith("expression")
         if isinstance(expected, Error) and not is_typed and expected.state[:2] != DATA_EXCEPTION:
@@ -193,6 +199,15 @@ class Round(contextlib.ExitStack):
                 return check._replace(verdict=verdict._replace(cause=verdict.cause + route))
             checks.append(check)
         return max(checks, key=lambda it: it.verdict.outcome is Outcome.TOLERATED)
+
+    def reads_omitted(self, query: Tree) -> bool:
+        words = re.findall(r"select \*|\w+", query.sql())
+        reads_tables = query.kind != "expression"
+        return (
+            bool(self.omitted)
+            and reads_tables
+            and not {"select *", *self.omitted}.isdisjoint(words)
+        )
 
     def confirmed_rule(self, query: Tree, check: Check) -> str | None:
         """Returns the rule for a difference if PostgreSQL can also give Breccia's answer."""
@@ -233,7 +248,7 @@ class Round(contextlib.ExitStack):
             counts["not compared: skipped"] += 1
             return False
         if not (check := self.check(query)):
-            counts["not compared: not in PostgreSQL's dialect"] += 1
+            counts["not compared: another dialect, or an omitted column"] += 1
             return False
         expected = check.expected
         result = (

@@ -77,8 +77,8 @@ class Breccia:
         assert status < 300, (path, response)
         return response
 
-    def create(self, table: Table) -> None:
-        columns = [{"name": name, "type": it, "nullable": True} for name, it in COLUMNS.items()]
+    def create(self, table: Table, types: dict[str, str] = COLUMNS) -> None:
+        columns = [{"name": name, "type": it, "nullable": True} for name, it in types.items()]
         options = {"name": table.name, "kind": table.kind, "partition": table.partition}
         self.change("POST", "/v1/tables", json.dumps(options | {"columns": columns}))
 
