@@ -207,13 +207,15 @@ def check_modes(cluster: Cluster) -> None:
 def check_failover(cluster: Cluster) -> None:
     url = cluster.url(*NODES)
     count = "select count(*) from orders"
-    with connect(url) as connection:
+    with connect(url) as connection, connect(cluster.url(1)) as survivor:
         assert column(connection, count) == [4]
         cluster.processes[0].kill()
         cluster.processes[0].wait()
         with contextlib.suppress(psycopg.OperationalError):
             connection.execute(count)
         assert connection.broken
+        # A node rejects new connections while it has no leader. This query waits for the elections.
+        assert column(survivor, count) == [4]
     wait_until("another node has a leader", lambda: cluster.accepts_clients(1))
     with connect(url) as connection:
         assert column(connection, count) == [4]

@@ -16,6 +16,7 @@ breccia dev --nodes 3 --sample flights --resp-standalone 127.0.0.1:6379 --postgr
   > dev.log 2>&1 &
 trap 'kill %1; wait' EXIT
 until grep -qx ready dev.log; do kill -0 %1; sleep 0.1; done
+until pg_isready -qh localhost; do kill -0 %1; sleep 0.1; done
 ";
 /// Starts a single node without data.
 const NODE: &str = "
@@ -67,7 +68,8 @@ pub(crate) fn run(script: &str, folder: &Path) -> Output {
     let isolated = ["--map-root-user", "--net", "timeout", "300", "bash", "-c"];
     let mut command = Command::new("unshare");
     command.args(isolated).arg("ip link set lo up && exec bash script");
-    for (name, _) in std::env::vars().filter(|(name, _)| name.starts_with("BRECCIA_")) {
+    let is_setting = |name: &str| name.starts_with("BRECCIA_") || name.starts_with("PG");
+    for (name, _) in std::env::vars().filter(|(name, _)| is_setting(name)) {
         command.env_remove(name);
     }
     // The default number of shards follows the number of threads, and the pages show eight.
