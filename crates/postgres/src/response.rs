@@ -171,8 +171,9 @@ impl<'a> RowEncoder<'a> {
         if self.text.contains('\0') {
             let message =
                 format!("a value of column \"{}\" contains a null character", column.name);
-            return Err(Error::new(SqlState::CHARACTER_NOT_IN_REPERTOIRE, message)
-                .with_hint("Select convert_to(column, 'UTF8'), or use the binary format."));
+            let hint = "To read the text as bytea, wrap it in convert_to(..., 'UTF8'). \
+                        A driver can also ask for binary results.";
+            return Err(Error::new(SqlState::CHARACTER_NOT_IN_REPERTOIRE, message).with_hint(hint));
         }
         Ok(&self.text)
     }

@@ -8,7 +8,8 @@ mod ledger;
 mod pool;
 pub(crate) mod scratch;
 
-use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use breccia_functions::Modules;
@@ -51,7 +52,14 @@ impl Memory {
         let cancelled = CancellationToken::new();
         let id = self.0.lock().open(role, cancelled.clone());
         let (memory, timeout) = (Arc::clone(self), timeout.min(MEMORY_WAIT_MAX));
-        Arc::new(Account { id, memory, timeout, cancelled, refusal: Mutex::default() })
+        Arc::new(Account {
+            id,
+            memory,
+            timeout,
+            cancelled,
+            is_given_up: OnceLock::new(),
+            refusal: Mutex::default(),
+        })
     }
 }
 
@@ -63,6 +71,8 @@ pub(crate) struct Account {
     timeout: Duration,
     /// Set when the query must stop: its memory is needed, or its client is gone.
     pub(crate) cancelled: CancellationToken,
+    /// For a stage, the flag that its caller sets when it stops waiting.
+    is_given_up: OnceLock<Arc<AtomicBool>>,
     /// DataFusion replaces or ignores some errors, so the cause is kept here.
     refusal: Mutex<Option<Refusal>>,
 }
@@ -105,6 +115,17 @@ impl Account {
     /// Records whether the query is waiting for its client to read.
     pub(crate) fn set_unread(&self, is_unread: bool) {
         self.ledger().set_unread(self.id, is_unread, Instant::now());
+    }
+
+    /// Makes a stage count as canceled once its caller sets this flag.
+    pub(crate) fn cancel_on(&self, is_given_up: &Arc<AtomicBool>) {
+        self.is_given_up.get_or_init(|| Arc::clone(is_given_up));
+    }
+
+    /// Whether the query or stage must stop.
+    pub(crate) fn is_cancelled(&self) -> bool {
+        self.cancelled.is_cancelled()
+            || self.is_given_up.get().is_some_and(|flag| flag.load(Ordering::Relaxed))
     }
 
     /// Why memory was last refused, if it was.
@@ -188,7 +209,7 @@ impl Charge {
 
     /// Whether the query that is charged has been canceled.
     pub(crate) fn is_cancelled(&self) -> bool {
-        self.account.cancelled.is_cancelled()
+        self.account.is_cancelled()
     }
 
     /// Changes the size. Blocks the thread while it waits for more memory.

@@ -15,6 +15,7 @@ pub(crate) mod results;
 use breccia_postgres_values::{Error, Value};
 
 pub use errors::error_of;
+pub(crate) use errors::with_advice;
 pub(crate) use functions::register;
 pub use tables::user_table;
 pub(crate) use tables::{check_tables, keeps_columns};

@@ -247,6 +247,8 @@ impl Stage {
 
     fn run(&self, rows: &mut Rows<'_>, account: &Arc<Account>) -> Result<Bytes, ReduceError> {
         let prepared = self.prepared(account).map_err(refused)?;
+        // Planning must not be canceled: it would skip constants, and other requests share the plan.
+        account.cancel_on(&rows.stop().is_given_up);
         let Request { page_bytes, pause_margin, sieves, is_sample, resumed, .. } = &self.request;
         let sieves = [sieves.as_slice(), &prepared.stage.sieves].concat();
         let lookup = self.request.lookup.as_deref();
@@ -354,6 +356,7 @@ impl Reduce for Stage {
         self.run(rows, &account).map_err(|error| match (error, account.refusal()) {
             // A shard that is late is tried again until the deadline of the query.
             (ReduceError::Refused { .. }, Some(Refusal::Busy)) => ReduceError::Late,
+            (ReduceError::Refused { .. }, _) if account.is_cancelled() => ReduceError::Stopped,
             (error, _) => error,
         })
     }

@@ -5,6 +5,23 @@ use std::net::{TcpListener, TcpStream};
 use std::process::Command;
 
 use breccia_testkit::process::{self, Node, Signal, breccia, serve};
+use breccia_testkit::waiting::PATIENCE;
+
+/// Runs a query on a new connection, and returns all bytes that the node has sent, as text.
+pub(crate) fn response_to(node: &Node, query: &str) -> String {
+    let address = node.postgres.as_ref().expect("an address");
+    let mut client = TcpStream::connect(address).expect("connects");
+    client.set_read_timeout(Some(PATIENCE)).expect("sets the timeout");
+    let query = format!("{query}\0");
+    for (tag, body) in [("", "\0\x03\0\0user\0breccia\0\0"), ("Q", query.as_str()), ("X", "")] {
+        let length = u32::try_from(body.len() + 4).expect("fits").to_be_bytes();
+        let message = [tag.as_bytes(), length.as_slice(), body.as_bytes()].concat();
+        client.write_all(&message).expect("writes");
+    }
+    let mut response = Vec::new();
+    client.read_to_end(&mut response).expect("reads");
+    String::from_utf8_lossy(&response).into_owned()
+}
 
 #[test]
 fn python_drivers_query_three_secured_nodes_and_survive_the_loss_of_one() {

@@ -15,6 +15,7 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use crate::lines::assert_fails;
+use crate::postgres::response_to;
 
 const FIRST: &str = "testdata/released-1";
 const SECOND: &str = "testdata/released-2";
@@ -222,6 +223,19 @@ fn the_cursor_the_copies_and_the_lua_library_of_version_four_keep_working() {
 
     assert_copies_of_version_four(&node);
     assert_standalone_redis_of_version_four(&node);
+}
+
+#[test]
+fn the_postgres_port_reads_the_tables_of_version_four_only_after_the_upgrade_is_finished() {
+    let folder = unpack(Path::new(FOURTH), "data.tar.zst");
+    let mut command = serve(breccia(folder.path()), &ARGS);
+    command.args(["--postgres", "127.0.0.1:0"]);
+    let node = launch_after(1, folder.path(), command);
+    let query = "select upper(name) from goods";
+    let early = response_to(&node, query);
+    assert!(early.contains("C55000\0") && early.contains("breccia upgrade finish"), "{early:?}");
+    node.run(&["upgrade", "finish"]).ok();
+    wait_for("the table can be read", || response_to(&node, query).contains("SHOE, RED"));
 }
 
 /// Switches the table `daily` to its previous copy, and then to its staged copy.

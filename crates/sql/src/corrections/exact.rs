@@ -28,11 +28,22 @@ use sums::Sums;
 
 /// Ten billion decimals of this precision can be added without exceeding 38 digits.
 const SAFE_PRECISION_MAX: u8 = 28;
+/// The error of the aggregates of [`reject_overflow`].
+pub(crate) const FLOAT_OVERFLOW: &str = "the sum overflows double precision";
 
 /// Replaces the session's sums, averages and other moments with exact ones.
 pub(crate) fn register(state: &mut SessionState) -> Result<()> {
     for (name, statistic) in Statistic::BY_NAME {
-        let exact = Exact { inner: state.udaf(name)?, statistic, averages_decimals: false };
+        let exact = Exact::new(state.udaf(name)?, statistic);
+        state.register_udaf(Arc::new(AggregateUDF::new_from_impl(exact)))?;
+    }
+    Ok(())
+}
+
+/// Makes the session's `sum` and `avg` fail if the sum of finite floats is too large for a float.
+pub(crate) fn reject_overflow(state: &mut SessionState) -> Result<()> {
+    for (name, statistic) in [("sum", Statistic::Sum), ("avg", Statistic::Mean)] {
+        let exact = Exact { rejects_overflow: true, ..Exact::new(state.udaf(name)?, statistic) };
         state.register_udaf(Arc::new(AggregateUDF::new_from_impl(exact)))?;
     }
     Ok(())
@@ -40,7 +51,7 @@ pub(crate) fn register(state: &mut SessionState) -> Result<()> {
 
 /// An `avg` that returns a float for decimals too, instead of truncating the result.
 pub(crate) fn average_of_decimals() -> Arc<AggregateUDF> {
-    let exact = Exact { inner: avg_udaf(), statistic: Statistic::Mean, averages_decimals: true };
+    let exact = Exact { averages_decimals: true, ..Exact::new(avg_udaf(), Statistic::Mean) };
     Arc::new(AggregateUDF::new_from_impl(exact))
 }
 
@@ -50,9 +61,14 @@ struct Exact {
     inner: Arc<AggregateUDF>,
     statistic: Statistic,
     averages_decimals: bool,
+    rejects_overflow: bool,
 }
 
 impl Exact {
+    const fn new(inner: Arc<AggregateUDF>, statistic: Statistic) -> Self {
+        Self { inner, statistic, averages_decimals: false, rejects_overflow: false }
+    }
+
     fn handles(&self, inputs: &[FieldRef], is_distinct: bool) -> bool {
         let handles = |input: &FieldRef| match (input.data_type(), self.statistic) {
             (DataType::Float64, _) => true,
@@ -65,8 +81,9 @@ impl Exact {
 
     fn sums(&self, args: &AccumulatorArgs<'_>) -> Option<Sums> {
         let input = args.expr_fields.first()?.data_type().clone();
-        let sums = || Sums::new(self.statistic, input, args.return_field.data_type().clone());
-        self.handles(args.expr_fields, args.is_distinct).then(sums)
+        let mut sums = Sums::new(self.statistic, input, args.return_field.data_type().clone());
+        sums.rejects_overflow = self.rejects_overflow;
+        self.handles(args.expr_fields, args.is_distinct).then_some(sums)
     }
 }
 

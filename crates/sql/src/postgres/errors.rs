@@ -7,6 +7,7 @@ use breccia_postgres_values::{Error, SqlState};
 use breccia_types::{Actor, RequestError};
 use datafusion::error::DataFusionError;
 
+use crate::corrections::exact::FLOAT_OVERFLOW;
 use crate::corrections::subqueries::SEVERAL_ROWS;
 use crate::error::{MEMORY_ADVICE, SqlError};
 
@@ -39,6 +40,12 @@ pub fn error_of(error: SqlError) -> Error {
         SqlError::Failed { reason } | SqlError::Request(RequestError::InvalidQuery { reason }) => {
             return restored(reason).unwrap_or_else(|| failure(reason));
         }
+        SqlError::Request(RequestError::UnfitRow { key, reason }) => {
+            let message = format!("row {key:?} does not fit the table's columns: {reason}");
+            let hint = "Correct the row or the columns. To skip such rows, run: \
+                        set breccia.strict = off";
+            return Error::new(SqlState::DATA_EXCEPTION, message).with_hint(hint);
+        }
         SqlError::TooLong { .. } => SqlState::PROGRAM_LIMIT_EXCEEDED,
         SqlError::OverLimit { .. } | SqlError::Cancelled => SqlState::OUT_OF_MEMORY,
         SqlError::Busy => SqlState::INSUFFICIENT_RESOURCES,
@@ -47,9 +54,22 @@ pub fn error_of(error: SqlError) -> Error {
     Error::new(state, error.to_string())
 }
 
+/// Adds a hint to the error for a document that a table can store, but `jsonb` cannot hold.
+pub(crate) fn with_advice(error: Error) -> Error {
+    if error.state() != SqlState::UNTRANSLATABLE_CHARACTER {
+        return error;
+    }
+    error.with_hint(
+        "Read _value as text, or skip the rows that have this escape: \
+         where strpos(_value, '\\u0000') = 0",
+    )
+}
+
 fn failure(reason: &str) -> Error {
     let state = if reason.contains(SEVERAL_ROWS) {
         SqlState::CARDINALITY_VIOLATION
+    } else if reason.contains(FLOAT_OVERFLOW) {
+        SqlState::NUMERIC_VALUE_OUT_OF_RANGE
     } else if reason.contains(MEMORY_ADVICE) {
         SqlState::OUT_OF_MEMORY
     } else {
@@ -65,7 +85,6 @@ fn state_of(error: &RequestError) -> SqlState {
             SqlState::INSUFFICIENT_PRIVILEGE
         }
         RequestError::UnknownTable { .. } => SqlState::UNDEFINED_TABLE,
-        RequestError::UnfitRow { .. } => SqlState::DATA_EXCEPTION,
         RequestError::KeyTooLong { .. } | RequestError::TooManyKeys { .. } => {
             SqlState::PROGRAM_LIMIT_EXCEEDED
         }

@@ -19,6 +19,7 @@ use datafusion::logical_expr::{
 
 use super::errors::raised;
 use super::{arrays, documents};
+use crate::corrections::exact;
 use crate::limits::FUNCTION_BYTES_MAX;
 use crate::memory::scratch;
 
@@ -36,6 +37,7 @@ pub(crate) fn register(state: &mut SessionState, programs: &str) -> Result<()> {
         .config_mut()
         .options_mut()
         .set("datafusion.sql_parser.recursion_limit", PARSER_DEPTH_MAX)?;
+    exact::reject_overflow(state)?;
     let widening = create_udf(
         WIDEN,
         vec![DataType::Int64],

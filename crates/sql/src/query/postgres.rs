@@ -12,7 +12,7 @@ use super::{Asked, Sql};
 use crate::nesting;
 use crate::parameter::{Parameter, ParameterError};
 use crate::postgres::results::Results;
-use crate::postgres::{Event, Mode, error_of, keeps_columns};
+use crate::postgres::{Event, Mode, error_of, keeps_columns, with_advice};
 
 impl Sql {
     /// Runs a translated query with the permissions of this engine's node handle. The query starts
@@ -25,7 +25,8 @@ impl Sql {
         mode: Mode,
     ) -> BoxStream<'static, Result<Event>> {
         let started = stream::once(self.clone().start_translated(translation, asked, mode));
-        started.map_ok(|results| stream::try_unfold(results, step)).try_flatten().boxed()
+        let events = started.map_ok(|results| stream::try_unfold(results, step)).try_flatten();
+        events.map_err(with_advice).boxed()
     }
 
     async fn start_translated(

@@ -166,6 +166,11 @@ impl Number {
         }
     }
 
+    /// Returns whether only finite numbers were added, and their sum is too large for a float.
+    pub(super) fn overflows(&self) -> bool {
+        self.not_finite().is_none() && self.divided_by(1.0).is_infinite()
+    }
+
     /// Returns the sum of the finite numbers that were added.
     pub(super) fn big(&self) -> Big {
         let mut sum = Big { digits: self.digits.into(), exponent: self.exponent };

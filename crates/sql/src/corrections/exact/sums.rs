@@ -11,6 +11,7 @@ use datafusion::arrow::datatypes::{DataType, Decimal128Type, DecimalType, Float6
 use datafusion::common::{Result, ScalarValue, exec_datafusion_err, internal_datafusion_err};
 use datafusion::logical_expr::{Accumulator, EmitTo, GroupsAccumulator};
 
+use super::FLOAT_OVERFLOW;
 use super::number::Number;
 use super::statistic::{Group, Pair, Statistic};
 
@@ -20,6 +21,7 @@ pub(super) struct Sums {
     statistic: Statistic,
     pub(super) input: DataType,
     output: DataType,
+    pub(super) rejects_overflow: bool,
     counts: Vec<i64>,
     sums: Vec<Number>,
     squares: Vec<[Number; 2]>,
@@ -31,7 +33,18 @@ pub(super) struct Sums {
 impl Sums {
     pub(super) fn new(statistic: Statistic, input: DataType, output: DataType) -> Self {
         let (counts, sums, squares, pairs) = Default::default();
-        Self { statistic, input, output, counts, sums, squares, pairs, heap_bytes: 0, updates: 0 }
+        Self {
+            statistic,
+            input,
+            output,
+            rejects_overflow: false,
+            counts,
+            sums,
+            squares,
+            pairs,
+            heap_bytes: 0,
+            updates: 0,
+        }
     }
 
     pub(super) fn with_one_group(mut self) -> Self {
@@ -155,6 +168,7 @@ impl Sums {
             sums: take(&mut self.sums, emit_to),
             squares: take(&mut self.squares, emit_to),
             pairs: take(&mut self.pairs, emit_to),
+            rejects_overflow: self.rejects_overflow,
             ..Self::new(self.statistic, self.input.clone(), self.output.clone())
         }
     }
@@ -195,6 +209,9 @@ impl Sums {
         if let DataType::Decimal128(_, scale) = self.input {
             let means = groups.map(|(count, sum)| (*count > 0).then(|| sum.mean(*count, scale)));
             return Ok(Arc::new(means.collect::<Float64Array>()));
+        }
+        if self.rejects_overflow && self.sums.iter().any(Number::overflows) {
+            return Err(exec_datafusion_err!("{FLOAT_OVERFLOW}"));
         }
         let results = groups.enumerate().map(|(at, (count, y))| {
             let yy = self.squares.get(at).map_or(&[][..], |halves| halves);

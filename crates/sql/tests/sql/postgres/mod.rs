@@ -6,9 +6,12 @@ use std::time::Duration;
 use breccia_node::{Credentials, Node};
 use breccia_postgres_dialect::catalog::SettingEntry;
 use breccia_postgres_dialect::{Catalog, Scope, Session, Statement, analyze, parse, translate};
-use breccia_postgres_values::{Context, Error, Result, Type, Value, text};
+use breccia_postgres_values::{Context, Error, Result, Timestamp, Type, Value, text};
 use breccia_sql::Asked;
 use breccia_sql::postgres::{Event, Mode, user_table};
+use breccia_testkit::cluster::{SHARDS, shut_down};
+use breccia_testkit::waiting::{PATIENCE, wait_until};
+use breccia_types::reduce::{Gaps, Misfits};
 use breccia_types::{AccessMode, ColumnType, Grant, Right};
 use bytes::Bytes;
 use futures::TryStreamExt;
@@ -21,6 +24,8 @@ use crate::support::{column, loaded, node, sql};
 const TABLES: &str = include_str!("tables.txt");
 /// The answers of PostgreSQL 18 for the same rows, in UTC and with the locale C.UTF-8.
 const ANSWERS: &str = include_str!("answers.txt");
+/// The start of 2027, on whose first day the answers were recorded.
+const NOW_MICROS: i64 = 1_798_761_600_000_000;
 
 struct Client;
 
@@ -74,8 +79,10 @@ async fn run(
     query: &str,
     parameters: &[&str],
     mode: Mode,
+    asked: Asked,
 ) -> Result<Vec<String>> {
-    let context = &Context::default();
+    let now = Timestamp::from_unix(NOW_MICROS)?;
+    let context = &Context { transaction_time: now, statement_time: now, ..Context::default() };
     let scope = Scope { catalog, session: &Client, context };
     let Statement::Query(syntax) = parse(query)?.remove(0) else { panic!("not a query: {query}") };
     let analyzed = analyze(&syntax, &[], &scope)?;
@@ -92,7 +99,7 @@ async fn run(
         }
     };
     let engine = sql(node);
-    let mut events = engine.query_postgres(translation, Asked::default(), mode);
+    let mut events = engine.query_postgres(translation, asked, mode);
     let mut lines = Vec::new();
     while let Some(event) = events.try_next().await? {
         match event {
@@ -112,7 +119,7 @@ async fn answer(node: &Node, query: &str) -> String {
 }
 
 async fn answer_with(node: &Node, catalog: &Catalog, query: &str) -> String {
-    match run(node, catalog, query, &[], Mode::Rows).await {
+    match run(node, catalog, query, &[], Mode::Rows, Asked::default()).await {
         Ok(lines) => lines.join("; "),
         Err(error) => format!("error {}", error.state().as_str()),
     }
@@ -159,8 +166,9 @@ async fn lookups_take_the_short_path_and_scans_use_keys_indexes_and_native_sums(
         ("select count(j) from t where _key like $1 || '%'", "00", "prefix=00"),
         ("select s, sum(a) from t where b = $1 group by s", "t", "sum(pg_widen("),
     ] {
-        let plan =
-            run(&node, &catalog, query, &[parameter], Mode::Explain).await.unwrap().join("\n");
+        let lines =
+            run(&node, &catalog, query, &[parameter], Mode::Explain, Asked::default()).await;
+        let plan = lines.unwrap().join("\n");
         assert!(plan.contains(expected), "{query}\n{plan}");
     }
 }
@@ -172,6 +180,94 @@ async fn a_skipped_row_raises_a_warning() {
     let warning = "skipped 1 row that does not fit the table's columns";
     assert_eq!(answer(&node, "select sum(a) from t").await, format!("{warning}; 1"));
     assert_eq!(answer(&node, "select a from t where _key = '000001'").await, warning);
+}
+
+#[tokio::test]
+async fn a_strict_query_names_the_row_that_does_not_fit() {
+    let node = node().await;
+    loaded(&node, "t", "a:integer", [r#"{"a":"one"}"#]).await;
+    let catalog = catalog_of(&node).await;
+    for query in ["select sum(a) from t", "select a from t where _key = '000000'"] {
+        let strict = Asked { misfits: Misfits::Refuse, ..Asked::default() };
+        let error = run(&node, &catalog, query, &[], Mode::Rows, strict).await.unwrap_err();
+        assert_eq!(error.state().as_str(), "22000");
+        let start = r#"row "000000" does not fit the table's columns: "a" is text"#;
+        assert!(error.message().starts_with(start), "{error}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn each_missing_shard_raises_one_warning() {
+    let cluster = cluster_with(fill).await;
+    let node = &cluster.nodes[0];
+    let catalog = catalog_of(node).await;
+    shut_down(&cluster.nodes[1..]).await;
+    let mut lines = Vec::new();
+    // A leader without its majority responds until its lease ends.
+    wait_until("all shards are reported missing", async || {
+        let within = Duration::from_millis(500);
+        let partial = Asked { gaps: Gaps::Allow, within, ..Asked::default() };
+        let result = run(node, &catalog, "select count(*) from t", &[], Mode::Rows, partial).await;
+        lines = result.unwrap_or_default();
+        lines.len() > SHARDS as usize
+    })
+    .await;
+    lines.sort();
+    let mut expected = vec!["0".to_owned()];
+    expected.extend((0..SHARDS).map(|shard| format!("the result omits shard s{shard}")));
+    assert_eq!(Vec::from_iter(lines.iter().filter_map(|line| line.split(':').next())), expected);
+    node.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn dropping_a_query_stops_a_program_within_a_row_on_its_shard() {
+    let node = node().await;
+    let row = format!(r#"{{"s":"{}"}}"#, "a".repeat(100_000));
+    loaded(&node, "t", "s:text", [row]).await;
+    let catalog = catalog_of(&node).await;
+    // The only row needs 100,000 searches through 100 kB, which outlast the wait below.
+    let query = "select count(*) from t \
+                 where s like any (string_to_array(replace(s, 'a', '%a_b%,'), ','))";
+    let patient = Asked { within: PATIENCE * 2, ..Asked::default() };
+    let computing = async {
+        wait_until("a shard reads", async || node.reduce_metrics().running > 0).await;
+        // Nothing signals the start of the program, before which the scan itself would stop.
+        tokio::time::sleep(Duration::from_millis(300)).await;
+    };
+    tokio::select! {
+        end = run(&node, &catalog, query, &[], Mode::Rows, patient) => panic!("it ended: {end:?}"),
+        () = computing => {}
+    }
+    wait_until("no shard reads", async || node.reduce_metrics().running == 0).await;
+}
+
+#[tokio::test]
+async fn a_sum_of_finite_floats_fails_instead_of_becoming_infinite() {
+    let node = node().await;
+    loaded(&node, "t", "f:float g:text", [r#"{"f":1e308}"#, r#"{"f":1.5e308}"#]).await;
+    for (query, expected) in [
+        ("select sum(f) from t", "error 22003"),
+        ("select avg(-f) from t group by g", "error 22003"),
+        ("select sum(distinct f) from t", "error 22003"),
+        ("select sum(f) over (order by _key rows 1 preceding) from t", "error 22003"),
+        ("select sum(f) from t group by _key order by 1", "1e+308; 1.5e+308"),
+        ("select sum(f + 'Infinity') from t", "Infinity"),
+    ] {
+        assert_eq!(answer(&node, query).await, expected, "{query}");
+    }
+}
+
+#[tokio::test]
+async fn the_hint_for_a_null_character_in_json_has_a_condition_that_avoids_it() {
+    let node = node().await;
+    loaded(&node, "t", "j:json", [r#"{"j":["\u0000"]}"#, r#"{"j":[1]}"#]).await;
+    let catalog = catalog_of(&node).await;
+    for query in ["select j from t", "select _value::jsonb -> 'j' from t"] {
+        let result = run(&node, &catalog, query, &[], Mode::Rows, Asked::default()).await;
+        let error = result.unwrap_err();
+        let (_, condition) = error.hint().unwrap().split_once(": ").unwrap();
+        assert_eq!(answer(&node, &format!("{query} {condition}")).await, "[1]");
+    }
 }
 
 #[tokio::test]
@@ -195,7 +291,8 @@ async fn explain_keeps_the_quotes_in_the_names_of_columns() {
     let node = node().await;
     loaded(&node, "t", r#"a""b:text c\"d:text"#, ["{}"]).await;
     let catalog = catalog_of(&node).await;
-    let plan = run(&node, &catalog, "table t", &[], Mode::ExplainAnalyze).await.unwrap().concat();
+    let lines = run(&node, &catalog, "table t", &[], Mode::ExplainAnalyze, Asked::default()).await;
+    let plan = lines.unwrap().concat();
     assert!(plan.contains(r#"columns=[_key, a""b, c\"d]"#), "{plan}");
 }
 
