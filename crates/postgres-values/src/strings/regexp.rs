@@ -8,7 +8,7 @@ use std::time::Instant;
 
 use regex::Captures;
 
-use self::compiled::{Compiled, too_costly};
+use self::compiled::{Compiled, Reads, too_costly};
 use self::syntax::Options;
 use super::{BOOL, INT4, TEXT, append, clamp, count, optional_int, split_after, text_or};
 use crate::limits::{Effort, REGEXP_TIME_MAX};
@@ -60,10 +60,11 @@ fn find<'a>(
     call: &Call<'a>,
     flags: &str,
     skipped: usize,
+    reads: Reads,
 ) -> Result<impl Iterator<Item = Result<Captures<'a>>> + use<'a>> {
     let text = call.text(0)?;
     let compiled = Compiled::for_text(text, call.text(1)?, Options::default().with(flags)?)?;
-    compiled.require_exact_positions()?;
+    compiled.require_exact_positions(reads)?;
     let (before, _) = split_after(text, skipped);
     let mut next = (before.chars().count() == skipped).then_some(before.len());
     let started = Instant::now();
@@ -120,28 +121,34 @@ fn groups(captures: Result<Captures<'_>>) -> Result<Value> {
 }
 
 fn substring(call: &Call<'_>) -> Result<Value> {
-    Ok(find(call, "", 0)?.next().transpose()?.map(|captures| group(&captures, 1)).into())
+    Ok(find(call, "", 0, Reads::Groups)?
+        .next()
+        .transpose()?
+        .map(|captures| group(&captures, 1))
+        .into())
 }
 
 fn first_match(call: &Call<'_>) -> Result<Value> {
-    find(call, text_or(call, 2, "")?, 0)?.next().map_or(Ok(Value::Null), groups)
+    find(call, text_or(call, 2, "")?, 0, Reads::Groups)?.next().map_or(Ok(Value::Null), groups)
 }
 
 fn all_matches(call: &Call<'_>) -> Result<Items> {
     let flags = text_or(call, 2, "")?;
     let limit = if flags.contains('g') { usize::MAX } else { 1 };
-    let matches = find(call, &flags.replace('g', ""), 0)?;
+    let matches = find(call, &flags.replace('g', ""), 0, Reads::Groups)?;
     arrays::collect(&mut matches.take(limit).map(groups)).map(arrays::items)
 }
 
 fn count_matches(call: &Call<'_>) -> Result<Value> {
-    let mut matches = find(call, text_or(call, 3, "")?, at_least(call, 2, 1, 1)? - 1)?;
+    let mut matches =
+        find(call, text_or(call, 3, "")?, at_least(call, 2, 1, 1)? - 1, Reads::Whole)?;
     matches.try_fold(0, |total, found| found.map(|_| total + 1)).map(count)
 }
 
 fn nth_match(call: &Call<'_>) -> Result<Value> {
-    let matches = find(call, text_or(call, 4, "")?, at_least(call, 2, 1, 1)? - 1)?;
     let number = at_least(call, 5, 0, 0)?;
+    let reads = if number == 0 { Reads::Whole } else { Reads::Groups };
+    let matches = find(call, text_or(call, 4, "")?, at_least(call, 2, 1, 1)? - 1, reads)?;
     let index = at_least(call, 3, 1, 1)? - 1;
     let found = starting_at(matches, index).next().transpose()?;
     Ok(found.map(|captures| group(&captures, number)).into())
@@ -161,7 +168,10 @@ fn replace_from(call: &Call<'_>) -> Result<Value> {
 fn substitute(call: &Call<'_>, flags: &str, skipped: usize, only: Option<usize>) -> Result<Value> {
     let text = call.text(0)?;
     let replacement = call.text(2)?;
-    let matches = find(call, &flags.replace('g', ""), skipped)?;
+    let has_reference =
+        replacement.as_bytes().windows(2).any(|pair| matches!(pair, [b'\\', b'1'..=b'9']));
+    let reads = if has_reference { Reads::Groups } else { Reads::Whole };
+    let matches = find(call, &flags.replace('g', ""), skipped, reads)?;
     let mut effort = Effort::new("the replacement", text.len());
     let mut result = String::new();
     let mut copied = 0;
@@ -200,7 +210,7 @@ fn split(call: &Call<'_>) -> Result<Value> {
     let text = call.text(0)?;
     let mut parts = arrays::Builder::default();
     let mut start = 0;
-    for captures in find(call, text_or(call, 2, "")?, 0)? {
+    for captures in find(call, text_or(call, 2, "")?, 0, Reads::Whole)? {
         let delimiter = captures?.get_match();
         if delimiter.start() < text.len() && delimiter.end() > start {
             parts.push(text.get(start..delimiter.start()).into())?;

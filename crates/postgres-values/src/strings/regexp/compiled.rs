@@ -21,8 +21,16 @@ pub(super) struct Compiled {
     pub(super) regex: Regex,
     atoms: usize,
     has_exact_positions: bool,
+    is_anchored_at_end: bool,
     /// Finds the characters at which the expression's word boundaries would be wrong.
     disputed: Option<Regex>,
+}
+
+/// The parts of a match that a function uses.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Reads {
+    Whole,
+    Groups,
 }
 
 impl Compiled {
@@ -40,9 +48,10 @@ impl Compiled {
         Ok(compiled)
     }
 
-    /// Fails unless the match and its groups also lie where they do in PostgreSQL.
-    pub(super) fn require_exact_positions(&self) -> Result<()> {
-        if self.has_exact_positions {
+    /// Fails unless the parts that the caller reads also lie where they do in PostgreSQL.
+    pub(super) fn require_exact_positions(&self, reads: Reads) -> Result<()> {
+        let reads_groups = reads == Reads::Groups && self.regex.captures_len() > 1;
+        if self.has_exact_positions || (self.is_anchored_at_end && !reads_groups) {
             return Ok(());
         }
         let error = Error::unsupported("extracting text with an ambiguous regular expression");
@@ -66,6 +75,7 @@ impl Compiled {
             regex: compile(&translation.pattern)?,
             atoms: translation.atoms,
             has_exact_positions: translation.has_exact_positions,
+            is_anchored_at_end: translation.is_anchored_at_end,
             disputed: may_dispute.then(|| compile(DISPUTED_WORD_CHARACTERS)).transpose()?,
         });
         let mut cache = CACHE.write().unwrap_or_else(PoisonError::into_inner);

@@ -56,6 +56,9 @@ pub(super) struct Translation {
     pub(super) atoms: usize,
     /// Whether matches and groups are proven to lie where they do in PostgreSQL.
     pub(super) has_exact_positions: bool,
+    /// Whether every match ends at the end of the text. The earliest start then determines the
+    /// match, although not its groups.
+    pub(super) is_anchored_at_end: bool,
     pub(super) has_word_boundary: bool,
 }
 
@@ -75,6 +78,9 @@ pub(super) fn translate(pattern: &str, options: Options) -> Result<Translation> 
     }
     let shape = parser.alternatives(0)?;
     parser.result.atoms = shape.atoms;
+    // In the translation, a literal `$` is escaped, and the end of a line is in parentheses.
+    parser.result.is_anchored_at_end =
+        !parser.has_outer_alternatives && parser.result.pattern.ends_with('$');
     // If every quantifier is non-greedy, the proof for the longest match holds for the shortest.
     let is_uniform = !parser.has_lazy || !(parser.has_greedy || shape.may_fall_short);
     parser.result.has_exact_positions = match trimmed_part(pattern) {
@@ -116,6 +122,7 @@ struct Parser<'a> {
     mapped_characters: usize,
     has_greedy: bool,
     has_lazy: bool,
+    has_outer_alternatives: bool,
 }
 
 /// A member of a set of characters.
@@ -140,6 +147,7 @@ impl<'a> Parser<'a> {
             return Ok(branch);
         }
         self.has_greedy = true;
+        self.has_outer_alternatives |= depth == 0;
         branches.push(branch);
         Ok(Shape::alternatives(&branches))
     }
