@@ -139,8 +139,15 @@ fn parse_quantity(value: &str, units: Units) -> Option<i32> {
         "" => 1,
         unit => units.iter().find(|(name, _)| *name == unit)?.1,
     };
+    // PostgreSQL reads a leading zero as the start of an octal number.
+    if matches!(digits.trim_start_matches(['+', '-']).as_bytes(), [b'0', b'0'..=b'9', ..]) {
+        return None;
+    }
+    // A fraction is rounded to the next smaller unit.
+    let step =
+        f64::from(units.iter().map(|(_, size)| *size).rfind(|&step| step < size).unwrap_or(1));
     let number = digits.trim_end().parse::<f64>().ok()? * f64::from(size);
-    number.round_ties_even().to_string().parse().ok()
+    ((number / step).round_ties_even() * step).to_string().parse().ok()
 }
 
 fn label(value: &str) -> String {
@@ -153,4 +160,18 @@ fn label(value: &str) -> String {
         }
     }
     label
+}
+
+#[cfg(test)]
+mod tests {
+    use super::TIME;
+
+    #[test]
+    fn a_quantity_is_rounded_to_the_next_smaller_unit_and_octal_is_rejected() {
+        let parse = |value| TIME.parse("statement_timeout", value, "0").ok();
+        assert_eq!(parse("0.5001min").as_deref(), Some("30000"));
+        assert_eq!(parse("0.5001s").as_deref(), Some("500"));
+        assert_eq!(parse("0").as_deref(), Some("0"));
+        assert_eq!(parse("010"), None);
+    }
 }
