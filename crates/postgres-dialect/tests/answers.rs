@@ -2,8 +2,8 @@
 //!
 //! In `answers/*.txt`, empty lines separate the cases. A case is a statement, a line `----`, and
 //! either `error` with a SQLSTATE, or the columns' names and types followed by the rows in order.
-//! `\N` is null and `\E` the empty string. Lines before `----` that start with `#` are comments, and
-//! the comment `# unsupported` expects `0A000` instead of PostgreSQL's answer.
+//! `\N` is null and `\E` the empty string. Lines before `----` that start with `#` are comments,
+//! and the comment `# unsupported` expects `0A000` instead of PostgreSQL's answer.
 //!
 //! `tools/interop/postgres_answers.py` records the answers. The variable `ANSWERS` names another
 //! directory to replay.

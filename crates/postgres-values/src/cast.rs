@@ -4,7 +4,7 @@ use crate::limits::check_size;
 use crate::numbers::{floats, integer, whole, wrap};
 use crate::text::bytes::{char_code, char_value};
 use crate::{Context, Error, Modifier, Numeric, Result, Scalar, SqlState, Type, Value};
-use crate::{binary, datetime, json, text};
+use crate::{arrays, binary, datetime, json, text};
 
 /// The contexts of casts. Each also allows the casts of the lesser ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -232,15 +232,7 @@ pub fn apply_modifier(
 }
 
 fn map_items(array: &Value, convert: &dyn Fn(Value) -> Result<Value>) -> Result<Value> {
-    let mut converted = Vec::new();
-    let mut bytes = 0;
-    for item in array.array()? {
-        let item = convert(item.clone())?;
-        bytes += item.size_bytes();
-        check_size(bytes)?;
-        converted.push(item);
-    }
-    Ok(converted.into())
+    arrays::collect(&mut array.array()?.iter().cloned().map(convert))
 }
 
 fn is_string(ty: Type) -> bool {

@@ -2,6 +2,9 @@
 //!
 //! A [`Value`] does not know its [`Type`], so most functions take both. The list of [`routines`] is
 //! closed: each gives PostgreSQL's result or an error.
+//!
+//! This crate is internal to Breccia. Its items can change in any release, unless a supported crate
+//! re-exports them. See "API stability" in `docs/rust.md`.
 
 mod error;
 mod sql_state;

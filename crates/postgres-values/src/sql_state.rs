@@ -29,11 +29,8 @@ impl fmt::Debug for SqlState {
 
 #[expect(missing_docs, reason = "the names are PostgreSQL's")]
 impl SqlState {
-    pub const SUCCESSFUL_COMPLETION: Self = Self(*b"00000");
     pub const WARNING: Self = Self(*b"01000");
-    pub const CONNECTION_EXCEPTION: Self = Self(*b"08000");
     pub const CONNECTION_FAILURE: Self = Self(*b"08006");
-    pub const TRANSACTION_RESOLUTION_UNKNOWN: Self = Self(*b"08007");
     pub const PROTOCOL_VIOLATION: Self = Self(*b"08P01");
     pub const FEATURE_NOT_SUPPORTED: Self = Self(*b"0A000");
     pub const CARDINALITY_VIOLATION: Self = Self(*b"21000");
@@ -44,14 +41,12 @@ impl SqlState {
     pub const INVALID_DATETIME_FORMAT: Self = Self(*b"22007");
     pub const DATETIME_FIELD_OVERFLOW: Self = Self(*b"22008");
     pub const INVALID_TIME_ZONE_DISPLACEMENT_VALUE: Self = Self(*b"22009");
-    pub const INVALID_USE_OF_ESCAPE_CHARACTER: Self = Self(*b"2200C");
     pub const SUBSTRING_ERROR: Self = Self(*b"22011");
     pub const DIVISION_BY_ZERO: Self = Self(*b"22012");
     pub const INVALID_PRECEDING_OR_FOLLOWING_SIZE: Self = Self(*b"22013");
     pub const INVALID_ARGUMENT_FOR_NTILE_FUNCTION: Self = Self(*b"22014");
     pub const INTERVAL_FIELD_OVERFLOW: Self = Self(*b"22015");
     pub const INVALID_ARGUMENT_FOR_NTH_VALUE_FUNCTION: Self = Self(*b"22016");
-    pub const INVALID_ESCAPE_CHARACTER: Self = Self(*b"22019");
     pub const INVALID_REGULAR_EXPRESSION: Self = Self(*b"2201B");
     pub const INVALID_ARGUMENT_FOR_LOGARITHM: Self = Self(*b"2201E");
     pub const INVALID_ARGUMENT_FOR_POWER_FUNCTION: Self = Self(*b"2201F");
@@ -65,8 +60,6 @@ impl SqlState {
     pub const INVALID_TEXT_REPRESENTATION: Self = Self(*b"22P02");
     pub const INVALID_BINARY_REPRESENTATION: Self = Self(*b"22P03");
     pub const UNTRANSLATABLE_CHARACTER: Self = Self(*b"22P05");
-    pub const INVALID_CURSOR_STATE: Self = Self(*b"24000");
-    pub const INVALID_TRANSACTION_STATE: Self = Self(*b"25000");
     pub const ACTIVE_SQL_TRANSACTION: Self = Self(*b"25001");
     pub const READ_ONLY_SQL_TRANSACTION: Self = Self(*b"25006");
     pub const NO_ACTIVE_SQL_TRANSACTION: Self = Self(*b"25P01");
@@ -82,7 +75,6 @@ impl SqlState {
     pub const INVALID_SCHEMA_NAME: Self = Self(*b"3F000");
     pub const SERIALIZATION_FAILURE: Self = Self(*b"40001");
     pub const STATEMENT_COMPLETION_UNKNOWN: Self = Self(*b"40003");
-    pub const SYNTAX_ERROR_OR_ACCESS_RULE_VIOLATION: Self = Self(*b"42000");
     pub const INSUFFICIENT_PRIVILEGE: Self = Self(*b"42501");
     pub const SYNTAX_ERROR: Self = Self(*b"42601");
     pub const INVALID_NAME: Self = Self(*b"42602");
@@ -103,18 +95,13 @@ impl SqlState {
     pub const DUPLICATE_CURSOR: Self = Self(*b"42P03");
     pub const DUPLICATE_PREPARED_STATEMENT: Self = Self(*b"42P05");
     pub const AMBIGUOUS_PARAMETER: Self = Self(*b"42P08");
-    pub const AMBIGUOUS_ALIAS: Self = Self(*b"42P09");
     pub const INVALID_COLUMN_REFERENCE: Self = Self(*b"42P10");
-    pub const INVALID_CURSOR_DEFINITION: Self = Self(*b"42P11");
     pub const INDETERMINATE_DATATYPE: Self = Self(*b"42P18");
     pub const INVALID_RECURSION: Self = Self(*b"42P19");
     pub const WINDOWING_ERROR: Self = Self(*b"42P20");
-    pub const COLLATION_MISMATCH: Self = Self(*b"42P21");
     pub const INSUFFICIENT_RESOURCES: Self = Self(*b"53000");
-    pub const DISK_FULL: Self = Self(*b"53100");
     pub const OUT_OF_MEMORY: Self = Self(*b"53200");
     pub const TOO_MANY_CONNECTIONS: Self = Self(*b"53300");
-    pub const CONFIGURATION_LIMIT_EXCEEDED: Self = Self(*b"53400");
     pub const PROGRAM_LIMIT_EXCEEDED: Self = Self(*b"54000");
     pub const STATEMENT_TOO_COMPLEX: Self = Self(*b"54001");
     pub const TOO_MANY_COLUMNS: Self = Self(*b"54011");
@@ -125,8 +112,6 @@ impl SqlState {
     pub const ADMIN_SHUTDOWN: Self = Self(*b"57P01");
     pub const CANNOT_CONNECT_NOW: Self = Self(*b"57P03");
     pub const IDLE_SESSION_TIMEOUT: Self = Self(*b"57P05");
-    pub const SYSTEM_ERROR: Self = Self(*b"58000");
     pub const IO_ERROR: Self = Self(*b"58030");
     pub const INTERNAL_ERROR: Self = Self(*b"XX000");
-    pub const DATA_CORRUPTED: Self = Self(*b"XX001");
 }

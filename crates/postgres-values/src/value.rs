@@ -101,7 +101,10 @@ macro_rules! accessors {
             pub fn $name(&$life self) -> Result<$result> {
                 match self {
                     $($pattern => Ok($content),)+
-                    _ => Err(Error::internal(concat!("expected a value of kind ", stringify!($name)))),
+                    _ => Err(Error::internal(concat!(
+                        "expected a value of kind ",
+                        stringify!($name)
+                    ))),
                 }
             })*
         }

@@ -8,6 +8,7 @@ use super::containers::{require_ordinary_bounds, restore_vector};
 use super::fail;
 use super::overloads::{Overload, is_operator, undefined};
 use crate::catalog::Schema;
+use crate::evaluate::types_of;
 use crate::syntax::ast::{Call, Sort};
 use crate::syntax::syntax_error;
 use crate::tree::{Aggregate, Expr, ExprKind, RoutineRef, SetCall, SortKey};
@@ -289,10 +290,6 @@ impl<'a> Analyzer<'a> {
         check_width(calls.len())?;
         Ok(column.into())
     }
-}
-
-fn types_of(arguments: &[Expr]) -> Vec<Type> {
-    arguments.iter().map(|argument| argument.ty).collect()
 }
 
 /// Returns the type if the call is a cast such as `date(x)`.

@@ -99,6 +99,7 @@ fn catalog(names: &[&str]) -> Catalog {
     Catalog::new((1..).zip(names).map(|(id, name)| table(id, name)).collect())
 }
 
+/// risingwave#17287
 #[test]
 fn every_column_can_be_selected_and_holds_values_of_its_type() {
     let catalog = &catalog(&["t"]);
@@ -144,6 +145,7 @@ fn a_lookup_finds_the_same_rows_as_a_scan() {
     }
 }
 
+/// crate#12586
 #[test]
 fn a_quoted_name_cast_to_regclass_equals_its_oid() {
     let catalog = catalog(&["Mixed", "mixed", "a.b", "say \"hi\"", "select", "12", "redis:0"]);

@@ -123,7 +123,8 @@ impl<'q> Machine<'q> {
         ty: Type,
         array: &'q Expr,
     ) -> Result<Option<Value>> {
-        if matches!(&array.kind, ExprKind::Constant(Value::Array(list)) if list.len() < HASHED_LIST_LENGTH_MIN)
+        if let ExprKind::Constant(Value::Array(list)) = &array.kind
+            && list.len() < HASHED_LIST_LENGTH_MIN
         {
             return Ok(None);
         }

@@ -240,7 +240,8 @@ macro_rules! children {
                 vec![&$($mutable)? **left, &$($mutable)? **right]
             }
             ExprKind::Case { branches, otherwise } => {
-                let parts = branches.$iter().flat_map(|When { condition, result }| [condition, result]);
+                let parts =
+                    branches.$iter().flat_map(|When { condition, result }| [condition, result]);
                 parts.chain([&$($mutable)? **otherwise]).collect()
             }
             ExprKind::Slice { array, lower, upper } => {

@@ -42,7 +42,10 @@ impl Source {
 macro_rules! roots {
     ($roots:ident, $iter:ident $(, $mutable:tt)?) => {
         impl Query {
-            pub(crate) fn $roots<'a>(&'a $($mutable)? self, found: &mut Vec<&'a $($mutable)? Expr>) {
+            pub(crate) fn $roots<'a>(
+                &'a $($mutable)? self,
+                found: &mut Vec<&'a $($mutable)? Expr>,
+            ) {
                 for cte in self.ctes.$iter() {
                     cte.query.$roots(found);
                 }
@@ -85,7 +88,10 @@ macro_rules! roots {
         }
 
         impl WindowCall {
-            pub(crate) fn $roots<'a>(&'a $($mutable)? self, found: &mut Vec<&'a $($mutable)? Expr>) {
+            pub(crate) fn $roots<'a>(
+                &'a $($mutable)? self,
+                found: &mut Vec<&'a $($mutable)? Expr>,
+            ) {
                 found.extend(self.arguments.$iter());
                 found.extend(self.filter.$iter());
                 found.extend(self.partition_by.$iter());

@@ -11,7 +11,7 @@ use crate::{Context, Error, Result, SqlState, Type, Value, binary, meter, text};
 const SPACES: [char; 6] = [' ', '\t', '\n', '\r', '\x0b', '\x0c'];
 
 fn several_dimensions() -> Error {
-    Error::unsupported("an array with more than one dimension")
+    Error::unsupported("an array with several dimensions")
 }
 
 pub(crate) fn parse_text(input: &str, ty: Type, context: &Context) -> Result<Value> {
@@ -191,7 +191,9 @@ mod tests {
     use super::*;
 
     proptest! {
-        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), cases: 64, ..ProptestConfig::default() })]
+        #![proptest_config(ProptestConfig {
+            rng_seed: RngSeed::Fixed(1), cases: 64, ..ProptestConfig::default()
+        })]
 
         #[test]
         fn both_forms_preserve_elements_and_reject_truncation(

@@ -74,7 +74,7 @@ impl Civil {
         Self { month: self.month + 1, ..self }.days() - self.days()
     }
 
-    /// The same day of another month, or that month's last day.
+    /// This day of the month `count` months later, or that month's last day.
     pub(super) fn plus_months(self, count: i64) -> Self {
         let months = self.year * 12 + self.month - 1 + count;
         let first = Self { year: months.div_euclid(12), month: months.rem_euclid(12) + 1, day: 1 };

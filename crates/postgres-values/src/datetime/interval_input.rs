@@ -2,9 +2,10 @@
 
 use super::input::{Fault, TEXT_BYTES_MAX};
 use super::scanner::Scanner;
-use super::types::{DAY, whole};
+use super::types::DAY;
 use super::units::Unit;
 use super::{Interval, intervals};
+use crate::numbers::whole;
 use crate::{Error, Result, SqlState, Type};
 
 /// The units that a time such as `1:30` sets. Fractional seconds set the first three.

@@ -1,8 +1,9 @@
 //! Scales, normalizes and truncates intervals.
 
 use super::Interval;
-use super::types::{DAY, out_of_range, whole};
+use super::types::{DAY, out_of_range};
 use super::units::Unit;
+use crate::numbers::whole;
 use crate::{Error, Result};
 
 const DAY_SECONDS: f64 = 86_400.0;

@@ -4,6 +4,7 @@ use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
 
+use crate::numbers::whole;
 use crate::{Error, Result, SqlState};
 
 // Lengths in microseconds.
@@ -190,12 +191,6 @@ impl Interval {
 
 pub(super) fn out_of_range(what: &str) -> Error {
     Error::new(SqlState::DATETIME_FIELD_OVERFLOW, format!("{what} out of range"))
-}
-
-/// Drops the fraction, and saturates at the ends of `i64`.
-#[expect(clippy::cast_possible_truncation, reason = "callers check the range")]
-pub(super) fn whole(number: f64) -> i64 {
-    number as i64
 }
 
 /// Rounds seconds to microseconds.

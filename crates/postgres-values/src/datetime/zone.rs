@@ -9,8 +9,9 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::calendar::CYCLE_DAYS;
 use super::scanner::Scanner;
-use super::types::{DAY, HOUR, MINUTE, SECOND, Timestamp, UNIX_DAYS, whole};
+use super::types::{DAY, HOUR, MINUTE, SECOND, Timestamp, UNIX_DAYS};
 use super::{interval_input, output};
+use crate::numbers::whole;
 use crate::{Error, Result, SqlState};
 
 const NAME_BYTES_MAX: usize = 255;

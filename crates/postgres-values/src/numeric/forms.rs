@@ -65,11 +65,7 @@ impl Numeric {
         Self::from_big(BigInt::parse_bytes(digits.as_bytes(), radix).unwrap_or_default(), scale)
     }
 
-    /// Converts a `double precision`, of which 15 significant digits are kept.
-    pub fn from_f64(number: f64) -> Result<Self> {
-        Self::from_float(number, Type::FLOAT8)
-    }
-
+    /// Keeps 15 significant digits of a `double precision`, or 6 of a `real`.
     pub(crate) fn from_float(number: f64, ty: Type) -> Result<Self> {
         let mut text = String::new();
         floats::write(number, ty, 0, &mut text)?;
