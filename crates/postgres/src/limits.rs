@@ -20,6 +20,10 @@ pub const CATALOG_BYTES_MIN: usize = 64 << 20;
 pub const ALLOWANCE_BYTES: usize = 24 << 10;
 /// The size of the settings that a connection has changed.
 pub const SETTINGS_BYTES_MAX: usize = 64 << 10;
+/// The length of an error's message, detail or hint, which may quote a long input.
+pub const ERROR_FIELD_CHARS_MAX: usize = 4_000;
+/// The length of a statement's text in system views. Thousands of statements can share a long script.
+pub const EXCERPT_CHARS_MAX: usize = 4 << 10;
 /// The open portals and cursors of a connection.
 pub const PORTALS_MAX: usize = 256;
 /// The threads of a node that analyze long statements and run queries without user tables.
@@ -35,5 +39,7 @@ pub const WORKER_TIMEOUT: Duration = Duration::from_secs(20);
 pub const STARTUP_TIMEOUT: Duration = Duration::from_secs(10);
 /// The time after which a connection is closed if its client reads none of its pending responses.
 pub const UNREAD_TIMEOUT: Duration = Duration::from_secs(300);
+/// The time that a client has to read the last responses of a closing connection.
+pub const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// The time that an open transaction has to finish once the node is stopping.
 pub const STOP_GRACE: Duration = Duration::from_secs(5);

@@ -10,6 +10,8 @@ use breccia_postgres_dialect::{Analyzed, Budget, Catalog, local};
 use breccia_postgres_values::{Error, Result, SqlState, Timestamp, Type};
 use breccia_resources::memory::Reservation;
 
+use crate::limits::EXCERPT_CHARS_MAX;
+
 /// Light work takes microseconds and little stack, so it runs on the connection's own task.
 const LIGHT_TEXT_BYTES_MAX: usize = 256;
 const LIGHT_BRACKETS_MAX: usize = 3;
@@ -90,9 +92,6 @@ impl Prepared {
 }
 
 impl Script {
-    /// Thousands of statements can share a long script, so system views show only its start.
-    const EXCERPT_CHARS_MAX: usize = 4 << 10;
-
     /// Whether parsing and analyzing the text is light work.
     pub(crate) fn is_light(&self) -> bool {
         self.text.len() <= LIGHT_TEXT_BYTES_MAX
@@ -113,7 +112,7 @@ impl Script {
     }
 
     pub(crate) fn excerpt(&self) -> String {
-        self.text.chars().take(Self::EXCERPT_CHARS_MAX).collect()
+        self.text.chars().take(EXCERPT_CHARS_MAX).collect()
     }
 }
 

@@ -7,12 +7,10 @@ use pgwire::messages::Message;
 use pgwire::messages::data::{FieldDescription, RowDescription};
 use pgwire::messages::response::{ErrorResponse, NoticeResponse};
 
-use crate::limits::ROW_BYTES_MAX;
+use crate::limits::{ERROR_FIELD_CHARS_MAX, ROW_BYTES_MAX};
 use crate::prepared::changed_columns;
 use crate::request::violation;
 
-/// An error may quote its input, which can be long.
-const ERROR_FIELD_CHARS_MAX: usize = 4_000;
 /// The cost of a row that takes about a millisecond to encode.
 const LIGHT_COST_MAX: usize = 8 << 10;
 

@@ -18,7 +18,7 @@ use tokio::time::{Instant, timeout};
 
 use crate::backend::Stream;
 use crate::interrupts::Interrupts;
-use crate::limits::{ALLOWANCE_BYTES, UNREAD_TIMEOUT};
+use crate::limits::{ALLOWANCE_BYTES, CLOSE_TIMEOUT, UNREAD_TIMEOUT};
 use crate::memory;
 use crate::metrics::Metrics;
 use crate::request::{Frame, Phase};
@@ -28,8 +28,6 @@ use crate::response::Responses;
 const BUFFER_BYTES: usize = 4 << 10;
 /// Responses are sent once this many bytes have accumulated.
 const FLUSH_BYTES: usize = 32 << 10;
-/// The time that a client has to read the last responses of a closing connection.
-const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long input is discarded after a fatal error. Closing a socket with unread input resets the
 /// connection, and the client might never see the error.
 const LINGER: Duration = Duration::from_millis(100);

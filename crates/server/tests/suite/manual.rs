@@ -164,6 +164,10 @@ fn the_limits_of_connections_and_memory_are_those_of_the_code() {
 fn the_limits_of_postgres_connections_are_those_of_the_code() {
     use breccia_postgres::limits as postgres;
 
+    let slow = format!(
+        "statements that have used such a thread for more than {}",
+        time(postgres::SLOW_AFTER)
+    );
     let code = [
         ("message with a statement or parameters", size(postgres::MESSAGE_BYTES_MAX)),
         ("any other message, or one before signing in", size(postgres::SHORT_MESSAGE_BYTES_MAX)),
@@ -172,7 +176,11 @@ fn the_limits_of_postgres_connections_are_those_of_the_code() {
         ("changed settings", size(postgres::SETTINGS_BYTES_MAX)),
         (
             "memory for statements, portals, savepoints and queries without user tables",
-            size(postgres::CONNECTION_BYTES_MAX),
+            format!(
+                "a quarter of `--memory`, from {} to {}",
+                postgres::CONNECTION_BYTES_MIN >> 20,
+                size(postgres::CONNECTION_BYTES_MAX)
+            ),
         ),
         ("memory that does not count against the node's pool", size(postgres::ALLOWANCE_BYTES)),
         (
@@ -180,8 +188,18 @@ fn the_limits_of_postgres_connections_are_those_of_the_code() {
             grouped(postgres::WORKERS_MAX),
         ),
         ("time that a statement waits for such a thread", time(postgres::WORKER_TIMEOUT)),
+        (slow.as_str(), grouped(postgres::SLOW_WORKERS_MAX)),
         ("time to sign in", time(postgres::STARTUP_TIMEOUT)),
         ("time that a client may leave responses unread", time(postgres::UNREAD_TIMEOUT)),
+        ("time to read the last responses of a closing connection", time(postgres::CLOSE_TIMEOUT)),
+        (
+            "message, detail or hint of an error",
+            format!("{} characters", grouped(postgres::ERROR_FIELD_CHARS_MAX)),
+        ),
+        (
+            "statement text in `pg_prepared_statements` and `pg_cursors`",
+            format!("{} characters", grouped(postgres::EXCERPT_CHARS_MAX)),
+        ),
         ("time for a transaction to finish when its node stops", time(postgres::STOP_GRACE)),
     ];
     let page = rows(include_str!("../../../../docs/postgres-limits.md"), &["Connections"], 2);
