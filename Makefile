@@ -127,7 +127,7 @@ SERVICES = $(if $(SERVICE),$(or $(filter register wallet tickets,$(SERVICE)),reg
 # Nodes start from links in the directory $$held, so that a build during the run does not replace them.
 HOLD = held=$$(mktemp -d $(TARGET)/$(PROFILE)/held.XXXXXX); trap 'rm -r "$$held"' EXIT; \
   ln -t "$$held" $(addprefix $(TARGET)/$(PROFILE)/,$(1));
-PROVE = $(TARGET)/$(PROFILE)/breccia-prove --nodes $(NODES) --seconds $(SECONDS) --room --indexes \
+PROVE = $(TARGET)/$(PROFILE)/breccia-prove --nodes $(NODES) --seconds $(SECONDS) --room --indexes --transactions \
   $(if $(filter-out 1 2,$(NODES)),--gap-max-ms 3000 --advice --overlap) \
   $(if $(TLS),--tls) $(if $(SEED),--seed $(SEED)) $(if $(FAULTS),--faults $(FAULTS)) \
   --binary $$held

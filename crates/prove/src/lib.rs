@@ -32,6 +32,10 @@ mod redis;
 
 mod pipelines;
 
+mod transactions;
+
+pub mod gauges;
+
 pub mod nemesis;
 
 pub mod run;

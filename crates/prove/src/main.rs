@@ -49,6 +49,9 @@ struct Arguments {
     /// Also look up written rows by value, while an index is created and dropped
     #[arg(long, conflicts_with = "strings_only")]
     indexes: bool,
+    /// Also run transactions across tables and shards, and check their histories and sums
+    #[arg(long, conflicts_with_all = ["strings_only", "zones"])]
+    transactions: bool,
     /// Use TLS between nodes, and rotate their CA continuously
     #[arg(long)]
     tls: bool,
@@ -212,7 +215,7 @@ fn prove(arguments: &Arguments) -> Result<ExitCode> {
     allow_many_files();
     println!("seed {}", config.workload.seed);
     if cfg!(debug_assertions) && config.faults.contains(&Fault::Hog) {
-        println!("this run has no SQL queries, because it is unoptimized and includes `hog`");
+        println!("no SQL queries run under faults, because this run is unoptimized and has `hog`");
     }
     let runtime = tokio::runtime::Runtime::new()?;
     let ended = runtime.block_on(async {
@@ -244,6 +247,7 @@ async fn run(arguments: &Arguments, config: RunConfig) -> Result<Ended> {
     workloads.redis = !arguments.strings_only;
     workloads.pipelines = !arguments.strings_only;
     workloads.indexes = arguments.indexes;
+    workloads.transactions = arguments.transactions;
     if arguments.zones {
         let times = ScaleTimes {
             recovery_max: Duration::from_millis(arguments.recovery_max_ms),

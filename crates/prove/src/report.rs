@@ -37,6 +37,13 @@ impl fmt::Display for DrillReport {
             writeln!(f, "| safe-to-stop said no, and yes after the fault | {no} |")?;
             writeln!(f, "| doctor named the node and the cause | {diagnoses} |")?;
         }
+        if !self.transactions.is_empty() {
+            writeln!(f, "\n| transactions | count |\n|---|---|")?;
+        }
+        for (check, count) in &self.transactions {
+            let warning = if *count == 0 { " (NOT CHECKED in this run)" } else { "" };
+            writeln!(f, "| {check} | {count}{warning} |")?;
+        }
         self.report.found(f)
     }
 }

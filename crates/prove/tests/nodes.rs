@@ -151,7 +151,9 @@ fn three_nodes_whose_splits_are_interrupted_are_linearizable() {
 
 #[test]
 fn backups_of_three_nodes_under_load_restore_one_instant_of_all_shards() {
-    let report = assert_kept_by(&breccia(), "backup", &["--nodes", "3"]);
+    let report = assert_kept_by(&breccia(), "backup", &["--nodes", "3", "--transactions"]);
+    assert!(report.contains("| sums in restores to a moment | 1 |"), "{report}");
+    assert!(!report.contains("NOT CHECKED"), "{report}");
     assert!(report.contains("2 restores to a moment agreed with the feed"), "{report}");
 }
 
@@ -205,7 +207,7 @@ fn four_nodes_in_three_zones_survive_a_lost_zone_a_full_disk_a_drain_and_a_join(
 fn every_family_of_the_soak_test_runs() {
     let mut soak = Command::new(env!("CARGO_BIN_EXE_breccia-soak"));
     let report = run(soak.arg("--smoke").arg("--binary").arg(program("ledger")), b"").ok();
-    assert_eq!(report.matches("requests succeeded").count(), 22, "{report}");
+    assert_eq!(report.matches("requests succeeded").count(), 24, "{report}");
     assert_eq!(report.matches("aging: ").count(), 7, "{report}");
     assert!(report.contains("indexed queue: "), "{report}");
 }

@@ -5,7 +5,7 @@
 //! acknowledged. A backup must have every pair that was complete before it began, and must never
 //! have a second key without its first. The restored values of the workload's keys join their
 //! histories, and a service's index and scheduled calls are checked with [`Notes`].
-//! A restored example service is audited.
+//! A restored example service is audited, as are the accounts of the transactions.
 
 use std::collections::HashSet;
 use std::ops::Range;
@@ -32,6 +32,7 @@ use crate::clients::{Address, Targets};
 use crate::cluster::Cluster;
 use crate::example::{ExampleClients, RestoreAudit};
 use crate::history::{Moment, Protocol, RunClock};
+use crate::transactions::audit_nodes;
 use crate::workload::{Workload, key_in_shard};
 
 /// The backup settings of every node. Each node runs in a folder of its own inside the run's.
@@ -71,6 +72,7 @@ pub(super) async fn back_up_and_restore(
     let noting = try_join_all(notes.iter().map(|notes| notes.write(&targets, &pairs.is_stopped)));
     let audit = workload.example.as_ref().map(ExampleClients::before_backup);
     let audit = OptionFuture::from(audit).await.transpose()?;
+    let transfers = workload.ledger.as_ref().map_or(0, |ledger| ledger.acknowledged());
     let backing_up = async {
         let noted = match &notes {
             Some(notes) => notes.until_calls_are_due().await,
@@ -99,6 +101,10 @@ pub(super) async fn back_up_and_restore(
     if let (Ok(Ok(())), Some(audit)) = (&checked, &audit) {
         let resume = output(binary, &folder, &["calls", "resume", "--server", "data/admin.sock"]);
         checked = Ok(audit.run(address, resume, patience.whole).await);
+    }
+    if let (Ok(Ok(())), Some(ledger)) = (&checked, &workload.ledger) {
+        let audited = audit_nodes(&[address], ledger, transfers, patience.whole).await;
+        checked = Ok(audited.map(|()| ledger.add_restored_cluster()));
     }
     node.kill().await?;
     let checked = checked.context("the restored node did not respond in time")?;

@@ -3,7 +3,7 @@
 mod feed;
 mod indexes;
 mod loads;
-mod moments;
+pub(crate) mod moments;
 mod record;
 mod register;
 
@@ -65,8 +65,7 @@ impl Pipelines {
         faults: &[Fault],
         patience: Duration,
     ) -> Result<Self> {
-        // Unoptimized, the code of a query takes 70 MB of the resident memory that `hog` checks.
-        let uses_sql = !(cfg!(debug_assertions) && faults.contains(&Fault::Hog));
+        let uses_sql = allows_sql(faults);
         let seed = workload.seed;
         let pause_max = workload.pause();
         let problems = Mutex::default();
@@ -135,6 +134,12 @@ impl Pipelines {
             None => Ok(()),
         }
     }
+}
+
+/// Whether clients may send queries during these faults. Unoptimized, the code of a query takes
+/// 70 MB of the resident memory that `hog` checks.
+pub(crate) fn allows_sql(faults: &[Fault]) -> bool {
+    !(cfg!(debug_assertions) && faults.contains(&Fault::Hog))
 }
 
 impl Tasks {

@@ -79,7 +79,7 @@ impl Moments {
 }
 
 /// Takes a backup, and returns its time.
-async fn back_up(cluster: &Cluster) -> Result<Timestamp> {
+pub(crate) async fn back_up(cluster: &Cluster) -> Result<Timestamp> {
     let server = cluster.addresses().first().context("there is no node")?.http.to_string();
     let backup = run(cluster, &format!("backup now --json --server {server}")).await?;
     let taken_at = serde_json::from_str::<Value>(&backup)?.get("taken_at_micros").cloned();
@@ -99,6 +99,7 @@ async fn export(cluster: &Cluster, moment: Timestamp) -> Result<BTreeMap<Bytes, 
     lines.map(|line| counter(line).with_context(|| format!("{line:?} is not a counter"))).collect()
 }
 
-async fn run(cluster: &Cluster, line: &str) -> Result<String> {
+/// Runs a command of the nodes' binary, whose arguments are separated by spaces.
+pub(crate) async fn run(cluster: &Cluster, line: &str) -> Result<String> {
     output(&cluster.config().binary, cluster.folder(), &line.split(' ').collect::<Vec<_>>()).await
 }

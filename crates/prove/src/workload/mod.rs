@@ -26,6 +26,7 @@ use crate::example::ExampleClients;
 use crate::history::{
     Call, ClientId, Histories, Key, Moment, Operation, Outcome, Protocol, RunClock,
 };
+use crate::transactions::Ledger;
 
 /// Makes drivers. A test may give the clients something else than nodes to talk to.
 pub trait Drivers: Send + Sync {
@@ -154,6 +155,8 @@ pub struct Workload {
     running: JoinSet<()>,
     /// The clients of the example service, if the nodes run one.
     pub(crate) example: Option<ExampleClients>,
+    /// The outcomes of the transfers in transactions, if the run has any.
+    pub(crate) ledger: Option<Arc<Ledger>>,
 }
 
 impl Workload {
@@ -189,7 +192,7 @@ impl Workload {
         for shard in 0..shared.config.shards {
             running.spawn(pulse::pulse(Arc::clone(&shared), shard, interval));
         }
-        Self { shared, running, example: None }
+        Self { shared, running, example: None, ledger: None }
     }
 
     /// What was asked and told so far.

@@ -1,11 +1,13 @@
 //! The three node processes, their data set, and the measurement of their resources.
 
 use std::fs;
+use std::net::SocketAddr;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
+use breccia_prove::gauges::{OPEN_TRANSACTIONS, gauge};
 use breccia_resources::usage::ProcessUsage;
 use breccia_testkit::process::{Node, in_folder, run, serve};
 use breccia_testkit::waiting::wait_for;
@@ -55,6 +57,7 @@ impl Cluster {
             let mut command = serve(in_folder(Command::new(&binary), &home), &["--log", "error"]);
             command.args(["--memory", &MEMORY_BYTES.to_string(), "--backup-key", "none"]);
             command.arg("--backup-url").arg(directory.path().join("backups"));
+            command.args(["--postgres", "127.0.0.1:0"]);
             match nodes.first() {
                 Some(first) => command.args(["--join", &first.peer]),
                 None => command.args(["--shards", &SHARDS.to_string()]),
@@ -93,6 +96,15 @@ impl Cluster {
         self.nodes.get(number % NODES).context("a node is missing")
     }
 
+    pub(crate) fn http_addresses(&self) -> Result<Vec<SocketAddr>> {
+        self.nodes.iter().map(|node| Ok(node.http.parse()?)).collect()
+    }
+
+    /// The sum of a metric over all nodes.
+    pub(crate) fn sum_of(&self, metric: &str) -> u64 {
+        self.nodes.iter().map(|node| node.metric(metric)).sum()
+    }
+
     /// Measures all nodes, after this number of requests of the current family.
     pub(crate) fn sample(&self, requests: u64) -> Result<Sample> {
         let measure = |(number, node): (usize, &Node)| {
@@ -109,11 +121,11 @@ fn sample_node(node: &Node, data: &Path) -> Option<NodeSample> {
     let usage = ProcessUsage::of(node.id());
     let resident_bytes = usage.resident_bytes?;
     let metrics = node.metrics();
-    let cache = metrics.lines().find_map(|line| line.strip_prefix("breccia_memory_cache_bytes "));
     let entries = fs::read_dir(data).ok()?.flatten().filter(|entry| entry.file_name() != "log");
     Some(NodeSample {
         resident_bytes,
-        cache_bytes: cache?.parse().ok()?,
+        cache_bytes: gauge(&metrics, "breccia_memory_cache_bytes")?,
+        locks: OPEN_TRANSACTIONS.iter().filter_map(|name| gauge(&metrics, name)).sum(),
         descriptors: usage.descriptors?,
         threads: usage.threads?,
         data_bytes: entries.map(|entry| disk_bytes(&entry.path())).sum(),

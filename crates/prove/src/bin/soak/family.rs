@@ -33,6 +33,8 @@ pub(crate) enum Family {
     Feeds,
     Publishes,
     Indexes,
+    Postgres,
+    Commits,
     Queue,
     Aging,
     Splits,
@@ -49,7 +51,7 @@ impl Family {
     pub(crate) const fn clients(self) -> usize {
         match self {
             Self::Backups | Self::Publishes | Self::Splits => 1,
-            Self::Sql | Self::Connections | Self::Feeds | Self::Indexes => 3,
+            Self::Sql | Self::Connections | Self::Feeds | Self::Indexes | Self::Postgres => 3,
             _ => 12,
         }
     }
@@ -66,7 +68,10 @@ impl Family {
 
     /// Whether writes carry request ids, which a shard stores for longer than a family runs.
     pub(crate) const fn stores_request_ids(self) -> bool {
-        matches!(self, Self::Grpc | Self::Services | Self::Watches | Self::Publishes)
+        matches!(
+            self,
+            Self::Grpc | Self::Services | Self::Watches | Self::Publishes | Self::Commits
+        )
     }
 }
 

@@ -37,6 +37,8 @@ pub(crate) struct NodeSample {
     pub(crate) resident_bytes: u64,
     /// The part of the resident memory that caches and write buffers account for.
     pub(crate) cache_bytes: u64,
+    /// The locks, parts, open decisions, coordinators and waiters of transactions.
+    pub(crate) locks: u64,
     pub(crate) descriptors: u64,
     pub(crate) threads: u64,
     /// The disk space of the data directory, without the log.
@@ -85,7 +87,7 @@ struct Resource {
     per_request_id: u64,
 }
 
-const RESOURCES: [Resource; 4] = [
+const RESOURCES: [Resource; 5] = [
     Resource {
         name: "memory (MiB)",
         unit: MEBIBYTE,
@@ -117,6 +119,14 @@ const RESOURCES: [Resource; 4] = [
         tolerance: 3 * MEBIBYTE,
         per_new_shard: 3 * MEBIBYTE,
         per_request_id: REQUEST_ID_BYTES,
+    },
+    Resource {
+        name: "locks",
+        unit: 1,
+        read: |_, node| node.locks,
+        tolerance: 100,
+        per_new_shard: 0,
+        per_request_id: 0,
     },
 ];
 
@@ -249,7 +259,8 @@ mod tests {
 
     #[test]
     fn steady_growth_of_each_resource_on_one_node_is_reported() {
-        let leaks: [(&str, Behavior); 6] = [
+        let leaks: [(&str, Behavior); 7] = [
+            ("locks", |node, at| node.locks = at * 10),
             ("memory", |node, at| node.resident_bytes = at * 10_000 * 32),
             ("memory", |node, at| node.resident_bytes = (at + at % 7 * 20) * MEBIBYTE),
             ("descriptors", |node, at| node.descriptors = at),

@@ -2,8 +2,10 @@
 
 mod aging;
 mod cluster;
+mod commits;
 mod family;
 mod growth;
+mod postgres;
 mod queue;
 mod redis;
 mod session;
@@ -152,6 +154,9 @@ async fn smoke_test(cluster: &Cluster, families: &[Family]) -> Result<()> {
         let requests = session.step(family, 0).await.context(family)?;
         let problems = cluster.sample(requests)?.exceeded_bounds();
         ensure!(problems.is_empty(), "{family}: {problems:?}");
+        if family == Family::Commits {
+            commits::check_released(cluster).await?;
+        }
         println!("{family}: {requests} requests succeeded");
     }
     Ok(())
@@ -189,6 +194,11 @@ async fn soak_family(
     clients.join_all().await.into_iter().collect::<Result<()>>()?;
     let exceeded = samples.iter().map(Sample::exceeded_bounds).rfind(|found| !found.is_empty());
     problems.extend(exceeded.unwrap_or_default());
+    if family == Family::Commits
+        && let Err(error) = commits::check_forgotten(cluster).await
+    {
+        problems.push(format!("{error:#}"));
+    }
     history.append(&mut samples);
     Ok(problems)
 }

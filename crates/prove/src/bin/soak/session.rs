@@ -16,7 +16,9 @@ use tokio::net::TcpStream;
 
 use self::proto::{Amount, LedgerClient, Move};
 use crate::cluster::{Cluster, CommandLine, ROWS, row};
+use crate::commits;
 use crate::family::Family;
+use crate::postgres::Postgres;
 use crate::redis::{self, pipeline};
 
 #[allow(dead_code, unreachable_pub, clippy::all, clippy::restriction, reason = "generated code")]
@@ -38,6 +40,7 @@ pub(crate) struct Session {
     /// A connection to another node, so that published messages cross nodes.
     subscriber: Connection,
     http: HttpConnection,
+    postgres: Postgres,
     client: Client,
     table: Table,
     ledger: LedgerClient,
@@ -55,6 +58,7 @@ impl Session {
             redis: Connection::open(redis_address).await?,
             subscriber: Connection::open(&cluster.node(number + 1)?.resp).await?,
             http: HttpConnection::open(http_address, REQUEST_TIMEOUT).await?,
+            postgres: Postgres::open(node.postgres.as_ref().context("no PostgreSQL port")?).await?,
             table: client.table("prices").await?,
             ledger: LedgerClient(client.clone()),
             client,
@@ -87,6 +91,8 @@ impl Session {
             Family::Feeds => self.follow(step).await,
             Family::Publishes => self.replace(step).await,
             Family::Indexes => self.look_up(step).await,
+            Family::Postgres => self.postgres.step(step).await,
+            Family::Commits => commits::step(&self.client, &self.table, step).await,
             Family::Splits => self.split(step).await,
         }
     }
