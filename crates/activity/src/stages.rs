@@ -27,15 +27,46 @@ pub enum Stage {
     Retry,
 }
 
+/// The position of the wait for locks in [`Stages`]. A new variant of [`Stage`] would break programs
+/// that match on it.
+const LOCK: usize = 8;
+
 /// The microseconds that a request spent in each stage, up to 71 minutes each.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Stages([u32; 8]);
+#[serde(from = "Vec<u32>", into = "Vec<u32>")]
+pub struct Stages([u32; LOCK + 1]);
+
+impl From<Vec<u32>> for Stages {
+    fn from(micros: Vec<u32>) -> Self {
+        Self(std::array::from_fn(|stage| micros.get(stage).copied().unwrap_or(0)))
+    }
+}
+
+impl From<Stages> for Vec<u32> {
+    fn from(stages: Stages) -> Self {
+        // Nodes without transactions expect exactly eight stages.
+        let count = LOCK + usize::from(stages.lock_micros() > 0);
+        stages.0.into_iter().take(count).collect()
+    }
+}
 
 impl Stages {
     /// Returns the microseconds in one stage.
     #[must_use]
     pub fn micros(&self, stage: Stage) -> u64 {
         self.0.get(stage as usize).copied().map_or(0, u64::from)
+    }
+
+    /// Returns the microseconds spent waiting for the locks of transactions.
+    #[must_use]
+    pub fn lock_micros(&self) -> u64 {
+        u64::from(self.0[LOCK])
+    }
+
+    pub(crate) fn of_lock_wait(time: Duration) -> Self {
+        let mut stages = Self::default();
+        stages.0[LOCK] = saturated(micros(time));
+        stages
     }
 
     /// Returns the microseconds in all stages.
@@ -88,6 +119,17 @@ fn saturated(micros: u64) -> u32 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_wait_for_locks_is_sent_to_other_nodes_only_if_there_was_one() {
+        let plain = Stages::default().with(Stage::Retry, Duration::from_micros(3));
+        let locked = plain.plus(Stages::of_lock_wait(Duration::from_micros(5)));
+        assert_eq!(Vec::from(plain), [0, 0, 0, 0, 0, 0, 0, 3]);
+        assert_eq!(Vec::from(locked), [0, 0, 0, 0, 0, 0, 0, 3, 5]);
+        for stages in [plain, locked] {
+            assert_eq!(Stages::from(Vec::from(stages)), stages);
+        }
+    }
 
     #[test]
     fn the_stages_on_another_node_replace_part_of_the_wait_for_it() {

@@ -138,6 +138,11 @@ pub fn on_waited(wait: &Wait) {
     change(|trace| trace.waits.get_or_insert_default().add(wait));
 }
 
+/// Records a wait for the locks of transactions.
+pub fn on_waited_for_lock(began: Instant, ended: Instant) {
+    on_waited(&Wait { began, ended, stages: Stages::of_lock_wait(ended - began) });
+}
+
 /// Records a wait that was not timed. It gets all the time that other waits do not account for.
 pub fn on_waited_untimed(stage: Stage) {
     change(|trace| trace.waits.get_or_insert_default().untimed = Some(stage));

@@ -90,6 +90,10 @@ const fn is_put_off(outcome: &Outcome) -> bool {
     matches!(outcome, Err(Rejected::TooMuch { .. }))
 }
 
+const fn is_locked(outcome: &Outcome) -> bool {
+    matches!(outcome, Err(Rejected::Locked { .. }))
+}
+
 /// The combined result of a request's attempts so far.
 #[derive(Debug)]
 pub(crate) struct RetryState {
@@ -122,6 +126,13 @@ impl RetryState {
         attempt: AttemptResult,
     ) -> Option<Result<ShardResponse, RequestError>> {
         match attempt {
+            // A lock says nothing about an earlier attempt. Retrying would amount to waiting for
+            // the lock, which could deadlock a transaction that holds other locks.
+            AttemptResult::Answered { answer: ShardResponse::Outcomes(outcomes), .. }
+                if self.is_uncertain && outcomes.iter().any(is_locked) =>
+            {
+                Some(Err(RequestError::OutcomeUnknown { shard: self.shard }))
+            }
             // The command was rejected before its request id was looked up, so an earlier attempt
             // may still have been applied.
             AttemptResult::Answered { by, answer: ShardResponse::Outcomes(outcomes) }
@@ -213,6 +224,17 @@ mod tests {
         assert_eq!(after(Repetition::Harmful), unknown());
         assert_eq!(after(Repetition::Recognised), None);
         assert_eq!(after(Repetition::Harmless), None);
+    }
+
+    #[test]
+    fn a_lock_is_reported_only_if_no_earlier_attempt_may_have_been_applied() {
+        let locked = Err(Rejected::Locked { service: ServiceId::new(1) });
+        let answer = ShardResponse::Outcomes(vec![Ok(Bytes::new()), locked]);
+        let attempt = AttemptResult::Answered { by: NODE, answer: answer.clone() };
+        let mut progress = RetryState::new(SHARD, Repetition::Recognised);
+        assert_eq!(progress.after(attempt.clone()), Some(Ok(answer)));
+        assert_eq!(progress.after(AttemptResult::Unknown), None);
+        assert_eq!(progress.after(attempt), unknown());
     }
 
     #[test]

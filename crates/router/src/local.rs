@@ -4,6 +4,7 @@ use breccia_types::{Command, NodeId, Outcome, RequestError, ServiceId, ShardId};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use thiserror::Error;
+use tokio::time::Instant;
 
 use crate::route::{Consistency, LocalRole};
 
@@ -24,9 +25,27 @@ pub trait LocalShards: Send + Sync + 'static {
     /// already queued when this method returns, so calls take effect in order. The future only
     /// waits for the outcomes, one per command; dropping it does not withdraw the commands.
     ///
+    /// Commands that wait for the locks of a transaction are an exception: writes of other rows
+    /// overtake them, and dropping the future withdraws them.
+    ///
     /// # Errors
     /// The reason why the commands were not queued.
     fn write(&self, shard: ShardId, commands: Vec<Command>) -> Result<Queued, LocalError>;
+
+    /// Like [`LocalShards::write`], with a limit on the wait for the locks of transactions.
+    /// Commands that are still waiting shortly before `deadline` fail with
+    /// [`RequestError::LockTimeout`], and never enter the log.
+    ///
+    /// # Errors
+    /// The reason why the commands were not queued.
+    fn write_before(
+        &self,
+        shard: ShardId,
+        commands: Vec<Command>,
+        _deadline: Instant,
+    ) -> Result<Queued, LocalError> {
+        self.write(shard, commands)
+    }
 
     /// Serves a read from the local replica, with the requested consistency.
     fn read(

@@ -7,6 +7,7 @@ pub(crate) fn applied(shard: ShardId, outcome: Option<Outcome>) -> Result<Bytes,
     match outcome {
         Some(Ok(encoded)) => Ok(encoded),
         Some(Err(Rejected::TooMuch { .. })) => Err(RequestError::Busy { shard }),
+        Some(Err(Rejected::Locked { .. })) => Err(RequestError::LockTimeout { shard }),
         Some(Err(Rejected::RequestIdReused { .. })) => Err(RequestError::RequestIdReused),
         Some(Err(rejected)) => Err(RequestError::Internal { reason: rejected.to_string() }),
         None => Err(no_reply()),

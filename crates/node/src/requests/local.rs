@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use breccia_activity::{Stage, trace};
 use breccia_replication::raft::{Leadership, ReadMode};
-use breccia_replication::{ApplyError, ProposeError, ReadError, ShardConsensus};
+use breccia_replication::{ApplyError, ProposeError, ReadError};
 use breccia_router::{
     Consistency, LocalError, LocalRole, LocalShards, Queued, ShardRead, ShardRoute,
 };
@@ -18,6 +18,7 @@ use breccia_types::table::RowKind;
 use breccia_types::{Command, NodeClock, Rejected, RequestError, ShardId, TableView, Timestamp};
 use bytes::Bytes;
 use futures::future::{BoxFuture, FutureExt, TryFutureExt};
+use tokio::time::Instant;
 
 use crate::requests::memory::{ReadLimits, reply_bytes};
 use crate::requests::route::LocalRoutes;
@@ -25,6 +26,7 @@ use crate::requests::workers::WorkerPool;
 use crate::storage::health::NodeHealth;
 use crate::storage::local::LocalShard;
 use crate::storage::replicas::ShardMap;
+use crate::storage::waits::WaitError;
 
 /// How recently a replica must have heard from its leader for clients to be redirected to that
 /// leader: four heartbeats.
@@ -74,16 +76,16 @@ impl LocalShards for LocalExecutor {
     }
 
     fn write(&self, shard: ShardId, commands: Vec<Command>) -> Result<Queued, LocalError> {
-        let LocalShard { data, group } = self.writable(shard, &commands)?;
-        let proposal = data.unless_sealing(|| group.propose(commands)).ok_or_else(splitting)?;
-        let health = Arc::clone(&self.health);
-        let failed = move |error| not_proposed(shard, error, health.is_closing());
-        // The commands of a proposal are consecutive, so they are all on the same side of a seal.
-        let outcomes = proposal.map_err(failed).map(|outcomes| match outcomes.as_deref() {
-            Ok([Err(Rejected::Sealed { .. }), ..]) => Err(splitting()),
-            _ => outcomes,
-        });
-        Ok(outcomes.boxed())
+        self.submit(shard, commands, None)
+    }
+
+    fn write_before(
+        &self,
+        shard: ShardId,
+        commands: Vec<Command>,
+        deadline: Instant,
+    ) -> Result<Queued, LocalError> {
+        self.submit(shard, commands, Some(deadline))
     }
 
     fn read(
@@ -135,6 +137,29 @@ impl LocalExecutor {
             .check(shard)
             .map_err(|error| LocalError::NotNow { reason: error.to_string() })?;
         Ok(found)
+    }
+
+    fn submit(
+        &self,
+        shard: ShardId,
+        commands: Vec<Command>,
+        deadline: Option<Instant>,
+    ) -> Result<Queued, LocalError> {
+        let found = self.writable(shard, &commands)?;
+        let health = Arc::clone(&self.health);
+        let failed = move |error| not_run(shard, error, health.is_closing());
+        let queued =
+            found.submit(commands, &self.services, &self.clock, deadline).map_err(&failed)?;
+        // The commands of a proposal are consecutive, so they are all on the same side of a seal.
+        let outcomes = queued.map_err(failed).map(|outcomes| match outcomes.as_deref() {
+            Ok([Err(Rejected::Sealed { .. }), ..]) => Err(splitting()),
+            // A new leader did not know the lock yet. The router's retry waits in the queue.
+            Ok([Err(locked @ Rejected::Locked { .. })]) => {
+                Err(LocalError::NotNow { reason: locked.to_string() })
+            }
+            _ => outcomes,
+        });
+        Ok(outcomes.boxed())
     }
 
     /// Returns this node's replica of a shard, if the node can accept these commands for it.
@@ -217,12 +242,12 @@ impl LocalExecutor {
         wanted: Consistency,
     ) -> Result<KvReadReply, LocalError> {
         let found = self.readable(shard, wanted).await?;
-        let reply = self.read_from(&found, read).await?;
+        let reply = self.read_unlocked(&found, read, wanted).await?;
         found.data.check_table(read.table.id).map_err(|error| found.or_retry(error))?;
         Ok(reply)
     }
 
-    async fn read_from(
+    pub(super) async fn read_from(
         &self,
         found: &LocalShard,
         read: &KvRead,
@@ -247,6 +272,7 @@ impl LocalExecutor {
 
     async fn read_encoded(&self, shard: ShardId, read: ShardRead) -> Result<Bytes, LocalError> {
         let found = self.readable(shard, read.consistency).await?;
+        self.await_service_rows(&found, &read).await?;
         let (services, clock) = (self.services.clone(), Arc::clone(&self.clock));
         let ShardRead { service: asked, consistency, request, .. } = read;
         let executor = services.get(asked).and_then(|service| service.executor(&request));
@@ -312,10 +338,14 @@ impl LocalExecutor {
         let shards = self.shards.load();
         let found = shards.get(&shard).filter(|found| self.may_read_at_once(found));
         let Some(found) = found else { return Ok(None) };
+        let version = found.data.waits.version();
+        if found.data.locks().has_pending_write(table.id, key) {
+            return Ok(None);
+        }
         // The slow path knows whether another replica can serve a read that has failed here.
         let Ok(row) = self.get_cached(found, table, key) else { return Ok(None) };
         found.data.check_table(table.id)?;
-        Ok(row)
+        Ok(row.filter(|_| !found.may_have_skipped_merge(table, version)))
     }
 
     /// Calls `read` with the cached state of a shard and the time, if the shard can be read without
@@ -404,6 +434,14 @@ impl LocalShard {
         let reason =
             format!("the staleness bound of {max:?} cannot be met: this replica {problem}");
         LocalError::NotNow { reason }
+    }
+}
+
+pub(super) fn not_run(shard: ShardId, error: WaitError, is_closing: bool) -> LocalError {
+    match error {
+        WaitError::TimedOut => RequestError::LockTimeout { shard }.into(),
+        WaitError::Sealed => splitting(),
+        WaitError::Log(error) => not_proposed(shard, error, is_closing),
     }
 }
 

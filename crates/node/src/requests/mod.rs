@@ -11,6 +11,7 @@ pub(crate) mod members;
 pub(crate) mod memory;
 mod multi_get;
 pub(crate) mod named;
+mod pending;
 pub(crate) mod read;
 mod records;
 pub(crate) mod reduce;

@@ -218,9 +218,12 @@ fn write_as_leader(
         let followed = Followed::not_yet();
         followed.set();
         let router = &node.inner.requests.router;
-        let written = router.write_to_slots(shard, commands, context::write_deadline(), followed);
-        if written.is_queued {
-            return written.outcomes.boxed();
+        let deadline = context::write_deadline();
+        // Rows that wait for a lock must not enter the log after the lease either.
+        let mut started = router.start_write(shard, commands, deadline.min(lease));
+        if started.is_queued() {
+            started.set_deadline(deadline);
+            return router.finish_write(started, followed).boxed();
         }
     }
     ready(Err(RequestError::Busy { shard })).boxed()

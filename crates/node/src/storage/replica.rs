@@ -11,6 +11,7 @@ use breccia_replication::raft::{MachineSource, ReplicaMachine, ReplicaStore};
 use breccia_service::applied::{read_durable_position, read_position};
 use breccia_service::commit::CommitCounts;
 use breccia_service::machine::read_applied;
+use breccia_service::transactions::Locks;
 use breccia_service::{DroppedTables, Services, ShardMachine, builds};
 use breccia_store::{Durability, Engine, RowMarks, ShardEngine, StoreError};
 use breccia_types::{Entry, Level, Outcome, ReplicaId, RequestError, ShardId, TableId};
@@ -19,6 +20,7 @@ use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
 
 use super::feed_progress::FeedProgress;
+use super::waits::Waits;
 use crate::base::view::ClusterView;
 use crate::storage::health::{NodeHealth, RESTART, ShardHealth};
 
@@ -32,6 +34,8 @@ pub(crate) struct ShardData {
     /// The marks on the rows of all shards of this node, which therefore survive a split.
     pub(crate) marks: Arc<RowMarks>,
     pub(crate) feeds: FeedProgress,
+    pub(crate) waits: Arc<Waits>,
+    locks: Locks,
     engine: Arc<ArcSwap<Arc<dyn ShardEngine>>>,
     /// The tables that the shard knows to be dropped. A table is added before its rows are deleted.
     dropped: ArcSwap<DroppedTables>,
@@ -70,6 +74,8 @@ impl ShardData {
             health: ShardHealth::new(Arc::clone(&engine)),
             marks,
             feeds: FeedProgress::default(),
+            waits: Arc::default(),
+            locks: Locks::default(),
             engine,
             dropped: ArcSwap::default(),
             commits: ArcSwap::default(),
@@ -84,6 +90,11 @@ impl ShardData {
         };
         data.measure();
         data
+    }
+
+    /// The parts and the open decisions that the replica has applied.
+    pub(crate) const fn locks(&self) -> &Locks {
+        &self.locks
     }
 
     /// Whether the shard has ended, so that it must serve no request. A read must check this after
@@ -254,7 +265,8 @@ impl MachineSource for LocalMachines {
     ) -> Result<Box<dyn ReplicaMachine>, ApplyError> {
         let data = self.data(shard).map_err(|error| storage_failed(&error))?;
         let opened = ShardMachine::open(data.engine(), self.services.clone());
-        let machine = opened.map_err(|error| on_read_error(&data, &error))?;
+        let mut machine = opened.map_err(|error| on_read_error(&data, &error))?;
+        machine.share_locks(&data.locks);
         data.publish(&machine);
         data.feeds.reset(machine.applied().stamp);
         let (engine, health) = (Arc::clone(&self.engine), Arc::clone(&self.health));
@@ -342,8 +354,12 @@ impl ReplicaMachine for LocalMachine {
         written.map_err(|error| self.store.on_write_error(&error))?;
         data.fuel_at_risk.fetch_add(prepared.fuel_used(), Ordering::Relaxed);
         let changed = prepared.take_changed();
+        let had_locks = !data.locks.is_empty();
         let outcomes = self.machine.commit(prepared);
         data.publish(&self.machine);
+        if had_locks || !data.locks.is_empty() {
+            data.waits.on_locks_changed();
+        }
         match self.machine.is_sealed() {
             // Readers that wait here must move on to the children.
             true => data.feeds.reset(self.machine.applied().stamp),
@@ -379,6 +395,7 @@ impl ReplicaMachine for LocalMachine {
         // use the new generation.
         data.marks.around_replacement(|| data.engine.store(Arc::new(imported)));
         self.machine = machine?;
+        self.machine.share_locks(&data.locks);
         data.feeds.reset(self.machine.applied().stamp);
         self.publish();
         Ok(())

@@ -84,6 +84,17 @@ impl RaftGroup {
         self.shared.replica()?.leads_in()
     }
 
+    /// Whether this replica is a leader that does not append proposals at the moment. Such a leader
+    /// may not have applied all entries of earlier leaders yet.
+    #[must_use]
+    pub fn is_changing_leader(&self) -> bool {
+        self.shared.replica().is_some_and(|replica| {
+            !replica.published.takes_proposals()
+                && replica.published.leadership() == Leadership::Own
+                && self.shared.disk_full().is_none()
+        })
+    }
+
     /// An upper bound on the staleness of this replica: a read without a barrier sees every write
     /// that any leader acknowledged longer ago than this. `None` until the replica has caught up
     /// after starting.

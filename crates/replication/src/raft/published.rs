@@ -16,6 +16,7 @@ use crate::consensus::LeaderHint;
 pub(crate) struct PublishedState {
     leadership: ArcSwap<Leadership>,
     is_stopped: AtomicBool,
+    takes_proposals: AtomicBool,
     /// End of the read lease, in microseconds of the process's clock.
     lease_until: AtomicU64,
     /// Time of the last contact with the leader or, on the leader, with a majority. 0 means never.
@@ -48,6 +49,7 @@ impl Default for PublishedState {
         Self {
             leadership: ArcSwap::from_pointee(Leadership::Other(None)),
             is_stopped: AtomicBool::new(false),
+            takes_proposals: AtomicBool::new(false),
             lease_until: AtomicU64::new(0),
             contact: AtomicU64::new(0),
         }
@@ -60,6 +62,7 @@ impl PublishedState {
         let raft = &state.raft;
         let lease = raft.lease_until().map_or(0, |until| until.micros());
         self.lease_until.store(lease, Ordering::Release);
+        self.takes_proposals.store(raft.takes_proposals(), Ordering::Release);
         let heard = if raft.role() == Role::Leader { raft.quorum_acked() } else { raft.heard() };
         self.contact.store(heard.map_or(0, |heard| heard.micros()), Ordering::Relaxed);
         let leader = raft.leader();
@@ -91,6 +94,10 @@ impl PublishedState {
 
     pub(crate) fn is_stopped(&self) -> bool {
         self.is_stopped.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn takes_proposals(&self) -> bool {
+        self.takes_proposals.load(Ordering::Acquire)
     }
 
     /// The current leader, as this replica knows it.

@@ -152,7 +152,8 @@ impl RouterState {
         count(&self.counters.here);
         match &request.body {
             Body::Write { commands } => {
-                let queued = self.local.write(request.shard, commands.clone());
+                let queued =
+                    self.local.write_before(request.shard, commands.clone(), request.deadline);
                 queued.map_or_else(LocalAttempt::Refused, LocalAttempt::Outcomes)
             }
             Body::Read(read) => LocalAttempt::Bytes(self.local.read(request.shard, read.clone())),

@@ -25,6 +25,12 @@ impl StartedWrite {
         matches!(self.attempt, Some(LocalAttempt::Outcomes(_)))
     }
 
+    /// Sets the deadline for the outcomes. If the commands are waiting for locks, they still enter
+    /// the log only before the deadline with which the write was started.
+    pub const fn set_deadline(&mut self, deadline: Instant) {
+        self.request.deadline = deadline;
+    }
+
     /// Waits for the local replica, without a deadline. Returns the outcomes if the write has
     /// succeeded there, in which case it must not be used again. Cancel-safe.
     pub async fn local_outcomes(&mut self) -> Option<Result<Vec<Outcome>, RequestError>> {

@@ -119,7 +119,7 @@ fn slow_request(entry: SlowEntry) -> v1::SlowRequest {
     let SlowRequest { began_at_micros, micros, source, subject, stages, .. } = entry.request;
     let named = STAGES.into_iter().map(|(stage, name)| (name, stages.micros(stage)));
     let mut times: Vec<_> = named
-        .chain([("other", micros.saturating_sub(stages.total()))])
+        .chain([("lock", stages.lock_micros()), ("other", micros.saturating_sub(stages.total()))])
         .filter(|(_, micros)| *micros > 0)
         .map(|(name, micros)| v1::StageTime { stage: name.to_owned(), micros })
         .collect();

@@ -1,0 +1,158 @@
+//! Selects the reads that must wait for the pending writes of transactions: linearizable reads by
+//! key. Scans and stale reads ignore locks.
+
+use breccia_router::{Consistency, LocalError, ShardRead, Work};
+use breccia_types::TableView;
+use breccia_types::read::{KvRead, KvReadReply, ReadOperation};
+use breccia_types::table::RowKind;
+use bytes::Bytes;
+
+use super::local::{LocalExecutor, not_run};
+use crate::storage::local::LocalShard;
+use crate::storage::waits::{Turn, read_claim};
+
+impl LocalExecutor {
+    /// Reads rows of a replica that has passed its barrier.
+    pub(super) async fn read_unlocked(
+        &self,
+        found: &LocalShard,
+        read: &KvRead,
+        wanted: Consistency,
+    ) -> Result<KvReadReply, LocalError> {
+        let keys = match &read.operation {
+            _ if is_stale(wanted) => &[],
+            ReadOperation::Get { key, .. } => std::slice::from_ref(key),
+            ReadOperation::History(history) => std::slice::from_ref(&history.key),
+            ReadOperation::MultiGet { keys } => keys.as_slice(),
+            _ => &[],
+        };
+        let version = found.data.waits.version();
+        if !keys.iter().any(|key| found.data.locks().has_pending_write(read.table.id, key)) {
+            let reply = self.read_from(found, read).await?;
+            if keys.len() != 1 || !found.may_have_skipped_merge(read.table, version) {
+                return Ok(reply);
+            }
+        }
+        // Boxed, so that the future of every read does not grow.
+        let _turn = Box::pin(self.await_keys(found, read.table, keys)).await?;
+        self.read_from(found, read).await
+    }
+
+    /// Waits before a reduction of a single row, such as a planned SQL lookup. The caller must keep
+    /// the result until it has read the row.
+    pub(super) async fn await_reduced_row(
+        &self,
+        found: &LocalShard,
+        work: &Work,
+    ) -> Result<Turn, LocalError> {
+        match work.order.keys.only_key().filter(|_| !is_stale(work.consistency)) {
+            Some(key) => self.await_keys(found, work.order.table, std::slice::from_ref(key)).await,
+            None => Ok(Turn::default()),
+        }
+    }
+
+    /// Waits before the read of a service, such as the call of a read function.
+    pub(super) async fn await_service_rows(
+        &self,
+        found: &LocalShard,
+        read: &ShardRead,
+    ) -> Result<(), LocalError> {
+        if found.data.locks().is_empty() || is_stale(read.consistency) {
+            return Ok(());
+        }
+        let claims = self.services.get(read.service).map(|it| it.read_claims(&read.request));
+        let waited = found.await_pending(claims.unwrap_or_default()).await;
+        waited.map_err(|error| not_run(found.id(), error, self.health.is_closing()))
+    }
+
+    async fn await_keys(
+        &self,
+        found: &LocalShard,
+        table: TableView,
+        keys: &[Bytes],
+    ) -> Result<Turn, LocalError> {
+        let claims = keys.iter().map(|key| read_claim(table.id, key)).collect();
+        let waited = if table.kind == RowKind::Monoid && keys.len() == 1 {
+            found.guard_rows(claims).await
+        } else {
+            found.await_pending(claims).await.map(|()| Turn::default())
+        };
+        waited.map_err(|error| not_run(found.id(), error, self.health.is_closing()))
+    }
+}
+
+impl LocalShard {
+    /// Whether merges may have been prepared and finished out of order during a read that began at
+    /// this version of the locks.
+    pub(super) fn may_have_skipped_merge(&self, table: TableView, version: u64) -> bool {
+        table.kind == RowKind::Monoid && self.data.waits.version() != version
+    }
+}
+
+const fn is_stale(wanted: Consistency) -> bool {
+    matches!(wanted, Consistency::Stale { .. })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+    use std::sync::Arc;
+    use std::time::Duration;
+
+    use breccia_types::transaction::Step;
+    use breccia_types::{RequestError, TableOptions};
+    use futures::FutureExt;
+    use tokio::time::{Instant, sleep, timeout};
+
+    use super::*;
+    use crate::config::NodeConfig;
+    use crate::node::Node;
+    use crate::transactions::TableStep;
+
+    #[tokio::test]
+    async fn requests_wait_for_a_part_in_order_and_one_that_gives_up_is_never_applied() {
+        let config = NodeConfig { shards: Some(2), ..NodeConfig::in_memory() };
+        let node = Node::open(config).await.expect("opens");
+        let table = node.create_table("t", TableOptions::default()).await.expect("creates");
+        let put = |key: &'static str, value: &'static str| table.put(key.into(), value.into());
+        let [home, other] = [b"a", b"b"].map(|key| {
+            node.inner.requests.local.get(node.shard_of(node.slot(&table, key))).expect("a replica")
+        });
+        assert_ne!(home.id(), other.id());
+        assert_eq!(node.get(&table, b"a").await, Ok(None));
+        // The gate keeps the transaction between its prepare and its decision.
+        home.close_gate(1, Duration::from_secs(5)).await.expect("closes");
+        let step = |key| TableStep { table: Arc::clone(&table), step: Step::Write(put(key, "1")) };
+        let transactions = node.transactions();
+        let committing = transactions.commit(vec![step("a"), step("b")], None);
+        let waiting = async {
+            while home.data.waits.counters().waiting == 0 {
+                sleep(Duration::from_millis(1)).await;
+            }
+            assert_eq!(node.get_at_once(&table, &"b".into()), Ok(None));
+            let mut reading = pin!(node.get(&table, b"b"));
+            assert!((&mut reading).now_or_never().is_none());
+            let late = [put("{b}late", "0"), put("b", "0")];
+            let lease = Instant::now() + Duration::from_millis(200);
+            let results = node.write_imported(&table, late.iter().collect(), Some(lease)).await;
+            assert_eq!(results, vec![Err(RequestError::LockTimeout { shard: other.id() }); 2]);
+            let mut first = node.write_many(&table, vec![put("b", "2"), put("{b}next", "2")]);
+            let mut second = node.write(&table, put("{b}next", "3"), None);
+            assert!((&mut first).now_or_never().is_none());
+            assert!((&mut second).now_or_never().is_none());
+            assert_eq!(other.data.waits.counters().waiting, 3);
+            home.open_gate(1);
+            assert!(reading.await.expect("reads").is_some());
+            second.await.expect("writes");
+            assert!(first.await.iter().all(Result::is_ok));
+        };
+        let (committed, waited) =
+            tokio::join!(committing, timeout(Duration::from_secs(30), waiting));
+        committed.expect("commits");
+        waited.expect("ends");
+        for (key, expected) in [("b", Some("2")), ("{b}next", Some("3")), ("{b}late", None)] {
+            let row = node.get(&table, key.as_bytes()).await.expect("reads");
+            assert_eq!(row.map(|row| row.value), expected.map(Bytes::from), "{key}");
+        }
+    }
+}

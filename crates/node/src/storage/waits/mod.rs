@@ -1,0 +1,246 @@
+//! Makes requests wait at a shard's leader for the locks of transactions.
+//!
+//! The leader knows the locks that its replica has applied and the prepares that it has proposed. It
+//! therefore keeps a proposal out of the log until none of its commands would be rejected. A
+//! proposal waits as a whole, so one that gives up has had no effect, and never will.
+//!
+//! Safety does not depend on the queue of writes: the state machine checks every command again.
+
+mod gate;
+mod queue;
+mod reads;
+mod turn;
+mod writes;
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use breccia_replication::raft::{Leadership, RaftGroup};
+use breccia_replication::{ProposeError, ShardConsensus};
+use breccia_service::transactions::Claim;
+use breccia_types::Command;
+use parking_lot::RwLock;
+use tokio::sync::{Notify, oneshot};
+use tokio::time::{Instant, timeout};
+
+use self::gate::Gate;
+pub(crate) use self::gate::GateError;
+use self::queue::{Needs, Obstacle, Queue, Released, Ticket};
+pub(crate) use self::reads::read_claim;
+pub(crate) use self::turn::Turn;
+use self::turn::{Admission, Place};
+use super::local::LocalShard;
+use super::replica::ShardData;
+
+/// The longest wait of a request. An abandoned transaction is resolved in less than half of it.
+const WAIT_MAX: Duration = Duration::from_secs(10);
+/// The number and the total size of the requests that may wait in one shard.
+const WAITERS_MAX: usize = 10_000;
+const WAITING_BYTES_MAX: usize = 64 << 20;
+/// How often deadlines, leases and the leadership are checked while requests wait.
+const TICK: Duration = Duration::from_millis(10);
+
+/// The waiting requests of one replica.
+#[derive(Default)]
+pub(crate) struct Waits {
+    /// Held while commands are proposed, so that the log has the order that the queue assumes.
+    state: RwLock<State>,
+    /// Increases whenever the locks may have changed.
+    version: AtomicU64,
+    /// Wakes the task that serves the queue.
+    changed: Notify,
+    /// Wakes the callers that are closing the gate.
+    drained: Notify,
+}
+
+#[derive(Default)]
+struct State {
+    queue: Queue<Waiter>,
+    gate: Gate,
+    waiting_bytes: usize,
+    is_served: bool,
+    counters: WaitCounters,
+}
+
+struct Waiter {
+    /// Empty for a read.
+    commands: Vec<Command>,
+    bytes: usize,
+    since: Instant,
+    until: Instant,
+    reply: oneshot::Sender<Result<Turn, WaitError>>,
+}
+
+/// Statistics of the waits for locks and for the gate, since the replica was opened.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct WaitCounters {
+    /// The number of requests that are waiting, and how long the first of them has waited.
+    pub(crate) waiting: u64,
+    pub(crate) longest: Duration,
+    /// The number of waits that have begun.
+    pub(crate) waits: u64,
+    /// The total duration of the waits that have ended.
+    pub(crate) wait_micros: u64,
+    pub(crate) timeouts: u64,
+}
+
+/// Why a request did not run, or why its commands have no outcomes.
+#[derive(Debug, Clone)]
+pub(crate) enum WaitError {
+    TimedOut,
+    Sealed,
+    Log(ProposeError),
+}
+
+impl Waits {
+    /// Must be called after a batch that may have changed the locks, before its replies are sent.
+    pub(super) fn on_locks_changed(&self) {
+        self.version.fetch_add(1, Ordering::SeqCst);
+        self.changed.notify_one();
+    }
+
+    /// A number that stays the same for as long as the locks do.
+    pub(crate) fn version(&self) -> u64 {
+        self.version.load(Ordering::SeqCst)
+    }
+
+    pub(crate) fn counters(&self) -> WaitCounters {
+        let state = self.state.read();
+        let mut waiting = state.queue.waiting();
+        WaitCounters {
+            waiting: waiting.len() as u64,
+            longest: waiting.next().map(|waiter| waiter.since.elapsed()).unwrap_or_default(),
+            ..state.counters
+        }
+    }
+}
+
+impl State {
+    fn on_wait_ended(&mut self, waiter: &Waiter, now: Instant) {
+        let micros = u64::try_from((now - waiter.since).as_micros()).unwrap_or(u64::MAX);
+        self.counters.wait_micros = self.counters.wait_micros.saturating_add(micros);
+        self.waiting_bytes -= waiter.bytes;
+    }
+}
+
+impl LocalShard {
+    fn obstacle(&self, state: &State, needs: &Needs) -> Option<Obstacle> {
+        state.queue.obstacle(needs, &*self.data.locks().read(), state.gate.is_closed())
+    }
+
+    /// Lets a request run, or queues it until `deadline` if it has an obstacle.
+    fn admit(
+        &self,
+        state: &mut State,
+        needs: Needs,
+        obstacle: Option<Obstacle>,
+        commands: Vec<Command>,
+        deadline: Option<Instant>,
+    ) -> Result<Admission, WaitError> {
+        let Some(obstacle) = obstacle else {
+            let ticket = state.queue.run(needs);
+            return self.start(state, ticket, commands).map(Admission::Running);
+        };
+        let payloads: usize = commands.iter().map(|command| command.payload.len()).sum();
+        let bytes = payloads + needs.claims.len() * size_of::<Claim>();
+        let waiters = state.queue.waiting().len();
+        // An empty queue accepts a request of any size.
+        if waiters >= WAITERS_MAX || waiters > 0 && state.waiting_bytes + bytes > WAITING_BYTES_MAX
+        {
+            return Err(WaitError::Log(ProposeError::Busy));
+        }
+        let since = Instant::now();
+        // The margin lets the client learn that nothing was written, instead of timing out.
+        let left = deadline.map_or(WAIT_MAX, |at| breccia_router::without_margin(at - since));
+        let until = since + left.min(WAIT_MAX);
+        let (reply, turn) = oneshot::channel();
+        state.queue.wait(needs, obstacle, Waiter { commands, bytes, since, until, reply });
+        state.waiting_bytes += bytes;
+        state.counters.waits += 1;
+        if !std::mem::replace(&mut state.is_served, true) {
+            let waits = Arc::clone(&self.data.waits);
+            tokio::spawn(serve(waits, Arc::downgrade(&self.data), Arc::downgrade(&self.group)));
+        }
+        Ok(Admission::Waiting { since, turn })
+    }
+
+    /// Proposes the commands of a request whose turn has come. Dropping the turn locks the state.
+    fn start(
+        &self,
+        state: &mut State,
+        ticket: Option<Ticket>,
+        commands: Vec<Command>,
+    ) -> Result<Turn, WaitError> {
+        let propose = || (!commands.is_empty()).then(|| self.group.propose(commands));
+        let Some(proposal) = self.data.unless_sealing(propose) else {
+            if let Some(ticket) = ticket {
+                state.queue.remove(ticket);
+            }
+            return Err(WaitError::Sealed);
+        };
+        let place = ticket.map(|ticket| Place { waits: Arc::clone(&self.data.waits), ticket });
+        Ok(Turn { proposal, place, waited_until: None })
+    }
+
+    /// Why no request may go on waiting on this replica.
+    fn ending(&self) -> Option<WaitError> {
+        match self.group.leadership() {
+            _ if self.data.is_sealed() => Some(WaitError::Sealed),
+            Leadership::Own => None,
+            Leadership::Other(leader) => Some(WaitError::Log(ProposeError::NotLeader { leader })),
+            Leadership::Stopped => Some(WaitError::Log(ProposeError::Closed)),
+        }
+    }
+
+    /// Ends every wait that can end, and then calls `then` without unlocking the state in between.
+    fn advance<T>(&self, then: impl FnOnce(&mut State, Instant) -> T) -> T {
+        let mut replies = Vec::new();
+        let mut state = self.data.waits.state.write();
+        let now = Instant::now();
+        let ending = self.ending();
+        let gives_up = |it: &Waiter| ending.is_some() || it.until <= now || it.reply.is_closed();
+        for waiter in state.queue.withdraw(gives_up) {
+            state.on_wait_ended(&waiter, now);
+            state.counters.timeouts += u64::from(waiter.until <= now);
+            replies.push((waiter.reply, Err(ending.clone().unwrap_or(WaitError::TimedOut))));
+        }
+        state.gate.expire(now);
+        let is_gate_closed = state.gate.is_closed();
+        let released = state.queue.release(&*self.data.locks().read(), is_gate_closed);
+        for Released { item: waiter, ticket } in released {
+            state.on_wait_ended(&waiter, now);
+            let mut turn = self.start(&mut state, ticket, waiter.commands);
+            if let Ok(turn) = &mut turn {
+                turn.waited_until = Some(now);
+            }
+            replies.push((waiter.reply, turn));
+        }
+        let result = then(&mut state, now);
+        // Sending drops the turn if its client has just stopped waiting.
+        drop(state);
+        for (reply, turn) in replies {
+            let _ = reply.send(turn);
+        }
+        result
+    }
+}
+
+/// Serves a queue until it is empty, without keeping the replica's files open.
+async fn serve(waits: Arc<Waits>, data: Weak<ShardData>, group: Weak<RaftGroup>) {
+    loop {
+        let _ = timeout(TICK, waits.changed.notified()).await;
+        let Some((data, group)) = data.upgrade().zip(group.upgrade()) else { break };
+        let is_served = LocalShard { data, group }.advance(|state, _| {
+            state.is_served = state.queue.waiting().len() > 0;
+            state.is_served
+        });
+        if !is_served {
+            return;
+        }
+    }
+    let mut state = waits.state.write();
+    state.queue.withdraw(|_| true);
+    state.waiting_bytes = 0;
+    state.is_served = false;
+}
