@@ -136,6 +136,7 @@ const ADDED_METHODS: &[&str] = &[
     "create_index",
     "list_indexes",
     "drop_index",
+    "transact",
 ];
 
 fn main() -> Result<(), Box<dyn Error>> {

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use crate::error::Error;
 use crate::request::{Caller, Operation, WriteOperation};
 
-/// One command of a batch.
+/// One command of a batch or a transaction.
 ///
 /// ```
 /// use std::time::Duration;

@@ -93,7 +93,7 @@ codes! {
     ServiceFailed = "service-failed",
     /// The service has no such method, or the server is not a Breccia node of this version.
     UnknownMethod = "unknown-method",
-    /// The condition of a compare-and-set in a batch failed, so nothing in the batch was written.
+    /// A check or compare-and-set failed, so its batch or transaction wrote nothing.
     GuardFailed = "guard-failed",
     /// The credentials are missing or wrong; see
     /// [`ClientBuilder::token`](crate::ClientBuilder::token).
@@ -116,6 +116,10 @@ codes! {
     Storage = "storage",
     /// The server encountered a bug.
     Internal = "internal",
+    /// The transaction has too many commands or bytes.
+    TransactionTooLarge = "transaction-too-large",
+    /// The request waited too long for rows that a transaction has locked. Nothing was written.
+    LockTimeout = "lock-timeout",
 }
 
 impl fmt::Display for Code {

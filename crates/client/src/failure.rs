@@ -79,9 +79,10 @@ impl Failure {
         }
     }
 
-    /// Whether the node is overloaded. Another node would only forward the request to it.
+    /// Whether the node is overloaded, or has locked the rows. Another node would only forward the
+    /// request to it.
     pub(crate) const fn is_busy(&self) -> bool {
-        matches!(self, Self::Refused { code: Code::Busy, .. })
+        matches!(self, Self::Refused { code: Code::Busy | Code::LockTimeout, .. })
     }
 }
 

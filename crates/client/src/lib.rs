@@ -33,6 +33,11 @@
 //! This crate is part of Breccia's supported API, together with the items that it re-exports. See
 //! "API stability" in `docs/rust.md`.
 //!
+//! # Transactions
+//!
+//! [`Client::transaction`] runs a closure that reads and writes any keys and tables atomically, and
+//! runs it again after a conflict. [`Client::transact`] commits an explicit list of commands.
+//!
 //! # Queries
 //!
 //! [`Client::sql`] runs SQL queries over any tables, and [`Table::reduce`] reduces the rows of one
@@ -112,6 +117,8 @@ mod replacement;
 mod scan;
 mod sql;
 mod tables;
+mod transact;
+mod transaction;
 mod write;
 
 pub mod access;
@@ -173,6 +180,8 @@ pub use scan::Scan;
 pub use sql::{MissingShard, Query, QueryColumn, QueryEnd, QueryEvent, QueryFormat};
 pub use table::Table;
 pub use tables::{CreateTable, DropTable, ListTables, OpenTable, SetColumns, TableDescription};
+pub use transact::Transact;
+pub use transaction::{RunTransaction, Transaction};
 pub use write::{CompareAndSet, Delete, Merge, Put};
 
 /// Includes the code that `breccia-build` generated for a protobuf package, as in

@@ -155,9 +155,9 @@ fn may_have_written(repetition: Repetition, failure: &Failure) -> bool {
     let is_certain = match failure {
         Failure::NotSent(_) => true,
         Failure::Broken(_) | Failure::TimedOut => false,
-        Failure::Refused { code: Code::Busy | Code::ShardUnavailable, .. } => {
-            repetition != Repetition::Harmful
-        }
+        Failure::Refused {
+            code: Code::Busy | Code::LockTimeout | Code::ShardUnavailable, ..
+        } => repetition != Repetition::Harmful,
         Failure::Refused { code: Code::Storage | Code::Internal, .. } => false,
         Failure::Refused { actor, .. } => *actor != Actor::Retry,
     };

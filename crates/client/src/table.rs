@@ -341,7 +341,7 @@ impl Table {
         Request::new(Arc::clone(&self.cluster), operation)
     }
 
-    fn name(&self) -> String {
+    pub(crate) fn name(&self) -> String {
         self.description.name.clone()
     }
 
@@ -350,7 +350,7 @@ impl Table {
         (self.slot(&key), key)
     }
 
-    fn slot(&self, key: &[u8]) -> Slot {
+    pub(crate) fn slot(&self, key: &[u8]) -> Slot {
         slot_of(self.description.options.partition, key)
     }
 }

@@ -4,6 +4,7 @@
 
 mod fake;
 
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use breccia_api::v1;
@@ -187,4 +188,51 @@ async fn a_multi_get_whose_messages_span_a_publish_is_read_again() {
     // These keys need two messages.
     let rows = table.multi_get((0..10_001).map(|key| key.to_string())).await.expect("reads");
     assert_eq!(rows.iter().flatten().filter(|row| row.value == "17").count(), 10_001);
+}
+
+#[tokio::test]
+async fn each_run_of_a_transaction_has_one_request_id_for_all_its_attempts() {
+    let (fake, client, table) = start().await;
+    fake.fail([broken(), refused("guard-failed", "fix"), refused("lock-timeout", "retry")]);
+    let runs = AtomicU32::new(0);
+    let writing = client.transaction(async |tx| {
+        tx.put(&table, "k", "v");
+        Ok::<_, Error>(runs.fetch_add(1, Ordering::Relaxed) + 1)
+    });
+    assert_eq!(writing.await.expect("commits"), 2);
+    let ids = fake.seen().request_ids;
+    assert!(matches!(&ids[..], [a, b, c, d] if a == b && b != c && c == d), "{ids:?}");
+}
+
+#[tokio::test]
+async fn a_closure_runs_again_only_after_a_conflict_and_within_its_limits() {
+    let (fake, client, table) = start().await;
+    let runs = AtomicU32::new(0);
+    let write = || {
+        client.transaction(async |tx| {
+            runs.fetch_add(1, Ordering::Relaxed);
+            tx.put(&table, "k", "v");
+            Ok::<_, Error>(())
+        })
+    };
+    fake.fail([broken(), refused("request-id-reused", "fix")]);
+    let error = write().await.expect_err("unknown");
+    assert!(matches!(error, Error::OutcomeUnknown { request_id: Some(_), .. }), "{error}");
+    assert_eq!(runs.swap(0, Ordering::Relaxed), 1);
+
+    fake.fail_for_ever(refused("guard-failed", "fix"));
+    let error = write().runs_max(3).await.expect_err("conflicts");
+    assert!(error.code() == Some(Code::GuardFailed) && error.is_retryable(), "{error}");
+    assert_eq!(runs.load(Ordering::Relaxed), 3);
+
+    let error = write().deadline(Duration::ZERO).await.expect_err("late");
+    assert!(matches!(error, Error::DeadlineExceeded { .. }), "{error}");
+}
+
+#[tokio::test]
+async fn a_transaction_that_only_checks_never_has_an_unknown_outcome() {
+    let (fake, client, table) = start().await;
+    fake.fail([broken(), refused("unknown-table", "fix")]);
+    let error = client.transact().check(&table, "k", None).await.expect_err("rejected");
+    assert_eq!(error.code(), Some(Code::UnknownTable), "{error}");
 }

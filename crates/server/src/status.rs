@@ -30,6 +30,7 @@ pub fn codes_of(error: &RequestError) -> Codes {
     };
     use {RequestError as E, StatusCode as Http};
     let (grpc, http, title) = match error {
+        E::InCommand { cause, .. } => return codes_of(cause),
         E::UnknownTable { .. } => (NotFound, Http::NOT_FOUND, "No such table"),
         E::TableDropped { .. } => (NotFound, Http::NOT_FOUND, "Table dropped"),
         E::ScanOutdated { .. } => (NotFound, Http::NOT_FOUND, "Table dropped"),
@@ -41,6 +42,9 @@ pub fn codes_of(error: &RequestError) -> Codes {
         E::KeyTooLong { .. } => (InvalidArgument, Http::BAD_REQUEST, "Key too long"),
         E::ValueTooLong { .. } => (InvalidArgument, Http::PAYLOAD_TOO_LARGE, "Value too long"),
         E::BatchTooLarge { .. } => (InvalidArgument, Http::PAYLOAD_TOO_LARGE, "Batch too large"),
+        E::TransactionTooLarge { .. } => {
+            (InvalidArgument, Http::PAYLOAD_TOO_LARGE, "Transaction too large")
+        }
         E::TooManyKeys { .. } => (InvalidArgument, Http::BAD_REQUEST, "Too many keys"),
         E::CrossSlot => (InvalidArgument, Http::BAD_REQUEST, "Keys in different slots"),
         E::InvalidOperand { .. } => (InvalidArgument, Http::BAD_REQUEST, "Invalid operand"),
@@ -66,6 +70,7 @@ pub fn codes_of(error: &RequestError) -> Codes {
             (PermissionDenied, Http::FORBIDDEN, "Not permitted")
         }
         E::Busy { .. } => return BUSY,
+        E::LockTimeout { .. } => (Unavailable, Http::SERVICE_UNAVAILABLE, "Lock timeout"),
         E::ReadOnly { .. } => (Unavailable, Http::SERVICE_UNAVAILABLE, "Read-only"),
         E::ShardUnavailable { .. } => (Unavailable, Http::SERVICE_UNAVAILABLE, "Shard unavailable"),
         E::ShuttingDown => (Unavailable, Http::SERVICE_UNAVAILABLE, "Shutting down"),

@@ -37,6 +37,7 @@ fn what_surely_wrote_nothing_is_tried_again() {
         for failure in [
             not_sent(),
             refused(Code::Busy, Actor::Retry),
+            refused(Code::LockTimeout, Actor::Retry),
             refused(Code::ShardUnavailable, Actor::Operator),
         ] {
             assert!(tries.after(failure, 0).is_ok(), "{repetition:?}");

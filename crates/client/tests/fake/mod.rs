@@ -241,6 +241,14 @@ impl KeyValue for Fake {
         Ok(Response::new(v1::PutResponse::default()))
     }
 
+    async fn transact(
+        &self,
+        request: Request<v1::TransactRequest>,
+    ) -> Answer<v1::TransactResponse> {
+        self.on_try(&request, Some(&request.get_ref().request_id))?;
+        Ok(Response::new(v1::TransactResponse::default()))
+    }
+
     async fn scan(&self, request: Request<v1::ScanRequest>) -> Answer<Self::ScanStream> {
         self.on_try(&request, None)?;
         let pages = self.state(|state| {

@@ -36,6 +36,7 @@ mod splits;
 mod sql;
 mod statistics;
 mod trace;
+mod transactions;
 mod versions;
 
 mod console;

@@ -85,10 +85,10 @@ const FOR_READERS: &str = "\
     GET /v1/tables/{table}/rows/{key}, GET /v1/tables/{table}/rows/{key}/history, \
     GET /v1/tables/{table}/rows/{key}/members, POST /v1/sql, \
     POST /v1/tables/{table}/call/{function}, POST /v1/tables/{table}/changes, \
-    POST /v1/tables/{table}/multi-get, POST /v1/tables/{table}/reduce";
+    POST /v1/tables/{table}/multi-get, POST /v1/tables/{table}/reduce, POST /v1/transactions";
 const METHODS_FOR_READERS: &str = "\
     Call Count Describe Follow Get GetInferred History Members MultiGet Query \
-    Reduce Scan ScanVersions";
+    Reduce Scan ScanVersions Transact";
 
 /// A server whose users must sign in, and the headers of some.
 struct Secured {
@@ -289,6 +289,37 @@ async fn each_way_to_a_row_asks_for_a_right_on_its_key() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_transaction_needs_a_permission_for_each_key() {
+    let secured = Secured::start().await;
+    let node = &secured.server.node;
+    node.create_user("writer").await.expect("created");
+    node.set_grant("writer", Grant::everywhere(Right::Write), true).await.expect("granted");
+    let writer = node.create_token("writer", None).await.expect("a token").secret;
+    let put = |table, key| json!({ "table": table, "op": "put", "key": key, "value": "1" });
+    let absent = |op, key| json!({ "table": "orders", "op": op, "key": key, "expected": null });
+    let status = async |token: &str, commands: [Value; 2]| {
+        let body = json!({ "commands": commands });
+        secured.ask("POST", "/v1/transactions", Some(token), &body).await.0
+    };
+    assert_eq!(status(&writer, [put("orders", "w"), put("other", "w")]).await, 200);
+    for (token, denied) in [
+        (&secured.shop, put("orders", "b/1")),
+        (&secured.shop, put("other", "a/1")),
+        (&secured.shop, put("unknown", "a/1")),
+        (&secured.shop, absent("check", "b/1")),
+        (&writer, absent("check", "b/1")),
+        (&writer, absent("cas", "b/1")),
+        (&secured.reader, absent("check", "b/1")),
+    ] {
+        assert_eq!(status(token, [put("orders", "a/1"), denied.clone()]).await, 403, "{denied}");
+    }
+    assert_eq!(node.transactions().metrics().locks, 0);
+    let unwritten = [absent("check", "a/1"), absent("check", "b/1")];
+    assert_eq!(status(&secured.reader, unwritten).await, 200);
+    assert_eq!(status(&secured.shop, [absent("check", "a/1"), put("prices", "a/2")]).await, 200);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_query_needs_the_permission_to_read_its_keys() {
     let secured = Secured::start().await;
     for (sql, expected) in [
@@ -386,9 +417,12 @@ async fn each_method_about_rows_asks_for_a_right_on_their_table_and_key() {
             let [key, to, one] = [key, &format!("{key}0"), "1"].map(|text| STANDARD.encode(text));
             let value = if method.name() == "Reduce" { Value::Null } else { json!(one) };
             let own = if method.name() == "Reduce" { Value::Null } else { json!(key) };
+            let delete = json!({ "key": key });
+            let command =
+                json!({ "delete": delete, "table": table, "write": { "delete": delete } });
             let fields = json!({
                 "table": table, "key": own, "keys": [key], "from": key, "to": to, "value": value,
-                "operand": one, "reduction": "count", "commands": [{ "delete": { "key": key } }],
+                "operand": one, "reduction": "count", "commands": [command],
             });
             let options = DeserializeOptions::new().deny_unknown_fields(false);
             let message =

@@ -5,6 +5,8 @@
 mod access;
 mod cluster;
 mod connections;
+#[cfg(feature = "sql")]
+mod consistent;
 mod console;
 #[cfg(feature = "functions")]
 mod functions;
@@ -30,4 +32,5 @@ mod standard;
 mod statistics;
 mod support;
 mod tls;
+mod transactions;
 mod web;

@@ -51,6 +51,14 @@ fn size(bytes: usize) -> String {
     }
 }
 
+fn commands(count: usize) -> String {
+    format!("{} commands", grouped(count))
+}
+
+fn days(time: Duration) -> String {
+    format!("{} days", time.as_secs() / 86_400)
+}
+
 fn time(time: Duration) -> String {
     match time.as_secs() {
         seconds if seconds > 60 => format!("{} min", seconds / 60),
@@ -60,11 +68,11 @@ fn time(time: Duration) -> String {
 
 #[test]
 fn every_limit_is_the_one_of_the_code() {
-    let commands = |count| format!("{} commands", grouped(count));
-    let days = |time: Duration| format!("{} days", time.as_secs() / 86_400);
     let rows_of = |count| format!("{} rows", grouped(count));
     let version = usize::try_from(all::VERSION_MICROS_MAX).expect("a positive number");
     let replies = usize::try_from(all::REQUEST_REPLY_BYTES_PER_SHARD_MAX).expect("64 bits");
+    let steps = commands(all::TRANSACTION_COMMANDS_MAX);
+    let transaction = format!("{steps}, {}", size(all::TRANSACTION_BYTES_MAX));
     let code = [
         ("key size", size(all::KEY_BYTES_MAX)),
         ("value size", size(all::VALUE_BYTES_MAX)),
@@ -72,6 +80,7 @@ fn every_limit_is_the_one_of_the_code() {
         ("version timestamp ahead of the clock", days(VERSION_AHEAD_MAX)),
         ("commands per atomic batch", commands(all::BATCH_COMMANDS_MAX)),
         ("atomic batch size", size(all::BATCH_BYTES_MAX)),
+        ("transaction size", transaction),
         ("keys per multi-get", grouped(all::MULTI_GET_KEYS_MAX)),
         ("multi-get response size", size(http::MULTI_GET_BYTES_MAX)),
         ("default page length of a scan or history", rows_of(all::PAGE_ROWS_DEFAULT)),

@@ -21,6 +21,7 @@ use crate::http::deadline::Deadline;
 use crate::http::limits::MULTI_GET_BYTES_MAX;
 use crate::http::reduction;
 use crate::http::scanner::{ScanBounds, Scanner};
+use crate::http::transactions;
 use crate::http::versions::version_page;
 
 type Result<T, E = RequestError> = std::result::Result<T, E>;
@@ -38,6 +39,7 @@ impl KeyValue for App {
         compare_and_set [Write]: v1::CompareAndSetRequest => v1::CompareAndSetResponse,
         merge [Write]: v1::MergeRequest => v1::MergeResponse,
         batch [Write]: v1::BatchRequest => v1::BatchResponse,
+        transact []: v1::TransactRequest => v1::TransactResponse,
         scan [Read]: v1::ScanRequest => Messages<v1::ScanPage>,
         scan_versions [Read]: v1::ScanVersionsRequest => Messages<v1::ScanVersionsPage>,
         reduce [Read]: v1::ReduceRequest => Messages<v1::ReduceResponse>,
@@ -129,6 +131,14 @@ async fn batch(app: App, request: Request<v1::BatchRequest>) -> Result<v1::Batch
         pairs.map(|(command, reply)| wire::command_reply(command, reply, table)).collect()
     });
     Ok(v1::BatchResponse { replies: writing.await? })
+}
+
+async fn transact(app: App, request: Request<v1::TransactRequest>) -> Result<v1::TransactResponse> {
+    transactions::admit(&app.node)?;
+    let v1::TransactRequest { request_id, commands } = request.into_inner();
+    let steps = transactions::parse(commands, wire::step)?;
+    let committed = transactions::commit(&app.node, &steps, wire::request_id(&request_id)).await?;
+    Ok(v1::TransactResponse { committed_at_micros: committed.at.as_micros() })
 }
 
 async fn scan(

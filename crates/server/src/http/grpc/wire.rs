@@ -13,6 +13,7 @@ use bytes::Bytes;
 use crate::http::command::{Content, RowCommand, SwapOutcome, deleted, done, swapped};
 use crate::http::limits::SCAN_MESSAGE_BYTES;
 use crate::http::reduction::{Event, ReductionRequest, by, field};
+use crate::http::transactions::{NamedStep, RowStep};
 
 /// Generates the conversion of one `oneof content` with a value and a state.
 macro_rules! content {
@@ -81,6 +82,16 @@ pub(super) fn command(command: v1::Command) -> Result<RowCommand, RequestError> 
         }
         None => Err(missing("command")),
     }
+}
+
+pub(super) fn step(given: v1::TransactionCommand) -> Result<NamedStep, RequestError> {
+    use v1::transaction_command::{Check, Step};
+    let step = match given.step {
+        Some(Step::Check(Check { key, expected })) => RowStep::Check { key, expected },
+        Some(Step::Write(write)) => RowStep::Write(command(write)?),
+        None => return Err(missing("step")),
+    };
+    Ok(NamedStep { table: given.table, step })
 }
 
 /// Converts the reply to one command of a batch, according to the type of the command.

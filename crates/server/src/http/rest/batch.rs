@@ -24,7 +24,7 @@ pub(super) struct BatchBody {
 
 #[derive(Debug, Deserialize)]
 #[serde(tag = "op", rename_all = "snake_case", expecting = "an object with the field op")]
-enum CommandBody {
+pub(super) enum CommandBody {
     Put(PutBody),
     Delete(DeleteBody),
     Cas(SwapBody),
@@ -33,7 +33,7 @@ enum CommandBody {
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct PutBody {
+pub(super) struct PutBody {
     key: Octets,
     value: Option<Octets>,
     encoded_state: Option<Octets>,
@@ -44,14 +44,14 @@ struct PutBody {
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct DeleteBody {
+pub(super) struct DeleteBody {
     key: Octets,
     version_micros: Option<i64>,
 }
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct SwapBody {
+pub(super) struct SwapBody {
     key: Octets,
     expected: Option<Octets>,
     new: Option<Octets>,
@@ -61,14 +61,14 @@ struct SwapBody {
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct MergeBody {
+pub(super) struct MergeBody {
     key: Octets,
     operand: Option<Octets>,
     encoded_state: Option<Octets>,
 }
 
 impl CommandBody {
-    fn into_command(self) -> Result<RowCommand, RequestError> {
+    pub(super) fn into_command(self) -> Result<RowCommand, RequestError> {
         match self {
             Self::Put(put) => Ok(RowCommand::Put {
                 key: put.key.0,

@@ -34,6 +34,7 @@ mod services;
 mod sql;
 mod statistics;
 mod tables;
+mod transactions;
 mod users;
 
 pub(crate) use self::events::{EventSource, access_token};

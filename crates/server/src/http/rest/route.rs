@@ -15,7 +15,7 @@ use super::functions;
 use super::sql;
 use super::{
     admin, backups, batch, changes, history, import, indexes, members, methods, openapi, pages,
-    reduce, replacement, rows, scan, service_admin, statistics, tables, users,
+    reduce, replacement, rows, scan, service_admin, statistics, tables, transactions, users,
 };
 use crate::http::access::{Rights, permit};
 use crate::http::app::App;
@@ -92,6 +92,8 @@ fn data_routes() -> Vec<Route> {
         Route::at("/v1/tables/{table}/rows/{key}/members").get(Read, members::members),
         Route::at("/v1/tables/{table}/multi-get").post(Read, batch::multi_get),
         Route::at("/v1/tables/{table}/batch").post(Write, batch::batch),
+        // The handler accepts either of two permissions.
+        Route::at("/v1/transactions").post(None, transactions::transact),
         Route::at("/v1/tables/{table}/reduce").post(Read, reduce::reduce),
         Route::at("/v1/tables/{table}/import").post(Write, import::import),
         Route::at("/v1/tables/{table}/changes").get(Read, changes::get).post(Read, changes::post),

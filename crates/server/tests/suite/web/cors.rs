@@ -47,6 +47,8 @@ async fn a_listed_origin_can_read_every_response_but_still_cannot_submit_forms()
     for (path, expected) in [(PUT, 200), ("/x", 404), ("/metrics", 405), ("/?timeout_ms=x", 400)] {
         assert_eq!(status(path, JSON).await, expected, "{path}");
     }
+    assert_eq!(status("/v1/transactions", JSON).await, 400);
+    assert_eq!(status("/v1/transactions", ("content-type", "text/plain")).await, 403);
     assert_eq!(status(PUT, ("content-type", "text/plain")).await, 403);
     secure(&server.node).await;
     assert_eq!(status(PUT, JSON).await, 401);

@@ -86,6 +86,7 @@ async fn dispatch(
         }
         Some((ROWS, "Merge")) => typed(request, |request| app.merge(request)).await,
         Some((ROWS, "Batch")) => typed(request, |request| app.batch(request)).await,
+        Some((ROWS, "Transact")) => typed(request, |request| app.transact(request)).await,
         Some(method) if services::may_be_unary(app, method) => {
             services::call(app, method, deadline, request).await
         }
