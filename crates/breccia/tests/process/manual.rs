@@ -149,6 +149,7 @@ fn the_commands_of_the_manual_print_what_it_shows() {
         "docs/replacement.md",
         "docs/postgres.md",
         "docs/postgres-sql.md",
+        "docs/transactions.md",
     ];
     check(&pages, NODES);
 }
