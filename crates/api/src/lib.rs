@@ -33,6 +33,8 @@ pub const CODE_METADATA: &str = "breccia-code";
 /// - `strict` gives the same guarantee without relying on clocks.
 /// - `stale:MILLISECONDS` sees every write that was acknowledged more than that long ago, and can
 ///   be served by any replica that has those writes.
+/// - `snapshot` is like `linearizable`, and also sees every transaction completely or not at all.
+///   Only SQL queries support it.
 pub const CONSISTENCY_METADATA: &str = "breccia-consistency";
 /// Request metadata with the request id of a call to an application's own service. The id can be
 /// any text. A call that is retried with the same id is applied only once.

@@ -21,6 +21,9 @@ pub enum Consistency {
         /// The maximum staleness, rounded down to whole milliseconds.
         max: Duration,
     },
+    /// Gives the guarantee of `Linearizable`, and also sees every transaction completely or not at
+    /// all. Only SQL queries support this level; nodes reject it for other reads.
+    Snapshot,
 }
 
 impl Consistency {
@@ -29,6 +32,7 @@ impl Consistency {
         match self {
             Self::Linearizable => None,
             Self::Strict => Some(AsciiMetadataValue::from_static("strict")),
+            Self::Snapshot => Some(AsciiMetadataValue::from_static("snapshot")),
             Self::Stale { max } => format!("stale:{}", max.as_millis()).parse().ok(),
         }
     }
@@ -44,6 +48,7 @@ mod tests {
         for (consistency, asked) in [
             (Consistency::Linearizable, None),
             (Consistency::Strict, Some("strict")),
+            (Consistency::Snapshot, Some("snapshot")),
             (stale, Some("stale:5000")),
         ] {
             let metadata = consistency.metadata();

@@ -10,6 +10,7 @@ use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use serde::de::DeserializeOwned;
 
 use crate::client::Client;
+use crate::consistency::Consistency;
 use crate::error::Error;
 use crate::events::until_last;
 use crate::parameter::Parameter;
@@ -79,6 +80,14 @@ impl Request<Query> {
     pub const fn strict(mut self) -> Self {
         self.operation.message.strict = true;
         self
+    }
+
+    /// Makes the query see every transaction completely or not at all, by setting its consistency
+    /// to [`Consistency::Snapshot`]. Transactions across shards pause briefly while it starts.
+    ///
+    /// Such a query needs every shard, and is rejected if it also allows a partial result.
+    pub const fn consistent(self) -> Self {
+        self.consistency(Consistency::Snapshot)
     }
 
     /// Allows a result without the shards that cannot be read before the deadline. [`QueryEnd`]

@@ -95,6 +95,8 @@ pub struct QueryOptions {
     pub is_strict: bool,
     /// Whether an unavailable shard causes a warning instead of an error.
     pub allows_partial: bool,
+    /// Whether the query must see every transaction completely or not at all.
+    pub is_consistent: bool,
     /// How stale the rows may be. Reads are linearizable if this is `None`.
     pub staleness_max: Option<Duration>,
 }

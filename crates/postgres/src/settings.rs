@@ -188,6 +188,7 @@ impl Values {
             "idle_in_transaction_session_timeout" => self.idle_in_transaction_timeout = duration,
             "client_min_messages" => self.hides_warnings = value == "error",
             "breccia.allow_partial" => self.query.allows_partial = value == "on",
+            "breccia.consistency" => self.query.is_consistent = value == "snapshot",
             "breccia.max_staleness" => self.query.staleness_max = duration,
             "breccia.strict" => self.query.is_strict = value == "on",
             _ => {}

@@ -56,7 +56,9 @@ pub(crate) struct Gatherer {
     /// The options for reading tables. Each stage supplies its own keys.
     pub(crate) scope: Scope,
     pub(crate) meter: Arc<Meter>,
-    /// Empty if the query reads each shard with a single request.
+    /// Whether the query must see every transaction completely or not at all.
+    pub(crate) is_consistent: bool,
+    /// Empty if the query reads each shard with a single request, and need not be consistent.
     pub(crate) snapshots: OnceLock<Snapshots>,
     pub(crate) reports: Arc<StageReports>,
     /// The estimated sizes of stages, by their number and the number of their sieves.

@@ -74,6 +74,7 @@ pub struct Sql {
     has_deadline: bool,
     short_path: Arc<ShortPath>,
     tries_short_path: bool,
+    is_consistent: bool,
     /// The encoded programs, in the copy that runs a query translated from PostgreSQL's SQL.
     programs: Option<Arc<str>>,
     /// The tables for which a query was translated, in the copy that runs it.
@@ -204,6 +205,7 @@ impl Sql {
             has_deadline: true,
             short_path: Arc::new(ShortPath::new(Arc::clone(&memory))),
             tries_short_path: true,
+            is_consistent: false,
             programs: None,
             described_tables: Vec::new(),
             node,
@@ -237,6 +239,13 @@ impl Sql {
     #[must_use]
     pub fn without_deadline(self) -> Self {
         Self { has_deadline: false, ..self }
+    }
+
+    /// Returns a copy whose queries see every transaction completely or not at all. They fail if
+    /// they also allow stale reads or partial results.
+    #[must_use]
+    pub fn consistent(self) -> Self {
+        Self { is_consistent: true, ..self }
     }
 
     /// Waits for a turn, then plans the query and starts to run it. `meter` reports the progress of
@@ -421,7 +430,8 @@ impl Sql {
         let planned = self.divide(request, &query, (&plan, &state), turn)?;
         let route =
             || self.short_path.explain(&self.node, &request.sql, parameters, &request.asked);
-        Ok((Planned { short_route: explain.and_then(|_| route()), ..planned }, explain))
+        let short_route = explain.filter(|_| !self.is_consistent).and_then(|_| route());
+        Ok((Planned { short_route, ..planned }, explain))
     }
 
     /// Divides a plan into its stages and the part that runs here.
@@ -442,6 +452,7 @@ impl Sql {
                 ..Scope::default()
             },
             meter: Arc::clone(meter),
+            is_consistent: self.is_consistent,
             snapshots: std::sync::OnceLock::new(),
             reports: Arc::default(),
             samples: parking_lot::Mutex::default(),

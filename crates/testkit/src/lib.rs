@@ -21,6 +21,9 @@ pub mod files;
 #[cfg(feature = "faults")]
 pub mod http;
 
+#[cfg(feature = "node")]
+pub mod phases;
+
 pub mod process;
 
 pub mod redis;

@@ -51,6 +51,10 @@ pub(crate) struct SqlArgs {
     /// Return a partial result if a shard cannot be read in time, and report the missing shard
     #[arg(long)]
     allow_partial: bool,
+    /// See every transaction completely or not at all; transactions across shards pause briefly
+    /// while the query starts
+    #[arg(long, conflicts_with_all = ["allow_partial", "stale"])]
+    consistent: bool,
     #[command(flatten)]
     staleness: StalenessArgs,
     #[command(flatten)]
@@ -102,6 +106,7 @@ impl SqlArgs {
         };
         query = if self.strict { query.strict() } else { query };
         query = if self.allow_partial { query.allow_partial() } else { query };
+        query = if self.consistent { query.consistent() } else { query };
         query.events(format)
     }
 }

@@ -70,6 +70,7 @@ impl Node {
 
     pub(crate) fn cut_coordinator(&self) -> CutCoordinator {
         CutCoordinator {
+            gate: self.inner.requests.gate.clone(),
             view: Arc::clone(&self.inner.shared.view),
             clock: Arc::clone(&self.inner.shared.clock),
             rpc: self.rpc(
@@ -114,6 +115,7 @@ impl Node {
 
     pub(crate) fn survivor(&self) -> Survivor {
         Survivor {
+            resolver: self.inner.transactions.resolver(),
             replicas: Arc::clone(&self.inner.storage.replicas),
             clock: Arc::clone(&self.inner.shared.clock),
             network: self.inner.shared.network.clone(),

@@ -21,7 +21,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::CutId;
 use super::pace::Pace;
-use super::protocol::{Action, CutParticipant, Failure, LogEnd};
+use super::protocol::{Action, CutParticipant, Failure, FailureKind, LogEnd};
 use crate::base::digest::{ShardView, TableDigest, TableLayout};
 use crate::storage::replica::ShardData;
 use crate::storage::space::Disk;
@@ -267,6 +267,10 @@ impl Job {
         data: Arc<ShardData>,
         into: PathBuf,
     ) -> Result<Stage, Failure> {
+        if data.locks().read().open_decisions().len() > 0 {
+            let reason = "a transaction that it has committed is not finished yet".to_owned();
+            return Err(Failure { kind: FailureKind::Conflict, reason });
+        }
         let job = Arc::clone(&self);
         let captured = blocking(move || job.capture(pin, data.engine(), ExportGuard(into))).await?;
         self.all_captured.cancelled().await;

@@ -15,8 +15,12 @@
 //! cut was therefore committed after that moment, and so was every write that depends on it. If a
 //! round fails, the cut is void and is attempted again under a new id. Holds, pins and their
 //! results all expire, so a coordinator that dies leaves nothing behind.
+//!
+//! An export is void if its shard has an open decision, because other shards may then lack a part of
+//! that transaction. A backup therefore closes the gate (`gate.rs`) until the logs are closed.
 
 mod coordinator;
+pub(crate) mod gate;
 mod hold;
 mod jobs;
 mod pace;

@@ -2,11 +2,12 @@
 
 mod brief;
 mod counters;
+mod gate;
 mod reader;
 
 use std::borrow::Cow;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use breccia_ring::{slot_of, slot_of_prefix};
 use breccia_router::{LocalError, LocalReduce, Reduced, Work};
@@ -27,12 +28,14 @@ use tokio::time::Instant;
 
 use self::counters::ReduceCounters;
 use self::reader::ShardReader;
+use crate::cut::gate::wire::REDUCTION as GATE;
 use crate::node::Node;
 use crate::requests::check::check_key;
 use crate::requests::local::LocalExecutor;
 use crate::requests::snapshots::leases::Leases;
 use crate::requests::snapshots::wire::SnapshotRequest;
 use crate::storage::local::LocalShard;
+use crate::transactions::Resolver;
 
 /// Partials up to this total size are combined directly on a runtime thread.
 const COMBINED_AT_ONCE_BYTES: usize = 64 << 10;
@@ -73,6 +76,8 @@ pub(crate) struct LocalReducer {
     brief_threads_max: usize,
     counters: Arc<ReduceCounters>,
     pub(crate) leases: Arc<Leases>,
+    /// Finishes transactions for the gate. Empty while the node is opening.
+    pub(super) resolver: Arc<OnceLock<Resolver>>,
 }
 
 impl Node {
@@ -317,6 +322,7 @@ impl LocalReducer {
             brief_threads_max,
             counters: Arc::default(),
             leases,
+            resolver: Arc::default(),
         }
     }
 
@@ -334,6 +340,7 @@ impl LocalReducer {
             None => {
                 let reduction = self.decode(work.order.reduction, work.order.request.clone())?;
                 let found = self.local.readable(shard, work.consistency).await?;
+                let _turn = self.local.await_reduced_row(&found, &work).await?;
                 return self.read(reduction, found, None, work).await;
             }
             Some(SnapshotRequest::Read { leases, reduction, request }) => {
@@ -401,6 +408,9 @@ impl LocalReducer {
 
 impl LocalReduce for LocalReducer {
     fn reduce(&self, shard: ShardId, work: &Work) -> BoxFuture<'static, Result<Part, LocalError>> {
+        if work.order.reduction == GATE {
+            return self.serve_gate(&[shard], work);
+        }
         self.clone().reduce_shard(shard, work.clone()).boxed()
     }
 
@@ -409,6 +419,9 @@ impl LocalReduce for LocalReducer {
         shards: &[ShardId],
         work: &Work,
     ) -> Option<BoxFuture<'static, Result<Part, LocalError>>> {
+        if work.order.reduction == GATE {
+            return Some(self.serve_gate(shards, work));
+        }
         // Requests for held snapshots are not registered reductions, and so end here.
         let reduction =
             self.reductions.decode(work.order.reduction, work.order.request.clone()).ok()?;
@@ -425,11 +438,13 @@ impl LocalReduce for LocalReducer {
         right: Bytes,
     ) -> BoxFuture<'static, Result<Bytes, RequestError>> {
         let decoded = match SnapshotRequest::of(order) {
-            Ok(None) => self.decode(order.reduction, order.request.clone()),
+            Ok(None) if order.reduction != GATE => {
+                self.decode(order.reduction, order.request.clone())
+            }
             Ok(Some(SnapshotRequest::Read { reduction, request, .. })) => {
                 self.decode(reduction, request)
             }
-            Ok(Some(_)) => return ready(Ok([left, right].concat().into())).boxed(),
+            Ok(_) => return ready(Ok([left, right].concat().into())).boxed(),
             Err(error) => Err(error),
         };
         let reduction = match decoded {

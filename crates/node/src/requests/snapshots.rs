@@ -4,6 +4,7 @@
 //! reads go to that node and name the lease, even if the shard has a new leader, has moved or has
 //! been split. Such a read never takes a snapshot, so it sees the same state or fails.
 
+mod consistent;
 pub(super) mod leases;
 pub(super) mod wire;
 

@@ -11,6 +11,7 @@ use super::reduce::LocalReducer;
 use super::route::{LocalRoutes, Routes};
 use super::snapshots::leases::Leases;
 use crate::config::ReduceConfig;
+use crate::cut::gate::Gate;
 use crate::shared::NodeShared;
 
 pub(crate) struct Options {
@@ -25,6 +26,7 @@ pub(crate) struct Handle {
     pub(crate) local: LocalExecutor,
     pub(crate) reducer: Reducer,
     pub(crate) local_reducer: LocalReducer,
+    pub(crate) gate: Gate,
     /// Held by the one request that finishes a drop or a switch, so that a name can be used.
     pub(super) fencing: tokio::sync::Mutex<()>,
 }
@@ -56,5 +58,10 @@ pub(crate) fn start(shared: &NodeShared, options: Options) -> Handle {
     shared.tasks.spawn("snapshot-leases", Arc::clone(&leases).keep_expiring());
     let local_reducer = LocalReducer::new(local.clone(), reductions, threads, leases);
     let reducer = Reducer::new(router.clone(), Arc::new(local_reducer.clone()), fan_in);
-    Handle { router, local, reducer, local_reducer, fencing: tokio::sync::Mutex::default() }
+    let gate = Gate {
+        view: Arc::clone(&shared.view),
+        clock: Arc::clone(&shared.clock),
+        reducer: reducer.clone(),
+    };
+    Handle { router, local, reducer, local_reducer, gate, fencing: tokio::sync::Mutex::default() }
 }

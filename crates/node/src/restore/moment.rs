@@ -3,21 +3,21 @@
 //! Changes are rows, so the first backup after a moment contains those that lead up to it. Shards
 //! never merge, so each shard of that backup has its slots within one shard of the earlier one.
 
-use std::ops::{ControlFlow, RangeInclusive};
+mod selection;
+
+use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use breccia_backup::Summary;
 use breccia_service::changes::Feed;
-use breccia_service::changes::record::{self, Recorded, Sequence};
 use breccia_service::machine::read_applied;
 use breccia_service::meta::ClusterState;
-use breccia_store::{
-    Bounds, Durability, Engine, Reader, ShardBatch, SlotFilter, SlotRules, StoreError,
-};
-use breccia_types::{ShardId, Table, TableId, Timestamp, instant};
+use breccia_store::{Durability, Engine, ShardBatch, SlotFilter, SlotRules};
+use breccia_types::{ShardId, Table, Timestamp, instant};
 
+use self::selection::Selection;
 use super::blocking::Blocking;
 use super::error::RestoreError;
 use super::scratch::Scratch;
@@ -25,8 +25,6 @@ use super::source::{BackupSource, Fetcher};
 
 /// The most by which the timestamp of a command after a backup can precede the backup's own.
 const CLOCK_MARGIN: Duration = Duration::from_secs(2 * 60);
-/// The size of the changes that are applied at a time, in bytes.
-const BATCH_BYTES: usize = 4 << 20;
 
 /// A moment, and the backups before and after it.
 #[derive(Clone)]
@@ -45,16 +43,6 @@ pub(super) struct Replay {
     feed: u64,
     /// The shard of the earlier backup that is loaded and unchanged.
     parent: Option<ShardId>,
-}
-
-/// Consecutive changes of a shard.
-#[derive(Default)]
-struct Step {
-    batch: ShardBatch,
-    /// The first change that did not fit.
-    next: Option<Sequence>,
-    /// Whether the table was dropped or replaced, and when.
-    ended_at: Option<Timestamp>,
 }
 
 impl Interval {
@@ -128,21 +116,26 @@ impl Replay {
         let applied = into.run(move |it| Ok(read_applied(it.engine.open_shard(shard)?.as_ref())?));
         let applied = applied.await?.stamp;
         self.check_feed(shard, applied).await?;
-        let (table, moment, of) = (self.table.id, self.interval.moment, self.later.shard(shard));
-        let (mut next, mut ended_at) = (Some(Sequence::first_at(applied)), None);
-        while let Some(from) = next {
+        let of = self.later.shard(shard);
+        let mut selection = Selection::new(self.table.id, applied, self.interval.moment);
+        while !selection.is_complete() {
             let reading = self.scratch.run(move |scratch| {
-                let mut step = Step { ended_at, ..Step::default() };
-                let read =
-                    step.read(scratch.engine.open_shard(shard)?.as_ref(), table, from, moment);
-                read.map(|()| step).map_err(|error| of.store_error(error))
+                let batch = selection.next_batch(scratch.engine.open_shard(shard)?.as_ref());
+                Ok((batch.map_err(|error| of.store_error(error))?, selection))
             });
-            let step = reading.await?;
-            (next, ended_at) = (step.next, step.ended_at);
-            let batch = [(shard, step.batch)];
-            into.run(move |it| Ok(it.engine.write(&batch, Durability::Volatile)?)).await?;
+            let (batch, rest) = reading.await?;
+            selection = rest;
+            into.run(move |it| Ok(it.engine.write(&[(shard, batch)], Durability::Volatile)?))
+                .await?;
         }
-        match ended_at.map(instant::show) {
+        if let Some(at) = selection.entangled_until.map(instant::show) {
+            return Err(self.interval.not_covered(&format!(
+                "a transaction that began before table {} had a feed was being applied until {at}, \
+                 so choose a later moment",
+                self.table.name
+            )));
+        }
+        match selection.ended_at.map(instant::show) {
             None => Ok(is_last),
             Some(at) => Err(self.interval.not_covered(&format!(
                 "table {} was dropped or replaced at {at}, so choose an earlier moment",
@@ -203,44 +196,6 @@ impl Replay {
             None => "was turned off, restarted or had expired before the next backup",
         };
         Err(self.interval.not_covered(&format!("the feed of table {} {problem}", self.table.name)))
-    }
-}
-
-impl Step {
-    /// Reads the changes from `from` up to and including `moment`, as many as fit.
-    fn read(
-        &mut self,
-        shard: &dyn Reader,
-        table: TableId,
-        from: Sequence,
-        moment: Timestamp,
-    ) -> Result<(), StoreError> {
-        let mut bytes = 0;
-        record::visit(shard, table, from, |record| {
-            if record.sequence.at > moment || bytes >= BATCH_BYTES {
-                self.next = Some(record.sequence).filter(|next| next.at <= moment);
-                return Ok(ControlFlow::Break(()));
-            }
-            match record.change {
-                Recorded::Put { raw, stored } => {
-                    bytes += raw.len() + stored.len();
-                    self.batch.put(raw.to_vec(), stored.to_vec());
-                }
-                Recorded::Delete { raw } => {
-                    bytes += raw.len();
-                    self.batch.delete(raw.to_vec());
-                }
-                Recorded::DeleteRange { lower, upper } => {
-                    // Ends the batch, in which each deletion of a range must examine all rows.
-                    bytes = BATCH_BYTES;
-                    self.batch
-                        .delete_range(Bounds { lower: lower.to_vec(), upper: upper.to_vec() });
-                }
-                Recorded::Ended => self.ended_at = self.ended_at.or(Some(record.sequence.at)),
-                Recorded::Resumed => self.ended_at = None,
-            }
-            Ok(ControlFlow::Continue(()))
-        })
     }
 }
 

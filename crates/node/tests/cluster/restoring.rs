@@ -1,6 +1,7 @@
 //! Backups that are restored as new clusters, verified, and read without a cluster.
 
 mod together;
+mod whole_transactions;
 
 use std::collections::BTreeSet;
 use std::fs;

@@ -16,6 +16,7 @@ const COUNT: Kind = Integer { min: 0, max: i32::MAX, units: &[] };
 const DIGITS: Kind = Integer { min: -15, max: 3, units: &[] };
 const BYTEA_STYLES: Kind = Choice(&["hex", "escape"]);
 const COMMIT_LEVELS: Kind = Choice(&["on", "off", "local", "remote_write", "remote_apply"]);
+const CONSISTENCY: Kind = Choice(&["linearizable", "snapshot"]);
 const INTERVAL_STYLES: Kind = Choice(&["postgres", "postgres_verbose", "sql_standard", "iso_8601"]);
 const PLAN_MODES: Kind = Choice(&["auto", "force_generic_plan", "force_custom_plan"]);
 const SEVERITIES: Kind = Choice(&[
@@ -29,6 +30,7 @@ pub(super) const DEFINITIONS: &[Definition] = &[
     define("application_name", "", Label, "The name that the client gives itself."),
     define("array_nulls", "on", Fixed(&Bool), "NULL in an array literal is a null."),
     define("breccia.allow_partial", "off", Bool, "Skips unavailable shards with a warning."),
+    define("breccia.consistency", "linearizable", CONSISTENCY, "The consistency of each query."),
     define("breccia.max_staleness", "0", TIME, "How stale rows may be; 0 is linearizable."),
     define("breccia.strict", "off", Bool, "Fails on rows that do not fit their columns."),
     define("bytea_output", "hex", Fixed(&BYTEA_STYLES), "The text form of bytea."),

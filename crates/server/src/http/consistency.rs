@@ -9,6 +9,9 @@ use super::app::App;
 
 pub(crate) use breccia_api::CONSISTENCY_METADATA as HEADER;
 
+/// The value that requests a query which sees no transaction in part.
+const SNAPSHOT: &str = "snapshot";
+
 impl App {
     /// Returns an app whose reads use the requested consistency. Without the header, reads are
     /// linearizable.
@@ -18,6 +21,17 @@ impl App {
     pub(crate) fn reading(&self, asked: Option<&[u8]>) -> Result<Self, RequestError> {
         let Some(asked) = asked else { return Ok(self.clone()) };
         Ok(self.at(self.node.reading(parse(asked)?)))
+    }
+
+    /// Like [`App::reading`], for an SQL query, which also supports `snapshot`.
+    #[cfg(feature = "sql")]
+    pub(crate) fn querying(&self, asked: Option<&[u8]>) -> Result<Self, RequestError> {
+        if asked.map(<[u8]>::trim_ascii) != Some(SNAPSHOT.as_bytes()) {
+            return self.reading(asked);
+        }
+        let mut state = super::app::AppState::clone(self);
+        state.sql = state.sql.consistent();
+        Ok(Self::new(state))
     }
 }
 
@@ -32,9 +46,14 @@ pub(crate) fn parse(asked: &[u8]) -> Result<Consistency, RequestError> {
         ("linearizable", _) => Ok(Consistency::Linearizable),
         ("strict", _) => Ok(Consistency::Strict),
         (_, Some(millis)) => Ok(Consistency::Stale { max: Duration::from_millis(millis) }),
+        (SNAPSHOT, _) => Err(RequestError::InvalidArgument {
+            argument: HEADER,
+            reason: "only SQL queries support snapshot".to_owned(),
+        }),
         _ => Err(RequestError::InvalidArgument {
             argument: HEADER,
-            reason: "use linearizable, strict, or stale:MILLISECONDS".to_owned(),
+            reason: "use linearizable, strict, or stale:MILLISECONDS; SQL also supports snapshot"
+                .to_owned(),
         }),
     }
 }

@@ -117,8 +117,10 @@ impl Database for NodeDatabase {
         let revocation_check = self.revocation_check(&translation);
         let reading_stale = |max| self.sql.at(self.node.reading(Consistency::Stale { max }));
         let stale = options.staleness_max.map(reading_stale);
+        let sql = stale.as_ref().unwrap_or(&self.sql);
+        let consistent = options.is_consistent.then(|| sql.clone().consistent());
         let mut events =
-            stale.as_ref().unwrap_or(&self.sql).query_postgres(translation, asked, mode);
+            consistent.as_ref().unwrap_or(sql).query_postgres(translation, asked, mode);
         let mut request = RequestContext::default();
         if self.is_confirmed.swap(false, Ordering::Relaxed) {
             request = request.with_current_tables();

@@ -6,10 +6,10 @@ use breccia_ring::slot_of;
 use breccia_store::{Captured, StoreError, Transaction, key};
 use breccia_types::redis::Database;
 use breccia_types::table::MEMBERS_TABLE_ID;
-use breccia_types::{Partition, Slot, TableId};
+use breccia_types::{Partition, Slot, TableId, Timestamp};
 
+use super::Feeds;
 use super::record::{self, Recorded, Sequence};
-use super::{Feed, Feeds};
 use crate::rules::FeedRule;
 use crate::service::DroppedTables;
 
@@ -22,39 +22,87 @@ impl Feeds {
         dropped: &DroppedTables,
         changed: &mut BTreeSet<TableId>,
     ) -> Result<(), StoreError> {
+        let recorded = self.record_captured(transaction, dropped, changed, None);
+        self.next_number = 0;
+        recorded
+    }
+
+    /// Like [`Feeds::record`], for one part of a transaction that the current command has finished.
+    pub(crate) fn record_finish(
+        &mut self,
+        transaction: &mut Transaction<'_>,
+        dropped: &DroppedTables,
+        changed: &mut BTreeSet<TableId>,
+        decided_at: Timestamp,
+    ) -> Result<(), StoreError> {
+        self.record_captured(transaction, dropped, changed, Some(decided_at))
+    }
+
+    /// Records that a committed part has skipped its writes to a dropped table. The feed lacks
+    /// them, so for a restore, the table ends at the decision.
+    pub(crate) fn record_skipped(
+        &mut self,
+        transaction: &mut Transaction<'_>,
+        table: TableId,
+        decided_at: Timestamp,
+    ) {
+        self.store(transaction, table, None, &Recorded::Ended, Some(decided_at));
+    }
+
+    fn record_captured(
+        &mut self,
+        transaction: &mut Transaction<'_>,
+        dropped: &DroppedTables,
+        changed: &mut BTreeSet<TableId>,
+        decided_at: Option<Timestamp>,
+    ) -> Result<(), StoreError> {
         let Some(Captured { ranges, keys }) = transaction.take_captured() else { return Ok(()) };
-        let mut numbers = 0..u32::MAX;
-        let mut shortened = BTreeSet::new();
-        let mut next_number = |table| {
-            changed.insert(table);
-            if self.all.get(&table).is_some_and(Feed::is_shortening) {
-                shortened.insert(table);
-            }
-            numbers.next().unwrap_or(u32::MAX)
-        };
         for range in &ranges {
             let Some((table, rule)) = self.owner(&range.lower) else { continue };
-            let change = match dropped.is_gone(table) {
-                true => Recorded::Ended,
-                false => Recorded::DeleteRange { lower: &range.lower, upper: &range.upper },
+            let change = if dropped.is_gone(table) {
+                Recorded::Ended
+            } else {
+                Recorded::DeleteRange { lower: &range.lower, upper: &range.upper }
             };
             let slot = if let Partition::Slot(slot) = rule.partition { Some(slot) } else { None };
-            append(transaction, (table, rule), next_number(table), slot, &change);
+            self.store(transaction, table, slot, &change, decided_at);
+            changed.insert(table);
         }
         let mut seen = HashSet::new();
         for raw in keys.iter().filter(|raw| keys.len() == 1 || seen.insert(*raw)) {
             let Some((table, rule)) = self.owner(raw) else { continue };
+            let slot = slot(rule, raw);
             let stored = transaction.get_raw(raw)?;
             let change = match &stored {
                 Some(stored) => Recorded::Put { raw, stored },
                 None => Recorded::Delete { raw },
             };
-            append(transaction, (table, rule), next_number(table), slot(rule, raw), &change);
-        }
-        for table in shortened {
-            self.on_change(transaction, table);
+            self.store(transaction, table, slot, &change, decided_at);
+            changed.insert(table);
         }
         Ok(())
+    }
+
+    /// Stores the next change of the current command, if the table has a feed.
+    fn store(
+        &mut self,
+        transaction: &mut Transaction<'_>,
+        table: TableId,
+        slot: Option<Slot>,
+        change: &Recorded<'_>,
+        decided_at: Option<Timestamp>,
+    ) {
+        let Some(feed) = self.all.get(&table) else { return };
+        let sequence = Sequence { at: transaction.timestamp(), number: self.next_number };
+        self.next_number = self.next_number.saturating_add(1);
+        // A restore relies on the retention that applied at the decision.
+        let promised = decided_at.and_then(|at| feed.periods.retention_at(at));
+        let retention = feed.rule.retention.max(promised.unwrap_or_default());
+        let stored = change.encode(decided_at, sequence.at.saturating_add(retention));
+        transaction.put_raw(record::raw_key(table, sequence, slot), stored);
+        if feed.is_shortening() {
+            self.on_change(transaction, table);
+        }
     }
 
     /// The table in whose feed a raw key is recorded.
@@ -86,6 +134,6 @@ pub(crate) fn append(
     change: &Recorded<'_>,
 ) {
     let at = transaction.timestamp();
-    let stored = change.encode(at.saturating_add(rule.retention));
+    let stored = change.encode(None, at.saturating_add(rule.retention));
     transaction.put_raw(record::raw_key(table, Sequence { at, number }, slot), stored);
 }

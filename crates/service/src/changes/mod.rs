@@ -134,6 +134,8 @@ pub(crate) struct Feeds {
     all: Arc<BTreeMap<TableId, Feed>>,
     /// The tables whose writes are captured, or `None` if there are none.
     captured: Option<Arc<BTreeSet<TableId>>>,
+    /// The number of the current command's next change, or 0 between commands.
+    next_number: u32,
 }
 
 impl Feeds {
@@ -151,7 +153,7 @@ impl Feeds {
             captured.insert(MEMBERS_TABLE_ID);
         }
         let captured = (!captured.is_empty()).then(|| Arc::new(captured));
-        Ok(Self { all: Arc::new(all), captured })
+        Ok(Self { all: Arc::new(all), captured, next_number: 0 })
     }
 
     /// Makes a transaction list the writes that these feeds must record.

@@ -37,6 +37,11 @@ impl Periods {
         self.iter().map(|period| period.retention).max()
     }
 
+    /// The retention of the period that includes this time.
+    pub(super) fn retention_at(&self, at: Timestamp) -> Option<Duration> {
+        self.iter().take_while(|period| period.from <= at).last().map(|period| period.retention)
+    }
+
     /// Begins a period, unless the last one has the same retention.
     pub(super) fn begin(&mut self, from: Timestamp, retention: Duration) {
         if self.last_retention() != Some(retention) {

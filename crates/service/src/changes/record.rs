@@ -8,11 +8,15 @@
 //!           03 | length u32 | lower | upper             a range of raw keys was deleted
 //!           04                                          the table was dropped or replaced
 //!           05                                          a rollback brought the table back
+//!           06 | decided at i64 | one of 01 to 04       a part of a transaction was finished
 //! ```
 //!
 //! All numbers are big-endian. The changes of one command have its timestamp, and are numbered
 //! from 0. A change that concerns all slots has the slot `ffff`, so both children of a split keep
 //! it.
+//!
+//! A part is finished after its transaction was decided in another shard. Its changes also have the
+//! timestamp of that decision, by which a restore selects all changes of the transaction or none.
 
 use std::ops::ControlFlow;
 
@@ -25,6 +29,7 @@ const DELETE: u8 = 2;
 const DELETE_RANGE: u8 = 3;
 const ENDED: u8 = 4;
 const RESUMED: u8 = 5;
+const DECIDED: u8 = 6;
 
 const ALL_SLOTS: u16 = u16::MAX;
 const KEY_BYTES: usize = 4 + 4 + 8 + 4 + 2;
@@ -85,6 +90,8 @@ pub struct Record<'r> {
     pub slot: Option<Slot>,
     /// The change.
     pub change: Recorded<'r>,
+    /// When the change was committed. For a part of a transaction, this precedes its place.
+    pub decided_at: Timestamp,
 }
 
 /// Returns the raw keys of all changes of a table.
@@ -110,7 +117,7 @@ pub fn visit(
     while let Some((raw, stored)) = cursor.item() {
         let body = stored.get(row::decode_head(stored)?.bytes..).unwrap_or_default();
         let found = body.first().copied().unwrap_or_default();
-        let unknown = StoreError::UnknownFormat { what: "a change", found, known: RESUMED };
+        let unknown = StoreError::UnknownFormat { what: "a change", found, known: DECIDED };
         if on_record(decode(raw, body).ok_or(unknown)?)?.is_break() {
             return Ok(());
         }
@@ -131,7 +138,7 @@ pub(super) fn raw_key(table: TableId, sequence: Sequence, slot: Option<Slot>) ->
 
 impl Recorded<'_> {
     /// Encodes the change as a stored row.
-    pub(super) fn encode(&self, expires_at: Timestamp) -> Vec<u8> {
+    pub(super) fn encode(&self, decided_at: Option<Timestamp>, expires_at: Timestamp) -> Vec<u8> {
         let (tag, first, second): (_, Option<&[u8]>, &[u8]) = match *self {
             Self::Put { raw, stored } => (PUT, Some(raw), stored),
             Self::Delete { raw } => (DELETE, None, raw),
@@ -141,7 +148,15 @@ impl Recorded<'_> {
         };
         let length = first.map(|it| u32::try_from(it.len()).unwrap_or(u32::MAX).to_be_bytes());
         let length = length.as_ref().map(|length| length.as_slice());
-        let parts = [&[tag][..], length.unwrap_or_default(), first.unwrap_or_default(), second];
+        let decided_at = decided_at.map(|at| at.as_micros().to_be_bytes());
+        let parts: [&[u8]; 6] = [
+            if decided_at.is_some() { &[DECIDED] } else { &[] },
+            decided_at.as_ref().map(|at| at.as_slice()).unwrap_or_default(),
+            &[tag],
+            length.unwrap_or_default(),
+            first.unwrap_or_default(),
+            second,
+        ];
         row::encode_parts(&parts, Some(expires_at))
     }
 }
@@ -151,6 +166,13 @@ fn decode<'r>(raw: &[u8], body: &'r [u8]) -> Option<Record<'r>> {
     let (number, slot) = rest.split_first_chunk()?;
     let at = Timestamp::from_micros((u64::from_be_bytes(*at) ^ SIGN).cast_signed());
     let sequence = Sequence { at, number: u32::from_be_bytes(*number) };
+    let (decided_at, body) = match body {
+        [DECIDED, rest @ ..] => {
+            let (micros, body) = rest.split_first_chunk()?;
+            (Timestamp::from_micros(i64::from_be_bytes(*micros)), body)
+        }
+        _ => (at, body),
+    };
     let (&tag, body) = body.split_first()?;
     let pair = || {
         let (length, rest) = body.split_first_chunk()?;
@@ -164,7 +186,8 @@ fn decode<'r>(raw: &[u8], body: &'r [u8]) -> Option<Record<'r>> {
         RESUMED => Recorded::Resumed,
         _ => return None,
     };
-    Some(Record { sequence, slot: Slot::new(u16::from_be_bytes(slot.try_into().ok()?)), change })
+    let slot = Slot::new(u16::from_be_bytes(slot.try_into().ok()?));
+    Some(Record { sequence, slot, change, decided_at })
 }
 
 #[cfg(test)]
@@ -188,9 +211,17 @@ mod tests {
             (Recorded::Resumed, b"\x05"),
         ] {
             let expires_at = Timestamp::from_micros(9);
-            assert_eq!(change.encode(expires_at), row::encode(body, Some(expires_at)));
+            assert_eq!(change.encode(None, expires_at), row::encode(body, Some(expires_at)));
             let record = decode(&raw, body).expect("decodes");
             assert_eq!((record.sequence, record.change), (sequence, change));
+            assert_eq!(record.decided_at, sequence.at);
+
+            let decided_at = Timestamp::from_micros(1);
+            let body = [b"\x06\0\0\0\0\0\0\0\x01", body].concat();
+            let stored = change.encode(Some(decided_at), expires_at);
+            assert_eq!(stored, row::encode(&body, Some(expires_at)));
+            let record = decode(&raw, &body).expect("decodes");
+            assert_eq!((record.decided_at, record.change), (decided_at, change));
         }
     }
 }

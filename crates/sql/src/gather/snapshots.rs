@@ -1,4 +1,4 @@
-//! Takes the snapshots of a query that may send more than one request to a shard.
+//! Takes the snapshots of a query that is consistent, or may send several requests to a shard.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use crate::stage::Stage;
 use crate::view::View;
 
 impl Gatherer {
-    /// Takes the snapshots before `plan` runs, unless it reads each shard with a single request.
+    /// Takes the snapshots before `plan` runs, if the query needs them.
     pub(crate) async fn prepare(
         &self,
         plan: &Arc<dyn ExecutionPlan>,
@@ -26,7 +26,7 @@ impl Gatherer {
         let may_repeat = plan.exists(|operator| Ok(operator.children().len() > 1))?;
         match stages {
             [] => Ok(()),
-            [only] if !may_repeat && self.reads_once(only)? => Ok(()),
+            [only] if !self.is_consistent && !may_repeat && self.reads_once(only)? => Ok(()),
             _ => self.take_snapshots(stages).await,
         }
     }
@@ -43,7 +43,7 @@ impl Gatherer {
     /// Takes snapshots for all stages of the query, unless it has them or some nodes cannot.
     pub(super) async fn take_snapshots(&self, stages: &[Stage]) -> Result<()> {
         let is_supported = stages.iter().all(|stage| stage.level() >= Level::SQL_PARAMETERS);
-        if !is_supported || self.snapshots.get().is_some() {
+        if !(is_supported || self.is_consistent) || self.snapshots.get().is_some() {
             return Ok(());
         }
         let (mut tables, mut shards) = (Vec::new(), BTreeSet::new());
@@ -53,8 +53,14 @@ impl Gatherer {
         }
         let (node, scope) = (self.node.clone(), self.scope.clone());
         let shards = Vec::from_iter(self.after_splits(shards));
+        let is_consistent = self.is_consistent;
         let taking = self.spawn(async move {
-            Snapshots::take(&node, &tables, &shards, &scope).await.map_err(external)
+            let taking = if is_consistent {
+                Snapshots::take_consistent(&node, &tables, &shards, &scope)
+            } else {
+                Snapshots::take(&node, &tables, &shards, &scope)
+            };
+            taking.await.map_err(external)
         });
         let taken = taking.await?;
         self.snapshots.get_or_init(|| taken);

@@ -24,6 +24,9 @@ impl Sql {
         parameters: &'a [Parameter],
         asked: &'a mut Asked,
     ) -> BoxFuture<'a, Option<ShortAnswer>> {
+        if self.is_consistent {
+            return Box::pin(std::future::ready(None));
+        }
         Box::pin(self.short_path.run(&self.node, sql, parameters, asked))
     }
 

@@ -11,6 +11,7 @@
 
 mod answers;
 mod cluster;
+mod consistent;
 mod corrections;
 mod decimals;
 mod disk_cache;

@@ -13,7 +13,7 @@ impl ParameterizedSql for App {
     type QueryStream = Messages<v1::QueryResponse>;
 
     methods! {
-        query [Read]: v1::ParameterizedQueryRequest => Messages<v1::QueryResponse>,
+        query []: v1::ParameterizedQueryRequest => Messages<v1::QueryResponse>,
     }
 }
 
@@ -21,6 +21,7 @@ async fn query(
     app: App,
     request: Request<v1::ParameterizedQueryRequest>,
 ) -> Result<Messages<v1::QueryResponse>, CallRejection> {
+    let app = sql::admit(&app, request.metadata())?;
     let deadline = Deadline::of(request.extensions());
     let request = request.into_inner();
     let parameters = parameters::from_messages(request.parameters)?;

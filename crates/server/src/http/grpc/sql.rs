@@ -5,20 +5,22 @@ use breccia_api::v1::sql_server::Sql;
 use breccia_sql::format::Format;
 use breccia_sql::{Asked, Parameter, SqlError};
 use breccia_types::reduce::{Gaps, Misfits, Progress};
+use breccia_types::{RequestError, Right};
 use futures::stream::{StreamExt, TryStreamExt};
+use tonic::metadata::MetadataMap;
 use tonic::{Request, Status};
 
 use super::{CallRejection, Messages, status_of, wire};
 use crate::http::app::App;
 use crate::http::deadline::Deadline;
-use crate::http::reduction;
 use crate::http::sql::{Column, End, Event, Query, ShortResult, busy_message, run};
+use crate::http::{consistency, reduction};
 
 impl Sql for App {
     type QueryStream = Messages<v1::QueryResponse>;
 
     methods! {
-        query [Read]: v1::QueryRequest => Messages<v1::QueryResponse>,
+        query []: v1::QueryRequest => Messages<v1::QueryResponse>,
     }
 }
 
@@ -26,8 +28,16 @@ async fn query(
     app: App,
     request: Request<v1::QueryRequest>,
 ) -> Result<Messages<v1::QueryResponse>, CallRejection> {
+    let app = admit(&app, request.metadata())?;
     let deadline = Deadline::of(request.extensions());
     Ok(responses(&app, request.into_inner(), Vec::new(), deadline).await)
+}
+
+/// Checks the caller's permission, and applies the requested consistency. `methods!` does this for
+/// other reads, but rejects the level that only queries support.
+pub(super) fn admit(app: &App, metadata: &MetadataMap) -> Result<App, RequestError> {
+    app.node.check_right(Right::Read)?;
+    app.querying(metadata.get(consistency::HEADER).map(|value| value.as_bytes()))
 }
 
 /// Runs a query, and streams its events.

@@ -4,6 +4,7 @@
 mod streaming;
 
 use axum::body::Body;
+use axum::extract::State;
 use axum::http::{Extensions, HeaderMap, HeaderName, HeaderValue, Version, header};
 use axum::response::{IntoResponse, Response};
 use breccia_sql::format::Format;
@@ -17,14 +18,15 @@ use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
 use self::streaming::StreamOptions;
-use super::extract::{JsonBody, Reading, accepts};
+use super::extract::{JsonBody, accepts};
 use super::problem::Problem;
 use super::reduce::CoverageBody;
 use super::scan::NDJSON;
+use crate::http::app::App;
 use crate::http::deadline::Deadline;
 use crate::http::limits::QUERY_JSON_BYTES_MAX;
 use crate::http::sql::{Column, End, Event, Query, ShortResult, busy_message, run};
-use crate::http::{parameters, reduction};
+use crate::http::{consistency, parameters, reduction};
 use crate::status::BUSY;
 
 /// The header that marks a response from the short path.
@@ -56,12 +58,14 @@ struct ColumnBody {
 type Events = BoxStream<'static, Result<Event, SqlError>>;
 
 pub(super) async fn query(
-    Reading(app): Reading,
+    State(app): State<App>,
     version: Version,
     headers: HeaderMap,
     extensions: Extensions,
     JsonBody(body): JsonBody<QueryBody>,
 ) -> Result<Response, Problem> {
+    let consistency = headers.get(consistency::HEADER).map(HeaderValue::as_bytes);
+    let app = app.of(&extensions).querying(consistency)?;
     let formats = [(NDJSON, Format::Ndjson), (CSV, Format::Csv), (ARROW, Format::Arrow)];
     let chosen = formats.into_iter().find(|(media_type, _)| accepts(&headers, media_type));
     let deadline = Deadline::of(&extensions);

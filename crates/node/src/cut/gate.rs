@@ -1,0 +1,200 @@
+//! The gate, which gives a query or a backup a period in which no transaction is half applied.
+//!
+//! Each round is a reduction, so it takes one request per node, and follows leaders and splits:
+//!
+//! 1. *Probe.* All leaders respond. An unavailable shard thus holds back no transaction.
+//! 2. *Close.* Each leader holds back decisions across shards, has its open ones finished, and
+//!    reports its decision mark.
+//! 3. *Confirm.* Each leader reports its mark again, and opens its gate.
+//!
+//! A gate is lost with its lease or its leader, so only equal marks prove that the period was quiet.
+
+pub(crate) mod wire;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use breccia_router::{Consistency, Reducer, Work};
+use breccia_types::redis::Database;
+use breccia_types::reduce::{Gaps, KeyRange, Misfits, Order};
+use breccia_types::{Level, NodeClock, RequestError, ShardId, Timestamp};
+use futures::future::BoxFuture;
+use tokio::runtime::Handle;
+use tokio::time::{Instant, sleep_until};
+
+use self::wire::{GateRequest, REDUCTION, ShardMark};
+use crate::base::view::ClusterView;
+
+/// The shortest time after which a gate opens even if its owner has died.
+const LEASE_MIN: Duration = Duration::from_secs(2);
+const LEASE_MAX: Duration = Duration::from_secs(5);
+/// A lease is longer by this multiple of the time that the probe has taken.
+const LEASE_PROBES: u32 = 8;
+/// The bounds of the period between attempts, which doubles each time.
+const PERIOD_MIN: Duration = Duration::from_millis(16);
+const PERIOD_MAX: Duration = Duration::from_millis(1_024);
+
+/// The decision mark of each shard, or `None` if the shard has not reported one.
+type Marks = BTreeMap<ShardId, Option<u64>>;
+
+/// Closes the gates of all shards.
+#[derive(Clone)]
+pub(crate) struct Gate {
+    pub(crate) view: Arc<ClusterView>,
+    pub(crate) clock: Arc<NodeClock>,
+    pub(crate) reducer: Reducer,
+}
+
+/// Opens the gates when it is dropped.
+pub(crate) struct ClosedGate {
+    gate: Gate,
+    token: u64,
+    marks: Marks,
+    is_reopened: bool,
+}
+
+impl Gate {
+    /// Whether this node knows that the cluster accepts transactions. Older nodes have no gate.
+    pub(crate) fn is_supported(&self) -> bool {
+        self.view.state().is_some_and(|state| state.level >= Level::TRANSACTIONS)
+    }
+
+    /// Holds back decisions, and returns once all earlier ones are finished. Cancel-safe.
+    pub(crate) async fn close(&self, deadline: Instant) -> Result<ClosedGate, RequestError> {
+        let mut period = PERIOD_MIN;
+        loop {
+            let probed_at = Instant::now();
+            self.round(GateRequest::Probe, deadline).await?;
+            let lease = LEASE_MAX.min(LEASE_MIN + probed_at.elapsed() * LEASE_PROBES);
+            let began = Instant::now();
+            let error = match self.try_close(lease, deadline.min(began + lease / 2)).await {
+                Err(error @ RequestError::ShardUnavailable { .. }) => error,
+                closed => return closed,
+            };
+            // Transactions get at least as much time as the failed attempt has taken.
+            let retry_at = Instant::now() + pause(self.clock.now(), began.elapsed(), period);
+            if retry_at >= deadline {
+                return Err(error);
+            }
+            sleep_until(retry_at).await;
+            period = PERIOD_MAX.min(period * 2);
+        }
+    }
+
+    async fn try_close(
+        &self,
+        lease: Duration,
+        deadline: Instant,
+    ) -> Result<ClosedGate, RequestError> {
+        let token = rand::random();
+        let mut closed =
+            ClosedGate { gate: self.clone(), token, marks: Marks::new(), is_reopened: false };
+        closed.marks = self.round(GateRequest::Close { token, lease }, deadline).await?;
+        if let Some((&shard, _)) = closed.marks.iter().find(|(_, mark)| mark.is_none()) {
+            let reason = "its transactions could not be paused and finished in time".to_owned();
+            return Err(RequestError::ShardUnavailable { shard, reason });
+        }
+        Ok(closed)
+    }
+
+    fn round(
+        &self,
+        request: GateRequest,
+        deadline: Instant,
+    ) -> BoxFuture<'static, Result<Marks, RequestError>> {
+        let order = Arc::new(Order {
+            reduction: REDUCTION,
+            request: request.encode(),
+            // An order must name a table, but no rows are read.
+            table: Database::SPREAD.table().view(),
+            keys: KeyRange::default(),
+            misfits: Misfits::default(),
+        });
+        let consistency = Consistency::Linearizable;
+        let work = Work { order, consistency, deadline, meter: Arc::default() };
+        let shards: Vec<ShardId> = self.view.placement().shards().map(|(shard, _)| shard).collect();
+        let reducer = self.reducer.clone();
+        Box::pin(async move {
+            let reduced = reducer.reduce_across_splits(&shards, &work, Gaps::Refuse).await?;
+            let marks = ShardMark::decode_all(reduced.partial.unwrap_or_default());
+            let marks = marks.map_err(RequestError::internal)?;
+            Ok(marks.into_iter().map(|found| (found.shard, found.mark)).collect())
+        })
+    }
+}
+
+impl ClosedGate {
+    /// Opens the gates. Returns a shard that has been split or has committed a transaction across
+    /// shards since they were closed, if there is one.
+    pub(crate) async fn reopen(
+        mut self,
+        deadline: Instant,
+    ) -> Result<Option<ShardId>, RequestError> {
+        let after = self.gate.round(GateRequest::Confirm { token: self.token }, deadline).await?;
+        self.is_reopened = true;
+        Ok(self.marks.keys().copied().find(|shard| after.get(shard) != self.marks.get(shard)))
+    }
+}
+
+impl Drop for ClosedGate {
+    fn drop(&mut self) {
+        if !self.is_reopened
+            && let Ok(runtime) = Handle::try_current()
+        {
+            // If the request is lost, the leases expire.
+            let open = GateRequest::Open { token: self.token };
+            runtime.spawn(self.gate.round(open, Instant::now() + LEASE_MIN));
+        }
+    }
+}
+
+/// Returns a pause of at least `least` that ends at a multiple of `period`. Queries that were turned
+/// away then return together and share a gate, instead of turning each other away again.
+fn pause(now: Timestamp, least: Duration, period: Duration) -> Duration {
+    let earliest = u128::from(now.saturating_add(least).as_micros().unsigned_abs());
+    let past = earliest.checked_rem(period.as_micros()).and_then(|past| past.try_into().ok());
+    least + period.saturating_sub(Duration::from_micros(past.unwrap_or(0)))
+}
+
+#[cfg(test)]
+mod tests {
+    use breccia_types::TableOptions;
+    use breccia_types::transaction::Step;
+    use bytes::Bytes;
+
+    use super::*;
+    use crate::{Node, NodeConfig, TableStep};
+
+    #[tokio::test]
+    async fn a_commit_that_passes_a_lost_gate_is_detected() {
+        let config = NodeConfig { shards: Some(40), ..NodeConfig::in_memory() };
+        let node = Node::open(config).await.expect("opens");
+        let table = node.create_table("t", TableOptions::default()).await.expect("creates");
+        let steps = ["a", "b", "c"].map(|key| TableStep {
+            table: Arc::clone(&table),
+            step: Step::Write(table.put(key.into(), Bytes::new())),
+        });
+        let gate = &node.inner.requests.gate;
+        let deadline = Instant::now() + Duration::from_secs(60);
+
+        let closed = gate.close(deadline).await.expect("closes");
+        node.transactions().commit(steps[..1].to_vec(), None).await.expect("needs no gate");
+        assert_eq!(closed.reopen(deadline).await, Ok(None));
+
+        let closed = gate.close(deadline).await.expect("closes");
+        gate.round(GateRequest::Open { token: closed.token }, deadline).await.expect("opens");
+        node.transactions().commit(steps.to_vec(), None).await.expect("commits");
+        assert!(closed.reopen(deadline).await.expect("confirms").is_some());
+        node.shutdown().await;
+    }
+
+    #[test]
+    fn attempts_that_fail_at_different_times_are_repeated_together() {
+        let millis = Duration::from_millis;
+        for (now, least, expected) in [(17, 1, 15), (25, 6, 7), (25, 8, 23)] {
+            let now = Timestamp::from_micros(now * 1_000);
+            assert_eq!(pause(now, millis(least), millis(16)), millis(expected));
+        }
+    }
+}
