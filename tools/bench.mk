@@ -45,6 +45,11 @@ bench-postgres: $(BUILD_UNLESS_GIVEN) ## Compare the PostgreSQL protocol on thre
 	@tools/interop.sh postgres_bench.py $(or $(BINARY),$(TARGET)/release/breccia) \
 	  $(if $(ONLY),--only $(ONLY)) $(if $(SMALL),--small)
 
+bench-transactions: $(BUILD_UNLESS_GIVEN) ## Measure transfers, contention and a killed coordinator on three nodes; options: BINARY, OLD, ONLY, ROUNDS, SMALL=1
+	@tools/setup.sh python3-venv
+	@tools/interop.sh transactions_bench.py $(or $(BINARY),$(TARGET)/release/breccia) $(OLD) \
+	  $(if $(ONLY),--only $(ONLY)) $(if $(ROUNDS),--rounds $(ROUNDS)) $(if $(SMALL),--small)
+
 bench-collections: $(BUILD_UNLESS_GIVEN) ## Compare collections with Valkey and Kvrocks; MODE=sizes compares small with large ones
 	@tools/bench-collections.sh $(MODE) $(ONLY)
 

@@ -34,7 +34,7 @@ MEASUREMENTS = {
     "queue": measure.queue,
 }
 SYSTEMS = ["breccia", "postgres", "sqlite"]
-SMALL = Sizes(rows=2_000, medium_rows=4_000, large_rows=12_000, seconds=1, rounds=1)
+SMALL = Sizes(rows=2_000, medium_rows=4_000, large_rows=12_000, seconds=1, rounds=1, pairs=1)
 # The other systems are only there for orientation, and get fewer and shorter rounds.
 PEER_ROUNDS_MAX = 3
 PEER_SECONDS = 1

@@ -13,6 +13,7 @@ from typing import Any
 
 from indexes_data import LATER, QUERIES, TITLE, Database, Request, Row, Setup, upsert
 from node import open_duckdb
+from paired import Round
 from postgres_server import ENVIRONMENT, output_of, serving
 from scale_cluster import Failure, Node, require, retry
 from scale_proxy import NODE_HOST
@@ -77,6 +78,10 @@ class Breccia(Database):
         require(summary["rows_written"] == len(rows), f"rows were rejected: {summary}")
 
     def rate(self, request: Request, seconds: int, connections: int) -> float:
+        return self.round(request, seconds, connections).rate
+
+    def round(self, request: Request, seconds: int, connections: int) -> Round:
+        before = self.node.processor_seconds()
         path = "/v1/tables/offers/rows/%10d"
         if request in QUERIES:
             argument = '"%10d"' if request is Request.BY_KEY else "%10d"
@@ -92,7 +97,8 @@ class Breccia(Database):
         report = output_of("wrk", *flags, f"http://{NODE_HOST}:{self.node.http}", "--", *arguments)
         requests, microseconds, failed = map(int, report.splitlines()[-1].split())
         require(requests and not failed, f"{request.value}: {failed} of {requests} requests failed")
-        return requests / microseconds * 1e6
+        used = self.node.processor_seconds() - before
+        return Round(requests / microseconds * 1e6, used / requests * 1e6)
 
     def settle(self) -> None:
         # The node would close a connection that stays idle.

@@ -7,10 +7,13 @@ import statistics
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 
 from indexes_data import LATER, NEXT, QUERIES, Database, Offers, Request, Row, Setup
+from indexes_databases import Breccia
 from node import timed
+from paired import Round, alternate, compare, summarize
 from scale_cluster import require
 
 Figures = dict[str, float]
@@ -22,6 +25,8 @@ PORTS_PER_DATABASE = 3
 # The consumer takes at most this many groups of rows under writes.
 QUEUE_GROUPS_MAX = 500
 QUERIES_AFTER_RESTART = 21
+# Only whole scans count, so a shorter round would give a coarse rate.
+SCAN_SECONDS = 3
 
 
 @dataclass(frozen=True)
@@ -34,6 +39,8 @@ class Sizes:
     tight_memory_mebibytes: int = 256
     seconds: int = 2
     rounds: int = 5
+    # The rounds of a comparison with the old binary.
+    pairs: int = 16
 
 
 @dataclass(frozen=True)
@@ -172,16 +179,24 @@ def unindexed(run: Run) -> Figures:
     databases = [run.scratch(run.system), run.scratch(run.old)]
     for database in databases:
         verify(database)
-    figures = {}
+    figures: Figures = {}
     requests = {"gets": Request.GET, "scans": Request.BY_INDEX, "puts": Request.PUT}
     for name, request in requests.items():
-        # More scans would only wait in a queue, and outlast their round.
-        connections = 1 if name == "scans" else CONNECTIONS
-        new, old = run.rates(*(Load(database, request, connections) for database in databases))
-        figures[f"{name}/s"] = statistics.median(new)
-        figures[f"{name} ÷ those of the old binary"] = ratio(new, old)
-        figures[f"{name} of the old binary, slowest ÷ fastest round"] = min(old) / max(old)
+        loads = (partial(short_round, database, request) for database in databases)
+        new, old = alternate(run.sizes.pairs, *loads)
+        figures |= summarize(name, new) | compare(f"{name} ÷ the old binary", new, old)
     return figures
+
+
+def short_round(database: Database, request: Request) -> Round:
+    assert isinstance(database, Breccia)
+    if request is Request.BY_INDEX:
+        # Concurrent scans would only wait in a queue, and outlast their round.
+        measured = database.round(request, SCAN_SECONDS, connections=1)
+    else:
+        measured = database.round(request, 1, CONNECTIONS)
+    database.settle()
+    return measured
 
 
 def build(run: Run) -> Figures:

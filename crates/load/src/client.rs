@@ -22,12 +22,21 @@ impl Clients {
     ///
     /// # Errors
     /// If the node is unreachable, or does not create the table.
-    pub(crate) async fn caller(&mut self, address: &str) -> Result<ClientCaller> {
+    pub(crate) async fn caller(
+        &mut self,
+        address: &str,
+        finds_leaders: bool,
+    ) -> Result<ClientCaller> {
         if let Some(table) = self.0.get(address) {
             return Ok(ClientCaller(table.clone()));
         }
         // Retries would hide errors from the report.
-        let client = Client::builder().tries_max(1).connect_to(address).await?;
+        let builder = Client::builder().tries_max(1);
+        let client = if finds_leaders {
+            builder.connect([address]).await?
+        } else {
+            builder.connect_to(address).await?
+        };
         let table = match client.create_table(BENCH_TABLE, TableOptions::default()).await {
             Err(error) if error.code() == Some(Code::TableExists) => {
                 client.table(BENCH_TABLE).await?

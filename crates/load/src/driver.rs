@@ -57,6 +57,9 @@ pub(crate) struct Measured {
     /// Operations of an open loop whose intended start had passed, and which were never sent
     /// because the target could not keep the rate.
     pub(crate) unsent: u64,
+    /// The fewest operations that any connection completed before the end of a round. Later ones do
+    /// not count, because even a starved operation succeeds once the other connections stop.
+    pub(crate) slowest_connection: Option<u64>,
 }
 
 impl Measured {
@@ -110,6 +113,8 @@ impl Measured {
         self.missing += other.missing;
         self.failed += other.failed;
         self.unsent += other.unsent;
+        self.slowest_connection =
+            self.slowest_connection.into_iter().chain(other.slowest_connection).min();
         if self.first_failure.is_none() {
             self.first_failure.clone_from(&other.first_failure);
         }
@@ -162,6 +167,7 @@ impl Driver {
         let mut batch = Vec::with_capacity(self.pace.pipeline);
         let mut starts = Vec::with_capacity(self.pace.pipeline);
         let mut done = Vec::with_capacity(self.pace.pipeline);
+        let mut completed = 0;
         loop {
             starts.clear();
             match self.pace.interval {
@@ -183,10 +189,13 @@ impl Driver {
             for ((operation, started), done) in batch.iter().zip(&starts).zip(&done) {
                 if done.at >= from {
                     self.measured.record(operation.kind, *started, done)?;
+                    completed +=
+                        u64::from(done.at < end && !matches!(done.outcome, Outcome::Failed(_)));
                 }
             }
         }
         self.measured.elapsed = Instant::now().saturating_duration_since(from);
+        self.measured.slowest_connection = Some(completed);
         Ok((self.measured, self.connection))
     }
 

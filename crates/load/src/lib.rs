@@ -19,6 +19,7 @@ mod progress;
 #[path = "../../breccia/src/table_view.rs"]
 mod table_view;
 
+mod accounts;
 mod client;
 mod driver;
 mod etcd;
@@ -33,6 +34,7 @@ mod workload;
 
 use std::io;
 use std::process::ExitCode;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
@@ -42,7 +44,8 @@ use rand::rngs::SmallRng;
 use serde_json::Value;
 use tokio::runtime::{Builder, Runtime};
 
-use self::args::{BenchArgs, Distribution, Target};
+use self::accounts::Accounts;
+use self::args::{BenchArgs, Distribution, Target, Workload};
 use self::driver::{Pace, load_records, run as run_workload};
 use self::exit::{Exit, exit_of};
 use self::in_process::InProcess;
@@ -172,6 +175,13 @@ async fn measure(args: BenchArgs) -> Result<Exit> {
             }
         }
     }
+    for bench in &benches {
+        if let Some(Connection::Accounts(accounts)) = bench.connections.first()
+            && !args.no_verify
+        {
+            accounts.verify(args.records).await?;
+        }
+    }
     let targets = benches.into_iter().map(|bench| bench.report).collect();
     let mut parameters = args.parameters();
     if inproc {
@@ -199,11 +209,7 @@ async fn prepare(
     node: Option<&InProcess>,
     values: &Values,
 ) -> Result<Bench> {
-    let mut connections = Vec::with_capacity(args.connections);
-    let mut clients = client::Clients::default();
-    for number in 0..args.connections {
-        connections.push(Connection::open(target, number, node, &mut clients).await?);
-    }
+    let mut connections = connect(args, target, node).await?;
     let mut server = String::new();
     if let Some(first) = connections.first_mut() {
         server = first.describe().await;
@@ -221,6 +227,28 @@ async fn prepare(
     let report =
         TargetReport { target: target.to_string(), server, load_seconds, rounds: Vec::new() };
     Ok(Bench { connections, records: Records::new(args.records, args.connections), report })
+}
+
+async fn connect(
+    args: &BenchArgs,
+    target: &Target,
+    node: Option<&InProcess>,
+) -> Result<Vec<Connection>> {
+    if let Target::GrpcCluster(addresses) = target
+        && matches!(args.workload, Workload::Transfer | Workload::MergeTransfer)
+    {
+        // The client finds the other nodes by itself.
+        let accounts = Accounts::open(addresses.of(0), args.workload).await?;
+        return Ok((0..args.connections)
+            .map(|_| Connection::Accounts(Arc::clone(&accounts)))
+            .collect());
+    }
+    let mut connections = Vec::with_capacity(args.connections);
+    let mut clients = client::Clients::default();
+    for number in 0..args.connections {
+        connections.push(Connection::open(target, number, node, &mut clients).await?);
+    }
+    Ok(connections)
 }
 
 async fn one_round(

@@ -168,6 +168,11 @@ fn write_measured(out: &mut dyn Write, measured: &Measured) -> Result<()> {
         row("all", &measured.all_latencies()?);
     }
     writeln!(out, "{view}")?;
+    if measured.latencies.contains_key(&OperationKind::Transfer)
+        && let Some(count) = measured.slowest_connection
+    {
+        writeln!(out, "the slowest connection completed {count} transfers in a round")?;
+    }
     if measured.missing > 0 {
         writeln!(out, "{} reads found no record", measured.missing)?;
     }
@@ -211,6 +216,7 @@ fn measured_json(measured: &Measured) -> Result<Value> {
         "failed": measured.failed,
         "first_failure": measured.first_failure,
         "unsent": measured.unsent,
+        "slowest_connection_operations": measured.slowest_connection,
         "operations": operations,
     }))
 }

@@ -68,6 +68,7 @@ impl RespConnection {
                     self.server.add::<&[u8]>(&[b"GET", &operation.key]);
                 }
                 OperationKind::Update | OperationKind::Insert => self.write(operation),
+                OperationKind::Transfer => bail!("the Redis protocol does not support transfers"),
                 OperationKind::Scan => {
                     bail!("the Redis protocol does not support scans in key order")
                 }

@@ -1,11 +1,13 @@
 //! The target of a benchmark: a Redis protocol server, a node over gRPC, etcd, or a node inside
 //! this process.
 
+use std::sync::Arc;
 use std::time::Instant;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, anyhow};
 use futures::future::join_all;
 
+use crate::accounts::Accounts;
 use crate::args::Target;
 use crate::client::{ClientCaller, Clients};
 use crate::etcd::EtcdConnection;
@@ -47,6 +49,14 @@ pub(crate) struct Done {
     pub(crate) outcome: Outcome,
 }
 
+impl Done {
+    /// Records that an operation has just ended.
+    pub(crate) fn now(outcome: Result<Outcome>) -> Self {
+        let outcome = outcome.unwrap_or_else(|error| Outcome::Failed(error.to_string()));
+        Self { at: Instant::now(), outcome }
+    }
+}
+
 /// A server that is asked one operation with each call.
 pub(crate) trait Calls {
     /// Reads a record.
@@ -71,13 +81,13 @@ async fn call_once(server: &impl Calls, operation: &Operation) -> Done {
         OperationKind::Read => server.read(operation).await,
         OperationKind::Update | OperationKind::Insert => server.write(operation).await,
         OperationKind::Scan => server.scan(operation).await,
+        OperationKind::Transfer => Err(anyhow!("this target does not support transfers")),
         OperationKind::ReadModifyWrite => match server.read(operation).await {
             Ok(first) => server.write(operation).await.map(|second| first.and(second)),
             refused => refused,
         },
     };
-    let outcome = outcome.unwrap_or_else(|error| Outcome::Failed(error.to_string()));
-    Done { at: Instant::now(), outcome }
+    Done::now(outcome)
 }
 
 /// One of the connections to a target.
@@ -88,6 +98,8 @@ pub(crate) enum Connection {
     RespCluster(RespClusterConnection),
     /// To a node, through a shared Rust client.
     Client(ClientCaller),
+    /// To a table of accounts, through a shared Rust client.
+    Accounts(Arc<Accounts>),
     /// To a node, with unary gRPC calls.
     Grpc(GrpcConnection),
     /// To etcd.
@@ -122,8 +134,9 @@ impl Connection {
                 let connection = RespClusterConnection::connect(addresses.of(number)).await;
                 Ok(Self::RespCluster(connection.with_context(unreachable)?))
             }
-            Target::Grpc(addresses) => {
-                let caller = clients.caller(addresses.of(number)).await;
+            Target::Grpc(addresses) | Target::GrpcCluster(addresses) => {
+                let finds_leaders = matches!(target, Target::GrpcCluster(_));
+                let caller = clients.caller(addresses.of(number), finds_leaders).await;
                 Ok(Self::Client(caller.with_context(unreachable)?))
             }
             Target::GrpcUnary(addresses) => {
@@ -154,6 +167,10 @@ impl Connection {
             Self::Resp(connection) => connection.execute(batch, done).await,
             Self::RespCluster(connection) => connection.execute(batch, done).await,
             Self::Client(server) => call(server, batch, done).await,
+            Self::Accounts(accounts) => {
+                done.extend(join_all(batch.iter().map(|one| accounts.execute(one))).await);
+                Ok(())
+            }
             Self::Grpc(server) => call(server, batch, done).await,
             Self::Etcd(server) => call(server, batch, done).await,
             Self::InProcess(server) => call(server, batch, done).await,
@@ -166,7 +183,7 @@ impl Connection {
             Self::Resp(connection) => connection.describe().await.unwrap_or_default(),
             Self::RespCluster(connection) => connection.describe().await.unwrap_or_default(),
             Self::Etcd(_) => "etcd".to_owned(),
-            Self::Client(_) | Self::Grpc(_) | Self::InProcess(_) => {
+            Self::Client(_) | Self::Accounts(_) | Self::Grpc(_) | Self::InProcess(_) => {
                 format!("breccia_version:{}", env!("CARGO_PKG_VERSION"))
             }
         }

@@ -1,4 +1,4 @@
-//! The YCSB core workloads A to F as streams of operations.
+//! The YCSB core workloads A to F, and a few others, as streams of operations.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -22,14 +22,14 @@ impl Workload {
     pub(crate) const fn distribution(self) -> Distribution {
         match self {
             Self::D => Distribution::Latest,
-            Self::W => Distribution::Uniform,
+            Self::W | Self::Transfer | Self::MergeTransfer => Distribution::Uniform,
             Self::A | Self::B | Self::C | Self::E | Self::F => Distribution::Zipfian,
         }
     }
 
     /// What most operations are, how many of a hundred, and what the others are.
     const fn mix(self) -> (OperationKind, u32, OperationKind) {
-        use OperationKind::{Insert, Read, ReadModifyWrite, Scan, Update};
+        use OperationKind::{Insert, Read, ReadModifyWrite, Scan, Transfer, Update};
         match self {
             Self::A => (Read, 50, Update),
             Self::B => (Read, 95, Update),
@@ -38,6 +38,7 @@ impl Workload {
             Self::E => (Scan, 95, Insert),
             Self::F => (Read, 50, ReadModifyWrite),
             Self::W => (Update, 100, Update),
+            Self::Transfer | Self::MergeTransfer => (Transfer, 100, Transfer),
         }
     }
 }
@@ -55,12 +56,14 @@ pub(crate) enum OperationKind {
     Scan,
     /// Reads a record, then writes it.
     ReadModifyWrite,
+    /// Moves an amount between two records, in a transaction.
+    Transfer,
 }
 
 impl OperationKind {
     /// All kinds.
-    pub(crate) const ALL: [Self; 5] =
-        [Self::Read, Self::Update, Self::Insert, Self::Scan, Self::ReadModifyWrite];
+    pub(crate) const ALL: [Self; 6] =
+        [Self::Read, Self::Update, Self::Insert, Self::Scan, Self::ReadModifyWrite, Self::Transfer];
 
     /// Its name.
     pub(crate) const fn name(self) -> &'static str {
@@ -70,6 +73,7 @@ impl OperationKind {
             Self::Insert => "insert",
             Self::Scan => "scan",
             Self::ReadModifyWrite => "read-modify-write",
+            Self::Transfer => "transfer",
         }
     }
 }
@@ -81,7 +85,7 @@ pub(crate) struct Operation {
     pub(crate) kind: OperationKind,
     /// The record's key, or the first key of a scan.
     pub(crate) key: Bytes,
-    /// What is written; empty for reads and scans.
+    /// The value to write, or the key of the record that receives a transfer; otherwise empty.
     pub(crate) value: Bytes,
     /// Rows of a scan.
     pub(crate) rows: usize,
@@ -161,6 +165,7 @@ impl Generator {
         };
         let value = match kind {
             OperationKind::Read | OperationKind::Scan => Bytes::new(),
+            OperationKind::Transfer => key_of(self.other_than(record)).into(),
             _ => self.values.next(&mut self.random),
         };
         let rows = match kind {
@@ -168,6 +173,12 @@ impl Generator {
             _ => 0,
         };
         Operation { kind, key: Bytes::from(key_of(record)), value, rows }
+    }
+
+    fn other_than(&mut self, record: u64) -> u64 {
+        let records = self.records.written();
+        let other = self.chooser.choose(records, &mut self.random);
+        if other == record { (other + 1) % records } else { other }
     }
 
     /// All operations made so far were answered.

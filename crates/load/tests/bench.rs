@@ -57,6 +57,29 @@ fn both_kinds_of_grpc_clients_scan_and_insert() {
 }
 
 #[test]
+fn transfers_keep_the_sum_and_a_wrong_sum_fails_the_run() {
+    let (dir, node) = Node::alone();
+    let target = format!("grpc+cluster://{}", node.http);
+    let bench = |more: &[&str]| {
+        run_with(dir.path(), &[&["bench", "--target", &target], more, &SMALL].concat(), b"")
+    };
+    for workload in ["transfer", "merge-transfer"] {
+        let report = report(&bench(&["--workload", workload]).ok());
+        let round = &report["targets"][0]["rounds"][0];
+        assert_eq!(round["failed"], 0, "{round}");
+        let count = round["operations"]["transfer"]["count"].as_u64().expect("a count");
+        let slowest = round["slowest_connection_operations"].as_u64().expect("a count");
+        assert!(slowest * 4 <= count, "{round}");
+    }
+    let rows = node.run(&["export", "bench_accounts"]).ok();
+    let changed = rows.lines().map(report).find(|row| row["value"] != "1000").expect("a transfer");
+    node.run(&["put", "bench_accounts", changed["key"].as_str().expect("a key"), "1000"]).ok();
+    let said = bench(&["--workload", "transfer", "--no-load"]);
+    assert!(said.code != 0 && said.err.contains("instead of 500000"), "{said:?}");
+    assert_eq!(bench(&["--workload", "transfer", "--target", "inproc"]).code, 2);
+}
+
+#[test]
 fn workloads_run_in_process() {
     let dir = tempfile::tempdir().expect("dir");
     for (workload, operation) in [("d", "insert"), ("e", "scan"), ("f", "read-modify-write")] {

@@ -13,8 +13,8 @@ use crate::exit::Failure;
 #[derive(Debug, Args)]
 #[command(after_help = "\
 The benchmark writes keys from user00000000000000000000 to user99999999999999999999 on the target: \
-in the table `bench` or, over the Redis protocol, among its other keys. They are not removed \
-afterward.
+in the table `bench` or, over the Redis protocol, among its other keys. Transfers use the tables \
+`bench_accounts` and `bench_sums`. The keys are not removed afterward.
 
 Without --rate, each connection waits for its responses (a closed loop), so a server that stalls \
 receives fewer requests and the stall is barely visible. With --rate, operations start at that \
@@ -22,13 +22,14 @@ rate regardless of the server, and latency is measured from the intended start t
 coordinated omission).")]
 pub(crate) struct BenchArgs {
     /// The server to measure: resp://HOST:PORT (Breccia or Redis), grpc://HOST:PORT (one Rust
-    /// client that all callers share), grpc+unary://HOST:PORT (unary calls, as from other languages),
+    /// client that all callers share), grpc+cluster://HOST:PORT (one that sends each request to its
+    /// leader), grpc+unary://HOST:PORT (unary calls, as from other languages),
     /// etcd://HOST:PORT, or inproc for a node in this process. To spread the connections over
     /// several addresses, separate them with commas. Repeat the option to compare two servers in
     /// alternating rounds
     #[arg(long, value_name = "TARGET", default_value = "inproc")]
     pub(crate) target: Vec<Target>,
-    /// The YCSB workload
+    /// The workload; a to f are those of YCSB
     #[arg(long, value_enum, ignore_case = true, default_value = "a")]
     pub(crate) workload: Workload,
     /// The number of records to load before measuring
@@ -69,6 +70,9 @@ pub(crate) struct BenchArgs {
     /// Use the records that an earlier run loaded
     #[arg(long, conflicts_with = "load_only")]
     pub(crate) no_load: bool,
+    /// Do not check the sum of the balances after a workload of transfers
+    #[arg(long)]
+    pub(crate) no_verify: bool,
     /// The data directory of the inproc target [default: a temporary one]
     #[arg(long, value_name = "DIR")]
     pub(crate) data: Option<PathBuf>,
@@ -98,6 +102,14 @@ impl BenchArgs {
         if self.target.len() > 2 {
             return Err(Failure::usage("at most two targets can be compared"));
         }
+        if matches!(self.workload, Workload::Transfer | Workload::MergeTransfer) {
+            if !self.target.iter().all(|target| matches!(target, Target::GrpcCluster(_))) {
+                return Err(Failure::usage("transfers need --target grpc+cluster://HOST:PORT"));
+            }
+            if self.records < 2 {
+                return Err(Failure::usage("--records must be at least 2 for transfers"));
+            }
+        }
         let resp = self.target.iter().find(|target| {
             matches!(target, Target::Resp(_) | Target::RespWait(_) | Target::RespCluster(_))
         });
@@ -111,7 +123,7 @@ impl BenchArgs {
     }
 }
 
-/// A workload of the YCSB core.
+/// The mix of operations.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Workload {
     /// Update heavy: half reads, half updates, zipfian.
@@ -128,6 +140,10 @@ pub(crate) enum Workload {
     F,
     /// Updates only, uniform; not part of YCSB.
     W,
+    /// Reads two balances, and changes both in a guarded transaction, uniform.
+    Transfer,
+    /// Changes two balances in a transaction of merges, without reading them, uniform.
+    MergeTransfer,
 }
 
 /// How records are chosen.
@@ -154,6 +170,8 @@ pub(crate) enum Target {
     Grpc(Addresses),
     /// `grpc+unary://HOST:PORT,...`: the same, with a connection for each caller and unary calls.
     GrpcUnary(Addresses),
+    /// `grpc+cluster://HOST:PORT`: all nodes of a cluster, through a client that finds leaders.
+    GrpcCluster(Addresses),
     /// `etcd://HOST:PORT,...`: etcd's v3 API.
     Etcd(Addresses),
     /// `inproc`: a node in this process, without any network.
@@ -185,6 +203,7 @@ impl fmt::Display for Target {
             Self::RespCluster(address) => write!(f, "resp+cluster://{address}"),
             Self::Grpc(address) => write!(f, "grpc://{address}"),
             Self::GrpcUnary(address) => write!(f, "grpc+unary://{address}"),
+            Self::GrpcCluster(address) => write!(f, "grpc+cluster://{address}"),
             Self::Etcd(address) => write!(f, "etcd://{address}"),
             Self::InProcess => f.write_str("inproc"),
         }
@@ -200,8 +219,8 @@ impl FromStr for Target {
         }
         let wrong = || {
             "use resp://HOST:PORT, resp+cluster://HOST:PORT, resp+wait://HOST:PORT, \
-             grpc://HOST:PORT, grpc+unary://HOST:PORT, etcd://HOST:PORT or inproc; several \
-             addresses are separated by commas"
+             grpc://HOST:PORT, grpc+cluster://HOST:PORT, grpc+unary://HOST:PORT, \
+             etcd://HOST:PORT or inproc; several addresses are separated by commas"
                 .to_owned()
         };
         let (protocol, addresses) = text.split_once("://").ok_or_else(wrong)?;
@@ -216,6 +235,7 @@ impl FromStr for Target {
             "resp+cluster" => Ok(Self::RespCluster(addresses)),
             "grpc" | "http" => Ok(Self::Grpc(addresses)),
             "grpc+unary" => Ok(Self::GrpcUnary(addresses)),
+            "grpc+cluster" => Ok(Self::GrpcCluster(addresses)),
             "etcd" => Ok(Self::Etcd(addresses)),
             _ => Err(wrong()),
         }
@@ -234,6 +254,7 @@ mod tests {
             "resp+cluster://h:1,h:2",
             "grpc://[::1]:7400,h:1",
             "grpc+unary://h:1",
+            "grpc+cluster://h:1",
             "etcd://h:2",
             "inproc",
         ] {
