@@ -14,12 +14,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use breccia_functions::{Asked, FunctionService, Functions, Modules, with_functions};
-use breccia_node::{Consistency, Node};
+use breccia_node::{Consistency, Node, TableStep};
 use breccia_testkit::cluster::{self, SHARDS, config, open_again};
+use breccia_testkit::phases::{Phased, blocked, keys_apart};
 use breccia_testkit::stored;
 use breccia_testkit::waiting::{PATIENCE, wait_until};
 use breccia_types::limits::FUNCTION_FUEL_MAX;
 use breccia_types::reduce::Scope;
+use breccia_types::transaction::Step;
 use breccia_types::{
     Actor, FunctionKind, FunctionLimits, RequestError, RequestId, Table, TableOptions,
 };
@@ -512,6 +514,32 @@ async fn calls_that_cannot_be_made_are_refused_before_anything_runs() {
         let module = Bytes::copy_from_slice(module.as_bytes());
         let refused = functions.deploy(name, FunctionLimits::default(), module).await;
         assert_eq!(refused.expect_err("refused").actor(), Actor::Fix);
+    }
+    shut_down(members).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn functions_wait_for_a_transaction_that_has_locked_a_row_in_their_slot() {
+    let members = start(1).await;
+    let Member { node, functions, .. } = &members[0];
+    node.transactions().pause_resolver(true);
+    let table = Arc::new(table(node, "plain").await);
+    deploy(functions, "visits", VISITS).await;
+    deploy(functions, "lookup", LOOKUP).await;
+    let keys = keys_apart(node, &table, "key");
+    let locked = str::from_utf8(&keys[1]).expect("text");
+    let steps = keys.clone().map(|key| {
+        let put = table.put(key, Bytes::copy_from_slice(&40_u64.to_le_bytes()));
+        TableStep { table: Arc::clone(&table), step: Step::Write(put) }
+    });
+    for (function, expected) in [("visits", 41), ("lookup", 40)] {
+        let held = Phased::prepare(node, steps.clone()).await;
+        let calling = blocked([node], functions.call(&table, asked(function, locked))).await;
+        for other in 0..16 {
+            functions.call(&table, asked("visits", &format!("{other}"))).await.expect("runs");
+        }
+        held.commit().await;
+        assert_eq!(calling.await.map(|reply| number(&reply)), Ok(expected), "{function}");
     }
     shut_down(members).await;
 }

@@ -1,5 +1,6 @@
 //! Transactions over two shards that a test takes through their phases, or repeats without a pause.
 
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,56 +10,94 @@ use breccia_service::transactions::{
     Attempt, Decide, Decision, Identity, Intent, Participant, PlacedStep, Prepare, Reply, Request,
 };
 use breccia_types::transaction::Step;
-use breccia_types::{Slot, Table};
+use breccia_types::{Command, RequestId, Slot, Table};
 use bytes::Bytes;
 use tokio::sync::watch;
 
-/// A transaction with one write at its home and one in a part. Pause the resolvers of all nodes
-/// first, or they end it after a second.
+use crate::waiting::wait_until;
+
+/// A transaction with one step at its home and the others in one part. Pause the resolvers of all
+/// nodes first, or they end it after a second.
 pub struct Phased {
     node: Node,
-    attempt: Attempt,
-    home: PlacedStep,
-    part_slot: Slot,
-    participant: Participant,
+    prepare: Prepare,
+    decide: Decide,
 }
 
 impl Phased {
-    /// Prepares the second step. The first one must be in another shard, which becomes the home.
-    pub async fn prepare(node: &Node, [home, part]: [TableStep; 2]) -> Self {
-        let home = placed(0, home);
-        let part = placed(1, part);
-        let part_slot = part.slot;
+    /// Prepares all steps but the first, which must be in another shard and becomes the home.
+    pub async fn prepare(node: &Node, steps: impl Into<Vec<TableStep>>) -> Self {
+        let steps = steps.into();
+        let identity = Identity::of(steps.iter().map(|it| (it.table.name.as_str(), &it.step)));
+        let mut steps: Vec<_> = (0..).zip(steps).map(|(index, it)| placed(index, it)).collect();
+        let home = steps.remove(0);
+        let slot = steps.first().expect("a second step").slot;
         let expires_at = node.clock().now().saturating_add(Duration::from_secs(100));
         let id = expires_at.as_micros().cast_unsigned();
         let attempt = Attempt { expires_at, id, coordinator: node.id(), home: home.slot };
-        let shard = node.placement().shard_of(part_slot);
-        let prepare = Prepare { attempt, shard, waits: false, steps: vec![part] };
-        let reply = send(node, part_slot, Request::Prepare(prepare)).await;
+        let placement = node.placement();
+        let prepare = Prepare { attempt, shard: placement.shard_of(slot), waits: false, steps };
+        let reply = send(node, slot, Request::Prepare(prepare.clone()).command(None)).await;
         let Reply::Prepared { at } = reply else { panic!("{reply:?}") };
-        let participant = Participant { slots: part_slot.get()..=part_slot.get(), prepared_at: at };
-        Self { node: node.clone(), attempt, home, part_slot, participant }
+        let slots = placement.slot_range(prepare.shard).expect("a data shard");
+        let participants = vec![Participant { slots, prepared_at: at }];
+        let intent = Intent::Commit { steps: vec![home], participants };
+        let decide = Decide { attempt, shard: placement.shard_of(attempt.home), identity, intent };
+        Self { node: node.clone(), prepare, decide }
+    }
+
+    /// Returns the transaction's only attempt.
+    #[must_use]
+    pub const fn attempt(&self) -> &Attempt {
+        &self.prepare.attempt
+    }
+
+    /// Delivers a duplicate of the prepare.
+    pub async fn prepare_again(&self) -> Reply {
+        let slot = self.prepare.steps.first().expect("a step").slot;
+        send(&self.node, slot, Request::Prepare(self.prepare.clone()).command(None)).await
+    }
+
+    /// Decides and finishes the transaction.
+    pub async fn commit(&self) {
+        self.finish(&self.decide().await).await;
     }
 
     /// Commits the transaction, which applies only the write at its home.
     pub async fn decide(&self) -> Decision {
-        let participants = vec![self.participant.clone()];
-        let decide = Decide {
-            attempt: self.attempt,
-            shard: self.node.placement().shard_of(self.home.slot),
-            identity: Identity::default(),
-            intent: Intent::Commit { steps: vec![self.home.clone()], participants },
-        };
-        let reply = send(&self.node, self.home.slot, Request::Decide(decide)).await;
+        let reply = self.try_decide(None).await;
         let Reply::Committed(decision) = reply else { panic!("{reply:?}") };
         decision
     }
 
-    /// Applies the part, and leaves the decision open.
-    pub async fn finish(&self, decision: &Decision) {
-        let finish = Request::Finish(vec![decision.finish(&self.participant)]);
-        send(&self.node, self.part_slot, finish).await;
+    /// Asks the shard that now has the home slot to commit, and returns its reply.
+    pub async fn try_decide(&self, request_id: Option<RequestId>) -> Reply {
+        let command = Request::Decide(self.decide.clone()).command(request_id);
+        send(&self.node, self.attempt().home, command).await
     }
+
+    /// Applies the part, also if its shard has split, and leaves the decision open.
+    pub async fn finish(&self, decision: &Decision) {
+        for step in &self.prepare.steps {
+            let finish = Request::Finish(vec![decision.finish_at(step.slot)]);
+            send(&self.node, step.slot, finish.command(None)).await;
+        }
+    }
+}
+
+/// Runs a request until it waits for a lock on one of these nodes, and returns it unfinished.
+pub async fn blocked<'n, F: Future>(
+    nodes: impl IntoIterator<Item = &'n Node> + Copy,
+    request: F,
+) -> Pin<Box<F>> {
+    let waits = || nodes.into_iter().map(|it| it.transactions().metrics().lock_waits).sum::<u64>();
+    let before = waits();
+    let mut request = Box::pin(request);
+    tokio::select! {
+        _ = &mut request => panic!("the request did not wait for the lock"),
+        () = wait_until("the request waits for a lock", async || waits() > before) => {}
+    }
+    request
 }
 
 /// Returns two keys with this prefix that are in different shards.
@@ -110,8 +149,8 @@ fn placed(index: u32, TableStep { table, step }: TableStep) -> PlacedStep {
     PlacedStep { index, slot, step }
 }
 
-async fn send(node: &Node, slot: Slot, request: Request) -> Reply {
+async fn send(node: &Node, slot: Slot, command: Command) -> Reply {
     let shard = node.placement().shard_of(slot);
-    let outcome = node.transactions().send_raw(shard, request.command(None)).await;
+    let outcome = node.transactions().send_raw(shard, command).await;
     Reply::decode(outcome.expect("is sent").expect("is applied")).expect("decodes")
 }

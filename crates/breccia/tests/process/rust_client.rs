@@ -491,3 +491,35 @@ fn every_kind_of_stale_read_works_without_a_majority_or_says_that_its_bound_cann
         }
     });
 }
+
+#[test]
+fn transactions_take_effect_exactly_once_although_their_coordinator_is_killed() {
+    const KEYS: usize = 16;
+    const ROUNDS: usize = 10;
+    let mut cluster = Cluster::start();
+    cluster.wait_until_each_node_leads();
+    let runtime = runtime();
+    let client = runtime.block_on(connect(&cluster));
+    let table = runtime.block_on(create(&client, "t", "monoid:sum:i64"));
+    // Each key is the home of some transactions, so every node coordinates.
+    let add_to_all = |home: usize| {
+        let keys = (home..home + KEYS).map(|key| (key % KEYS).to_string());
+        keys.fold(client.transact(), |all, key| all.merge(&table, key, "1")).into_future()
+    };
+    runtime.block_on(async {
+        let mut commits = stream::iter(0..KEYS * ROUNDS).map(add_to_all).buffer_unordered(KEYS);
+        for number in 0..KEYS * ROUNDS {
+            commits.try_next().await.expect("commits");
+            if number == KEYS * ROUNDS / 4 {
+                kill_together(cluster.nodes.split_off(2));
+            }
+        }
+        for key in 0..KEYS {
+            let row = table.get(key.to_string()).await.expect("reads").expect("a row");
+            assert_eq!(row.presented, Some((KEYS * ROUNDS).to_string()), "key {key}");
+        }
+    });
+    wait_for("no lock is left", || {
+        cluster.nodes.iter().all(|node| node.metric("breccia_transaction_locks") == 0)
+    });
+}

@@ -3,6 +3,7 @@
 //! `BRECCIA_RELEASED` lists the binaries of those versions, separated by colons.
 
 mod feed;
+mod transactions;
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -170,6 +171,7 @@ fn finish(nodes: &BTreeMap<usize, Node>, old_level: u64) {
     wait_for("every shard uses the new level", || {
         nodes.values().all(|node| level(node)["level"] == LEVEL)
     });
+    transactions::assert_accepted(&nodes[&2]);
 }
 
 fn upgrade_in(order: [usize; NODES], released: &Path) {
@@ -200,6 +202,9 @@ fn upgrade_in(order: [usize; NODES], released: &Path) {
         tell(&nodes);
         let enough = 40 * (step as u64 + 1);
         wait_for("the load keeps up", || load.acknowledged.load(Ordering::SeqCst) >= enough);
+        if step == 0 && old_level < breccia_types::Level::TRANSACTIONS.get().into() {
+            transactions::assert_rejected(&nodes[&at]);
+        }
         // Old and new nodes must run each other's stages, with the results of the old version.
         if let Some(expected) = old_results.as_ref().filter(|_| step < NODES - 1) {
             nodes.values().for_each(|node| assert_eq!(query_results(node), *expected));

@@ -38,6 +38,7 @@ mod splitting;
 mod support;
 mod tables;
 mod tasks;
+mod transactions;
 mod traps;
 mod watching;
 

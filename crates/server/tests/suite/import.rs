@@ -1,6 +1,7 @@
 //! Imports over REST.
 
 use breccia_resources::memory::Account;
+use breccia_testkit::phases::{Phased, blocked, keys_apart, transfer};
 use serde_json::json;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
@@ -194,4 +195,26 @@ async fn lines_that_have_not_ended_stay_counted() {
     let ended = streams.iter().map(|stream| Box::pin(async { stream.peek(&mut [0]).await }));
     let first = tokio::time::timeout(PATIENCE, futures::future::select_all(ended)).await;
     assert!(first.is_ok(), "both were kept, although each exceeds the memory for requests");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_import_waits_for_a_locked_row_and_keeps_the_order_of_its_batches() {
+    // More rows than one batch holds.
+    const LINES: usize = 17_000;
+    let server = Running::start().await;
+    server.create("t", "plain").await;
+    let node = &server.node;
+    node.transactions().pause_resolver(true);
+    let table = node.table("t").await.expect("exists");
+    let keys = keys_apart(node, &table, "key");
+    let held = Phased::prepare(node, transfer(&[table.clone(), table], &keys, 1)).await;
+    let locked = str::from_utf8(&keys[1]).expect("text");
+    let line = |number: usize| json!({ "key": locked, "value": number.to_string() }).to_string();
+    let body = (1..=LINES).map(line).collect::<Vec<_>>().join("\n");
+    let import = server.send("POST", "/v1/tables/t/import", &[NDJSON], body.as_bytes());
+    let import = blocked([node], import).await;
+    held.commit().await;
+    assert_eq!(import.await.ok()["rows_written"], LINES);
+    let row = server.get(&format!("/v1/tables/t/rows/{locked}")).await.ok();
+    assert_eq!(row["value"], LINES.to_string());
 }
