@@ -249,6 +249,10 @@ impl Functions {
             Some(Err(Rejected::TooMuch { .. } | Rejected::Missing { .. })) => {
                 return Err(RequestError::Busy { shard: self.node.placement().shard_of(slot) });
             }
+            Some(Err(Rejected::Locked { .. })) => {
+                let shard = self.node.placement().shard_of(slot);
+                return Err(RequestError::LockTimeout { shard });
+            }
             Some(Err(Rejected::RequestIdReused { .. })) => {
                 return Err(RequestError::RequestIdReused);
             }

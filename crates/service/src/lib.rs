@@ -34,6 +34,7 @@ pub mod meta;
 pub mod rules;
 pub mod split;
 pub mod strings;
+pub mod transactions;
 pub mod upgrade;
 
 pub use machine::{Prepared, ShardMachine};

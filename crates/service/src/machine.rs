@@ -14,8 +14,9 @@ pub use crate::applied::{read_applied, read_durable_applied};
 use crate::changes::Feeds;
 use crate::commit::CommitCounts;
 use crate::entries::{IndexedTables, Maintainer};
-use crate::requests::{self, IdentifiedRequest};
+use crate::requests::{self, IdentifiedRequest, NewRequests};
 use crate::service::{DroppedTables, ServiceContext, Services, WriteError};
+use crate::transactions::{self, Applier, LockChanges, LockTable, Locks, Request, WorkingLocks};
 use crate::{builds, rules, split, upgrade};
 
 /// The name prefix of the records of dropped tables. The table's id follows as u32 BE.
@@ -33,6 +34,7 @@ pub struct ShardMachine {
     applied: Applied,
     dropped: DroppedTables,
     feeds: Feeds,
+    locks: Locks,
     indexed: IndexedTables,
     commits: CommitCounts,
     level: Level,
@@ -48,6 +50,7 @@ pub struct Prepared {
     applied: Applied,
     dropped: Option<DroppedTables>,
     feeds: Feeds,
+    locks: Option<LockChanges>,
     indexed: IndexedTables,
     changed: BTreeSet<TableId>,
     commits: CommitCounts,
@@ -67,6 +70,12 @@ impl Prepared {
     #[must_use]
     pub const fn dropped(&self) -> Option<&DroppedTables> {
         self.dropped.as_ref()
+    }
+
+    /// Whether commands that wait for locks may succeed once this batch is committed.
+    #[must_use]
+    pub fn releases_locks(&self) -> bool {
+        self.locks.as_ref().is_some_and(|changes| changes.releases_locks)
     }
 
     /// Takes the tables whose feeds have new changes or new settings in this batch.
@@ -91,7 +100,21 @@ impl ShardMachine {
         let indexed = IndexedTables::of(&Transaction::new(shard.as_ref()))?;
         let commits = CommitCounts::read(shard.as_ref())?;
         let is_sealed = split::sealed_at(shard.as_ref())?.is_some();
-        Ok(Self { shard, services, applied, dropped, feeds, indexed, commits, level, is_sealed })
+        let loaded = LockTable::load(shard.as_ref())?;
+        let locks = Locks::default();
+        locks.update(|table| *table = loaded);
+        Ok(Self {
+            shard,
+            services,
+            applied,
+            dropped,
+            feeds,
+            locks,
+            indexed,
+            commits,
+            level,
+            is_sealed,
+        })
     }
 
     /// The position up to which the log has been applied.
@@ -124,6 +147,20 @@ impl ShardMachine {
         &self.commits
     }
 
+    /// The parts, locks and open decisions of transactions.
+    #[must_use]
+    pub const fn locks(&self) -> &Locks {
+        &self.locks
+    }
+
+    /// Moves the lock table into a handle that outlives this state machine. A state machine that
+    /// used the handle before must not apply any more entries.
+    pub fn share_locks(&mut self, shared: &Locks) {
+        let own = self.locks.update(std::mem::take);
+        shared.update(|table| *table = own);
+        self.locks = shared.clone();
+    }
+
     /// Determines the writes and replies of entries, in order. The effects do not depend on which
     /// entries are prepared together, so replicas may batch them differently.
     ///
@@ -145,104 +182,86 @@ impl ShardMachine {
         entries: &[Entry],
         position: Option<&[u8]>,
     ) -> Result<Prepared, StoreError> {
+        let locks = self.locks.read();
         let mut transaction = Transaction::new(self.shard.as_ref());
-        let (mut dropped, mut commits) = (self.dropped.clone(), self.commits.clone());
-        let (mut feeds, mut changed) = (self.feeds.clone(), BTreeSet::new());
-        feeds.capture_in(&mut transaction);
-        let mut indexes = Maintainer::start(self.indexed.clone(), &mut transaction);
-        let (mut applied, mut level) = (self.applied, self.level);
+        self.feeds.capture_in(&mut transaction);
+        let mut state = BatchState {
+            indexes: Maintainer::start(self.indexed.clone(), &mut transaction),
+            transaction,
+            dropped: self.dropped.clone(),
+            feeds: self.feeds.clone(),
+            changed: BTreeSet::new(),
+            locks: WorkingLocks::new(&locks),
+            commits: self.commits.clone(),
+            requests: NewRequests::default(),
+            level: self.level,
+        };
+        let mut applied = self.applied;
         let mut outcomes = Vec::with_capacity(entries.len());
-        let (mut fuel_used, mut is_sealed) = (0, self.is_sealed);
+        let mut fuel_used = 0;
+        let mut is_sealed = self.is_sealed;
         for entry in entries {
             if is_sealed {
                 outcomes.push(entry.commands.iter().map(after_seal).collect());
                 continue;
             }
-            let known = CachedRecords {
-                dropped: &mut dropped,
-                feeds: &mut feeds,
-                indexes: &mut indexes,
-                commits: &mut commits,
-                level: &mut level,
-            };
-            let done = self.run_entry(&mut transaction, known, &mut changed, entry)?;
+            let done = self.run_entry(&mut state, entry)?;
             outcomes.push(done.outcomes);
             applied = Applied { index: entry.index, stamp: applied.stamp.max(done.timestamp) };
             fuel_used += done.fuel_used;
             is_sealed = done.is_sealed;
         }
-        let dropped = (dropped != self.dropped).then_some(dropped);
-        let mut batch = transaction.into_batch();
-        applied::put(&mut batch, applied, position, [self.level, level]);
+        let locks = state.locks.into_changes(&mut state.transaction);
+        let mut batch = state.transaction.into_batch();
+        applied::put(&mut batch, applied, position, [self.level, state.level]);
         Ok(Prepared {
             batch,
             outcomes,
             applied,
-            dropped,
-            feeds,
-            indexed: indexes.into_tables(),
-            changed,
-            commits,
-            level,
+            dropped: (state.dropped != self.dropped).then_some(state.dropped),
+            feeds: state.feeds,
+            locks,
+            indexed: state.indexes.into_tables(),
+            changed: state.changed,
+            commits: state.commits,
+            level: state.level,
             is_sealed,
             fuel_used,
         })
     }
 
-    /// Runs an entry's commands, and adds the tables whose feeds they change to `changed`.
     fn run_entry(
         &self,
-        transaction: &mut Transaction<'_>,
-        CachedRecords { dropped, feeds, indexes, commits, level }: CachedRecords<'_>,
-        changed: &mut BTreeSet<TableId>,
+        state: &mut BatchState<'_>,
         entry: &Entry,
     ) -> Result<EntryResult, StoreError> {
         let mut outcomes = Vec::with_capacity(entry.commands.len());
         let mut timestamp = entry.stamp;
-        let (mut new_requests, mut remembered_bytes) = (0, 0);
         let mut written_bytes = 0;
         let mut reply_bytes = 0;
-        let (mut fuel_used, mut is_sealed) = (0, false);
+        let mut fuel_used = 0;
+        let mut is_sealed = false;
         for command in &entry.commands {
             if is_sealed {
                 outcomes.push(after_seal(command));
                 continue;
             }
-            transaction.begin(timestamp);
+            state.transaction.begin(timestamp);
             timestamp = timestamp.next();
-            if written_bytes >= ENTRY_WRITTEN_BYTES_MAX
+            let is_full = written_bytes >= ENTRY_WRITTEN_BYTES_MAX
                 || reply_bytes >= ENTRY_REPLY_BYTES_MAX
-                || fuel_used >= ENTRY_FUEL_MAX
-            {
+                || fuel_used >= ENTRY_FUEL_MAX;
+            if is_full && !transactions::is_cleanup(command) {
                 outcomes.push(Err(Rejected::TooMuch { service: command.service }));
                 continue;
             }
-            let written_before = transaction.bytes_written();
-            let request = command
-                .request_id
-                .map(|id| IdentifiedRequest::new(id, command, (*level, &self.services)));
-            let known = match &request {
-                Some(request) => requests::recall(transaction, request)?,
-                None => None,
+            let written_before = state.transaction.bytes_written();
+            let outcome = if command.service == transactions::SERVICE_ID {
+                self.run_transaction_command(state, command)?
+            } else {
+                self.run_command(state, command, &mut fuel_used)?
             };
-            let outcome = match known {
-                Some(outcome) => outcome,
-                None if command.service == upgrade::SERVICE_ID => {
-                    raise(transaction, level, command)?
-                }
-                None => {
-                    let fuel_used = &mut fuel_used;
-                    let mut context = ServiceContext { transaction, dropped, fuel_used };
-                    let CommandResult { outcome, is_done } =
-                        run(&self.services, (&mut context, commits), command, *level)?;
-                    // A request that had no effect may be retried with the same id.
-                    if let Some(request) = request.filter(|_| is_done) {
-                        remembered_bytes += requests::remember(transaction, &request, &outcome);
-                        new_requests += 1;
-                    }
-                    outcome
-                }
-            };
+            let BatchState { transaction, dropped, feeds, changed, locks, indexes, .. } = state;
             feeds.record(transaction, dropped, changed)?;
             // Index entries do not count, so that an index never causes a command to be rejected.
             if command.service != builds::SERVICE_ID {
@@ -253,16 +272,59 @@ impl ShardMachine {
                 *feeds = Feeds::of(transaction)?;
                 feeds.capture_in(transaction);
                 changed.extend(feeds.tables());
+                locks.set_tables_with_feeds(feeds.tables().collect());
                 *indexes = Maintainer::start(IndexedTables::of(transaction)?, transaction);
             }
             reply_bytes += outcome.as_ref().map_or(0, Bytes::len);
             is_sealed = command.service == split::SERVICE_ID && outcome.is_ok();
             outcomes.push(outcome);
         }
-        if new_requests > 0 {
-            requests::forget(transaction, new_requests, remembered_bytes)?;
-        }
+        state.requests.end_entry(&mut state.transaction)?;
         Ok(EntryResult { outcomes, timestamp, fuel_used, is_sealed })
+    }
+
+    /// Runs a command, unless its request id has an outcome or its rows are locked.
+    fn run_command(
+        &self,
+        state: &mut BatchState<'_>,
+        command: &Command,
+        fuel_used: &mut u64,
+    ) -> Result<Outcome, StoreError> {
+        let BatchState { transaction, dropped, locks, commits, requests, level, .. } = state;
+        let request = command
+            .request_id
+            .map(|id| IdentifiedRequest::new(id, command, (*level, &self.services)));
+        if let Some(request) = &request
+            && let Some(outcome) = requests::recall(transaction, request)?
+        {
+            return Ok(outcome);
+        }
+        if command.service == upgrade::SERVICE_ID {
+            return raise(transaction, level, command);
+        }
+        if !locks.is_empty() && self.services.claims(command).iter().any(|it| locks.blocks(it)) {
+            return Ok(Err(Rejected::Locked { service: command.service }));
+        }
+        let mut context = ServiceContext { transaction, dropped, fuel_used };
+        let CommandResult { outcome, is_done } =
+            run(&self.services, (&mut context, commits), command, *level)?;
+        // A request that had no effect may be retried with the same id.
+        if let Some(request) = request.filter(|_| is_done) {
+            requests.remember(transaction, &request, &outcome);
+        }
+        Ok(outcome)
+    }
+
+    fn run_transaction_command(
+        &self,
+        state: &mut BatchState<'_>,
+        command: &Command,
+    ) -> Result<Outcome, StoreError> {
+        let request = Request::decode(command.payload.clone()).map_err(|_| unknown(command))?;
+        let BatchState { transaction, locks, dropped, feeds, changed, requests, .. } = state;
+        let shard = self.shard.shard();
+        Applier { shard, transaction, locks, dropped, feeds, changed, requests }
+            .apply(request, command.request_id)
     }
 
     /// Marks prepared entries as applied after their batch has been written, and returns their
@@ -277,6 +339,9 @@ impl ShardMachine {
         self.indexed = prepared.indexed;
         if let Some(dropped) = prepared.dropped {
             self.dropped = dropped;
+        }
+        if let Some(changes) = prepared.locks {
+            self.locks.update(|table| changes.apply_to(table));
         }
         prepared.outcomes
     }
@@ -298,13 +363,18 @@ struct CommandResult {
     is_done: bool,
 }
 
-/// The shard's own records that are cached in memory.
-struct CachedRecords<'k> {
-    dropped: &'k mut DroppedTables,
-    feeds: &'k mut Feeds,
-    indexes: &'k mut Maintainer,
-    commits: &'k mut CommitCounts,
-    level: &'k mut Level,
+/// The pending writes of a batch, and the shard's cached records as the batch has left them.
+struct BatchState<'s> {
+    transaction: Transaction<'s>,
+    dropped: DroppedTables,
+    feeds: Feeds,
+    /// The tables whose feeds have changed.
+    changed: BTreeSet<TableId>,
+    locks: WorkingLocks<'s>,
+    indexes: Maintainer,
+    commits: CommitCounts,
+    requests: NewRequests,
+    level: Level,
 }
 
 /// Records in the shard that a table was dropped.

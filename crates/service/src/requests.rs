@@ -68,6 +68,39 @@ impl IdentifiedRequest {
             .then(|| digest_of(command.service, &services.identity(command)));
         Self { id, service: command.service, digest }
     }
+
+    pub(crate) fn with_identity(id: RequestId, service: ServiceId, identity: &[u8]) -> Self {
+        Self { id, service, digest: Some(digest_of(service, identity)) }
+    }
+}
+
+/// The request ids that the current entry has used.
+#[derive(Default)]
+pub(crate) struct NewRequests {
+    count: usize,
+    bytes: u64,
+}
+
+impl NewRequests {
+    /// Stores the reply to a request that was just applied.
+    pub(crate) fn remember(
+        &mut self,
+        transaction: &mut Transaction<'_>,
+        request: &IdentifiedRequest,
+        outcome: &Outcome,
+    ) {
+        self.bytes += remember(transaction, request, outcome);
+        self.count += 1;
+    }
+
+    /// Removes old ids in proportion to the new ones, and resets the counts for the next entry.
+    pub(crate) fn end_entry(
+        &mut self,
+        transaction: &mut Transaction<'_>,
+    ) -> Result<(), StoreError> {
+        let Self { count, bytes } = std::mem::take(self);
+        if count > 0 { forget(transaction, count, bytes) } else { Ok(()) }
+    }
 }
 
 /// Returns the outcome of a request's first application, a rejection if a different request used

@@ -14,6 +14,7 @@ use breccia_types::wire::DecodeError;
 use crate::commit::CommitCounts;
 use crate::executor::Executor;
 use crate::machine::{DROPPED, RETIRED};
+use crate::transactions::{self, Claim, Request};
 use crate::upgrade;
 
 /// A set of methods that run next to the data.
@@ -90,6 +91,13 @@ pub trait Service: Send + Sync + 'static {
         false
     }
 
+    /// The rows that a write command reads or writes. The command waits while a transaction has
+    /// locked any of them. By default, a service bypasses locks.
+    #[doc(hidden)]
+    fn claims(&self, _command: &Bytes) -> Vec<Claim> {
+        Vec::new()
+    }
+
     /// The part of a write command that distinguishes it from another command with the same request
     /// id. A retry may differ in the other parts, which reflect what the forwarding node knew at
     /// the time.
@@ -110,6 +118,12 @@ pub trait Service: Send + Sync + 'static {
         _request: Bytes,
     ) -> Result<Bytes, ReadError> {
         Err(ReadError::NotOffered { service: self.id() })
+    }
+
+    /// The rows whose locks a linearizable read waits for. By default, a read ignores locks.
+    #[doc(hidden)]
+    fn read_claims(&self, _request: &Bytes) -> Vec<Claim> {
+        Vec::new()
     }
 
     /// The executor of a read that must not run on the node's shared threads.
@@ -281,6 +295,7 @@ impl Services {
     pub fn know(&self, command: &Command) -> bool {
         match command.service {
             upgrade::SERVICE_ID => upgrade::decode(&command.payload).is_ok(),
+            transactions::SERVICE_ID => Request::decode(command.payload.clone()).is_ok(),
             service => self.get(service).is_some_and(|service| service.knows(&command.payload)),
         }
     }
@@ -288,6 +303,9 @@ impl Services {
     /// The feature level that a shard must have for a write command.
     #[must_use]
     pub fn level(&self, command: &Command) -> Level {
+        if command.service == transactions::SERVICE_ID {
+            return Level::TRANSACTIONS;
+        }
         let service = self.get(command.service);
         service.map_or(Level::INITIAL, |service| service.level(&command.payload))
     }
@@ -295,7 +313,21 @@ impl Services {
     /// Whether a write command may run when the disk is full.
     #[must_use]
     pub fn frees_space(&self, command: &Command) -> bool {
+        if command.service == transactions::SERVICE_ID {
+            return Request::decode(command.payload.clone()).is_ok_and(|it| it.frees_space());
+        }
         self.get(command.service).is_some_and(|service| service.frees_space(&command.payload))
+    }
+
+    /// The rows that a write command needs.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn claims(&self, command: &Command) -> Vec<Claim> {
+        if command.service == transactions::SERVICE_ID {
+            let request = Request::decode(command.payload.clone());
+            return request.map(|request| request.claims().collect()).unwrap_or_default();
+        }
+        self.get(command.service).map(|it| it.claims(&command.payload)).unwrap_or_default()
     }
 
     /// The part of a command that distinguishes it from another with the same request id.

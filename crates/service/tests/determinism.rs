@@ -5,6 +5,8 @@
 
 #[path = "determinism/indexes.rs"]
 mod indexes;
+#[path = "determinism/transactions.rs"]
+mod transactions;
 
 use std::collections::BTreeSet;
 use std::path::Path;

@@ -100,6 +100,13 @@ pub enum Rejected {
         /// The command's service.
         service: ServiceId,
     },
+    /// A transaction has locked a row that the command needs. The command had no effect, and its
+    /// request id is still unused.
+    #[error("a transaction has locked a row; the command was not applied")]
+    Locked {
+        /// The command's service.
+        service: ServiceId,
+    },
 }
 
 const UNKNOWN_SERVICE: u8 = 1;
@@ -108,6 +115,7 @@ const TOO_MUCH: u8 = 3;
 const MISSING: u8 = 4;
 const REQUEST_ID_REUSED: u8 = 5;
 const SEALED: u8 = 6;
+const LOCKED: u8 = 7;
 
 impl Rejected {
     /// Writes the rejection: its tag, followed by the service id.
@@ -119,6 +127,7 @@ impl Rejected {
             Self::Missing { service } => (MISSING, service),
             Self::RequestIdReused { service } => (REQUEST_ID_REUSED, service),
             Self::Sealed { service } => (SEALED, service),
+            Self::Locked { service } => (LOCKED, service),
         };
         to.put_u8(tag);
         to.put_varint(u64::from(service.get()));
@@ -135,6 +144,7 @@ impl Rejected {
             MISSING => Ok(Self::Missing { service: ServiceId::take(from)? }),
             REQUEST_ID_REUSED => Ok(Self::RequestIdReused { service: ServiceId::take(from)? }),
             SEALED => Ok(Self::Sealed { service: ServiceId::take(from)? }),
+            LOCKED => Ok(Self::Locked { service: ServiceId::take(from)? }),
             TOO_MUCH => Ok(Self::TooMuch { service: ServiceId::take(from)? }),
             tag => Err(from.unknown("rejection", tag)),
         }

@@ -12,7 +12,8 @@ use crate::access::{Denial, Right};
 use crate::function::FunctionKind;
 use crate::id::{ShardId, TableId};
 use crate::limits::{
-    BATCH_BYTES_MAX, BATCH_COMMANDS_MAX, KEY_BYTES_MAX, MULTI_GET_KEYS_MAX, VALUE_BYTES_MAX,
+    BATCH_BYTES_MAX, BATCH_COMMANDS_MAX, KEY_BYTES_MAX, MULTI_GET_KEYS_MAX, TRANSACTION_BYTES_MAX,
+    TRANSACTION_COMMANDS_MAX, VALUE_BYTES_MAX,
 };
 use crate::table::{STAGED_SUFFIX, TableError, live_name};
 
@@ -111,6 +112,26 @@ pub enum RequestError {
         /// The total size of the batch's keys and values.
         bytes: usize,
     },
+    /// The transaction exceeds [`TRANSACTION_COMMANDS_MAX`] or [`TRANSACTION_BYTES_MAX`].
+    #[error(
+        "the transaction has {commands} commands and {bytes} bytes; at most \
+         {TRANSACTION_COMMANDS_MAX} commands and {TRANSACTION_BYTES_MAX} bytes are allowed"
+    )]
+    TransactionTooLarge {
+        /// The number of commands in the transaction.
+        commands: usize,
+        /// The total size of the transaction's keys and values.
+        bytes: usize,
+    },
+    /// A command of a transaction has a key or value that is too long, or does not suit its table.
+    /// The code is that of the cause.
+    #[error("command {index}: {cause}")]
+    InCommand {
+        /// The position of the command, from 0.
+        index: usize,
+        /// The problem with the command.
+        cause: Box<Self>,
+    },
     /// The request has more than [`MULTI_GET_KEYS_MAX`] keys.
     #[error("the request has {keys} keys; at most {MULTI_GET_KEYS_MAX} are allowed")]
     TooManyKeys {
@@ -208,10 +229,10 @@ pub enum RequestError {
          applied; give each request its own id"
     )]
     RequestIdReused,
-    /// A compare-and-set in an atomic batch failed, so nothing was written.
-    #[error("command {index} of the batch did not find the expected value; nothing was written")]
+    /// A guard of an atomic batch or a transaction failed, so nothing was written.
+    #[error("command {index} did not find the expected value; nothing was written")]
     GuardFailed {
-        /// The position of the compare-and-set in the batch, from 0.
+        /// The position of the guard among the commands, from 0.
         index: usize,
     },
     /// The client is not authenticated.
@@ -238,6 +259,15 @@ pub enum RequestError {
     /// A limit on waiting requests was reached.
     #[error("too many requests are waiting for shard {shard}; retry after a short wait")]
     Busy {
+        /// The shard.
+        shard: ShardId,
+    },
+    /// The request waited too long for rows that transactions have locked, and had no effect.
+    #[error(
+        "timed out waiting for rows of shard {shard} that a transaction has locked; nothing was \
+         written, so retry after a short wait"
+    )]
+    LockTimeout {
         /// The shard.
         shard: ShardId,
     },
@@ -390,6 +420,7 @@ impl RequestError {
     pub const fn actor(&self) -> Actor {
         match self {
             Self::Busy { .. }
+            | Self::LockTimeout { .. }
             | Self::DeadlineExceeded
             | Self::OutcomeUnknown { .. }
             // A shard without a leader elects one within seconds, if it has a majority.
@@ -415,6 +446,8 @@ impl RequestError {
             Self::KeyTooLong { .. } => "key-too-long",
             Self::ValueTooLong { .. } => "value-too-long",
             Self::BatchTooLarge { .. } => "batch-too-large",
+            Self::TransactionTooLarge { .. } => "transaction-too-large",
+            Self::InCommand { cause, .. } => cause.code(),
             Self::TooManyKeys { .. } => "too-many-keys",
             Self::CrossSlot => "cross-slot",
             Self::InvalidOperand { .. } => "invalid-operand",
@@ -434,6 +467,7 @@ impl RequestError {
             Self::Unauthenticated { .. } => "unauthenticated",
             Self::NotPermitted { .. } | Self::KeysNotPermitted(_) => "not-permitted",
             Self::Busy { .. } => "busy",
+            Self::LockTimeout { .. } => "lock-timeout",
             Self::ReadOnly { .. } => "read-only",
             Self::ShardUnavailable { .. } => "shard-unavailable",
             Self::DeadlineExceeded => "deadline-exceeded",

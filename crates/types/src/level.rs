@@ -76,8 +76,10 @@ impl Level {
     pub const TABLE_INDEXES: Self = Self(22);
     /// Level 23: the stages of a query can evaluate PostgreSQL's expressions and aggregates.
     pub const POSTGRES_QUERIES: Self = Self(23);
+    /// Level 24: transactions can span tables and shards.
+    pub const TRANSACTIONS: Self = Self(24);
     /// The highest level that this build supports.
-    pub const KNOWN: Self = Self::POSTGRES_QUERIES;
+    pub const KNOWN: Self = Self::TRANSACTIONS;
 
     /// Creates a level from its number.
     #[must_use]

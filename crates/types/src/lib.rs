@@ -34,6 +34,7 @@ pub mod redis;
 pub mod reduce;
 pub mod strings;
 mod trace;
+pub mod transaction;
 pub mod wire;
 
 pub mod monoid {

@@ -14,6 +14,15 @@ pub const VERSION_MICROS_MAX: i64 = i64::MAX / 2;
 pub const BATCH_COMMANDS_MAX: usize = 100_000;
 /// The maximum total size of the keys and values in an atomic batch, in bytes.
 pub const BATCH_BYTES_MAX: usize = 64 << 20;
+/// The maximum number of commands in a transaction.
+pub const TRANSACTION_COMMANDS_MAX: usize = 100_000;
+/// The maximum total size of the keys and values in a transaction, in bytes.
+pub const TRANSACTION_BYTES_MAX: usize = 16 << 20;
+/// The total size of the unfinished transactions that a shard holds before clients get `Busy`, in
+/// bytes. Replicas must agree on this limit, so a change needs a feature level.
+pub const TRANSACTION_PARTS_BYTES_MAX: usize = 32 << 20;
+/// The time within which one attempt of a transaction must be decided.
+pub const TRANSACTION_ATTEMPT_LIFETIME: Duration = Duration::from_secs(2 * 60);
 /// The longest name of a table, in bytes.
 pub const TABLE_NAME_BYTES_MAX: usize = 128;
 /// The maximum number of tables in a cluster.
@@ -201,5 +210,6 @@ const _: () = assert!(PROPOSAL_BYTES_MAX < PROPOSAL_BYTES_WAITING_MAX);
 const _: () = assert!(ENTRY_REPLY_BYTES_MAX + VALUE_BYTES_MAX <= PROPOSAL_BYTES_MAX);
 const _: () = assert!(BATCH_BYTES_MAX < PROPOSAL_BYTES_MAX);
 const _: () = assert!(BATCH_BYTES_MAX < FORWARD_BYTES_WAITING_MAX);
+const _: () = assert!(TRANSACTION_BYTES_MAX <= BATCH_BYTES_MAX / 2);
 const _: () = assert!(ROUTE_BYTES_MAX <= PROPOSAL_BYTES_MAX);
 const _: () = assert!(PAGE_ROWS_DEFAULT <= PAGE_ROWS_MAX);

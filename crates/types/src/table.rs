@@ -29,6 +29,8 @@ pub const EXPIRIES_TABLE_ID: TableId = TableId::new(4);
 pub const CHANGES_TABLE_ID: TableId = TableId::new(5);
 /// The id of the unnamed table that stores the entries of the indexes on ordinary tables.
 pub const INDEX_ENTRIES_TABLE_ID: TableId = TableId::new(6);
+/// The id of the unnamed table that stores the parts and the decisions of transactions.
+pub const TRANSACTIONS_TABLE_ID: TableId = TableId::new(7);
 /// The lowest id of a user-created table.
 pub const FIRST_USER_TABLE_ID: TableId = TableId::new(16);
 

@@ -15,6 +15,7 @@ use std::sync::Arc;
 use breccia_service::kv;
 use breccia_service::machine::is_dropped;
 use breccia_service::requests::is_remembered;
+use breccia_service::transactions::Claim;
 use breccia_service::upgrade::level_in;
 use breccia_service::{ReadError, Service, ServiceContext, WriteError};
 use breccia_store::{Reader, StoreError};
@@ -125,12 +126,23 @@ impl Service for FunctionService {
         Write::decode(command.clone()).is_ok()
     }
 
+    /// A function can access any row in the slot of its keys.
+    fn claims(&self, command: &Bytes) -> Vec<Claim> {
+        let Ok(Write::Call(call)) = Write::decode(command.clone()) else { return Vec::new() };
+        Vec::from_iter(call.slot().map(|slot| Claim::Slot { table: call.table.id, slot }))
+    }
+
     /// Excludes the version, because the function may have been redeployed since the first attempt.
     fn identity(&self, command: &Bytes) -> Bytes {
         match Write::decode(command.clone()) {
             Ok(Write::Call(call)) => call.identity(),
             _ => command.clone(),
         }
+    }
+
+    fn read_claims(&self, request: &Bytes) -> Vec<Claim> {
+        let Ok(call) = Call::decode(request.clone()) else { return Vec::new() };
+        Vec::from_iter(call.slot().map(|slot| Claim::Slot { table: call.table.id, slot }))
     }
 
     fn read(&self, shard: &dyn Reader, now: Timestamp, request: Bytes) -> Result<Bytes, ReadError> {

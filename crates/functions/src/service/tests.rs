@@ -2,7 +2,7 @@
 
 use breccia_service::DroppedTables;
 use breccia_store::{Engine, MemoryEngine, Transaction};
-use breccia_types::ShardId;
+use breccia_types::{FunctionLimits, ShardId, TableId, TableOptions};
 
 use super::*;
 
@@ -25,4 +25,17 @@ fn a_module_under_a_digest_that_is_not_its_own_is_not_installed() {
     assert_eq!(installed::find(context.transaction, digest), Ok(None));
     assert!(service.write(&mut context, install(module.clone())).is_ok());
     assert_eq!(installed::find(context.transaction, digest), Ok(Some(module)));
+}
+
+#[test]
+fn a_call_waits_for_the_locks_in_its_table_and_slot() {
+    let digest = digest_of(b"module");
+    let limits = FunctionLimits::default();
+    let function = FunctionVersion { name: "f".to_owned(), version: 1, digest, limits };
+    let table = Table { id: TableId::new(16), name: "t".into(), options: TableOptions::default() };
+    let call = Call { function, table, keys: vec!["a".into()], args: Vec::new() };
+    let claim = Claim::Slot { table: call.table.id, slot: call.slot().expect("has a key") };
+    let service = FunctionService::new(Modules::new());
+    assert_eq!(service.claims(&Write::Call(Box::new(call)).encode()), [claim]);
+    assert_eq!(service.claims(&Write::Uninstall { digest }.encode()), []);
 }

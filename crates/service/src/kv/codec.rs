@@ -182,6 +182,14 @@ pub(crate) fn take_row_write(from: &mut Reader) -> Result<KvWrite, DecodeError> 
     }
 }
 
+/// Decodes a write that can be a step of a transaction.
+pub(crate) fn take_step_write(from: &mut Reader) -> Result<KvWrite, DecodeError> {
+    match from.take_u8()? {
+        operation @ (PUT | DELETE | COMPARE_AND_SET | MERGE) => take_single(from, operation),
+        operation => Err(from.unknown("transaction operation", operation)),
+    }
+}
+
 fn take_single(from: &mut Reader, operation: u8) -> Result<KvWrite, DecodeError> {
     if !(PUT..=DROP_TABLE).contains(&operation) || operation == BATCH {
         return Err(from.unknown("operation", operation));

@@ -10,6 +10,7 @@ use bytes::Bytes;
 
 use crate::machine::put_dropped;
 use crate::service::{DroppedTables, ReadError, Service, ServiceContext, WriteError};
+use crate::transactions::{Claim, claims_of_write};
 
 pub mod codec;
 pub mod condition;
@@ -50,6 +51,10 @@ impl Service for KvService {
 
     fn frees_space(&self, command: &Bytes) -> bool {
         codec::decode_write(command.clone()).is_ok_and(|write| frees_space(&write))
+    }
+
+    fn claims(&self, command: &Bytes) -> Vec<Claim> {
+        codec::decode_write(command.clone()).as_ref().map(claims_of_write).unwrap_or_default()
     }
 
     fn read(&self, shard: &dyn Reader, now: Timestamp, request: Bytes) -> Result<Bytes, ReadError> {
@@ -124,6 +129,25 @@ fn apply_batch(
         });
     }
     Ok(KvReply::Batch(replies))
+}
+
+/// Applies a put, a deletion or a merge of a transaction. A version gets the timestamp of the
+/// decision, so that a read as of any time sees all of the transaction or none of it.
+pub(crate) fn apply_decided(
+    transaction: &mut Transaction<'_>,
+    write: &KvWrite,
+    decided_at: Timestamp,
+) -> Result<(), StoreError> {
+    if let KvWrite::Put { table, key, version: None, .. }
+    | KvWrite::Delete { table, key, version: None, .. } = write
+        && table.kind == RowKind::Versioned
+    {
+        // An earlier write of the same transaction has this timestamp too, and is replaced.
+        let later = transaction.newest_instant(table.id, key)?.filter(|it| *it > decided_at);
+        let version = later.map_or(decided_at, Timestamp::next);
+        return apply_one(transaction, &write.clone().at_version(version)).map(drop);
+    }
+    apply_one(transaction, write).map(drop)
 }
 
 fn apply_one(transaction: &mut Transaction<'_>, command: &KvWrite) -> Result<KvReply, StoreError> {

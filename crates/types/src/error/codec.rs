@@ -71,10 +71,13 @@ impl RequestError {
             | Self::ValueTooLong { bytes: count }
             | Self::TooManyKeys { keys: count }
             | Self::GuardFailed { index: count } => to.put_count(*count),
-            Self::Busy { shard } | Self::OutcomeUnknown { shard } => put_shard(to, *shard),
+            Self::Busy { shard } | Self::LockTimeout { shard } | Self::OutcomeUnknown { shard } => {
+                put_shard(to, *shard)
+            }
             Self::TableDropped { id } | Self::ScanOutdated { id, .. } => {
                 to.put_varint(u64::from(id.get()));
             }
+            Self::InCommand { cause, .. } => cause.put_fields(to),
             Self::InvalidTable(error) => put_table_error(to, error),
             Self::WrongKind { table, kind, operation, needed } => {
                 put_text(to, table);
@@ -82,7 +85,8 @@ impl RequestError {
                 put_text(to, operation);
                 put_text(to, needed);
             }
-            Self::BatchTooLarge { commands, bytes } => {
+            Self::BatchTooLarge { commands, bytes }
+            | Self::TransactionTooLarge { commands, bytes } => {
                 to.put_count(*commands);
                 to.put_count(*bytes);
             }
@@ -131,6 +135,11 @@ impl RequestError {
             "batch-too-large" => {
                 Self::BatchTooLarge { commands: take_number(from)?, bytes: take_number(from)? }
             }
+            "transaction-too-large" => Self::TransactionTooLarge {
+                commands: take_number(from)?,
+                bytes: take_number(from)?,
+            },
+            "lock-timeout" => Self::LockTimeout { shard: ShardId::take(from)? },
             "too-many-keys" => Self::TooManyKeys { keys: take_number(from)? },
             "cross-slot" => Self::CrossSlot,
             "request-id-reused" => Self::RequestIdReused,

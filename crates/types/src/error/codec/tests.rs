@@ -71,7 +71,12 @@ fn after(error: &RequestError) -> Option<RequestError> {
         E::Unauthenticated { .. } => {
             Some(E::NotPermitted { user: text(), right: Right::Write, table: Some(text()) })
         }
-        E::NotPermitted { .. } | E::KeysNotPermitted(_) | E::ScanOutdated { .. } => None,
+        E::NotPermitted { .. } => Some(E::TransactionTooLarge { commands: 3, bytes: 0 }),
+        E::TransactionTooLarge { .. } => Some(E::LockTimeout { shard }),
+        E::LockTimeout { .. }
+        | E::KeysNotPermitted(_)
+        | E::ScanOutdated { .. }
+        | E::InCommand { .. } => None,
     }
 }
 

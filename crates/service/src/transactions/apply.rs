@@ -1,0 +1,257 @@
+//! Applies the commands of the transaction service to a shard.
+
+use std::collections::BTreeSet;
+
+use breccia_store::{StoreError, Transaction};
+use breccia_types::kv::KvWrite;
+use breccia_types::limits::TRANSACTION_PARTS_BYTES_MAX;
+use breccia_types::transaction::Step;
+use breccia_types::{Outcome, Rejected, RequestId, ShardId, TableId};
+
+use super::locks::LockedRow;
+use super::{
+    Attempt, Decide, Decision, Finish, Intent, LockMode, Part, Participant, PlacedStep, Prepare,
+    Reply, Request, SERVICE_ID, Verdict, WorkingLocks, records,
+};
+use crate::changes::Feeds;
+use crate::kv;
+use crate::requests::{self, IdentifiedRequest, NewRequests};
+use crate::service::DroppedTables;
+
+/// The state that a command of the transaction service reads and changes.
+pub(crate) struct Applier<'a, 't> {
+    pub(crate) shard: ShardId,
+    pub(crate) transaction: &'a mut Transaction<'t>,
+    pub(crate) locks: &'a mut WorkingLocks<'t>,
+    pub(crate) dropped: &'a DroppedTables,
+    pub(crate) feeds: &'a mut Feeds,
+    pub(crate) changed: &'a mut BTreeSet<TableId>,
+    pub(crate) requests: &'a mut NewRequests,
+}
+
+impl Applier<'_, '_> {
+    pub(crate) fn apply(
+        &mut self,
+        request: Request,
+        id: Option<RequestId>,
+    ) -> Result<Outcome, StoreError> {
+        let waits = request.waits();
+        let reply = match request {
+            Request::Prepare(prepare) => self.prepare(prepare)?,
+            Request::Decide(decide) if decide.is_single_shard() => {
+                return self.decide_once(decide, id, None).map(|decided| decided.outcome);
+            }
+            Request::Decide(decide) => return self.decide_across_shards(decide, id),
+            Request::Resolve(attempt) => self.ended(&attempt)?.unwrap_or_else(|| {
+                records::put_outcome(self.transaction, &attempt, None);
+                Reply::Aborted
+            }),
+            Request::Finish(finishes) => {
+                finishes.iter().try_for_each(|finish| self.finish(finish))?;
+                Reply::Done { shard: self.shard }
+            }
+            Request::Settle(attempts) => {
+                attempts.into_iter().for_each(|attempt| self.settle(attempt));
+                Reply::Done { shard: self.shard }
+            }
+        };
+        Ok(outcome_of(&reply, waits))
+    }
+
+    fn prepare(&mut self, prepare: Prepare) -> Result<Reply, StoreError> {
+        let Prepare { attempt, shard, steps, .. } = prepare;
+        if shard != self.shard {
+            return Ok(Reply::Moved);
+        }
+        if let Some(part) = self.locks.part(&attempt) {
+            return Ok(Reply::Prepared { at: part.prepared_at });
+        }
+        if let Some(reply) = self.obstacle(&steps)? {
+            return Ok(reply);
+        }
+        let rows: Vec<_> = steps.into_iter().filter_map(|step| self.lock(step)).collect();
+        let bytes: usize = rows.iter().map(LockedRow::bytes).sum();
+        if self.locks.part_bytes() + bytes > TRANSACTION_PARTS_BYTES_MAX {
+            return Ok(Reply::Busy);
+        }
+        if !rows.is_empty() {
+            self.locks.add_part(Part::store(self.transaction, attempt, rows)?);
+        }
+        Ok(Reply::Prepared { at: self.transaction.timestamp() })
+    }
+
+    /// Returns the reason why steps cannot be applied now. Locks come before guards, because the
+    /// value of a locked row may be outdated.
+    fn obstacle(&self, steps: &[PlacedStep]) -> Result<Option<Reply>, StoreError> {
+        let mut tables = steps.iter().filter_map(|placed| placed.step.table());
+        if let Some(table) = tables.find(|table| self.dropped.contains(table.id)) {
+            return Ok(Some(Reply::TableDropped { table: table.id }));
+        }
+        let mut claims = steps.iter().filter_map(PlacedStep::claim);
+        if !self.locks.is_empty() && claims.any(|claim| self.locks.blocks(&claim)) {
+            return Ok(Some(Reply::Conflict));
+        }
+        for PlacedStep { index, step, .. } in steps {
+            if let Step::Check { table, key, expected }
+            | Step::Write(KvWrite::CompareAndSet { table, key, expected, .. }) = step
+                && self.transaction.get(*table, key)?.map(|row| row.value) != *expected
+            {
+                return Ok(Some(Reply::GuardFailed { index: *index }));
+            }
+        }
+        Ok(None)
+    }
+
+    fn lock(&self, PlacedStep { slot, step, .. }: PlacedStep) -> Option<LockedRow> {
+        let table = step.table()?.id;
+        let key = step.key()?.clone();
+        let mode = self.locks.effective_mode(table, LockMode::of_step(&step));
+        Some(LockedRow { table, key, slot, mode, write: without_guard(step) })
+    }
+
+    fn decide_across_shards(
+        &mut self,
+        decide: Decide,
+        id: Option<RequestId>,
+    ) -> Result<Outcome, StoreError> {
+        let attempt = decide.attempt;
+        let ended = self.ended(&attempt)?;
+        if let Some(reply @ Reply::Committed(_)) = &ended {
+            return Ok(Ok(reply.encode()));
+        }
+        let was_undecided = ended.is_none();
+        let decided = self.decide_once(decide, id, ended)?;
+        // The coordinator now discards its parts, so a copy of this command must never commit.
+        if was_undecided && !decided.has_committed {
+            records::put_outcome(self.transaction, &attempt, None);
+        }
+        Ok(decided.outcome)
+    }
+
+    /// Returns the state of an attempt that can no longer be decided.
+    fn ended(&self, attempt: &Attempt) -> Result<Option<Reply>, StoreError> {
+        let now = self.transaction.timestamp();
+        let expired = (attempt.expires_at <= now).then_some(Reply::Expired { now });
+        Ok(records::outcome(self.transaction, attempt)?.or(expired))
+    }
+
+    /// Decides, unless the request id has an outcome or the attempt has `ended`.
+    fn decide_once(
+        &mut self,
+        decide: Decide,
+        id: Option<RequestId>,
+        ended: Option<Reply>,
+    ) -> Result<Decided, StoreError> {
+        let identity = decide.identity.0.to_be_bytes();
+        let request = id.map(|id| IdentifiedRequest::with_identity(id, SERVICE_ID, &identity));
+        if let Some(request) = &request
+            && let Some(outcome) = requests::recall(self.transaction, request)?
+        {
+            return Ok(Decided { outcome, has_committed: false });
+        }
+        let waits = decide.is_single_shard();
+        let reply = ended.map_or_else(|| self.decide(decide), Ok)?;
+        let outcome = outcome_of(&reply, waits);
+        if let Some(request) = &request
+            && matches!(reply, Reply::Committed(_) | Reply::GuardFailed { .. })
+        {
+            self.requests.remember(self.transaction, request, &outcome);
+        }
+        Ok(Decided { outcome, has_committed: matches!(reply, Reply::Committed(_)) })
+    }
+
+    fn decide(&mut self, decide: Decide) -> Result<Reply, StoreError> {
+        match decide.intent {
+            _ if decide.shard != self.shard => Ok(Reply::Moved),
+            Intent::Commit { steps, participants } => {
+                self.commit(decide.attempt, steps, participants)
+            }
+            Intent::GuardFailed { index } => Ok(Reply::GuardFailed { index }),
+            Intent::Abort => Ok(Reply::Aborted),
+        }
+    }
+
+    fn commit(
+        &mut self,
+        attempt: Attempt,
+        steps: Vec<PlacedStep>,
+        participants: Vec<Participant>,
+    ) -> Result<Reply, StoreError> {
+        if let Some(reply) = self.obstacle(&steps)? {
+            return Ok(reply);
+        }
+        let is_single_shard = participants.is_empty();
+        let mut decision = Decision { attempt, at: self.transaction.timestamp(), participants };
+        let is_home = |participant: &Participant| participant.slots.contains(&attempt.home.get());
+        if let Some(position) = decision.participants.iter().position(is_home) {
+            let home = decision.participants.remove(position);
+            if self.locks.part(&attempt).is_none_or(|part| part.prepared_at != home.prepared_at) {
+                return Ok(Reply::Aborted);
+            }
+            self.finish(&decision.finish(&home))?;
+        }
+        for write in steps.into_iter().filter_map(|placed| without_guard(placed.step)) {
+            kv::apply_decided(self.transaction, &write, decision.at)?;
+        }
+        if !is_single_shard {
+            records::put_outcome(self.transaction, &attempt, Some(&decision));
+        }
+        if !decision.participants.is_empty() {
+            self.locks.add_decision(decision.clone());
+        }
+        Ok(Reply::Committed(decision))
+    }
+
+    fn finish(&mut self, finish: &Finish) -> Result<(), StoreError> {
+        let Some(part) = self.locks.take_part(&finish.attempt) else { return Ok(()) };
+        part.delete(self.transaction);
+        let Verdict::Commit { prepared_at, decided_at } = finish.verdict else { return Ok(()) };
+        if prepared_at != part.prepared_at {
+            return Ok(());
+        }
+        let mut skipped = BTreeSet::new();
+        for row in &part.rows {
+            let Some(write) = &row.write else { continue };
+            // A retired table gets its writes, so that a rollback has the whole transaction.
+            if !self.dropped.is_gone(row.table) {
+                kv::apply_decided(self.transaction, write, decided_at)?;
+            } else if skipped.insert(row.table) {
+                self.feeds.record_skipped(self.transaction, row.table, decided_at);
+            }
+        }
+        self.feeds.record_finish(self.transaction, self.dropped, self.changed, decided_at)
+    }
+
+    fn settle(&mut self, attempt: Attempt) {
+        let Some(open) = self.locks.open_decision(&attempt) else { return };
+        let settled = Decision { attempt, at: open.at, participants: Vec::new() };
+        records::put_outcome(self.transaction, &attempt, Some(&settled));
+        self.locks.remove_decision(attempt);
+    }
+}
+
+/// The result of a [`Decide`].
+struct Decided {
+    outcome: Outcome,
+    /// Whether this command has committed, as opposed to an earlier one or none.
+    has_committed: bool,
+}
+
+fn outcome_of(reply: &Reply, waits: bool) -> Outcome {
+    match reply {
+        Reply::Conflict if waits => Err(Rejected::Locked { service: SERVICE_ID }),
+        reply => Ok(reply.encode()),
+    }
+}
+
+/// Returns the put, deletion or merge that remains of a step whose guard holds.
+fn without_guard(step: Step) -> Option<KvWrite> {
+    match step {
+        Step::Write(KvWrite::CompareAndSet { table, key, new, expiry, .. }) => Some(match new {
+            Some(value) => KvWrite::Put { table, key, value, expiry, version: None },
+            None => KvWrite::Delete { table, key, expiry, version: None },
+        }),
+        Step::Write(write) => Some(write),
+        _ => None,
+    }
+}

@@ -1,0 +1,162 @@
+//! A shard's parts, locks and open decisions in memory, which its leader shares with requests.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
+
+use breccia_types::kv::KvWrite;
+use breccia_types::{Slot, TableId, Timestamp};
+use bytes::Bytes;
+
+use super::holders::Holders;
+use super::{Attempt, Claim, Decision, LockMode};
+
+/// A handle to the [`LockTable`] of a shard. Clones share the table.
+///
+/// The state machine updates the table after it has stored a batch, and before the batch's replies
+/// are sent. A lock is thus visible before its transaction can be decided, and until its write is
+/// readable. A read that passes its barrier, **then finds no pending write, and then reads the
+/// row** therefore misses no committed transaction.
+#[derive(Debug, Clone, Default)]
+pub struct Locks(Arc<SharedTable>);
+
+#[derive(Debug, Default)]
+struct SharedTable {
+    has_locks: AtomicBool,
+    table: RwLock<LockTable>,
+}
+
+/// The parts and open decisions of a shard, as of one position of its log.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct LockTable {
+    pub(super) parts: BTreeMap<Attempt, Arc<Part>>,
+    pub(super) decisions: BTreeMap<Attempt, Decision>,
+    pub(super) holders: Holders,
+    pub(super) part_bytes: usize,
+    pub(super) mark: u64,
+    pub(super) tables_with_feeds: BTreeSet<TableId>,
+}
+
+/// The locks and pending writes of one attempt in one shard.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Part {
+    /// The attempt.
+    pub attempt: Attempt,
+    /// The timestamp of the prepare.
+    pub prepared_at: Timestamp,
+    /// Never empty. Sorted by slot, and in the client's order within a slot.
+    pub(super) rows: Vec<LockedRow>,
+    pub(super) bytes: usize,
+}
+
+/// What remains of a step once its guard has been checked.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct LockedRow {
+    pub(super) table: TableId,
+    pub(super) key: Bytes,
+    pub(super) slot: Slot,
+    pub(super) mode: LockMode,
+    pub(super) write: Option<KvWrite>,
+}
+
+impl Locks {
+    /// Whether no row is locked. This costs one atomic load.
+    #[must_use]
+    #[inline]
+    pub fn is_empty(&self) -> bool {
+        !self.0.has_locks.load(Ordering::Acquire)
+    }
+
+    /// Whether a linearizable read of a row must wait.
+    #[must_use]
+    #[inline]
+    pub fn has_pending_write(&self, table: TableId, key: &[u8]) -> bool {
+        !self.is_empty() && self.read().has_pending_write(table, key)
+    }
+
+    /// Returns the table. The guard blocks the state machine, so hold it briefly and never twice.
+    pub fn read(&self) -> RwLockReadGuard<'_, LockTable> {
+        self.0.table.read().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn update<T>(&self, change: impl FnOnce(&mut LockTable) -> T) -> T {
+        let mut table = self.0.table.write().unwrap_or_else(PoisonError::into_inner);
+        let result = change(&mut table);
+        self.0.has_locks.store(!table.parts.is_empty(), Ordering::Release);
+        result
+    }
+}
+
+impl LockTable {
+    /// Whether the shard would now reject a command with this claim.
+    #[must_use]
+    pub fn blocks(&self, claim: &Claim) -> bool {
+        self.holders.block(claim, &Holders::default(), &self.tables_with_feeds)
+    }
+
+    /// Whether a part has a write for a row.
+    #[must_use]
+    pub fn has_pending_write(&self, table: TableId, key: &[u8]) -> bool {
+        self.holders.of_row(table, key).exclude(LockMode::Read)
+    }
+
+    /// Returns the mode that a claim has in effect: a merge is exclusive in a table with a feed.
+    #[must_use]
+    pub fn effective_mode(&self, table: TableId, mode: LockMode) -> LockMode {
+        super::holders::effective_mode(table, mode, &self.tables_with_feeds)
+    }
+
+    /// Returns the part of an attempt.
+    #[must_use]
+    pub fn part(&self, attempt: &Attempt) -> Option<&Part> {
+        self.parts.get(attempt).map(Arc::as_ref)
+    }
+
+    /// Returns the parts in the order of their attempts.
+    pub fn parts(&self) -> impl ExactSizeIterator<Item = &Part> {
+        self.parts.values().map(Arc::as_ref)
+    }
+
+    /// Returns the decision of an attempt, unless it is settled.
+    #[must_use]
+    pub fn open_decision(&self, attempt: &Attempt) -> Option<&Decision> {
+        self.decisions.get(attempt)
+    }
+
+    /// Returns the decisions that are not settled, in the order of their attempts.
+    pub fn open_decisions(&self) -> impl ExactSizeIterator<Item = &Decision> {
+        self.decisions.values()
+    }
+
+    /// Returns the decision mark, which increases with every commit across shards that this shard
+    /// decides. It can lag behind the rows: validate a snapshot with [`super::stored_mark`].
+    #[must_use]
+    pub const fn mark(&self) -> u64 {
+        self.mark
+    }
+
+    /// Returns the number of locked rows.
+    #[must_use]
+    pub fn locked_rows(&self) -> usize {
+        self.holders.rows()
+    }
+
+    /// Returns the size of the parts, as it counts toward their limit.
+    #[must_use]
+    pub const fn part_bytes(&self) -> usize {
+        self.part_bytes
+    }
+}
+
+impl Part {
+    /// Returns the lowest slot in which the part has a row.
+    #[must_use]
+    pub fn slot(&self) -> Slot {
+        self.rows.first().map(|row| row.slot).unwrap_or_default()
+    }
+
+    /// Returns the table and the key of each step.
+    pub fn keys(&self) -> impl ExactSizeIterator<Item = (TableId, &Bytes)> {
+        self.rows.iter().map(|row| (row.table, &row.key))
+    }
+}

@@ -1,0 +1,139 @@
+//! The lock table as the commands of a batch see it, before the batch is stored.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use breccia_store::Transaction;
+use breccia_types::{TableId, Timestamp};
+
+use super::holders::{Holders, effective_mode};
+use super::records::Summary;
+use super::{Attempt, Claim, Decision, LockMode, LockTable, Part};
+
+/// A lock table together with the changes of the batch so far. The table itself is never copied.
+pub(crate) struct WorkingLocks<'l> {
+    base: &'l LockTable,
+    changes: LockChanges,
+}
+
+/// What a batch changes in a lock table. In the maps, `None` stands for a removal.
+#[derive(Default)]
+pub(crate) struct LockChanges {
+    parts: BTreeMap<Attempt, Option<Arc<Part>>>,
+    decisions: BTreeMap<Attempt, Option<Decision>>,
+    holders: Holders,
+    part_bytes: usize,
+    mark: u64,
+    tables_with_feeds: Option<BTreeSet<TableId>>,
+    /// Whether a command that had to wait may now succeed.
+    pub(crate) releases_locks: bool,
+}
+
+impl<'l> WorkingLocks<'l> {
+    pub(crate) fn new(base: &'l LockTable) -> Self {
+        let changes =
+            LockChanges { part_bytes: base.part_bytes, mark: base.mark, ..LockChanges::default() };
+        Self { base, changes }
+    }
+
+    pub(crate) const fn is_empty(&self) -> bool {
+        self.changes.part_bytes == 0
+    }
+
+    pub(crate) fn blocks(&self, claim: &Claim) -> bool {
+        self.base.holders.block(claim, &self.changes.holders, self.tables_with_feeds())
+    }
+
+    pub(super) fn effective_mode(&self, table: TableId, mode: LockMode) -> LockMode {
+        effective_mode(table, mode, self.tables_with_feeds())
+    }
+
+    fn tables_with_feeds(&self) -> &BTreeSet<TableId> {
+        self.changes.tables_with_feeds.as_ref().unwrap_or(&self.base.tables_with_feeds)
+    }
+
+    pub(crate) fn set_tables_with_feeds(&mut self, tables: BTreeSet<TableId>) {
+        self.changes.tables_with_feeds = Some(tables);
+        self.changes.releases_locks = true;
+    }
+
+    pub(super) const fn part_bytes(&self) -> usize {
+        self.changes.part_bytes
+    }
+
+    pub(super) fn part(&self, attempt: &Attempt) -> Option<&Arc<Part>> {
+        self.changes.parts.get(attempt).map_or_else(|| self.base.parts.get(attempt), Option::as_ref)
+    }
+
+    pub(super) fn add_part(&mut self, part: Part) {
+        self.changes.holders.lock(&part);
+        self.changes.part_bytes += part.bytes;
+        self.changes.parts.insert(part.attempt, Some(Arc::new(part)));
+    }
+
+    pub(super) fn take_part(&mut self, attempt: &Attempt) -> Option<Arc<Part>> {
+        let part = Arc::clone(self.part(attempt)?);
+        self.changes.holders.unlock(&part);
+        self.changes.part_bytes -= part.bytes;
+        self.changes.parts.insert(*attempt, None);
+        self.changes.releases_locks = true;
+        Some(part)
+    }
+
+    pub(super) fn open_decision(&self, attempt: &Attempt) -> Option<&Decision> {
+        let changed = self.changes.decisions.get(attempt);
+        changed.map_or_else(|| self.base.decisions.get(attempt), Option::as_ref)
+    }
+
+    pub(super) fn add_decision(&mut self, decision: Decision) {
+        self.changes.mark += 1;
+        self.changes.decisions.insert(decision.attempt, Some(decision));
+    }
+
+    pub(super) fn remove_decision(&mut self, attempt: Attempt) {
+        self.changes.decisions.insert(attempt, None);
+    }
+
+    /// Ends the batch, and returns its changes if there are any.
+    pub(crate) fn into_changes(self, transaction: &mut Transaction<'_>) -> Option<LockChanges> {
+        let Self { base, changes } = self;
+        if changes.parts.is_empty() && changes.decisions.is_empty() {
+            return changes.tables_with_feeds.is_some().then_some(changes);
+        }
+        let floor = earliest_expiry(&base.parts, &changes.parts)
+            .min(earliest_expiry(&base.decisions, &changes.decisions));
+        Summary { mark: changes.mark, floor }.put(transaction);
+        Some(changes)
+    }
+}
+
+impl LockChanges {
+    pub(crate) fn apply_to(self, table: &mut LockTable) {
+        absorb(&mut table.parts, self.parts);
+        absorb(&mut table.decisions, self.decisions);
+        table.holders.absorb(self.holders);
+        table.part_bytes = self.part_bytes;
+        table.mark = self.mark;
+        if let Some(tables) = self.tables_with_feeds {
+            table.tables_with_feeds = tables;
+        }
+    }
+}
+
+fn earliest_expiry<T>(
+    base: &BTreeMap<Attempt, T>,
+    changes: &BTreeMap<Attempt, Option<T>>,
+) -> Timestamp {
+    let kept = base.keys().find(|attempt| !changes.contains_key(attempt));
+    let added = changes.iter().find_map(|(attempt, value)| value.as_ref().map(|_| attempt));
+    kept.into_iter().chain(added).min().map_or(Timestamp::MAX, |attempt| attempt.expires_at)
+}
+
+fn absorb<T>(base: &mut BTreeMap<Attempt, T>, changes: BTreeMap<Attempt, Option<T>>) {
+    for (attempt, value) in changes {
+        match value {
+            Some(value) => base.insert(attempt, value),
+            None => base.remove(&attempt),
+        };
+    }
+}
