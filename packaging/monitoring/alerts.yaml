@@ -152,6 +152,13 @@ groups:
           summary: "{{ $labels.instance }} throttles writes because compactions are behind"
           description: Reduce the rate of writes, or add a node.
 
+      - alert: BrecciaTransactionStuck
+        expr: breccia_transaction_oldest_seconds > 60
+        labels: { severity: warning }
+        annotations:
+          summary: A transaction on {{ $labels.instance }} has been unfinished for a minute
+          description: Run `breccia doctor`, and bring back the shard that the transaction waits for.
+
       - alert: BrecciaSplitBlocked
         expr: max by (job) (breccia_blocked_splits) > 0
         for: 5m

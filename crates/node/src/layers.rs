@@ -14,6 +14,7 @@ use self::imports::{Import, Root};
 const LAYERS: &[&[&str]] = &[
     &["base", "program", "reexports", "rpc"],
     &["storage"],
+    &["transactions"],
     &["cut", "feeds", "inspect", "recovery", "replace", "restore", "split"],
     &["backup", "indexes"],
     CYCLE,

@@ -19,6 +19,7 @@
 //!
 //! 1. `base`: the cluster state, the context of a request, digests and the keys of the cluster CA.
 //! 2. `storage`: the data directory, the databases, this node's replicas and their health.
+//!    Directly above it, `transactions` coordinates and resolves transactions.
 //! 3. Features that have their own types, and do not depend on [`Node`]:
 //!    - `cut`: a consistent point across shards, on which `backup` and `check` are built.
 //!    - `feeds`: configuring and reading change feeds.
@@ -75,6 +76,7 @@ mod rpc;
 mod shared;
 mod split;
 mod storage;
+mod transactions;
 
 #[cfg(test)]
 mod layers;
@@ -141,3 +143,4 @@ pub use requests::strings::StringsInFlight;
 pub use split::{BlockedSplit, SplitOutcome, SplitPolicy, SplitStatus};
 pub use storage::maintenance::DiskSpace;
 pub use storage::replicas::HoldError;
+pub use transactions::{StoredTransactions, TableStep, TransactionMetrics, Transactions};

@@ -67,6 +67,7 @@ pub(crate) struct NodeInner {
     pub(crate) cluster: cluster::Handle,
     pub(crate) requests: requests::Handle,
     pub(crate) storage: storage::Handle,
+    pub(crate) transactions: crate::transactions::Handle,
     pub(crate) cuts: crate::cut::Cuts,
     pub(crate) backups: Arc<crate::backup::Backups>,
     pub(crate) inspections: crate::inspect::Turns,
@@ -84,6 +85,7 @@ impl Node {
     /// once, rejects new writes, lets pending writes finish, and flushes all data to disk.
     pub fn shutdown(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
+            self.inner.transactions.coordinators.drain().await;
             if tokio::time::timeout(HAND_OVER_WITHIN, self.hand_over()).await.is_err() {
                 tracing::info!(
                     "leadership transfer timed out: some shards have no leader until the next \

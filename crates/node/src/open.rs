@@ -170,6 +170,7 @@ async fn start(config: NodeConfig) -> Result<NodeInner, OpenError> {
     Ok(NodeInner {
         started,
         started_at,
+        transactions: requests::transactions::start(&shared, &requests),
         redis,
         shared,
         cluster,

@@ -16,6 +16,7 @@ pub mod types {
     };
     pub use breccia_types::table::{RowKind, TableError, TableRef};
     pub use breccia_types::time::{ManualClock, SystemClock};
+    pub use breccia_types::transaction::{Committed, Step};
     pub use breccia_types::{
         AccessMode, Actor, Authorities, AuthorityId, Clock, ClusterId, Column, ColumnType,
         DecimalType, Function, FunctionKind, FunctionLimits, Grant, Level, Member, MemberStatus,

@@ -54,6 +54,15 @@ pub(crate) async fn run(args: RecoverArgs) -> Result<Exit> {
         }
         write_line(&view.to_string())?;
     }
+    if !recovery.aborted_transactions.is_empty() {
+        write_line(
+            "These parts of transactions had no decision, and were aborted. Check their rows, \
+             because other shards may have applied the rest:",
+        )?;
+        for part in &recovery.aborted_transactions {
+            write_line(&format!("  {part}"))?;
+        }
+    }
     for line in about_backups(&recovery).into_iter().chain(conclusion(&recovery)) {
         write_line(&line)?;
     }

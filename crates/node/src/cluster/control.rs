@@ -34,6 +34,7 @@ pub(crate) use crate::rpc::AskError;
 use crate::split::{BlockedSplit, SplitAt, SplitOutcome, SplitStatus};
 use crate::storage::disk_health::DiskReport;
 pub(crate) use crate::storage::led::{LedShard, MembersSeen};
+use crate::transactions::status::Overdue;
 
 /// The transport method for [`Ask::Join`], which a node may call before it belongs to a cluster.
 pub(crate) const JOIN: Method = Method(0x50);
@@ -152,6 +153,10 @@ pub(crate) enum Ask {
     },
     /// Cancel the statement of the PostgreSQL connection that has this key.
     Cancel { key: u64 },
+    /// Report whether the node still coordinates the attempt of a transaction that has this id.
+    Attempt { attempt: u64 },
+    /// Report the old transactions and long waits in the shards that the node leads.
+    Transactions,
 }
 
 /// A control response.
@@ -243,6 +248,10 @@ pub(crate) enum Answer {
     },
     /// The response to [`Ask::Program`].
     Program { report: ProgramReport },
+    /// The response to [`Ask::Attempt`].
+    Attempt { is_working: bool },
+    /// The response to [`Ask::Transactions`].
+    Transactions { overdue: Vec<Overdue> },
     /// The request succeeded.
     Done,
     /// The response to [`Ask::Recover`].

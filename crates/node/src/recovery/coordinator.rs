@@ -77,6 +77,7 @@ impl Coordinator {
             raised_level: (newest < Some(Level::RECOVERY)).then_some(Level::RECOVERY),
             backup: None,
             backup_failure: None,
+            aborted_transactions: Vec::new(),
         };
         check_plan(&recovery, &survey, &options)?;
         if survey.has_damaged_meta(self.member.node) {
@@ -104,6 +105,8 @@ impl Coordinator {
                 recovery.backup_failure =
                     protect_backups(store, cluster, bans, reported).await.err();
             }
+            let survivors = survey.survivors.keys().copied().collect();
+            recovery.aborted_transactions = self.resolve_transactions(survivors).await?;
         }
         Ok(recovery)
     }

@@ -12,6 +12,7 @@
 //! 4. The best replica of every other shard without a majority becomes the only voter.
 //! 5. The tables of the shards are reconciled with the catalog (`tables.rs`).
 //! 6. The store of backups records the ban, and keeps its newest backup (`backups.rs`).
+//! 7. The leaders abort the parts of transactions that have no decision (`transactions.rs`).
 //!
 //! The placement driver then copies the new memberships from the logs, removes the lost nodes, and
 //! adds replicas as it always does. Each step is atomic and shows up in the next survey, so there
@@ -23,6 +24,7 @@ mod coordinator;
 mod decision;
 pub(crate) mod protocol;
 mod tables;
+mod transactions;
 
 use breccia_types::{Level, Member, ShardId, Timestamp};
 
@@ -55,6 +57,9 @@ pub struct Recovery {
     pub backup: Option<RecoveryBackup>,
     /// Why the backup store could not be read or, after a recovery, could not be protected.
     pub backup_failure: Option<String>,
+    /// Describes each part of a transaction that was aborted because it had no decision. Other
+    /// shards may have applied their parts before the decision was lost. Empty in a plan.
+    pub aborted_transactions: Vec<String>,
 }
 
 /// The newest backup at the time of a recovery, which the recovery pins.

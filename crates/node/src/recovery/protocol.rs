@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 use super::tables::TableSurvey;
 use crate::storage::local::LocalShard;
 use crate::storage::replicas::LocalReplicas;
+use crate::transactions::Resolver;
 
 /// A request to a surviving node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -27,6 +28,8 @@ pub(crate) enum RecoveryRequest {
     Force(Force),
     /// Report how the tables of the shards that the node leads differ from the catalog.
     Tables { catalog: BTreeSet<TableId> },
+    /// Resolve the abandoned transactions in the shards that the node leads.
+    Transactions,
 }
 
 /// The response to a [`RecoveryRequest`].
@@ -35,6 +38,7 @@ pub(crate) enum RecoveryRequest {
 pub(crate) enum RecoveryResponse {
     Survey(NodeSurvey),
     Tables(TableSurvey),
+    Transactions { aborted: Vec<String> },
     Done,
 }
 
@@ -146,6 +150,7 @@ pub(crate) struct Survivor {
     pub(crate) replicas: Arc<LocalReplicas>,
     pub(crate) clock: Arc<NodeClock>,
     pub(crate) network: Option<TcpTransport>,
+    pub(crate) resolver: Resolver,
 }
 
 impl Survivor {
@@ -159,6 +164,10 @@ impl Survivor {
             }
             RecoveryRequest::Force(force) => {
                 return self.force(force).map(|()| RecoveryResponse::Done);
+            }
+            RecoveryRequest::Transactions => {
+                let aborted = self.resolver.resolve_now().await.map_err(|it| it.to_string())?;
+                return Ok(RecoveryResponse::Transactions { aborted });
             }
             RecoveryRequest::Survey => {
                 tokio::task::spawn_blocking(move || node.survey().map(RecoveryResponse::Survey))

@@ -27,6 +27,7 @@ use crate::report::settings::setting_findings;
 use crate::report::space::space_findings;
 use crate::report::status::{HUNG, NodeStatus, StrandedShard};
 use crate::report::storage::{read_only_advice, stall_finding};
+use crate::report::transactions::transaction_findings;
 use crate::report::zones::zone_findings;
 use crate::storage::health::RESTART;
 
@@ -82,6 +83,7 @@ impl Node {
             );
             findings.extend(setting_findings(&overview, &state, self.inner.cluster.options.weight));
             findings.extend(self.service_findings(&overview).await);
+            findings.extend(transaction_findings(self, &overview).await);
             let (splits, space) = tokio::join!(self.split_findings(), space_findings(self));
             findings.extend(splits.into_iter().chain(space));
             findings.extend(node_list_findings(&overview));

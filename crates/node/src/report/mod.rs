@@ -19,4 +19,5 @@ pub mod status;
 mod storage;
 mod tables;
 mod tasks;
+mod transactions;
 mod zones;

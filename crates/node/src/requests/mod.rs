@@ -23,6 +23,7 @@ mod start;
 pub(crate) mod strings;
 pub(crate) mod tables;
 pub(crate) mod tenures;
+pub(crate) mod transactions;
 pub(crate) mod workers;
 pub(crate) mod write;
 

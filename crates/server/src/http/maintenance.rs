@@ -160,6 +160,7 @@ pub(super) async fn recover(
             newer_than: backup.newer_than.iter().map(ToString::to_string).collect(),
         }),
         backup_failure: recovery.backup_failure,
+        aborted_transactions: recovery.aborted_transactions,
     })
 }
 

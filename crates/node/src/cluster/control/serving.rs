@@ -135,6 +135,8 @@ impl Control {
                 self.on_node(serve, |response| Answer::Inspect { response }).await
             }
             Ask::Cancel { key } => self.cancel(key),
+            Ask::Attempt { attempt } => self.report_attempt(attempt),
+            Ask::Transactions => self.report_transactions(),
             Ask::Plan { change } => self.report_plan(&change),
             Ask::Transfer { shard, to } => match self.group(shard) {
                 Some(group) => done(group.transfer_leader(to).await),
@@ -153,6 +155,16 @@ impl Control {
             Cancellations::deliver(&node, key);
         }
         Answer::Done
+    }
+
+    fn report_attempt(&self, attempt: u64) -> Answer {
+        let works = |node: Node| node.inner.transactions.cluster.liveness.works_on(attempt);
+        Answer::Attempt { is_working: self.reporter.node().is_some_and(works) }
+    }
+
+    fn report_transactions(&self) -> Answer {
+        let overdue = self.reporter.node().map(|node| node.inner.transactions.overdue());
+        Answer::Transactions { overdue: overdue.unwrap_or_default() }
     }
 
     fn report_plan(&self, change: &PlannedChange) -> Answer {

@@ -8,6 +8,7 @@ mod node;
 mod process;
 mod requests;
 mod services;
+mod transactions;
 
 use std::fmt;
 
@@ -47,6 +48,7 @@ impl Metrics {
         registry.register_collector(Box::new(connections));
         registry.register_collector(Box::new(NodeCollector::new(node.clone())));
         registry.register_collector(Box::new(indexes::IndexesCollector(node.clone())));
+        registry.register_collector(Box::new(transactions::TransactionsCollector(node.clone())));
         registry.register_collector(Box::new(ServicesCollector(node.clone(), services)));
         for other in others {
             registry.register_collector(other);

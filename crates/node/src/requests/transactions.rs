@@ -1,0 +1,92 @@
+//! Gives transactions the node's router, tables and permissions.
+
+use std::sync::Arc;
+
+use breccia_types::access::Keys;
+use breccia_types::table::RowKind;
+use breccia_types::transaction::Step;
+use breccia_types::{RequestError, Right, Table};
+use futures::future::BoxFuture;
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use super::check::{check, check_key, needs};
+use crate::cluster::control::{Answer, Ask, ask};
+use crate::node::Node;
+use crate::rpc::Rpc;
+use crate::shared::NodeShared;
+use crate::transactions::{
+    Caller, Coordinators, Handle, Liveness, NodeCluster, Resolver, Transactions,
+};
+
+pub(crate) fn start(shared: &NodeShared, requests: &super::Handle) -> Handle {
+    let transport = Arc::clone(&shared.transport);
+    let ask_coordinator: Rpc<u64, bool> = Arc::new(move |to, attempt, timeout| {
+        let transport = Arc::clone(&transport);
+        Box::pin(async move {
+            let answer = ask(transport.as_ref(), to, &Ask::Attempt { attempt }, timeout).await?;
+            Ok(matches!(answer, Answer::Attempt { is_working: true }))
+        })
+    });
+    let cluster = Arc::new(NodeCluster {
+        node: shared.id,
+        view: Arc::clone(&shared.view),
+        shards: Arc::clone(&shared.shards),
+        clock: Arc::clone(&shared.clock),
+        router: requests.router.clone(),
+        liveness: Liveness::new(shared.id, ask_coordinator),
+        started: Instant::now(),
+        unsettled: Mutex::default(),
+    });
+    let resolver = Resolver::new(Arc::clone(&cluster));
+    requests.local_reducer.resolver.get_or_init(|| resolver.clone());
+    shared.tasks.spawn("transaction-resolver", resolver.clone().run(shared.tasks.stop.clone()));
+    let coordinators = Coordinators::new(
+        Arc::clone(&cluster),
+        Arc::clone(&shared.activity),
+        shared.request_memory.clone(),
+        shared.tasks.stop.clone(),
+    );
+    Handle { cluster, coordinators, resolver }
+}
+
+impl Node {
+    /// Returns the interface for transactions, which can span tables and shards.
+    #[must_use]
+    pub fn transactions(&self) -> Transactions<'_> {
+        Transactions { caller: self, handle: &self.inner.transactions }
+    }
+}
+
+impl Caller for Node {
+    fn table<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Arc<Table>, RequestError>> {
+        Self::table(self, name)
+    }
+
+    fn refresh(&self) -> BoxFuture<'_, Result<(), RequestError>> {
+        Box::pin(Self::refresh(self))
+    }
+
+    fn check_permission(&self, table: &Table, step: &Step) -> Result<(), RequestError> {
+        match step {
+            Step::Check { key, .. } => self.check_keys(Right::Read, table, Keys::One(key)),
+            Step::Write(write) => self.check_write(table, write),
+            _ => Err(unknown_step()),
+        }
+    }
+
+    fn check_row(&self, table: &Table, step: &Step) -> Result<(), RequestError> {
+        match step {
+            Step::Check { .. } if table.options.kind.row_kind() == RowKind::Monoid => {
+                needs(table, RowKind::Plain, "check")
+            }
+            Step::Check { key, .. } => check_key(key),
+            Step::Write(write) => check(table, write, self.clock()),
+            _ => Err(unknown_step()),
+        }
+    }
+}
+
+fn unknown_step() -> RequestError {
+    RequestError::internal("a transaction has a kind of step that the node cannot check")
+}

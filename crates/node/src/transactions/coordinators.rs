@@ -1,0 +1,152 @@
+//! Runs the coordinators of this node's transactions.
+//!
+//! A coordinator runs in its client's task, which saves a spawn and keeps its waits in the request's
+//! trace. If the client leaves, it moves to a task of its own, so that it releases its locks.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use breccia_activity::Activity;
+use breccia_resources::memory::{Account, MemoryPool, REQUEST_COPIES, Reservation};
+use breccia_ring::slot_of;
+use breccia_service::transactions::{Identity, PlacedStep};
+use breccia_transactions::{Transaction, commit};
+use breccia_types::transaction::Committed;
+use breccia_types::{RequestError, RequestId};
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use tokio::runtime;
+use tokio::sync::Semaphore;
+use tokio::time::{Instant, timeout};
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+use super::status::Outcomes;
+use super::{NodeCluster, TableStep};
+
+/// The most coordinators that continue without a client. Any others end with their request, and
+/// leave their locks to the resolvers.
+const DETACHED_MAX: usize = 1_024;
+/// The memory of a step apart from its key and values: in the request, the transaction and a part.
+const STEP_BYTES: usize = 3 * size_of::<PlacedStep>();
+/// The memory for steps that a transaction may use without a reservation.
+const UNCHARGED_BYTES: usize = 16 << 10;
+/// How long running transactions may delay a shutdown.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The coordinators on one node.
+pub(crate) struct Coordinators {
+    cluster: Arc<NodeCluster>,
+    activity: Arc<Activity>,
+    memory: MemoryPool,
+    stop: CancellationToken,
+    detached: Arc<Semaphore>,
+    pub(super) running: TaskTracker,
+    pub(super) outcomes: Outcomes,
+}
+
+/// A coordinator that is detached if it is dropped before its end.
+struct Attached<'a> {
+    owner: &'a Coordinators,
+    work: Option<BoxFuture<'static, Result<Committed, RequestError>>>,
+    /// The size of the keys and values, for which the client's request has reserved memory.
+    data_bytes: usize,
+}
+
+impl Coordinators {
+    pub(crate) fn new(
+        cluster: Arc<NodeCluster>,
+        activity: Arc<Activity>,
+        memory: MemoryPool,
+        stop: CancellationToken,
+    ) -> Self {
+        Self {
+            cluster,
+            activity,
+            memory,
+            stop,
+            detached: Arc::new(Semaphore::new(DETACHED_MAX)),
+            running: TaskTracker::new(),
+            outcomes: Outcomes::default(),
+        }
+    }
+
+    /// Coordinates a transaction that has been validated.
+    pub(super) async fn run(
+        &self,
+        steps: Vec<TableStep>,
+        request_id: Option<RequestId>,
+        deadline: Instant,
+    ) -> Result<Committed, RequestError> {
+        let running = self.running.token();
+        if self.running.is_closed() {
+            return Err(RequestError::ShuttingDown);
+        }
+        let data_bytes = steps.iter().map(|it| it.step.bytes()).sum();
+        let step_bytes = steps.len() * STEP_BYTES;
+        let memory = (step_bytes > UNCHARGED_BYTES).then(|| self.charge(step_bytes));
+        let named = steps.iter().map(|it| (it.table.name.as_str(), &it.step));
+        let transaction = Transaction {
+            identity: request_id.map(|_| Identity::of(named)).unwrap_or_default(),
+            steps: self.place(steps),
+            request_id,
+            timeout: deadline.saturating_duration_since(Instant::now()),
+        };
+        let cluster = Arc::clone(&self.cluster);
+        let mut attached = Attached { owner: self, work: None, data_bytes };
+        let work = attached.work.insert(Box::pin(async move {
+            let _running = running;
+            let _memory = memory;
+            commit(cluster.as_ref(), transaction).await
+        }));
+        let result = self.stop.run_until_cancelled(work).await;
+        attached.work = None;
+        result.unwrap_or(Err(RequestError::ShuttingDown))
+    }
+
+    /// Finds the slot of each step, and counts the step toward that slot's load.
+    fn place(&self, steps: Vec<TableStep>) -> Vec<PlacedStep> {
+        let mut placed = Vec::with_capacity(steps.len());
+        for (index, TableStep { table, step }) in (0..).zip(steps) {
+            let key = step.key().map(Bytes::as_ref).unwrap_or_default();
+            let slot = slot_of(table.options.partition, key);
+            self.activity.slots.on_request(slot.get());
+            placed.push(PlacedStep { index, slot, step });
+        }
+        placed
+    }
+
+    /// Accounts for memory that is already in use, so that later requests wait for it.
+    fn charge(&self, bytes: usize) -> Reservation {
+        let reservation = Account::new(&self.memory, 0).reservation();
+        reservation.set(bytes);
+        reservation
+    }
+
+    /// Rejects new transactions, and gives the running ones a moment to release their locks.
+    pub(crate) async fn drain(&self) {
+        self.running.close();
+        if timeout(DRAIN_TIMEOUT, self.running.wait()).await.is_err() {
+            let transactions = self.running.len();
+            tracing::info!(transactions, "leaving unfinished transactions to the shards' leaders");
+        }
+    }
+}
+
+impl Drop for Attached<'_> {
+    fn drop(&mut self) {
+        if let Some(work) = self.work.take()
+            && !std::thread::panicking()
+            && let Ok(runtime) = runtime::Handle::try_current()
+            && let Ok(permit) = Arc::clone(&self.owner.detached).try_acquire_owned()
+        {
+            let memory = self.owner.charge(self.data_bytes * REQUEST_COPIES);
+            let stop = self.owner.stop.clone();
+            runtime.spawn(async move {
+                let _permit = permit;
+                let _memory = memory;
+                stop.run_until_cancelled(work).await
+            });
+        }
+    }
+}
