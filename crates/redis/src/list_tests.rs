@@ -580,3 +580,15 @@ fn a_command_list_keeps_its_encoding() {
     newer[2] = 0x7f;
     assert!(Batch::decode(newer.into()).is_err());
 }
+
+#[test]
+fn the_only_pending_entry_is_the_first_and_the_last() {
+    let mut shard = Shard::new();
+    for id in 1..=3 {
+        shard.say(&format!("XADD s {id} f v"));
+    }
+    shard.say("XGROUP CREATE s g 0");
+    shard.say("XREADGROUP GROUP g a STREAMS s >");
+    shard.say("XACK s g 1 3");
+    assert_eq!(shard.say("XPENDING s g").trim_end(), "*4 :1 $3 2-0 $3 2-0 *1 *2 $1 a $1 1");
+}

@@ -329,7 +329,12 @@ impl Group {
 
     /// The id of the last pending entry of a group that has one.
     pub(super) fn last_pending(&self, rows: &Rows<'_, '_>) -> Outcome<Id> {
-        first_id(rows, &self.pending_bounds(self.backlog, Interval::ALL), Direction::Reverse)
+        // Behind a stuck entry lie the tombstones of all that were acknowledged since. Its row is
+        // still read, because replicas of every release must count the same work.
+        let Backlog { count, first, is_loose, .. } = self.backlog;
+        let end = if count == 1 && !is_loose { first } else { Id::MAX };
+        let bounds = self.pending_bounds(self.backlog, Interval { start: first, end });
+        first_id(rows, &bounds, Direction::Reverse)
     }
 
     /// Stores a pending entry of an existing consumer, given what [`Group::pending`] returned.
