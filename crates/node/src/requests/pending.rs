@@ -99,6 +99,7 @@ mod tests {
     use std::sync::Arc;
     use std::time::Duration;
 
+    use breccia_types::table::Partition;
     use breccia_types::transaction::Step;
     use breccia_types::{RequestError, TableOptions};
     use futures::FutureExt;
@@ -113,7 +114,8 @@ mod tests {
     async fn requests_wait_for_a_part_in_order_and_one_that_gives_up_is_never_applied() {
         let config = NodeConfig { shards: Some(2), ..NodeConfig::in_memory() };
         let node = Node::open(config).await.expect("opens");
-        let table = node.create_table("t", TableOptions::default()).await.expect("creates");
+        let options = TableOptions { partition: Partition::HashTag, ..TableOptions::default() };
+        let table = node.create_table("t", options).await.expect("creates");
         let put = |key: &'static str, value: &'static str| table.put(key.into(), value.into());
         let [home, other] = [b"a", b"b"].map(|key| {
             node.inner.requests.local.get(node.shard_of(node.slot(&table, key))).expect("a replica")
