@@ -1,0 +1,174 @@
+//! A sequential model, against which all rows, reads and reported outcomes are checked.
+//!
+//! The model executes a whole transaction at the instant at which its home commits it. That instant
+//! lies between the call and its response. If all guards and reads agree with the model, its order
+//! therefore proves that the history is strictly serializable.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use breccia_transactions::is_unknown;
+use breccia_types::transaction::Committed;
+use breccia_types::{RequestError, Timestamp};
+
+use crate::rows::{Action, Operation, Row, Table};
+
+pub(crate) type Values = BTreeMap<Row, i64>;
+pub(crate) type Report = Result<Committed, RequestError>;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Property {
+    Atomicity,
+    Serializability,
+    TrueOutcome,
+    ExactlyOnce,
+    ConsistentView,
+    Restore,
+    NothingRemains,
+}
+
+#[derive(Debug)]
+pub(crate) struct Violation {
+    pub(crate) property: Property,
+    pub(crate) detail: String,
+}
+
+/// A transaction or a plain write. With a request id, it can have several calls.
+pub(crate) struct Order {
+    pub(crate) operations: Vec<Operation>,
+    pub(crate) has_id: bool,
+    /// The guards that did not hold at some instant during a call.
+    false_guards: BTreeSet<usize>,
+}
+
+pub(crate) struct Call {
+    pub(crate) order: usize,
+    pub(crate) report: Option<Report>,
+}
+
+/// A value that a feed has recorded.
+pub(crate) struct Change {
+    pub(crate) row: Row,
+    pub(crate) value: Option<i64>,
+    pub(crate) decided_at: Timestamp,
+}
+
+pub(crate) struct Commit {
+    call: usize,
+    order: usize,
+    at: Timestamp,
+}
+
+#[derive(Default)]
+pub(crate) struct Judge {
+    pub(crate) orders: Vec<Order>,
+    pub(crate) calls: Vec<Call>,
+    pub(crate) commits: Vec<Commit>,
+    /// The first violation. Any later one may be its consequence.
+    pub(crate) violation: Option<Violation>,
+    values: Values,
+}
+
+impl Judge {
+    pub(crate) fn fail(&mut self, property: Property, detail: String) {
+        self.violation.get_or_insert(Violation { property, detail });
+    }
+
+    pub(crate) fn new_order(&mut self, operations: Vec<Operation>, has_id: bool) -> usize {
+        self.orders.push(Order { operations, has_id, false_guards: BTreeSet::new() });
+        self.orders.len() - 1
+    }
+
+    pub(crate) fn new_call(&mut self, order: usize) -> usize {
+        self.calls.push(Call { order, report: None });
+        self.calls.len() - 1
+    }
+
+    pub(crate) fn on_commit(&mut self, call: usize, at: Timestamp) {
+        let order = self.calls[call].order;
+        if self.commit_of(order).is_some() {
+            self.fail(Property::ExactlyOnce, format!("order {order} committed twice"));
+        }
+        if !execute(&mut self.values, &self.orders[order].operations) {
+            self.fail(Property::Serializability, format!("order {order} has a false guard"));
+        }
+        self.commits.push(Commit { call, order, at });
+    }
+
+    pub(crate) fn on_failed_guard(&mut self, call: usize, index: usize) {
+        let order = &mut self.orders[self.calls[call].order];
+        if !holds(&self.values, &order.operations[index]) {
+            order.false_guards.insert(index);
+        }
+    }
+
+    pub(crate) fn check_value(&mut self, property: Property, row: Row, found: Option<i64>) {
+        let expected = self.values.get(&row).copied();
+        if found != expected {
+            self.fail(property, format!("{row:?} is {found:?} instead of {expected:?}"));
+        }
+    }
+
+    /// Checks that a call's report is true, which it must be when it is made and ever after.
+    pub(crate) fn check_report(&mut self, call: usize) {
+        let Call { order, report: Some(report) } = &self.calls[call] else { return };
+        let commit = self.commit_of(*order);
+        let is_true = match report {
+            Ok(committed) => commit.is_some_and(|commit| commit.at == committed.at),
+            Err(RequestError::GuardFailed { index }) => {
+                commit.is_none() && self.orders[*order].false_guards.contains(index)
+            }
+            Err(RequestError::Internal { .. } | RequestError::RequestIdReused) => false,
+            Err(error) => is_unknown(error) || commit.is_none_or(|commit| commit.call != call),
+        };
+        if !is_true {
+            self.fail(Property::TrueOutcome, format!("call {call} reported {report:?}"));
+        }
+    }
+
+    /// Restores the feeds to the moment of each commit. The result must be that of the commits up
+    /// to then, none of which may depend on a later one.
+    pub(crate) fn check_restores(&mut self, changes: &[Change]) {
+        let is_wrong = |moment: &Timestamp| {
+            let mut expected = Values::new();
+            let mut commits = self.commits.iter().filter(|commit| commit.at <= *moment);
+            let is_closed =
+                commits.all(|it| execute(&mut expected, &self.orders[it.order].operations));
+            expected.retain(|row, _| Table::WITH_FEED.contains(&row.table));
+            let mut restored = Values::new();
+            for change in changes.iter().filter(|change| change.decided_at <= *moment) {
+                execute(&mut restored, &[change.row.set(change.value)]);
+            }
+            !is_closed || restored != expected
+        };
+        if let Some(moment) = self.commits.iter().map(|commit| commit.at).find(is_wrong) {
+            self.fail(Property::Restore, format!("a restore to {moment} is inconsistent"));
+        }
+    }
+
+    fn commit_of(&self, order: usize) -> Option<&Commit> {
+        self.commits.iter().find(|commit| commit.order == order)
+    }
+}
+
+/// Applies the writes, and returns whether all guards held before.
+fn execute(values: &mut Values, operations: &[Operation]) -> bool {
+    let guards_hold = operations.iter().all(|operation| holds(values, operation));
+    for &Operation { row, action } in operations {
+        match action {
+            Action::Check(_) => {}
+            Action::Set(None) => _ = values.remove(&row),
+            Action::Set(Some(new)) | Action::Swap { new, .. } => _ = values.insert(row, new),
+            Action::Add(amount) => *values.entry(row).or_default() += amount,
+        }
+    }
+    guards_hold
+}
+
+fn holds(values: &Values, operation: &Operation) -> bool {
+    match operation.action {
+        Action::Check(expected) | Action::Swap { expected, .. } => {
+            values.get(&operation.row).copied() == expected
+        }
+        Action::Set(_) | Action::Add(_) => true,
+    }
+}
