@@ -9,7 +9,7 @@ use bytes::Bytes;
 
 use super::local::{LocalExecutor, not_run};
 use crate::storage::local::LocalShard;
-use crate::storage::waits::{Turn, read_claim};
+use crate::storage::waits::read_claim;
 
 impl LocalExecutor {
     /// Reads rows of a replica that has passed its barrier.
@@ -34,21 +34,41 @@ impl LocalExecutor {
             }
         }
         // Boxed, so that the future of every read does not grow.
-        let _turn = Box::pin(self.await_keys(found, read.table, keys)).await?;
-        self.read_from(found, read).await
+        Box::pin(self.read_after_waiting(found, read, keys)).await
     }
 
-    /// Waits before a reduction of a single row, such as a planned SQL lookup. The caller must keep
-    /// the result until it has read the row.
+    async fn read_after_waiting(
+        &self,
+        found: &LocalShard,
+        read: &KvRead,
+        keys: &[Bytes],
+    ) -> Result<KvReadReply, LocalError> {
+        let failed = |error| not_run(found.id(), error, self.health.is_closing());
+        let claims = keys.iter().map(|key| read_claim(read.table.id, key)).collect();
+        if read.table.kind != RowKind::Monoid || keys.len() != 1 {
+            found.await_pending(claims).await.map_err(failed)?;
+            return self.read_from(found, read).await;
+        }
+        let turn = found.guard_rows(claims).await.map_err(failed)?;
+        let reply = self.read_from(found, read).await?;
+        if !found.is_guarded(&turn) {
+            let reason = "a transaction may have locked the row during the read".to_owned();
+            return Err(LocalError::NotNow { reason });
+        }
+        Ok(reply)
+    }
+
+    /// Waits before a reduction of a single row, such as a planned SQL lookup. The row is not
+    /// guarded, because the reduction may still have to wait for a thread behind long scans.
     pub(super) async fn await_reduced_row(
         &self,
         found: &LocalShard,
         work: &Work,
-    ) -> Result<Turn, LocalError> {
-        match work.order.keys.only_key().filter(|_| !is_stale(work.consistency)) {
-            Some(key) => self.await_keys(found, work.order.table, std::slice::from_ref(key)).await,
-            None => Ok(Turn::default()),
-        }
+    ) -> Result<(), LocalError> {
+        let key = work.order.keys.only_key().filter(|_| !is_stale(work.consistency));
+        let claims = Vec::from_iter(key.map(|key| read_claim(work.order.table.id, key)));
+        let waited = found.await_pending(claims).await;
+        waited.map_err(|error| not_run(found.id(), error, self.health.is_closing()))
     }
 
     /// Waits before the read of a service, such as the call of a read function.
@@ -64,28 +84,14 @@ impl LocalExecutor {
         let waited = found.await_pending(claims.unwrap_or_default()).await;
         waited.map_err(|error| not_run(found.id(), error, self.health.is_closing()))
     }
-
-    async fn await_keys(
-        &self,
-        found: &LocalShard,
-        table: TableView,
-        keys: &[Bytes],
-    ) -> Result<Turn, LocalError> {
-        let claims = keys.iter().map(|key| read_claim(table.id, key)).collect();
-        let waited = if table.kind == RowKind::Monoid && keys.len() == 1 {
-            found.guard_rows(claims).await
-        } else {
-            found.await_pending(claims).await.map(|()| Turn::default())
-        };
-        waited.map_err(|error| not_run(found.id(), error, self.health.is_closing()))
-    }
 }
 
 impl LocalShard {
     /// Whether merges may have been prepared and finished out of order during a read that began at
-    /// this version of the locks.
+    /// this version of the locks. Another leader acknowledges prepares before this replica has them.
     pub(super) fn may_have_skipped_merge(&self, table: TableView, version: u64) -> bool {
-        table.kind == RowKind::Monoid && self.data.waits.version() != version
+        table.kind == RowKind::Monoid
+            && (self.data.waits.version() != version || !self.is_led_here())
     }
 }
 
@@ -156,5 +162,42 @@ mod tests {
             let row = node.get(&table, key.as_bytes()).await.expect("reads");
             assert_eq!(row.map(|row| row.value), expected.map(Bytes::from), "{key}");
         }
+    }
+
+    #[tokio::test]
+    async fn neither_a_stalled_request_nor_a_stopped_runtime_blocks_the_queue() {
+        let config = NodeConfig { shards: Some(2), ..NodeConfig::in_memory() };
+        let node = Node::open(config).await.expect("opens");
+        let options = TableOptions { partition: Partition::HashTag, ..TableOptions::default() };
+        let table = node.create_table("t", options).await.expect("creates");
+        let steps = Vec::from(["a", "b"].map(|key| TableStep {
+            table: Arc::clone(&table),
+            step: Step::Write(table.put(key.into(), "1".into())),
+        }));
+        node.transactions().commit(steps.clone(), None).await.expect("commits");
+        let id = node.shard_of(node.slot(&table, b"b"));
+        let shard = node.inner.requests.local.get(id).expect("a replica");
+        let claim = read_claim(table.id, &"b".into());
+        let stalled = shard.guard_rows(vec![claim]).await.expect("guards");
+        assert!(shard.is_guarded(&stalled));
+
+        let waits = Arc::clone(&shard.data.waits);
+        let queued = async move {
+            while waits.counters().waits == 0 {
+                sleep(Duration::from_millis(1)).await;
+            }
+        };
+        let other_handle = node.clone();
+        let abandoned = steps.clone();
+        let stopped = tokio::task::spawn_blocking(move || {
+            let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build();
+            let committing = other_handle.transactions().commit(abandoned, None);
+            let leaving = futures::future::select(committing, queued.boxed()).map(drop);
+            runtime.expect("starts").block_on(leaving);
+        });
+        stopped.await.expect("ends");
+
+        node.transactions().commit(steps, None).await.expect("commits");
+        assert!(!shard.is_guarded(&stalled));
     }
 }

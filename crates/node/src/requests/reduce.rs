@@ -340,7 +340,7 @@ impl LocalReducer {
             None => {
                 let reduction = self.decode(work.order.reduction, work.order.request.clone())?;
                 let found = self.local.readable(shard, work.consistency).await?;
-                let _turn = self.local.await_reduced_row(&found, &work).await?;
+                self.local.await_reduced_row(&found, &work).await?;
                 return self.read(reduction, found, None, work).await;
             }
             Some(SnapshotRequest::Read { leases, reduction, request }) => {

@@ -239,6 +239,8 @@ impl LocalReplicas {
         let data = tokio::task::spawn_blocking(move || machines.data(shard)).await??;
         let group = self.groups.open(shard, replica).await?;
         tracing::info!(%shard, %replica, "opened a replica");
+        // Binds the queue to the runtime that also runs the group.
+        data.waits.runtime();
         let opened = LocalShard { data, group };
         self.shards.rcu(|shards| {
             let mut shards = BTreeMap::clone(shards);

@@ -2,11 +2,12 @@
 //!
 //! A wrong answer never breaks atomicity: it delays a resolution, or costs another attempt.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 
 use breccia_service::transactions::Attempt;
 use breccia_types::NodeId;
+use breccia_types::limits::TRANSACTION_ATTEMPT_LIFETIME;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -23,7 +24,8 @@ pub(crate) struct Liveness {
     node: NodeId,
     /// Asks another node about the attempt with an id.
     ask: Rpc<u64, bool>,
-    working: Mutex<HashSet<u64>>,
+    /// When each attempt of this node began.
+    working: Mutex<HashMap<u64, Instant>>,
     /// When each suspect last failed to respond.
     failures: Mutex<BTreeMap<NodeId, Instant>>,
 }
@@ -34,16 +36,18 @@ impl Liveness {
     }
 
     pub(super) fn begin(&self, attempt: &Attempt) {
-        self.working.lock().insert(attempt.id);
+        self.working.lock().insert(attempt.id, Instant::now());
     }
 
     pub(super) fn end(&self, attempt: &Attempt) {
         self.working.lock().remove(&attempt.id);
     }
 
-    /// Whether this node works on the attempt with this id.
+    /// Whether this node works on the attempt with this id. A coordinator runs in its caller's
+    /// task, which may stop polling it, so an attempt counts only for its lifetime.
     pub(crate) fn works_on(&self, attempt: u64) -> bool {
-        self.working.lock().contains(&attempt)
+        let began = self.working.lock().get(&attempt).copied();
+        began.is_some_and(|began| began.elapsed() < TRANSACTION_ATTEMPT_LIFETIME)
     }
 
     pub(super) async fn is_working(&self, attempt: &Attempt) -> bool {
@@ -100,5 +104,18 @@ mod tests {
         assert!(liveness.is_suspect(coordinator));
         assert!(liveness.is_working(&attempt).await);
         assert!(!liveness.is_suspect(coordinator));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_stalled_coordinator_keeps_its_locks_only_for_the_lifetime_of_its_attempt() {
+        let coordinator = NodeId::new(1);
+        let unused: Rpc<u64, bool> = Arc::new(|_, _, _| Box::pin(async { Ok(false) }));
+        let liveness = Liveness::new(coordinator, unused);
+        let attempt =
+            Attempt { expires_at: Timestamp::MAX, id: 7, coordinator, home: Slot::default() };
+        liveness.begin(&attempt);
+        assert!(liveness.is_working(&attempt).await);
+        tokio::time::advance(TRANSACTION_ATTEMPT_LIFETIME).await;
+        assert!(!liveness.is_working(&attempt).await);
     }
 }

@@ -90,14 +90,27 @@ fn state_of(error: &RequestError) -> SqlState {
         }
         RequestError::Busy { .. } => SqlState::INSUFFICIENT_RESOURCES,
         // Clients retry this state, whereas class 08 would make a pool discard the connection.
-        RequestError::TableDropped { .. } | RequestError::ShardUnavailable { .. } => {
-            SqlState::SERIALIZATION_FAILURE
-        }
+        RequestError::TableDropped { .. }
+        | RequestError::ShardUnavailable { .. }
+        | RequestError::LockTimeout { .. } => SqlState::SERIALIZATION_FAILURE,
         RequestError::OutcomeUnknown { .. } => SqlState::STATEMENT_COMPLETION_UNKNOWN,
         RequestError::DeadlineExceeded => SqlState::QUERY_CANCELED,
         RequestError::ShuttingDown => SqlState::ADMIN_SHUTDOWN,
         RequestError::Storage { .. } => SqlState::IO_ERROR,
         other if other.actor() == Actor::Fix => SqlState::INVALID_PARAMETER_VALUE,
         _ => SqlState::INTERNAL_ERROR,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use breccia_types::ShardId;
+
+    use super::*;
+
+    #[test]
+    fn a_lock_timeout_has_a_state_that_clients_retry() {
+        let error = RequestError::LockTimeout { shard: ShardId::new(1) };
+        assert_eq!(state_of(&error), SqlState::SERIALIZATION_FAILURE);
     }
 }

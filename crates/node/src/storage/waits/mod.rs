@@ -13,7 +13,7 @@ mod turn;
 mod writes;
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use breccia_replication::raft::{Leadership, RaftGroup};
@@ -21,6 +21,7 @@ use breccia_replication::{ProposeError, ShardConsensus};
 use breccia_service::transactions::Claim;
 use breccia_types::Command;
 use parking_lot::RwLock;
+use tokio::runtime::Handle;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, timeout};
 
@@ -28,8 +29,7 @@ use self::gate::Gate;
 pub(crate) use self::gate::GateError;
 use self::queue::{Needs, Obstacle, Queue, Released, Ticket};
 pub(crate) use self::reads::read_claim;
-pub(crate) use self::turn::Turn;
-use self::turn::{Admission, Place};
+use self::turn::{Admission, Place, Turn};
 use super::local::LocalShard;
 use super::replica::ShardData;
 
@@ -40,6 +40,8 @@ const WAITERS_MAX: usize = 10_000;
 const WAITING_BYTES_MAX: usize = 64 << 20;
 /// How often deadlines, leases and the leadership are checked while requests wait.
 const TICK: Duration = Duration::from_millis(10);
+/// The interval between sweeps. A request that is running in two of them loses its place.
+const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The waiting requests of one replica.
 #[derive(Default)]
@@ -52,6 +54,7 @@ pub(crate) struct Waits {
     changed: Notify,
     /// Wakes the callers that are closing the gate.
     drained: Notify,
+    runtime: OnceLock<Handle>,
 }
 
 #[derive(Default)]
@@ -60,6 +63,8 @@ struct State {
     gate: Gate,
     waiting_bytes: usize,
     is_served: bool,
+    swept_at: Option<Instant>,
+    running_at_sweep: Vec<Ticket>,
     counters: WaitCounters,
 }
 
@@ -94,6 +99,12 @@ pub(crate) enum WaitError {
 }
 
 impl Waits {
+    /// Returns the runtime of the first call, which the replica makes when it opens. A request's own
+    /// runtime cannot serve the queue, because a service or an application may block or stop it.
+    pub(super) fn runtime(&self) -> &Handle {
+        self.runtime.get_or_init(Handle::current)
+    }
+
     /// Must be called after a batch that may have changed the locks, before its replies are sent.
     pub(super) fn on_locks_changed(&self) {
         self.version.fetch_add(1, Ordering::SeqCst);
@@ -160,7 +171,8 @@ impl LocalShard {
         state.counters.waits += 1;
         if !std::mem::replace(&mut state.is_served, true) {
             let waits = Arc::clone(&self.data.waits);
-            tokio::spawn(serve(waits, Arc::downgrade(&self.data), Arc::downgrade(&self.group)));
+            let serving = serve(waits, Arc::downgrade(&self.data), Arc::downgrade(&self.group));
+            self.data.waits.runtime().spawn(serving);
         }
         Ok(Admission::Waiting { since, turn })
     }
@@ -205,6 +217,10 @@ impl LocalShard {
             state.counters.timeouts += u64::from(waiter.until <= now);
             replies.push((waiter.reply, Err(ending.clone().unwrap_or(WaitError::TimedOut))));
         }
+        if state.swept_at.is_none_or(|at| at + SWEEP_INTERVAL <= now) {
+            state.swept_at = Some(now);
+            self.sweep(&mut state);
+        }
         state.gate.expire(now);
         let is_gate_closed = state.gate.is_closed();
         let released = state.queue.release(&*self.data.locks().read(), is_gate_closed);
@@ -223,6 +239,26 @@ impl LocalShard {
             let _ = reply.send(turn);
         }
         result
+    }
+
+    /// Frees the places of requests whose futures are no longer polled.
+    fn sweep(&self, state: &mut State) {
+        let running = state.queue.running().collect();
+        let mut overdue = std::mem::replace(&mut state.running_at_sweep, running);
+        overdue.retain(|ticket| state.queue.contains(*ticket));
+        if overdue.is_empty() {
+            return;
+        }
+        // The log may just be slow. Once this proposal is applied, so are all earlier ones.
+        let barrier = self.group.propose(Vec::new());
+        let waits = Arc::clone(&self.data.waits);
+        self.data.waits.runtime().spawn(async move {
+            if barrier.await.is_ok() {
+                for ticket in overdue {
+                    drop(Place { waits: Arc::clone(&waits), ticket });
+                }
+            }
+        });
     }
 }
 

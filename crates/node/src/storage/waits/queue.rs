@@ -106,6 +106,15 @@ impl<T> Queue<T> {
         self.waiting.values().map(|waiting| &waiting.item)
     }
 
+    /// The places of the requests that are running.
+    pub(super) fn running(&self) -> impl Iterator<Item = Ticket> {
+        self.entries.keys().copied().filter(|ticket| !self.waiting.contains_key(ticket))
+    }
+
+    pub(super) fn contains(&self, ticket: Ticket) -> bool {
+        self.entries.contains_key(&ticket)
+    }
+
     pub(super) fn oldest_at_gate(&self) -> Option<&T> {
         self.waiting.values().find(|it| it.obstacle == Obstacle::Gate).map(|it| &it.item)
     }

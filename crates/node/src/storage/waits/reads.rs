@@ -27,11 +27,18 @@ impl LocalShard {
         Ok(())
     }
 
-    /// Waits until the claimed rows have no pending writes, and keeps them so until the result is
-    /// dropped. Merges share their locks and finish in any order, so a row with a pending merge may
-    /// show a later transaction without an earlier one.
+    /// Waits until the claimed rows have no pending writes, and keeps them so for as long as
+    /// [`Self::is_guarded`] holds. Merges share their locks and finish in any order, so a row with a
+    /// pending merge may show a later transaction without an earlier one.
     pub(crate) async fn guard_rows(&self, claims: Vec<Claim>) -> Result<Turn, WaitError> {
         self.read_turn(Needs { kind: Kind::GuardedRead, claims }).await
+    }
+
+    /// Whether a turn still keeps prepares off its rows. A sweep or another leader ends that.
+    pub(crate) fn is_guarded(&self, turn: &Turn) -> bool {
+        let state = self.data.waits.state.read();
+        turn.place.as_ref().is_some_and(|place| state.queue.contains(place.ticket))
+            && self.ending().is_none()
     }
 
     async fn read_turn(&self, needs: Needs) -> Result<Turn, WaitError> {

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use breccia_activity::trace;
 use breccia_replication::{Proposal, ProposeError};
 use breccia_types::Outcome;
-use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -19,7 +18,6 @@ pub(super) enum Admission {
 }
 
 /// A request that is running.
-#[derive(Default)]
 pub(crate) struct Turn {
     /// The request's commands, until they have outcomes.
     pub(super) proposal: Option<Proposal>,
@@ -27,7 +25,7 @@ pub(crate) struct Turn {
     pub(super) waited_until: Option<Instant>,
 }
 
-/// Holds back later requests until it is dropped.
+/// Holds back later requests until it is dropped or swept.
 pub(super) struct Place {
     pub(super) waits: Arc<Waits>,
     pub(super) ticket: Ticket,
@@ -66,8 +64,8 @@ impl Drop for Turn {
         // A proposed prepare takes its locks even if its coordinator has stopped waiting.
         if let Some(place) = self.place.take()
             && let Some(proposal) = self.proposal.take()
-            && let Ok(runtime) = Handle::try_current()
         {
+            let runtime = place.waits.runtime().clone();
             runtime.spawn(async move {
                 let _ = proposal.await;
                 drop(place);
