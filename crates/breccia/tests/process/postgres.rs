@@ -54,3 +54,31 @@ fn a_postgres_port_that_is_in_use_is_named() {
     let said = process::run(&mut serve(breccia(folder.path()), &["--postgres", &address]), b"");
     assert!(said.code != 0 && said.err.contains("another address with --postgres"), "{said:?}");
 }
+
+#[test]
+fn the_setting_and_the_flag_for_consistent_queries_reach_the_engine() {
+    const LOOKUP: &str = "select _value from t where _key = 'a'";
+    let folder = tempfile::tempdir().expect("a folder");
+    let node = Node::start_with(folder.path(), &["--postgres", "127.0.0.1:0"]);
+    node.run(&["table", "create", "t"]).ok();
+    node.run(&["put", "t", "a", "apple"]).ok();
+    for (statements, expected) in [
+        (LOOKUP.to_owned(), "apple"),
+        (format!("set breccia.allow_partial = on; {LOOKUP}"), "cannot return a partial result"),
+        (
+            format!(
+                "set breccia.max_staleness = '5s'; begin; declare c cursor for {LOOKUP}; fetch c"
+            ),
+            "cannot read stale rows",
+        ),
+    ] {
+        let query = format!("set breccia.consistency = snapshot; {statements}");
+        let response = response_to(&node, &query);
+        assert!(response.contains(expected), "{statements}: {response}");
+    }
+
+    assert!(node.run(&["sql", "--consistent", LOOKUP]).ok().contains("apple"));
+    let explain = format!("explain {LOOKUP}");
+    assert!(node.run(&["sql", &explain]).ok().contains("short path"));
+    assert!(!node.run(&["sql", "--consistent", &explain]).ok().contains("short path"));
+}

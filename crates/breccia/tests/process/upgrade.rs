@@ -204,6 +204,8 @@ fn upgrade_in(order: [usize; NODES], released: &Path) {
         wait_for("the load keeps up", || load.acknowledged.load(Ordering::SeqCst) >= enough);
         if step == 0 && old_level < breccia_types::Level::TRANSACTIONS.get().into() {
             transactions::assert_rejected(&nodes[&at]);
+            let has_snapshots = old_level >= breccia_types::Level::SQL_PARAMETERS.get().into();
+            transactions::assert_query_needs_no_gate(&nodes[&at], has_snapshots);
         }
         // Old and new nodes must run each other's stages, with the results of the old version.
         if let Some(expected) = old_results.as_ref().filter(|_| step < NODES - 1) {

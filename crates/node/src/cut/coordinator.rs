@@ -23,6 +23,8 @@ const ATTEMPTS_MAX: u32 = 12;
 const PAUSE: Duration = Duration::from_millis(100);
 /// How long a node may take to respond to a request that waits for no disk.
 const RESPONSE_WITHIN: Duration = Duration::from_secs(4);
+/// How long a backup tries to close the gate. This leaves time for an attempt with the longest lease.
+const GATE_CLOSED_WITHIN: Duration = Duration::from_secs(8);
 /// How long a node may take to flush its chosen replicas.
 const FLUSHED_WITHIN: Duration = Duration::from_secs(120);
 
@@ -176,7 +178,7 @@ impl CutCoordinator {
         if *action != Action::Export || !self.gate.is_supported() {
             return None;
         }
-        let closed = self.gate.close(tokio::time::Instant::now() + RESPONSE_WITHIN).await;
+        let closed = self.gate.close(tokio::time::Instant::now() + GATE_CLOSED_WITHIN).await;
         closed.inspect_err(|error| tracing::info!(%error, "cannot pause transactions")).ok()
     }
 

@@ -31,6 +31,8 @@ const LEASE_MIN: Duration = Duration::from_secs(2);
 const LEASE_MAX: Duration = Duration::from_secs(5);
 /// A lease is longer by this multiple of the time that the probe has taken.
 const LEASE_PROBES: u32 = 8;
+/// A lease is also longer by this multiple of the time that a failed attempt has taken.
+const LEASE_FAILURES: u32 = 4;
 /// The bounds of the period between attempts, which doubles each time.
 const PERIOD_MIN: Duration = Duration::from_millis(16);
 const PERIOD_MAX: Duration = Duration::from_millis(1_024);
@@ -54,6 +56,13 @@ pub(crate) struct ClosedGate {
     is_reopened: bool,
 }
 
+/// The time limits of one attempt to close the gates.
+struct Allowance {
+    lease: Duration,
+    /// The part of the lease within which the open decisions must be finished.
+    closing: Duration,
+}
+
 impl Gate {
     /// Whether this node knows that the cluster accepts transactions. Older nodes have no gate.
     pub(crate) fn is_supported(&self) -> bool {
@@ -63,15 +72,17 @@ impl Gate {
     /// Holds back decisions, and returns once all earlier ones are finished. Cancel-safe.
     pub(crate) async fn close(&self, deadline: Instant) -> Result<ClosedGate, RequestError> {
         let mut period = PERIOD_MIN;
+        let mut slowest = Duration::ZERO;
         loop {
             let probed_at = Instant::now();
             self.round(GateRequest::Probe, deadline).await?;
-            let lease = LEASE_MAX.min(LEASE_MIN + probed_at.elapsed() * LEASE_PROBES);
+            let Allowance { lease, closing } = Allowance::new(probed_at.elapsed(), slowest);
             let began = Instant::now();
-            let error = match self.try_close(lease, deadline.min(began + lease / 2)).await {
+            let error = match self.try_close(lease, deadline.min(began + closing)).await {
                 Err(error @ RequestError::ShardUnavailable { .. }) => error,
                 closed => return closed,
             };
+            slowest = slowest.max(began.elapsed());
             // Transactions get at least as much time as the failed attempt has taken.
             let retry_at = Instant::now() + pause(self.clock.now(), began.elapsed(), period);
             if retry_at >= deadline {
@@ -149,6 +160,16 @@ impl Drop for ClosedGate {
     }
 }
 
+impl Allowance {
+    /// A probe writes nothing, so only the `slowest` of the failed attempts reveals slow disks and
+    /// large transactions.
+    fn new(probe: Duration, slowest: Duration) -> Self {
+        let least = LEASE_MAX.min(LEASE_MIN + probe * LEASE_PROBES);
+        let lease = LEASE_MAX.min(least + slowest * LEASE_FAILURES);
+        Self { lease, closing: lease.saturating_sub(least / 2) }
+    }
+}
+
 /// Returns a pause of at least `least` that ends at a multiple of `period`. Queries that were turned
 /// away then return together and share a gate, instead of turning each other away again.
 fn pause(now: Timestamp, least: Duration, period: Duration) -> Duration {
@@ -187,6 +208,21 @@ mod tests {
         node.transactions().commit(steps.to_vec(), None).await.expect("commits");
         assert!(closed.reopen(deadline).await.expect("confirms").is_some());
         node.shutdown().await;
+    }
+
+    #[test]
+    fn an_attempt_that_runs_out_of_time_gives_the_next_one_longer_to_finish_transactions() {
+        let millis = Duration::from_millis;
+        for (probe, slowest, lease, closing) in [
+            (0, 0, 2_000, 1_000),
+            (0, 5, 2_020, 1_020),
+            (0, 900, 5_000, 4_000),
+            (100, 0, 2_800, 1_400),
+            (900, 2_500, 5_000, 2_500),
+        ] {
+            let allowance = Allowance::new(millis(probe), millis(slowest));
+            assert_eq!([allowance.lease, allowance.closing], [lease, closing].map(millis));
+        }
     }
 
     #[test]

@@ -1,13 +1,13 @@
 //! Transfers between accounts, each of which pays a fee of 1 into a monoid table.
 //!
-//! No proper subset of a transfer's three writes keeps the sum of both tables, and the fees count
+//! No proper subset of these three writes keeps the sum of both tables, and the fees count
 //! the transfers.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use breccia_client::{Client, Column, ColumnType, Table, TableOptions};
 use bytes::Bytes;
 use futures::TryStreamExt;
@@ -21,6 +21,8 @@ use crate::retry::retry;
 
 const BALANCES: &str = "teller_balances";
 const FEES: &str = "teller_fees";
+/// Counts the transfers in one row. Merges share their locks only in a table without a feed.
+const COUNTER: &str = "teller_counter";
 pub(super) const TABLES: [&str; 2] = [BALANCES, FEES];
 /// The numbers of rows are small, so that transfers conflict.
 const ACCOUNTS: u32 = 16;
@@ -43,9 +45,8 @@ impl Accounts {
             nullable: false,
         };
         let plain = TableOptions { columns: vec![column], ..TableOptions::default() };
-        let monoid = TableOptions { kind: "monoid:sum:i64".parse()?, ..TableOptions::default() };
         let balances = shared.create_table(BALANCES, plain).await?;
-        let fees = shared.create_table(FEES, monoid).await?;
+        let fees = shared.create_table(FEES, sum_options()?).await?;
         if has_feeds {
             set_feeds(shared, Some(FEED_RETENTION)).await?;
         }
@@ -59,16 +60,21 @@ impl Accounts {
         Ok(Self { balances, fees })
     }
 
-    pub(super) async fn run_transfers(self, shared: Arc<Shared>, mut random: StdRng) -> Result<()> {
+    pub(super) async fn run_transfers(
+        self,
+        shared: Arc<Shared>,
+        counter: Table,
+        mut random: StdRng,
+    ) -> Result<()> {
         while shared.continues_after(3, &mut random).await {
-            if let Err(error) = self.transfer(&shared, &mut random).await {
+            if let Err(error) = self.transfer(&shared, &counter, &mut random).await {
                 shared.ledger.note_error(Tally::Transfers, &error);
             }
         }
         Ok(())
     }
 
-    async fn transfer(&self, shared: &Shared, random: &mut StdRng) -> Result<()> {
+    async fn transfer(&self, shared: &Shared, counter: &Table, random: &mut StdRng) -> Result<()> {
         let from = random.random_range(0..ACCOUNTS);
         let to = (from + random.random_range(1..ACCOUNTS)) % ACCOUNTS;
         let amount: i64 = random.random_range(1..1_000);
@@ -80,7 +86,8 @@ impl Accounts {
             transfer = transfer.check(&self.balances, &key, old).put(&self.balances, &key, new);
         }
         let fee_row = format!("fee-{}", random.random_range(0..FEE_ROWS));
-        shared.ledger.record(transfer.merge(&self.fees, fee_row, "1").into_future()).await;
+        let transfer = transfer.merge(&self.fees, fee_row, "1").merge(counter, "all", "1");
+        shared.ledger.record(transfer.into_future()).await;
         Ok(())
     }
 
@@ -103,6 +110,14 @@ impl Accounts {
     }
 }
 
+pub(super) async fn create_counter(shared: &Shared) -> Result<Table> {
+    shared.create_table(COUNTER, sum_options()?).await
+}
+
+fn sum_options() -> Result<TableOptions> {
+    Ok(TableOptions { kind: "monoid:sum:i64".parse()?, ..TableOptions::default() })
+}
+
 fn balance(value: Option<&Bytes>) -> Result<i64> {
     value.map_or(Ok(0), |value| integer(&serde_json::from_slice::<Value>(value)?, "balance"))
 }
@@ -122,9 +137,10 @@ pub(super) async fn set_feeds(shared: &Shared, retention: Option<Duration>) -> R
 /// Checks the sums in consistent queries, until the run ends.
 pub(super) async fn run_queries(shared: Arc<Shared>, mut random: StdRng) -> Result<()> {
     let sql = format!(
-        "select balances, fees from \
+        "select balances, fees, counted from \
          (select coalesce(sum(balance), 0) as balances from {BALANCES}) b, \
-         (select coalesce(sum(cast(_value as bigint)), 0) as fees from {FEES}) f"
+         (select coalesce(sum(cast(_value as bigint)), 0) as fees from {FEES}) f, \
+         (select coalesce(sum(cast(_value as bigint)), 0) as counted from {COUNTER}) c"
     );
     while shared.continues_after(15, &mut random).await {
         if !shared.may_query.load(Ordering::SeqCst) {
@@ -138,6 +154,7 @@ pub(super) async fn run_queries(shared: Arc<Shared>, mut random: StdRng) -> Resu
                 let sums =
                     Sums { balances: integer(row, "balances")?, fees: integer(row, "fees")? };
                 shared.ledger.check(sums, acknowledged).context("in a consistent query")?;
+                ensure!(integer(row, "counted")? == sums.fees, "a transfer is torn: {row}");
                 shared.ledger.add(Tally::Queries, 1);
             }
             Err(error) => shared.ledger.note_error(Tally::Queries, &error),

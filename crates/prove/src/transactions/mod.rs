@@ -68,12 +68,14 @@ impl Transactions {
         });
         let has_backups = config.faults.contains(&Fault::Backup);
         let accounts = Accounts::create(&shared, has_backups).await?;
+        let counter = accounts::create_counter(&shared).await?;
         let registers = histories::Registers::create(&shared).await?;
         let mut seeds = StdRng::seed_from_u64(config.workload.seed ^ 40);
         let mut random = || StdRng::seed_from_u64(seeds.random());
         let mut started = Self { shared, running: JoinSet::new(), restores: None };
         for _ in 0..TELLERS {
-            started.spawn(|shared| accounts.clone().run_transfers(shared, random()));
+            started
+                .spawn(|shared| accounts.clone().run_transfers(shared, counter.clone(), random()));
         }
         started.spawn(|shared| accounts::run_queries(shared, random()));
         started.spawn(|shared| registers.run(shared, random()));

@@ -1,10 +1,12 @@
-//! The consistency level `snapshot` over REST and gRPC.
+//! The consistency level `snapshot` over REST and gRPC, and in the Rust client.
 
 use breccia_api::v1::parameterized_sql_client::ParameterizedSqlClient;
 use breccia_api::v1::query_response::Event;
 use breccia_api::v1::sql_client::SqlClient;
 use breccia_api::{CONSISTENCY_METADATA, v1};
+use breccia_client::Client;
 use breccia_testkit::phases::{Phased, keys_apart, transfer};
+use futures::TryStreamExt;
 use serde_json::{Value, json};
 use tonic::{Request, Response, Streaming};
 
@@ -57,6 +59,11 @@ async fn queries_honor_snapshot_and_other_reads_reject_it() {
     let query = v1::ParameterizedQueryRequest { query: Some(query), parameters: Vec::new() };
     let mut client = ParameterizedSqlClient::new(server.channel().await);
     assert_eq!(only_row(client.query(consistent(query)).await.expect("starts")).await["n"], 6);
+
+    apply_half("d").await;
+    let client = Client::connect([server.address.to_string()]).await.expect("connects");
+    let rows = client.sql(COUNT).consistent().rows::<Value>().try_collect::<Vec<_>>().await;
+    assert_eq!(rows.expect("runs"), [json!({ "n": 8 })]);
 
     let lookup = post(json!({ "sql": "select _key from t where _key = 'a0'" })).await;
     assert_eq!(lookup.ok()["rows"], json!([{ "_key": "a0" }]));

@@ -6,6 +6,7 @@ use std::time::Duration;
 use breccia_node::{Consistency, Node};
 use breccia_sql::{Answer, Asked, Sql, SqlError};
 use breccia_testkit::cluster::{split_all, trimmed};
+use breccia_testkit::phases::{Phased, keys_apart, transfer};
 use breccia_testkit::waiting::wait_until;
 use breccia_types::Actor;
 use futures::TryStreamExt;
@@ -105,18 +106,29 @@ async fn snapshots_outlast_new_leaders_and_splits_and_end_with_their_queries() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_query_that_loses_a_snapshot_starts_again_unless_it_has_returned_rows() {
     let mut cluster = cluster_with(fill).await;
+    cluster.nodes.iter().for_each(|node| node.transactions().pause_resolver(true));
     let node = cluster.nodes.remove(2);
+    let pairs = loaded(&node, "pairs", "n:integer", [json!({ "n": 0 })]).await;
     node.hand_over().await;
+    let consistent = sql(&node).consistent();
     let sql = sql(&node);
     // With its first snapshots, this query would never end.
     let until_written = "with recursive r as (select 0 as total union all select s from r, \
                          (select sum(n) as s from t) where total < 41) select max(total) as n from r";
     let (mut begun, mut silent) = (start(&sql, STEPS).await, start(&sql, until_written).await);
     begun.batches.try_next().await.unwrap();
+    let until_decided = "with recursive r as (select 0 as total union all select s from r, \
+                         (select count(n) as s from pairs) where total < 2) \
+                         select max(total) as n from r";
+    let mut whole = start(&consistent, until_decided).await;
+    let keys = keys_apart(&node, &pairs, "key");
+    Phased::prepare(&node, transfer(&[Arc::clone(&pairs), pairs], &keys, 1)).await.decide().await;
     put(&node, &node.table("t").await.unwrap(), "new", r#"{"n": 1}"#).await;
     cluster.nodes.sort_by_key(Node::held_snapshots);
     cluster.nodes.remove(1).shutdown().await;
-    let (begun, restarted) = tokio::join!(rest(&mut begun), rest(&mut silent));
+    let (begun, restarted, whole) =
+        tokio::join!(rest(&mut begun), rest(&mut silent), rest(&mut whole));
+    assert_eq!(whole, Ok(vec![json!({ "n": 3 })]), "a query remains consistent when it restarts");
     let Err(SqlError::Request(error)) = begun else { panic!("{begun:?}") };
     assert!(error.actor() == Actor::Retry && error.to_string().ends_with("run the query again"));
     assert_eq!(restarted, Ok(vec![json!({ "n": 41 })]));

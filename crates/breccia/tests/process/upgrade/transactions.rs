@@ -13,6 +13,17 @@ pub(super) fn assert_rejected(node: &Node) {
     assert!(error.to_string().contains("upgrade"), "{error}");
 }
 
+/// Asserts that a consistent query can read the table of [`assert_rejected`] while old nodes still
+/// run, provided that they can hold snapshots.
+pub(super) fn assert_query_needs_no_gate(node: &Node, has_snapshots: bool) {
+    let said = node.run(&["sql", "--consistent", "--format", "csv", "select _key from during"]);
+    if has_snapshots {
+        assert_eq!(Vec::from_iter(said.ok().lines()), ["_key", "batch"]);
+    } else {
+        assert!(said.err.contains("finish upgrading"), "{said:?}");
+    }
+}
+
 /// Asserts that a transaction commits.
 pub(super) fn assert_accepted(node: &Node) {
     transact(node, "after").expect("commits");
