@@ -9,7 +9,7 @@ use breccia_types::limits::{REQUEST_ID_REMEMBERED, TRANSACTION_ATTEMPT_LIFETIME}
 use breccia_types::transaction::Committed;
 use breccia_types::{Command, RequestError, RequestId, ShardId, Slot, Timestamp};
 
-use crate::delivery::{Backoff, exchange, is_transient, unavailable, unexpected};
+use crate::delivery::{Backoff, deliver, exchange, is_transient, unavailable, unexpected};
 use crate::groups::{Group, group};
 use crate::phases::Phases;
 use crate::{Cluster, finish, is_unknown};
@@ -33,6 +33,9 @@ pub struct Transaction {
     pub request_id: Option<RequestId>,
     /// Distinguishes transactions that have the same request id. Unused without a request id.
     pub identity: Identity,
+    /// Other slots that may have an outcome for the request id, because the first row was in them
+    /// before its table was replaced. Their shards must already reject the replaced table.
+    pub former_homes: Vec<Slot>,
     /// The time for which the client waits. Releasing locks can take a few seconds longer.
     pub timeout: Duration,
 }
@@ -139,6 +142,11 @@ impl<'c, C: Cluster> Coordinator<'c, C> {
     }
 
     async fn decide(&mut self) -> Result<Decision, Failure> {
+        while let Some(home) = self.transaction.former_homes.pop() {
+            if let Some(decision) = self.recall(home).await.map_err(Failure::Final)? {
+                return Ok(decision);
+            }
+        }
         let mut backoff = Backoff::default();
         loop {
             let groups = group(&self.cluster.placement(), &self.transaction.steps);
@@ -159,6 +167,17 @@ impl<'c, C: Cluster> Coordinator<'c, C> {
         }
     }
 
+    /// Returns the outcome that a former home has for the request id, if any.
+    async fn recall(&self, home: Slot) -> Result<Option<Decision>, RequestError> {
+        let shard = self.cluster.placement().shard_of(home);
+        let command = self.command(Attempt { home, ..self.new_attempt() }, shard, Intent::Abort);
+        match deliver(self.cluster, home, &command, self.deadline).await? {
+            Reply::Committed(decision) => Ok(Some(decision)),
+            Reply::GuardFailed { index } => Err(guard_failed(index)),
+            _ => Ok(None),
+        }
+    }
+
     async fn commit_in_one_shard(&mut self, group: Group) -> Result<Decision, Failure> {
         let intent = Intent::Commit { steps: group.steps, participants: Vec::new() };
         let command = self.command(self.new_attempt(), group.shard, intent);
@@ -175,7 +194,11 @@ impl<'c, C: Cluster> Coordinator<'c, C> {
     async fn give_up(&mut self, failure: Failure) -> Result<Decision, RequestError> {
         let (intent, error) = match failure {
             Failure::Final(error) => return Err(error),
-            Failure::Guard { index } => (Intent::GuardFailed { index }, guard_failed(index)),
+            Failure::Guard { index } => {
+                let first = self.transaction.steps.first().and_then(|it| it.step.table());
+                let table = first.map(|table| table.id).unwrap_or_default();
+                (Intent::GuardFailed { index, table }, guard_failed(index))
+            }
             Failure::Rejected(error) | Failure::Transient(error) => (Intent::Abort, error),
         };
         if self.transaction.request_id.is_none() {
@@ -198,6 +221,9 @@ impl<'c, C: Cluster> Coordinator<'c, C> {
             let command = self.command(self.new_attempt(), shard, intent.clone());
             let result = match exchange(self.cluster, shard, command, deadline).await {
                 Ok(Reply::Aborted) => return None,
+                Ok(Reply::TableDropped { table }) if !self.is_in_doubt => {
+                    return Some(Err(RequestError::TableDropped { id: table }));
+                }
                 Ok(reply) => self.decision_of(shard, reply),
                 Err(error) => Err(error.into()),
             };

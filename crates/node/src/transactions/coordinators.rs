@@ -12,7 +12,7 @@ use breccia_ring::slot_of;
 use breccia_service::transactions::{Identity, PlacedStep};
 use breccia_transactions::{Transaction, commit};
 use breccia_types::transaction::Committed;
-use breccia_types::{RequestError, RequestId};
+use breccia_types::{RequestError, RequestId, Slot};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use tokio::runtime;
@@ -88,6 +88,7 @@ impl Coordinators {
         let named = steps.iter().map(|it| (it.table.name.as_str(), &it.step));
         let transaction = Transaction {
             identity: request_id.map(|_| Identity::of(named)).unwrap_or_default(),
+            former_homes: request_id.and_then(|_| self.former_homes(&steps)).unwrap_or_default(),
             steps: self.place(steps),
             request_id,
             timeout: deadline.saturating_duration_since(Instant::now()),
@@ -102,6 +103,19 @@ impl Coordinators {
         let result = self.stop.run_until_cancelled(work).await;
         attached.work = None;
         result.unwrap_or(Err(RequestError::ShuttingDown))
+    }
+
+    /// Returns the other slots that the first row had before recent switches of its table.
+    fn former_homes(&self, steps: &[TableStep]) -> Option<Vec<Slot>> {
+        let state = self.cluster.view.present();
+        let former = &state.as_ref()?.rules.former_partitions;
+        if former.is_empty() {
+            return None;
+        }
+        let TableStep { table, step } = steps.first()?;
+        let key = step.key()?;
+        let slots = former.of(&table.name, self.cluster.clock.now()).map(|it| slot_of(it, key));
+        Some(slots.filter(|slot| *slot != slot_of(table.options.partition, key)).collect())
     }
 
     /// Finds the slot of each step, and counts the step toward that slot's load.

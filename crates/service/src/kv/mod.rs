@@ -138,12 +138,16 @@ pub(crate) fn apply_decided(
     write: &KvWrite,
     decided_at: Timestamp,
 ) -> Result<(), StoreError> {
-    if let KvWrite::Put { table, key, version: None, .. }
-    | KvWrite::Delete { table, key, version: None, .. } = write
+    if let KvWrite::Put { table, key, expiry, version: None, .. }
+    | KvWrite::Delete { table, key, expiry, version: None } = write
         && table.kind == RowKind::Versioned
     {
         // An earlier write of the same transaction has this timestamp too, and is replaced.
         let later = transaction.newest_instant(table.id, key)?.filter(|it| *it > decided_at);
+        // An expired version must not count, because only some replicas have compacted it away.
+        let ttl = ttl_of_versions(*expiry);
+        let now = transaction.timestamp();
+        let later = later.filter(|it| ttl.is_none_or(|ttl| it.saturating_add(ttl) > now));
         let version = later.map_or(decided_at, Timestamp::next);
         return apply_one(transaction, &write.clone().at_version(version)).map(drop);
     }

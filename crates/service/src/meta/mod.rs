@@ -235,7 +235,7 @@ fn apply(transaction: &mut Transaction<'_>, write: MetaWrite) -> Result<MetaRepl
         MetaWrite::SetUser { name, changes } => users::set(&mut records, name, changes)?,
         MetaWrite::SetAuthorities { from, to } => users::set_ca(&mut records, from.as_ref(), &to)?,
         MetaWrite::Ban { members } => ban(&mut records, &members, (now, level)).map(|()| None)?,
-        MetaWrite::Rules { change } => return rules::change(&mut records, change, now),
+        MetaWrite::Rules { change } => return rules::change(&mut records, change, now, level),
         MetaWrite::Backup { change } => return backups::change(&mut records, change, now),
         MetaWrite::RecordSchema { schema } => schemas::record(&mut records, &schema)?,
         MetaWrite::OpenDatabase { number } => return open_database(&mut records, number),

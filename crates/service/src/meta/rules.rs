@@ -5,6 +5,7 @@
 
 mod indexes;
 mod loads;
+mod partitions;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,6 +17,7 @@ use serde::{Deserialize, Serialize};
 
 pub(super) use self::indexes::on_columns_changed;
 pub use self::loads::{LOAD_NAME_BYTES_MAX, LoadStep, UnfinishedLoads};
+pub use self::partitions::FormerPartitions;
 use super::records::Records;
 use super::{MetaError, MetaRefusal, MetaReply, begin_drop, create, refused};
 use crate::rules::{FeedRule, TableRules};
@@ -133,6 +135,9 @@ pub struct RulesRecord {
     /// The unfinished loads of staged tables.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub loads: BTreeMap<TableId, UnfinishedLoads>,
+    /// The partition rules that recent switches have replaced.
+    #[serde(default, skip_serializing_if = "FormerPartitions::is_empty")]
+    pub former_partitions: FormerPartitions,
 }
 
 /// A table that a publish has replaced, and that a rollback can bring back.
@@ -149,6 +154,7 @@ struct Changing<'c, 'r, 't> {
     records: &'c mut Records<'r, 't>,
     rules: RulesRecord,
     now: Timestamp,
+    level: Level,
 }
 
 /// Applies a change. A rejected change writes nothing.
@@ -156,8 +162,10 @@ pub(super) fn change(
     records: &mut Records<'_, '_>,
     change: RulesChange,
     now: Timestamp,
+    level: Level,
 ) -> Result<MetaReply, MetaError> {
-    let mut changing = Changing { rules: records.rules()?.unwrap_or_default(), records, now };
+    let mut changing =
+        Changing { rules: records.rules()?.unwrap_or_default(), records, now, level };
     let reply = match change {
         RulesChange::SetFeed { name, retention } => changing.set_feed(&name, retention)?,
         RulesChange::Stage { name, options, discard } => changing.stage(&name, options, discard)?,
@@ -399,6 +407,10 @@ impl Changing<'_, '_, '_> {
         self.records.put_table(&table);
         if let Some(replaced) = replaced {
             self.rules.set_feed(&table, self.rules.retention(replaced.id), self.now);
+            let former = replaced.options.partition;
+            if self.level >= Level::TRANSACTIONS && former != table.options.partition {
+                self.rules.former_partitions.record(name, former, self.now);
+            }
         }
         table
     }

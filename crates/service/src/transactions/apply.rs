@@ -166,7 +166,10 @@ impl Applier<'_, '_> {
             Intent::Commit { steps, participants } => {
                 self.commit(decide.attempt, steps, participants)
             }
-            Intent::GuardFailed { index } => Ok(Reply::GuardFailed { index }),
+            Intent::GuardFailed { table, .. } if self.dropped.contains(table) => {
+                Ok(Reply::TableDropped { table })
+            }
+            Intent::GuardFailed { index, .. } => Ok(Reply::GuardFailed { index }),
             Intent::Abort => Ok(Reply::Aborted),
         }
     }
@@ -185,8 +188,11 @@ impl Applier<'_, '_> {
         let is_home = |participant: &Participant| participant.slots.contains(&attempt.home.get());
         if let Some(position) = decision.participants.iter().position(is_home) {
             let home = decision.participants.remove(position);
-            if self.locks.part(&attempt).is_none_or(|part| part.prepared_at != home.prepared_at) {
-                return Ok(Reply::Aborted);
+            let part = self.locks.part(&attempt).filter(|it| it.prepared_at == home.prepared_at);
+            let Some(part) = part else { return Ok(Reply::Aborted) };
+            // Once the first table is replaced, a retry may commit in another home.
+            if let Some(row) = part.rows.iter().find(|row| self.dropped.contains(row.table)) {
+                return Ok(Reply::TableDropped { table: row.table });
             }
             self.finish(&decision.finish(&home))?;
         }

@@ -271,7 +271,10 @@ fn put_intent(to: &mut Writer<'_>, intent: &Intent) {
             to.put_many(steps, put_placed);
             to.put_many(participants, put_participant);
         }
-        Intent::GuardFailed { index } => put_tagged(to, FAIL, *index),
+        Intent::GuardFailed { index, table } => {
+            put_tagged(to, FAIL, *index);
+            to.put_varint(table.get().into());
+        }
         Intent::Abort => to.put_u8(ABORT),
     }
 }
@@ -282,7 +285,10 @@ fn take_intent(from: &mut Reader) -> Result<Intent, DecodeError> {
             steps: from.take_many(1, take_placed)?,
             participants: from.take_many(1, take_participant)?,
         }),
-        FAIL => Ok(Intent::GuardFailed { index: from.take_number()? }),
+        FAIL => Ok(Intent::GuardFailed {
+            index: from.take_number()?,
+            table: TableId::new(from.take_number()?),
+        }),
         ABORT => Ok(Intent::Abort),
         tag => Err(from.unknown("intent", tag)),
     }

@@ -3,6 +3,8 @@
 use std::fmt;
 use std::ops::RangeInclusive;
 
+use breccia_types::kv::KvWrite;
+use breccia_types::table::RowKind;
 use breccia_types::transaction::Step;
 use breccia_types::{NodeId, ShardId, Slot, TableId, Timestamp};
 
@@ -103,6 +105,9 @@ pub enum Intent {
     GuardFailed {
         /// The position of the guard in the client's order.
         index: u32,
+        /// The table of the first step. If it was replaced, nothing is stored, because the request
+        /// id may have committed in another home.
+        table: TableId,
     },
     /// Aborts, and leaves the request id unused. The reply shows whether the id has an outcome.
     Abort,
@@ -247,6 +252,10 @@ impl Request {
     /// Whether the command may run when the disk is full.
     pub(crate) fn frees_space(&self) -> bool {
         self.steps().iter().all(|placed| match &placed.step {
+            // Clients send this for a row that they have read and deleted.
+            Step::Write(KvWrite::CompareAndSet { table, new: None, .. }) => {
+                table.kind != RowKind::Versioned
+            }
             Step::Write(write) => kv::frees_space(write),
             step => matches!(step, Step::Check { .. }),
         })

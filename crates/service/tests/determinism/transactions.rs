@@ -50,7 +50,7 @@ fn event() -> impl Strategy<Value = Event> {
     let intent = prop_oneof![
         6 => (steps(), prop::collection::vec(Just(other), 0..2))
             .prop_map(|(steps, participants)| Intent::Commit { steps, participants }),
-        1 => Just(Intent::GuardFailed { index: 1 }),
+        1 => Just(Intent::GuardFailed { index: 1, table: PLAIN.id }),
     ];
     let decide =
         |(attempt, intent)| Decide { attempt, shard: SHARD, identity: Identity(1), intent };

@@ -48,7 +48,7 @@ impl Node {
             let steps: Vec<_> = numbered.map(|(operation, at)| operation.placed(at)).collect();
             let identity = Identity::of(steps.iter().map(|placed| ("table", &placed.step)));
             let request_id = order.has_id.then(|| RequestId::named(&number.to_be_bytes()));
-            Transaction { steps, request_id, identity, timeout }
+            Transaction { steps, request_id, identity, former_homes: Vec::new(), timeout }
         });
         let report = commit(&self, transaction).await;
         let world = &mut *self.world();

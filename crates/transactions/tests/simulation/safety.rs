@@ -37,7 +37,7 @@ impl World {
             }
             Some((
                 Rule::FailedGuardsGoHome,
-                Request::Decide(Decide { intent: Intent::GuardFailed { index }, .. }),
+                Request::Decide(Decide { intent: Intent::GuardFailed { index, .. }, .. }),
             )) => return Ok(Reply::GuardFailed { index }.encode()),
             Some((Rule::DecisionsAreBoundToShards, Request::Decide(decide))) => {
                 Request::Decide(Decide { shard: message.shard, ..decide })

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use breccia_node::{Node, NodeConfig, RecoverOptions, RequestContext};
 use breccia_service::transactions::Reply;
-use breccia_testkit::cluster::{Cluster, SHARDS, open_again, shut_down, single, trimmed};
+use breccia_testkit::cluster::{Cluster, SHARDS, config, open_again, shut_down, single, trimmed};
 use breccia_testkit::phases::{Phased, blocked};
 use breccia_testkit::waiting::{PATIENCE, wait_until};
 use breccia_types::limits::{TRANSACTION_BYTES_MAX, TRANSACTION_COMMANDS_MAX};
@@ -191,6 +191,36 @@ async fn a_recovery_finishes_decided_parts_and_lists_those_that_it_aborts() {
     assert!(matches!(&aborted[..], [only] if only.contains(&row)), "{aborted:?}");
     assert_eq!(rows(survivor, &table).await, RESOLVED);
     resolve_all([survivor]).await;
+    survivor.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_recovery_that_loses_a_decision_lists_its_part_and_forgets_its_request_id() {
+    let mut cluster = Cluster::start(3).await;
+    cluster.spread().await;
+    pause_resolvers(&cluster.nodes, true);
+    let table = create(&cluster.nodes[0], "t", "plain").await;
+    let steps = puts(&table, &[0, 2], "a");
+    let held = Phased::prepare(&cluster.nodes[0], steps.clone()).await;
+    cluster.settled(3, 0).await;
+    // The survivor has the part, but misses the decision.
+    cluster.nodes.remove(2).shutdown().await;
+    let reply = held.try_decide(ID).await;
+    assert!(matches!(reply, Reply::Committed(_)), "{reply:?}");
+    shut_down(&cluster.nodes).await;
+
+    let path = cluster.directories[2].path();
+    let survivor = open_again(|| NodeConfig { shards: None, ..config(path, &[]) }).await;
+    survivor.transactions().pause_resolver(true);
+    let mut options = RecoverOptions::default();
+    options.lost = cluster.nodes.iter().map(Node::peer_address).collect();
+    options.is_confirmed = true;
+    let aborted = survivor.recover(options).await.expect("recovers").aborted_transactions;
+    let attempt = held.attempt().to_string();
+    assert!(matches!(&aborted[..], [only] if only.contains(&attempt)), "{aborted:?}");
+    assert_eq!(rows(&survivor, &table).await, "");
+    survivor.transactions().commit(steps, ID).await.expect("no lock is left");
+    assert_eq!(rows(&survivor, &table).await, "0=a 2=a");
     survivor.shutdown().await;
 }
 

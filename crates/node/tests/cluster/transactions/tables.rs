@@ -1,5 +1,6 @@
 //! Transactions on tables with feeds, indexes, versions or expiry, and on tables that are replaced.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use breccia_node::types::{Event, Part, Start};
@@ -7,7 +8,7 @@ use breccia_node::{ChangeReader, PublishOptions};
 use breccia_testkit::phases::Phased;
 use breccia_testkit::waiting::wait_until;
 use breccia_types::kv::Expiry;
-use breccia_types::{RequestError, TableOptions};
+use breccia_types::{Partition, RequestError, RequestId, Table, TableOptions};
 use bytes::Bytes;
 
 use super::{check, commit, create, get, in_memory, key, put, puts, rows, step, write};
@@ -138,4 +139,31 @@ async fn an_index_is_built_past_a_lock_and_gets_the_entries_of_the_part_at_its_f
     assert_eq!(node.count(&table).await, Ok(3));
     // This fails for any row without its entry.
     checked_rows(&node).await;
+}
+
+#[tokio::test]
+async fn a_retry_finds_its_outcome_after_a_publish_or_rollback_has_moved_its_home() {
+    let node = in_memory().await;
+    let kept = create(&node, "kept", "plain").await;
+    let old = create(&node, "t", "plain").await;
+    // A second run would fail on the row that the first has written.
+    let send = |first: &Arc<Table>, eighth: u16| {
+        let steps = vec![put(first, 0, "a"), check(&kept, eighth, None), put(&kept, eighth, "a")];
+        node.transactions().commit(steps, Some(RequestId::named(&eighth.to_be_bytes())))
+    };
+    let before = send(&old, 2).await.expect("commits");
+
+    // This rule moves key 0 from the first shard to the last.
+    let options = TableOptions { partition: Partition::FirstBytes(1), ..TableOptions::default() };
+    let staged = node.stage_table("t", Some(options), false).await.expect("stages");
+    write(&node, put(&staged, 7, "loaded")).await;
+    let new = node.publish_table("t", PublishOptions::default()).await.expect("publishes").table;
+    assert_eq!(send(&new, 2).await, Ok(before));
+
+    let after = send(&new, 4).await.expect("commits");
+    // A node that has missed the publish must look the table up again, and not report the guard.
+    assert_eq!(send(&old, 4).await, Err(RequestError::TableDropped { id: old.id }));
+    let restored = node.roll_back_table("t", None).await.expect("rolls back").table;
+    assert_eq!(send(&restored, 4).await, Ok(after));
+    assert_eq!(node.transactions().metrics().locks, 0);
 }

@@ -59,7 +59,7 @@ fn an_attempt_that_was_resolved_or_turned_down_never_commits() {
 #[test]
 fn a_retry_learns_the_first_outcome_however_it_is_grouped() {
     let steps = [Step::Write(merge("m", 1))];
-    let failed = |id| decide(id, Intent::GuardFailed { index: 3 });
+    let failed = |id| decide(id, Intent::GuardFailed { index: 3, table: SUMS.id });
     for first in [commit_alone(1, &steps), commit_across(1, &steps), failed(1)] {
         let mut replica = Replica::new();
         assert_eq!(replica.try_send(&decide(0, Intent::Abort), ID), Ok(Reply::Aborted));

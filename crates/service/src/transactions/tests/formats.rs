@@ -25,7 +25,10 @@ fn commands_have_a_stable_format_and_need_their_feature_level() {
             "0102 A 01 0000000000000007 01 01 0a 3c87 02 01 1000 0161 0131 00 00 01 P",
         ),
         (decide(1, Intent::Abort), "0102 A 01 0000000000000007 02"),
-        (decide(1, Intent::GuardFailed { index: 4 }), "0102 A 01 0000000000000007 03 04"),
+        (
+            decide(1, Intent::GuardFailed { index: 4, table: PLAIN.id }),
+            "0102 A 01 0000000000000007 03 04 10",
+        ),
         (Request::Resolve(attempt(1)), "0103 A"),
         (Request::Finish(finishes.to_vec()), "0104 02 A 01 T 8000000000000000 A 02"),
         (Request::Settle(vec![attempt(1)]), "0105 01 A"),

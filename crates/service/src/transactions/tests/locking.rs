@@ -135,6 +135,7 @@ fn a_full_disk_admits_deletions_and_whatever_ends_a_transaction() {
     let frees_space = |request: &Request| services().frees_space(&request.command(None));
     for request in [prepare, commit_alone, commit_across] {
         assert!(frees_space(&request(1, &[check("a", None), Step::Write(delete(PLAIN, "a"))])));
+        assert!(frees_space(&request(1, &[Step::Write(swap("a", Some("1"), None))])));
         assert!(!frees_space(&request(1, &[set("a", "1")])));
         assert!(!frees_space(&request(1, &[Step::Write(delete(VERSIONED, "a"))])));
     }

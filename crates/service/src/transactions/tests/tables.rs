@@ -92,3 +92,27 @@ fn an_index_gets_its_entries_at_the_finish_even_if_it_is_newer_than_the_part() {
     replica.finish(&[earlier, later]);
     assert_eq!(replica.stored(INDEX_ENTRIES_TABLE_ID).len(), 2);
 }
+
+#[test]
+fn a_late_finish_writes_the_same_version_whether_or_not_an_expired_one_is_still_stored() {
+    let write = put(VERSIONED, "a", "1").expiring(Expiry::After(Duration::from_secs(10)));
+    let mut replica = Replica::new();
+    replica.write(&write.clone().at_version(at(20))).expect("writes");
+    let part = replica.hold(1, &[Step::Write(write)]);
+    replica.seconds = 99;
+    replica.finish(&[part]);
+    let decided = key::version(VERSIONED.id, b"a", at(3).next());
+    assert!(replica.rows.get(&decided).expect("reads").is_some());
+}
+
+#[test]
+fn a_home_that_has_prepared_does_not_commit_once_its_table_is_replaced() {
+    let mut replica = Replica::new();
+    replica.hold(1, &[set("b", "1")]);
+    let rules = TableRules { revision: 1, retired: [PLAIN.id].into(), ..TableRules::default() };
+    replica.apply(vec![rules.command()]);
+    let participants = vec![Participant { slots: 0..=9_999, prepared_at: at(2) }, other_shard()];
+    let commit = decide(1, Intent::Commit { steps: Vec::new(), participants });
+    assert_eq!(replica.send(&commit), Reply::TableDropped { table: PLAIN.id });
+    assert_eq!(replica.send(&Request::Resolve(attempt(1))), Reply::Aborted);
+}
