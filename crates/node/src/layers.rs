@@ -15,8 +15,8 @@ const LAYERS: &[&[&str]] = &[
     &["base", "program", "reexports", "rpc"],
     &["storage"],
     &["transactions"],
-    &["cut", "feeds", "inspect", "recovery", "replace", "restore", "split"],
-    &["backup", "indexes"],
+    &["cut", "feeds", "inspect", "recovery", "replace", "restore", "split", "typed"],
+    &["backup", "indexes", "passes"],
     CYCLE,
     &["admin", "check"],
 ];

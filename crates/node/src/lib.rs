@@ -28,7 +28,8 @@
 //!    - `replace`: staging, publishing and rolling back tables.
 //!    - `restore`: reading backups.
 //!    - `split`: splitting a shard while it serves requests.
-//! 4. `backup`, which uses `cut` and `restore`, and `indexes`, which uses `inspect`.
+//!    - `typed`: creating, truncating and loading typed tables, and their identities.
+//! 4. `backup`, which uses `cut` and `restore`, and `indexes` and `passes`, which use `inspect`.
 //! 5. The node handle, its configuration, its opening, and folders that import each other:
 //!    - `requests`: reads, writes, scans, reductions, route methods, functions and tables.
 //!    - `cluster`: bootstrapping, joining, membership, the placement driver and upgrades.
@@ -56,8 +57,11 @@ pub mod config;
 pub mod inspect;
 pub mod node;
 pub mod open;
+#[doc(hidden)]
+pub mod passes;
 pub mod program;
 pub mod restore;
+pub mod typed;
 
 mod access;
 mod admin;
@@ -143,4 +147,6 @@ pub use requests::strings::StringsInFlight;
 pub use split::{BlockedSplit, SplitOutcome, SplitPolicy, SplitStatus};
 pub use storage::maintenance::DiskSpace;
 pub use storage::replicas::HoldError;
+#[doc(hidden)]
+pub use transactions::StatementId;
 pub use transactions::{StoredTransactions, TableStep, TransactionMetrics, Transactions};

@@ -73,6 +73,8 @@ pub(crate) struct NodeInner {
     pub(crate) inspections: crate::inspect::Turns,
     pub(crate) feed_watches: Arc<crate::feeds::FeedWatches>,
     pub(crate) index_builds: Arc<crate::indexes::BuildMonitor>,
+    pub(crate) identities: Arc<crate::typed::Reservations>,
+    pub(crate) passes: Arc<crate::passes::PassMonitor>,
 }
 
 impl Node {

@@ -15,6 +15,7 @@ use breccia_service::commit::CommitService;
 use breccia_service::commit::indexes::IndexService;
 use breccia_service::kv::KvService;
 use breccia_service::meta::{MetaError, MetaService};
+use breccia_service::passes::PassService;
 use breccia_service::rules::RulesService;
 use breccia_service::split::SealService;
 use breccia_service::strings::StringService;
@@ -70,6 +71,8 @@ impl Node {
         cluster::run(&self.inner);
         crate::redis::upkeep::run(&self.inner);
         tasks.spawn("index-builds", self.index_builder().run(tasks.stop.clone()));
+        tasks.spawn("pass-pages", self.pass_worker().run(tasks.stop.clone()));
+        tasks.spawn("pass-driver", self.pass_driver().run(tasks.stop.clone()));
     }
 
     /// Waits until every shard that can have a leader has one, but no longer than
@@ -181,6 +184,8 @@ async fn start(config: NodeConfig) -> Result<NodeInner, OpenError> {
         inspections,
         feed_watches: Arc::default(),
         index_builds: Arc::default(),
+        identities: Arc::default(),
+        passes: Arc::default(),
     })
 }
 
@@ -212,5 +217,6 @@ fn services() -> Services {
         Arc::new(SealService) as Arc<dyn Service>,
         Arc::new(RulesService) as Arc<dyn Service>,
         Arc::new(BuildService) as Arc<dyn Service>,
+        Arc::new(PassService) as Arc<dyn Service>,
     ])
 }

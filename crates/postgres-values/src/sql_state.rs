@@ -9,6 +9,11 @@ use serde::{Deserialize, Serialize};
 pub struct SqlState([u8; 5]);
 
 impl SqlState {
+    /// Returns the state with this code, if the code has five ASCII characters.
+    pub fn parse(code: &str) -> Option<Self> {
+        code.as_bytes().try_into().ok().filter(|_| code.is_ascii()).map(Self)
+    }
+
     /// The code, such as `22012`.
     pub fn as_str(&self) -> &str {
         std::str::from_utf8(&self.0).unwrap_or("XX000")
@@ -29,6 +34,7 @@ impl fmt::Debug for SqlState {
 
 #[expect(missing_docs, reason = "the names are PostgreSQL's")]
 impl SqlState {
+    pub const SUCCESSFUL_COMPLETION: Self = Self(*b"00000");
     pub const WARNING: Self = Self(*b"01000");
     pub const CONNECTION_FAILURE: Self = Self(*b"08006");
     pub const PROTOCOL_VIOLATION: Self = Self(*b"08P01");
@@ -60,6 +66,10 @@ impl SqlState {
     pub const INVALID_TEXT_REPRESENTATION: Self = Self(*b"22P02");
     pub const INVALID_BINARY_REPRESENTATION: Self = Self(*b"22P03");
     pub const UNTRANSLATABLE_CHARACTER: Self = Self(*b"22P05");
+    pub const INTEGRITY_CONSTRAINT_VIOLATION: Self = Self(*b"23000");
+    pub const NOT_NULL_VIOLATION: Self = Self(*b"23502");
+    pub const UNIQUE_VIOLATION: Self = Self(*b"23505");
+    pub const CHECK_VIOLATION: Self = Self(*b"23514");
     pub const ACTIVE_SQL_TRANSACTION: Self = Self(*b"25001");
     pub const READ_ONLY_SQL_TRANSACTION: Self = Self(*b"25006");
     pub const NO_ACTIVE_SQL_TRANSACTION: Self = Self(*b"25P01");
@@ -69,6 +79,7 @@ impl SqlState {
     pub const INVALID_SQL_STATEMENT_NAME: Self = Self(*b"26000");
     pub const INVALID_AUTHORIZATION_SPECIFICATION: Self = Self(*b"28000");
     pub const INVALID_PASSWORD: Self = Self(*b"28P01");
+    pub const DEPENDENT_OBJECTS_STILL_EXIST: Self = Self(*b"2BP01");
     pub const INVALID_CURSOR_NAME: Self = Self(*b"34000");
     pub const INVALID_SAVEPOINT_SPECIFICATION: Self = Self(*b"3B001");
     pub const INVALID_CATALOG_NAME: Self = Self(*b"3D000");
@@ -83,6 +94,7 @@ impl SqlState {
     pub const AMBIGUOUS_COLUMN: Self = Self(*b"42702");
     pub const UNDEFINED_COLUMN: Self = Self(*b"42703");
     pub const UNDEFINED_OBJECT: Self = Self(*b"42704");
+    pub const DUPLICATE_OBJECT: Self = Self(*b"42710");
     pub const DUPLICATE_ALIAS: Self = Self(*b"42712");
     pub const AMBIGUOUS_FUNCTION: Self = Self(*b"42725");
     pub const GROUPING_ERROR: Self = Self(*b"42803");
@@ -94,8 +106,10 @@ impl SqlState {
     pub const UNDEFINED_PARAMETER: Self = Self(*b"42P02");
     pub const DUPLICATE_CURSOR: Self = Self(*b"42P03");
     pub const DUPLICATE_PREPARED_STATEMENT: Self = Self(*b"42P05");
+    pub const DUPLICATE_TABLE: Self = Self(*b"42P07");
     pub const AMBIGUOUS_PARAMETER: Self = Self(*b"42P08");
     pub const INVALID_COLUMN_REFERENCE: Self = Self(*b"42P10");
+    pub const INVALID_TABLE_DEFINITION: Self = Self(*b"42P16");
     pub const INDETERMINATE_DATATYPE: Self = Self(*b"42P18");
     pub const INVALID_RECURSION: Self = Self(*b"42P19");
     pub const WINDOWING_ERROR: Self = Self(*b"42P20");
@@ -107,7 +121,9 @@ impl SqlState {
     pub const TOO_MANY_COLUMNS: Self = Self(*b"54011");
     pub const TOO_MANY_ARGUMENTS: Self = Self(*b"54023");
     pub const OBJECT_NOT_IN_PREREQUISITE_STATE: Self = Self(*b"55000");
+    pub const OBJECT_IN_USE: Self = Self(*b"55006");
     pub const CANT_CHANGE_RUNTIME_PARAM: Self = Self(*b"55P02");
+    pub const OPERATOR_INTERVENTION: Self = Self(*b"57000");
     pub const QUERY_CANCELED: Self = Self(*b"57014");
     pub const ADMIN_SHUTDOWN: Self = Self(*b"57P01");
     pub const CANNOT_CONNECT_NOW: Self = Self(*b"57P03");

@@ -28,13 +28,18 @@ pub mod service;
 pub mod builds;
 pub mod changes;
 pub mod commit;
+pub mod edits;
 pub mod entries;
+pub mod frozen;
 pub mod kv;
 pub mod meta;
+pub mod passes;
 pub mod rules;
+pub mod schema_rules;
 pub mod split;
 pub mod strings;
 pub mod transactions;
+pub mod typed;
 pub mod upgrade;
 
 pub use machine::{Prepared, ShardMachine};

@@ -18,12 +18,14 @@ use breccia_types::{Command, Index, Level, Partition, ServiceId, TableId};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::builds;
 use crate::changes::record::Recorded;
 use crate::changes::{Feeds, capture};
 use crate::machine::{put_retired, remove_retired};
+use crate::passes::{self, PassRule, PhaseId};
+use crate::schema_rules::{self, SchemaRule};
 use crate::service::{Service, ServiceContext, WriteError};
 use crate::upgrade::level_in;
+use crate::{builds, frozen};
 
 /// The id of this service in log entries.
 pub const SERVICE_ID: ServiceId = ServiceId::new(9);
@@ -44,6 +46,18 @@ pub struct TableRules {
     /// The tables that have indexes.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub indexes: BTreeMap<TableId, IndexRule>,
+    /// The typed tables, with the [stamps](schema_rules) of their schemas.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub typed: BTreeMap<TableId, u64>,
+    /// The schemas that a shard may lack. Only a command has any.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub schemas: BTreeMap<TableId, SchemaRule>,
+    /// The tables whose writes must wait.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub frozen: BTreeSet<TableId>,
+    /// The running phases of passes.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub passes: BTreeMap<PhaseId, PassRule>,
 }
 
 /// The indexes of a table.
@@ -99,18 +113,28 @@ impl Service for RulesService {
         let reason = || "it does not contain table rules".to_owned();
         let rules = decode(&command).ok_or_else(|| WriteError::Malformed { reason: reason() })?;
         if rules.revision > installed_revision(context.transaction)? {
+            if !schema_rules::install(context.transaction, &rules)? {
+                return Err(WriteError::Missing);
+            }
             rules.install(context)?;
         }
         Ok(Bytes::new())
     }
 
     fn knows(&self, command: &Bytes) -> bool {
-        decode(command).is_some()
+        frozen::probed(command).is_some() || decode(command).is_some()
     }
 
     fn level(&self, command: &Bytes) -> Level {
-        let has_indexes = decode(command).is_some_and(|rules| !rules.indexes.is_empty());
-        if has_indexes { Level::TABLE_INDEXES } else { Level::TABLE_RULES }
+        let rules = decode(command).unwrap_or_default();
+        let is_older = rules.typed.is_empty() && rules.frozen.is_empty() && rules.passes.is_empty();
+        if !is_older || frozen::probed(command).is_some() {
+            Level::TYPED_TABLES
+        } else if rules.indexes.is_empty() {
+            Level::TABLE_RULES
+        } else {
+            Level::TABLE_INDEXES
+        }
     }
 
     /// Rules are small, and removing a feed or an index must be possible when the disk is full.
@@ -131,7 +155,9 @@ impl TableRules {
         transaction.put_own(REVISION, self.revision.to_be_bytes().to_vec());
         let level = level_in(transaction)?;
         Feeds::of(transaction)?.change_to(&self.feeds, transaction, dropped, level);
+        frozen::install(transaction, &self.frozen)?;
         builds::install(transaction, &self.indexes)?;
+        passes::install(transaction, &self.passes)?;
         for table in dropped.retired().filter(|it| !self.retired.contains(it)).collect::<Vec<_>>() {
             remove_retired(transaction, table);
             dropped.resume(table);

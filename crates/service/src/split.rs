@@ -18,6 +18,7 @@ use bytes::Bytes;
 use crate::applied;
 use crate::builds::BuildState;
 use crate::commit::{self, later};
+use crate::passes;
 use crate::service::{Service, ServiceContext, WriteError};
 
 /// The id of this service in log entries.
@@ -121,6 +122,9 @@ impl Child {
         transaction.delete_own(SEALED);
         commit::keep_pending_calls(&mut transaction, &self.slots)?;
         BuildState::halve_counts(&mut transaction, self.is_lower)?;
+        if !self.is_lower {
+            passes::clear_counts(&mut transaction)?;
+        }
         // Scheduled calls have no home slot, and any shard can run them.
         if !self.is_lower {
             later::remove_all(&mut transaction)?;

@@ -27,6 +27,9 @@ pub struct IndexColumn {
     pub name: String,
     /// The declared type, or [`ColumnType::Json`] if the table no longer declares the column.
     pub column_type: ColumnType,
+    /// The name that the member still has in some rows, while the column is being renamed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub former_name: Option<String>,
 }
 
 /// The reason why an index cannot be created.
@@ -152,7 +155,7 @@ impl IndexColumn {
     #[must_use]
     pub fn of(name: &str, declared: &[Column]) -> Self {
         let column_type = type_of(name, declared).unwrap_or(ColumnType::Json);
-        Self { name: name.to_owned(), column_type }
+        Self { name: name.to_owned(), column_type, former_name: None }
     }
 }
 

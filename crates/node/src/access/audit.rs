@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 
 use breccia_redis::messages::events::KeyspaceEvents;
 use breccia_service::meta::backups::BackupChange;
-use breccia_service::meta::rules::{LoadStep, RulesChange};
+use breccia_service::meta::rules::{LoadStep, PassStep, RulesChange};
 use breccia_service::meta::{MetaReply, MetaWrite};
 use breccia_types::redis::Database;
 use breccia_types::{Actor, MemberStatus, RequestError, UserChange};
@@ -312,8 +312,21 @@ fn of_rules(change: &RulesChange) -> String {
             format!("create an index on {} of table {name}", columns.join(","))
         }
         RulesChange::DropIndex { name, index } => format!("drop index {index} of table {name}"),
+        RulesChange::Pass { step } => of_pass(step),
+        RulesChange::Typed { typed } => crate::typed::action(typed),
         RulesChange::Expire => "drop the expired copies of tables".to_owned(),
         RulesChange::Installed { .. } => "install the rules of tables".to_owned(),
+    }
+}
+
+fn of_pass(step: &PassStep) -> String {
+    match step {
+        PassStep::Edit { origin, .. } => {
+            format!("change the rows of table {} in pass {}", origin.name, origin.id)
+        }
+        PassStep::Alter { origin, .. } => format!("alter table {}", origin.name),
+        PassStep::Stop { id, .. } => format!("cancel pass {id}"),
+        PassStep::Finish { .. } => "end a phase of a pass".to_owned(),
     }
 }
 

@@ -11,6 +11,7 @@ mod catalog;
 pub(crate) mod delegations;
 mod load;
 pub(crate) mod maintenance;
+mod passes;
 mod recovery;
 mod requests;
 mod splits;

@@ -145,6 +145,9 @@ impl Node {
                 let obstacle = self.inner.index_builds.obstacle(shard);
                 InspectResponse::Indexes(ReplicaIndexes { indexes, obstacle })
             }
+            InspectRequest::PausedPasses => {
+                InspectResponse::PausedPasses(self.inner.passes.paused())
+            }
             InspectRequest::DiskReserve => {
                 let options = &self.inner.storage.options;
                 let disk = Disk::new(options.data_dir.clone(), options.disk_reserve_bytes);

@@ -19,6 +19,7 @@ use crate::rpc::{AskError, Rpc};
 use crate::split::seal::Splitter;
 use crate::storage::directory::TEMPORARY_DIRECTORY;
 use crate::storage::space::Disk;
+use crate::typed::TypedTables;
 
 const CLOSED: &str = "the node is shutting down";
 
@@ -175,16 +176,23 @@ impl Node {
     }
 
     pub(crate) fn index_builder(&self) -> Builder {
-        let Collector { view, router, rpc, .. } = self.collector();
         Builder {
             node: self.id(),
-            view,
             shards: Arc::clone(&self.inner.shared.shards),
             clock: Arc::clone(&self.inner.shared.clock),
-            router,
-            rpc,
+            collector: self.collector(),
             monitor: Arc::clone(&self.inner.index_builds),
             shards_at_once: (self.inner.storage.options.threads / 4).max(2),
+        }
+    }
+
+    /// Returns the interface for creating, truncating and loading typed tables.
+    #[must_use]
+    pub fn typed_tables(&self) -> TypedTables {
+        TypedTables {
+            catalog: Arc::new(NodeCatalog { node: self.clone() }),
+            meta: self.inner.cluster.meta.clone(),
+            reservations: Arc::clone(&self.inner.identities),
         }
     }
 

@@ -6,20 +6,16 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use breccia_router::Router;
 use breccia_service::builds::{self, Unfinished};
-use breccia_store::{Reader, StoreError};
 use breccia_types::{NodeClock, NodeId, RequestError, ShardId, Timestamp};
-use futures::future::{FutureExt, join_all};
+use futures::future::FutureExt;
 use futures::stream::{self, StreamExt};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::BuildMonitor;
 use crate::base::outcome::applied;
-use crate::base::view::ClusterView;
-use crate::inspect::protocol::{InspectRequest, InspectResponse};
-use crate::rpc::Rpc;
+use crate::inspect::Collector;
 use crate::storage::local::LocalShard;
 use crate::storage::replicas::ShardMap;
 
@@ -29,8 +25,6 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const TURN: Duration = Duration::from_secs(1);
 /// How long a step may take to be applied.
 const STEP_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a turn waits for the other replicas to report a lack of disk space.
-const SPACE_TIMEOUT: Duration = Duration::from_millis(250);
 /// In a sweep, or in a shard with other writes, each step is followed by a pause that is this many
 /// times as long.
 const PAUSE_FACTOR: u32 = 2;
@@ -39,11 +33,9 @@ const PAUSE_MAX: Duration = Duration::from_millis(200);
 /// The background task that completes indexes.
 pub(crate) struct Builder {
     pub(crate) node: NodeId,
-    pub(crate) view: Arc<ClusterView>,
     pub(crate) shards: ShardMap,
     pub(crate) clock: Arc<NodeClock>,
-    pub(crate) router: Router,
-    pub(crate) rpc: Rpc<InspectRequest, InspectResponse>,
+    pub(crate) collector: Collector,
     pub(crate) monitor: Arc<BuildMonitor>,
     /// The number of shards in which a step may be in progress.
     pub(crate) shards_at_once: usize,
@@ -67,12 +59,13 @@ impl Builder {
     }
 
     async fn keep_building(&self) {
-        let mut changes = self.view.changes();
+        let mut changes = self.collector.view.changes();
         let mut idle = BTreeMap::new();
         loop {
             changes.mark_unchanged();
             // The sender lives as long as the view, so waiting for a change cannot fail.
-            if self.view.state().is_none_or(|state| state.rules.wanted.indexes.is_empty()) {
+            if self.collector.view.state().is_none_or(|state| state.rules.wanted.indexes.is_empty())
+            {
                 self.monitor.retain(|_| false);
                 let _ = changes.changed().await;
             } else if !self.run_round(&mut idle).await {
@@ -85,7 +78,7 @@ impl Builder {
     /// any of them advanced.
     async fn run_round(&self, idle: &mut BTreeMap<ShardId, Timestamp>) -> bool {
         let mut led = BTreeMap::new();
-        for shard in self.shards.load().values().filter(|shard| is_led(shard)) {
+        for shard in self.shards.load().values().filter(|shard| shard.takes_background_work()) {
             led.insert(shard.id(), shard.data.feeds.applied());
         }
         self.monitor.retain(|shard| led.contains_key(&shard));
@@ -108,7 +101,7 @@ impl Builder {
         let found = self.shards.load().get(&id).cloned();
         let Some(shard) = found else { return Turn::Blocked };
         self.work_on(&shard).await.unwrap_or_else(|error| {
-            if is_led(&shard) {
+            if shard.takes_background_work() {
                 self.monitor.record(id, Some(error.to_string()));
             }
             Turn::Blocked
@@ -119,7 +112,7 @@ impl Builder {
     async fn work_on(&self, shard: &LocalShard) -> Result<Turn, RequestError> {
         let id = shard.id();
         let applied = shard.data.feeds.applied();
-        let unfinished = read(shard, builds::unfinished).await?;
+        let unfinished = shard.read_snapshot(builds::unfinished).await?;
         let (mut sweeps, builds): (Vec<_>, Vec<_>) =
             unfinished.into_iter().partition(|it| it.state.is_built());
         let mut turn = Turn::Idle { shard: id, applied };
@@ -146,18 +139,7 @@ impl Builder {
 
     /// Describes a replica whose disk is so full that a build could make its node reject writes.
     async fn lack_of_space(&self, shard: ShardId) -> Option<String> {
-        let nodes: Vec<_> =
-            self.view.placement().replicas(shard).iter().map(|it| it.node).collect();
-        let mut asking = Vec::new();
-        for &node in &nodes {
-            let within = if node == self.node { STEP_TIMEOUT } else { SPACE_TIMEOUT };
-            asking.push((self.rpc)(node, InspectRequest::DiskReserve, within));
-        }
-        let responses = join_all(asking).await;
-        let position = responses
-            .iter()
-            .position(|it| matches!(it, Ok(InspectResponse::DiskReserve { is_near: true })))?;
-        let node = nodes.get(position)?;
+        let node = self.collector.replica_near_reserve(shard, self.node).await?;
         Some(format!(
             "the disk of node {node} is nearly full: a build needs 2 % of the disk (128 MiB to \
              2 GiB) free in addition to --disk-reserve; free disk space or lower the reserve, and \
@@ -170,16 +152,17 @@ impl Builder {
         let work = Arc::new(work);
         let end = Instant::now() + TURN;
         let mut position = shard.group.group_status().applied;
-        while Instant::now() < end && is_led(shard) {
+        while Instant::now() < end && shard.takes_background_work() {
             let began = Instant::now();
             let now = self.clock.now();
             let own = Arc::clone(&work);
-            let planning = read(shard, move |rows| {
+            let planning = shard.read_snapshot(move |rows| {
                 builds::next_step(rows, now, own.table, &own.rule, &own.index)
             });
             let Some(step) = planning.await? else { break };
             let deadline = Instant::now() + STEP_TIMEOUT;
-            let outcomes = self.router.write(shard.id(), vec![step.command()], deadline).await?;
+            let outcomes =
+                self.collector.router.write(shard.id(), vec![step.command()], deadline).await?;
             applied(shard.id(), outcomes.into_iter().next())?;
             // A sweep also runs while the shard's builds are paused.
             if !work.state.is_built() {
@@ -195,25 +178,4 @@ impl Builder {
         }
         Ok(())
     }
-}
-
-fn is_led(shard: &LocalShard) -> bool {
-    shard.id() != ShardId::META
-        && shard.is_led_here()
-        && !shard.data.is_sealed()
-        && shard.data.health.quarantined().is_none()
-}
-
-/// Reads a snapshot of a replica on a thread that may block.
-async fn read<T: Send + 'static>(
-    shard: &LocalShard,
-    read: impl FnOnce(&dyn Reader) -> Result<T, StoreError> + Send + 'static,
-) -> Result<T, RequestError> {
-    let shard = shard.clone();
-    let reading = move || {
-        let engine = shard.data.engine();
-        let snapshot = engine.snapshot();
-        read(snapshot.as_ref()).map_err(|error| shard.on_read_error(&error))
-    };
-    tokio::task::spawn_blocking(reading).await.map_err(RequestError::internal)?
 }

@@ -16,6 +16,9 @@ use crate::rpc::Rpc;
 
 /// How long a node may take to report what it has in memory.
 const REPORTED_WITHIN: Duration = Duration::from_secs(2);
+/// How long background work waits for this node, and for the others, to report their disk space.
+const OWN_SPACE_WITHIN: Duration = Duration::from_secs(10);
+const PEER_SPACE_WITHIN: Duration = Duration::from_millis(250);
 
 /// Sends inspections to the members.
 pub(crate) struct Collector {
@@ -81,6 +84,22 @@ impl Collector {
             }
         }
         Err(failure)
+    }
+
+    /// Returns a node of a shard whose disk is so full that background work could make it reject
+    /// writes.
+    pub(crate) async fn replica_near_reserve(&self, shard: ShardId, own: NodeId) -> Option<NodeId> {
+        let nodes = self.holders(shard);
+        let mut asking = Vec::new();
+        for &node in &nodes {
+            let within = if node == own { OWN_SPACE_WITHIN } else { PEER_SPACE_WITHIN };
+            asking.push((self.rpc)(node, InspectRequest::DiskReserve, within));
+        }
+        let responses = join_all(asking).await;
+        let position = responses
+            .iter()
+            .position(|it| matches!(it, Ok(InspectResponse::DiskReserve { is_near: true })))?;
+        nodes.get(position).copied()
     }
 
     /// The nodes that hold a shard: its leader, its other voters, and then its learners.

@@ -41,6 +41,7 @@ pub(crate) enum InspectRequest {
     },
     /// Asks whether the node's disk is near its reserve.
     DiskReserve,
+    PausedPasses,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -65,6 +66,14 @@ pub(crate) enum InspectResponse {
     DiskReserve {
         is_near: bool,
     },
+    PausedPasses(Vec<PausedPhase>),
+}
+
+/// The reason why a shard's leader cannot continue a phase of a pass.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct PausedPhase {
+    pub(crate) phase: u64,
+    pub(crate) reason: String,
 }
 
 /// Those of the requested indexes that a replica has installed.

@@ -23,6 +23,7 @@ use crate::report::faults::{
 use crate::report::indexes::index_findings;
 use crate::report::maintenance::maintenance_findings;
 use crate::report::overview::{ClusterOverview, NodeOverview, ShardOverview};
+use crate::report::passes::pass_findings;
 use crate::report::settings::setting_findings;
 use crate::report::space::space_findings;
 use crate::report::status::{HUNG, NodeStatus, StrandedShard};
@@ -74,6 +75,7 @@ impl Node {
             findings.extend(self.backup_findings());
             findings.extend(self.table_findings());
             findings.extend(index_findings(self).await);
+            findings.extend(pass_findings(self).await);
             findings.extend(self.access_finding());
             findings.extend(self.authority_finding());
             findings.extend(self.clock_findings());

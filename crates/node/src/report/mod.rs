@@ -10,6 +10,7 @@ mod maintenance;
 pub(crate) mod methods;
 mod overdue;
 pub mod overview;
+mod passes;
 pub(crate) mod programs;
 mod services;
 mod serving;

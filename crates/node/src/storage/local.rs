@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use breccia_replication::raft::{Leadership, RaftGroup};
-use breccia_store::StoreError;
+use breccia_store::{Reader, StoreError};
 use breccia_types::{RequestError, ShardId};
 
 use super::replica::ShardData;
@@ -36,6 +36,28 @@ impl LocalShard {
 
     pub(crate) fn is_led_here(&self) -> bool {
         self.group.leadership() == Leadership::Own
+    }
+
+    /// Whether this node runs the shard's index builds and passes.
+    pub(crate) fn takes_background_work(&self) -> bool {
+        self.id() != ShardId::META
+            && self.is_led_here()
+            && !self.data.is_sealed()
+            && self.data.health.quarantined().is_none()
+    }
+
+    /// Reads a snapshot of the replica on a thread that may block.
+    pub(crate) async fn read_snapshot<T: Send + 'static>(
+        &self,
+        read: impl FnOnce(&dyn Reader) -> Result<T, StoreError> + Send + 'static,
+    ) -> Result<T, RequestError> {
+        let shard = self.clone();
+        let reading = move || {
+            let engine = shard.data.engine();
+            let snapshot = engine.snapshot();
+            read(snapshot.as_ref()).map_err(|error| shard.on_read_error(&error))
+        };
+        tokio::task::spawn_blocking(reading).await.map_err(RequestError::internal)?
     }
 
     /// Converts the error of a failed read, and takes the replica out of service if it is damaged.

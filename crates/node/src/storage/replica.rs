@@ -12,7 +12,7 @@ use breccia_service::applied::{read_durable_position, read_position};
 use breccia_service::commit::CommitCounts;
 use breccia_service::machine::read_applied;
 use breccia_service::transactions::Locks;
-use breccia_service::{DroppedTables, Services, ShardMachine, builds};
+use breccia_service::{DroppedTables, Services, ShardMachine, builds, passes};
 use breccia_store::{Durability, Engine, RowMarks, ShardEngine, StoreError};
 use breccia_types::{Entry, Level, Outcome, ReplicaId, RequestError, ShardId, TableId};
 use bytes::Bytes;
@@ -374,9 +374,12 @@ impl ReplicaMachine for LocalMachine {
         Ok(outcomes)
     }
 
-    /// A step of an index build names two keys, but writes thousands of index entries.
+    /// A step of an index build or a page of a pass names two keys, but writes thousands.
     fn ends_batch(&self, entry: &Entry) -> bool {
-        entry.commands.iter().any(|command| command.service == builds::SERVICE_ID)
+        entry
+            .commands
+            .iter()
+            .any(|command| [builds::SERVICE_ID, passes::SERVICE_ID].contains(&command.service))
     }
 
     fn store(&self) -> Arc<dyn ReplicaStore> {

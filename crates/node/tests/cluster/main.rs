@@ -23,6 +23,7 @@ mod keys;
 mod leaving;
 mod load;
 mod maintenance;
+mod passes;
 mod planning;
 mod preferences;
 mod recovery;

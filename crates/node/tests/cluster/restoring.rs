@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use breccia_node::backup::BackupConfig;
+use breccia_node::passes::PassEnd;
 use breccia_node::restore::{
     BackupPages, BackupSource, BackupTable, FetchProgress, Key, Location, OnProgress, Repository,
     RestoreError, RestoreOptions, Restored, VerifyOptions, restore, verify,
@@ -24,6 +25,7 @@ use tempfile::TempDir;
 use tokio::sync::Notify;
 
 use crate::indexes::{checked_rows, create_index, create_offers};
+use crate::passes::{create_typed_offers, ended, start_paused};
 use crate::support::{assert_rows, key, put};
 
 const HOUR: Duration = Duration::from_secs(3_600);
@@ -423,5 +425,23 @@ async fn a_backup_has_the_indexes_of_its_tables() {
     let node = open_again(|| single(data.path())).await;
     assert!(create_index(&node, "stock").await.index.id > index.id);
     assert_eq!(checked_rows(&node).await, 300);
+    node.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restored_cluster_does_not_resume_a_non_atomic_statement() {
+    let original = temporary();
+    let config = NodeConfig { shards: Some(1), ..single(original.path()) };
+    let node = Node::open(config).await.expect("opens");
+    create_typed_offers(&node, 10).await;
+    let id = start_paused(&node).await;
+    let store = Store::new();
+    store.back_up(std::slice::from_ref(&node)).await;
+    node.shutdown().await;
+
+    let data = temporary();
+    store.restore(data.path()).await.expect("restores");
+    let node = Node::open(NodeConfig { shards: None, ..single(data.path()) }).await.expect("opens");
+    assert_eq!(ended(&node, id).await.end, Some(PassEnd::Interrupted));
     node.shutdown().await;
 }

@@ -85,10 +85,12 @@ pub(crate) fn install(
     Ok(())
 }
 
-/// The indexes of `rule` that `other` lacks.
+/// The indexes of `rule` that `other` lacks. An index keeps its id when a column is renamed.
 fn difference<'r>(
     rule: &'r IndexRule,
     other: Option<&'r IndexRule>,
 ) -> impl Iterator<Item = &'r Index> {
-    rule.indexes.iter().filter(move |index| other.is_none_or(|it| !it.indexes.contains(index)))
+    rule.indexes.iter().filter(move |index| {
+        other.is_none_or(|other| other.indexes.iter().all(|it| it.id != index.id))
+    })
 }

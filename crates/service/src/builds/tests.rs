@@ -32,7 +32,11 @@ impl Replica {
     fn new(is_versioned: bool) -> Self {
         let engine = MemoryEngine::default();
         let shard = engine.open_shard(SHARD).expect("opens");
-        let columns = vec![IndexColumn { name: "n".into(), column_type: ColumnType::Integer }];
+        let columns = vec![IndexColumn {
+            name: "n".into(),
+            column_type: ColumnType::Integer,
+            former_name: None,
+        }];
         let indexes = vec![Index { id: INDEX, name: "n".into(), columns }];
         let rule = IndexRule { partition: Partition::WholeKey, is_versioned, indexes };
         let mut replica = Self { engine, shard, rule, now: Timestamp::from_micros(1) };
@@ -192,4 +196,21 @@ fn a_missing_entry_is_found_beside_a_surplus_one_and_a_rebuild_adds_it() {
     replica.apply(vec![Step::rebuild(TABLE, INDEX).command()]);
     assert!(!replica.is_readable());
     replica.finish_with(9);
+}
+
+#[test]
+fn a_renamed_column_keeps_the_entries_of_rows_with_either_name() {
+    let mut replica = Replica::new(false);
+    replica.install(1);
+    replica.put(0..100, 1);
+    let entries = replica.entries();
+    for (revision, name, former) in [(2, "m", "n"), (3, "n", "m")] {
+        let column = &mut replica.rule.indexes[0].columns[0];
+        column.name = name.into();
+        column.former_name = Some(former.into());
+        replica.install(revision);
+        assert!(replica.is_readable());
+        assert_eq!(replica.missing(), 0);
+        assert_eq!(replica.entries(), entries);
+    }
 }

@@ -11,7 +11,7 @@ use breccia_types::{Index, Partition, Timestamp};
 use bytes::Bytes;
 
 use super::layout::{HEADER_BYTES, ROW_KEY, put_header, put_row_key, put_value};
-use crate::cells::CellReader;
+use crate::cells::{Cell, CellReader};
 
 /// The capacity with which the buffer for an entry's key starts.
 const KEY_BYTES_TYPICAL: usize = 96;
@@ -22,6 +22,8 @@ pub struct Encoder {
     table: TableRef,
     partition: Partition,
     reader: CellReader,
+    /// For each column that is being renamed, the reader's column with the former name.
+    formers: Vec<Option<usize>>,
     /// The key that is being encoded, which always starts with the header of the index.
     raw: Vec<u8>,
 }
@@ -42,7 +44,15 @@ impl Encoder {
         let columns = index.columns.iter().map(|it| (it.name.as_str(), it.column_type));
         let mut raw = Vec::with_capacity(KEY_BYTES_TYPICAL);
         put_header(&mut raw, index.id);
-        Self { table, partition, reader: CellReader::new(columns), raw }
+        let mut reader = CellReader::new(columns);
+        let mut formers = Vec::with_capacity(index.columns.len());
+        for column in &index.columns {
+            formers.push(column.former_name.as_ref().map(|name| {
+                reader.push(name, column.column_type);
+                reader.columns() - 1
+            }));
+        }
+        Self { table, partition, reader, formers, raw }
     }
 
     /// Returns the entry that a row must have at the transaction's timestamp, or `None` if the row
@@ -121,8 +131,9 @@ impl Encoder {
         if self.reader.scan(value).is_err() {
             return;
         }
-        for column in 0..self.reader.columns() {
-            let Some(scalar) = self.reader.scalar(column) else {
+        for (column, former) in self.formers.iter().enumerate() {
+            let former = former.filter(|_| matches!(self.reader.cell(column), Cell::Null));
+            let Some(scalar) = self.reader.scalar(former.unwrap_or(column)) else {
                 self.raw.truncate(HEADER_BYTES);
                 return;
             };

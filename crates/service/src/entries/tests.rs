@@ -100,7 +100,7 @@ fn the_bytes_of_an_entry_are_stable() {
     let expiry = Timestamp::from_micros(9);
     for (column_type, json, encoded) in cases {
         let column_type = column_type.parse().expect("a type");
-        let columns = vec![IndexColumn { name: "a".to_owned(), column_type }];
+        let columns = vec![IndexColumn { name: "a".to_owned(), column_type, former_name: None }];
         let index = Index { id: INDEX, name: "a".to_owned(), columns };
         let mut encoder = Encoder::new(table, Partition::Slot(Slot::from_crc(0x0304)), &index);
         let value = format!(r#"{{"a":{json}}}"#);

@@ -390,6 +390,9 @@ fn describe_columns(
     let Some(mut table) = records.table(name)? else {
         return Ok(refused(MetaRefusal::UnknownTable));
     };
+    if records.schema_rule(table.id)?.is_some() {
+        return Ok(rules::typed::keep_columns(table, &columns, key_template.as_deref()));
+    }
     table.options.columns = columns;
     table.options.key_template = key_template;
     rules::on_columns_changed(records, &table, now)?;
@@ -474,20 +477,20 @@ fn begin_drop(records: &mut Records<'_, '_>, name: &str) -> Result<MetaReply, Me
 
 /// Serializes bytes as base64, which adds a third to their size; an array of numbers would triple
 /// it.
-mod base64_text {
+pub(crate) mod base64_text {
     use base64::Engine;
     use base64::engine::general_purpose::STANDARD;
     use bytes::Bytes;
     use serde::{Deserialize, Deserializer, Serializer};
 
-    pub(super) fn serialize<S: Serializer>(
+    pub(crate) fn serialize<S: Serializer>(
         bytes: &Bytes,
         serializer: S,
     ) -> Result<S::Ok, S::Error> {
         serializer.serialize_str(&STANDARD.encode(bytes))
     }
 
-    pub(super) fn deserialize<'de, D: Deserializer<'de>>(
+    pub(crate) fn deserialize<'de, D: Deserializer<'de>>(
         deserializer: D,
     ) -> Result<Bytes, D::Error> {
         let text = String::deserialize(deserializer)?;

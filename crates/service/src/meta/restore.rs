@@ -11,14 +11,17 @@ use breccia_types::{Authorities, ClusterId, Member, ShardId, TableId, Timestamp}
 use serde::{Deserialize, Serialize};
 
 use super::records::{self, ClusterRecord};
+use super::rules::RulesRecord;
 use super::{Founding, MetaError, decode, encode};
 
 /// The name prefixes of the records that are copied unchanged.
-const KEPT: [&[u8]; 15] = [
+const KEPT: [&[u8]; 17] = [
     records::TABLES,
     records::DROPPING,
     records::PREVIOUS,
     records::RULES,
+    records::TABLE_SCHEMAS,
+    records::COUNTERS,
     records::OWNERS,
     records::INFERRED,
     records::SCHEMAS,
@@ -87,7 +90,8 @@ impl NewCluster {
     }
 
     /// Returns the records that bootstrap the cluster, with the settings and the table counters of
-    /// the meta shard `original`. [`copy_catalog`] provides the other records.
+    /// the meta shard `original`. [`copy_catalog`] provides the other records, and must be written
+    /// first, because this batch stops the non-atomic statements that were running.
     ///
     /// # Errors
     /// [`MetaError`] if `original` cannot be read.
@@ -108,6 +112,13 @@ impl NewCluster {
         let mut batch = founding.into_batch();
         // The record must count the tables that are copied.
         batch.put(key::own(records::CLUSTER), encode(&cluster).to_vec());
+        if let Some(stored) = original.get(&key::own(records::RULES))? {
+            let mut rules: RulesRecord = decode(&stored)?;
+            if !rules.wanted.passes.is_empty() {
+                rules.interrupt_edits(Timestamp::MIN);
+                batch.put(key::own(records::RULES), encode(&rules).to_vec());
+            }
+        }
         Ok(batch)
     }
 }
@@ -153,7 +164,7 @@ mod tests {
 
     #[test]
     fn every_kind_of_record_is_either_kept_or_describes_the_original_cluster() {
-        let left = ["mB", "mM", "mR", "mb", "mc", "mk", "mm", "mn", "mp", "mq", "mx"];
+        let left = ["mB", "mH", "mM", "mR", "mb", "mc", "mk", "mm", "mn", "mp", "mq", "mx"];
         let listed = include_str!("records.rs").lines().filter(|line| line.contains(" -> "));
         let prefixes = listed.filter_map(|line| line.strip_prefix("//! ")?.get(..2));
         let mut others: Vec<_> = prefixes.filter(|it| !KEPT.contains(&it.as_bytes())).collect();

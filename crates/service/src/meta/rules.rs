@@ -6,6 +6,8 @@
 mod indexes;
 mod loads;
 mod partitions;
+mod passes;
+pub mod typed;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -18,6 +20,8 @@ use serde::{Deserialize, Serialize};
 pub(super) use self::indexes::on_columns_changed;
 pub use self::loads::{LOAD_NAME_BYTES_MAX, LoadStep, UnfinishedLoads};
 pub use self::partitions::FormerPartitions;
+pub use self::passes::{PassId, PassOrigin, PassRecord, PassResult, PassStep};
+use self::typed::{TypedChange, TypedRecord, set_schema};
 use super::records::Records;
 use super::{MetaError, MetaRefusal, MetaReply, begin_drop, create, refused};
 use crate::rules::{FeedRule, TableRules};
@@ -61,7 +65,7 @@ pub enum RulesChange {
         /// The id that the previous copy must have.
         previous: TableId,
     },
-    /// Drops the previous copies whose time is up.
+    /// Drops the previous and private copies whose time is up.
     Expire,
     /// Records that every shard has the rules of a revision.
     Installed {
@@ -96,6 +100,16 @@ pub enum RulesChange {
         /// The name of the index, or `None` for the default.
         index: Option<String>,
     },
+    /// Creates, truncates, drops or loads tables for a statement.
+    Typed {
+        /// The change.
+        typed: TypedChange,
+    },
+    /// Starts, stops or advances a non-atomic statement or a schema change.
+    Pass {
+        /// The step.
+        step: PassStep,
+    },
     /// Removes an index from a table and from its staged copy. The reply is the table, or
     /// [`MetaReply::Done`] if there is no such index.
     DropIndex {
@@ -112,6 +126,7 @@ impl RulesChange {
         match self {
             Self::PublishIfAbsent { .. } | Self::RecordLoad { .. } => Level::GUARDED_LOADS,
             Self::CreateIndex { .. } | Self::DropIndex { .. } => Level::TABLE_INDEXES,
+            Self::Typed { .. } | Self::Pass { .. } => Level::TYPED_TABLES,
             _ => Level::TABLE_RULES,
         }
     }
@@ -138,6 +153,12 @@ pub struct RulesRecord {
     /// The partition rules that recent switches have replaced.
     #[serde(default, skip_serializing_if = "FormerPartitions::is_empty")]
     pub former_partitions: FormerPartitions,
+    /// The private copies, and the families that share identities.
+    #[serde(default, skip_serializing_if = "TypedRecord::is_empty")]
+    pub typed: TypedRecord,
+    /// The running and the recently ended passes.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub passes: Vec<PassRecord>,
 }
 
 /// A table that a publish has replaced, and that a rollback can bring back.
@@ -181,6 +202,8 @@ pub(super) fn change(
             changing.create_index(&name, &columns, index.as_deref())?
         }
         RulesChange::DropIndex { name, index } => changing.drop_index(&name, &index)?,
+        RulesChange::Typed { typed } => changing.change_typed(typed)?,
+        RulesChange::Pass { step } => return passes::apply(changing.records, step, now),
         RulesChange::Expire => changing.expire()?,
         RulesChange::Installed { revision } => {
             changing.rules.installed = changing.rules.installed.max(revision);
@@ -208,6 +231,7 @@ pub(super) fn on_dropped(
     }
     rules.staged_at.remove(&table);
     rules.loads.remove(&table);
+    rules.on_typed_dropped(records, table, now)?;
     if let Some((returning, name)) = rules.returning.remove(&table) {
         rules.wanted.retired.remove(&returning);
         rules.switch(&name, now);
@@ -223,7 +247,10 @@ pub(super) fn on_recovery(records: &mut Records<'_, '_>, now: Timestamp) -> Resu
     rules.wanted.revision = rules.wanted.revision.saturating_add(REVISIONS_SKIPPED);
     let revision = rules.revise(now);
     rules.wanted.feeds.values_mut().for_each(|feed| feed.id = revision);
-    records.put_rules(&rules);
+    rules.interrupt_edits(now);
+    let mut changing = Changing { records, rules, now, level: Level::TABLE_RULES };
+    changing.recover_typed()?;
+    changing.records.put_rules(&changing.rules);
     Ok(())
 }
 
@@ -299,15 +326,19 @@ impl Changing<'_, '_, '_> {
         if self.is_protected(live.as_ref())? {
             return Ok(refused(MetaRefusal::TableProtected));
         }
+        if let Some(refusal) = self.unfinished_change(live.as_ref())? {
+            return Ok(refusal);
+        }
         if discard {
             begin_drop(self.records, &staged)?;
         }
         let options = options.or_else(|| live.as_ref().map(|live| live.options.clone()));
-        let reply = create(self.records, staged, options.unwrap_or_default())?;
-        if let MetaReply::Table { table } = &reply {
+        let mut reply = create(self.records, staged, options.unwrap_or_default())?;
+        if let MetaReply::Table { table } = &mut reply {
             self.rules.staged_at.insert(table.id, self.now);
             if let Some(live) = live {
                 self.records.copy_inferred(live.id, table.id)?;
+                self.inherit_schema(&live, table)?;
                 self.stage_indexes(&live, table)?;
             }
         }
@@ -341,6 +372,9 @@ impl Changing<'_, '_, '_> {
             Ok(staged) => staged,
             Err(reply) => return Ok(reply),
         };
+        if let Some(refusal) = self.outdated_copy(live.as_ref(), &staged)? {
+            return Ok(refusal);
+        }
         self.records.delete_table(&staged.name);
         self.rules.staged_at.remove(&id);
         self.rules.loads.remove(&id);
@@ -397,7 +431,7 @@ impl Changing<'_, '_, '_> {
             (_, None) => Err(refused(MetaRefusal::UnknownTable)),
             _ if self.is_protected(live)? => Err(refused(MetaRefusal::TableProtected)),
             _ if self.rules.is_switching(name) => Err(refused(MetaRefusal::Superseded)),
-            (_, Some(copy)) => Ok(copy),
+            (_, Some(copy)) => self.unfinished_change(live)?.map_or(Ok(copy), Err),
         })
     }
 
@@ -416,6 +450,7 @@ impl Changing<'_, '_, '_> {
     }
 
     fn expire(&mut self) -> Result<MetaReply, MetaError> {
+        self.discard_expired(self.now)?;
         for PreviousTable { table, kept_until } in self.records.all_previous()? {
             if let Some(name) = table.name.strip_suffix(PREVIOUS_SUFFIX)
                 && kept_until <= self.now

@@ -36,8 +36,13 @@ type Entries = BTreeSet<(Vec<u8>, Bytes)>;
 /// Two indexes on each table that can have them.
 pub(super) fn rules() -> BTreeMap<TableId, IndexRule> {
     let rule = |table: TableRef| {
-        let n = IndexColumn { name: "n".to_owned(), column_type: ColumnType::Integer };
-        let s = IndexColumn { name: "s".to_owned(), column_type: ColumnType::Text };
+        let n = IndexColumn {
+            name: "n".to_owned(),
+            column_type: ColumnType::Integer,
+            former_name: None,
+        };
+        let s =
+            IndexColumn { name: "s".to_owned(), column_type: ColumnType::Text, former_name: None };
         let indexes = (2 * table.id.get()..)
             .zip([vec![n.clone()], vec![s, n]])
             .map(|(id, columns)| Index { id: IndexId::new(id), name: id.to_string(), columns })

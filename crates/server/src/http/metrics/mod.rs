@@ -5,6 +5,7 @@ mod format;
 mod indexes;
 mod methods;
 mod node;
+mod passes;
 mod process;
 mod requests;
 mod services;
@@ -48,6 +49,7 @@ impl Metrics {
         registry.register_collector(Box::new(connections));
         registry.register_collector(Box::new(NodeCollector::new(node.clone())));
         registry.register_collector(Box::new(indexes::IndexesCollector(node.clone())));
+        registry.register_collector(Box::new(passes::PassesCollector(node.clone())));
         registry.register_collector(Box::new(transactions::TransactionsCollector(node.clone())));
         registry.register_collector(Box::new(ServicesCollector(node.clone(), services)));
         for other in others {

@@ -3,11 +3,13 @@
 //! They are part of the table rules and not of a table's options, so a client that rewrites the
 //! columns without knowing of indexes cannot drop one.
 
+use breccia_schema::{Change, Rewrite, Schema};
 use breccia_types::index::IndexError;
 use breccia_types::limits::{INDEXES_MAX, TABLE_INDEXES_MAX};
 use breccia_types::table::{RowKind, staged_name};
-use breccia_types::{Index, IndexColumn, IndexId, Table, TableId, Timestamp};
+use breccia_types::{ColumnType, Index, IndexColumn, IndexId, Table, TableId, Timestamp};
 
+use super::typed::renamed_columns;
 use super::{Changing, RulesRecord};
 use crate::meta::records::Records;
 use crate::meta::{MetaError, MetaRefusal, MetaReply, refused};
@@ -86,6 +88,9 @@ impl Changing<'_, '_, '_> {
         if self.records.has_owner(table.id)? {
             return reject(IndexError::Owned);
         }
+        if let Some(refusal) = self.unfinished_change(Some(&table))? {
+            return Ok(refusal);
+        }
         if let Err(error) = Index::check(&table, columns, name) {
             return reject(error);
         }
@@ -141,6 +146,42 @@ impl Changing<'_, '_, '_> {
         indexes.iter().try_for_each(|it| self.add_index(previous, &it.name, &it.column_names()))
     }
 
+    /// Gives a copy exactly the indexes that the live table has now.
+    pub(super) fn match_indexes(&mut self, live: &Table, copy: &Table) -> Result<(), MetaError> {
+        let wanted = self.rules.indexes(live.id);
+        let mut indexes = self.rules.indexes(copy.id).to_vec();
+        indexes.retain(|own| {
+            wanted.iter().any(|it| it.name == own.name && it.column_names() == own.column_names())
+        });
+        self.rules.set_indexes(copy, indexes, self.now);
+        self.stage_indexes(live, copy)
+    }
+
+    /// Adapts the indexes of a table to its new schema. An index is disabled while one of its columns
+    /// is being filled or cast, because entries are computed from the stored rows, which have two
+    /// forms. A rename keeps the entries.
+    pub(super) fn follow_schema(
+        &mut self,
+        table: &Table,
+        old: Option<&Schema>,
+        new: &Schema,
+    ) -> Result<(), MetaError> {
+        let mut indexes = Vec::new();
+        for index in self.rules.indexes(table.id) {
+            let Some(names) = renamed_columns(index, old, Some(new)) else { continue };
+            let mut columns = typed(table, &names);
+            columns.iter_mut().for_each(|column| follow_rewrites(column, new));
+            let has_same_types = columns
+                .iter()
+                .zip(&index.columns)
+                .all(|(new, old)| new.column_type == old.column_type);
+            let id = if has_same_types { index.id } else { next_id(self.records)? };
+            indexes.push(Index { id, name: index.name.clone(), columns });
+        }
+        self.rules.set_indexes(table, indexes, self.now);
+        Ok(())
+    }
+
     /// Adds an index, unless the table cannot have it.
     fn add_index(
         &mut self,
@@ -160,15 +201,27 @@ impl Changing<'_, '_, '_> {
     }
 }
 
+fn follow_rewrites(indexed: &mut IndexColumn, schema: &Schema) {
+    let Some(Change::Rewrite(rewrites)) = &schema.change else { return };
+    let id = schema.column(&indexed.name).map(|column| column.id);
+    for rewrite in rewrites {
+        match rewrite {
+            Rewrite::Fill { column, .. } | Rewrite::Cast { column, .. } if id == Some(*column) => {
+                indexed.column_type = ColumnType::Json;
+            }
+            Rewrite::Rename { column, from } if id == Some(*column) => {
+                indexed.former_name = Some(from.clone());
+            }
+            _ => {}
+        }
+    }
+}
+
 fn typed(table: &Table, columns: &[String]) -> Vec<IndexColumn> {
     columns.iter().map(|name| IndexColumn::of(name, &table.options.columns)).collect()
 }
 
 /// Takes an id from the counter of table ids, which a restore keeps and a recovery advances.
 fn next_id(records: &mut Records<'_, '_>) -> Result<IndexId, MetaError> {
-    let mut cluster = records.cluster()?;
-    let id = cluster.next_table.get();
-    cluster.next_table = TableId::new(id.saturating_add(1));
-    records.put_cluster(&cluster);
-    Ok(IndexId::new(id))
+    Ok(IndexId::new(records.take_table_id()?.get()))
 }

@@ -1,0 +1,300 @@
+//! Proposes the pages of passes in the shards that this node leads.
+//!
+//! All progress is stored in the shards, so a new leader continues where the last one stopped.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use breccia_resources::memory::{Account, MemoryPool};
+use breccia_service::passes::{Definition, PAGE_BYTES_MAX, PAGE_ROWS_MAX, Page, Progress};
+use breccia_store::Transaction;
+use breccia_types::{LogIndex, NodeClock, NodeId, Table};
+use futures::future::FutureExt;
+use futures::stream::{FuturesUnordered, StreamExt};
+use tokio::sync::Semaphore;
+use tokio::time::{Instant, sleep, timeout};
+use tokio_util::sync::CancellationToken;
+
+use super::monitor::{JobId, PassMonitor};
+use crate::base::outcome::applied;
+use crate::inspect::Collector;
+use crate::storage::local::LocalShard;
+use crate::storage::replicas::ShardMap;
+
+/// The bounds on the pause before a job that cannot continue tries again. While a pass runs, the
+/// upper one is also how often a node looks for shards that it has come to lead.
+const RETRY_MIN: Duration = Duration::from_millis(2);
+const RETRY_MAX: Duration = Duration::from_millis(250);
+/// How long a job may make no progress before it counts as paused.
+const PAUSED_AFTER: Duration = Duration::from_secs(1);
+/// How long a page may wait for locks and be applied.
+const PAGE_TIMEOUT: Duration = Duration::from_secs(5);
+/// The age from which a job waits for a part outside the queue for locks. A page in that queue
+/// holds up the writes to all of its rows.
+const STUCK_AFTER: Duration = Duration::from_secs(1);
+/// How often a job asks the shard's replicas for their disk space.
+const SPACE_INTERVAL: Duration = Duration::from_secs(1);
+/// In a shard with other writes, each page is followed by a pause that is this many times as long.
+const PAUSE_FACTOR: u32 = 2;
+const PAUSE_MAX: Duration = Duration::from_millis(200);
+/// The product of a page's rows and the size of the statement, which bounds the time to apply it.
+const PAGE_COST_MAX: usize = 2 << 20;
+/// The smallest limit on the rows of a page.
+const PAGE_ROWS_MIN: usize = 8;
+/// The rows of a job's first page. Pages then grow, unless they take longer than [`PAGE_TIME_MAX`].
+const PAGE_ROWS_FIRST: usize = 128;
+const PAGE_TIME_MAX: Duration = Duration::from_millis(500);
+
+/// The background task that runs passes.
+pub(crate) struct Worker {
+    pub(crate) node: NodeId,
+    pub(crate) shards: ShardMap,
+    pub(crate) clock: Arc<NodeClock>,
+    pub(crate) collector: Collector,
+    pub(crate) memory: MemoryPool,
+    pub(crate) monitor: Arc<PassMonitor>,
+    /// One permit for each page in progress. Jobs take turns page by page, so that a small table
+    /// does not wait for a large one.
+    pub(crate) pages: Semaphore,
+}
+
+/// One phase in one shard, for as long as this node leads the shard.
+struct Job<'w> {
+    worker: &'w Worker,
+    id: JobId,
+    table: Arc<Table>,
+    definition: Arc<Definition>,
+    /// The progress after the last page, or `None` if it must be read.
+    progress: Option<Progress>,
+    /// The number of rows in the next page, and its upper limit.
+    rows: usize,
+    rows_max: usize,
+    space_checked_at: Option<Instant>,
+    /// The position of the log if nothing but this job's pages is written to it.
+    position: Option<LogIndex>,
+}
+
+impl Worker {
+    /// Runs until the node stops.
+    pub(crate) async fn run(self, stop: CancellationToken) {
+        stop.run_until_cancelled(self.keep_working()).await;
+    }
+
+    async fn keep_working(&self) {
+        let mut changes = self.collector.view.changes();
+        let mut running = FuturesUnordered::new();
+        // A finished job stays here until its phase ends, so that it is not started again.
+        let mut started = BTreeSet::new();
+        loop {
+            changes.mark_unchanged();
+            let wanted = self.wanted();
+            started.retain(|id| wanted.contains(id));
+            for &id in &wanted {
+                if !started.contains(&id)
+                    && let Some(job) = Job::new(self, id)
+                {
+                    started.insert(id);
+                    running.push(job.run().boxed());
+                }
+            }
+            let state = self.collector.view.state();
+            let has_passes = state.is_some_and(|state| !state.rules.wanted.passes.is_empty());
+            tokio::select! {
+                _ = changes.changed() => {}
+                () = sleep(RETRY_MAX), if has_passes => {}
+                Some(unfinished) = running.next() => {
+                    if let Some(id) = unfinished {
+                        started.remove(&id);
+                    }
+                }
+            }
+        }
+    }
+
+    /// Returns a job for each phase in each of this node's replicas.
+    fn wanted(&self) -> BTreeSet<JobId> {
+        let Some(state) = self.collector.view.state() else { return BTreeSet::new() };
+        let mut wanted = BTreeSet::new();
+        for &phase in state.rules.wanted.passes.keys() {
+            wanted.extend(self.shards.load().keys().map(|&shard| JobId { phase, shard }));
+        }
+        wanted
+    }
+
+    /// Returns the replica of a job, if this node should work on it. The catalog decides this even
+    /// before the shard learns of a stop, so a restored cluster applies no page of an edit.
+    fn replica(&self, id: JobId) -> Option<LocalShard> {
+        let state = self.collector.view.state()?;
+        let rule = state.rules.wanted.passes.get(&id.phase)?;
+        let shard = self.shards.load().get(&id.shard).cloned()?;
+        let is_active = !rule.is_stopped && state.pending_restore().is_none();
+        (is_active && shard.takes_background_work()).then_some(shard)
+    }
+}
+
+impl<'w> Job<'w> {
+    fn new(worker: &'w Worker, id: JobId) -> Option<Self> {
+        worker.replica(id)?;
+        let state = worker.collector.view.state()?;
+        let encoded = &state.rules.wanted.passes.get(&id.phase)?.definition;
+        let definition = Definition::decode(encoded.clone()).ok()?;
+        let table = state.tables.values().find(|table| table.id == definition.table.id)?;
+        let rows_max = (PAGE_COST_MAX / encoded.len()).clamp(PAGE_ROWS_MIN, PAGE_ROWS_MAX);
+        Some(Self {
+            worker,
+            id,
+            table: Arc::clone(table),
+            definition: Arc::new(definition),
+            progress: None,
+            rows: rows_max.min(PAGE_ROWS_FIRST),
+            rows_max,
+            space_checked_at: None,
+            position: None,
+        })
+    }
+
+    /// Proposes pages for as long as it can. Returns the job's id unless the phase has ended.
+    async fn run(mut self) -> Option<JobId> {
+        let worker = self.worker;
+        let mut changes = worker.collector.view.changes();
+        let mut advanced_at = Instant::now();
+        worker.monitor.record(self.id, None);
+        while !self.has_ended() {
+            changes.mark_unchanged();
+            let Some(shard) = worker.replica(self.id) else { break };
+            let result = self.advance(&shard).await;
+            drop(shard);
+            let stalled_for = advanced_at.elapsed();
+            if result.is_ok() {
+                advanced_at = Instant::now();
+                worker.monitor.record(self.id, None);
+            } else {
+                worker
+                    .monitor
+                    .record(self.id, result.err().filter(|_| stalled_for >= PAUSED_AFTER));
+                let pause = (stalled_for / 4).clamp(RETRY_MIN, RETRY_MAX);
+                let _ = timeout(pause, changes.changed()).await;
+            }
+        }
+        worker.monitor.forget(self.id);
+        (!self.has_ended()).then_some(self.id)
+    }
+
+    fn has_ended(&self) -> bool {
+        self.progress.as_ref().is_some_and(|progress| progress.end.is_some())
+    }
+
+    /// Proposes one page, or returns the reason why the job cannot advance now.
+    async fn advance(&mut self, shard: &LocalShard) -> Result<(), String> {
+        let worker = self.worker;
+        let before = self.take_progress(shard).await?;
+        if before.end.is_some() {
+            self.progress = Some(before);
+            return Ok(());
+        }
+        self.check_parts(shard, &before)?;
+        let _turn = worker.pages.acquire().await;
+        let memory = Account::new(&worker.memory, 0).reservation();
+        memory.grow(2 * PAGE_BYTES_MAX).await.map_err(|error| error.to_string())?;
+        let began = Instant::now();
+        let page = self.plan(shard, &before).await?;
+        // A last page takes no more space than an ordinary batch, so a small table never waits.
+        if self.definition.needs_space() && page.to != self.definition.range.to {
+            self.check_space().await?;
+        }
+        let deadline = Instant::now() + PAGE_TIMEOUT;
+        let written =
+            worker.collector.router.write(shard.id(), vec![page.command()], deadline).await;
+        drop(memory);
+        let reply = written.and_then(|outcomes| applied(shard.id(), outcomes.into_iter().next()));
+        let reply = reply.map_err(|error| error.to_string())?;
+        self.progress = Progress::of_reply(&reply).map_err(|error| error.to_string())?;
+        let Some(after) = &self.progress else { return Ok(()) };
+        let changed = after.rows_changed.saturating_sub(before.rows_changed);
+        worker.monitor.rows_changed.fetch_add(changed, Ordering::Relaxed);
+        if after.end.is_some() {
+            return Ok(());
+        }
+        // The rest of a page that ends early is planned again, so the next one is shorter.
+        let is_complete = page.to.as_ref() == Some(&after.cursor.key);
+        let grows = is_complete && began.elapsed() < PAGE_TIME_MAX;
+        let rows = if grows { self.rows * 2 } else { self.rows / 2 };
+        self.rows = rows.clamp(PAGE_ROWS_MIN, self.rows_max);
+        if after.cursor == before.cursor {
+            return Err("other writes keep changing a column that the statement reads".to_owned());
+        }
+        if self.has_other_writes(shard) {
+            sleep(PAUSE_MAX.min(began.elapsed() * PAUSE_FACTOR)).await;
+        }
+        Ok(())
+    }
+
+    async fn take_progress(&mut self, shard: &LocalShard) -> Result<Progress, String> {
+        if let Some(progress) = self.progress.take() {
+            return Ok(progress);
+        }
+        let phase = self.id.phase;
+        let reading = shard.read_snapshot(move |it| Progress::read(&Transaction::new(it), phase));
+        let stored = reading.await.map_err(|error| error.to_string())?;
+        stored.ok_or_else(|| "it has not received the pass yet".to_owned())
+    }
+
+    /// Fails while the table has a part that is stuck, or that was prepared before the phase and
+    /// so must be in the snapshot of a computed page.
+    fn check_parts(&self, shard: &LocalShard, progress: &Progress) -> Result<(), String> {
+        // The locks of a batch become visible after its rows, but before its timestamp.
+        let knows_locks = shard.data.feeds.applied() > progress.started_at;
+        let limit = progress.started_at.max(self.worker.clock.now().saturating_sub(STUCK_AFTER));
+        let is_blocked = shard.data.locks().read().parts().any(|part| {
+            part.prepared_at <= limit && part.keys().any(|(table, _)| table == self.table.id)
+        });
+        if is_blocked || !knows_locks {
+            return Err("it is waiting for a prepared transaction".to_owned());
+        }
+        Ok(())
+    }
+
+    async fn plan(&self, shard: &LocalShard, progress: &Progress) -> Result<Page, String> {
+        let Self { id, rows, .. } = *self;
+        let definition = Arc::clone(&self.definition);
+        let table = Arc::clone(&self.table);
+        let evaluator = self.worker.monitor.evaluator.lock().clone();
+        let from = progress.cursor.clone();
+        let now = self.worker.clock.now();
+        let planning = shard.read_snapshot(move |reader| {
+            let mut snapshot = Transaction::new(reader);
+            snapshot.begin(now);
+            let mut page = Page::plan(&snapshot, id.phase, &definition, from, rows)?;
+            let computed = page.compute(&snapshot, &definition, &table, evaluator.as_deref())?;
+            Ok(computed.map(|()| page))
+        });
+        let planned = planning.await.map_err(|error| error.to_string())?;
+        planned.map_err(|error| format!("cannot evaluate the statement: {error}"))
+    }
+
+    async fn check_space(&mut self) -> Result<(), String> {
+        if self.space_checked_at.is_some_and(|at| at.elapsed() < SPACE_INTERVAL) {
+            return Ok(());
+        }
+        let Worker { node, collector, .. } = self.worker;
+        if let Some(full) = collector.replica_near_reserve(self.id.shard, *node).await {
+            return Err(format!(
+                "the disk of node {full} is nearly full; free disk space or lower --disk-reserve, \
+                 and the pass resumes automatically"
+            ));
+        }
+        self.space_checked_at = Some(Instant::now());
+        Ok(())
+    }
+
+    /// Whether the shard has applied more than this job's page since the last call.
+    fn has_other_writes(&mut self, shard: &LocalShard) -> bool {
+        let reached = shard.group.group_status().applied;
+        // The status may not show the page yet, so the expected position never falls back.
+        let expected = self.position.unwrap_or(reached).next();
+        self.position = Some(expected.max(reached));
+        reached > expected
+    }
+}
