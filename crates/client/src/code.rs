@@ -120,6 +120,12 @@ codes! {
     TransactionTooLarge = "transaction-too-large",
     /// The request waited too long for rows that a transaction has locked. Nothing was written.
     LockTimeout = "lock-timeout",
+    /// An SQL write failed; see [`Error::sqlstate`](crate::Error::sqlstate).
+    StatementFailed = "statement-failed",
+    /// A row does not fit the schema of its typed table, and was not written.
+    SchemaViolation = "schema-violation",
+    /// The schema of a table changed during a statement. Nothing was written.
+    SchemaChanged = "schema-changed",
 }
 
 impl fmt::Display for Code {

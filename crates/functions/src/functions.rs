@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use breccia_node::{NewFunction, Node, Reduction};
+use breccia_service::typed::accepted;
 use breccia_types::limits::{FUNCTION_FUEL_DEFAULT, FUNCTION_INPUT_BYTES_MAX, KEY_BYTES_MAX};
 use breccia_types::reduce::{Meter, Scope};
 use breccia_types::{
@@ -245,7 +246,7 @@ impl Functions {
         }
         let internal = |reason: String| RequestError::Internal { reason };
         let reply = match outcome {
-            Some(Ok(reply)) => Reply::decode(reply).map_err(|error| internal(error.to_string()))?,
+            Some(Ok(reply)) => Reply::decode(accepted(reply)?).map_err(RequestError::internal)?,
             Some(Err(Rejected::TooMuch { .. } | Rejected::Missing { .. })) => {
                 return Err(RequestError::Busy { shard: self.node.placement().shard_of(slot) });
             }

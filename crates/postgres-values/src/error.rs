@@ -21,13 +21,25 @@ struct Report {
     detail: Option<String>,
     hint: Option<String>,
     position: Option<u32>,
+    table: Option<String>,
+    column: Option<String>,
+    constraint: Option<String>,
 }
 
 impl Error {
     /// Creates an error. The message starts in lower case and has no final period.
     pub fn new(state: SqlState, message: impl Into<String>) -> Self {
         let message = message.into();
-        Self(Box::new(Report { state, message, detail: None, hint: None, position: None }))
+        Self(Box::new(Report {
+            state,
+            message,
+            detail: None,
+            hint: None,
+            position: None,
+            table: None,
+            column: None,
+            constraint: None,
+        }))
     }
 
     /// Creates the error `0A000`, "{what} is not supported".
@@ -73,6 +85,24 @@ impl Error {
         self
     }
 
+    /// Names the table that the error concerns.
+    pub fn with_table(mut self, name: impl Into<String>) -> Self {
+        self.0.table = Some(name.into());
+        self
+    }
+
+    /// Names the column that the error concerns.
+    pub fn with_column(mut self, name: impl Into<String>) -> Self {
+        self.0.column = Some(name.into());
+        self
+    }
+
+    /// Names the constraint that the error concerns.
+    pub fn with_constraint(mut self, name: impl Into<String>) -> Self {
+        self.0.constraint = Some(name.into());
+        self
+    }
+
     /// Sets the position in the statement, in characters from 1, unless the error has one.
     pub fn at(mut self, position: u32) -> Self {
         self.0.position.get_or_insert(position);
@@ -97,6 +127,21 @@ impl Error {
     /// Further facts about the error.
     pub fn detail(&self) -> Option<&str> {
         self.0.detail.as_deref()
+    }
+
+    /// The table that the error concerns.
+    pub fn table(&self) -> Option<&str> {
+        self.0.table.as_deref()
+    }
+
+    /// The column that the error concerns.
+    pub fn column(&self) -> Option<&str> {
+        self.0.column.as_deref()
+    }
+
+    /// The constraint that the error concerns.
+    pub fn constraint(&self) -> Option<&str> {
+        self.0.constraint.as_deref()
     }
 
     /// The position in the statement, in characters from 1.

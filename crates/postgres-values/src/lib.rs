@@ -3,6 +3,9 @@
 //! A [`Value`] does not know its [`Type`], so most functions take both. The list of [`routines`] is
 //! closed: each gives PostgreSQL's result or an error.
 //!
+//! Shards evaluate the routines and casts that `breccia-schema` lists while they apply their logs.
+//! Changing the result of one of those needs a new feature level.
+//!
 //! This crate is internal to Breccia. Its items can change in any release, unless a supported crate
 //! re-exports them. See "API stability" in `docs/rust.md`.
 

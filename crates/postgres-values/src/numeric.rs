@@ -139,6 +139,14 @@ impl Numeric {
         }
     }
 
+    /// The length of the mantissa in 64-bit words, or 0 if it fits 128 bits.
+    pub fn long_words(&self) -> usize {
+        match &self.0 {
+            Form::Large { mantissa, .. } => mantissa.iter_u64_digits().len(),
+            _ => 0,
+        }
+    }
+
     /// The mantissa at `scale`, if that represents the number exactly.
     pub fn to_mantissa(&self, scale: u16) -> Option<i128> {
         let scale = i64::from(scale);

@@ -54,6 +54,7 @@ pub fn codes_of(error: &RequestError) -> Codes {
         E::InvalidArgument { .. } => (InvalidArgument, Http::BAD_REQUEST, "Invalid argument"),
         E::InvalidQuery { .. } => (InvalidArgument, Http::UNPROCESSABLE_ENTITY, "Invalid query"),
         E::UnfitRow { .. } => (FailedPrecondition, Http::UNPROCESSABLE_ENTITY, "Unfit row"),
+        E::Violation(_) => (InvalidArgument, Http::UNPROCESSABLE_ENTITY, "Schema violation"),
         E::UnknownFunction { .. } => (NotFound, Http::NOT_FOUND, "No such function"),
         E::WrongFunctionKind { .. } => {
             (FailedPrecondition, Http::BAD_REQUEST, "Wrong kind of function")
@@ -71,6 +72,7 @@ pub fn codes_of(error: &RequestError) -> Codes {
         }
         E::Busy { .. } => return BUSY,
         E::LockTimeout { .. } => (Unavailable, Http::SERVICE_UNAVAILABLE, "Lock timeout"),
+        E::SchemaChanged { .. } => (Unavailable, Http::SERVICE_UNAVAILABLE, "Schema changed"),
         E::ReadOnly { .. } => (Unavailable, Http::SERVICE_UNAVAILABLE, "Read-only"),
         E::ShardUnavailable { .. } => (Unavailable, Http::SERVICE_UNAVAILABLE, "Shard unavailable"),
         E::ShuttingDown => (Unavailable, Http::SERVICE_UNAVAILABLE, "Shutting down"),

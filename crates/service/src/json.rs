@@ -11,6 +11,7 @@
 mod tests;
 
 use std::borrow::Cow;
+use std::ops::Range;
 
 use serde::de::DeserializeOwned;
 
@@ -125,6 +126,11 @@ impl<'j> Scanner<'j> {
             std::str::from_utf8(json).map_err(|_| Malformed)?;
         }
         Ok(Self { json, at: 0, depth: 0 })
+    }
+
+    /// Begins to read a text that is known to be UTF-8.
+    pub(crate) const fn of_text(json: &'j str) -> Self {
+        Self { json: json.as_bytes(), at: 0, depth: 0 }
     }
 
     /// Checks that the text ends after its top-level value.
@@ -285,10 +291,17 @@ impl<'j> Scanner<'j> {
     /// # Errors
     /// [`Malformed`].
     pub fn raw(&mut self) -> Result<&'j str, Malformed> {
+        let span = self.span()?;
+        Ok(text(self.since(span.start)))
+    }
+
+    /// Reads a value of any kind, and returns its place in the text.
+    #[inline(always)]
+    pub(crate) fn span(&mut self) -> Result<Range<usize>, Malformed> {
         self.peek();
         let start = self.at;
         self.skip()?;
-        Ok(text(self.since(start)))
+        Ok(start..self.at)
     }
 
     /// Skips a value of any kind.

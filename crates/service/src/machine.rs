@@ -17,7 +17,8 @@ use crate::entries::{IndexedTables, Maintainer};
 use crate::requests::{self, IdentifiedRequest, NewRequests};
 use crate::service::{DroppedTables, ServiceContext, Services, WriteError};
 use crate::transactions::{self, Applier, LockChanges, LockTable, Locks, Request, WorkingLocks};
-use crate::{builds, rules, split, upgrade};
+use crate::typed::{Enforcer, Schemas};
+use crate::{builds, frozen, rules, split, upgrade};
 
 /// The name prefix of the records of dropped tables. The table's id follows as u32 BE.
 pub(crate) const DROPPED: &[u8] = b"d";
@@ -36,6 +37,7 @@ pub struct ShardMachine {
     feeds: Feeds,
     locks: Locks,
     indexed: IndexedTables,
+    schemas: Schemas,
     commits: CommitCounts,
     level: Level,
     is_sealed: bool,
@@ -52,6 +54,7 @@ pub struct Prepared {
     feeds: Feeds,
     locks: Option<LockChanges>,
     indexed: IndexedTables,
+    schemas: Schemas,
     changed: BTreeSet<TableId>,
     commits: CommitCounts,
     level: Level,
@@ -98,6 +101,7 @@ impl ShardMachine {
         let dropped = DroppedTables::read(shard.as_ref())?;
         let feeds = Feeds::of(&Transaction::new(shard.as_ref()))?;
         let indexed = IndexedTables::of(&Transaction::new(shard.as_ref()))?;
+        let schemas = Schemas::default().reloaded(&Transaction::new(shard.as_ref()))?;
         let commits = CommitCounts::read(shard.as_ref())?;
         let is_sealed = split::sealed_at(shard.as_ref())?.is_some();
         let loaded = LockTable::load(shard.as_ref())?;
@@ -111,6 +115,7 @@ impl ShardMachine {
             feeds,
             locks,
             indexed,
+            schemas,
             commits,
             level,
             is_sealed,
@@ -188,6 +193,7 @@ impl ShardMachine {
         let mut state = BatchState {
             indexes: Maintainer::start(self.indexed.clone(), &mut transaction),
             transaction,
+            typed: Enforcer::new(self.schemas.clone()),
             dropped: self.dropped.clone(),
             feeds: self.feeds.clone(),
             changed: BTreeSet::new(),
@@ -222,6 +228,7 @@ impl ShardMachine {
             feeds: state.feeds,
             locks,
             indexed: state.indexes.into_tables(),
+            schemas: state.typed.into_schemas(),
             changed: state.changed,
             commits: state.commits,
             level: state.level,
@@ -273,7 +280,9 @@ impl ShardMachine {
                 feeds.capture_in(transaction);
                 changed.extend(feeds.tables());
                 locks.set_tables_with_feeds(feeds.tables().collect());
+                locks.set_frozen(frozen::installed(transaction)?);
                 *indexes = Maintainer::start(IndexedTables::of(transaction)?, transaction);
+                state.typed.reload(transaction)?;
             }
             reply_bytes += outcome.as_ref().map_or(0, Bytes::len);
             is_sealed = command.service == split::SERVICE_ID && outcome.is_ok();
@@ -299,6 +308,12 @@ impl ShardMachine {
         {
             return Ok(outcome);
         }
+        if command.service == rules::SERVICE_ID
+            && let Some(table) = frozen::probed(&command.payload)
+        {
+            let locked = Rejected::Locked { service: command.service };
+            return Ok(locks.is_final(table).then(Bytes::new).ok_or(locked));
+        }
         if command.service == upgrade::SERVICE_ID {
             return raise(transaction, level, command);
         }
@@ -307,7 +322,7 @@ impl ShardMachine {
         }
         let mut context = ServiceContext { transaction, dropped, fuel_used };
         let CommandResult { outcome, is_done } =
-            run(&self.services, (&mut context, commits), command, *level)?;
+            run(&self.services, &mut context, commits, &mut state.typed, command, *level)?;
         // A request that had no effect may be retried with the same id.
         if let Some(request) = request.filter(|_| is_done) {
             requests.remember(transaction, &request, &outcome);
@@ -337,6 +352,7 @@ impl ShardMachine {
         self.commits = prepared.commits;
         self.feeds = prepared.feeds;
         self.indexed = prepared.indexed;
+        self.schemas = prepared.schemas;
         if let Some(dropped) = prepared.dropped {
             self.dropped = dropped;
         }
@@ -372,6 +388,7 @@ struct BatchState<'s> {
     changed: BTreeSet<TableId>,
     locks: WorkingLocks<'s>,
     indexes: Maintainer,
+    typed: Enforcer,
     commits: CommitCounts,
     requests: NewRequests,
     level: Level,
@@ -406,7 +423,9 @@ fn dropped_name(table: TableId) -> Vec<u8> {
 
 fn run(
     services: &Services,
-    (context, commits): (&mut ServiceContext<'_, '_>, &mut CommitCounts),
+    context: &mut ServiceContext<'_, '_>,
+    commits: &mut CommitCounts,
+    typed: &mut Enforcer,
     command: &Command,
     level: Level,
 ) -> Result<CommandResult, StoreError> {
@@ -420,7 +439,7 @@ fn run(
     let Some(service) = services.get(command.service) else {
         return may_reject(Rejected::UnknownService { service: command.service });
     };
-    match service.write_counted(context, commits, command.payload.clone()) {
+    match service.write_checked(context, commits, typed, command.payload.clone()) {
         Ok(reply) => done(Ok(reply)),
         Err(WriteError::Malformed { .. }) => {
             may_reject(Rejected::Malformed { service: command.service })

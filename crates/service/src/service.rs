@@ -15,6 +15,7 @@ use crate::commit::CommitCounts;
 use crate::executor::Executor;
 use crate::machine::{DROPPED, RETIRED};
 use crate::transactions::{self, Claim, Request};
+use crate::typed::Enforcer;
 use crate::upgrade;
 
 /// A set of methods that run next to the data.
@@ -70,6 +71,19 @@ pub trait Service: Send + Sync + 'static {
         command: Bytes,
     ) -> Result<Bytes, WriteError> {
         self.write(context, command)
+    }
+
+    /// Like [`Service::write_counted`], for a service that writes to typed tables. By default, a
+    /// service bypasses schemas.
+    #[doc(hidden)]
+    fn write_checked(
+        &self,
+        context: &mut ServiceContext<'_, '_>,
+        commits: &mut CommitCounts,
+        _typed: &mut Enforcer,
+        command: Bytes,
+    ) -> Result<Bytes, WriteError> {
+        self.write_counted(context, commits, command)
     }
 
     /// Whether this version of the service can decode a write command. A command that it cannot
@@ -304,7 +318,7 @@ impl Services {
     #[must_use]
     pub fn level(&self, command: &Command) -> Level {
         if command.service == transactions::SERVICE_ID {
-            return Level::TRANSACTIONS;
+            return transactions::level_of(&command.payload);
         }
         let service = self.get(command.service);
         service.map_or(Level::INITIAL, |service| service.level(&command.payload))

@@ -16,6 +16,7 @@ use crate::limits::{
     TRANSACTION_COMMANDS_MAX, VALUE_BYTES_MAX,
 };
 use crate::table::{STAGED_SUFFIX, TableError, live_name};
+use crate::violation::Violation;
 
 /// The party that must act so that a failed request can succeed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -235,6 +236,15 @@ pub enum RequestError {
         /// The position of the guard among the commands, from 0.
         index: usize,
     },
+    /// A row does not fit the schema of its typed table, so nothing was written.
+    #[error("{0}")]
+    Violation(Box<Violation>),
+    /// A statement was planned for another revision of a table's schema, and had no effect.
+    #[error("the schema of table {id} has changed; nothing was written, so retry the statement")]
+    SchemaChanged {
+        /// The id of the table.
+        id: TableId,
+    },
     /// The client is not authenticated.
     #[error("{reason}")]
     Unauthenticated {
@@ -421,6 +431,7 @@ impl RequestError {
         match self {
             Self::Busy { .. }
             | Self::LockTimeout { .. }
+            | Self::SchemaChanged { .. }
             | Self::DeadlineExceeded
             | Self::OutcomeUnknown { .. }
             // A shard without a leader elects one within seconds, if it has a majority.
@@ -464,6 +475,8 @@ impl RequestError {
             Self::FunctionFailed { .. } => "function-failed",
             Self::RequestIdReused => "request-id-reused",
             Self::GuardFailed { .. } => "guard-failed",
+            Self::Violation(_) => "schema-violation",
+            Self::SchemaChanged { .. } => "schema-changed",
             Self::Unauthenticated { .. } => "unauthenticated",
             Self::NotPermitted { .. } | Self::KeysNotPermitted(_) => "not-permitted",
             Self::Busy { .. } => "busy",

@@ -78,8 +78,10 @@ impl Level {
     pub const POSTGRES_QUERIES: Self = Self(23);
     /// Level 24: transactions can span tables and shards.
     pub const TRANSACTIONS: Self = Self(24);
+    /// Level 25: tables can have schemas, and SQL can write rows and change schemas.
+    pub const TYPED_TABLES: Self = Self(25);
     /// The highest level that this build supports.
-    pub const KNOWN: Self = Self::TRANSACTIONS;
+    pub const KNOWN: Self = Self::TYPED_TABLES;
 
     /// Creates a level from its number.
     #[must_use]

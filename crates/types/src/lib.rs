@@ -24,6 +24,8 @@ pub mod column;
 pub mod condition;
 pub mod date;
 pub mod decimal;
+#[doc(hidden)]
+pub mod edit;
 pub mod entry;
 pub mod error;
 pub mod function;
@@ -35,6 +37,7 @@ pub mod reduce;
 pub mod strings;
 mod trace;
 pub mod transaction;
+mod violation;
 pub mod wire;
 
 pub mod monoid {
@@ -70,3 +73,4 @@ pub use table::{
 };
 pub use time::{Clock, NodeClock, Timestamp};
 pub use trace::Trace;
+pub use violation::Violation;

@@ -12,10 +12,12 @@ mod wire;
 
 use std::sync::Arc;
 
+use breccia_service::commit::CommitCounts;
 use breccia_service::kv;
 use breccia_service::machine::is_dropped;
 use breccia_service::requests::is_remembered;
 use breccia_service::transactions::Claim;
+use breccia_service::typed::{Enforcer, rejection};
 use breccia_service::upgrade::level_in;
 use breccia_service::{ReadError, Service, ServiceContext, WriteError};
 use breccia_store::{Reader, StoreError};
@@ -48,7 +50,12 @@ impl FunctionService {
         Self { modules }
     }
 
-    fn run(&self, context: &mut ServiceContext<'_, '_>, call: &Call) -> Result<Reply, WriteError> {
+    fn run(
+        &self,
+        context: &mut ServiceContext<'_, '_>,
+        typed: &mut Enforcer,
+        call: &Call,
+    ) -> Result<Reply, WriteError> {
         if context.dropped.contains(call.table.id) {
             return Ok(Reply::TableDropped);
         }
@@ -80,10 +87,13 @@ impl FunctionService {
                 Err(error.to_string())
             }
         };
-        let (writes, reply) = match changes {
+        let (mut writes, reply) = match changes {
             Ok(changes) => changes,
             Err(reason) => return Ok(Reply::Failed(reason)),
         };
+        for write in &mut writes {
+            typed.admit_write(write).map_err(|violation| rejection(&violation))?;
+        }
         for write in writes {
             kv::apply(context.transaction, context.dropped, &write)?;
         }
@@ -101,8 +111,18 @@ impl Service for FunctionService {
         context: &mut ServiceContext<'_, '_>,
         command: Bytes,
     ) -> Result<Bytes, WriteError> {
+        self.write_checked(context, &mut CommitCounts::default(), &mut Enforcer::default(), command)
+    }
+
+    fn write_checked(
+        &self,
+        context: &mut ServiceContext<'_, '_>,
+        _: &mut CommitCounts,
+        typed: &mut Enforcer,
+        command: Bytes,
+    ) -> Result<Bytes, WriteError> {
         let reply = match Write::decode(command)? {
-            Write::Call(call) => self.run(context, &call)?,
+            Write::Call(call) => self.run(context, typed, &call)?,
             Write::Install { digest, module } if digest_of(&module) != digest => {
                 let reason = "the module does not match its digest".to_owned();
                 return Err(WriteError::Malformed { reason });

@@ -1,8 +1,10 @@
 //! What a shard does with modules, without a cluster around it.
 
-use breccia_service::DroppedTables;
-use breccia_store::{Engine, MemoryEngine, Transaction};
-use breccia_types::{FunctionLimits, ShardId, TableId, TableOptions};
+use breccia_service::rules::{RulesService, TableRules};
+use breccia_service::typed::accepted;
+use breccia_service::{DroppedTables, Services, ShardMachine, upgrade};
+use breccia_store::{Durability, Engine, MemoryEngine, Transaction};
+use breccia_types::{Command, Entry, FunctionLimits, Level, ShardId, TableId, TableOptions};
 
 use super::*;
 
@@ -38,4 +40,46 @@ fn a_call_waits_for_the_locks_in_its_table_and_slot() {
     let service = FunctionService::new(Modules::new());
     assert_eq!(service.claims(&Write::Call(Box::new(call)).encode()), [claim]);
     assert_eq!(service.claims(&Write::Uninstall { digest }.encode()), []);
+}
+
+#[test]
+fn a_call_that_violates_a_schema_writes_none_of_its_rows() {
+    let module = Bytes::from_static(
+        br#"(module (import "breccia" "put" (func $put (param i32 i32 i32 i32)))
+        (memory (export "memory") 1) (data (i32.const 0) "a/1a/2{}[]")
+        (func (export "breccia_alloc") (param i32) (result i32) (i32.const 64))
+        (func (export "breccia_write") (param i32 i32) (result i64)
+          (call $put (i32.const 0) (i32.const 3) (i32.const 6) (i32.const 2))
+          (call $put (i32.const 3) (i32.const 3) (i32.const 8) (i32.const 2))
+          (i64.const 0)))"#,
+    );
+    let rules = r#"{"revision":1,"retired":[],"feeds":{},"typed":{"16":1},"schemas":{"16":{
+        "name":"t","partition":"before:/","is_versioned":false,
+        "schema":{"revision":1,"columns":[],"checks":[],"key":"generated","last_column_id":0}}}}"#;
+    let rules: TableRules = serde_json::from_str(rules).unwrap();
+    let id = TableId::new(16);
+    let options = TableOptions { partition: rules.schemas[&id].partition, ..Default::default() };
+    let digest = digest_of(&module);
+    let limits = FunctionLimits::default();
+    let function = FunctionVersion { name: "f".to_owned(), version: 1, digest, limits };
+    let table = Table { id, name: "t".into(), options };
+    let call = Call { function, table, keys: vec!["a/1".into()], args: Vec::new() };
+    let mut commands = vec![upgrade::raise_to(Level::TYPED_TABLES), rules.command()];
+    for write in [Write::Install { digest, module }, Write::Call(Box::new(call))] {
+        commands.push(Command { service: SERVICE_ID, request_id: None, payload: write.encode() });
+    }
+
+    let engine = MemoryEngine::default();
+    let shard = engine.open_shard(ShardId::new(1)).unwrap();
+    let functions: Arc<dyn Service> = Arc::new(FunctionService::new(Modules::new()));
+    let services = Services::new([functions, Arc::new(RulesService)]);
+    let machine = ShardMachine::open(Arc::clone(&shard), services).unwrap();
+    let index = machine.applied().index.next();
+    let prepared =
+        machine.prepare(&[Entry { index, stamp: Timestamp::from_micros(1), commands }]).unwrap();
+    let reply = accepted(prepared.outcomes[0][3].clone().unwrap());
+    assert!(matches!(&reply, Err(RequestError::Violation(it)) if it.key == "a/2"), "{reply:?}");
+    engine.write(&[(ShardId::new(1), prepared.batch)], Durability::Buffered).unwrap();
+    let first = Transaction::new(shard.as_ref()).get(rules.schemas[&id].table(id), b"a/1");
+    assert!(first.unwrap().is_none());
 }

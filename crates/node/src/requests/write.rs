@@ -6,6 +6,7 @@ use std::future::Future;
 use breccia_activity::trace;
 use breccia_router::Followed;
 use breccia_service::kv;
+use breccia_service::typed::accepted;
 use breccia_types::kv::{KvReply, KvWrite};
 use breccia_types::{
     Command, Outcome, RequestError, RequestId, ShardId, Slot, Table, TableId, join_parts,
@@ -234,9 +235,8 @@ fn reply_of(
     table: TableId,
     outcome: Option<Outcome>,
 ) -> Result<KvReply, RequestError> {
-    let reply =
-        kv::codec::decode_reply(applied(shard, outcome)?).map_err(RequestError::internal)?;
-    match reply {
+    let reply = accepted(applied(shard, outcome)?)?;
+    match kv::codec::decode_reply(reply).map_err(RequestError::internal)? {
         KvReply::TableDropped => Err(RequestError::TableDropped { id: table }),
         KvReply::GuardFailed { index } => {
             Err(RequestError::GuardFailed { index: usize::try_from(index).unwrap_or(usize::MAX) })

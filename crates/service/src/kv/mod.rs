@@ -8,9 +8,11 @@ use breccia_types::table::{RowKind, TableRef};
 use breccia_types::{ServiceId, Timestamp};
 use bytes::Bytes;
 
+use crate::commit::CommitCounts;
 use crate::machine::put_dropped;
 use crate::service::{DroppedTables, ReadError, Service, ServiceContext, WriteError};
 use crate::transactions::{Claim, claims_of_write};
+use crate::typed::{Enforcer, rejection};
 
 pub mod codec;
 pub mod condition;
@@ -35,7 +37,22 @@ impl Service for KvService {
         context: &mut ServiceContext<'_, '_>,
         command: Bytes,
     ) -> Result<Bytes, WriteError> {
-        let command = codec::decode_write(command)?;
+        self.write_checked(context, &mut CommitCounts::default(), &mut Enforcer::default(), command)
+    }
+
+    fn write_checked(
+        &self,
+        context: &mut ServiceContext<'_, '_>,
+        _: &mut CommitCounts,
+        typed: &mut Enforcer,
+        command: Bytes,
+    ) -> Result<Bytes, WriteError> {
+        let mut command = codec::decode_write(command)?;
+        if let Err(violation) = typed.admit_write(&mut command)
+            && !tables_of(&command).any(|table| context.dropped.contains(table.id))
+        {
+            return Err(rejection(&violation));
+        }
         match apply(context.transaction, context.dropped, &command)? {
             // A new table may now have the same name, so a retry must not get this reply.
             reply @ KvReply::TableDropped => {

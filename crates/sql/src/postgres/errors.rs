@@ -92,6 +92,7 @@ fn state_of(error: &RequestError) -> SqlState {
         // Clients retry this state, whereas class 08 would make a pool discard the connection.
         RequestError::TableDropped { .. }
         | RequestError::ShardUnavailable { .. }
+        | RequestError::SchemaChanged { .. }
         | RequestError::LockTimeout { .. } => SqlState::SERIALIZATION_FAILURE,
         RequestError::OutcomeUnknown { .. } => SqlState::STATEMENT_COMPLETION_UNKNOWN,
         RequestError::DeadlineExceeded => SqlState::QUERY_CANCELED,

@@ -11,6 +11,7 @@
 use super::{RequestError, words};
 use crate::id::{ShardId, TableId};
 use crate::table::TableError;
+use crate::violation::Violation;
 use crate::wire::{DecodeError, Reader, Writer};
 
 const NAME: &str = "name";
@@ -74,10 +75,13 @@ impl RequestError {
             Self::Busy { shard } | Self::LockTimeout { shard } | Self::OutcomeUnknown { shard } => {
                 put_shard(to, *shard)
             }
-            Self::TableDropped { id } | Self::ScanOutdated { id, .. } => {
+            Self::TableDropped { id }
+            | Self::ScanOutdated { id, .. }
+            | Self::SchemaChanged { id } => {
                 to.put_varint(u64::from(id.get()));
             }
             Self::InCommand { cause, .. } => cause.put_fields(to),
+            Self::Violation(violation) => violation.put(to),
             Self::InvalidTable(error) => put_table_error(to, error),
             Self::WrongKind { table, kind, operation, needed } => {
                 put_text(to, table);
@@ -174,6 +178,8 @@ impl RequestError {
                 Self::NotPermitted { user, right, table }
             }
             "guard-failed" => Self::GuardFailed { index: take_number(from)? },
+            "schema-violation" => Self::Violation(Box::new(Violation::take(from)?)),
+            "schema-changed" => Self::SchemaChanged { id: TableId::new(from.take_number()?) },
             "busy" => Self::Busy { shard: ShardId::take(from)? },
             "read-only" => Self::ReadOnly { reason: from.take_text()? },
             "shard-unavailable" => {

@@ -73,11 +73,18 @@ fn after(error: &RequestError) -> Option<RequestError> {
         }
         E::NotPermitted { .. } => Some(E::TransactionTooLarge { commands: 3, bytes: 0 }),
         E::TransactionTooLarge { .. } => Some(E::LockTimeout { shard }),
-        E::LockTimeout { .. }
+        E::LockTimeout { .. } => Some(E::Violation(Box::new(violation()))),
+        E::Violation(_) => Some(E::SchemaChanged { id: TableId::new(16) }),
+        E::SchemaChanged { .. }
         | E::KeysNotPermitted(_)
         | E::ScanOutdated { .. }
         | E::InCommand { .. } => None,
     }
+}
+
+fn violation() -> Violation {
+    let [state, table, key, column, message] = ["23502", "t", "k", "c", "why"].map(String::from);
+    Violation { state, table, key, column: Some(column), constraint: None, message }
 }
 
 fn every_error() -> impl Iterator<Item = RequestError> {

@@ -1,0 +1,243 @@
+//! Turns the actions of an `alter table` into one schema change.
+
+use std::collections::BTreeMap;
+
+use breccia_postgres_values::cast::coercion;
+
+use crate::column::is_text;
+use crate::schema::duplicate_column;
+use crate::{
+    Change, Check, Column, ColumnDefault, ColumnId, Error, Identity, Key, Modifier, Result,
+    Rewrite, Schema, SqlState, Type,
+};
+
+/// One action of an `alter table`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[expect(missing_docs, reason = "each variant describes its fields")]
+pub enum Alteration {
+    /// Adds a column, which gets the next id. Existing rows get the JSON in `fill`, or null.
+    AddColumn { column: Column, fill: Option<String> },
+    /// Renames a column.
+    RenameColumn { from: String, to: String },
+    /// Drops a column, and the checks that read it.
+    DropColumn { name: String },
+    /// Casts a column, in UTC. Checks that read it must be dropped first, and added again.
+    Retype { name: String, ty: Type, modifier: Modifier },
+    /// Sets or drops a column's `not null`.
+    SetNotNull { name: String, is_not_null: bool },
+    /// Sets or drops a column's default.
+    SetDefault { name: String, default: Option<ColumnDefault> },
+    /// Sets or drops a column's identity.
+    SetIdentity { name: String, identity: Option<Identity> },
+    /// Adds a check, whose program uses the positions after the preceding alterations.
+    AddCheck(Check),
+    /// Drops a check.
+    DropConstraint { name: String },
+    /// Renames a check or the primary key.
+    RenameConstraint { from: String, to: String },
+    /// Replaces the text of a check, after one of its columns was renamed.
+    RewordCheck { name: String, sql: String },
+    /// Adds a primary key with this constraint name. No other action may rewrite rows.
+    AddPrimaryKey { name: String, columns: Vec<String> },
+}
+
+/// The new schema, while alterations are applied to it.
+struct Draft {
+    schema: Schema,
+    fills: BTreeMap<ColumnId, String>,
+    /// Whether existing rows may violate the new schema.
+    needs_check: bool,
+}
+
+impl Schema {
+    /// Returns the first phase of the change that makes all of `alterations`, or none of them. The
+    /// result has no change in progress if the rows need no pass.
+    pub fn alter(&self, alterations: &[Alteration]) -> Result<Self> {
+        if self.change.is_some() {
+            let message = "another schema change of this table is in progress";
+            return Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message));
+        }
+        let current = Self { revision: self.revision.saturating_add(1), ..self.clone() };
+        let mut draft =
+            Draft { schema: current.clone(), fills: BTreeMap::new(), needs_check: false };
+        for alteration in alterations {
+            draft.apply(alteration.clone())?;
+        }
+        let rewrites = draft.rewrites(self)?;
+        let mut target = Box::new(draft.schema.completed()?);
+        target.change = (!rewrites.is_empty()).then_some(Change::Rewrite(rewrites));
+        if target.key.columns() != self.key.columns() {
+            if target.change.is_some() {
+                return Err(Error::unsupported("adding a primary key while changing columns"));
+            }
+            Ok(Self { change: Some(Change::Rekey { target }), ..current })
+        } else if draft.needs_check {
+            Ok(Self { change: Some(Change::Check { target }), ..current })
+        } else {
+            Ok(*target)
+        }
+    }
+}
+
+impl Draft {
+    fn apply(&mut self, alteration: Alteration) -> Result<()> {
+        match alteration {
+            Alteration::AddColumn { column, fill } => {
+                self.check_unused(&column.name)?;
+                let id = ColumnId(self.schema.last_column_id.0.saturating_add(1));
+                self.schema.last_column_id = id;
+                self.schema.columns.push(Column { id, ..column });
+                self.fills.extend(fill.filter(|json| json != "null").map(|json| (id, json)));
+            }
+            Alteration::RenameColumn { from, to } => {
+                self.position(&from)?;
+                self.check_unused(&to)?;
+                self.column(&from)?.name = to;
+            }
+            Alteration::DropColumn { name } => self.drop_column(&name)?,
+            Alteration::Retype { name, ty, modifier } => self.retype(&name, ty, modifier)?,
+            Alteration::SetNotNull { name, is_not_null } => {
+                if !is_not_null && self.is_in_key(&name) {
+                    let message = format!("column \"{name}\" is in the primary key");
+                    return Err(Error::new(SqlState::INVALID_TABLE_DEFINITION, message));
+                }
+                self.column(&name)?.is_not_null = is_not_null;
+            }
+            Alteration::SetDefault { name, default } => self.column(&name)?.default = default,
+            Alteration::SetIdentity { name, identity } => self.column(&name)?.identity = identity,
+            Alteration::AddCheck(check) => {
+                self.schema.checks.push(check);
+                self.needs_check = true;
+            }
+            Alteration::DropConstraint { name } => {
+                if self.schema.key.name() == Some(name.as_str()) {
+                    return Err(Error::unsupported("dropping a primary key"));
+                }
+                self.check(&name)?;
+                self.schema.checks.retain(|check| check.name != name);
+            }
+            Alteration::RenameConstraint { from, to } => match &mut self.schema.key {
+                Key::Columns { name, .. } | Key::Template { name, .. } if *name == from => {
+                    *name = to
+                }
+                _ => self.check(&from)?.name = to,
+            },
+            Alteration::RewordCheck { name, sql } => self.check(&name)?.sql = sql,
+            Alteration::AddPrimaryKey { name, columns } => {
+                let ids = columns.iter().map(|name| self.column(name).map(|column| column.id));
+                let columns = ids.collect::<Result<_>>()?;
+                if self.schema.key != Key::Generated {
+                    let message = "the table already has a primary key";
+                    return Err(Error::new(SqlState::INVALID_TABLE_DEFINITION, message));
+                }
+                self.schema.key = Key::Columns { name, columns };
+            }
+        }
+        Ok(())
+    }
+
+    fn drop_column(&mut self, name: &str) -> Result<()> {
+        if self.is_in_key(name) {
+            return Err(Error::unsupported("dropping a column of the primary key"));
+        }
+        let position = self.position(name)?;
+        self.schema.columns.remove(position);
+        self.schema.checks.retain(|check| !check.program.columns().contains(&position));
+        for check in &mut self.schema.checks {
+            check.program.close_gap(position);
+        }
+        Ok(())
+    }
+
+    fn retype(&mut self, name: &str, ty: Type, modifier: Modifier) -> Result<()> {
+        let position = self.position(name)?;
+        if self.schema.checks.iter().any(|check| check.program.columns().contains(&position)) {
+            return Err(Error::unsupported("changing the type of a column that a check reads"));
+        }
+        let is_in_key = self.is_in_key(name);
+        let column = self.column(name)?;
+        if coercion(column.ty, ty).is_none() {
+            let message = format!("cannot cast type {} to {ty}", column.ty);
+            return Err(Error::new(SqlState::CANNOT_COERCE, message));
+        }
+        let keeps_keys = (column.ty == ty && column.modifier == modifier)
+            || (column.ty.is_integer() && ty.is_integer())
+            || (is_text(column.ty) && is_text(ty));
+        if is_in_key && !keeps_keys {
+            return Err(Error::unsupported(format_args!("converting a primary key to {ty}")));
+        }
+        column.ty = ty;
+        column.modifier = modifier;
+        Ok(())
+    }
+
+    /// Compares the columns with the old ones, and notes whether the rows need a check.
+    fn rewrites(&mut self, before: &Schema) -> Result<Vec<Rewrite>> {
+        let dropped = before.columns.iter().filter(|old| self.schema.position_of(old.id).is_none());
+        let mut rewrites: Vec<_> =
+            dropped.map(|old| Rewrite::Drop { name: old.name.clone() }).collect();
+        for new in &self.schema.columns {
+            let column = new.id;
+            // A member with such a name could belong to either column.
+            if before.column(&new.name).is_some_and(|old| old.id != column) {
+                return Err(Error::unsupported("reusing a column's name within one statement"));
+            }
+            let Some(old) = before.column_with_id(column) else {
+                if let Some(json) = self.fills.remove(&column) {
+                    new.verify(&json)?;
+                    rewrites.push(Rewrite::Fill { column, json });
+                } else {
+                    self.needs_check |= new.is_not_null;
+                }
+                continue;
+            };
+            self.needs_check |= new.is_not_null && !old.is_not_null;
+            if old.name != new.name {
+                rewrites.push(Rewrite::Rename { column, from: old.name.clone() });
+            }
+            if !keeps_members(old, new) {
+                self.needs_check = true;
+                rewrites.push(Rewrite::Cast { column, from: old.ty, modifier: old.modifier });
+            }
+        }
+        Ok(rewrites)
+    }
+
+    fn is_in_key(&self, name: &str) -> bool {
+        self.schema.column(name).is_some_and(|it| self.schema.key.columns().contains(&it.id))
+    }
+
+    fn check_unused(&self, name: &str) -> Result<()> {
+        if self.schema.column(name).is_some() { Err(duplicate_column(name)) } else { Ok(()) }
+    }
+
+    fn position(&self, name: &str) -> Result<usize> {
+        self.schema.position(name).ok_or_else(|| undefined_column(name))
+    }
+
+    fn column(&mut self, name: &str) -> Result<&mut Column> {
+        let found = self.schema.columns.iter_mut().find(|column| column.name == name);
+        found.ok_or_else(|| undefined_column(name))
+    }
+
+    fn check(&mut self, name: &str) -> Result<&mut Check> {
+        self.schema.checks.iter_mut().find(|check| check.name == name).ok_or_else(|| {
+            Error::new(SqlState::UNDEFINED_OBJECT, format!("constraint \"{name}\" does not exist"))
+        })
+    }
+}
+
+/// Whether every member of the old column fits the new one, with the same meaning.
+fn keeps_members(old: &Column, new: &Column) -> bool {
+    if old.ty.is_integer() && new.ty.is_integer() {
+        old.ty.length() <= new.ty.length()
+    } else if is_text(old.ty) && is_text(new.ty) {
+        old.modifier.length().unwrap_or(i32::MAX) <= new.modifier.length().unwrap_or(i32::MAX)
+    } else {
+        old.ty == new.ty && old.modifier == new.modifier
+    }
+}
+
+fn undefined_column(name: &str) -> Error {
+    Error::new(SqlState::UNDEFINED_COLUMN, format!("column \"{name}\" does not exist"))
+}

@@ -1,0 +1,147 @@
+//! The phases of a schema change, each of which needs one pass over the rows.
+
+use breccia_postgres_values::{cast, order};
+use serde::{Deserialize, Serialize};
+
+use crate::{CONTEXT, Column, ColumnId, Error, Modifier, Result, Schema, Type, Value, json};
+
+/// The current phase of a schema change.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case", deny_unknown_fields)]
+pub enum Change {
+    /// The table is becoming typed. New rows must fit the schema, but older ones may not.
+    Convert,
+    /// The schema is still the old one, but new rows must also fit `target` after its rewrites.
+    Check {
+        /// The schema of the next phase.
+        target: Box<Schema>,
+    },
+    /// The schema is the new one, and rows in the old form are rewritten wherever they are used.
+    Rewrite(Vec<Rewrite>),
+    /// The rows are being copied under new keys, so all writes are rejected.
+    Rekey {
+        /// The schema of the copy.
+        target: Box<Schema>,
+    },
+}
+
+/// An idempotent change to a row.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case", deny_unknown_fields)]
+pub enum Rewrite {
+    /// Adds a member that is absent. An explicit null stays.
+    Fill {
+        /// The new column.
+        column: ColumnId,
+        /// The member's value.
+        json: String,
+    },
+    /// Gives a member its column's name.
+    Rename {
+        /// The renamed column.
+        column: ColumnId,
+        /// The old name.
+        from: String,
+    },
+    /// Removes a member.
+    Drop {
+        /// The name of the dropped column.
+        name: String,
+    },
+    /// Converts a member to its column's type. See [`Retyping`].
+    Cast {
+        /// The retyped column.
+        column: ColumnId,
+        /// The old type.
+        #[serde(with = "crate::column::type_name")]
+        from: Type,
+        /// The old modifier.
+        modifier: Modifier,
+    },
+}
+
+impl Schema {
+    /// Returns the schema that follows once the pass of the current phase has succeeded.
+    pub fn advanced(&self) -> Self {
+        let revision = self.revision.saturating_add(1);
+        match &self.change {
+            Some(Change::Check { target } | Change::Rekey { target }) => {
+                Self { revision, ..Self::clone(target) }
+            }
+            _ => Self { revision, change: None, ..self.clone() },
+        }
+    }
+
+    /// Returns the schema without its restriction, or `None` if the table is then untyped. A
+    /// rewrite stays, because some rows already have the new form.
+    pub fn abandoned(&self) -> Option<Self> {
+        let change = match &self.change {
+            Some(Change::Convert) => return None,
+            Some(Change::Rewrite(_)) => self.change.clone(),
+            _ => None,
+        };
+        Some(Self { revision: self.revision.saturating_add(1), change, ..self.clone() })
+    }
+
+    /// The rewrites that stored rows may still need.
+    pub fn rewrites(&self) -> &[Rewrite] {
+        match &self.change {
+            Some(Change::Rewrite(rewrites)) => rewrites,
+            _ => &[],
+        }
+    }
+}
+
+/// The conversion of a column's members to a new type.
+///
+/// A row does not record its form, so a member that fits the new type is left alone. The check
+/// phase proves for each row that this gives the result of the cast.
+#[derive(Clone, Debug)]
+pub struct Retyping {
+    old: Column,
+    new: Column,
+}
+
+impl Retyping {
+    /// Describes the conversion of `column` from its former type and modifier.
+    pub fn new(column: &Column, ty: Type, modifier: Modifier) -> Self {
+        Self { old: Column { ty, modifier, ..column.clone() }, new: column.clone() }
+    }
+
+    /// Appends the new form of a member that has either form.
+    pub fn apply(&self, json: &str, out: &mut String) -> Result<()> {
+        let Err(misfit) = self.new.verify(json) else {
+            out.push_str(json);
+            return Ok(());
+        };
+        let value = self.cast(self.old.decode(json).map_err(|_| misfit)?)?;
+        // Text such as `today` or a zone's name would not mean the same on every replica.
+        if Type::of(self.old.ty.scalar).category() == 'S'
+            && Type::of(self.new.ty.scalar).is_datetime()
+        {
+            return Err(self.unsupported());
+        }
+        self.new.encode(&value, out)
+    }
+
+    /// Checks that a member in the old form would not be misread as the new form.
+    pub fn check(&self, json: &str) -> Result<()> {
+        let Ok(kept) = self.new.decode(json) else { return Ok(()) };
+        let cast = self.cast(self.old.decode(json)?)?;
+        let is_same = order::compare(&kept, &cast, self.new.ty).is_eq();
+        if is_same { Ok(()) } else { Err(self.unsupported()) }
+    }
+
+    fn cast(&self, value: Value) -> Result<Value> {
+        let Column { name, ty, modifier, .. } = &self.new;
+        json::check_cast(&value, *ty)
+            .and_then(|()| cast::cast(value, self.old.ty, *ty, &CONTEXT))
+            .and_then(|value| cast::apply_modifier(value, *ty, *modifier, false))
+            .map_err(|error| error.with_column(name))
+    }
+
+    fn unsupported(&self) -> Error {
+        let what = format!("converting this {} to {} in place", self.old.ty, self.new.ty);
+        Error::unsupported(what).with_column(&self.new.name)
+    }
+}

@@ -1,0 +1,43 @@
+//! The schemas of typed tables, their keys and rows, and the programs that shards evaluate.
+//!
+//! Every replica runs this code while it applies the log, so accepting, rejecting or computing
+//! anything differently needs a new feature level. The fixtures in `testdata` record the rules.
+//!
+//! This crate is internal to Breccia. Its items can change in any release, unless a supported crate
+//! re-exports them. See "API stability" in `docs/rust.md`.
+
+mod column;
+mod schema;
+
+mod alteration;
+mod change;
+mod conversion;
+
+mod json;
+mod key;
+mod member;
+mod row;
+
+pub mod limits;
+mod program;
+mod violation;
+
+#[cfg(test)]
+mod tests;
+
+use std::sync::LazyLock;
+
+use breccia_postgres_values::Context;
+pub use breccia_postgres_values::{Error, Modifier, Result, SqlState, Type, Value};
+
+pub use alteration::Alteration;
+pub use change::{Change, Retyping, Rewrite};
+pub use column::{Column, ColumnDefault, ColumnId, DefaultKind, Identity, IdentityKind};
+pub use key::{KeyCodec, KeyRange, generate_key};
+pub use program::{Assignment, Function, Inputs, Program, put_values, take_values};
+pub use row::RowEncoder;
+pub use schema::{Check, Key, Schema, TemplatePart};
+pub use violation::{error_of, violation};
+
+/// The settings of every computation, which must not depend on a session.
+static CONTEXT: LazyLock<Context> = LazyLock::new(Context::default);

@@ -1,0 +1,247 @@
+//! The columns, constraints and key of a typed table.
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+
+use crate::key::is_key_type;
+use crate::limits::{CHECKS_MAX, COLUMNS_MAX, KEY_COLUMNS_MAX};
+use crate::{Change, Column, ColumnId, Error, Inputs, Program, Result, SqlState, Value};
+
+/// The names that queries and exports give to the parts of a stored row.
+const RESERVED_NAMES: [&str; 4] = ["_key", "_value", "_version", "_expires_at"];
+
+/// The definition of a typed table. A *position* is an index into `columns`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Schema {
+    /// A number that increases with every phase of every change.
+    pub revision: u64,
+    /// The columns, in the order of their ids.
+    pub columns: Vec<Column>,
+    /// The check constraints, in the order of their names, in which PostgreSQL also tests them.
+    pub checks: Vec<Check>,
+    /// How a row gets its key.
+    pub key: Key,
+    /// The highest id that a column has ever had.
+    pub last_column_id: ColumnId,
+    /// The change in progress.
+    pub change: Option<Change>,
+}
+
+/// A check constraint.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Check {
+    /// The name of the constraint.
+    pub name: String,
+    /// The condition in SQL.
+    pub sql: String,
+    /// The condition, which must not be false for any row.
+    pub program: Program,
+}
+
+/// How a row gets its key.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case", deny_unknown_fields)]
+pub enum Key {
+    /// A declared primary key, whose values are joined by `/`.
+    Columns {
+        /// The name of the constraint.
+        name: String,
+        /// The columns, in the key's order.
+        columns: Vec<ColumnId>,
+    },
+    /// The template with which a converted table was imported. It serves only equality.
+    Template {
+        /// The name of the constraint.
+        name: String,
+        /// The text before the first column.
+        prefix: String,
+        /// The columns, in the key's order.
+        parts: Vec<TemplatePart>,
+    },
+    /// The table has no primary key. Statements generate UUIDs, and other writes may use any key.
+    Generated,
+    /// The table was converted without a usable template, so `_key` is its primary key.
+    Opaque,
+}
+
+/// A column of a key template.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct TemplatePart {
+    /// The column.
+    pub column: ColumnId,
+    /// The text after the column's value.
+    pub suffix: String,
+}
+
+impl Schema {
+    /// Creates the first revision of a schema. The key's columns become `not null`.
+    pub fn new(columns: Vec<Column>, checks: Vec<Check>, key: Key) -> Result<Self> {
+        let last_column_id = columns.last().map_or(ColumnId(0), |column| column.id);
+        Self { revision: 1, columns, checks, key, last_column_id, change: None }.completed()
+    }
+
+    pub(crate) fn completed(mut self) -> Result<Self> {
+        let key = self.key.columns();
+        for column in &mut self.columns {
+            column.is_not_null |= key.contains(&column.id);
+        }
+        self.checks.sort_by(|a, b| a.name.cmp(&b.name));
+        self.validate()?;
+        Ok(self)
+    }
+
+    /// Checks that the schema is consistent, supported and within the limits.
+    pub fn validate(&self) -> Result<()> {
+        self.validate_columns()?;
+        self.validate_key()?;
+        self.validate_checks()?;
+        match &self.change {
+            Some(Change::Check { target } | Change::Rekey { target }) => target.validate(),
+            _ => Ok(()),
+        }
+    }
+
+    fn validate_columns(&self) -> Result<()> {
+        if self.last_column_id.0 > COLUMNS_MAX {
+            let message = format!("a table can have at most {COLUMNS_MAX} columns");
+            return Err(Error::new(SqlState::TOO_MANY_COLUMNS, message));
+        }
+        let mut names = BTreeSet::new();
+        let mut previous = ColumnId(0);
+        for column in &self.columns {
+            let name = column.name.as_str();
+            if column.id <= previous || column.id > self.last_column_id {
+                return Err(Error::internal("the ids of the columns do not ascend"));
+            }
+            previous = column.id;
+            if RESERVED_NAMES.contains(&name) {
+                return Err(Error::unsupported(format_args!("a column named \"{name}\"")));
+            }
+            if !names.insert(name) {
+                return Err(duplicate_column(name));
+            }
+            column.validate()?;
+        }
+        Ok(())
+    }
+
+    fn validate_key(&self) -> Result<()> {
+        let ids = self.key.columns();
+        if ids.len() > KEY_COLUMNS_MAX || (ids.is_empty() && self.key.name().is_some()) {
+            let message = format!("a primary key must have 1 to {KEY_COLUMNS_MAX} columns");
+            return Err(Error::new(SqlState::TOO_MANY_COLUMNS, message));
+        }
+        let mut seen = BTreeSet::new();
+        for id in ids {
+            let column = self.column_with_id(id).filter(|column| column.is_not_null);
+            let column = column.ok_or_else(|| Error::internal("a key column can be null"))?;
+            if !seen.insert(id) {
+                return Err(duplicate_column(&column.name));
+            }
+            if !is_key_type(column.ty) {
+                let hint = "Use integers, strings, dates, timestamps or UUIDs.";
+                let what = format!("a primary key of type {}", column.ty);
+                return Err(Error::unsupported(what).with_hint(hint));
+            }
+        }
+        Ok(())
+    }
+
+    fn validate_checks(&self) -> Result<()> {
+        if self.checks.len() > CHECKS_MAX {
+            let message = format!("a table can have at most {CHECKS_MAX} check constraints");
+            return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
+        }
+        let mut names = BTreeSet::from_iter(self.key.name());
+        for Check { name, program, .. } in &self.checks {
+            if !names.insert(name.as_str()) {
+                let message = format!("constraint \"{name}\" already exists");
+                return Err(Error::new(SqlState::DUPLICATE_OBJECT, message));
+            }
+            program.validate()?;
+            if program.columns().iter().any(|&position| position >= self.columns.len()) {
+                return Err(Error::internal("a check reads a column that does not exist"));
+            }
+        }
+        Ok(())
+    }
+
+    /// The position of the column with this name.
+    pub fn position(&self, name: &str) -> Option<usize> {
+        self.columns.iter().position(|column| column.name == name)
+    }
+
+    /// The position of the column with this id.
+    pub fn position_of(&self, id: ColumnId) -> Option<usize> {
+        self.columns.binary_search_by_key(&id, |column| column.id).ok()
+    }
+
+    /// The column with this name.
+    pub fn column(&self, name: &str) -> Option<&Column> {
+        self.columns.get(self.position(name)?)
+    }
+
+    /// The column with this id.
+    pub fn column_with_id(&self, id: ColumnId) -> Option<&Column> {
+        self.columns.get(self.position_of(id)?)
+    }
+
+    /// Tests `not null` and the check constraints on a row that has a value for each column.
+    pub fn check_row(&self, key: &[u8], row: &[Value]) -> Result<()> {
+        for (column, value) in self.columns.iter().zip(row) {
+            if column.is_not_null && value.is_null() {
+                return Err(column.null_violation());
+            }
+        }
+        self.checks.iter().try_for_each(|check| check.test(key, row))
+    }
+
+    /// The error `23505`, for a row whose key exists.
+    pub fn duplicate_key(&self) -> Error {
+        let name = self.key.name().unwrap_or("_key");
+        let message = format!("duplicate key value violates unique constraint \"{name}\"");
+        Error::new(SqlState::UNIQUE_VIOLATION, message).with_constraint(name)
+    }
+}
+
+impl Check {
+    /// Fails with `23514` if the condition is false for a row.
+    pub fn test(&self, key: &[u8], row: &[Value]) -> Result<()> {
+        let error = match self.program.evaluate(&Inputs { key, row, arguments: &[] }) {
+            Ok(Value::Bool(false)) => {
+                let message = format!("the row violates check constraint \"{}\"", self.name);
+                Error::new(SqlState::CHECK_VIOLATION, message)
+            }
+            Ok(_) => return Ok(()),
+            Err(error) => error,
+        };
+        Err(error.with_constraint(&self.name))
+    }
+}
+
+impl Key {
+    /// The columns from which the key is built, in the key's order.
+    pub fn columns(&self) -> Vec<ColumnId> {
+        match self {
+            Self::Columns { columns, .. } => columns.clone(),
+            Self::Template { parts, .. } => parts.iter().map(|part| part.column).collect(),
+            Self::Generated | Self::Opaque => Vec::new(),
+        }
+    }
+
+    /// The name of the primary key constraint, if the key is built from columns.
+    pub fn name(&self) -> Option<&str> {
+        match self {
+            Self::Columns { name, .. } | Self::Template { name, .. } => Some(name),
+            Self::Generated | Self::Opaque => None,
+        }
+    }
+}
+
+pub(crate) fn duplicate_column(name: &str) -> Error {
+    Error::new(SqlState::DUPLICATE_COLUMN, format!("column \"{name}\" occurs more than once"))
+}

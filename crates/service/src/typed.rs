@@ -1,0 +1,137 @@
+//! Enforces the schemas of typed tables in a shard.
+//!
+//! A service checks all rows of a command before it writes any, so a rejected command has nothing
+//! to undo. The key-value and function services then send this reply instead of their own, which
+//! start with a version of at least 1:
+//!
+//! ```text
+//! rejection   0 | version u8 = 1 | violation
+//! ```
+
+mod codec;
+mod members;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use breccia_store::{StoreError, Transaction};
+use breccia_types::kv::KvWrite;
+use breccia_types::wire::{Reader, Writer};
+use breccia_types::{RequestError, TableId, Violation};
+use bytes::Bytes;
+
+pub use self::codec::RowCodec;
+use crate::schema_rules;
+use crate::service::WriteError;
+
+const REJECTION: u8 = 0;
+const VERSION: u8 = 1;
+
+/// The result of an operation that a schema can reject.
+pub type Checked<T> = Result<T, Box<Violation>>;
+
+/// The schemas that a shard has installed. Cheap to clone.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Schemas(Arc<BTreeMap<TableId, Installed>>);
+
+#[derive(Debug, Clone)]
+struct Installed {
+    stamp: u64,
+    /// A codec without buffers, which each batch of entries clones.
+    codec: RowCodec,
+}
+
+/// Checks the writes of one batch of entries. The default has no schemas.
+#[derive(Debug, Default)]
+pub struct Enforcer {
+    schemas: Schemas,
+    /// The codecs of the tables that the batch has used.
+    codecs: BTreeMap<TableId, RowCodec>,
+}
+
+impl Schemas {
+    /// Reads the installed schemas, and parses only those that differ from these.
+    pub(crate) fn reloaded(&self, transaction: &Transaction<'_>) -> Result<Self, StoreError> {
+        let mut tables = BTreeMap::new();
+        for (table, stamp) in schema_rules::stamps(transaction)? {
+            if let Some(known) = self.0.get(&table).filter(|known| known.stamp == stamp) {
+                tables.insert(table, known.clone());
+            } else if let Some(rule) = schema_rules::installed(transaction, table)? {
+                let codec = RowCodec::named(&rule.name, rule.schema);
+                tables.insert(table, Installed { stamp, codec });
+            }
+        }
+        Ok(Self(Arc::new(tables)))
+    }
+}
+
+impl Enforcer {
+    pub(crate) const fn new(schemas: Schemas) -> Self {
+        Self { schemas, codecs: BTreeMap::new() }
+    }
+
+    /// Switches to the schemas that a command has just installed.
+    pub(crate) fn reload(&mut self, transaction: &Transaction<'_>) -> Result<(), StoreError> {
+        *self = Self::new(self.schemas.reloaded(transaction)?);
+        Ok(())
+    }
+
+    pub(crate) fn into_schemas(self) -> Schemas {
+        self.schemas
+    }
+
+    /// Returns the codec of a table, if the table is typed.
+    pub fn codec(&mut self, table: TableId) -> Option<&mut RowCodec> {
+        let installed = self.schemas.0.get(&table)?;
+        Some(self.codecs.entry(table).or_insert_with(|| installed.codec.clone()))
+    }
+
+    /// Checks the rows of a write, regardless of its guards, and applies the rewrite in progress.
+    ///
+    /// # Errors
+    /// The first violation.
+    pub fn admit_write(&mut self, write: &mut KvWrite) -> Checked<()> {
+        match write {
+            KvWrite::Put { table, key, value, .. }
+            | KvWrite::CompareAndSet { table, key, new: Some(value), .. } => {
+                if let Some(codec) = self.codec(table.id)
+                    && let Some(rewritten) = codec.admit(key, value)?
+                {
+                    *value = rewritten.into();
+                }
+                Ok(())
+            }
+            KvWrite::Delete { table, key, .. }
+            | KvWrite::DeleteRange { table, from: key, .. }
+            | KvWrite::CompareAndSet { table, key, new: None, .. } => {
+                self.codec(table.id).map_or(Ok(()), |codec| codec.check_writable(key))
+            }
+            KvWrite::Batch(writes) => writes.iter_mut().try_for_each(|it| self.admit_write(it)),
+            KvWrite::Conditional { write, .. } => self.admit_write(write),
+            KvWrite::Merge { .. } | KvWrite::DropTable { .. } => Ok(()),
+        }
+    }
+}
+
+/// Ends a command with a violation. Its request id stays unused.
+#[must_use]
+pub fn rejection(violation: &Violation) -> WriteError {
+    let mut reply = vec![REJECTION, VERSION];
+    violation.put(&mut Writer::new(&mut reply));
+    WriteError::Undone { reply: reply.into() }
+}
+
+/// Returns a reply of the key-value or the function service, unless it is a [`rejection`].
+///
+/// # Errors
+/// [`RequestError::Violation`].
+pub fn accepted(reply: Bytes) -> Result<Bytes, RequestError> {
+    if reply.first() != Some(&REJECTION) {
+        return Ok(reply);
+    }
+    let mut from = Reader::versioned(reply.slice(1..), VERSION).map_err(RequestError::internal)?;
+    let violation = Violation::take(&mut from).map_err(RequestError::internal)?;
+    Err(RequestError::Violation(Box::new(violation)))
+}

@@ -1,0 +1,266 @@
+//! Checks, rewrites, reads and updates the JSON rows of one schema.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use breccia_schema::{
+    Assignment, Change, Error, Inputs, KeyCodec, Program, Result, Retyping, Rewrite, RowEncoder,
+    Schema, SqlState, Value, violation,
+};
+use breccia_types::Violation;
+use breccia_types::limits::VALUE_BYTES_MAX;
+
+use super::Checked;
+use super::members::{Buffers, Members, Names, names};
+
+/// The room by which a row can grow without a second allocation.
+const GROWTH_BYTES: usize = 32;
+
+/// Works on the rows of one schema, and reuses its buffers. Every method accepts rows that the
+/// rewrite in progress has not reached.
+#[derive(Debug, Clone)]
+pub struct RowCodec {
+    plan: Arc<Plan>,
+    buffers: Buffers,
+    key_buffer: String,
+}
+
+/// A schema, prepared for use on many rows.
+#[derive(Debug)]
+struct Plan {
+    table: String,
+    schema: Arc<Schema>,
+    names: Names,
+    keys: KeyCodec,
+    encoder: RowEncoder,
+    /// The JSON for absent members, by position.
+    fills: BTreeMap<usize, String>,
+    retypings: BTreeMap<usize, Retyping>,
+    /// The schema that rows must also fit while a change is checked.
+    target: Option<Box<Self>>,
+}
+
+impl RowCodec {
+    /// Creates a codec whose violations name no table.
+    #[must_use]
+    pub fn new(schema: Arc<Schema>) -> Self {
+        Self::named("", schema)
+    }
+
+    /// Creates a codec whose violations name `table`.
+    #[must_use]
+    pub fn named(table: &str, schema: Arc<Schema>) -> Self {
+        let plan = Arc::new(Plan::new(table, schema));
+        Self { plan, buffers: Buffers::default(), key_buffer: String::new() }
+    }
+
+    /// The schema.
+    #[must_use]
+    pub fn schema(&self) -> &Arc<Schema> {
+        &self.plan.schema
+    }
+
+    /// Describes an error in the row with `key`.
+    #[must_use]
+    pub fn violation(&self, error: &Error, key: &[u8]) -> Box<Violation> {
+        let mut violation = violation(error, key);
+        violation.table.clone_from(&self.plan.table);
+        violation
+    }
+
+    /// Fails while the table gets a primary key.
+    pub fn check_writable(&self, key: &[u8]) -> Checked<()> {
+        if !matches!(self.schema().change, Some(Change::Rekey { .. })) {
+            return Ok(());
+        }
+        let message = "the table rejects writes while its primary key is added";
+        Err(self.violation(&Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message), key))
+    }
+
+    /// Checks that a row may be stored. Returns the row to store instead, if it needs a rewrite.
+    pub fn admit(&mut self, key: &[u8], row: &[u8]) -> Checked<Option<Vec<u8>>> {
+        self.check_writable(key)?;
+        let admitted = self.plan.admit(key, row, &mut self.buffers, &mut self.key_buffer);
+        admitted.map_err(|error| self.violation(&error, key))
+    }
+
+    /// Returns the new form of a row that needs a rewrite, without testing any constraint.
+    pub fn rewrite(&mut self, key: &[u8], row: &[u8]) -> Checked<Option<Vec<u8>>> {
+        self.plan.rewrite(row, &mut self.buffers).map_err(|error| self.violation(&error, key))
+    }
+
+    /// Returns the value of each column.
+    pub fn decode(&mut self, key: &[u8], row: &[u8]) -> Checked<Vec<Value>> {
+        self.read(key, row, |plan, members| {
+            let mut values = Vec::with_capacity(plan.schema.columns.len());
+            for (position, column) in plan.schema.columns.iter().enumerate() {
+                values.push(column.decode(members.json(position))?);
+            }
+            Ok(values)
+        })
+    }
+
+    /// Whether `filter` is true for a row.
+    pub fn matches(
+        &mut self,
+        key: &[u8],
+        row: &[u8],
+        filter: &Program,
+        arguments: &[Value],
+    ) -> Checked<bool> {
+        self.read(key, row, |_, members| {
+            filter.holds(&Inputs { key, row: members.values_for(filter)?, arguments })
+        })
+    }
+
+    /// Returns the updated row, which is already admitted. Other members keep their spelling.
+    pub fn assign(
+        &mut self,
+        key: &[u8],
+        row: &[u8],
+        assignments: &[Assignment],
+        arguments: &[Value],
+    ) -> Checked<Vec<u8>> {
+        let mut updated = String::with_capacity(row.len() + GROWTH_BYTES);
+        self.read(key, row, |plan, members| {
+            plan.encoder.encode_with(&mut updated, |position, column, out| {
+                match assignments.iter().find(|it| it.column == position) {
+                    Some(Assignment { program, .. }) => {
+                        let inputs = Inputs { key, row: members.values_for(program)?, arguments };
+                        let value = program.evaluate(&inputs);
+                        column.encode(&value.map_err(|it| it.with_column(&column.name))?, out)?;
+                    }
+                    None => out.push_str(members.json(position)),
+                }
+                check_size(out.len() + "}".len())
+            })
+        })?;
+        Ok(self.admit(key, updated.as_bytes())?.unwrap_or(updated.into_bytes()))
+    }
+
+    fn read<T>(
+        &mut self,
+        key: &[u8],
+        row: &[u8],
+        read: impl FnOnce(&Plan, &mut Members<'_>) -> Result<T>,
+    ) -> Checked<T> {
+        let rewritten = self.rewrite(key, row)?;
+        let members = self.plan.scan(rewritten.as_deref().unwrap_or(row), &mut self.buffers);
+        let result = members.and_then(|mut members| read(&self.plan, &mut members));
+        result.map_err(|error| self.violation(&error, key))
+    }
+}
+
+impl Plan {
+    fn new(table: &str, schema: Arc<Schema>) -> Self {
+        let mut fills = BTreeMap::new();
+        let mut retypings = BTreeMap::new();
+        for rewrite in schema.rewrites() {
+            match rewrite {
+                Rewrite::Fill { column, json } => {
+                    fills.extend(schema.position_of(*column).map(|at| (at, json.clone())));
+                }
+                Rewrite::Cast { column, from, modifier } => {
+                    let new = schema.column_with_id(*column);
+                    let retyping = new.map(|new| Retyping::new(new, *from, *modifier));
+                    retypings.extend(schema.position_of(*column).zip(retyping));
+                }
+                Rewrite::Rename { .. } | Rewrite::Drop { .. } => {}
+            }
+        }
+        let target = match &schema.change {
+            Some(Change::Check { target }) => {
+                Some(Self::new(table, Arc::new(Schema::clone(target))))
+            }
+            _ => None,
+        };
+        Self {
+            table: table.to_owned(),
+            names: names(&schema),
+            keys: KeyCodec::new(&schema),
+            encoder: RowEncoder::new(&schema),
+            schema,
+            fills,
+            retypings,
+            target: target.map(Box::new),
+        }
+    }
+
+    fn admit(
+        &self,
+        key: &[u8],
+        row: &[u8],
+        buffers: &mut Buffers,
+        key_buffer: &mut String,
+    ) -> Result<Option<Vec<u8>>> {
+        let rewritten = self.rewrite(row, buffers)?;
+        let mut members = self.scan(rewritten.as_deref().unwrap_or(row), buffers)?;
+        // As in PostgreSQL, a wrong type is reported before a missing value.
+        let mut missing = None;
+        for (position, column) in self.schema.columns.iter().enumerate() {
+            match members.json(position) {
+                "null" => missing = missing.or(column.is_not_null.then_some(column)),
+                json => column.verify(json)?,
+            }
+        }
+        if let Some(column) = missing {
+            return Err(column.null_violation());
+        }
+        for check in &self.schema.checks {
+            check.test(key, members.values_for(&check.program)?)?;
+        }
+        self.keys.verify(key, &|position| members.json(position), key_buffer)?;
+        if let Some(target) = &self.target {
+            let members = target.scan(row, buffers)?;
+            for (position, retyping) in &target.retypings {
+                retyping.check(members.json(*position))?;
+            }
+            let converted = target.admit(key, row, buffers, key_buffer)?;
+            check_size(converted.map_or(0, |row| row.len()))?;
+        }
+        Ok(rewritten)
+    }
+
+    /// A rewrite cannot be abandoned, so it may take a row beyond the limit on values.
+    fn rewrite(&self, row: &[u8], buffers: &mut Buffers) -> Result<Option<Vec<u8>>> {
+        if self.schema.rewrites().is_empty() {
+            return Ok(None);
+        }
+        let members = self.scan(row, buffers)?;
+        let fits = |position: usize| {
+            self.schema
+                .columns
+                .get(position)
+                .is_none_or(|it| it.verify(members.json(position)).is_ok())
+        };
+        if !members.has_old_name
+            && self.fills.keys().all(|position| members.get(*position).is_some())
+            && self.retypings.keys().copied().all(fits)
+        {
+            return Ok(None);
+        }
+        let mut rewritten = String::with_capacity(row.len() + GROWTH_BYTES);
+        self.encoder.encode_with(&mut rewritten, |position, _, out| {
+            let fill = self.fills.get(&position).map_or("null", String::as_str);
+            let json = members.get(position).unwrap_or(fill);
+            match self.retypings.get(&position) {
+                Some(retyping) => retyping.apply(json, out)?,
+                None => out.push_str(json),
+            }
+            Ok(())
+        })?;
+        Ok(Some(rewritten.into_bytes()))
+    }
+
+    fn scan<'r>(&'r self, row: &'r [u8], buffers: &'r mut Buffers) -> Result<Members<'r>> {
+        Members::scan(&self.schema, &self.names, row, buffers)
+    }
+}
+
+fn check_size(bytes: usize) -> Result<()> {
+    if bytes <= VALUE_BYTES_MAX {
+        return Ok(());
+    }
+    let message = format!("the row exceeds the limit of {VALUE_BYTES_MAX} bytes");
+    Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message))
+}

@@ -1,0 +1,132 @@
+//! Finds the member of each column in a row, and decodes only those that are needed.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use breccia_schema::{Error, Program, Result, Rewrite, Schema, SqlState, Value};
+
+use crate::json::{Malformed, Scanner};
+
+/// The position of the column for each name that a row may use, or `None` for a dropped column.
+pub(super) type Names = BTreeMap<String, Option<usize>>;
+
+/// Memory that is reused from row to row.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Buffers {
+    /// The place of each column's JSON in the row, which is empty if the member is absent.
+    spans: Vec<Range<usize>>,
+    /// The value of each column, which is null until it is decoded.
+    values: Vec<Value>,
+}
+
+/// The members of one row.
+pub(super) struct Members<'r> {
+    schema: &'r Schema,
+    row: &'r str,
+    buffers: &'r mut Buffers,
+    /// Whether the row has a member that is being renamed or dropped.
+    pub(super) has_old_name: bool,
+}
+
+pub(super) fn names(schema: &Schema) -> Names {
+    let columns = schema.columns.iter().enumerate();
+    let current = columns.map(|(position, column)| (column.name.clone(), Some(position)));
+    let old = schema.rewrites().iter().filter_map(|rewrite| match rewrite {
+        Rewrite::Rename { column, from } => Some((from.clone(), schema.position_of(*column))),
+        Rewrite::Drop { name } => Some((name.clone(), None)),
+        Rewrite::Fill { .. } | Rewrite::Cast { .. } => None,
+    });
+    old.chain(current).collect()
+}
+
+impl<'r> Members<'r> {
+    /// Fails unless the row is a JSON object without unknown or duplicate members.
+    pub(super) fn scan(
+        schema: &'r Schema,
+        names: &Names,
+        row: &'r [u8],
+        buffers: &'r mut Buffers,
+    ) -> Result<Self> {
+        buffers.values.clear();
+        buffers.spans.clear();
+        buffers.spans.resize(schema.columns.len(), 0..0);
+        let row = std::str::from_utf8(row).map_err(|_| Malformed)?;
+        let mut json = Scanner::of_text(row);
+        let mut rest = json.open_object()?;
+        let mut has_old_name = false;
+        // Most rows have their members in the order of the columns.
+        let mut position = 0;
+        while let Some(name) = json.next_name(&mut rest)? {
+            let span = json.span()?;
+            let is_at = |position: usize| {
+                schema.columns.get(position).is_some_and(|column| name.is(&column.name) == Ok(true))
+            };
+            if !is_at(position) {
+                let name = name.unescaped()?;
+                let found = *names.get(&*name).ok_or_else(|| unknown(&name))?;
+                has_old_name |= !found.is_some_and(is_at);
+                let Some(found) = found else { continue };
+                position = found;
+            }
+            match buffers.spans.get_mut(position) {
+                Some(unused) if unused.end == 0 => *unused = span,
+                _ => return Err(duplicate(&name.unescaped()?)),
+            }
+            position += 1;
+        }
+        json.end()?;
+        Ok(Self { schema, row, buffers, has_old_name })
+    }
+
+    /// The JSON of a column, unless its member is absent.
+    pub(super) fn get(&self, position: usize) -> Option<&'r str> {
+        self.row.get(self.buffers.spans.get(position)?.clone()).filter(|json| !json.is_empty())
+    }
+
+    /// The JSON of a column, which is `null` if its member is absent.
+    pub(super) fn json(&self, position: usize) -> &'r str {
+        self.get(position).unwrap_or("null")
+    }
+
+    /// Returns a row in which the columns that `program` reads are decoded.
+    pub(super) fn values_for(&mut self, program: &Program) -> Result<&[Value]> {
+        let mut result = Ok(());
+        program.visit_columns(&mut |position| {
+            if result.is_ok() {
+                result = self.load(position);
+            }
+        });
+        result?;
+        Ok(&self.buffers.values)
+    }
+
+    fn load(&mut self, position: usize) -> Result<()> {
+        let json = self.json(position);
+        self.buffers.values.resize(self.schema.columns.len(), Value::Null);
+        if let Some(column) = self.schema.columns.get(position)
+            && let Some(value) = self.buffers.values.get_mut(position)
+            && value.is_null()
+        {
+            *value = column.decode(json)?;
+        }
+        Ok(())
+    }
+}
+
+impl From<Malformed> for Error {
+    fn from(_: Malformed) -> Self {
+        Self::new(SqlState::INVALID_TEXT_REPRESENTATION, "the value is not a valid JSON object")
+    }
+}
+
+#[cold]
+fn unknown(name: &str) -> Error {
+    let error = Error::new(SqlState::UNDEFINED_COLUMN, "the table has no such column");
+    error.with_column(format!("{name:.200}"))
+}
+
+#[cold]
+fn duplicate(name: &str) -> Error {
+    Error::new(SqlState::DUPLICATE_COLUMN, "the row has two values for one column")
+        .with_column(name)
+}
