@@ -25,7 +25,7 @@ const FILES: [&str; 18] = [
 ];
 
 /// The messages that REST and `--json` serialize as JSON, under their protobuf field names.
-const AS_JSON: [&str; 81] = [
+const AS_JSON: [&str; 85] = [
     "NodeStatus",
     "MemoryStatus",
     "ShardStatus",
@@ -107,10 +107,15 @@ const AS_JSON: [&str; 81] = [
     "CreateIndexResponse",
     "ListIndexesResponse",
     "DropIndexResponse",
+    "QueryColumn",
+    "StatementResult",
+    "ListPassesResponse",
+    "TablePass",
 ];
 
 /// The fields whose JSON form differs from their protobuf form, each with its serializer.
-const SERIALIZED_WITH: [(&str, &str); 7] = [
+const SERIALIZED_WITH: [(&str, &str); 8] = [
+    ("StatementResult.rows", "documents"),
     ("Replica.role", "null_if_empty"),
     ("Finding.severity", "severity"),
     ("TableIndex.state", "index_state"),
@@ -133,10 +138,14 @@ const ADDED_METHODS: &[&str] = &[
     "list_maintenance",
     "publish_if",
     "record_load",
+    "restore_schema",
     "create_index",
     "list_indexes",
     "drop_index",
     "transact",
+    "execute",
+    "list_passes",
+    "cancel_pass",
 ];
 
 fn main() -> Result<(), Box<dyn Error>> {
@@ -174,5 +183,15 @@ fn add_default_bodies() -> Result<(), Box<dyn Error>> {
         let body = format!(r#" {{ Err(tonic::Status::unimplemented("{method}")) }}"#);
         code.replace_range(end..=end, &body);
     }
-    Ok(std::fs::write(path, code)?)
+    Ok(std::fs::write(path, box_stream(code, "Execute")?)?)
+}
+
+/// Replaces the associated type of an added streaming method, because it cannot have a default.
+fn box_stream(mut code: String, method: &str) -> Result<String, Box<dyn Error>> {
+    let start = code.find(&format!("/// Server streaming response type for the {method} method."));
+    let range = start.and_then(|start| Some(start..=start + code.get(start..)?.find(';')?));
+    code.replace_range(range.ok_or_else(|| format!("the method {method} has no stream"))?, "");
+    let boxed = format!("BoxStream<super::{method}Response>");
+    let code = code.replace(&format!("Self::{method}Stream"), &boxed);
+    Ok(code.replace(&format!("T::{method}Stream"), &boxed))
 }

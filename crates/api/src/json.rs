@@ -54,3 +54,10 @@ pub(crate) fn optional_octets<S: Serializer>(
         None => to.serialize_none(),
     }
 }
+
+/// Embeds JSON texts as they are, so that numbers keep their digits.
+pub(crate) fn documents<S: Serializer>(texts: &[String], out: S) -> Result<S::Ok, S::Error> {
+    let parsed: Result<Vec<&serde_json::value::RawValue>, _> =
+        texts.iter().map(|text| serde_json::from_str(text)).collect();
+    out.collect_seq(parsed.map_err(<S::Error as serde::ser::Error>::custom)?)
+}

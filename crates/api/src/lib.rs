@@ -27,6 +27,8 @@ pub const FILE_DESCRIPTOR_SET: &[u8] = tonic::include_file_descriptor_set!("brec
 
 /// Response metadata with the machine-readable code of an error, such as `unknown-table`.
 pub const CODE_METADATA: &str = "breccia-code";
+/// Response metadata with the SQLSTATE of a statement that has failed, such as `23505`.
+pub const SQLSTATE_METADATA: &str = "breccia-sqlstate";
 /// Request metadata (in REST, a header) that sets the consistency of a read:
 ///
 /// - `linearizable` sees every write that was acknowledged before the read.

@@ -275,6 +275,10 @@ fn failure_of(error: Error, address: &str) -> Failure {
             "the server at {address} does not know this call: upgrade it if it is older than \
              this program, or choose another node with --server",
         )),
+        Error::Statement { sqlstate, code, actor, message } => {
+            let message = format!("{message} [SQLSTATE {sqlstate}]");
+            failure_of(Error::Refused { code, actor, message }, address)
+        }
         Error::Refused { actor, message, .. } => {
             let exit = match actor {
                 Actor::Retry => Exit::Retry,

@@ -15,6 +15,10 @@ pub(crate) struct OnceArgs {
 }
 
 impl OnceArgs {
+    pub(crate) const fn is_given(self) -> bool {
+        self.request_id.is_some()
+    }
+
     /// Adds the request id to a write, if one was given. Otherwise the client generates one.
     pub(crate) fn of<O: WriteOperation>(self, request: Request<O>) -> Request<O> {
         set(request, self.request_id, Request::request_id)

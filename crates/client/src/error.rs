@@ -12,7 +12,7 @@ use crate::tls::certificate_advice;
 /// The reason why a request failed. The client has already made all retries that are safe.
 ///
 /// Who must act:
-/// - [`Refused`](Self::Refused): the party that its `actor` names.
+/// - [`Refused`](Self::Refused), [`Statement`](Self::Statement): the party that its `actor` names.
 /// - [`Status`](Self::Status): see the service's own documentation.
 /// - [`Unreachable`](Self::Unreachable), [`DeadlineExceeded`](Self::DeadlineExceeded): the caller,
 ///   by retrying later.
@@ -109,6 +109,18 @@ pub enum Error {
         /// The deserialization error.
         source: serde_json::Error,
     },
+    /// An SQL write failed. Nothing was written, unless the statement was non-atomic.
+    #[error("{message} [SQLSTATE {sqlstate}]")]
+    Statement {
+        /// PostgreSQL's code for the error, such as `23505`.
+        sqlstate: String,
+        /// The general reason, which is usually [`Code::StatementFailed`].
+        code: Code,
+        /// Who must act.
+        actor: Actor,
+        /// The human-readable reason, and what to do.
+        message: String,
+    },
 }
 
 fn advice(request_id: Option<RequestId>) -> String {
@@ -131,7 +143,7 @@ impl Error {
     #[must_use]
     pub const fn is_retryable(&self) -> bool {
         match self {
-            Self::Refused { actor, code, .. } => {
+            Self::Refused { actor, code, .. } | Self::Statement { actor, code, .. } => {
                 matches!(actor, Actor::Retry) || matches!(code, Code::ShardUnavailable)
             }
             Self::Unreachable { .. } | Self::DeadlineExceeded { .. } => true,
@@ -156,11 +168,21 @@ impl Error {
         }
     }
 
+    /// Returns the SQLSTATE of a failed SQL write. An unknown outcome has `40003`.
+    #[must_use]
+    pub fn sqlstate(&self) -> Option<&str> {
+        match self {
+            Self::Statement { sqlstate, .. } => Some(sqlstate),
+            Self::OutcomeUnknown { .. } => Some("40003"),
+            _ => None,
+        }
+    }
+
     /// Returns the error code, if a node rejected the request.
     #[must_use]
     pub const fn code(&self) -> Option<Code> {
         match self {
-            Self::Refused { code, .. } => Some(*code),
+            Self::Refused { code, .. } | Self::Statement { code, .. } => Some(*code),
             Self::Status(_) => Some(Code::Refused),
             _ => None,
         }

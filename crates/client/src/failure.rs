@@ -86,7 +86,7 @@ impl Failure {
     }
 }
 
-fn metadata<'a>(status: &'a Status, name: &str) -> Option<&'a str> {
+pub(crate) fn metadata<'a>(status: &'a Status, name: &str) -> Option<&'a str> {
     status.metadata().get(name).and_then(|value| value.to_str().ok())
 }
 

@@ -111,11 +111,13 @@ mod indexes;
 mod members;
 mod multi_get;
 mod parameter;
+mod passes;
 mod read;
 mod reduce;
 mod replacement;
 mod scan;
 mod sql;
+mod statement;
 mod tables;
 mod transact;
 mod transaction;
@@ -169,15 +171,18 @@ pub use indexes::{CreateIndex, CreatedIndex, DropIndex, IndexState, ListIndexes,
 pub use members::{MemberPage, Members};
 pub use multi_get::MultiGet;
 pub use parameter::Parameter;
+pub use passes::{CancelPass, ListPasses, TablePass};
 pub use read::{Count, Get, History};
 pub use reduce::{Reduce, ReduceEvent, ReduceProgress, ReduceResult};
 pub use replacement::{
-    ListPrevious, PreviousCopy, PublishTable, RecordLoad, RollBackTable, StageTable, Switched,
+    ListPrevious, PreviousCopy, PublishTable, RecordLoad, RestoreSchema, RollBackTable, StageTable,
+    Switched,
 };
 pub use request::{Operation, ReadOperation, Request, WriteOperation};
 pub use row::{Cursor, Page, Row, RowVersion, Swap, Version, VersionPage};
 pub use scan::Scan;
 pub use sql::{MissingShard, Query, QueryColumn, QueryEnd, QueryEvent, QueryFormat};
+pub use statement::{Execute, Executed};
 pub use table::Table;
 pub use tables::{CreateTable, DropTable, ListTables, OpenTable, SetColumns, TableDescription};
 pub use transact::Transact;

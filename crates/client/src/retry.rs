@@ -7,13 +7,14 @@
 
 use std::time::Duration;
 
+use breccia_api::SQLSTATE_METADATA;
 use breccia_types::limits::REQUEST_ID_REMEMBERED;
 use breccia_types::{Actor, RequestId};
 use tonic::Status;
 
 use crate::code::Code;
 use crate::error::Error;
-use crate::failure::Failure;
+use crate::failure::{Failure, metadata};
 
 /// The maximum time for all attempts of a read.
 pub(crate) const READ_DEADLINE_MAX: Duration = Duration::from_secs(24 * 60 * 60);
@@ -140,6 +141,9 @@ pub(crate) fn broken_off(status: Status) -> Error {
 
 fn refused(code: Code, actor: Actor, status: Status) -> Error {
     let message = status.message().to_owned();
+    if let Some(sqlstate) = metadata(&status, SQLSTATE_METADATA) {
+        return Error::Statement { sqlstate: sqlstate.to_owned(), code, actor, message };
+    }
     match code {
         Code::Refused => Error::Status(Box::new(status)),
         // The server runs another version, or is not a Breccia node.
@@ -153,7 +157,7 @@ fn refused(code: Code, actor: Actor, status: Status) -> Error {
 /// Whether an attempt that failed in this way may have written.
 fn may_have_written(repetition: Repetition, failure: &Failure) -> bool {
     let is_certain = match failure {
-        Failure::NotSent(_) => true,
+        Failure::NotSent(_) | Failure::Refused { code: Code::StatementFailed, .. } => true,
         Failure::Broken(_) | Failure::TimedOut => false,
         Failure::Refused {
             code: Code::Busy | Code::LockTimeout | Code::ShardUnavailable, ..

@@ -31,7 +31,7 @@ impl ReadOperation for Query {}
 
 impl Client {
     /// Runs one read-only SQL statement. Shards filter and aggregate their own rows, and the node
-    /// that receives the query does the rest.
+    /// that receives the query does the rest. To write, use [`Client::execute`].
     ///
     /// The client's default deadline does not apply to a query that makes progress. To limit the
     /// whole query, set a [deadline](Request::deadline) on the request or on the client.

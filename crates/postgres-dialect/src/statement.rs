@@ -1,38 +1,41 @@
 //! Splits a text into statements, and parses those that are not queries.
 
 mod copy;
+mod copy_from;
 mod cursors;
 mod queries;
 mod settings;
 mod transactions;
 
+use std::sync::Arc;
+
 use breccia_postgres_values::{Error, Result, SqlState, Type};
 
-pub use copy::{CopyFormat, CopyOptions, ForcedQuotes};
+pub use copy::{CopyFormat, CopyOptions, ForcedColumns};
+pub use copy_from::{CopyColumn, CopyFrom, CopyTarget, InputOptions};
 pub use cursors::{Declare, Direction, Fetch};
 pub use settings::Assignment;
 pub use transactions::TransactionCommand;
 
+use crate::ddl::{self, DdlSyntax};
 use crate::syntax::{Parser, QuerySyntax, Token, tokenize};
+use crate::write::WriteSyntax;
 
-/// The first words of the statements that change rows, the schema or permissions.
-const WRITES: &[&str] = &[
-    "alter", "comment", "create", "delete", "drop", "grant", "import", "insert", "merge",
-    "reassign", "refresh", "revoke", "security", "truncate", "update",
-];
 const UNSUPPORTED: &[&str] = &[
-    "analyse",
-    "analyze",
     "call",
     "checkpoint",
     "cluster",
     "do",
+    "import",
     "listen",
     "load",
     "lock",
+    "merge",
     "notify",
+    "reassign",
+    "refresh",
     "reindex",
-    "vacuum",
+    "security",
 ];
 
 /// One statement of a text.
@@ -40,6 +43,13 @@ const UNSUPPORTED: &[&str] = &[
 pub enum Statement {
     /// A query.
     Query(QuerySyntax),
+    /// `insert`, `update` or `delete`.
+    Write {
+        /// The `explain` or `prepare` that contains the write, if any.
+        command: Option<Command>,
+        /// The write.
+        syntax: WriteSyntax,
+    },
     /// Any other supported statement.
     Command {
         /// The action.
@@ -54,14 +64,18 @@ pub enum Statement {
 /// A statement that the connection runs itself. An absent name stands for `all`.
 #[derive(Debug, Clone)]
 pub enum Command {
-    /// `explain`, with a query.
+    /// `explain`, with a query or a write.
     Explain {
         /// Whether the query runs.
         analyzes: bool,
     },
     /// `copy … to stdout`, with a query.
     Copy(CopyOptions),
-    /// `prepare`, with a query.
+    /// `copy … from stdin`.
+    CopyFrom(Arc<CopyFrom>),
+    /// A statement that defines tables or indexes. Its names are resolved at each execution.
+    Define(Arc<DdlSyntax>),
+    /// `prepare`, with a query or a write.
     Prepare {
         /// The name of the new statement.
         name: String,
@@ -101,6 +115,13 @@ impl Command {
     fn with(self, query: QuerySyntax) -> Statement {
         Statement::Command { command: self, query: Some(query) }
     }
+
+    fn with_query_or_write(self, tokens: &[Token]) -> Result<Statement> {
+        if !WriteSyntax::is_write(tokens) {
+            return Ok(self.with(query(tokens)?));
+        }
+        Ok(Statement::Write { command: Some(self), syntax: WriteSyntax::from_tokens(tokens)? })
+    }
 }
 
 /// Parses statements that semicolons separate, and omits empty ones.
@@ -121,6 +142,9 @@ pub fn parse(text: &str) -> Result<Vec<Statement>> {
 }
 
 fn statement(tokens: &[Token]) -> Result<Statement> {
+    if WriteSyntax::is_write(tokens) {
+        return Ok(Statement::Write { command: None, syntax: WriteSyntax::from_tokens(tokens)? });
+    }
     let parser = &mut Parser::new(tokens)?;
     let command = match parser.advance() {
         "explain" => return queries::explain(parser),
@@ -145,6 +169,10 @@ fn statement(tokens: &[Token]) -> Result<Statement> {
                 parser.identifier()?;
             }
             Command::NoOp("UNLISTEN")
+        }
+        word if ddl::FIRST_WORDS.contains(&word) => {
+            let command = Command::Define(Arc::new(DdlSyntax::from_tokens(tokens)?));
+            return Ok(Statement::Command { command, query: None });
         }
         word if UNSUPPORTED.contains(&word) => return Err(Error::unsupported(word.to_uppercase())),
         _ => return query(tokens).map(Statement::Query),
@@ -171,16 +199,9 @@ fn discard(parser: &mut Parser<'_>) -> Result<Command> {
 
 fn query(tokens: &[Token]) -> Result<QuerySyntax> {
     match tokens.first().map(Token::symbol) {
-        Some(word) if WRITES.contains(&word) => Err(read_only(&word.to_uppercase())),
+        Some(word @ ("create" | "delete" | "insert" | "merge" | "update")) => {
+            Err(Error::unsupported(format_args!("{} within this statement", word.to_uppercase())))
+        }
         _ => QuerySyntax::from_tokens(tokens),
     }
-}
-
-/// The error for a statement that writes.
-pub(crate) fn read_only(statement: &str) -> Error {
-    let message = format!("cannot execute {statement} in a read-only transaction");
-    Error::new(SqlState::READ_ONLY_SQL_TRANSACTION, message).with_hint(
-        "The PostgreSQL port is read-only. Write through the command line, HTTP, gRPC or the \
-         Redis protocol.",
-    )
 }

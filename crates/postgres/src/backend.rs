@@ -4,11 +4,18 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use breccia_postgres_dialect::catalog::Right;
+use breccia_postgres_dialect::ddl::{DdlSyntax, Defined};
+use breccia_postgres_dialect::statement::CopyTarget;
+use breccia_postgres_dialect::write::{Host, Outcome, Write, WriteOptions};
 use breccia_postgres_dialect::{Catalog, Translation};
-use breccia_postgres_values::{Error, Result, Value};
+use breccia_postgres_values::{Error, Result, Type, Value};
+use breccia_resources::memory::Account;
+use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use tokio::io::{AsyncRead, AsyncWrite};
+use tokio_util::sync::CancellationToken;
 
 use crate::cancel::CancelKey;
 
@@ -57,6 +64,11 @@ pub trait Database: Send + Sync {
     /// The name of the user whose permissions apply.
     fn user(&self) -> &str;
 
+    /// Returns whether the user has a permission on all keys of a table.
+    fn may(&self, _right: Right, _table: &str) -> bool {
+        false
+    }
+
     /// Returns the tables that the user may see now: the same `Arc` while nothing has changed.
     /// This is called once for each query, unless its messages arrive separately.
     ///
@@ -64,14 +76,65 @@ pub trait Database: Send + Sync {
     /// If the user's credentials are no longer valid. An error of class 28 closes the connection.
     fn catalog(&self) -> BoxFuture<'_, Result<Arc<Catalog>>>;
 
+    /// Like [`Database::catalog`], but without asking other nodes, so the result may be outdated.
+    fn known_catalog(&self) -> Result<Arc<Catalog>>;
+
     /// Checks the user's permissions, and runs a query. Dropping the stream cancels the query. A
     /// query that cannot deliver all of its rows must yield an error.
     ///
     /// The stream is polled within `charge_reads_to`, and the caller charges the rows that it gets.
     fn query(&self, translation: Translation, options: QueryOptions) -> Results;
 
+    /// Checks the user's permissions, and changes rows.
+    fn write<'a>(
+        &'a self,
+        change: Change<'a>,
+        request: WriteRequest<'a>,
+    ) -> BoxFuture<'a, Result<Outcome>>;
+
+    /// Checks the user's permissions, and changes tables. `types` are those of the parameters.
+    fn define<'a>(
+        &'a self,
+        syntax: &'a DdlSyntax,
+        types: &'a [Option<Type>],
+        request: WriteRequest<'a>,
+    ) -> BoxFuture<'a, Result<Defined>>;
+
     /// Records a statement that has ended, for the log of slow requests and the audit log.
     fn record(&self, statement: &StatementRecord<'_>);
+}
+
+/// A statement that changes rows.
+pub enum Change<'a> {
+    /// `insert`, `update` or `delete`.
+    Rows {
+        /// The statement.
+        write: &'a Arc<Write>,
+        /// Whether to return the statement's rows or its plan.
+        mode: QueryMode,
+    },
+    /// `copy … from stdin`.
+    Copy {
+        /// The table and the format.
+        target: Arc<CopyTarget>,
+        /// The data, which the first poll requests. The stream ends only if the data is complete.
+        data: BoxStream<'static, Bytes>,
+    },
+}
+
+/// The inputs of one execution of a write.
+#[derive(Clone, Copy)]
+pub struct WriteRequest<'a> {
+    /// The statement's scope and worker threads.
+    pub host: &'a dyn Host,
+    /// The values of the parameters.
+    pub parameters: &'a Arc<[Value]>,
+    /// The account to which the statement's memory is charged.
+    pub account: &'a Account,
+    /// The settings that affect writes.
+    pub options: WriteOptions,
+    /// Asks the write to stop. It then fails with 57014, or reports that it came too far to stop.
+    pub cancel: &'a CancellationToken,
 }
 
 /// The output of a query.

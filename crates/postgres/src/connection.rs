@@ -9,6 +9,7 @@ mod commands;
 mod cursors;
 mod queries;
 mod transactions;
+mod writes;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,7 +22,9 @@ use pgwire::messages::response::{ReadyForQuery, TransactionStatus};
 use pgwire::messages::startup::{BackendKeyData, ParameterStatus, SecretKey};
 use tokio::time::Instant;
 
+pub(crate) use self::portals::text_columns;
 use crate::backend::StatementRecord;
+use crate::execution::after_commit;
 use crate::front::Shared;
 use crate::interrupts::Activity;
 use crate::portal::Portal;
@@ -132,14 +135,19 @@ impl<'a> Connection<'a> {
     /// Reports an error and aborts the transaction, or returns the error if it is fatal.
     fn fail(&mut self, error: Error) -> Result<()> {
         self.record_statement(Some(&error));
-        if matches!(
+        let is_fatal = matches!(
             error.state(),
             SqlState::CONNECTION_FAILURE
                 | SqlState::ADMIN_SHUTDOWN
                 | SqlState::TRANSACTION_TIMEOUT
                 | SqlState::INVALID_AUTHORIZATION_SPECIFICATION
                 | SqlState::INVALID_PASSWORD
-        ) {
+        );
+        let error = match self.transaction.as_ref().map_or(0, |it| it.committed_writes) {
+            0 => error,
+            writes => after_commit(&error, writes),
+        };
+        if is_fatal {
             return Err(error);
         }
         self.abort();

@@ -1,6 +1,6 @@
 //! Encodes the output of `copy … to stdout`.
 
-use breccia_postgres_dialect::statement::{CopyFormat, CopyOptions, ForcedQuotes};
+use breccia_postgres_dialect::statement::{CopyFormat, CopyOptions, ForcedColumns};
 use breccia_postgres_dialect::tree::Output;
 use breccia_postgres_values::{Error, Result, SqlState, Value};
 use bytes::{BufMut, BytesMut};
@@ -118,8 +118,8 @@ fn write_escaped(text: &str, output: &mut BytesMut, escape: impl Fn(u8) -> Optio
     }
 }
 
-fn forced_columns(quotes: &ForcedQuotes, columns: &[Output]) -> Result<Vec<bool>> {
-    let ForcedQuotes::Columns(names) = quotes else { return Ok(vec![true; columns.len()]) };
+fn forced_columns(quotes: &ForcedColumns, columns: &[Output]) -> Result<Vec<bool>> {
+    let ForcedColumns::Columns(names) = quotes else { return Ok(vec![true; columns.len()]) };
     let mut forced = vec![false; columns.len()];
     for name in names {
         let position = columns.iter().position(|column| column.name == *name);

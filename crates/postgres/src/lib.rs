@@ -1,7 +1,8 @@
 //! The PostgreSQL protocol: connections, prepared statements, portals and settings.
 //!
 //! A [`Front`] serves byte streams, and reaches its node through a [`Backend`]. Statements are
-//! parsed and analyzed by `breccia-postgres-dialect`.
+//! parsed and analyzed by `breccia-postgres-dialect`. [`Standalone`] runs the writes of other
+//! protocols in the same way.
 //!
 //! This crate is internal to Breccia. Its items can change in any release, unless a supported crate
 //! re-exports them. See "API stability" in `docs/rust.md`.
@@ -9,6 +10,7 @@
 mod backend;
 mod front;
 pub mod limits;
+mod standalone;
 
 mod request;
 mod response;
@@ -17,6 +19,7 @@ mod startup;
 
 mod connection;
 mod copy;
+mod execution;
 mod parameters;
 mod portal;
 mod prepared;
@@ -31,8 +34,10 @@ mod metrics;
 mod workers;
 
 pub use backend::{
-    Backend, Database, Login, QueryEvent, QueryMode, QueryOptions, Results, StatementRecord, Stream,
+    Backend, Change, Database, Login, QueryEvent, QueryMode, QueryOptions, Results,
+    StatementRecord, Stream, WriteRequest,
 };
 pub use cancel::CancelKey;
 pub use front::{Front, TOO_MANY_CONNECTIONS};
 pub use metrics::Metrics;
+pub use standalone::{Argument, Call, CallResult, Standalone};

@@ -6,6 +6,8 @@ use std::time::Duration;
 pub const MESSAGE_BYTES_MAX: usize = 16 << 20;
 /// The size of any other message, including those of a client that has not signed in.
 pub const SHORT_MESSAGE_BYTES_MAX: usize = 10_000;
+/// The size of the rows that a write returns through REST or gRPC, as JSON.
+pub const RETURNED_JSON_BYTES_MAX: usize = 32 << 20;
 /// The size of one encoded row.
 pub const ROW_BYTES_MAX: usize = 64 << 20;
 /// The memory of a connection's statements, portals, savepoints and catalog queries together.
@@ -35,6 +37,8 @@ pub const SLOW_WORKERS_MAX: usize = 96;
 pub const SLOW_AFTER: Duration = Duration::from_secs(5);
 /// How long a statement waits for a thread before it fails.
 pub const WORKER_TIMEOUT: Duration = Duration::from_secs(20);
+/// How long a canceled write may take to learn its outcome, which is then reported as unknown.
+pub const CANCEL_TIMEOUT: Duration = Duration::from_secs(40);
 /// The time in which a client must sign in.
 pub const STARTUP_TIMEOUT: Duration = Duration::from_secs(10);
 /// The time after which a connection is closed if its client reads none of its pending responses.

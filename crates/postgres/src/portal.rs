@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use breccia_postgres_dialect::catalog::CursorEntry;
 use breccia_postgres_dialect::tree::Output;
+use breccia_postgres_dialect::write::Write;
 use breccia_postgres_values::{Error, Result, Timestamp, Value};
 use breccia_resources::memory::{Reservation, charge_reads_to};
 use futures::TryStreamExt;
@@ -54,6 +55,8 @@ pub(crate) struct Rows {
     pub(crate) position: u64,
     /// Whether a row after the last one has been requested.
     pub(crate) is_past_end: bool,
+    /// The write that has returned the rows, which decides the command tag.
+    pub(crate) write: Option<Arc<Write>>,
     batch: VecDeque<Vec<Value>>,
     /// The mutex is never locked. It lets a reference to a portal be held across a wait.
     source: Option<Mutex<Results>>,
@@ -89,6 +92,7 @@ impl Rows {
             columns,
             position: 0,
             is_past_end: false,
+            write: None,
             batch: rows.into(),
             source: None,
             memory: Arc::new(memory),

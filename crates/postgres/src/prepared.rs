@@ -5,12 +5,15 @@ use std::sync::{Arc, Weak};
 
 use breccia_postgres_dialect::catalog::PreparedEntry;
 use breccia_postgres_dialect::statement::Command;
+use breccia_postgres_dialect::syntax::TEXT_BYTES_MAX;
 use breccia_postgres_dialect::tree::{Body, Expr, ExprKind, Output, Query, Source};
+use breccia_postgres_dialect::write::Write;
 use breccia_postgres_dialect::{Analyzed, Budget, Catalog, local};
 use breccia_postgres_values::{Error, Result, SqlState, Timestamp, Type};
 use breccia_resources::memory::Reservation;
 
 use crate::limits::EXCERPT_CHARS_MAX;
+use crate::settings::Settings;
 
 /// Light work takes microseconds and little stack, so it runs on the connection's own task.
 const LIGHT_TEXT_BYTES_MAX: usize = 256;
@@ -36,10 +39,12 @@ pub(crate) struct Prepared {
     pub(crate) script: Arc<Script>,
     /// The statement's position in the script.
     pub(crate) index: usize,
-    /// `None` for a plain query, and for an empty statement.
+    /// `None` for a plain query or write, and for an empty statement.
     pub(crate) command: Option<Command>,
     /// The query that the statement is or contains.
     pub(crate) plan: Option<Arc<Plan>>,
+    /// The write that the statement is or contains.
+    pub(crate) write: Option<Arc<WritePlan>>,
     pub(crate) parameter_types: Vec<Type>,
 }
 
@@ -49,27 +54,40 @@ pub(crate) struct Script {
     pub(crate) _memory: Reservation,
 }
 
-/// An analyzed query, and the state in which its names were resolved.
+/// An analyzed query.
 pub(crate) struct Plan {
     pub(crate) analyzed: Analyzed,
     pub(crate) columns: Arc<[Output]>,
     pub(crate) is_local: bool,
     /// Whether translating the query, or running it if it is local, is light work.
     pub(crate) is_light: bool,
+    pub(crate) names: Namespace,
+    _memory: Reservation,
+}
+
+/// An analyzed `insert`, `update` or `delete`.
+pub(crate) struct WritePlan {
+    pub(crate) analyzed: Arc<Write>,
+    pub(crate) names: Namespace,
+    _memory: Reservation,
+}
+
+/// The state in which the names of a statement were resolved.
+#[derive(Clone)]
+pub(crate) struct Namespace {
     catalog: Weak<Catalog>,
     search_path: Option<Arc<str>>,
-    _memory: Reservation,
 }
 
 impl NamedStatement {
     pub(crate) fn entry(&self, name: &str) -> PreparedEntry {
-        let plan = self.prepared.plan.as_ref().filter(|_| self.prepared.command.is_none());
+        let columns = self.prepared.columns().filter(|_| self.prepared.command.is_none());
         PreparedEntry {
             name: name.to_owned(),
             statement: self.prepared.script.excerpt(),
             prepared_at: self.prepared_at,
             parameter_types: self.prepared.parameter_types.clone(),
-            result_types: plan.map(|plan| plan.columns.iter().map(|column| column.ty).collect()),
+            result_types: columns.map(|columns| columns.iter().map(|column| column.ty).collect()),
             is_from_sql: self.is_from_sql,
         }
     }
@@ -77,21 +95,45 @@ impl NamedStatement {
 
 impl Prepared {
     pub(crate) fn is_empty(&self) -> bool {
-        self.command.is_none() && self.plan.is_none()
+        self.command.is_none() && self.plan.is_none() && self.write.is_none()
+    }
+
+    /// Returns the columns of the query, or those of the write's `returning`.
+    pub(crate) fn columns(&self) -> Option<Arc<[Output]>> {
+        match &self.write {
+            Some(write) => write.analyzed.outputs.clone(),
+            None => self.plan.as_ref().map(|plan| Arc::clone(&plan.columns)),
+        }
+    }
+
+    /// Returns the types of the parameters of the query or the write.
+    pub(crate) fn inner_types(&self) -> Result<&[Type]> {
+        Ok(match &self.write {
+            Some(write) => write.analyzed.parameters.as_slice(),
+            None => self.plan()?.analyzed.parameters.as_slice(),
+        })
     }
 
     pub(crate) fn plan(&self) -> Result<&Arc<Plan>> {
         self.plan.as_ref().ok_or_else(|| Error::internal("the statement has no query"))
     }
 
-    /// Returns the query within `declare` or `prepare` as a statement of its own.
+    /// Returns the query or the write within `declare` or `prepare` as a statement of its own.
     pub(crate) fn inner_query(&self) -> Result<Arc<Self>> {
-        let parameter_types = self.plan()?.analyzed.parameters.clone();
+        let parameter_types = self.inner_types()?.to_vec();
         Ok(Arc::new(Self { command: None, parameter_types, ..self.clone() }))
     }
 }
 
 impl Script {
+    pub(crate) fn check_length(text: &str) -> Result<()> {
+        if text.len() > TEXT_BYTES_MAX {
+            let message = format!("the SQL text exceeds the limit of {TEXT_BYTES_MAX} bytes");
+            return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
+        }
+        Ok(())
+    }
+
     /// Whether parsing and analyzing the text is light work.
     pub(crate) fn is_light(&self) -> bool {
         self.text.len() <= LIGHT_TEXT_BYTES_MAX
@@ -120,8 +162,7 @@ impl Plan {
     /// Charges an estimate of the plan's size to `budget`, which may wait, and then to `memory`.
     pub(crate) fn new(
         analyzed: Analyzed,
-        catalog: Weak<Catalog>,
-        search_path: Option<Arc<str>>,
+        names: Namespace,
         memory: Reservation,
         budget: &dyn Budget,
     ) -> Result<Self> {
@@ -147,14 +188,43 @@ impl Plan {
                 && expressions <= LIGHT_EXPRESSIONS_MAX
                 && constant_bytes <= LIGHT_VALUES_BYTES_MAX,
             analyzed,
-            catalog,
-            search_path,
+            names,
             _memory: memory,
         })
     }
+}
 
-    pub(crate) fn is_current(&self, catalog: &Arc<Catalog>, search_path: Option<&str>) -> bool {
-        self.catalog.as_ptr() == Arc::as_ptr(catalog) && self.search_path.as_deref() == search_path
+impl WritePlan {
+    /// Charges the plan's size to `budget`, which may wait, and then to `memory`.
+    pub(crate) fn new(
+        analyzed: Write,
+        names: Namespace,
+        memory: Reservation,
+        budget: &dyn Budget,
+    ) -> Result<Arc<Self>> {
+        let bytes = analyzed.size_bytes();
+        budget.charge(bytes)?;
+        memory.set(bytes);
+        Ok(Arc::new(Self { analyzed: Arc::new(analyzed), names, _memory: memory }))
+    }
+
+    /// Whether a shard notices if the plan is outdated, so that the catalog need not be confirmed.
+    pub(crate) fn is_checked_by_shard(&self, settings: &Settings) -> bool {
+        self.analyzed.is_by_key() && settings.values().write == Default::default()
+    }
+}
+
+impl Namespace {
+    pub(crate) fn new(catalog: &Arc<Catalog>, settings: &Settings) -> Self {
+        Self {
+            catalog: Arc::downgrade(catalog),
+            search_path: settings.values().search_path.clone(),
+        }
+    }
+
+    pub(crate) fn is_current(&self, catalog: &Arc<Catalog>, settings: &Settings) -> bool {
+        self.catalog.as_ptr() == Arc::as_ptr(catalog)
+            && self.search_path == settings.values().search_path
     }
 }
 

@@ -1,12 +1,17 @@
 //! The messages of a client, with the checks of length and encoding that `pgwire` lacks.
 
 use breccia_postgres_values::{Error, Result, SqlState, text};
-use bytes::{Buf, BytesMut};
+use bytes::{Buf, BufMut, BytesMut};
 use pgwire::messages::extendedquery::{self, Bind, Close, Describe, Execute, Flush, Parse};
 use pgwire::messages::simplequery::Query;
 use pgwire::messages::{DecodeContext, Message};
 
 use crate::limits::{MESSAGE_BYTES_MAX, SHORT_MESSAGE_BYTES_MAX};
+
+/// The size of a `CopyData` message, which is never in memory as a whole.
+const COPY_DATA_BYTES_MAX: usize = 1 << 30;
+/// The part of a `CopyData` message that has arrived is passed on once it has this size.
+const COPY_PART_BYTES_MIN: usize = 2 << 10;
 
 /// The types of messages that may arrive next.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -15,6 +20,8 @@ pub(crate) enum Phase {
     Startup,
     Password,
     Requests,
+    /// The same messages as for `Requests`, in the middle of `copy … from stdin`.
+    Copy,
 }
 
 /// A complete message whose body has not been checked.
@@ -49,8 +56,12 @@ impl Frame {
     pub(crate) fn split(input: &mut BytesMut, phase: Phase) -> Result<Option<Self>> {
         let Some(&tag) = input.first() else { return Ok(None) };
         let bytes_max = match (phase, tag) {
-            (Phase::Requests, b'Q' | b'P' | b'B' | b'F' | b'd') => MESSAGE_BYTES_MAX,
-            (Phase::Requests, b'D' | b'E' | b'C' | b'H' | b'S' | b'X' | b'c' | b'f')
+            (Phase::Requests | Phase::Copy, b'd') => COPY_DATA_BYTES_MAX,
+            (Phase::Requests | Phase::Copy, b'Q' | b'P' | b'B' | b'F') => MESSAGE_BYTES_MAX,
+            (
+                Phase::Requests | Phase::Copy,
+                b'D' | b'E' | b'C' | b'H' | b'S' | b'X' | b'c' | b'f',
+            )
             | (Phase::Password, b'p')
             | (Phase::Startup, _) => SHORT_MESSAGE_BYTES_MAX,
             _ => return Err(violation(format!("invalid frontend message type {tag}"))),
@@ -66,7 +77,15 @@ impl Frame {
             )));
         }
         if input.len() < start + length {
-            return Ok(None);
+            let is_data = tag == b'd' && phase != Phase::Startup;
+            if !is_data || input.len() < COPY_PART_BYTES_MIN {
+                return Ok(None);
+            }
+            // The boundaries of these messages have no meaning, so the rest becomes another one.
+            let body = BytesMut::from(input.get(5..).unwrap_or_default());
+            input.truncate(1);
+            input.put_u32(u32::try_from(length - body.len()).map_err(Error::internal)?);
+            return Ok(Some(Self { tag, body }));
         }
         Ok(Some(Self { tag, body: input.split_to(start + length).split_off(start + 4) }))
     }
@@ -82,6 +101,22 @@ impl Frame {
     /// Whether the response ends with `ReadyForQuery`, even after an error.
     pub(crate) fn ends_cycle(&self) -> bool {
         matches!(self.tag, b'Q' | b'S' | b'F')
+    }
+
+    /// Returns the data that a message adds to a `copy`, or `None` if the data is complete.
+    pub(crate) fn copy_data(&self) -> Result<Option<&[u8]>> {
+        let mut body: &[u8] = &self.body;
+        match self.tag {
+            b'd' => Ok(Some(body)),
+            b'c' => Ok(None),
+            // A driver sends these after Execute, before it knows that the statement is a `copy`.
+            b'H' | b'S' => Ok(Some(&[])),
+            b'f' => {
+                let message = format!("the client has aborted COPY: {}", take_string(&mut body)?);
+                Err(Error::new(SqlState::QUERY_CANCELED, message))
+            }
+            tag => Err(violation(format!("unexpected message type {tag} during COPY"))),
+        }
     }
 
     pub(crate) fn into_request(self) -> Result<Request> {

@@ -68,6 +68,10 @@ impl Responses {
         self.push(&NoticeResponse::new(fields("WARNING", warning)))
     }
 
+    pub(crate) fn notice(&mut self, notice: &Error) -> Result<()> {
+        self.push(&NoticeResponse::new(fields("NOTICE", notice)))
+    }
+
     pub(crate) fn row_description(&mut self, columns: &[Output], formats: &Formats) -> Result<()> {
         column_count(columns)?;
         let fields = columns.iter().enumerate().map(|(index, column)| {
@@ -98,6 +102,11 @@ fn fields(severity: &str, error: &Error) -> Vec<(u8, String)> {
     add(b'D', error.detail());
     add(b'H', error.hint());
     add(b'P', error.position().map(|position| position.to_string()).as_deref());
+    add(b'W', error.context());
+    add(b's', error.table().map(|_| "public"));
+    add(b't', error.table());
+    add(b'c', error.column());
+    add(b'n', error.constraint());
     // asyncpg and JDBC recognize this error by the name of PostgreSQL's function that raises it.
     add(b'R', (*error == changed_columns()).then_some("RevalidateCachedQuery"));
     fields

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use breccia_postgres_dialect::catalog::SettingEntry;
+use breccia_postgres_dialect::write::WriteOptions;
 use breccia_postgres_values::{Error, Result, SqlState, Zone};
 
 use self::kind::Kind;
@@ -42,7 +43,12 @@ pub(crate) struct Values {
     pub(crate) idle_timeout: Option<Duration>,
     pub(crate) idle_in_transaction_timeout: Option<Duration>,
     pub(crate) hides_warnings: bool,
+    pub(crate) hides_notices: bool,
     pub(crate) query: QueryOptions,
+    pub(crate) write: WriteOptions,
+    /// `None` unless the transaction has chosen its mode.
+    is_read_only: Option<bool>,
+    is_read_only_by_default: bool,
 }
 
 impl Settings {
@@ -149,6 +155,10 @@ impl Settings {
 }
 
 impl Values {
+    pub(crate) fn is_read_only(&self) -> bool {
+        self.is_read_only.unwrap_or(self.is_read_only_by_default)
+    }
+
     /// Returns the names and values that a client which knows `known` must be told.
     pub(crate) fn reports(&self, known: Option<&Self>) -> Vec<(&'static str, &str)> {
         let reported = REPORTED.iter().filter_map(|name| Definition::named(name));
@@ -186,7 +196,14 @@ impl Values {
             "transaction_timeout" => self.transaction_timeout = duration,
             "idle_session_timeout" => self.idle_timeout = duration,
             "idle_in_transaction_session_timeout" => self.idle_in_transaction_timeout = duration,
-            "client_min_messages" => self.hides_warnings = value == "error",
+            "client_min_messages" => {
+                self.hides_warnings = value == "error";
+                self.hides_notices = matches!(value, "warning" | "error");
+            }
+            "transaction_read_only" => self.is_read_only = Some(value == "on"),
+            "default_transaction_read_only" => self.is_read_only_by_default = value == "on",
+            "breccia.non_atomic" => self.write.is_non_atomic = value == "on",
+            "breccia.short_writes" => self.write.skips_short_paths = value == "off",
             "breccia.allow_partial" => self.query.allows_partial = value == "on",
             "breccia.consistency" => self.query.is_consistent = value == "snapshot",
             "breccia.max_staleness" => self.query.staleness_max = duration,

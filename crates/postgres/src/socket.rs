@@ -26,6 +26,8 @@ use crate::response::Responses;
 
 /// The size of each buffer of an idle connection.
 const BUFFER_BYTES: usize = 4 << 10;
+/// The size of the input buffer during `copy … from stdin`.
+const COPY_BUFFER_BYTES: usize = 128 << 10;
 /// Responses are sent once this many bytes have accumulated.
 const FLUSH_BYTES: usize = 32 << 10;
 /// How long input is discarded after a fatal error. Closing a socket with unread input resets the
@@ -81,23 +83,27 @@ impl Socket {
                 return Ok(Some(frame));
             }
             self.flush().await?;
-            self.resize_input().await?;
+            self.resize_input(if phase == Phase::Copy { COPY_BUFFER_BYTES } else { BUFFER_BYTES })
+                .await?;
             if !self.read().await? {
                 return Ok(None);
             }
             // A cancellation that came too late for its statement must not hit the next one.
-            self.interrupts.cancels.take();
+            if phase != Phase::Copy {
+                self.interrupts.cancels.take();
+            }
         }
     }
 
     /// The buffer grows with the bytes that have arrived, not with the length that they announce.
-    async fn resize_input(&mut self) -> Result<()> {
+    async fn resize_input(&mut self, usual_bytes: usize) -> Result<()> {
         let length = self.input.len();
-        let is_oversized = length < BUFFER_BYTES / 2 && self.input_memory.bytes() > 0;
-        if !is_oversized && self.input.try_reclaim(BUFFER_BYTES / 2) {
+        let is_oversized = length < usual_bytes / 2
+            && self.input_memory.bytes() > 2 * (usual_bytes - BUFFER_BYTES);
+        if !is_oversized && self.input.try_reclaim(usual_bytes / 2) {
             return Ok(());
         }
-        let capacity = BUFFER_BYTES.max(2 * length);
+        let capacity = usual_bytes.max(2 * length);
         // A message is in memory twice while it is decoded.
         let bytes = 2 * (capacity - BUFFER_BYTES);
         let mut resized = pin!(self.input_memory.resize(bytes));
@@ -260,6 +266,6 @@ impl Socket {
     }
 }
 
-fn failure(cause: impl Display) -> Error {
+pub(crate) fn failure(cause: impl Display) -> Error {
     Error::new(SqlState::CONNECTION_FAILURE, cause.to_string())
 }

@@ -10,6 +10,8 @@ pub(crate) struct Transaction {
     pub(crate) block: Block,
     pub(crate) started_at: Timestamp,
     pub(crate) start: Checkpoint,
+    /// The number of writes, each of which has committed by itself.
+    pub(crate) committed_writes: u64,
     savepoints: Vec<Savepoint>,
 }
 
@@ -41,7 +43,13 @@ pub(crate) struct Savepoint {
 
 impl Transaction {
     pub(crate) fn new(started_at: Timestamp, start: Checkpoint) -> Self {
-        Self { block: Block::Single, started_at, start, savepoints: Vec::new() }
+        Self {
+            block: Block::Single,
+            started_at,
+            start,
+            committed_writes: 0,
+            savepoints: Vec::new(),
+        }
     }
 
     pub(crate) fn is_explicit(&self) -> bool {

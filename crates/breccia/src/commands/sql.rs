@@ -1,7 +1,9 @@
-//! `sql`: runs one query, or opens an interactive shell.
+//! `sql`: runs one query or write, or opens an interactive shell.
 
 mod answer;
+mod passes;
 mod shell;
+mod write;
 
 use std::io::{IsTerminal, Read};
 
@@ -13,6 +15,7 @@ use futures::stream::BoxStream;
 
 use crate::client::{Server, ServerArgs, StalenessArgs};
 use crate::exit::{Exit, Failure};
+use crate::once::OnceArgs;
 
 /// Arguments of `sql`.
 #[derive(Debug, Clone, Args)]
@@ -25,6 +28,8 @@ shows how long it took.
   breccia sql \"select approx_percentile_cont(dep_delay, 0.9) from flights\"
   breccia sql --format csv \"select * from flights where _key like 'UA/%'\" > ua.csv
   breccia sql 'select * from flights where origin = $1 limit $2' --param JFK --param 5
+  breccia sql --write 'update stock set n = n - 1 where sku = $1 returning n' --param 42
+  breccia sql --write --non-atomic 'delete from events where year < 2020'
   breccia sql < query.sql
   breccia sql                                    open a shell; \\? lists its commands
 
@@ -55,6 +60,20 @@ pub(crate) struct SqlArgs {
     /// while the query starts
     #[arg(long, conflicts_with_all = ["allow_partial", "stale"])]
     consistent: bool,
+    /// Run a statement that changes rows or tables, in PostgreSQL's dialect; Ctrl-C cancels it
+    #[arg(long, conflicts_with_all = ["strict", "allow_partial", "consistent", "stale"])]
+    write: bool,
+    /// Let a write of any size commit in parts; a failure leaves the earlier parts in place
+    #[arg(long, requires = "write")]
+    non_atomic: bool,
+    /// List the running and the recent passes: non-atomic writes and schema changes
+    #[arg(long, conflicts_with_all = ["query", "write", "format"])]
+    passes: bool,
+    /// Cancel the pass with this ID
+    #[arg(long, value_name = "ID", conflicts_with_all = ["query", "write", "format", "passes"])]
+    cancel: Option<u64>,
+    #[command(flatten)]
+    once: OnceArgs,
     #[command(flatten)]
     staleness: StalenessArgs,
     #[command(flatten)]
@@ -111,14 +130,25 @@ impl SqlArgs {
     }
 }
 
-/// Runs a query, or opens a shell.
+/// Runs a query or a write, or opens a shell.
 pub(crate) async fn run(args: SqlArgs) -> Result<Exit> {
+    if args.once.is_given() && !args.write {
+        return Err(Failure::usage("--request-id requires --write").into());
+    }
+    if args.write && matches!(args.format(), Format::Csv | Format::Arrow) {
+        return Err(Failure::usage("--write supports the formats table, json and ndjson").into());
+    }
     let server = args.server.connect().await?;
+    if args.passes || args.cancel.is_some() {
+        return passes::run(&server, &args).await;
+    }
     let query = match &args.query {
         Some(query) => query.clone(),
         None if std::io::stdin().is_terminal() => {
-            if !args.param.is_empty() || args.params.is_some() {
-                return Err(Failure::usage("--param and --params require a query").into());
+            if !args.param.is_empty() || args.params.is_some() || args.once.is_given() {
+                return Err(
+                    Failure::usage("--request-id, --param and --params require a query").into()
+                );
             }
             return shell::run(server, args).await;
         }
@@ -133,6 +163,10 @@ pub(crate) async fn run(args: SqlArgs) -> Result<Exit> {
     if query.is_empty() {
         return Err(Failure::usage("no query given; see breccia sql --help").into());
     }
-    answer::show(&server, &args, query).await?;
+    if args.write {
+        write::run(&server, &args, query).await?;
+    } else {
+        answer::show(&server, &args, query).await?;
+    }
     Ok(Exit::Done)
 }

@@ -1,10 +1,14 @@
 //! Parses `copy`, with the current and the old syntax for its options.
 
+use std::sync::Arc;
+
 use breccia_postgres_values::{Error, Result, SqlState, quote_identifier};
 
+use super::copy_from::{CopyFrom, GivenInput};
 use super::queries::{enclosed, flag};
 use super::settings::value;
-use super::{Command, Statement, query, read_only};
+use super::{Command, Statement, query};
+use crate::syntax::ast::Name;
 use crate::syntax::{Parser, QuerySyntax, syntax_error, tokenize};
 
 /// The options of `copy`, checked and with their defaults.
@@ -23,7 +27,7 @@ pub struct CopyOptions {
     /// The ASCII character before a quote within a CSV field.
     pub escape: u8,
     /// The CSV columns that are always quoted.
-    pub forced_quotes: ForcedQuotes,
+    pub forced_quotes: ForcedColumns,
 }
 
 /// The formats of `copy`.
@@ -37,9 +41,9 @@ pub enum CopyFormat {
     Binary,
 }
 
-/// The value of `force_quote`.
+/// The value of `force_quote`, `force_null` or `force_not_null`.
 #[derive(Debug, Clone)]
-pub enum ForcedQuotes {
+pub enum ForcedColumns {
     /// All columns.
     All,
     /// The columns with these names.
@@ -56,7 +60,8 @@ struct GivenOptions {
     quote: Option<String>,
     escape: Option<String>,
     encoding: Option<String>,
-    forced_quotes: Option<ForcedQuotes>,
+    forced_quotes: Option<ForcedColumns>,
+    input: GivenInput,
 }
 
 pub(super) fn copy(parser: &mut Parser<'_>) -> Result<Statement> {
@@ -64,42 +69,50 @@ pub(super) fn copy(parser: &mut Parser<'_>) -> Result<Statement> {
         format: parser.eat("binary").then(|| "binary".to_owned()),
         ..GivenOptions::default()
     };
-    let source = if parser.peek() == "(" { query(enclosed(parser)?)? } else { table(parser)? };
-    if parser.eat("from") {
-        return Err(read_only("COPY FROM"));
-    }
-    parser.expect("to")?;
-    if parser.token().is_some_and(|token| token.symbol() != "stdout") {
-        return Err(parser
-            .unsupported("COPY to a file or a program")
-            .with_hint("Use COPY TO STDOUT, or \\copy in psql."));
-    }
-    parser.expect("stdout")?;
-    parser.eat("with");
-    if parser.eat("(") {
-        given.read(parser)?;
-        while parser.eat(",") {
-            given.read(parser)?;
+    let source = if parser.peek() == "(" {
+        query(enclosed(parser)?)?
+    } else {
+        let position = parser.position().0;
+        let table = parser.name()?;
+        let columns =
+            if parser.peek() == "(" { parser.enclosed_list(Parser::label)? } else { Vec::new() };
+        if parser.eat("from") {
+            return copy_from(parser, given, table, columns);
         }
-        parser.expect(")")?;
-        parser.finish()?;
-    }
-    while parser.token().is_some() {
-        given.read_old(parser)?;
-    }
+        selection(&table, &columns, position)?
+    };
+    parser.expect("to")?;
+    given.read_all(parser, "stdout")?;
+    parser.finish()?;
+    given.input.check_absent()?;
     Ok(Command::Copy(given.resolve()?).with(source))
 }
 
-/// Reads a table with an optional list of columns, and returns the query that selects them.
-fn table(parser: &mut Parser<'_>) -> Result<QuerySyntax> {
-    let position = parser.position().0;
-    let quoted = |parser: &mut Parser<'_>| Ok(quote_identifier(&parser.label()?).into_owned());
-    let mut name = vec![quoted(parser)?];
-    while parser.eat(".") {
-        name.push(quoted(parser)?);
+fn copy_from(
+    parser: &mut Parser<'_>,
+    mut given: GivenOptions,
+    table: Name,
+    columns: Vec<String>,
+) -> Result<Statement> {
+    given.read_all(parser, "stdin")?;
+    if parser.peek() == "where" {
+        return Err(parser.unsupported("WHERE in COPY FROM"));
     }
-    let columns =
-        if parser.peek() == "(" { parser.enclosed_list(quoted)?.join(",") } else { "*".to_owned() };
+    parser.finish()?;
+    if given.forced_quotes.is_some() {
+        return Err(Error::unsupported("FORCE_QUOTE in COPY FROM"));
+    }
+    let input = std::mem::take(&mut given.input);
+    let copy = CopyFrom::new(table, columns, given.resolve()?, input)?;
+    Ok(Statement::Command { command: Command::CopyFrom(Arc::new(copy)), query: None })
+}
+
+/// Returns the query that selects these columns of a table, or all if there are none.
+fn selection(table: &Name, columns: &[String], position: u32) -> Result<QuerySyntax> {
+    let parts = table.qualifiers.iter().chain([&table.last]);
+    let name: Vec<_> = parts.map(|part| quote_identifier(part)).collect();
+    let columns: Vec<_> = columns.iter().map(|column| quote_identifier(column)).collect();
+    let columns = if columns.is_empty() { "*".to_owned() } else { columns.join(",") };
     let mut tokens = tokenize(&format!("select {columns} from {}", name.join(".")))?;
     for token in &mut tokens {
         token.position = position;
@@ -108,18 +121,51 @@ fn table(parser: &mut Parser<'_>) -> Result<QuerySyntax> {
 }
 
 impl GivenOptions {
+    /// Reads the name of the client's stream, and the options after it.
+    fn read_all(&mut self, parser: &mut Parser<'_>, stream: &str) -> Result<()> {
+        if parser.token().is_some_and(|token| token.symbol() != stream) {
+            let hint = format!("Use {}, or \\copy in psql.", stream.to_uppercase());
+            return Err(parser.unsupported("COPY with a file or a program").with_hint(hint));
+        }
+        parser.expect(stream)?;
+        parser.eat("with");
+        if parser.eat("(") {
+            self.read(parser)?;
+            while parser.eat(",") {
+                self.read(parser)?;
+            }
+            return parser.expect(")");
+        }
+        while parser.token().is_some_and(|token| token.symbol() != "where") {
+            self.read_old(parser)?;
+        }
+        Ok(())
+    }
+
     fn read(&mut self, parser: &mut Parser<'_>) -> Result<()> {
         let name = parser.label()?;
         let option = match name.as_str() {
+            "header" if parser.token().is_some_and(|it| it.text.eq_ignore_ascii_case("match")) => {
+                parser.advance();
+                self.input.matches_header = true;
+                return set_once(&mut self.has_header, true);
+            }
+            "freeze" => return set_once(&mut self.input.freezes, flag(parser, &name)?),
+            "force_null" => return set_once(&mut self.input.null, forced_columns(parser)?),
+            "force_not_null" => return set_once(&mut self.input.not_null, forced_columns(parser)?),
             "header" => return set_once(&mut self.has_header, flag(parser, &name)?),
-            "force_quote" => return set_once(&mut self.forced_quotes, forced_quotes(parser)?),
+            "force_quote" => return set_once(&mut self.forced_quotes, forced_columns(parser)?),
             "format" => &mut self.format,
             "delimiter" => &mut self.delimiter,
             "null" => &mut self.null,
             "quote" => &mut self.quote,
             "escape" => &mut self.escape,
             "encoding" => &mut self.encoding,
-            _ => return Err(syntax_error(format!("COPY TO has no option \"{name}\""))),
+            "default" => &mut self.input.default,
+            "on_error" => &mut self.input.on_error,
+            "reject_limit" => &mut self.input.reject_limit,
+            "log_verbosity" => &mut self.input.verbosity,
+            _ => return Err(syntax_error(format!("COPY has no option \"{name}\""))),
         };
         parser.eat("as");
         set_once(option, value(parser)?)
@@ -130,8 +176,14 @@ impl GivenOptions {
             set_once(&mut self.format, parser.label()?)
         } else if parser.eat("header") {
             set_once(&mut self.has_header, true)
+        } else if parser.eat("freeze") {
+            set_once(&mut self.input.freezes, true)
+        } else if parser.eat("force null") {
+            set_once(&mut self.input.null, forced_columns(parser)?)
+        } else if parser.eat("force not null") {
+            set_once(&mut self.input.not_null, forced_columns(parser)?)
         } else if parser.eat("force quote") {
-            set_once(&mut self.forced_quotes, forced_quotes(parser)?)
+            set_once(&mut self.forced_quotes, forced_columns(parser)?)
         } else {
             self.read(parser)
         }
@@ -173,7 +225,7 @@ impl GivenOptions {
             null: self.null.unwrap_or_else(|| if is_csv { "" } else { "\\N" }.to_owned()),
             quote,
             escape: character(self.escape, quote)?,
-            forced_quotes: self.forced_quotes.unwrap_or(ForcedQuotes::Columns(Vec::new())),
+            forced_quotes: self.forced_quotes.unwrap_or(ForcedColumns::Columns(Vec::new())),
         };
         options.check_unambiguous()?;
         Ok(options)
@@ -200,13 +252,13 @@ impl CopyOptions {
     }
 }
 
-fn forced_quotes(parser: &mut Parser<'_>) -> Result<ForcedQuotes> {
+fn forced_columns(parser: &mut Parser<'_>) -> Result<ForcedColumns> {
     if parser.eat("*") {
-        Ok(ForcedQuotes::All)
+        Ok(ForcedColumns::All)
     } else if parser.peek() == "(" {
-        parser.enclosed_list(value).map(ForcedQuotes::Columns)
+        parser.enclosed_list(value).map(ForcedColumns::Columns)
     } else {
-        parser.list(Parser::identifier).map(ForcedQuotes::Columns)
+        parser.list(Parser::identifier).map(ForcedColumns::Columns)
     }
 }
 

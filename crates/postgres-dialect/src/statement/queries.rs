@@ -22,7 +22,7 @@ pub(super) fn explain(parser: &mut Parser<'_>) -> Result<Statement> {
     if matches!(parser.peek(), "execute" | "declare") {
         return Err(parser.unsupported("EXPLAIN of a statement that is not a query"));
     }
-    Ok(Command::Explain { analyzes }.with(query(parser.rest())?))
+    Command::Explain { analyzes }.with_query_or_write(parser.rest())
 }
 
 /// Returns the value of `analyze`. The other options only select details of PostgreSQL's plans.
@@ -64,7 +64,7 @@ pub(super) fn prepare(parser: &mut Parser<'_>) -> Result<Statement> {
         return Err(Error::unsupported("two-phase commit"));
     }
     parser.expect("as")?;
-    Ok(Command::Prepare { name, types }.with(query(parser.rest())?))
+    Command::Prepare { name, types }.with_query_or_write(parser.rest())
 }
 
 pub(super) fn execute(parser: &mut Parser<'_>) -> Result<Statement> {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use breccia_postgres_dialect::statement::{Assignment, Command, CopyOptions};
-use breccia_postgres_values::{Error, Result, SqlState};
+use breccia_postgres_values::{Error, Result, SqlState, Type, Value};
 
 use super::Connection;
 use super::portals::{Sink, Started, unknown_portal};
@@ -27,9 +27,13 @@ impl Connection<'_> {
             Command::Explain { analyzes } => {
                 return self.explain(portal, *analyzes).await.map(Started::Rows);
             }
-            Command::Execute(name) => return self.execute(name, portal).await.map(Started::Rows),
+            Command::Execute(name) => return self.execute(name, portal).await,
             Command::Fetch(fetch) => return self.fetch(fetch, portal, may_suspend).await,
             Command::Copy(options) => return self.copy(options, portal).await,
+            Command::CopyFrom(copy) => return self.copy_from(copy, portal).await,
+            Command::Define(_) => {
+                return self.start_write(&portal.prepared, &portal.parameters).await;
+            }
             Command::Transaction(command) => self.control_transaction(command).await?,
             Command::Declare(declare) => {
                 self.declare(declare, portal).await?;
@@ -82,15 +86,30 @@ impl Connection<'_> {
         Ok(Rows::complete(columns, rows, self.socket.account().reservation()))
     }
 
-    async fn execute(&mut self, name: &str, portal: &Portal) -> Result<Rows> {
+    async fn execute(&mut self, name: &str, portal: &Portal) -> Result<Started> {
         let prepared = Arc::clone(self.statement(name)?);
         if prepared.command.is_some() || prepared.is_empty() {
-            return Err(Error::unsupported("EXECUTE of a statement that is not a query"));
+            return Err(Error::unsupported(
+                "EXECUTE of a statement that is not a query or a write",
+            ));
         }
         let prepared = self.revalidate(name, prepared).await?;
-        let types = prepared.parameter_types.clone();
+        let values = self.arguments(name, portal, prepared.parameter_types.clone()).await?;
+        if prepared.write.is_some() {
+            return self.start_write(&prepared, &values).await;
+        }
+        self.start_query(prepared.plan()?, &values).await.map(Started::Rows)
+    }
+
+    /// Evaluates the arguments of `execute`.
+    async fn arguments(
+        &mut self,
+        name: &str,
+        portal: &Portal,
+        types: Vec<Type>,
+    ) -> Result<Arc<[Value]>> {
         if types.is_empty() {
-            return self.start_query(prepared.plan()?, &Arc::default()).await;
+            return Ok(Arc::default());
         }
         let arguments = portal.prepared.plan.as_ref();
         let Some(arguments) = arguments.filter(|plan| plan.columns.len() == types.len()) else {
@@ -102,16 +121,14 @@ impl Connection<'_> {
         let mut rows = self.start_query(arguments, &portal.parameters).await?;
         let row = rows.next(self.socket).await?.unwrap_or_default();
         let columns = Arc::clone(&rows.columns);
-        let values = self
-            .compute(false, move |scope, _| {
-                let typed = row.iter().cloned().zip(columns.iter()).zip(&types);
-                typed
-                    .map(|((value, column), &ty)| parameters::assign(value, column.ty, ty, scope))
-                    .map(retained)
-                    .collect()
-            })
-            .await?;
-        self.start_query(prepared.plan()?, &values).await
+        self.compute(false, move |scope, _| {
+            let typed = row.iter().cloned().zip(columns.iter()).zip(&types);
+            typed
+                .map(|((value, column), &ty)| parameters::assign(value, column.ty, ty, scope))
+                .map(retained)
+                .collect()
+        })
+        .await
     }
 
     async fn copy(&mut self, options: &CopyOptions, portal: &Portal) -> Result<Started> {

@@ -68,7 +68,8 @@ impl Connection<'_> {
                 self.start_work()?;
                 self.enter_implicit_block();
             }
-            let prepared = self.prepare(&script, index, Some(statement), Vec::new()).await?;
+            let prepared =
+                Box::pin(self.prepare(&script, index, Some(statement), Vec::new())).await?;
             let outcome = self.run_simple(prepared).await?;
             // The last statement must not be reported as complete before its commit.
             if index + 1 == count {
@@ -118,7 +119,7 @@ impl Connection<'_> {
         }
         let types =
             message.type_oids.into_iter().map(parameters::declared_type).collect::<Result<_>>()?;
-        let prepared = self.prepare(&script, 0, parsed.statements.pop(), types).await?;
+        let prepared = Box::pin(self.prepare(&script, 0, parsed.statements.pop(), types)).await?;
         // A statement that cannot be described, such as `show` of an unknown name, fails now.
         self.columns_of(&prepared)?;
         self.add_statement(name, prepared, false).await?;
@@ -163,7 +164,8 @@ impl Connection<'_> {
         let bytes: usize = encoded.iter().flatten().map(Bytes::len).sum();
         let is_light = bytes <= LIGHT_VALUES_BYTES_MAX
             && !prepared.parameter_types.iter().copied().any(can_expand);
-        self.compute(is_light, move |scope, budget| {
+        let catalog = self.catalog_for(&prepared).await?;
+        self.compute_in(catalog, is_light, move |scope, budget| {
             budget.charge(bytes)?;
             let typed = encoded.iter().zip(&prepared.parameter_types).enumerate();
             let values = typed.map(|(index, (bytes, &ty))| match bytes {

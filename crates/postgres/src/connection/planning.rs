@@ -3,14 +3,16 @@
 use std::sync::Arc;
 
 use breccia_postgres_dialect::statement::Command;
-use breccia_postgres_dialect::syntax::TEXT_BYTES_MAX;
-use breccia_postgres_dialect::{QuerySyntax, Statement, analyze, parse};
+use breccia_postgres_dialect::write::{self, WriteSyntax};
+use breccia_postgres_dialect::{Catalog, QuerySyntax, Statement, analyze, ddl, parse};
 use breccia_postgres_values::{Error, Result, SqlState, Type};
 use breccia_resources::memory::Reservation;
 
 use super::Connection;
 
-use crate::prepared::{NamedStatement, Plan, Prepared, Script, check_columns};
+use crate::prepared::{
+    NamedStatement, Namespace, Plan, Prepared, Script, WritePlan, check_columns,
+};
 
 /// The statements of a script.
 pub(super) struct Parsed {
@@ -20,10 +22,7 @@ pub(super) struct Parsed {
 
 impl Connection<'_> {
     pub(super) async fn script(&mut self, text: String) -> Result<Arc<Script>> {
-        if text.len() > TEXT_BYTES_MAX {
-            let message = format!("the SQL text exceeds the limit of {TEXT_BYTES_MAX} bytes");
-            return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
-        }
+        Script::check_length(&text)?;
         // A command holds copies of the names and values in its text.
         let memory = self.socket.reserve_for("", 2 * text.len()).await?;
         Ok(Arc::new(Script { text, _memory: memory }))
@@ -53,27 +52,55 @@ impl Connection<'_> {
             index,
             command: None,
             plan: None,
+            write: None,
             parameter_types: declared.iter().map(|ty| ty.unwrap_or(Type::TEXT)).collect(),
         };
-        let query = match statement {
-            None => return Ok(Arc::new(prepared)),
-            Some(Statement::Query(query)) => Some(query),
-            Some(Statement::Command { command, query }) => {
-                prepared.command = Some(command);
-                query
-            }
-            Some(Statement::Rejected(error)) => return self.check_not_failed(None).and(Err(error)),
+        let Some(statement) = statement else { return Ok(Arc::new(prepared)) };
+        prepared.command = match &statement {
+            Statement::Command { command, .. } => Some(command.clone()),
+            Statement::Write { command, .. } => command.clone(),
+            Statement::Query(_) | Statement::Rejected(_) => None,
         };
         self.check_not_failed(prepared.command.as_ref())?;
-        let Some(query) = query else { return Ok(Arc::new(prepared)) };
-        if let Some(Command::Prepare { types, .. }) = &prepared.command {
-            prepared.plan = Some(self.plan(script, query, types.clone()).await?);
-        } else {
-            let plan = self.plan(script, query, declared).await?;
-            prepared.parameter_types.clone_from(&plan.analyzed.parameters);
-            prepared.plan = Some(plan);
+        match &prepared.command {
+            Some(Command::Prepare { types, .. }) => {
+                let types = types.clone();
+                self.analyze(&mut prepared, statement, types).await?;
+            }
+            // Only a placeholder makes it necessary to resolve names before the execution.
+            Some(Command::Define(syntax)) if script.text.contains('$') => {
+                let syntax = Arc::clone(syntax);
+                prepared.parameter_types = self
+                    .compute(false, move |scope, _| ddl::parameters(&syntax, &declared, scope))
+                    .await?;
+            }
+            _ if matches!(statement, Statement::Command { query: None, .. }) => {}
+            _ => {
+                self.analyze(&mut prepared, statement, declared).await?;
+                prepared.parameter_types = prepared.inner_types()?.to_vec();
+            }
         }
         Ok(Arc::new(prepared))
+    }
+
+    /// Plans the query or the write of a statement, and stores the plan in `prepared`.
+    async fn analyze(
+        &mut self,
+        prepared: &mut Prepared,
+        statement: Statement,
+        declared: Vec<Option<Type>>,
+    ) -> Result<()> {
+        match statement {
+            Statement::Query(query) | Statement::Command { query: Some(query), .. } => {
+                prepared.plan = Some(self.plan(&prepared.script, query, declared).await?);
+            }
+            Statement::Write { syntax, .. } => {
+                prepared.write = Some(self.plan_write(&prepared.script, syntax, declared).await?);
+            }
+            Statement::Command { query: None, .. } => {}
+            Statement::Rejected(error) => return Err(error),
+        }
+        Ok(())
     }
 
     async fn plan(
@@ -82,15 +109,44 @@ impl Connection<'_> {
         query: QuerySyntax,
         declared: Vec<Option<Type>>,
     ) -> Result<Arc<Plan>> {
-        let catalog = Arc::downgrade(&self.catalog().await?);
-        let search_path = self.settings.values().search_path.clone();
+        let names = Namespace::new(&self.catalog().await?, &self.settings);
         let account = self.socket.account().clone();
         self.compute(script.is_light(), move |scope, budget| {
             let analyzed = analyze(&query, &declared, scope)?;
-            Plan::new(analyzed, catalog.clone(), search_path.clone(), account.reservation(), budget)
-                .map(Arc::new)
+            Plan::new(analyzed, names.clone(), account.reservation(), budget).map(Arc::new)
         })
         .await
+    }
+
+    async fn plan_write(
+        &mut self,
+        script: &Script,
+        syntax: WriteSyntax,
+        declared: Vec<Option<Type>>,
+    ) -> Result<Arc<WritePlan>> {
+        let names = Namespace::new(&self.catalog().await?, &self.settings);
+        let account = self.socket.account().clone();
+        self.compute(script.is_light(), move |scope, budget| {
+            let analyzed = write::analyze(&syntax, &declared, scope)?;
+            WritePlan::new(analyzed, names.clone(), account.reservation(), budget)
+        })
+        .await
+    }
+
+    /// Returns the catalog in which a statement runs. A prepared write by key saves the round trip
+    /// that confirms it.
+    pub(super) async fn catalog_for(&mut self, prepared: &Prepared) -> Result<Arc<Catalog>> {
+        if let Some(write) = &prepared.write
+            && prepared.command.is_none()
+            && self.catalog.is_none()
+            && write.is_checked_by_shard(&self.settings)
+        {
+            let known = self.client.database.known_catalog()?;
+            if write.names.is_current(&known, &self.settings) {
+                return Ok(known);
+            }
+        }
+        self.catalog().await
     }
 
     /// Analyzes the named statement again if its names may now mean something else.
@@ -99,8 +155,12 @@ impl Connection<'_> {
         name: &str,
         prepared: Arc<Prepared>,
     ) -> Result<Arc<Prepared>> {
-        let Some(plan) = &prepared.plan else { return Ok(prepared) };
-        if plan.is_current(&self.catalog().await?, self.settings.values().search_path.as_deref()) {
+        let names = match (&prepared.plan, &prepared.write) {
+            (Some(plan), _) => &plan.names,
+            (_, Some(write)) => &write.names,
+            _ => return Ok(prepared),
+        };
+        if names.is_current(&self.catalog_for(&prepared).await?, &self.settings) {
             return Ok(prepared);
         }
         let prepared = Box::pin(self.replan(&prepared)).await?;
@@ -111,19 +171,20 @@ impl Connection<'_> {
     }
 
     async fn replan(&mut self, prepared: &Prepared) -> Result<Arc<Prepared>> {
-        let previous = prepared.plan()?;
         let parsed = self.parse(&prepared.script).await?;
-        let Some(Statement::Query(query) | Statement::Command { query: Some(query), .. }) =
-            parsed.statements.into_iter().nth(prepared.index)
-        else {
-            return Err(Error::internal("the statement has no query"));
-        };
-        let types = previous.analyzed.parameters.iter().copied().map(Some).collect();
-        let plan = self.plan(&prepared.script, query, types).await?;
+        let statement = parsed.statements.into_iter().nth(prepared.index);
+        let statement =
+            statement.ok_or_else(|| Error::internal("the script lacks the statement"))?;
+        let types = prepared.inner_types()?.iter().copied().map(Some).collect();
+        let mut current = prepared.clone();
+        self.analyze(&mut current, statement, types).await?;
         if prepared.command.is_none() {
-            check_columns(&previous.columns, &plan.columns)?;
+            check_columns(
+                &prepared.columns().unwrap_or_default(),
+                &current.columns().unwrap_or_default(),
+            )?;
         }
-        Ok(Arc::new(Prepared { plan: Some(plan), ..prepared.clone() }))
+        Ok(Arc::new(current))
     }
 
     pub(super) fn statement(&self, name: &str) -> Result<&Arc<Prepared>> {
@@ -147,8 +208,11 @@ impl Connection<'_> {
                 format!("prepared statement \"{name}\" already exists"),
             ));
         }
-        let bytes =
+        let mut bytes =
             2 * (size_of::<Prepared>() + size_of_val(&*prepared.parameter_types)) + name.len();
+        if matches!(prepared.command, Some(Command::Define(_) | Command::CopyFrom(_))) {
+            bytes += prepared.script.syntax_bytes();
+        }
         let memory = Arc::new(self.socket.reserve_for(&name, bytes).await?);
         let statement = NamedStatement {
             prepared,

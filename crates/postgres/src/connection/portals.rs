@@ -83,11 +83,10 @@ impl Connection<'_> {
 
     /// Returns the columns of a statement's result, or `None` if it returns no rows.
     pub(super) fn columns_of(&self, prepared: &Prepared) -> Result<Option<Arc<[Output]>>> {
-        let of_query = |query: &Prepared| query.plan.as_ref().map(|plan| Arc::clone(&plan.columns));
         Ok(match &prepared.command {
-            None => of_query(prepared),
+            None => prepared.columns(),
             Some(Command::Execute(name)) => {
-                self.statement(name).ok().and_then(|query| of_query(query))
+                self.statement(name).ok().and_then(|query| query.columns())
             }
             Some(Command::Fetch(fetch)) if !fetch.is_move => {
                 self.portals.get(&fetch.cursor).and_then(|cursor| cursor.columns.clone())
@@ -112,23 +111,28 @@ impl Connection<'_> {
             return Ok(Outcome::Empty);
         }
         self.check_not_failed(portal.prepared.command.as_ref())?;
-        let mut rows = match (&portal.prepared.command, &portal.state) {
+        let started = match (&portal.prepared.command, &portal.state) {
             (Some(command), PortalState::Unstarted) => {
                 portal.state = PortalState::Spent;
-                match Box::pin(self.start_command(command, portal, limit.is_some())).await? {
-                    Started::Complete(tag) => return Ok(Outcome::Complete(tag)),
-                    Started::Rows(rows) => {
-                        check_columns(
-                            portal.columns.as_deref().unwrap_or_default(),
-                            &rows.columns,
-                        )?;
-                        rows
-                    }
+                let started =
+                    Box::pin(self.start_command(command, portal, limit.is_some())).await?;
+                if let Started::Rows(rows) = &started {
+                    check_columns(portal.columns.as_deref().unwrap_or_default(), &rows.columns)?;
                 }
+                started
             }
-            _ => self.take_rows(portal).await?,
+            (None, PortalState::Unstarted) if portal.prepared.write.is_some() => {
+                portal.state = PortalState::Spent;
+                Box::pin(self.start_write(&portal.prepared, &portal.parameters)).await?
+            }
+            _ => Started::Rows(self.take_rows(portal).await?),
+        };
+        let mut rows = match started {
+            Started::Complete(tag) => return Ok(Outcome::Complete(tag)),
+            Started::Rows(rows) => rows,
         };
         let count = self.deliver(&mut rows, limit, Sink::Client(&portal.formats)).await?;
+        let write = rows.write.clone();
         portal.state = PortalState::Open(rows);
         if limit == Some(count) {
             return Ok(Outcome::Suspended);
@@ -137,7 +141,7 @@ impl Connection<'_> {
             Some(Command::Show(_)) => "SHOW".to_owned(),
             Some(Command::Explain { .. }) => "EXPLAIN".to_owned(),
             Some(Command::Fetch(_)) => format!("FETCH {count}"),
-            _ => format!("SELECT {count}"),
+            _ => write.map_or_else(|| format!("SELECT {count}"), |write| write.tag(count)),
         }))
     }
 
@@ -148,7 +152,7 @@ impl Connection<'_> {
             // Reading the catalog checks that the user's credentials are still valid.
             PortalState::Open(rows) => self.catalog().await.map(|_| rows),
             PortalState::Unstarted
-                if portal.prepared.command.is_none() && !portal.prepared.is_empty() =>
+                if portal.prepared.command.is_none() && portal.prepared.plan.is_some() =>
             {
                 self.start_query(portal.prepared.plan()?, &portal.parameters).await
             }
@@ -227,7 +231,7 @@ impl Sink<'_, '_> {
     }
 }
 
-fn text_columns(names: &[&str]) -> Arc<[Output]> {
+pub(crate) fn text_columns(names: &[&str]) -> Arc<[Output]> {
     let column = |&name: &&str| Output {
         name: name.to_owned(),
         ty: Type::TEXT,

@@ -41,11 +41,15 @@ impl Connection<'_> {
     }
 
     pub(super) async fn explain(&mut self, portal: &Portal, analyzes: bool) -> Result<Rows> {
-        let plan = portal.prepared.plan()?;
         let columns = portal.columns.clone().unwrap_or_default();
         let memory = self.socket.account().reservation();
+        let mode = if analyzes { QueryMode::ExplainAnalyze } else { QueryMode::Explain };
+        if portal.prepared.write.is_some() {
+            let completed = self.write(&portal.prepared, &portal.parameters, None).await?;
+            return Ok(Rows::complete(columns, completed.rows, memory));
+        }
+        let plan = portal.prepared.plan()?;
         if !plan.is_local {
-            let mode = if analyzes { QueryMode::ExplainAnalyze } else { QueryMode::Explain };
             let results = self.submit(plan, &portal.parameters, mode).await?;
             return Ok(Rows::streamed(columns, results, memory));
         }
@@ -112,6 +116,15 @@ impl Connection<'_> {
         work: impl Fn(&Scope<'_>, &dyn Budget) -> Result<T> + Send + 'static,
     ) -> Result<T> {
         let catalog = self.catalog().await?;
+        self.compute_in(catalog, is_light, work).await
+    }
+
+    pub(super) async fn compute_in<T: Send + 'static>(
+        &mut self,
+        catalog: Arc<Catalog>,
+        is_light: bool,
+        work: impl Fn(&Scope<'_>, &dyn Budget) -> Result<T> + Send + 'static,
+    ) -> Result<T> {
         let context = self.context();
         let account = self.socket.account().clone();
         let run = move |session: SessionView| -> Result<_> {
@@ -134,7 +147,7 @@ impl Connection<'_> {
         Ok(output)
     }
 
-    fn session(&self) -> SessionView {
+    pub(super) fn session(&self) -> SessionView {
         SessionView {
             client: Arc::clone(&self.client),
             settings: Mutex::new(self.settings.clone()),

@@ -51,6 +51,12 @@ impl Connection<'_> {
         &mut self,
         command: &TransactionCommand,
     ) -> Result<&'static str> {
+        let commits = matches!(command, TransactionCommand::End { commits: true, .. });
+        if !commits && self.transaction().committed_writes > 0 {
+            return Err(Error::unsupported(
+                "a transaction block or a rollback that includes writes",
+            ));
+        }
         match command {
             TransactionCommand::Begin { modes, tag } => {
                 if self.transaction().is_explicit() {

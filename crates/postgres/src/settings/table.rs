@@ -32,6 +32,8 @@ pub(super) const DEFINITIONS: &[Definition] = &[
     define("breccia.allow_partial", "off", Bool, "Skips unavailable shards with a warning."),
     define("breccia.consistency", "linearizable", CONSISTENCY, "The consistency of each query."),
     define("breccia.max_staleness", "0", TIME, "How stale rows may be; 0 is linearizable."),
+    define("breccia.non_atomic", "off", Bool, "Lets a write of any size commit in parts."),
+    define("breccia.short_writes", "on", Bool, "Shards evaluate simple writes themselves."),
     define("breccia.strict", "off", Bool, "Fails on rows that do not fit their columns."),
     define("bytea_output", "hex", Fixed(&BYTEA_STYLES), "The text form of bytea."),
     define("check_function_bodies", "on", Bool, IGNORED),

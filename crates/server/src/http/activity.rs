@@ -11,8 +11,12 @@ use super::app::App;
 use super::listener::ClientAddress;
 
 /// The operations that run SQL. They name no table, because they can read several.
-const QUERIES: [&str; 3] =
-    ["POST /v1/sql", "breccia.v1.Sql/Query", "breccia.v1.ParameterizedSql/Query"];
+const QUERIES: [&str; 4] = [
+    "POST /v1/sql",
+    "POST /v1/statements",
+    "breccia.v1.Sql/Query",
+    "breccia.v1.ParameterizedSql/Query",
+];
 
 /// The address of the client that sent a request.
 pub(super) fn client_of(request: &Extensions) -> Option<IpAddr> {

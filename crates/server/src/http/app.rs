@@ -31,6 +31,8 @@ pub(crate) struct AppState {
     pub(crate) functions: breccia_functions::Functions,
     #[cfg(feature = "sql")]
     pub(crate) sql: breccia_sql::Sql,
+    #[cfg(feature = "sql")]
+    pub(crate) statements: Arc<super::statements::StatementRunner>,
     /// Canceled when the server shuts down, to end streams that would otherwise never end.
     pub(crate) closing: CancellationToken,
 }

@@ -22,6 +22,8 @@ const TIMEOUT_HEADER: &str = "grpc-timeout";
 const UPLOAD_SUFFIX: &str = "/import";
 /// The route of SQL queries, which run for as long as they make progress.
 const QUERY_ROUTE: &str = "/v1/sql";
+/// The route of SQL writes, which may change every row of a table.
+const STATEMENT_ROUTE: &str = "/v1/statements";
 
 /// The deadline that the client set, if any, together with the rest of the request's context.
 #[derive(Debug, Clone, Copy, Default)]
@@ -94,7 +96,9 @@ pub(crate) async fn enforce<F: Future<Output = Response>>(
         Err(error) => return refuse(error),
     };
     let route = request.extensions().get::<MatchedPath>();
-    let is_open_ended = |route: &str| route.ends_with(UPLOAD_SUFFIX) || route == QUERY_ROUTE;
+    let is_open_ended = |route: &str| {
+        route.ends_with(UPLOAD_SUFFIX) || matches!(route, QUERY_ROUTE | STATEMENT_ROUTE)
+    };
     let default = (!route.map(MatchedPath::as_str).is_some_and(is_open_ended))
         .then_some(REQUEST_DEADLINE_DEFAULT);
     request.extensions_mut().insert(asked);

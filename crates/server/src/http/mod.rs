@@ -27,6 +27,8 @@ mod indexes;
 mod maintenance;
 #[cfg(feature = "sql")]
 mod parameters;
+#[cfg(feature = "sql")]
+mod passes;
 mod reduction;
 mod scanner;
 mod service_admin;
@@ -34,6 +36,8 @@ mod services;
 mod splits;
 #[cfg(feature = "sql")]
 mod sql;
+#[cfg(feature = "sql")]
+mod statements;
 mod statistics;
 mod trace;
 mod transactions;

@@ -17,10 +17,14 @@ enum Rejection {
 }
 
 pub(super) fn from_json(json: &str) -> Result<Vec<Parameter>, RequestError> {
+    from_messages(messages(json)?)
+}
+
+pub(super) fn messages(json: &str) -> Result<Vec<QueryParameter>, RequestError> {
     if json.len() > ENCODED_BYTES_MAX {
         return Err(invalid(format!("the array is longer than {ENCODED_BYTES_MAX} bytes")));
     }
-    from_messages(breccia_api::parameters_from_json(json)?)
+    breccia_api::parameters_from_json(json)
 }
 
 pub(super) fn from_messages(messages: Vec<QueryParameter>) -> Result<Vec<Parameter>, RequestError> {

@@ -108,6 +108,8 @@ impl Server {
         let functions = config.extensions.functions(node.clone());
         let services = config.extensions.services(node.clone());
         let metrics = Metrics::new(&node, services.clone(), connections, config.collectors);
+        #[cfg(feature = "sql")]
+        node.passes().set_evaluator(Arc::new(breccia_statements::PassEvaluator));
         let app = App::new(AppState {
             services,
             page: config.extensions.page,
@@ -116,6 +118,8 @@ impl Server {
             sql: config.extensions.sql.unwrap_or_else(|| {
                 breccia_sql::Sql::new(node.clone(), functions.clone(), config.sql)
             }),
+            #[cfg(feature = "sql")]
+            statements: Arc::new(super::statements::StatementRunner::new(&node)),
             #[cfg(feature = "functions")]
             functions,
             node,

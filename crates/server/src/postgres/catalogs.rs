@@ -18,7 +18,7 @@ use super::refresh::SharedRefresh;
 const REFRESH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The catalogs of one node.
-pub(super) struct Catalogs {
+pub(crate) struct Catalogs {
     /// A handle with full access.
     node: Node,
     refresh: SharedRefresh,
@@ -35,7 +35,7 @@ struct Cache {
 }
 
 impl Catalogs {
-    pub(super) fn new(node: Node) -> Self {
+    pub(crate) fn new(node: Node) -> Self {
         Self { node, refresh: SharedRefresh::new(), cache: Mutex::default() }
     }
 

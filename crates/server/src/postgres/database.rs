@@ -1,4 +1,4 @@
-//! Runs the queries of one PostgreSQL connection with its user's permissions.
+//! Runs the statements of one PostgreSQL connection, or one API call, with its user's permissions.
 
 use std::net::IpAddr;
 use std::pin::pin;
@@ -7,27 +7,35 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
 use breccia_activity::{Source, Subject, trace};
-use breccia_node::{Consistency, Node, RequestContext};
+use breccia_node::passes::PassRequest;
+use breccia_node::{Consistency, Node, RequestContext, StatementId};
 use breccia_postgres::{
-    Database, Login, QueryEvent, QueryMode, QueryOptions, Results, StatementRecord,
+    Change, Database, Login, QueryEvent, QueryMode, QueryOptions, Results, StatementRecord,
+    WriteRequest,
 };
+use breccia_postgres_dialect::ddl::{DdlSyntax, Defined};
+use breccia_postgres_dialect::write::{Outcome, Written};
 use breccia_postgres_dialect::{Catalog, Translation};
-use breccia_postgres_values::Result;
+use breccia_postgres_values::{Result, Type};
 use breccia_sql::postgres::{Event, Mode, error_of};
 use breccia_sql::{Asked, Sql};
-use breccia_types::User;
+use breccia_statements::{Request, Statements};
 use breccia_types::reduce::{Gaps, Misfits};
-use futures::future::BoxFuture;
+use breccia_types::{RequestId, Right, User};
+use futures::future::{BoxFuture, TryFutureExt};
 use futures::stream::{self, StreamExt};
 use parking_lot::Mutex;
 
 use super::catalogs::Catalogs;
 use super::revocation::RevocationCheck;
 
-pub(super) struct NodeDatabase {
+pub(crate) struct NodeDatabase {
     /// A handle that checks the user's current permissions at every read.
     node: Node,
     sql: Sql,
+    statements: Statements,
+    id: Option<StatementId>,
+    pass: Option<PassRequest>,
     user: String,
     client: IpAddr,
     catalogs: Arc<Catalogs>,
@@ -43,10 +51,13 @@ struct CachedCatalog {
 }
 
 impl NodeDatabase {
-    pub(super) fn new(node: Node, login: Login<'_>, sql: &Sql, catalogs: Arc<Catalogs>) -> Self {
+    pub(crate) fn new(node: Node, login: Login<'_>, sql: &Sql, catalogs: Arc<Catalogs>) -> Self {
         Self {
             // The connection enforces `statement_timeout` by dropping the query.
             sql: sql.at(node.clone()).without_deadline(),
+            statements: Statements::new(node.clone(), sql),
+            id: None,
+            pass: None,
             node,
             user: login.user.to_owned(),
             client: login.peer.ip().to_canonical(),
@@ -56,7 +67,18 @@ impl NodeDatabase {
         }
     }
 
-    fn known_catalog(&self) -> Arc<Catalog> {
+    /// Gives the only statement of an API call its request id.
+    pub(crate) fn identify(&mut self, request_id: RequestId, statement: &[u8]) {
+        self.id = Some(StatementId::new(request_id, statement));
+        self.pass = Some(PassRequest::new(request_id, statement));
+    }
+
+    fn request<'a>(&self, request: WriteRequest<'a>) -> Request<'a> {
+        let WriteRequest { host, parameters, account, options, cancel } = request;
+        Request { host, parameters, account, options, cancel, id: self.id, pass: self.pass }
+    }
+
+    fn visible_tables(&self) -> Arc<Catalog> {
         let revision = self.node.state_revision();
         let mut cached = self.cached.lock();
         if let Some(cached) = cached.as_ref().filter(|cached| cached.revision == revision) {
@@ -94,13 +116,21 @@ impl Database for NodeDatabase {
         &self.user
     }
 
+    fn may(&self, right: Right, table: &str) -> bool {
+        self.node.check_right_on(right, table).is_ok()
+    }
+
     fn catalog(&self) -> BoxFuture<'_, Result<Arc<Catalog>>> {
         Box::pin(async move {
             let is_confirmed = self.catalogs.refresh().await;
             self.is_confirmed.store(is_confirmed, Ordering::Relaxed);
-            self.node.check_signed_in().map_err(|error| error_of(error.into()))?;
-            Ok(self.known_catalog())
+            self.known_catalog()
         })
+    }
+
+    fn known_catalog(&self) -> Result<Arc<Catalog>> {
+        self.node.check_signed_in().map_err(|error| error_of(error.into()))?;
+        Ok(self.visible_tables())
     }
 
     fn query(&self, translation: Translation, options: QueryOptions) -> Results {
@@ -137,6 +167,35 @@ impl Database for NodeDatabase {
                 Event::Warning(warning) => QueryEvent::Warning(warning),
             })
         }))
+    }
+
+    fn write<'a>(
+        &'a self,
+        change: Change<'a>,
+        request: WriteRequest<'a>,
+    ) -> BoxFuture<'a, Result<Outcome>> {
+        let request = self.request(request);
+        match change {
+            Change::Rows { write, mode: QueryMode::Rows } => {
+                Box::pin(self.statements.write(write, request))
+            }
+            Change::Rows { write, mode } => {
+                Box::pin(self.statements.explain(write, mode == QueryMode::ExplainAnalyze, request))
+            }
+            Change::Copy { target, data } => {
+                let copying = self.statements.copy(target, data, request);
+                Box::pin(copying.map_ok(|count| Outcome::Done(Written { count, rows: Vec::new() })))
+            }
+        }
+    }
+
+    fn define<'a>(
+        &'a self,
+        syntax: &'a DdlSyntax,
+        types: &'a [Option<Type>],
+        request: WriteRequest<'a>,
+    ) -> BoxFuture<'a, Result<Defined>> {
+        Box::pin(self.statements.define(syntax, types, self.request(request)))
     }
 
     /// The node has already written any refusal to the audit log.

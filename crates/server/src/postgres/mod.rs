@@ -10,4 +10,6 @@ mod catalogs;
 mod refresh;
 mod revocation;
 
+pub(crate) use catalogs::Catalogs;
+pub(crate) use database::NodeDatabase;
 pub use server::Server;

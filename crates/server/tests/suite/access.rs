@@ -29,11 +29,12 @@ use crate::support::{JSON, NDJSON, PATIENCE, Running};
 /// What load balancers ask.
 const FOR_STRANGERS: [&str; 3] = ["GET /health/live", "GET /health/serving", "GET /health/ready"];
 /// What says nothing, or only what its caller may see.
-const FOR_ALL_USERS: [&str; 12] = [
+const FOR_ALL_USERS: [&str; 13] = [
     "GET /",
     "GET /openapi.json",
     "GET /v1/functions",
     "GET /v1/indexes",
+    "GET /v1/passes",
     "GET /v1/tables",
     "GET /v1/services",
     "GET /v1/session",
@@ -45,7 +46,7 @@ const FOR_ALL_USERS: [&str; 12] = [
 ];
 /// What a user with any permission needs in order to find leaders.
 const FOR_ROUTING: [&str; 2] = ["GET /v1/nodes", "GET /v1/shards"];
-const METHODS_FOR_ALL_USERS: [&str; 12] = [
+const METHODS_FOR_ALL_USERS: [&str; 13] = [
     "/breccia.v1.Access/Authority",
     "/breccia.v1.Access/WhoAmI",
     "/breccia.v1.Admin/Nodes",
@@ -56,6 +57,7 @@ const METHODS_FOR_ALL_USERS: [&str; 12] = [
     "/breccia.v1.Inventory/Indexes",
     "/breccia.v1.Multiplex/Calls",
     "/breccia.v1.Replacement/ListPrevious",
+    "/breccia.v1.Sql/ListPasses",
     "/breccia.v1.Tables/List",
     "/breccia.v1.Tables/ListIndexes",
 ];

@@ -85,7 +85,7 @@ impl Rows {
             Format::Ndjson | Format::Csv | Format::Arrow => {}
             Format::Json => writeln!(out, "{}", self.document(end, took)?)?,
             Format::Table => {
-                write!(out, "{}", self.table()?)?;
+                write!(out, "{}", table(&self.columns, self.kept.iter().map(|row| row.get()))?)?;
                 if self.count > self.kept.len() {
                     let left_out = self.count - self.kept.len();
                     eprintln!(
@@ -98,17 +98,6 @@ impl Rows {
         out.flush()?;
         tell(end, took);
         Ok(())
-    }
-
-    fn table(&self) -> Result<String> {
-        let names: Vec<&str> = self.columns.iter().map(|column| column.name.as_str()).collect();
-        let mut table = TableView::new(&names);
-        for row in &self.kept {
-            let cells: HashMap<String, &RawValue> = serde_json::from_str(row.get())?;
-            let shown = names.iter().map(|name| cells.get(*name).map_or_else(String::new, shown));
-            table.row(shown);
-        }
-        Ok(if names.is_empty() { String::new() } else { format!("{table}\n") })
     }
 
     fn document(&self, end: &QueryEnd, took: Duration) -> Result<String> {
@@ -144,6 +133,21 @@ impl Rows {
         };
         Ok(serde_json::to_string(&document)?)
     }
+}
+
+/// Formats JSON objects as a table.
+pub(super) fn table<'a>(
+    columns: &[QueryColumn],
+    rows: impl Iterator<Item = &'a str>,
+) -> Result<String> {
+    let names: Vec<&str> = columns.iter().map(|column| column.name.as_str()).collect();
+    let mut table = TableView::new(&names);
+    for row in rows {
+        let cells: HashMap<String, &RawValue> = serde_json::from_str(row)?;
+        let shown = names.iter().map(|name| cells.get(*name).map_or_else(String::new, shown));
+        table.row(shown);
+    }
+    Ok(if names.is_empty() { String::new() } else { format!("{table}\n") })
 }
 
 /// Formats a cell. Numbers are not parsed, because a decimal can have more digits than a float.

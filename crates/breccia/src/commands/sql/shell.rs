@@ -6,7 +6,7 @@ use anyhow::Result;
 use rustyline::DefaultEditor;
 use rustyline::error::ReadlineError;
 
-use super::{SqlArgs, answer};
+use super::{SqlArgs, answer, write};
 use crate::client::Server;
 use crate::exit::Exit;
 
@@ -61,6 +61,11 @@ pub(super) async fn run(server: Server, args: SqlArgs) -> Result<Exit> {
             Line::Nothing => {}
             Line::Quit => break,
             Line::Help => println!("{HELP}"),
+            Line::Query(statement) if args.write && !only_reads(&statement) => {
+                if let Err(error) = write::run(&server, &args, &statement).await {
+                    eprintln!("error: {error:#}");
+                }
+            }
             Line::Query(query) => tokio::select! {
                 shown = answer::show(&server, &args, &query) => {
                     if let Err(error) = shown {
@@ -96,6 +101,12 @@ fn whole(typed: &str) -> Option<Line> {
         (_, Some(query)) => Some(Line::Query(query.to_owned())),
         (_, None) => None,
     }
+}
+
+/// Whether an input to a shell that allows writes is a plain query.
+fn only_reads(statement: &str) -> bool {
+    let first = statement.split_whitespace().next().unwrap_or_default();
+    ["describe", "select", "values"].iter().any(|word| first.eq_ignore_ascii_case(word))
 }
 
 fn columns_of(table: &str) -> String {

@@ -49,6 +49,8 @@ mod service_admin;
 mod services;
 #[cfg(feature = "sql")]
 mod sql;
+#[cfg(feature = "sql")]
+mod statements;
 mod statistics;
 mod tables;
 mod wire;
@@ -158,10 +160,15 @@ pub(crate) fn router(app: &App) -> Router {
     #[cfg(feature = "functions")]
     routes.add_service(bounded!(FunctionsServer::new(app.clone())));
     #[cfg(feature = "sql")]
-    routes.add_service(bounded!(SqlServer::new(app.clone()))).add_service(
-        bounded!(ParameterizedSqlServer::new(app.clone()))
-            .max_decoding_message_size(super::parameters::ENCODED_BYTES_MAX),
-    );
+    routes
+        .add_service(
+            bounded!(SqlServer::new(app.clone()))
+                .max_decoding_message_size(super::parameters::ENCODED_BYTES_MAX),
+        )
+        .add_service(
+            bounded!(ParameterizedSqlServer::new(app.clone()))
+                .max_decoding_message_size(super::parameters::ENCODED_BYTES_MAX),
+        );
     let generated = routes.routes().into_axum_router().reset_fallback();
     generated.merge(multiplex::router(app)).merge(reflection::router(app))
 }

@@ -8,8 +8,9 @@ use breccia_types::reduce::{Gaps, Misfits, Progress};
 use breccia_types::{RequestError, Right};
 use futures::stream::{StreamExt, TryStreamExt};
 use tonic::metadata::MetadataMap;
-use tonic::{Request, Status};
+use tonic::{Request, Status, Streaming};
 
+use super::statements::{cancel_pass, execute, list_passes};
 use super::{CallRejection, Messages, status_of, wire};
 use crate::http::app::App;
 use crate::http::deadline::Deadline;
@@ -21,6 +22,9 @@ impl Sql for App {
 
     methods! {
         query []: v1::QueryRequest => Messages<v1::QueryResponse>,
+        execute []: Streaming<v1::ExecuteRequest> => Messages<v1::ExecuteResponse>,
+        list_passes []: v1::ListPassesRequest => v1::ListPassesResponse,
+        cancel_pass []: v1::CancelPassRequest => v1::TablePass,
     }
 }
 

@@ -32,6 +32,8 @@ mod service_admin;
 mod services;
 #[cfg(feature = "sql")]
 mod sql;
+#[cfg(feature = "sql")]
+mod statements;
 mod statistics;
 mod tables;
 mod transactions;

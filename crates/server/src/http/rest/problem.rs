@@ -11,6 +11,8 @@ use breccia_types::{Actor, RequestError};
 use serde::Serialize;
 
 use crate::http::admission::Overload;
+#[cfg(feature = "sql")]
+use crate::http::statements::StatementFailure;
 use crate::status::{BUSY, BUSY_CODE, actor_name, codes_of};
 
 const MEDIA_TYPE: HeaderValue = HeaderValue::from_static("application/problem+json");
@@ -26,6 +28,7 @@ pub(crate) struct Problem {
     actor: Actor,
     /// The gRPC code with which a service function rejected the call.
     grpc: Option<tonic::Code>,
+    sqlstate: Option<Box<str>>,
 }
 
 /// A problem as JSON.
@@ -40,6 +43,8 @@ pub(crate) struct ProblemBody {
     instance: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     grpc: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    sqlstate: Option<Box<str>>,
 }
 
 impl Problem {
@@ -74,7 +79,7 @@ impl Problem {
     pub(crate) fn no_such_route(path: &str) -> Self {
         let hint = match path.contains("/rows/") {
             true => "encode a slash in a key as %2F",
-            false if cfg!(not(feature = "sql")) && path == "/v1/sql" => {
+            false if cfg!(not(feature = "sql")) && matches!(path, "/v1/sql" | "/v1/statements") => {
                 "this node was built without the Cargo feature `sql`"
             }
             false if cfg!(not(feature = "functions")) && path.starts_with("/v1/functions") => {
@@ -109,7 +114,15 @@ impl Problem {
     /// A service function failed.
     pub(crate) fn service_failed(detail: String) -> Self {
         let (status, title) = (StatusCode::INTERNAL_SERVER_ERROR, "Service failed");
-        Self { status, code: "service-failed", title, detail, actor: Actor::Operator, grpc: None }
+        Self {
+            status,
+            code: "service-failed",
+            title,
+            detail,
+            actor: Actor::Operator,
+            grpc: None,
+            sqlstate: None,
+        }
     }
 
     /// The route does not accept the body's content type.
@@ -159,6 +172,7 @@ impl Problem {
             detail,
             actor: Actor::Operator,
             grpc: None,
+            sqlstate: None,
         }
     }
 
@@ -178,6 +192,7 @@ impl Problem {
             actor: actor_name(self.actor),
             instance,
             grpc: self.grpc.map(|code| format!("{code:?}")),
+            sqlstate: self.sqlstate,
         }
     }
 
@@ -187,7 +202,7 @@ impl Problem {
         title: &'static str,
         detail: String,
     ) -> Self {
-        Self { status, code, title, detail, actor: Actor::Fix, grpc: None }
+        Self { status, code, title, detail, actor: Actor::Fix, grpc: None, sqlstate: None }
     }
 }
 
@@ -201,7 +216,17 @@ impl From<RequestError> for Problem {
             detail: error.to_string(),
             actor: error.actor(),
             grpc: None,
+            sqlstate: None,
         }
+    }
+}
+
+#[cfg(feature = "sql")]
+impl From<StatementFailure> for Problem {
+    fn from(failure: StatementFailure) -> Self {
+        let StatementFailure { state, message, codes, code, actor } = failure;
+        let sqlstate = Some(state.as_str().into());
+        Self { actor, sqlstate, ..Self::fix(codes.http, code, codes.title, message) }
     }
 }
 
@@ -214,6 +239,7 @@ impl From<Overload> for Problem {
             detail: overload.to_string(),
             actor: Actor::Retry,
             grpc: None,
+            sqlstate: None,
         }
     }
 }
@@ -255,7 +281,7 @@ impl OnlyOnce {
              Idempotency-Key with each write",
             problem.detail
         );
-        Problem::fix(StatusCode::CONFLICT, problem.code, problem.title, detail)
+        Problem { status: StatusCode::CONFLICT, actor: Actor::Fix, detail, ..problem }
     }
 }
 

@@ -11,12 +11,12 @@ use tonic::Status;
 
 #[cfg(feature = "functions")]
 use super::functions;
-#[cfg(feature = "sql")]
-use super::sql;
 use super::{
     admin, backups, batch, changes, history, import, indexes, members, methods, openapi, pages,
     reduce, replacement, rows, scan, service_admin, statistics, tables, transactions, users,
 };
+#[cfg(feature = "sql")]
+use super::{sql, statements};
 use crate::http::access::{Rights, permit};
 use crate::http::app::App;
 use crate::http::grpc;
@@ -113,6 +113,13 @@ fn data_routes() -> Vec<Route> {
         Route::at("/v1/tables/{table}/call/{function}").post(Read, functions::call),
         #[cfg(feature = "sql")]
         Route::at("/v1/sql").post(Read, sql::query),
+        // The handlers that change something accept `write` or `manage`.
+        #[cfg(feature = "sql")]
+        Route::at("/v1/statements").post(None, statements::execute),
+        #[cfg(feature = "sql")]
+        Route::at("/v1/passes").get(None, statements::list_passes),
+        #[cfg(feature = "sql")]
+        Route::at("/v1/passes/{id}/cancel").post(None, statements::cancel_pass),
         Route::at("/v1/services").get(None, methods::list),
     ]
 }

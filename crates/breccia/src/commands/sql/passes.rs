@@ -1,0 +1,37 @@
+//! Lists and cancels passes.
+
+use anyhow::Result;
+use breccia_api::v1::ListPassesResponse;
+use indicatif::HumanCount;
+
+use super::SqlArgs;
+use crate::client::Server;
+use crate::exit::Exit;
+use crate::output::{write_json, write_line};
+use crate::table_view::TableView;
+
+/// Prints all passes, or the one that it has canceled.
+pub(super) async fn run(server: &Server, args: &SqlArgs) -> Result<Exit> {
+    let passes = match args.cancel {
+        Some(id) => vec![server.ask(server.cancel_pass(id)).await?],
+        None => server.ask(server.passes()).await?,
+    };
+    if args.server.json {
+        return write_json(&ListPassesResponse { passes }).map(|()| Exit::Done);
+    }
+    let mut table =
+        TableView::new(&["id", "table", "kind", "state", "shards", "read", "changed", "reason"]);
+    for pass in passes {
+        table.row([
+            pass.id.to_string(),
+            pass.table,
+            pass.kind,
+            pass.state,
+            format!("{}/{}", pass.shards_done, pass.shards),
+            HumanCount(pass.rows_read).to_string(),
+            HumanCount(pass.rows_changed).to_string(),
+            pass.reason.unwrap_or_default(),
+        ]);
+    }
+    write_line(&table.to_string()).map(|()| Exit::Done)
+}

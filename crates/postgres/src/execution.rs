@@ -1,0 +1,253 @@
+//! One execution of a write, which is planned again while the node's tables prove outdated.
+
+use std::sync::Arc;
+
+use breccia_postgres_dialect::ddl::{DdlSyntax, Defined};
+use breccia_postgres_dialect::statement::Command;
+use breccia_postgres_dialect::write::{self, Host, Outcome, Pending, REPLANS_MAX, Work};
+use breccia_postgres_dialect::{Budget, Catalog, Scope, Statement, parse};
+use breccia_postgres_values::{Context, Error, Result, SqlState, Type, Value};
+use breccia_resources::memory::Account;
+use futures::future::{BoxFuture, TryFutureExt};
+use parking_lot::Mutex;
+use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
+
+use crate::backend::{Change, Database, QueryMode, WriteRequest};
+use crate::interrupts::canceling;
+use crate::limits::CANCEL_TIMEOUT;
+use crate::prepared::{Namespace, Prepared, WritePlan, check_columns};
+use crate::session::{SessionBudget, SessionView};
+use crate::workers::Workers;
+
+/// The state that a write needs. It is a copy, so a connection can watch its socket meanwhile.
+pub(crate) struct Execution<'a> {
+    pub(crate) catalog: Arc<Catalog>,
+    pub(crate) context: Context,
+    pub(crate) session: SessionView,
+    pub(crate) workers: &'a Workers,
+    pub(crate) account: Account,
+    pub(crate) cancel: &'a CancellationToken,
+    pub(crate) notify: &'a (dyn Fn(Error) + Sync),
+}
+
+/// The result of a write.
+pub(crate) struct Completed {
+    pub(crate) tag: String,
+    pub(crate) count: u64,
+    pub(crate) rows: Vec<Vec<Value>>,
+}
+
+pub(crate) type Running<'a> = BoxFuture<'a, Result<Completed>>;
+
+impl Execution<'_> {
+    /// Runs a write or a definition, or else `copy`.
+    pub(crate) async fn run(
+        &mut self,
+        prepared: &Prepared,
+        parameters: &Arc<[Value]>,
+        copy: Option<Change<'_>>,
+    ) -> Result<Completed> {
+        if let Some(plan) = &prepared.write {
+            return self.write(prepared, Arc::clone(plan), parameters).await;
+        }
+        if let Some(Command::Define(syntax)) = &prepared.command {
+            return self.define(syntax, &prepared.parameter_types, parameters).await;
+        }
+        let copy = copy.ok_or_else(|| Error::internal("the statement does not write"))?;
+        // The client cannot be asked to send its data again.
+        let Outcome::Done(written) = self.database().write(copy, self.request(parameters)).await?
+        else {
+            return Err(write::outdated());
+        };
+        let count = written.count;
+        Ok(Completed { tag: format!("COPY {count}"), count, rows: Vec::new() })
+    }
+
+    async fn write(
+        &mut self,
+        prepared: &Prepared,
+        mut plan: Arc<WritePlan>,
+        parameters: &Arc<[Value]>,
+    ) -> Result<Completed> {
+        let mode = match prepared.command {
+            Some(Command::Explain { analyzes: true }) => QueryMode::ExplainAnalyze,
+            Some(Command::Explain { analyzes: false }) => QueryMode::Explain,
+            _ => QueryMode::Rows,
+        };
+        for _ in 0..=REPLANS_MAX {
+            if !plan.names.is_current(&self.catalog, self.session.settings.get_mut()) {
+                plan = Box::pin(self.replan(prepared)).await?;
+            }
+            let change = Change::Rows { write: &plan.analyzed, mode };
+            let result = self.database().write(change, self.request(parameters)).await;
+            let rejection = match result {
+                Ok(Outcome::Done(written)) => {
+                    let tag = plan.analyzed.tag(written.count);
+                    return Ok(Completed { tag, count: written.count, rows: written.rows });
+                }
+                Ok(Outcome::Outdated) => None,
+                // The node may have applied an outdated schema before any shard was asked.
+                Err(error)
+                    if is_rejection(&error)
+                        && plan.is_checked_by_shard(self.session.settings.get_mut()) =>
+                {
+                    Some(error)
+                }
+                Err(error) => return Err(error),
+            };
+            self.refresh().await?;
+            let table = &plan.analyzed.table;
+            if let Some(error) =
+                rejection.filter(|_| self.catalog.table(&table.name) == Some(table))
+            {
+                return Err(error);
+            }
+        }
+        Err(write::outdated())
+    }
+
+    async fn replan(&self, prepared: &Prepared) -> Result<Arc<WritePlan>> {
+        let names = self.names();
+        let memory = self.account.reservation();
+        let prepared = prepared.clone();
+        self.on_worker(move |scope, budget| {
+            budget.charge(prepared.script.syntax_bytes())?;
+            let statement = parse(&prepared.script.text)?.into_iter().nth(prepared.index);
+            let Some(Statement::Write { syntax, .. }) = statement else {
+                return Err(Error::internal("the script lacks the write"));
+            };
+            let types: Vec<_> = prepared.inner_types()?.iter().copied().map(Some).collect();
+            let analyzed = write::analyze(&syntax, &types, scope)?;
+            check_columns(
+                &prepared.columns().unwrap_or_default(),
+                analyzed.outputs.as_deref().unwrap_or_default(),
+            )?;
+            WritePlan::new(analyzed, names, memory, budget)
+        })
+        .await
+    }
+
+    async fn define(
+        &mut self,
+        syntax: &DdlSyntax,
+        types: &[Type],
+        parameters: &Arc<[Value]>,
+    ) -> Result<Completed> {
+        let types: Vec<_> = types.iter().copied().map(Some).collect();
+        for _ in 0..=REPLANS_MAX {
+            let defined = self.database().define(syntax, &types, self.request(parameters)).await?;
+            if let Defined::Done { tag, count } = defined {
+                return Ok(Completed { tag, count, rows: Vec::new() });
+            }
+            self.refresh().await?;
+        }
+        Err(write::outdated())
+    }
+
+    async fn refresh(&mut self) -> Result<()> {
+        let catalog = self.database().catalog().await?;
+        self.catalog = catalog;
+        if self.cancel.is_cancelled() { Err(canceling("user request")) } else { Ok(()) }
+    }
+
+    pub(crate) fn names(&self) -> Namespace {
+        Namespace::new(&self.catalog, &self.session.settings.lock())
+    }
+
+    fn database(&self) -> &dyn Database {
+        &*self.session.client.database
+    }
+
+    fn request<'a>(&'a self, parameters: &'a Arc<[Value]>) -> WriteRequest<'a> {
+        let options = self.session.settings.lock().values().write;
+        WriteRequest {
+            host: self,
+            parameters,
+            account: &self.account,
+            options,
+            cancel: self.cancel,
+        }
+    }
+
+    pub(crate) fn on_worker<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&Scope<'_>, &dyn Budget) -> Result<T> + Send + 'static,
+    ) -> BoxFuture<'_, Result<T>> {
+        let catalog = Arc::clone(&self.catalog);
+        let context = self.context.clone();
+        let memory = self.account.reservation();
+        let session = SessionView {
+            client: Arc::clone(&self.session.client),
+            settings: Mutex::new(self.session.settings.lock().clone()),
+            statements: Arc::clone(&self.session.statements),
+            cursors: self.session.cursors.clone(),
+            waiter: None,
+        };
+        let running = self.workers.run(self.account.clone(), move |waiter| {
+            let session = SessionView { waiter: Some(waiter), ..session };
+            let scope = Scope { catalog: &catalog, session: &session, context: &context };
+            let output = work(&scope, &SessionBudget::new(&session, memory))?;
+            Ok((output, session.settings.into_inner()))
+        });
+        Box::pin(running.map_ok(move |(output, settings)| {
+            *self.session.settings.lock() = settings;
+            output
+        }))
+    }
+}
+
+impl Host for Execution<'_> {
+    fn scope(&self) -> Scope<'_> {
+        Scope { catalog: &self.catalog, session: &self.session, context: &self.context }
+    }
+
+    fn compute(&self, work: Work) -> Pending<'_> {
+        self.on_worker(work)
+    }
+
+    fn notice(&self, notice: Error) {
+        (self.notify)(notice);
+    }
+}
+
+/// Whether an error says that a value does not fit a schema.
+fn is_rejection(error: &Error) -> bool {
+    matches!(error.state().as_str().get(..2), Some("0A" | "22" | "23"))
+}
+
+/// Asks a write to stop because of `cause`, and returns what has really happened.
+pub(crate) async fn stop(
+    running: Running<'_>,
+    cancel: &CancellationToken,
+    cause: &Error,
+) -> Result<Completed> {
+    cancel.cancel();
+    let Ok(result) = timeout(CANCEL_TIMEOUT, running).await else {
+        let message = "the statement could not be stopped, and may still take effect";
+        return Err(Error::new(SqlState::STATEMENT_COMPLETION_UNKNOWN, message)
+            .with_hint("`breccia sql --passes` lists the changes that are still running."));
+    };
+    let plain = canceling("user request");
+    result.map_err(|error| {
+        if error.state() != SqlState::QUERY_CANCELED || *cause == plain {
+            error
+        } else if error == plain {
+            cause.clone()
+        } else {
+            cause.clone().with_detail(error.detail().unwrap_or(error.message()))
+        }
+    })
+}
+
+/// Converts an error that follows committed writes. With its own SQLSTATE, it would claim that they
+/// were rolled back, and a client might repeat them.
+pub(crate) fn after_commit(error: &Error, writes: u64) -> Error {
+    let committed = if writes == 1 { "1 write".to_owned() } else { format!("{writes} writes") };
+    let message = format!("{error} (SQLSTATE {}), after {committed} had committed", error.state());
+    let converted = Error::new(SqlState::STATEMENT_COMPLETION_UNKNOWN, message).with_hint(
+        "Each write commits by itself, and is not rolled back. Do not repeat those writes.",
+    );
+    let converted = error.detail().into_iter().fold(converted, Error::with_detail);
+    error.context().into_iter().fold(converted, Error::with_context)
+}

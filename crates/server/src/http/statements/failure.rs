@@ -1,0 +1,67 @@
+//! Gives the error of a statement its status in gRPC and REST.
+
+use axum::http::StatusCode;
+use breccia_postgres_values::{Error, SqlState};
+use breccia_types::Actor;
+use tonic::Code;
+
+use crate::status::Codes;
+
+/// A statement that has failed, and who must act.
+#[derive(Debug)]
+pub(crate) struct StatementFailure {
+    pub(crate) state: SqlState,
+    pub(crate) message: String,
+    pub(crate) codes: Codes,
+    pub(crate) code: &'static str,
+    pub(crate) actor: Actor,
+}
+
+impl StatementFailure {
+    pub(crate) fn new(error: &Error, is_non_atomic: bool) -> Self {
+        use Actor::{Fix, Operator, Retry};
+        use StatusCode as Http;
+        const FAILED: &str = "statement-failed";
+        let state = error.state();
+        let (grpc, http, code, actor) = match state.as_str() {
+            "40003" => (Code::Unknown, Http::BAD_GATEWAY, "outcome-unknown", Retry),
+            "28000" => (Code::Unauthenticated, Http::UNAUTHORIZED, "unauthenticated", Fix),
+            "42501" => (Code::PermissionDenied, Http::FORBIDDEN, "not-permitted", Fix),
+            "23505" | "42P07" => (Code::AlreadyExists, Http::CONFLICT, FAILED, Fix),
+            // A non-atomic statement may have changed rows, so nothing must repeat it automatically.
+            "40001" | "53000" | "55P03" | "57P01" if !is_non_atomic => {
+                (Code::Unavailable, Http::SERVICE_UNAVAILABLE, FAILED, Retry)
+            }
+            "53100" | "58030" | "XX000" => {
+                (Code::Internal, Http::INTERNAL_SERVER_ERROR, FAILED, Operator)
+            }
+            _ => (Code::FailedPrecondition, Http::UNPROCESSABLE_ENTITY, FAILED, Fix),
+        };
+        let is_unknown = state == SqlState::STATEMENT_COMPLETION_UNKNOWN;
+        let title = if is_unknown { "Outcome unknown" } else { "Statement failed" };
+        Self { state, message: describe(error), codes: Codes { grpc, http, title }, code, actor }
+    }
+}
+
+/// Joins the parts of an error or a notice, which may quote long values.
+pub(super) fn describe(error: &Error) -> String {
+    let mut text = format!("{:.1000}", error.message());
+    text.extend(error.position().map(|position| format!(" at character {position}")));
+    text.extend(error.context().map(|context| format!(" ({context:.1000})")));
+    let sentences = error.detail().into_iter().chain(error.hint());
+    text.extend(sentences.map(|sentence| format!(". {:.1000}", sentence.trim_end_matches('.'))));
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_atomic_statement_invites_a_retry() {
+        let conflict = Error::new(SqlState::SERIALIZATION_FAILURE, "conflict");
+        assert_eq!(StatementFailure::new(&conflict, false).actor, Actor::Retry);
+        let partial = StatementFailure::new(&conflict, true);
+        assert!(partial.actor == Actor::Fix && partial.codes.http.is_client_error());
+    }
+}

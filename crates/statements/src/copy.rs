@@ -1,0 +1,83 @@
+//! `copy … from stdin`: decodes a client's data on worker threads, and loads the rows.
+
+mod binary;
+mod fields;
+mod lines;
+mod reader;
+#[cfg(test)]
+mod tests;
+
+use std::sync::Arc;
+
+use breccia_postgres_dialect::statement::CopyTarget;
+use breccia_postgres_dialect::write::outdated;
+use breccia_postgres_values::{Error, Result, SqlState};
+use breccia_resources::memory::Reservation;
+use breccia_types::Right;
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use futures::stream::{BoxStream, StreamExt, try_unfold};
+
+use self::reader::Reader;
+use crate::load::{Batch, Destination};
+use crate::request::grow;
+use crate::{Request, Statements, error_of};
+
+struct Input<'a> {
+    data: BoxStream<'static, Bytes>,
+    reader: Reader,
+    memory: Reservation,
+    request: Request<'a>,
+}
+
+impl Statements {
+    /// Loads `data`, which may be split anywhere and must end only if it is complete. Returns the
+    /// number of rows.
+    pub fn copy<'a>(
+        &'a self,
+        target: Arc<CopyTarget>,
+        data: BoxStream<'static, Bytes>,
+        request: Request<'a>,
+    ) -> BoxFuture<'a, Result<u64>> {
+        Box::pin(async move {
+            self.node.check_right(Right::Write).map_err(error_of)?;
+            let name = &target.table.name;
+            let table = self.node.table(name).await.map_err(error_of)?;
+            if table.id.get() != target.table.id {
+                return Err(outdated());
+            }
+            let reader = Reader::new(Arc::clone(&target));
+            let input = Input { data, reader, memory: request.account.reservation(), request };
+            let destination = Destination::new(&self.node, name, &table, &target.schema);
+            destination.load(input.into_batches(), request).await
+        })
+    }
+}
+
+impl<'a> Input<'a> {
+    fn into_batches(self) -> BoxStream<'a, Result<Batch>> {
+        try_unfold(self, Self::next_batch).boxed()
+    }
+
+    async fn next_batch(self) -> Result<Option<(Batch, Self)>> {
+        let Self { mut data, mut reader, memory, request } = self;
+        if reader.is_drained() {
+            if reader.has_all_data() {
+                return Ok(None);
+            }
+            let chunk = request.interruptible(async { Ok(data.next().await) }).await?;
+            reader.push(chunk.as_deref());
+            grow(&memory, reader.size_bytes().saturating_sub(memory.bytes())).await?;
+        }
+        let (batch, mut reader) =
+            request.compute(move |scope, _| Ok((reader.read(scope.context)?, reader))).await?;
+        for notice in reader.take_notices() {
+            request.host.notice(Error::new(SqlState::SUCCESSFUL_COMPLETION, notice));
+        }
+        Ok(Some((batch, Self { data, reader, memory, request })))
+    }
+}
+
+fn malformed(message: impl Into<String>) -> Error {
+    Error::new(SqlState::BAD_COPY_FILE_FORMAT, message)
+}

@@ -1,0 +1,206 @@
+//! Loads a stream of new rows into a table.
+//!
+//! Rows that fit into a transaction are inserted by one. A larger load fills a private copy of an
+//! empty table and publishes it, or else must be non-atomic. Every row is an edit that fails if its
+//! key exists, so the shards find all duplicates.
+
+mod rounds;
+mod source;
+
+use std::sync::Arc;
+
+use breccia_node::Node;
+use breccia_postgres_values::{Error, Result, SqlState, Value};
+use breccia_schema::Schema;
+use breccia_types::Table;
+use breccia_types::edit::Report;
+use breccia_types::limits::{TRANSACTION_BYTES_MAX, TRANSACTION_COMMANDS_MAX};
+use futures::future::BoxFuture;
+use futures::stream::{BoxStream, StreamExt, TryStreamExt};
+
+use self::rounds::Progress;
+use self::source::{Round, Source};
+use crate::request::canceled;
+use crate::{Request, Statements, error_of};
+
+/// Batches of rows whose values have the types of their columns.
+pub(crate) type Batches<'a> = BoxStream<'a, Result<Vec<Vec<Value>>>>;
+
+/// The rows of a query, and the table that they are for.
+pub(crate) struct Load<'a> {
+    /// The table's name in messages.
+    pub(crate) name: &'a str,
+    pub(crate) table: &'a Arc<Table>,
+    pub(crate) schema: &'a Arc<Schema>,
+    /// The positions of the columns for which the rows have values. The others get their defaults.
+    pub(crate) columns: &'a [usize],
+    pub(crate) rows: Batches<'a>,
+}
+
+/// Rows that have values for the same columns.
+pub(crate) struct Batch {
+    pub(crate) columns: Vec<usize>,
+    pub(crate) rows: Vec<InputRow>,
+}
+
+pub(crate) struct InputRow {
+    /// The line in the data of a `copy`, or zero.
+    pub(crate) line: u64,
+    pub(crate) values: Vec<Value>,
+}
+
+/// A live table or a private copy, as one user writes to it.
+#[derive(Clone)]
+pub(crate) struct Destination {
+    node: Node,
+    name: Arc<str>,
+    table: Arc<Table>,
+    schema: Arc<Schema>,
+}
+
+impl Statements {
+    /// Inserts rows into a live table, and returns their number.
+    pub(crate) fn load<'a>(
+        &self,
+        load: Load<'a>,
+        request: Request<'a>,
+    ) -> BoxFuture<'a, Result<u64>> {
+        let destination = Destination::new(&self.node, load.name, load.table, load.schema);
+        destination.load(load.into_batches(), request)
+    }
+
+    /// Fills a private copy, which the caller publishes, or discards after an error.
+    pub(crate) fn load_staged<'a>(
+        &self,
+        load: Load<'a>,
+        request: Request<'a>,
+    ) -> BoxFuture<'a, Result<u64>> {
+        let destination = Destination::new(&self.node, load.name, load.table, load.schema);
+        let source = Source::new(destination.clone(), load.into_batches(), request);
+        Box::pin(async move { staged_result(destination.write_all(None, source, request).await) })
+    }
+}
+
+impl<'a> Load<'a> {
+    fn into_batches(self) -> BoxStream<'a, Result<Batch>> {
+        let columns = self.columns;
+        let batches = self.rows.map_ok(move |rows| Batch {
+            columns: columns.to_vec(),
+            rows: rows.into_iter().map(|values| InputRow { line: 0, values }).collect(),
+        });
+        batches.boxed()
+    }
+}
+
+impl InputRow {
+    pub(crate) fn size_bytes(&self) -> usize {
+        size_of::<Self>() + self.values.iter().map(Value::size_bytes).sum::<usize>()
+    }
+}
+
+impl Destination {
+    pub(crate) fn new(node: &Node, name: &str, table: &Arc<Table>, schema: &Arc<Schema>) -> Self {
+        Self {
+            node: node.clone(),
+            name: name.into(),
+            table: Arc::clone(table),
+            schema: Arc::clone(schema),
+        }
+    }
+
+    pub(crate) fn load<'a>(
+        self,
+        batches: BoxStream<'a, Result<Batch>>,
+        request: Request<'a>,
+    ) -> BoxFuture<'a, Result<u64>> {
+        let mut source = Source::new(self.clone(), batches, request);
+        Box::pin(async move {
+            let first = source.round(TRANSACTION_COMMANDS_MAX, TRANSACTION_BYTES_MAX).await?;
+            if source.has_ended() {
+                let edited = self.insert(&first.rows, Report::Position, request.id).await;
+                return Ok(
+                    edited.map_err(|error| self.failure(error, &first.rows))?.changed.len() as u64
+                );
+            }
+            if request.id.is_some() {
+                return Err(Error::unsupported(
+                    "a request id for a load that exceeds a transaction",
+                ));
+            }
+            if request.options.is_non_atomic {
+                return live_result(self.write_all(Some(first), source, request).await);
+            }
+            self.replace_empty(first, source, request).await
+        })
+    }
+
+    async fn replace_empty(
+        &self,
+        first: Round,
+        source: Source<'_>,
+        request: Request<'_>,
+    ) -> Result<u64> {
+        let tables = self.node.typed_tables();
+        if !tables.is_empty(&self.table).await.map_err(error_of).map_err(unpublished)? {
+            return Err(self.too_large());
+        }
+        let copy = tables.stage_load(&self.table).await.map_err(error_of).map_err(unpublished)?;
+        let staged = Self { table: Arc::clone(copy.table()), ..self.clone() };
+        let result = staged_result(staged.write_all(Some(first), source, request).await);
+        if result.is_err() || request.cancel.is_cancelled() {
+            copy.discard().await;
+            return result.and(Err(canceled()));
+        }
+        if copy.publish().await.map_err(error_of)?.is_none() {
+            let message = format!("table \"{}\" was changed during the load", self.name);
+            return Err(Error::new(SqlState::SERIALIZATION_FAILURE, message)
+                .with_detail("No rows were loaded.")
+                .with_hint(NON_ATOMIC_HINT));
+        }
+        result
+    }
+
+    fn too_large(&self) -> Error {
+        let message = format!(
+            "table \"{}\" is not empty, so an atomic load is limited to {TRANSACTION_COMMANDS_MAX} \
+             rows and {} MiB",
+            self.name,
+            TRANSACTION_BYTES_MAX >> 20
+        );
+        Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message).with_hint(NON_ATOMIC_HINT)
+    }
+}
+
+const NON_ATOMIC_HINT: &str = "To add the rows in parts, run: set breccia.non_atomic = on";
+
+fn staged_result(progress: Progress) -> Result<u64> {
+    progress.error.map(unpublished).map_or(Ok(progress.rows), Err)
+}
+
+/// An unknown outcome within a copy that is never published has certainly changed nothing.
+fn unpublished(error: Error) -> Error {
+    if error.state() != SqlState::STATEMENT_COMPLETION_UNKNOWN {
+        return error;
+    }
+    Error::new(SqlState::SERIALIZATION_FAILURE, "a shard did not respond, so no rows were loaded")
+}
+
+fn live_result(Progress { rows, error }: Progress) -> Result<u64> {
+    let Some(mut error) = error else { return Ok(rows) };
+    let is_unknown = error.state() == SqlState::STATEMENT_COMPLETION_UNKNOWN;
+    // Drivers repeat a statement after 40001, which would load these rows twice.
+    if error.state() == SqlState::SERIALIZATION_FAILURE && rows > 0 {
+        error = Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, error.message());
+    }
+    let detail = format!(
+        "{} {}{rows} rows were inserted, which need not be the first ones.",
+        error.detail().unwrap_or_default(),
+        if is_unknown { "At least " } else { "" },
+    );
+    Err(error.with_detail(detail.trim_start()))
+}
+
+/// Adds the line of a `copy` to the error of a row.
+fn at_line(error: Error, table: &str, line: u64) -> Error {
+    if line == 0 { error } else { error.with_context(format!("COPY {table}, line {line}")) }
+}

@@ -1,0 +1,189 @@
+//! Writes the rows of a load, in parts that each need only one shard.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use breccia_node::route::slot_of;
+use breccia_node::{StatementId, TableStep};
+use breccia_postgres_values::{Error, SqlState};
+use breccia_types::edit::{Action, Edit, Edited, IfAbsent, IfPresent, Report};
+use breccia_types::transaction::Step;
+use breccia_types::{RequestError, ShardId};
+use futures::stream::{self, StreamExt};
+use tokio::task::{JoinError, JoinSet};
+use tokio::time::{Instant, sleep};
+use tokio_util::sync::CancellationToken;
+
+use super::source::{LoadRow, Round, Source};
+use super::{Destination, at_line};
+use crate::request::canceled;
+use crate::{Request, error_of};
+
+const ROUND_ROWS: usize = 16_000;
+const ROUND_BYTES: usize = 2 << 20;
+/// The rounds that are written while the next one is read.
+const ROUNDS_MAX: usize = 3;
+/// A part is one command, for which the other writes of its shard wait.
+const PART_BYTES: usize = 256 << 10;
+/// The parts of one round that are written at a time.
+const PARTS_MAX: usize = 32;
+/// How long a part is retried while its shard is busy or has no leader.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
+const NOTICE_INTERVAL: Duration = Duration::from_secs(5);
+
+/// The rows that have certainly been written, and the reason why others have not.
+#[derive(Default)]
+pub(super) struct Progress {
+    pub(super) rows: u64,
+    pub(super) error: Option<Error>,
+}
+
+#[derive(Default)]
+struct Part {
+    rows: Vec<LoadRow>,
+    bytes: usize,
+}
+
+impl Destination {
+    /// Writes rows up to the first error. No write is in flight when this returns.
+    pub(super) async fn write_all(
+        &self,
+        first: Option<Round>,
+        mut source: Source<'_>,
+        request: Request<'_>,
+    ) -> Progress {
+        let mut progress = Progress::default();
+        // Rounds are tasks, so that they proceed while the source waits for its client or for memory.
+        let mut rounds = JoinSet::new();
+        let mut next = first;
+        let mut noticed_at = Instant::now();
+        while progress.error.is_none() {
+            if let Some(round) = next.take() {
+                rounds.spawn(self.clone().write_round(round, request.cancel.clone()));
+            }
+            if source.has_ended() {
+                break;
+            }
+            match source.round(ROUND_ROWS, ROUND_BYTES).await {
+                Ok(round) => next = Some(round),
+                Err(error) => progress.fail(error),
+            }
+            if rounds.len() >= ROUNDS_MAX
+                && let Some(ended) = rounds.join_next().await
+            {
+                progress.add(ended);
+            }
+            if noticed_at.elapsed() >= NOTICE_INTERVAL {
+                noticed_at = Instant::now();
+                let message = format!("{} rows loaded so far", progress.rows);
+                request.host.notice(Error::new(SqlState::SUCCESSFUL_COMPLETION, message));
+            }
+        }
+        while let Some(ended) = rounds.join_next().await {
+            progress.add(ended);
+        }
+        progress
+    }
+
+    async fn write_round(self, round: Round, cancel: CancellationToken) -> Progress {
+        let Round { rows, memory: _memory } = round;
+        let parts = self.partition(rows);
+        let writes: Vec<_> =
+            parts.iter().map(|part| self.write_part(&part.rows, &cancel)).collect();
+        let mut results = stream::iter(writes).buffer_unordered(PARTS_MAX);
+        let mut progress = Progress::default();
+        while let Some(result) = results.next().await {
+            match result {
+                Ok(rows) => progress.rows += rows,
+                Err(error) => progress.fail(error),
+            }
+        }
+        progress
+    }
+
+    /// An outdated placement only makes a part a transaction of several shards.
+    fn partition(&self, rows: Vec<LoadRow>) -> Vec<Part> {
+        let placement = self.node.placement();
+        let mut open: BTreeMap<ShardId, Part> = BTreeMap::new();
+        let mut parts = Vec::new();
+        for row in rows {
+            let slot = slot_of(self.table.options.partition, &row.row.key);
+            let part = open.entry(placement.shard_of(slot)).or_default();
+            if part.bytes > 0 && part.bytes + row.bytes() > PART_BYTES {
+                parts.push(std::mem::take(part));
+            }
+            part.bytes += row.bytes();
+            part.rows.push(row);
+        }
+        parts.extend(open.into_values());
+        parts
+    }
+
+    async fn write_part(&self, rows: &[LoadRow], cancel: &CancellationToken) -> Result<u64, Error> {
+        use RequestError::{Busy, LockTimeout, ShardUnavailable};
+        let deadline = Instant::now() + RETRY_TIMEOUT;
+        while !cancel.is_cancelled() {
+            match self.insert(rows, Report::Nothing, None).await {
+                Ok(_) => return Ok(rows.len() as u64),
+                Err(Busy { .. } | LockTimeout { .. } | ShardUnavailable { .. })
+                    if Instant::now() < deadline => {}
+                Err(error) => return Err(self.failure(error, rows)),
+            }
+            sleep(RETRY_PAUSE).await;
+        }
+        Err(canceled())
+    }
+
+    /// Inserts rows in one transaction.
+    pub(super) async fn insert(
+        &self,
+        rows: &[LoadRow],
+        report: Report,
+        id: Option<StatementId>,
+    ) -> Result<Edited, RequestError> {
+        let action = Arc::new(Action {
+            revision: Some(self.schema.revision),
+            if_absent: IfAbsent::Insert,
+            if_present: IfPresent::Fail,
+            expiry: self.table.default_expiry(),
+            report,
+            ..Action::default()
+        });
+        let mut steps = Vec::with_capacity(rows.len());
+        for LoadRow { row, .. } in rows {
+            let mut edit = Edit::new(self.table.to_ref(), row.key.clone(), Arc::clone(&action));
+            edit.row = row.value.clone();
+            steps.push(TableStep { table: Arc::clone(&self.table), step: Step::Edit(edit) });
+        }
+        self.node.transactions().edit(steps, id).await
+    }
+
+    /// Converts the error of an insert, and adds the line of the row that has caused it.
+    pub(super) fn failure(&self, error: RequestError, rows: &[LoadRow]) -> Error {
+        let RequestError::Violation(violation) = &error else { return error_of(error) };
+        let culprit = rows.iter().rfind(|it| it.row.key == violation.key.as_bytes());
+        at_line(error_of(error), &self.name, culprit.map_or(0, |row| row.line))
+    }
+}
+
+impl Progress {
+    fn add(&mut self, round: Result<Self, JoinError>) {
+        let Self { rows, error } = round.unwrap_or_else(|error| Self {
+            rows: 0,
+            error: Some(Error::new(SqlState::STATEMENT_COMPLETION_UNKNOWN, error.to_string())),
+        });
+        self.rows += rows;
+        if let Some(error) = error {
+            self.fail(error);
+        }
+    }
+
+    /// Keeps the first error, unless a later one makes the number of rows uncertain.
+    fn fail(&mut self, error: Error) {
+        if self.error.is_none() || error.state() == SqlState::STATEMENT_COMPLETION_UNKNOWN {
+            self.error = Some(error);
+        }
+    }
+}
