@@ -18,7 +18,7 @@ pub enum Change {
     },
     /// The schema is the new one, and rows in the old form are rewritten wherever they are used.
     Rewrite(Vec<Rewrite>),
-    /// The rows are being copied under new keys, so all writes are rejected.
+    /// The rows must be copied under new keys while writes wait. Shards never get this phase.
     Rekey {
         /// The schema of the copy.
         target: Box<Schema>,

@@ -103,14 +103,13 @@ impl Enforcer {
                 }
                 Ok(())
             }
-            KvWrite::Delete { table, key, .. }
-            | KvWrite::DeleteRange { table, from: key, .. }
-            | KvWrite::CompareAndSet { table, key, new: None, .. } => {
-                self.codec(table.id).map_or(Ok(()), |codec| codec.check_writable(key))
-            }
             KvWrite::Batch(writes) => writes.iter_mut().try_for_each(|it| self.admit_write(it)),
             KvWrite::Conditional { write, .. } => self.admit_write(write),
-            KvWrite::Merge { .. } | KvWrite::DropTable { .. } => Ok(()),
+            KvWrite::Delete { .. }
+            | KvWrite::DeleteRange { .. }
+            | KvWrite::CompareAndSet { .. }
+            | KvWrite::Merge { .. }
+            | KvWrite::DropTable { .. } => Ok(()),
         }
     }
 }

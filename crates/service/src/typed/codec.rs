@@ -68,18 +68,8 @@ impl RowCodec {
         violation
     }
 
-    /// Fails while the table gets a primary key.
-    pub fn check_writable(&self, key: &[u8]) -> Checked<()> {
-        if !matches!(self.schema().change, Some(Change::Rekey { .. })) {
-            return Ok(());
-        }
-        let message = "the table rejects writes while its primary key is added";
-        Err(self.violation(&Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message), key))
-    }
-
     /// Checks that a row may be stored. Returns the row to store instead, if it needs a rewrite.
     pub fn admit(&mut self, key: &[u8], row: &[u8]) -> Checked<Option<Vec<u8>>> {
-        self.check_writable(key)?;
         let admitted = self.plan.admit(key, row, &mut self.buffers, &mut self.key_buffer);
         admitted.map_err(|error| self.violation(&error, key))
     }

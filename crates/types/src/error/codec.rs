@@ -156,14 +156,7 @@ impl RequestError {
             }
             "unfit-row" => Self::UnfitRow { key: from.take_text()?, reason: from.take_text()? },
             "unknown-function" => Self::UnknownFunction { name: from.take_text()? },
-            "wrong-function-kind" => {
-                let (name, kind, needed) =
-                    (from.take_text()?, from.take_text()?, from.take_text()?);
-                let (Ok(kind), Ok(needed)) = (kind.parse(), needed.parse()) else {
-                    return Ok(None);
-                };
-                Self::WrongFunctionKind { name, kind, needed }
-            }
+            "wrong-function-kind" => return take_wrong_function_kind(from),
             "too-many-functions" => Self::TooManyFunctions { max: take_number(from)? },
             "invalid-module" => Self::InvalidModule { reason: from.take_text()? },
             "function-failed" => {
@@ -193,6 +186,14 @@ impl RequestError {
             _ => return Ok(None),
         }))
     }
+}
+
+fn take_wrong_function_kind(from: &mut Reader) -> Result<Option<RequestError>, DecodeError> {
+    let name = from.take_text()?;
+    let kind = from.take_text()?;
+    let needed = from.take_text()?;
+    let (Ok(kind), Ok(needed)) = (kind.parse(), needed.parse()) else { return Ok(None) };
+    Ok(Some(RequestError::WrongFunctionKind { name, kind, needed }))
 }
 
 fn put_table_error(to: &mut Writer<'_>, error: &TableError) {

@@ -1,0 +1,138 @@
+//! Decides what an edit does to one row. Transactions and passes store the result.
+
+mod codec;
+
+use breccia_schema::{Error, SqlState, Value, violation};
+use breccia_types::Violation;
+use breccia_types::edit::{Action, Edit, IfAbsent, IfPresent, RETURNED_BYTES_MAX};
+use breccia_types::wire::DecodeError;
+use bytes::Bytes;
+
+pub use breccia_schema::Assignment;
+use codec::decode_arguments;
+pub use codec::{LastAction, Programs, encode_arguments, put_action, take_action};
+
+use crate::typed::{Checked, RowCodec};
+
+/// A decoded [`Action`], which can be applied to many rows. The caller checks the schema's revision.
+#[derive(Debug, Default)]
+pub struct Editor {
+    if_present: IfPresent,
+    programs: Programs,
+    /// The action's arguments, followed by those of the current edit.
+    arguments: Vec<Value>,
+    shared_arguments: usize,
+}
+
+/// What becomes of a row.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Effect {
+    /// The row stays as it is.
+    Unchanged,
+    /// The row gets this value, which satisfies the schema.
+    Put(Bytes),
+    /// The row is deleted.
+    Delete,
+}
+
+impl Editor {
+    /// Decodes the programs and arguments of an action.
+    ///
+    /// # Errors
+    /// An internal error if they are malformed.
+    pub fn new(action: &Action) -> Checked<Self> {
+        let programs = Programs::decode(&action.programs).map_err(malformed)?;
+        let arguments = decode_arguments(&action.arguments).map_err(malformed)?;
+        let shared_arguments = arguments.len();
+        Ok(Self { if_present: action.if_present, programs, arguments, shared_arguments })
+    }
+
+    /// Applies an update or a deletion to an existing row. An untyped table has no `codec`.
+    ///
+    /// # Errors
+    /// The failure of a program, or the constraint that the new row violates.
+    pub fn evaluate(
+        &self,
+        codec: Option<&mut RowCodec>,
+        key: &[u8],
+        old: &[u8],
+    ) -> Checked<Effect> {
+        self.change(codec, key, old, &Bytes::new())
+    }
+
+    /// Applies an edit that has this editor's action.
+    pub(crate) fn edit(
+        &mut self,
+        codec: Option<&mut RowCodec>,
+        edit: &Edit,
+        old: Option<&[u8]>,
+    ) -> Checked<Effect> {
+        let Some(old) = old else {
+            return match edit.action.if_absent {
+                IfAbsent::Skip => Ok(Effect::Unchanged),
+                IfAbsent::Insert => store(codec, &edit.key, &edit.row),
+            };
+        };
+        self.arguments.truncate(self.shared_arguments);
+        self.arguments.extend(decode_arguments(&edit.arguments).map_err(malformed)?);
+        self.change(codec, &edit.key, old, &edit.row)
+    }
+
+    fn change(
+        &self,
+        mut codec: Option<&mut RowCodec>,
+        key: &[u8],
+        old: &[u8],
+        given: &Bytes,
+    ) -> Checked<Effect> {
+        let Programs { filter, assignments } = &self.programs;
+        if let Some(filter) = filter
+            && !typed(codec.as_deref_mut(), key)?.matches(key, old, filter, &self.arguments)?
+        {
+            return Ok(Effect::Unchanged);
+        }
+        match self.if_present {
+            IfPresent::Skip => Ok(Effect::Unchanged),
+            IfPresent::Fail => {
+                let codec = typed(codec, key)?;
+                // PostgreSQL checks a row's own constraints before its key.
+                codec.admit(key, given)?;
+                Err(violation(&codec.schema().duplicate_key(), key))
+            }
+            IfPresent::Update => {
+                let new = typed(codec, key)?.assign(key, old, assignments, &self.arguments)?;
+                Ok(Effect::Put(new.into()))
+            }
+            IfPresent::Replace => store(codec, key, given),
+            IfPresent::Delete => Ok(Effect::Delete),
+        }
+    }
+}
+
+fn store(codec: Option<&mut RowCodec>, key: &[u8], row: &Bytes) -> Checked<Effect> {
+    let rewritten = codec.map_or(Ok(None), |codec| codec.admit(key, row))?;
+    Ok(Effect::Put(rewritten.map_or_else(|| row.clone(), Bytes::from)))
+}
+
+fn typed<'c>(codec: Option<&'c mut RowCodec>, key: &[u8]) -> Checked<&'c mut RowCodec> {
+    codec.ok_or_else(|| violation(&Error::unsupported("this edit of an untyped table"), key))
+}
+
+fn malformed(error: DecodeError) -> Box<Violation> {
+    violation(&Error::internal(format_args!("an edit is malformed: {error}")), &[])
+}
+
+/// Checks the total size of the rows that edits return, up to the row with this key.
+///
+/// # Errors
+/// SQLSTATE 54000 if it exceeds [`RETURNED_BYTES_MAX`].
+pub fn check_returned(bytes: usize, key: &[u8]) -> Checked<()> {
+    if bytes <= RETURNED_BYTES_MAX {
+        return Ok(());
+    }
+    let message = format!(
+        "a statement with RETURNING can change at most {RETURNED_BYTES_MAX} bytes of rows; omit \
+         RETURNING, or change fewer rows"
+    );
+    Err(violation(&Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message), key))
+}
