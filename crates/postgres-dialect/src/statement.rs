@@ -26,16 +26,12 @@ const UNSUPPORTED: &[&str] = &[
     "checkpoint",
     "cluster",
     "do",
-    "import",
     "listen",
     "load",
     "lock",
     "merge",
     "notify",
-    "reassign",
-    "refresh",
     "reindex",
-    "security",
 ];
 
 /// One statement of a text.

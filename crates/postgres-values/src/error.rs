@@ -21,6 +21,7 @@ struct Report {
     detail: Option<String>,
     hint: Option<String>,
     position: Option<u32>,
+    context: Option<String>,
     table: Option<String>,
     column: Option<String>,
     constraint: Option<String>,
@@ -36,6 +37,7 @@ impl Error {
             detail: None,
             hint: None,
             position: None,
+            context: None,
             table: None,
             column: None,
             constraint: None,
@@ -83,6 +85,17 @@ impl Error {
     pub fn with_detail(mut self, detail: impl Into<String>) -> Self {
         self.0.detail = Some(detail.into());
         self
+    }
+
+    /// Says where in the statement's data the error is, such as a line of a `copy`.
+    pub fn with_context(mut self, context: impl Into<String>) -> Self {
+        self.0.context = Some(context.into());
+        self
+    }
+
+    /// The place of the error in the statement's data.
+    pub fn context(&self) -> Option<&str> {
+        self.0.context.as_deref()
     }
 
     /// Names the table that the error concerns.

@@ -10,7 +10,8 @@ mod compare;
 mod modify;
 mod scan;
 
-pub(crate) use build::{write, write_name};
+pub use build::write;
+pub(crate) use build::write_name;
 pub(crate) use compare::write_key;
 
 use self::scan::{Json, Kind};

@@ -65,6 +65,7 @@ impl SqlState {
     pub const ARRAY_SUBSCRIPT_ERROR: Self = Self(*b"2202E");
     pub const INVALID_TEXT_REPRESENTATION: Self = Self(*b"22P02");
     pub const INVALID_BINARY_REPRESENTATION: Self = Self(*b"22P03");
+    pub const BAD_COPY_FILE_FORMAT: Self = Self(*b"22P04");
     pub const UNTRANSLATABLE_CHARACTER: Self = Self(*b"22P05");
     pub const INTEGRITY_CONSTRAINT_VIOLATION: Self = Self(*b"23000");
     pub const NOT_NULL_VIOLATION: Self = Self(*b"23502");
@@ -102,6 +103,7 @@ impl SqlState {
     pub const WRONG_OBJECT_TYPE: Self = Self(*b"42809");
     pub const CANNOT_COERCE: Self = Self(*b"42846");
     pub const UNDEFINED_FUNCTION: Self = Self(*b"42883");
+    pub const GENERATED_ALWAYS: Self = Self(*b"428C9");
     pub const UNDEFINED_TABLE: Self = Self(*b"42P01");
     pub const UNDEFINED_PARAMETER: Self = Self(*b"42P02");
     pub const DUPLICATE_CURSOR: Self = Self(*b"42P03");

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use breccia_postgres_dialect::ddl::{DdlSyntax, Defined};
 use breccia_postgres_dialect::statement::Command;
-use breccia_postgres_dialect::write::{self, Host, Outcome, Pending, REPLANS_MAX, Work};
+use breccia_postgres_dialect::write::{self, Host, Outcome, Pending, REPLANS_MAX, Work, Written};
 use breccia_postgres_dialect::{Budget, Catalog, Scope, Statement, parse};
 use breccia_postgres_values::{Context, Error, Result, SqlState, Type, Value};
 use breccia_resources::memory::Account;
@@ -80,29 +80,11 @@ impl Execution<'_> {
                 plan = Box::pin(self.replan(prepared)).await?;
             }
             let change = Change::Rows { write: &plan.analyzed, mode };
-            let result = self.database().write(change, self.request(parameters)).await;
-            let rejection = match result {
-                Ok(Outcome::Done(written)) => {
-                    let tag = plan.analyzed.tag(written.count);
-                    return Ok(Completed { tag, count: written.count, rows: written.rows });
-                }
-                Ok(Outcome::Outdated) => None,
-                // The node may have applied an outdated schema before any shard was asked.
-                Err(error)
-                    if is_rejection(&error)
-                        && plan.is_checked_by_shard(self.session.settings.get_mut()) =>
-                {
-                    Some(error)
-                }
-                Err(error) => return Err(error),
-            };
-            self.refresh().await?;
-            let table = &plan.analyzed.table;
-            if let Some(error) =
-                rejection.filter(|_| self.catalog.table(&table.name) == Some(table))
-            {
-                return Err(error);
+            let outcome = self.database().write(change, self.request(parameters)).await?;
+            if let Outcome::Done(Written { count, rows }) = outcome {
+                return Ok(Completed { tag: plan.analyzed.tag(count), count, rows });
             }
+            self.refresh().await?;
         }
         Err(write::outdated())
     }
@@ -209,11 +191,6 @@ impl Host for Execution<'_> {
     fn notice(&self, notice: Error) {
         (self.notify)(notice);
     }
-}
-
-/// Whether an error says that a value does not fit a schema.
-fn is_rejection(error: &Error) -> bool {
-    matches!(error.state().as_str().get(..2), Some("0A" | "22" | "23"))
 }
 
 /// Asks a write to stop because of `cause`, and returns what has really happened.

@@ -265,17 +265,20 @@ pub(crate) fn parse(
             | ast::Statement::Update(_)
             | ast::Statement::Delete(_)
             | ast::Statement::Merge(_)
+            | ast::Statement::CreateTable(..)
+            | ast::Statement::CreateIndex(..)
+            | ast::Statement::AlterTable { .. }
+            | ast::Statement::Drop { .. }
             | ast::Statement::Truncate(_) => {
                 return plan_err!(
-                    "SQL is read-only: write rows with `breccia put`, `del` or `import`, or over \
-                     REST, gRPC or the Redis protocol; to delete or update rows by a condition, \
-                     pipe a query into `breccia import`, as shown in docs/sql-clients.md"
+                    "queries are read-only: run writes and DDL with `breccia sql --write`, \
+                     POST /v1/statements, Sql.Execute or the PostgreSQL port"
                 );
             }
             _ => {}
         },
         Statement::CopyTo(_) => {
-            return plan_err!("SQL is read-only: to write a file, use `breccia export`");
+            return plan_err!("queries are read-only: to write a file, use `breccia export`");
         }
         _ => {}
     }

@@ -40,8 +40,12 @@ impl Statements {
         request: Request<'a>,
     ) -> BoxFuture<'a, Result<u64>> {
         Box::pin(async move {
-            self.node.check_right(Right::Write).map_err(error_of)?;
             let name = &target.table.name;
+            // A user who may write only some keys is checked row by row.
+            if self.node.signed_in().is_none_or(|user| user.prefixes(Right::Write, name).is_empty())
+            {
+                self.node.check_right_on(Right::Write, name).map_err(error_of)?;
+            }
             let table = self.node.table(name).await.map_err(error_of)?;
             if table.id.get() != target.table.id {
                 return Err(outdated());

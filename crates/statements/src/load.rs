@@ -122,15 +122,13 @@ impl Destination {
                     edited.map_err(|error| self.failure(error, &first.rows))?.changed.len() as u64
                 );
             }
+            if !request.options.is_non_atomic {
+                return self.replace_empty(first, source, request).await;
+            }
             if request.id.is_some() {
-                return Err(Error::unsupported(
-                    "a request id for a load that exceeds a transaction",
-                ));
+                return Err(Error::unsupported("a request id for an insert that commits in parts"));
             }
-            if request.options.is_non_atomic {
-                return live_result(self.write_all(Some(first), source, request).await);
-            }
-            self.replace_empty(first, source, request).await
+            live_result(self.write_all(Some(first), source, request).await)
         })
     }
 

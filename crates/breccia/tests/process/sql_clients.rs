@@ -43,6 +43,24 @@ fn parameters_reach_the_shards_of_all_nodes() {
 }
 
 #[test]
+fn the_command_line_writes_only_when_asked_to() {
+    let (_folder, node) = Node::alone();
+    let write = |more: &[&str]| node.run(&[&["sql", "--write"], more].concat());
+    let create = "create table t (id int primary key, n int)";
+    assert!(node.run(&["sql", create]).err.contains("--write"));
+    assert_eq!(write(&[create]).ok(), "CREATE TABLE\n");
+    let insert = "insert into t values ($1, 5) returning n";
+    for _ in 0..2 {
+        let output = write(&[insert, "--param", "1", "--request-id", "once", "--json"]).ok();
+        let result: Value = serde_json::from_str(&output).expect("JSON");
+        assert_eq!(result["rows"], json!([{ "n": 5 }]));
+    }
+    assert!(write(&[insert, "--params", "[1]"]).err.contains("SQLSTATE 23505"));
+    assert_eq!(write(&["--non-atomic", "delete from t where n = 5"]).ok(), "DELETE 1\n");
+    assert!(node.run(&["sql", "--passes"]).ok().contains("delete"));
+}
+
+#[test]
 fn sorting_a_counter_as_text_gets_a_note_in_every_interface() {
     let (_folder, node) = Node::alone();
     node.run(&["table", "create", "n", "--monoid", "count"]).ok();

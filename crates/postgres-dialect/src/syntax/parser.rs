@@ -184,7 +184,7 @@ impl<'a> Parser<'a> {
     }
 
     /// Reads a name with dots, and stops before `.*`.
-    pub(super) fn name(&mut self) -> Result<Name> {
+    pub(crate) fn name(&mut self) -> Result<Name> {
         let mut name = Name { qualifiers: Vec::new(), last: self.label()? };
         while name.qualifiers.len() < 3 && self.ahead(1) != "*" && self.eat(".") {
             name.qualifiers.push(std::mem::replace(&mut name.last, self.label()?));

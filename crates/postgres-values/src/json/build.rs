@@ -24,7 +24,7 @@ pub(super) const ROUTINES: &[Routine] = &[
 ];
 
 /// Appends any value as `to_json` writes it.
-pub(crate) fn write(value: &Value, ty: Type, context: &Context, output: &mut String) -> Result<()> {
+pub fn write(value: &Value, ty: Type, context: &Context, output: &mut String) -> Result<()> {
     match value {
         Value::Null => append(output, "null"),
         Value::Text(json) if matches!(ty, Type::JSON | Type::JSONB) => append(output, json),

@@ -18,6 +18,8 @@ const STATEMENTS: &[&str] = &[
     "select nope",
     "table three",
     "table broken",
+    "insert into stock values ( 1 , 2 ) returning n",
+    "prepare a as delete from stock where id = $1",
     "values ( 1 ) , ( 2 )",
     "declare a cursor for table three",
     "declare b binary cursor with hold for select 1",

@@ -11,3 +11,4 @@ mod resources;
 mod startup;
 mod tables;
 mod transcript;
+mod writes;

@@ -6,10 +6,14 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use breccia_postgres::{
-    Backend, CancelKey, Database, Login, QueryEvent, QueryOptions, Results, StatementRecord, Stream,
+    Backend, CancelKey, Change, Database, Login, QueryEvent, QueryOptions, Results,
+    StatementRecord, Stream, WriteRequest,
 };
+use breccia_postgres_dialect::ddl::{DdlSyntax, Defined};
+use breccia_postgres_dialect::write::{Outcome, Written};
 use breccia_postgres_dialect::{Catalog, TableColumn, Translation, UserTable};
-use breccia_postgres_values::{Error, Result, SqlState, Type, text};
+use breccia_postgres_values::{Error, Modifier, Result, SqlState, Type, Value, text};
+use breccia_schema::{Column, ColumnId, Key, Schema};
 use futures::future::{BoxFuture, ready};
 use futures::stream::{self, StreamExt};
 use parking_lot::{Mutex, MutexGuard};
@@ -28,6 +32,11 @@ pub(crate) struct State {
     pub(crate) requires_tls: bool,
     pub(crate) forwarded: Vec<CancelKey>,
     pub(crate) options: QueryOptions,
+    /// The tables that the next write reveals by being outdated.
+    pub(crate) newer_catalog: Option<Arc<Catalog>>,
+    /// How the next write ends once it is canceled. With `None`, it commits at once.
+    pub(crate) on_cancel: Option<BoxFuture<'static, Result<()>>>,
+    pub(crate) commits: usize,
     /// Each running query holds a clone.
     pub(crate) running: Arc<()>,
     /// The calls to the node and to the sockets.
@@ -48,7 +57,24 @@ pub(crate) fn catalog(ty: Type) -> Arc<Catalog> {
         let columns = vec![key, TableColumn::new("n", ty)];
         Arc::new(UserTable { id, name: name.to_owned(), columns, ..UserTable::default() })
     };
-    Arc::new(Catalog::new(TABLES.into_iter().zip(1..).map(table).collect()))
+    Arc::new(Catalog::new(TABLES.into_iter().zip(1..).map(table).chain([stock(ty)]).collect()))
+}
+
+fn stock(ty: Type) -> Arc<UserTable> {
+    let mut columns = vec![TableColumn::new("id", Type::INT4), TableColumn::new("n", ty)];
+    let typed = columns
+        .iter()
+        .zip(1..)
+        .map(|(it, id)| Column::new(ColumnId(id), &it.name, it.ty, Modifier::NONE));
+    let key = Key::Columns { name: "stock_pkey".into(), columns: vec![ColumnId(1)] };
+    let schema = Some(Arc::new(Schema::new(typed.collect(), Vec::new(), key).unwrap()));
+    let hidden = |name| TableColumn { is_hidden: true, ..TableColumn::new(name, Type::TEXT) };
+    columns.extend(["_key", "_value"].map(hidden));
+    Arc::new(UserTable { id: 100, name: "stock".into(), columns, schema, ..UserTable::default() })
+}
+
+pub(crate) fn canceled() -> Error {
+    Error::new(SqlState::QUERY_CANCELED, "canceled")
 }
 
 impl MockNode {
@@ -113,6 +139,56 @@ impl Database for MockNode {
             _ => None,
         };
         rows.take(3).chain(stream::iter(end)).boxed()
+    }
+
+    fn known_catalog(&self) -> Result<Arc<Catalog>> {
+        Ok(Arc::clone(&self.state().catalog))
+    }
+
+    /// A write changes three rows, and a `copy` one for each byte.
+    fn write<'a>(
+        &'a self,
+        change: Change<'a>,
+        request: WriteRequest<'a>,
+    ) -> BoxFuture<'a, Result<Outcome>> {
+        let newer_catalog = self.state().newer_catalog.take();
+        if let Some(catalog) = newer_catalog {
+            self.state().catalog = catalog;
+            return Box::pin(ready(Ok(Outcome::Outdated)));
+        }
+        let on_cancel = self.state().on_cancel.take();
+        Box::pin(async move {
+            if let Some(end) = on_cancel {
+                request.host.notice(Error::new(SqlState::SUCCESSFUL_COMPLETION, "working"));
+                request.cancel.cancelled().await;
+                end.await?;
+            }
+            let mut written = Written::default();
+            if let Change::Copy { mut data, .. } = change {
+                while let Some(chunk) = tokio::select! {
+                    biased;
+                    chunk = data.next() => chunk,
+                    () = request.cancel.cancelled() => return Err(canceled()),
+                } {
+                    written.count += chunk.len() as u64;
+                }
+            } else {
+                written =
+                    Written { count: 3, rows: (1..=3).map(|n| vec![Value::Int(n)]).collect() };
+            }
+            self.state().commits += 1;
+            Ok(Outcome::Done(written))
+        })
+    }
+
+    fn define<'a>(
+        &'a self,
+        syntax: &'a DdlSyntax,
+        _: &'a [Option<Type>],
+        _: WriteRequest<'a>,
+    ) -> BoxFuture<'a, Result<Defined>> {
+        self.state().commits += 1;
+        Box::pin(ready(Ok(Defined::Done { tag: syntax.tag().into(), count: 0 })))
     }
 
     fn record(&self, _: &StatementRecord<'_>) {

@@ -75,13 +75,12 @@ async fn settings_and_explain_reach_the_node() {
 }
 
 #[tokio::test]
-async fn writes_and_guarantees_that_are_not_given_are_rejected() {
+async fn features_and_guarantees_that_are_not_given_are_rejected() {
     let mut client = Server::new().connect().await;
     for (sql, state) in [
-        ("insert into three values ('a', 1)", "25006"),
-        ("copy three from stdin", "25006"),
-        ("explain analyze delete from three", "25006"),
-        ("with gone as (delete from three returning *) table gone", "25006"),
+        ("copy three from stdin", "0A000"),
+        ("copy stock from stdin where n > 0", "0A000"),
+        ("with gone as (delete from three returning *) table gone", "0A000"),
         ("begin isolation level repeatable read", "0A000"),
         ("set default_transaction_isolation = serializable", "0A000"),
         ("set standard_conforming_strings = off", "0A000"),

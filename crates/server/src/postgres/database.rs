@@ -16,7 +16,7 @@ use breccia_postgres::{
 use breccia_postgres_dialect::ddl::{DdlSyntax, Defined};
 use breccia_postgres_dialect::write::{Outcome, Written};
 use breccia_postgres_dialect::{Catalog, Translation};
-use breccia_postgres_values::{Result, Type};
+use breccia_postgres_values::{Error, Result, Type};
 use breccia_sql::postgres::{Event, Mode, error_of};
 use breccia_sql::{Asked, Sql};
 use breccia_statements::{Request, Statements};
@@ -195,6 +195,11 @@ impl Database for NodeDatabase {
         types: &'a [Option<Type>],
         request: WriteRequest<'a>,
     ) -> BoxFuture<'a, Result<Defined>> {
+        // An id promises that a retry is harmless, but a second `truncate` would lose later writes.
+        if self.id.is_some() && syntax.tag() != "ALTER TABLE" {
+            let error = Error::unsupported(format_args!("a request id for {}", syntax.tag()));
+            return Box::pin(std::future::ready(Err(error)));
+        }
         Box::pin(self.statements.define(syntax, types, self.request(request)))
     }
 

@@ -8,6 +8,8 @@ mod connections;
 #[cfg(feature = "sql")]
 mod consistent;
 mod console;
+#[cfg(feature = "sql")]
+mod copy;
 #[cfg(feature = "functions")]
 mod functions;
 mod grpc;
@@ -29,6 +31,8 @@ mod service_admin;
 #[cfg(feature = "sql")]
 mod sql;
 mod standard;
+#[cfg(feature = "sql")]
+mod statements;
 mod statistics;
 mod support;
 mod tls;

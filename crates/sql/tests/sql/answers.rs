@@ -109,7 +109,7 @@ async fn nothing_but_reading_is_allowed() {
     // Who is used to writing in SQL is told how it is done here.
     for query in ["insert into flights values (1)", "update flights set delay = 1"] {
         let error = refusal(&node, query).await.to_string();
-        assert!(error.contains("SQL is read-only: write rows with `breccia put`"), "{error}");
+        assert!(error.contains("with `breccia sql --write`"), "{error}");
     }
     assert_eq!(rows(&sql(&node), "select count(*) as n from flights").await, [json!({ "n": 1 })]);
 }

@@ -9,7 +9,7 @@ use breccia_node::{StatementId, TableStep};
 use breccia_postgres_values::{Error, SqlState};
 use breccia_types::edit::{Action, Edit, Edited, IfAbsent, IfPresent, Report};
 use breccia_types::transaction::Step;
-use breccia_types::{RequestError, ShardId};
+use breccia_types::{Partition, RequestError, RequestId, ShardId};
 use futures::stream::{self, StreamExt};
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::{Instant, sleep};
@@ -31,6 +31,7 @@ const PARTS_MAX: usize = 32;
 /// How long a part is retried while its shard is busy or has no leader.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
+const ID_DRAWS_MAX: usize = 10_000;
 const NOTICE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The rows that have certainly been written, and the reason why others have not.
@@ -122,18 +123,38 @@ impl Destination {
     }
 
     async fn write_part(&self, rows: &[LoadRow], cancel: &CancellationToken) -> Result<u64, Error> {
-        use RequestError::{Busy, LockTimeout, ShardUnavailable};
+        use RequestError::{Busy, DeadlineExceeded, LockTimeout, OutcomeUnknown, ShardUnavailable};
+        if cancel.is_cancelled() {
+            return Err(canceled());
+        }
+        let id = rows.first().map(|first| self.id_beside(&first.row.key));
         let deadline = Instant::now() + RETRY_TIMEOUT;
-        while !cancel.is_cancelled() {
-            match self.insert(rows, Report::Nothing, None).await {
-                Ok(_) => return Ok(rows.len() as u64),
-                Err(Busy { .. } | LockTimeout { .. } | ShardUnavailable { .. })
-                    if Instant::now() < deadline => {}
-                Err(error) => return Err(self.failure(error, rows)),
+        let mut doubt = None;
+        loop {
+            let Err(error) = self.insert(rows, Report::Nothing, id).await else {
+                return Ok(rows.len() as u64);
+            };
+            match &error {
+                Busy { .. } | LockTimeout { .. } | ShardUnavailable { .. } => {}
+                OutcomeUnknown { .. } | DeadlineExceeded => doubt = Some(error.clone()),
+                _ => return Err(self.failure(doubt.unwrap_or(error), rows)),
+            }
+            if cancel.is_cancelled() || Instant::now() >= deadline {
+                return Err(error_of(doubt.unwrap_or(error)));
             }
             sleep(RETRY_PAUSE).await;
         }
-        Err(canceled())
+    }
+
+    /// Draws an id whose home is the shard of a key. The id keeps a retry from mistaking its own
+    /// rows for duplicates, and a home elsewhere would cost a second phase.
+    fn id_beside(&self, key: &[u8]) -> StatementId {
+        let placement = self.node.placement();
+        let shard = placement.shard_of(slot_of(self.table.options.partition, key));
+        let id = (0..ID_DRAWS_MAX)
+            .map(|_| rand::random::<[u8; 16]>())
+            .find(|id| placement.shard_of(slot_of(Partition::WholeKey, id)) == shard);
+        StatementId::new(RequestId::new(id.unwrap_or_else(rand::random)), &[])
     }
 
     /// Inserts rows in one transaction.

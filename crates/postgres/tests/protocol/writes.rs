@@ -1,0 +1,97 @@
+//! Writes and `copy … from stdin`.
+
+use breccia_postgres::limits::MESSAGE_BYTES_MAX;
+use breccia_postgres_values::Type;
+use futures::future::{FutureExt, pending, ready};
+
+use crate::client::Server;
+use crate::node::{canceled, catalog};
+
+const DELETE: &str = "delete from stock where id = 1";
+const COPY_IN: &str = r"G(\0\0\x02\0\0\0\0)";
+
+#[tokio::test]
+async fn responses_agree_with_the_number_of_commits() {
+    let server = Server::new();
+    for (messages, expected, commits) in [
+        ("Q WRITE", "C(DELETE 3) Z(I)", 1),
+        ("P - truncate stock | D S - | B - - | E - | S", "1 t() n 2 C(TRUNCATE TABLE) Z(I)", 1),
+        ("P - update stock set n = $1 returning id | D S - | S", "1 t(20) T(id:23) Z(I)", 0),
+        (
+            "P - WRITE returning n | B - - | E - 2 | E - 2 | E - | S",
+            "1 2 D(1) D(2) s D(3) C(DELETE 1) C(DELETE 0) Z(I)",
+            1,
+        ),
+        ("Q prepare a as WRITE; execute a", "C(PREPARE) C(DELETE 3) Z(I)", 1),
+        ("Q begin; WRITE", "C(BEGIN) E(0A000) Z(E)", 0),
+        ("Q begin; drop table stock", "C(BEGIN) E(0A000) Z(E)", 0),
+        ("Q begin read only; copy stock from stdin", "C(BEGIN) E(25006) Z(E)", 0),
+        ("Q set transaction read only; WRITE", "C(SET) E(25006) Z(I)", 0),
+        ("Q WRITE; WRITE", "C(DELETE 3) N(01000) C(DELETE 3) Z(I)", 2),
+        ("Q WRITE; table none | Q table none", "C(DELETE 3) E(40003) Z(I) E(42P01) Z(I)", 1),
+        ("Q WRITE; rollback", "C(DELETE 3) E(40003) Z(I)", 1),
+        ("Q WRITE; begin", "C(DELETE 3) E(40003) Z(I)", 1),
+        ("P - WRITE | B - - | E - | E - | S", "1 2 C(DELETE 3) E(40003) Z(I)", 1),
+        ("Q copy stock from stdin | d 0x01 | H | d 0x0203 | c", "G C(COPY 3) Z(I)", 1),
+        ("Q copy stock from stdin | d 0x01 | f 0x00", "G E(57014) Z(I)", 0),
+    ] {
+        let mut client = server.connect().await;
+        let responses = client.exchange(&messages.replace("WRITE", DELETE)).await;
+        assert_eq!(responses.replace(COPY_IN, "G"), expected, "{messages}");
+        assert_eq!(std::mem::take(&mut server.node.state().commits), commits, "{messages}");
+    }
+}
+
+#[tokio::test]
+async fn a_prepared_write_by_key_confirms_the_catalog_only_if_it_is_outdated() {
+    let server = Server::new();
+    let mut client = server.connect().await;
+    client.exchange("P a delete from stock where id = $1 returning n | S").await;
+    let done = "2 D(1) D(2) D(3) C(DELETE 3) Z(I)";
+    let changed = "2 E(0A000,RevalidateCachedQuery) Z(I)";
+    for (newer, expected) in [(None, done), (Some(Type::INT8), done), (Some(Type::TEXT), changed)] {
+        server.node.state().calls.clear();
+        server.node.state().newer_catalog = newer.map(catalog);
+        assert_eq!(client.exchange("B - a 7 | E - | S").await, expected);
+        assert_eq!(server.node.state().calls.contains(&"catalog"), newer.is_some());
+    }
+    assert_eq!(server.node.state().commits, 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_timeout_reports_what_the_write_has_really_done() {
+    let server = Server::new();
+    let mut client = server.connect().await;
+    client.exchange("Q set statement_timeout = '2s'").await;
+    for (end, expected) in [
+        (ready(Err(canceled())).boxed(), "E(57014) Z(I)"),
+        (ready(Ok(())).boxed(), "C(DELETE 3) Z(I)"),
+        (pending().boxed(), "E(40003) Z(I)"),
+    ] {
+        server.node.state().on_cancel = Some(end);
+        let started = tokio::time::Instant::now();
+        client.send(&format!("Q {DELETE}")).await;
+        assert_eq!(client.next().await.unwrap(), "N(00000)");
+        assert!(started.elapsed().is_zero(), "the notice arrives while the write runs");
+        assert_eq!(client.receive(1).await, expected);
+    }
+}
+
+#[tokio::test]
+async fn a_copy_takes_messages_of_any_size_and_needs_its_end() {
+    let server = Server::new();
+    let mut client = server.connect().await;
+    client.send("P - copy stock from stdin | B - - | E - | S").await;
+    client.write(b"d").await;
+    client.write(&u32::try_from(MESSAGE_BYTES_MAX + 4).unwrap().to_be_bytes()).await;
+    client.write(&vec![0; MESSAGE_BYTES_MAX]).await;
+    assert!(server.pool.usage().reserved_bytes < 2 << 20);
+    let expected = format!("1 2 {COPY_IN} C(COPY {MESSAGE_BYTES_MAX}) Z(I)");
+    assert_eq!(client.exchange("c | S").await, expected);
+
+    client.send("Q copy stock from stdin | d 0x01").await;
+    assert_eq!(client.next().await.unwrap(), COPY_IN);
+    drop(client.pipe);
+    client.task.await.unwrap();
+    assert_eq!(server.node.state().commits, 1);
+}

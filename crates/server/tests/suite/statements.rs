@@ -1,0 +1,79 @@
+//! SQL writes through REST and the Rust client.
+
+use breccia_client::{Client, RequestId};
+use breccia_types::{AccessMode, Grant, Right};
+use serde_json::{Value, json};
+
+use crate::support::{JSON, PATIENCE, Running};
+
+const PATH: &str = "/v1/statements";
+const CREATE: &str = "create table t (id int primary key, n numeric check (n >= 0), tags text[])";
+
+#[tokio::test(flavor = "multi_thread")]
+async fn rest_returns_exact_rows_or_a_sqlstate() {
+    let server = Running::start().await;
+    let create = json!({ "sql": CREATE });
+    assert!(server.post("/v1/sql", &create).await.problem(422, "invalid-query").contains(PATH));
+    assert_eq!(server.post(PATH, &create).await.ok()["tag"], "CREATE TABLE");
+    let tags = json!(["a\"\\", null, "NULL"]);
+    let sql = "insert into t values ($1, $2, $3) returning n, tags";
+    let insert = json!({ "sql": sql, "parameters": [1, "12345678901234567.890", tags] });
+    let keyed = [JSON, ("idempotency-key", "first")];
+    for _ in 0..2 {
+        let response = server.send("POST", PATH, &keyed, insert.to_string().as_bytes()).await;
+        assert_eq!(response.ok()["rows"][0]["tags"], tags);
+        assert!(response.text().contains(r#""n":12345678901234567.890"#), "{}", response.text());
+    }
+    let truncate = server.send("POST", PATH, &keyed, br#"{"sql":"truncate t"}"#).await;
+    assert_eq!(truncate.json()["sqlstate"], "0A000");
+    for (body, status, state) in [
+        (json!({ "sql": "update t set n = -1" }), 422, "23514"),
+        (json!({ "sql": "delete from t; select 1" }), 422, "42601"),
+        (json!({ "sql": "delete from t where id = $1" }), 422, "42P02"),
+        (json!({ "sql": "delete from t where id in ($1)", "parameters": [[1]] }), 422, "42804"),
+        (json!({ "sql": "begin" }), 422, "0A000"),
+        (insert, 409, "23505"),
+    ] {
+        let response = server.post(PATH, &body).await;
+        response.problem(status, "statement-failed");
+        assert_eq!(response.json()["sqlstate"], state, "{body}");
+    }
+
+    let own = Grant { right: Right::Write, on: Some("t".into()), prefix: None };
+    for (user, grant) in [("root", Grant::everywhere(Right::Admin)), ("writer", own)] {
+        server.node.create_user(user).await.expect("created");
+        server.node.set_grant(user, grant, true).await.expect("granted");
+    }
+    server.node.create_token("root", None).await.expect("a token");
+    let token = server.node.create_token("writer", None).await.expect("a token");
+    server.node.set_access_mode(AccessMode::Required).await.expect("secured");
+    let bearer = format!("Bearer {}", token.secret);
+    for (sql, status) in [("insert into t values (2)", 200), ("drop table t", 403)] {
+        let body = json!({ "sql": sql }).to_string();
+        let headers = [JSON, ("authorization", bearer.as_str())];
+        assert_eq!(server.send("POST", PATH, &headers, body.as_bytes()).await.status, status);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_client_repeats_cancels_and_lists_statements() -> anyhow::Result<()> {
+    let server = Running::start().await;
+    let client = Client::connect([server.address.to_string()]).await?;
+    client.execute(CREATE).await?;
+    assert_eq!(client.execute("insert into t values (1, 0), (2, 0)").await?.tag, "INSERT 0 2");
+    for _ in 0..2 {
+        let update = client.execute("update t set n = n + 1 where id = $1 returning n").param(1);
+        let executed = update.request_id(RequestId::named(b"once")).await?;
+        assert_eq!(executed.rows::<Value>()?, [json!({ "n": 1 })]);
+    }
+    let slow = client.execute("insert into t select 3, 0 from pg_sleep(1000)").deadline(PATIENCE);
+    let error = slow.cancel_on(async {}).await.expect_err("is canceled");
+    assert_eq!(error.sqlstate(), Some("57014"), "{error}");
+    assert!(error.to_string().contains("user request"), "{error}");
+
+    assert_eq!(client.execute("update t set n = n + 1").non_atomic().await?.count, 2);
+    let pass = client.passes().await?.remove(0);
+    assert_eq!(client.cancel_pass(pass.id).await?.state, "done");
+    assert_eq!(server.get("/v1/passes").await.ok()["passes"][0]["rows_changed"], 2);
+    Ok(())
+}
