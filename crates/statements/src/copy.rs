@@ -19,9 +19,10 @@ use futures::future::BoxFuture;
 use futures::stream::{BoxStream, StreamExt, try_unfold};
 
 use self::reader::Reader;
+use crate::errors::definite;
 use crate::load::{Batch, Destination};
 use crate::request::grow;
-use crate::{Request, Statements, error_of};
+use crate::{Request, Statements};
 
 struct Input<'a> {
     data: BoxStream<'static, Bytes>,
@@ -44,9 +45,9 @@ impl Statements {
             // A user who may write only some keys is checked row by row.
             if self.node.signed_in().is_none_or(|user| user.prefixes(Right::Write, name).is_empty())
             {
-                self.node.check_right_on(Right::Write, name).map_err(error_of)?;
+                self.node.check_right_on(Right::Write, name).map_err(definite)?;
             }
-            let table = self.node.table(name).await.map_err(error_of)?;
+            let table = self.node.table(name).await.map_err(definite)?;
             if table.id.get() != target.table.id {
                 return Err(outdated());
             }

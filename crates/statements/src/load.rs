@@ -20,6 +20,7 @@ use futures::stream::{BoxStream, StreamExt, TryStreamExt};
 
 use self::rounds::Progress;
 use self::source::{Round, Source};
+use crate::errors::definite;
 use crate::request::canceled;
 use crate::{Request, Statements, error_of};
 
@@ -139,10 +140,10 @@ impl Destination {
         request: Request<'_>,
     ) -> Result<u64> {
         let tables = self.node.typed_tables();
-        if !tables.is_empty(&self.table).await.map_err(error_of).map_err(unpublished)? {
+        if !tables.is_empty(&self.table).await.map_err(definite)? {
             return Err(self.too_large());
         }
-        let copy = tables.stage_load(&self.table).await.map_err(error_of).map_err(unpublished)?;
+        let copy = tables.stage_load(&self.table).await.map_err(definite)?;
         let staged = Self { table: Arc::clone(copy.table()), ..self.clone() };
         let result = staged_result(staged.write_all(Some(first), source, request).await);
         if result.is_err() || request.cancel.is_cancelled() {

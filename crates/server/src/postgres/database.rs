@@ -176,9 +176,7 @@ impl Database for NodeDatabase {
     ) -> BoxFuture<'a, Result<Outcome>> {
         let request = self.request(request);
         match change {
-            Change::Rows { write, mode: QueryMode::Rows } => {
-                Box::pin(self.statements.write(write, request))
-            }
+            Change::Rows { write, mode: QueryMode::Rows } => self.statements.write(write, request),
             Change::Rows { write, mode } => {
                 Box::pin(self.statements.explain(write, mode == QueryMode::ExplainAnalyze, request))
             }

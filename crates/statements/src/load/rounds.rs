@@ -185,7 +185,7 @@ impl Destination {
     pub(super) fn failure(&self, error: RequestError, rows: &[LoadRow]) -> Error {
         let RequestError::Violation(violation) = &error else { return error_of(error) };
         let culprit = rows.iter().rfind(|it| it.row.key == violation.key.as_bytes());
-        at_line(error_of(error), &self.name, culprit.map_or(0, |row| row.line))
+        at_line(error_of(error.in_table(&self.name)), &self.name, culprit.map_or(0, |row| row.line))
     }
 }
 

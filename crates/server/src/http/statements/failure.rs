@@ -29,10 +29,13 @@ impl StatementFailure {
             "42501" => (Code::PermissionDenied, Http::FORBIDDEN, "not-permitted", Fix),
             "23505" | "42P07" => (Code::AlreadyExists, Http::CONFLICT, FAILED, Fix),
             // A non-atomic statement may have changed rows, so nothing must repeat it automatically.
-            "40001" | "53000" | "55P03" | "57P01" if !is_non_atomic => {
+            "40001" | "53000" | "55P03" if !is_non_atomic => {
                 (Code::Unavailable, Http::SERVICE_UNAVAILABLE, FAILED, Retry)
             }
-            "53100" | "58030" | "XX000" => {
+            "57P01" if !is_non_atomic => {
+                (Code::Unavailable, Http::SERVICE_UNAVAILABLE, "shutting-down", Retry)
+            }
+            "25006" | "58030" | "XX000" => {
                 (Code::Internal, Http::INTERNAL_SERVER_ERROR, FAILED, Operator)
             }
             _ => (Code::FailedPrecondition, Http::UNPROCESSABLE_ENTITY, FAILED, Fix),
