@@ -114,7 +114,8 @@ const AS_JSON: [&str; 85] = [
 ];
 
 /// The fields whose JSON form differs from their protobuf form, each with its serializer.
-const SERIALIZED_WITH: [(&str, &str); 8] = [
+const SERIALIZED_WITH: [(&str, &str); 9] = [
+    ("TablePass.id", "digits"),
     ("StatementResult.rows", "documents"),
     ("Replica.role", "null_if_empty"),
     ("Finding.severity", "severity"),

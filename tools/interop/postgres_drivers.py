@@ -68,7 +68,6 @@ def check_values(cluster: Cluster) -> None:
             for binary in (False, True):
                 assert connection.execute(lookup, ["a"], binary=binary).fetchall() == [row]
             connection.execute("set default_transaction_read_only = on")
-            connection.commit()
             with failing("25006"):
                 connection.execute("delete from orders")
 

@@ -55,6 +55,11 @@ pub(crate) fn optional_octets<S: Serializer>(
     }
 }
 
+/// Writes an id as a string, because JavaScript would round the number.
+pub(crate) fn digits<S: Serializer>(id: &u64, out: S) -> Result<S::Ok, S::Error> {
+    out.collect_str(id)
+}
+
 /// Embeds JSON texts as they are, so that numbers keep their digits.
 pub(crate) fn documents<S: Serializer>(texts: &[String], out: S) -> Result<S::Ok, S::Error> {
     let parsed: Result<Vec<&serde_json::value::RawValue>, _> =

@@ -27,7 +27,7 @@ use crate::postgres::{Catalogs, NodeDatabase};
 
 /// Further notices are discarded while a client has not read this many.
 pub(super) const NOTICES_MAX: usize = 64;
-/// A statement is canceled after this share of its time, so that its client still learns the outcome.
+/// A statement is canceled after this share of its time, so that its client learns the outcome.
 const RUNNING_SHARE: f64 = 0.9;
 
 /// The state that the statements of a server share.

@@ -178,7 +178,7 @@ impl Database for NodeDatabase {
         match change {
             Change::Rows { write, mode: QueryMode::Rows } => self.statements.write(write, request),
             Change::Rows { write, mode } => {
-                Box::pin(self.statements.explain(write, mode == QueryMode::ExplainAnalyze, request))
+                self.statements.explain(write, mode == QueryMode::ExplainAnalyze, request)
             }
             Change::Copy { target, data } => {
                 let copying = self.statements.copy(target, data, request);

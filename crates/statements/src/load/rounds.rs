@@ -56,7 +56,7 @@ impl Destination {
         request: Request<'_>,
     ) -> Progress {
         let mut progress = Progress::default();
-        // Rounds are tasks, so that they proceed while the source waits for its client or for memory.
+        // Rounds are tasks, so that they proceed while the source waits for input or memory.
         let mut rounds = JoinSet::new();
         let mut next = first;
         let mut noticed_at = Instant::now();
