@@ -1,6 +1,7 @@
 //! The tables that a user can see, and the system tables and functions that describe them.
 
 mod cache;
+mod constraint;
 mod contents;
 mod definitions;
 mod names;
@@ -11,6 +12,7 @@ mod role;
 pub(crate) mod routines;
 mod rows;
 mod scope;
+mod sequence;
 mod session;
 mod system_table;
 #[cfg(test)]
@@ -25,7 +27,9 @@ use std::sync::Arc;
 pub use relation::{IndexRelation, Relation, Schema};
 pub use rows::SystemRow;
 pub use scope::Scope;
-pub use session::{CursorEntry, PreparedEntry, Session, SettingEntry};
+pub use sequence::Sequence;
+pub(crate) use sequence::identity_max;
+pub use session::{CursorEntry, PreparedEntry, Right, Session, SettingEntry};
 pub use system_table::SystemTable;
 pub use user_table::{TableColumn, TableIndex, UserTable};
 
@@ -44,6 +48,7 @@ pub struct Catalog {
 enum Entry {
     Table(Arc<UserTable>),
     Index(Arc<IndexRelation>),
+    Sequence(Arc<Sequence>),
 }
 
 impl Entry {
@@ -51,6 +56,7 @@ impl Entry {
         match self {
             Self::Table(table) => Relation::Table(table),
             Self::Index(index) => Relation::Index(index),
+            Self::Sequence(sequence) => Relation::Sequence(sequence),
         }
     }
 }
@@ -64,15 +70,23 @@ impl Catalog {
         for table in &tables {
             catalog.insert(Entry::Table(Arc::clone(table)));
         }
-        // Tables and indexes share one namespace, in which the tables keep their names.
+        // All relations share one namespace, in which the tables keep their names.
         for mut index in tables.iter().flat_map(IndexRelation::all_of) {
-            while catalog.by_name.contains_key(&index.name) {
-                index.name = format!("{}_{}", index.name, index.oid);
-            }
+            catalog.make_unique(&mut index.name, index.oid);
             catalog.insert(Entry::Index(Arc::new(index)));
+        }
+        for mut sequence in tables.iter().flat_map(|table| Sequence::all_of(table)) {
+            catalog.make_unique(&mut sequence.name, sequence.oid);
+            catalog.insert(Entry::Sequence(Arc::new(sequence)));
         }
         catalog.tables = tables;
         catalog
+    }
+
+    fn make_unique(&self, name: &mut String, oid: u32) {
+        while self.by_name.contains_key(name.as_str()) {
+            *name = format!("{name}_{oid}");
+        }
     }
 
     fn insert(&mut self, entry: Entry) {
@@ -94,7 +108,7 @@ impl Catalog {
     pub fn table(&self, name: &str) -> Option<&Arc<UserTable>> {
         match self.by_name.get(name)? {
             Entry::Table(table) => Some(table),
-            Entry::Index(_) => None,
+            Entry::Index(_) | Entry::Sequence(_) => None,
         }
     }
 
@@ -117,7 +131,7 @@ impl Catalog {
         own.or_else(|| SystemTable::with_oid(oid).map(Relation::System))
     }
 
-    /// Returns the user tables and their indexes, ordered by OID.
+    /// Returns the user tables with their indexes and sequences, ordered by OID.
     fn user_relations(&self) -> impl Iterator<Item = Relation<'_>> {
         self.by_oid.values().map(Entry::relation)
     }

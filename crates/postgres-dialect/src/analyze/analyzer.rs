@@ -130,7 +130,7 @@ pub(super) struct ColumnFacts {
     pub role: Role,
     pub origin: Option<Origin>,
     /// The primary key of the column's table.
-    pub key: Option<ColumnId>,
+    pub key: Option<Rc<[ColumnId]>>,
     /// The fields of a record, if they are known.
     pub fields: Option<Rc<[Output]>>,
     /// The first reference in a clause that follows the grouping.

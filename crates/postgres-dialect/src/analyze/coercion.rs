@@ -28,7 +28,7 @@ impl<'a> Analyzer<'a> {
         Ok(Expr { kind: ExprKind::Cast(Box::new(expr)), ty, modifier })
     }
 
-    fn named_type(&self, name: &TypeName) -> Result<Type> {
+    pub(super) fn named_type(&self, name: &TypeName) -> Result<Type> {
         name.resolve().map_err(|error| {
             let quoted = format!("\"{}\"", name.name.last);
             let exists = name.name.is_built_in()

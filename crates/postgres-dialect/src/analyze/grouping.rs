@@ -275,8 +275,11 @@ impl<'a> Analyzer<'a> {
         let position = |id: ColumnId| {
             grouping.keys.iter().position(|key| key.expr.kind == ExprKind::Column(id))
         };
-        let primary = self.facts(expr).and_then(|facts| facts.key).and_then(position);
-        if !primary.is_some_and(|primary| grouping.sets.iter().all(|set| set.contains(&primary))) {
+        let is_grouped = |id: &ColumnId| {
+            position(*id).is_some_and(|key| grouping.sets.iter().all(|set| set.contains(&key)))
+        };
+        let primary = self.facts(expr).and_then(|facts| facts.key.as_deref());
+        if !primary.is_some_and(|primary| primary.iter().all(is_grouped)) {
             return Err(self.ungrouped(expr));
         }
         for set in &mut grouping.sets {

@@ -1,5 +1,6 @@
 //! The tables, subqueries and functions of `from`, and their aliases.
 
+use std::rc::Rc;
 use std::sync::Arc;
 
 use breccia_postgres_values::{Body as Implementation, Error, Modifier, Result, SqlState, Type};
@@ -83,7 +84,7 @@ impl<'a> Analyzer<'a> {
         is_found
     }
 
-    fn table(&mut self, name: &Name) -> Result<Source> {
+    pub(super) fn table(&mut self, name: &Name) -> Result<Source> {
         if name.qualifiers.is_empty()
             && let Some(source) = self.cte_source(&name.last)?
         {
@@ -98,10 +99,11 @@ impl<'a> Analyzer<'a> {
                     table.schema,
                     Some(table.oid),
                     &table.columns,
-                    key,
+                    key.as_slice(),
                 )?;
                 Ok(Source::System { table, columns })
             }
+            Some(Relation::Sequence(_)) => Err(Error::unsupported("reading a sequence")),
             Some(Relation::Index(_)) => {
                 fail(SqlState::WRONG_OBJECT_TYPE, format!("\"{name}\" is an index"))
             }
@@ -132,7 +134,7 @@ impl<'a> Analyzer<'a> {
             Schema::Public,
             oid,
             definitions,
-            oid.and(table.position(UserTable::KEY)),
+            &oid.map(|_| table.primary_key()).unwrap_or_default(),
         )?;
         let names = definitions.iter().map(|column| column.name.clone()).collect();
         Ok(Source::Table { table: Arc::clone(table), view, columns, names })
@@ -144,7 +146,7 @@ impl<'a> Analyzer<'a> {
         schema: Schema,
         oid: Option<u32>,
         definitions: &[TableColumn],
-        key: Option<usize>,
+        key: &[usize],
     ) -> Result<Vec<Column>> {
         self.spend(NODE_STEPS * definitions.len())?;
         let mut range =
@@ -162,11 +164,11 @@ impl<'a> Analyzer<'a> {
             }
             columns.push(column);
         }
-        let key = key.and_then(|key| columns.get(key)).map(|column| column.id);
+        let key: Rc<[_]> = key.iter().filter_map(|&at| columns.get(at)).map(|it| it.id).collect();
         for ((facts, definition), attribute) in
             self.columns.iter_mut().skip(first).zip(definitions).zip(1..i16::MAX)
         {
-            facts.key = key;
+            facts.key = (!key.is_empty()).then(|| Rc::clone(&key));
             facts.origin =
                 oid.filter(|_| !definition.is_hidden).map(|table| Origin { table, attribute });
         }

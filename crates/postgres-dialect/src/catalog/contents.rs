@@ -32,6 +32,9 @@ fn filler(table: &SystemTable) -> Option<Filler> {
         "pg_attribute" => Relations(relations::attributes, &["attrelid"]),
         "pg_index" => Relations(relations::index, &["indexrelid"]),
         "pg_constraint" => Relations(relations::constraints, &["conrelid"]),
+        "pg_attrdef" => Relations(relations::defaults, &["adrelid"]),
+        "pg_sequence" | "pg_sequences" => Relations(relations::sequence, &["seqrelid"]),
+        "sequences" => Relations(information::sequence, &["sequence_name"]),
         "pg_tables" => Relations(relations::table, &["tablename"]),
         "pg_views" => Relations(relations::view, &["viewname"]),
         "pg_indexes"

@@ -1,7 +1,7 @@
 //! The OIDs of Breccia's objects.
 //!
-//! Each table id and index id selects a block of OIDs, and each kind of object has its own offset
-//! in a block. OIDs are therefore equal on all nodes, and never collide.
+//! Each table id and index id selects a block of OIDs, in which objects have fixed offsets. OIDs are
+//! therefore equal on all nodes, and unique within a system table.
 
 /// The OID of no object, and of objects whose id is too large. System tables omit those.
 pub(super) const INVALID: u32 = 0;
@@ -48,9 +48,10 @@ pub(super) fn index(index_id: u32) -> u32 {
     in_block(index_id, 3)
 }
 
-/// Returns the OID of a table's not-null constraint; `ordinal` counts them from zero.
-pub(super) fn not_null(table_id: u32, ordinal: u32) -> u32 {
-    in_block(table_id, ordinal.saturating_add(4))
+/// Returns the OID of a table's constraint, sequence or default; `ordinal` counts each kind from
+/// zero. As in PostgreSQL, objects that different system tables list may share an OID.
+pub(super) fn part(table_id: u32, ordinal: usize) -> u32 {
+    u32::try_from(ordinal).map_or(INVALID, |ordinal| in_block(table_id, ordinal.saturating_add(4)))
 }
 
 /// Returns the OID of the table to which a constraint would belong.

@@ -1,10 +1,11 @@
-//! Schemas, the relations in them, and the indexes and constraints of user tables.
+//! Schemas, the relations in them, and the indexes of user tables.
 
 use std::sync::Arc;
 
 use breccia_postgres_values::{Result, SqlState, quote_identifier};
+use breccia_schema::Column;
 
-use super::{Catalog, SystemTable, TableColumn, UserTable, names, oids, types};
+use super::{Sequence, SystemTable, TableColumn, UserTable, names, oids, types};
 
 /// One of the three schemas.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -58,6 +59,8 @@ pub enum Relation<'a> {
     System(&'static SystemTable),
     /// An index, which a query cannot read.
     Index(&'a IndexRelation),
+    /// A sequence, which a query cannot read.
+    Sequence(&'a Sequence),
 }
 
 impl<'a> Relation<'a> {
@@ -68,6 +71,7 @@ impl<'a> Relation<'a> {
             Self::Table(table) => table.oid(),
             Self::System(table) => table.oid,
             Self::Index(index) => index.oid,
+            Self::Sequence(sequence) => sequence.oid,
         }
     }
 
@@ -78,6 +82,7 @@ impl<'a> Relation<'a> {
             Self::Table(table) => &table.name,
             Self::System(table) => table.name,
             Self::Index(index) => &index.name,
+            Self::Sequence(sequence) => &sequence.name,
         }
     }
 
@@ -85,7 +90,7 @@ impl<'a> Relation<'a> {
     #[must_use]
     pub fn schema(self) -> Schema {
         match self {
-            Self::Table(_) | Self::Index(_) => Schema::Public,
+            Self::Table(_) | Self::Index(_) | Self::Sequence(_) => Schema::Public,
             Self::System(table) => table.schema,
         }
     }
@@ -97,6 +102,7 @@ impl<'a> Relation<'a> {
             Self::Table(table) => &table.columns,
             Self::System(table) => &table.columns,
             Self::Index(index) => &index.columns,
+            Self::Sequence(_) => &[],
         }
     }
 
@@ -105,11 +111,17 @@ impl<'a> Relation<'a> {
         (1..).zip(self.columns()).filter(|(_, column)| !column.is_hidden)
     }
 
+    /// Returns the column of a typed table's schema that has this attribute number.
+    pub(super) fn typed_column(self, number: i32) -> Option<&'a Column> {
+        let Self::Table(table) = self else { return None };
+        table.typed_columns().get(usize::try_from(number - 1).ok()?)
+    }
+
     pub(super) fn qualified_name(self) -> String {
         format!("{}.{}", self.schema().name(), quote_identifier(self.name()))
     }
 
-    pub(super) fn require_column(self, name: &str) -> Result<()> {
+    pub(crate) fn require_column(self, name: &str) -> Result<()> {
         if self.columns().iter().any(|column| column.name == name) {
             return Ok(());
         }
@@ -129,8 +141,13 @@ impl<'a> Relation<'a> {
         }
     }
 
-    pub(super) fn is_index(self) -> bool {
-        matches!(self, Self::Index(_))
+    pub(super) fn is_table_or_view(self) -> bool {
+        matches!(self, Self::Table(_) | Self::System(_))
+    }
+
+    pub(super) fn has_indexes(self) -> bool {
+        let Self::Table(table) = self else { return false };
+        !table.indexes.is_empty() || !table.primary_key().is_empty()
     }
 
     pub(super) fn is_view(self) -> bool {
@@ -143,7 +160,7 @@ impl<'a> Relation<'a> {
 pub struct IndexRelation {
     pub(super) oid: u32,
     pub(super) name: String,
-    pub(super) table: Arc<UserTable>,
+    pub(crate) table: Arc<UserTable>,
     pub(super) is_primary: bool,
     pub(super) columns: Vec<TableColumn>,
     /// The attribute numbers that `columns` have in the table.
@@ -153,17 +170,33 @@ pub struct IndexRelation {
 impl IndexRelation {
     /// Returns a table's indexes with their preferred names, which may be taken.
     pub(super) fn all_of(table: &Arc<UserTable>) -> Vec<Self> {
-        let key = [UserTable::KEY.to_owned()];
-        let primary = Self::new(table, oids::primary_index(table.id), "pkey", &key);
-        let mut all = Vec::from_iter(primary.map(|index| Self { is_primary: true, ..index }));
+        let key = table.primary_key().into_iter().filter_map(|at| table.columns.get(at));
+        let key: Vec<_> = key.map(|column| column.name.clone()).collect();
+        let mut all = Vec::new();
+        if !key.is_empty() {
+            let oid = oids::primary_index(table.id);
+            let primary = Self::new(table, oid, table.primary_key_name(), &key);
+            all.extend(primary.map(|index| Self { is_primary: true, ..index }));
+        }
         for index in &table.indexes {
-            let suffix = format!("{}_idx", index.name.replace(',', "_"));
-            all.extend(Self::new(table, oids::index(index.id), &suffix, &index.columns));
+            let name = if index.name == index.columns.join(",") {
+                format!("{}_{}_idx", table.name, index.columns.join("_"))
+            } else {
+                index.name.clone()
+            };
+            all.extend(Self::new(table, oids::index(index.id), name, &index.columns));
         }
         all
     }
 
-    fn new(table: &Arc<UserTable>, oid: u32, suffix: &str, names: &[String]) -> Option<Self> {
+    /// Returns Breccia's name of a secondary index, or `None` for the primary key.
+    pub(crate) fn stored_name(&self) -> Option<&str> {
+        let names = || self.columns.iter().map(|column| &column.name);
+        let index = self.table.indexes.iter().find(|index| names().eq(&index.columns))?;
+        (!self.is_primary).then_some(index.name.as_str())
+    }
+
+    fn new(table: &Arc<UserTable>, oid: u32, name: String, names: &[String]) -> Option<Self> {
         let mut columns = Vec::new();
         let mut numbers = Vec::new();
         for name in names {
@@ -172,7 +205,6 @@ impl IndexRelation {
             columns.push(TableColumn { is_nullable: true, ..column.clone() });
             numbers.push(number);
         }
-        let name = format!("{}_{suffix}", table.name);
         Some(Self { oid, name, table: Arc::clone(table), is_primary: false, columns, numbers })
     }
 
@@ -182,47 +214,5 @@ impl IndexRelation {
         let name = quote_identifier(&self.name);
         let columns: Vec<_> = self.columns.iter().map(|key| quote_identifier(&key.name)).collect();
         format!("CREATE {unique}INDEX {name} ON {table} USING btree ({})", columns.join(", "))
-    }
-}
-
-/// The primary key or a not-null constraint of a user table.
-pub(super) struct Constraint<'a> {
-    pub oid: u32,
-    pub name: String,
-    pub column: &'a str,
-    /// The attribute number of `column`.
-    pub number: i32,
-    /// The OID of the index, if the constraint is the primary key.
-    pub index: Option<u32>,
-}
-
-impl<'a> Constraint<'a> {
-    pub(super) fn all_of(relation: Relation<'a>, catalog: &Catalog) -> Vec<Self> {
-        let Relation::Table(table) = relation else { return Vec::new() };
-        let mut all = Vec::new();
-        let required = relation.attributes().filter(|(_, column)| !column.is_nullable);
-        for (ordinal, (number, column)) in (0..).zip(required) {
-            let column = column.name.as_str();
-            let oid = oids::not_null(table.id, ordinal);
-            let name = format!("{}_{column}_not_null", table.name);
-            all.push(Self { oid, name, column, number, index: None });
-            if column == UserTable::KEY
-                && let Some(index) = catalog.relation_with_oid(oids::primary_index(table.id))
-            {
-                let oid = oids::primary_key(table.id);
-                let name = index.name().to_owned();
-                all.push(Self { oid, name, column, number, index: Some(index.oid()) });
-            }
-        }
-        all.retain(|constraint| constraint.oid != oids::INVALID);
-        all
-    }
-
-    pub(super) fn definition(&self) -> String {
-        let column = quote_identifier(self.column);
-        match self.index {
-            Some(_) => format!("PRIMARY KEY ({column})"),
-            None => format!("NOT NULL {column}"),
-        }
     }
 }

@@ -41,7 +41,7 @@ impl<'a> Scope<'a> {
     }
 
     /// Returns the existing schemas that the setting `search_path` names.
-    pub(super) fn explicit_search_path(&self) -> Vec<Schema> {
+    pub(crate) fn explicit_search_path(&self) -> Vec<Schema> {
         let setting = self.session.setting("search_path");
         let Some(setting) = setting.filter(|setting| setting != r#""$user", public"#) else {
             return vec![Schema::Public];

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use breccia_postgres_values::{Result, Timestamp, Type};
+pub use breccia_types::Right;
 
 /// The connection on which a statement runs.
 pub trait Session: Send + Sync {
@@ -35,6 +36,11 @@ pub trait Session: Send + Sync {
     /// # Errors
     /// The statement was canceled or timed out.
     fn sleep(&self, duration: Duration) -> Result<()>;
+
+    /// Returns whether the user has a permission on all keys of a table.
+    fn may(&self, _right: Right, _table: &str) -> bool {
+        false
+    }
 
     /// Returns the size of the node's cache of system tables.
     fn catalog_bytes_max(&self) -> usize {

@@ -28,6 +28,10 @@ impl Session for Client {
         self.database
     }
 
+    fn may(&self, right: Right, _: &str) -> bool {
+        self.user == "writer" && right == Right::Write
+    }
+
     fn process_id(&self) -> i32 {
         7
     }
@@ -79,7 +83,7 @@ impl Client {
         Ok(lines)
     }
 
-    fn query(&self, catalog: &Catalog, sql: &str) -> Vec<String> {
+    pub(crate) fn query(&self, catalog: &Catalog, sql: &str) -> Vec<String> {
         self.try_query(catalog, sql).unwrap_or_else(|error| panic!("{sql}: {error}"))
     }
 }
@@ -217,11 +221,13 @@ fn connections_that_share_a_catalog_see_their_own_names() {
 }
 
 #[test]
-fn only_reading_privileges_are_held() {
+fn writing_privileges_follow_the_permissions() {
     let sql =
         "select has_table_privilege('t', 'insert, SELECT'), has_table_privilege('t', 'insert'),
         has_column_privilege('ann', 't', 'Price', 'select with grant option')";
     assert_eq!(ANN.query(&catalog(&["t"]), sql), ["t|f|f"]);
+    let sql = "select has_table_privilege('t', 'insert'), has_table_privilege('t', 'truncate')";
+    assert_eq!(Client { user: "writer", ..ANN }.query(&catalog(&["t"]), sql), ["t|f"]);
 }
 
 #[test]

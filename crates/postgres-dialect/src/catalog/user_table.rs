@@ -1,6 +1,9 @@
 //! A Breccia table as PostgreSQL's clients see it.
 
+use std::sync::Arc;
+
 use breccia_postgres_values::{Modifier, Type};
+use breccia_schema::{Check, Column, Key, Schema};
 
 use super::oids;
 
@@ -13,14 +16,16 @@ pub struct UserTable {
     pub name: String,
     /// The columns, with hidden ones last. A column's attribute number is its position plus one.
     pub columns: Vec<TableColumn>,
-    /// The secondary indexes. The primary key is implied by the column [`UserTable::KEY`].
+    /// The secondary indexes.
     pub indexes: Vec<TableIndex>,
     /// Whether the table keeps a history for each key.
     pub is_versioned: bool,
+    /// The schema of a typed table. `columns` then starts with its columns, in the same order.
+    pub schema: Option<Arc<Schema>>,
 }
 
 impl UserTable {
-    /// The name of the column that is the primary key.
+    /// The name of the column with the stored key, which is the primary key of an untyped table.
     pub const KEY: &'static str = "_key";
 
     /// Returns the table's OID, which is equal on all nodes, or zero if its id is too large.
@@ -33,6 +38,32 @@ impl UserTable {
     #[must_use]
     pub fn position(&self, column: &str) -> Option<usize> {
         self.columns.iter().position(|candidate| candidate.name == column)
+    }
+
+    /// Returns the positions of the primary key's columns, which a typed table may lack.
+    #[must_use]
+    pub fn primary_key(&self) -> Vec<usize> {
+        match &self.schema {
+            Some(schema) if schema.key != Key::Opaque => {
+                schema.key.columns().into_iter().filter_map(|id| schema.position_of(id)).collect()
+            }
+            _ => Vec::from_iter(self.position(Self::KEY)),
+        }
+    }
+
+    pub(crate) fn primary_key_name(&self) -> String {
+        match self.schema.as_ref().and_then(|schema| schema.key.name()) {
+            Some(name) if !name.is_empty() => name.to_owned(),
+            _ => format!("{}_pkey", self.name),
+        }
+    }
+
+    pub(crate) fn typed_columns(&self) -> &[Column] {
+        self.schema.as_ref().map(|schema| schema.columns.as_slice()).unwrap_or_default()
+    }
+
+    pub(super) fn checks(&self) -> &[Check] {
+        self.schema.as_ref().map(|schema| schema.checks.as_slice()).unwrap_or_default()
     }
 }
 

@@ -1,11 +1,13 @@
 //! The rows of `information_schema`.
 
 use breccia_postgres_values::{Modifier, Type};
+use breccia_schema::{Column, IdentityKind};
 
+use crate::catalog::constraint::{Constraint, ConstraintKind};
 use crate::catalog::procedure::Procedure;
-use crate::catalog::relation::Constraint;
 use crate::catalog::role::OWNER;
-use crate::catalog::rows::Builder;
+use crate::catalog::rows::{Builder, count};
+use crate::catalog::sequence::{identity_max, shown_default};
 use crate::catalog::{Relation, Schema, Scope, definitions, oids, types};
 
 /// The `character_octet_length` of a string type without a declared length.
@@ -21,7 +23,7 @@ fn start_row(scope: &Scope<'_>, relation: Relation<'_>, rows: &mut Builder<'_>) 
 }
 
 pub(super) fn table(scope: &Scope<'_>, relation: Relation<'_>, rows: &mut Builder<'_>) {
-    if relation.is_index() || (rows.table.name == "views" && !relation.is_view()) {
+    if !relation.is_table_or_view() || (rows.table.name == "views" && !relation.is_view()) {
         return;
     }
     start_row(scope, relation, rows);
@@ -32,7 +34,7 @@ pub(super) fn table(scope: &Scope<'_>, relation: Relation<'_>, rows: &mut Builde
 }
 
 pub(super) fn columns(scope: &Scope<'_>, relation: Relation<'_>, rows: &mut Builder<'_>) {
-    for (number, column) in relation.attributes().filter(|_| !relation.is_index()) {
+    for (number, column) in relation.attributes().filter(|_| relation.is_table_or_view()) {
         start_row(scope, relation, rows);
         rows.set("column_name", column.name.as_str()).set("ordinal_position", number);
         rows.set("is_nullable", yes_or_no(column.is_nullable));
@@ -44,6 +46,37 @@ pub(super) fn columns(scope: &Scope<'_>, relation: Relation<'_>, rows: &mut Buil
         if relation.collation(column) == oids::C_COLLATION {
             set_collation(scope, "C", rows);
         }
+        if let Some(column) = relation.typed_column(number) {
+            rows.set("column_default", shown_default(scope.catalog, relation, column));
+            set_identity(column, rows);
+        }
+    }
+}
+
+fn set_identity(column: &Column, rows: &mut Builder<'_>) {
+    let Some(identity) = &column.identity else { return };
+    let generation = match identity.kind {
+        IdentityKind::Always => "ALWAYS",
+        IdentityKind::ByDefault => "BY DEFAULT",
+        IdentityKind::Serial => return,
+    };
+    rows.set("is_identity", "YES").set("identity_generation", generation);
+    rows.set("identity_start", identity.start.to_string());
+    rows.set("identity_maximum", identity_max(column.ty).to_string());
+    rows.set_all(&["identity_increment", "identity_minimum"], "1");
+}
+
+/// The standard does not count the counter of an identity as a sequence.
+pub(super) fn sequence(scope: &Scope<'_>, relation: Relation<'_>, rows: &mut Builder<'_>) {
+    if let Relation::Sequence(sequence) = relation
+        && sequence.is_serial
+    {
+        rows.row().set("sequence_catalog", scope.session.database());
+        rows.set("sequence_schema", relation.schema().name()).set("sequence_name", relation.name());
+        set_type(scope, sequence.ty.oid(), rows);
+        set_precision(sequence.ty, Modifier::NONE, rows);
+        rows.set_all(&["start_value", "minimum_value", "increment"], "1");
+        rows.set("maximum_value", identity_max(sequence.ty).to_string()).set("cycle_option", "NO");
     }
 }
 
@@ -93,24 +126,35 @@ fn set_collation(scope: &Scope<'_>, name: &str, rows: &mut Builder<'_>) {
 
 pub(super) fn constraints(scope: &Scope<'_>, relation: Relation<'_>, rows: &mut Builder<'_>) {
     for constraint in Constraint::all_of(relation, scope.catalog) {
-        let is_key = constraint.index.is_some();
-        match rows.table.name {
-            "check_constraints" if is_key => continue,
-            "key_column_usage" | "constraint_table_usage" if !is_key => continue,
-            _ => start_row(scope, relation, rows),
+        let columns = constraint.column_names();
+        let clause = match constraint.kind {
+            ConstraintKind::PrimaryKey { .. } => None,
+            ConstraintKind::NotNull => Some(format!("{} IS NOT NULL", columns.concat())),
+            ConstraintKind::Check(check) => Some(check.sql.clone()),
+        };
+        let is_key = clause.is_none();
+        let row_count = match rows.table.name {
+            "check_constraints" if is_key => 0,
+            "key_column_usage" | "constraint_table_usage" if !is_key => 0,
+            "key_column_usage" | "constraint_column_usage" => columns.len(),
+            _ => 1,
+        };
+        for position in 0..row_count {
+            start_row(scope, relation, rows);
+            rows.set("constraint_catalog", scope.session.database());
+            rows.set("constraint_schema", Schema::Public.name());
+            rows.set("constraint_name", constraint.name.as_str());
+            rows.set("constraint_type", if is_key { "PRIMARY KEY" } else { "CHECK" });
+            rows.set_all(&["is_deferrable", "initially_deferred"], "NO").set("enforced", "YES");
+            rows.set("column_name", columns.get(position).copied());
+            rows.set("ordinal_position", count(position + 1))
+                .set("check_clause", clause.as_deref());
         }
-        rows.set("constraint_catalog", scope.session.database());
-        rows.set("constraint_schema", Schema::Public.name())
-            .set("constraint_name", constraint.name);
-        rows.set("constraint_type", if is_key { "PRIMARY KEY" } else { "CHECK" });
-        rows.set_all(&["is_deferrable", "initially_deferred"], "NO").set("enforced", "YES");
-        rows.set("column_name", constraint.column).set("ordinal_position", 1);
-        rows.set("check_clause", format!("{} IS NOT NULL", constraint.column));
     }
 }
 
 pub(super) fn table_privilege(scope: &Scope<'_>, relation: Relation<'_>, rows: &mut Builder<'_>) {
-    if !relation.is_index() {
+    if relation.is_table_or_view() {
         start_row(scope, relation, rows);
         rows.set("grantor", OWNER.name).set("grantee", scope.session.user());
         rows.set("privilege_type", "SELECT").set("is_grantable", "NO").set("with_hierarchy", "YES");
@@ -118,7 +162,7 @@ pub(super) fn table_privilege(scope: &Scope<'_>, relation: Relation<'_>, rows: &
 }
 
 pub(super) fn column_privileges(scope: &Scope<'_>, relation: Relation<'_>, rows: &mut Builder<'_>) {
-    for (_, column) in relation.attributes().filter(|_| !relation.is_index()) {
+    for (_, column) in relation.attributes().filter(|_| relation.is_table_or_view()) {
         table_privilege(scope, relation, rows);
         rows.set("column_name", column.name.as_str());
     }

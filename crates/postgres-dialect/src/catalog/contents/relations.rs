@@ -1,9 +1,13 @@
-//! The rows of `pg_catalog` that describe a table, a view or an index.
+//! The rows of `pg_catalog` that describe a table, a view, an index or a sequence.
 
-use crate::catalog::relation::Constraint;
+use breccia_postgres_values::Type;
+use breccia_schema::IdentityKind;
+
+use crate::catalog::constraint::{Constraint, ConstraintKind};
 use crate::catalog::role::OWNER;
 use crate::catalog::rows::{Builder, array, count};
-use crate::catalog::{Relation, Schema, Scope, oids, types};
+use crate::catalog::sequence::{identity_max, shown_default};
+use crate::catalog::{Relation, Schema, Scope, names, oids, types};
 
 /// The `reltuples` of a relation whose size is not known.
 const UNKNOWN_ROW_COUNT: f64 = -1.0;
@@ -13,10 +17,15 @@ pub(super) fn class(_: &Scope<'_>, relation: Relation<'_>, rows: &mut Builder<'_
     rows.row().set("oid", relation.oid()).set("relname", relation.name());
     rows.set("relnamespace", relation.schema().oid()).set("relowner", OWNER.oid);
     rows.set("reltuples", UNKNOWN_ROW_COUNT).set("relnatts", count(relation.attributes().count()));
-    rows.set("relpersistence", "p").set("relispopulated", true).set("relhasindex", is_user_table);
+    rows.set("relpersistence", "p").set("relispopulated", true);
+    rows.set("relhasindex", relation.has_indexes());
+    if let Relation::Table(table) = relation {
+        rows.set("relchecks", count(table.checks().len()));
+    }
     rows.set("relreplident", if is_user_table { "d" } else { "n" });
     match relation {
         Relation::Index(_) => rows.set("relkind", "i").set("relam", oids::BTREE),
+        Relation::Sequence(_) => rows.set("relkind", "S"),
         _ if relation.is_view() => rows.set("relkind", "v"),
         _ => rows.set("relkind", "r").set("relam", oids::HEAP),
     };
@@ -32,7 +41,37 @@ pub(super) fn attributes(_: &Scope<'_>, relation: Relation<'_>, rows: &mut Build
         rows.set("attbyval", ty.is_by_value).set("attalign", ty.alignment);
         rows.set("attstorage", ty.storage).set("attislocal", true);
         rows.set("attcollation", relation.collation(column));
+        let Some(column) = relation.typed_column(number) else { continue };
+        match column.identity.as_ref().map(|identity| &identity.kind) {
+            Some(IdentityKind::Always) => rows.set("attidentity", "a"),
+            Some(IdentityKind::ByDefault) => rows.set("attidentity", "d"),
+            Some(IdentityKind::Serial) => rows.set("atthasdef", true),
+            None => rows.set("atthasdef", column.default.is_some()),
+        };
     }
+}
+
+pub(super) fn defaults(scope: &Scope<'_>, relation: Relation<'_>, rows: &mut Builder<'_>) {
+    let Relation::Table(table) = relation else { return };
+    let mut ordinal = 0;
+    for (number, column) in (1_i32..).zip(table.typed_columns()) {
+        let Some(sql) = shown_default(scope.catalog, relation, column) else { continue };
+        rows.row().set("oid", oids::part(table.id, ordinal)).set("adrelid", relation.oid());
+        rows.set("adnum", number).set("adbin", sql);
+        ordinal += 1;
+    }
+}
+
+pub(super) fn sequence(scope: &Scope<'_>, relation: Relation<'_>, rows: &mut Builder<'_>) {
+    let Relation::Sequence(sequence) = relation else { return };
+    rows.row().set("seqrelid", sequence.oid).set("seqtypid", sequence.ty.oid());
+    rows.set("schemaname", relation.schema().name()).set("sequencename", relation.name());
+    rows.set("sequenceowner", OWNER.name).set("cycle", false);
+    rows.set("data_type", names::reference(scope, sequence.ty.oid(), Type::REGTYPE));
+    rows.set_all(&["seqstart", "start_value"], sequence.start);
+    rows.set_all(&["seqmax", "max_value"], identity_max(sequence.ty));
+    rows.set_all(&["seqmin", "min_value", "seqincrement", "increment_by"], 1);
+    rows.set_all(&["seqcache", "cache_size"], 1);
 }
 
 pub(super) fn index(_: &Scope<'_>, relation: Relation<'_>, rows: &mut Builder<'_>) {
@@ -50,25 +89,27 @@ pub(super) fn index(_: &Scope<'_>, relation: Relation<'_>, rows: &mut Builder<'_
 
 pub(super) fn constraints(scope: &Scope<'_>, relation: Relation<'_>, rows: &mut Builder<'_>) {
     for constraint in Constraint::all_of(relation, scope.catalog) {
-        rows.row().set("oid", constraint.oid).set("conname", constraint.name);
+        rows.row().set("oid", constraint.oid).set("conname", constraint.name.as_str());
         rows.set("connamespace", Schema::Public.oid()).set("conrelid", relation.oid());
-        rows.set("conkey", array([constraint.number]));
+        rows.set("conkey", array(constraint.numbers().map(count)));
         rows.set_all(&["conenforced", "convalidated", "conislocal"], true);
         rows.set_all(&["confupdtype", "confdeltype", "confmatchtype"], " ");
-        match constraint.index {
-            Some(index) => {
-                rows.set("contype", "p").set("conindid", index).set("connoinherit", true)
+        match constraint.kind {
+            ConstraintKind::PrimaryKey { index_oid } => {
+                rows.set("contype", "p").set("conindid", index_oid).set("connoinherit", true)
             }
-            None => rows.set("contype", "n"),
+            ConstraintKind::NotNull => rows.set("contype", "n"),
+            ConstraintKind::Check(check) => {
+                rows.set("contype", "c").set("conbin", check.sql.as_str())
+            }
         };
     }
 }
 
 pub(super) fn table(_: &Scope<'_>, relation: Relation<'_>, rows: &mut Builder<'_>) {
-    if !relation.is_view() && !relation.is_index() {
+    if relation.is_table_or_view() && !relation.is_view() {
         rows.row().set("schemaname", relation.schema().name()).set("tablename", relation.name());
-        rows.set("tableowner", OWNER.name)
-            .set("hasindexes", matches!(relation, Relation::Table(_)));
+        rows.set("tableowner", OWNER.name).set("hasindexes", relation.has_indexes());
         rows.set_all(&["hasrules", "hastriggers", "rowsecurity"], false);
     }
 }

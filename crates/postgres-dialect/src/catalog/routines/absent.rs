@@ -8,7 +8,6 @@ use super::{AN_OID, AN_OID_AND_FLAG, Function, NO_ARGUMENTS, Overloads, function
 
 const A_RELATION: Overloads = &[&[P::REGCLASS]];
 const AN_OID_OR_NAME: Overloads = &[&[P::OID], &[P::NAME]];
-const AN_EXPRESSION: Overloads = &[&[P::NODE_TREE, P::OID], &[P::NODE_TREE, P::OID, P::BOOL]];
 const A_VIEW: Overloads =
     &[&[P::OID], &[P::OID, P::BOOL], &[P::OID, P::INT4], &[P::TEXT], &[P::TEXT, P::BOOL]];
 
@@ -16,7 +15,6 @@ pub(super) const FUNCTIONS: &[Function] = &[
     null("obj_description", &[&[P::OID], &[P::OID, P::NAME]], P::TEXT),
     null("shobj_description", &[&[P::OID, P::NAME]], P::TEXT),
     null("col_description", &[&[P::OID, P::INT4]], P::TEXT),
-    null("pg_get_expr", AN_EXPRESSION, P::TEXT),
     null("pg_get_viewdef", A_VIEW, P::TEXT),
     null("pg_get_ruledef", AN_OID_AND_FLAG, P::TEXT),
     null("pg_get_triggerdef", AN_OID_AND_FLAG, P::TEXT),

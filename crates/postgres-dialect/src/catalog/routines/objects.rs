@@ -2,11 +2,14 @@
 
 use breccia_postgres_values::{Call, Pattern as P, Result, SqlState, Value, quote_identifier};
 
-use super::{A_TEXT, AN_OID, AN_OID_AND_FLAG, Function, first_oid, flag, function};
+use super::{A_TEXT, AN_OID, AN_OID_AND_FLAG, Function, Overloads, first_oid, flag, function};
+use crate::catalog::constraint::Constraint;
 use crate::catalog::procedure::Procedure;
-use crate::catalog::relation::Constraint;
 use crate::catalog::role::Role;
-use crate::catalog::{Relation, Schema, Scope, SystemTable, names, oids};
+use crate::catalog::{Relation, Schema, Scope, Sequence, SystemTable, names, oids};
+use crate::ddl;
+
+const AN_EXPRESSION: Overloads = &[&[P::NODE_TREE, P::OID], &[P::NODE_TREE, P::OID, P::BOOL]];
 
 pub(super) const FUNCTIONS: &[Function] = &[
     function("to_regclass", A_TEXT, P::REGCLASS, find),
@@ -36,9 +39,12 @@ pub(super) const FUNCTIONS: &[Function] = &[
     function("pg_get_indexdef", &[&[P::OID], &[P::OID, P::INT4, P::BOOL]], P::TEXT, index),
     function("pg_get_constraintdef", AN_OID_AND_FLAG, P::TEXT, constraint),
     function("pg_get_serial_sequence", &[&[P::TEXT, P::TEXT]], P::TEXT, |scope, call| {
-        names::relation(scope, call.text(0)?)?.require_column(call.text(1)?)?;
-        Ok(Value::Null)
+        let table = names::relation(scope, call.text(0)?)?;
+        table.require_column(call.text(1)?)?;
+        let sequence = Sequence::of(scope.catalog, table, call.text(1)?);
+        Ok(sequence.map(|sequence| Relation::Sequence(sequence).qualified_name()).into())
     }),
+    function("pg_get_expr", AN_EXPRESSION, P::TEXT, expression),
     function("pg_get_function_arguments", AN_OID, P::TEXT, arguments),
     function("pg_get_function_identity_arguments", AN_OID, P::TEXT, arguments),
     function("pg_get_function_result", AN_OID, P::TEXT, |_, call| {
@@ -95,7 +101,19 @@ fn constraint(scope: &Scope<'_>, call: &Call<'_>) -> Result<Value> {
     let oid = first_oid(call)?;
     let table = scope.catalog.relation_with_oid(oids::table_of_constraint(oid));
     let all = table.map(|table| Constraint::all_of(table, scope.catalog)).unwrap_or_default();
-    Ok(all.iter().find(|constraint| constraint.oid == oid).map(Constraint::definition).into())
+    let Some(found) = all.iter().find(|it| it.oid == oid) else { return Ok(Value::Null) };
+    Ok(found.definition(scope, flag(call, 1))?.into())
+}
+
+/// A `pg_node_tree` holds the text of its expression.
+fn expression(scope: &Scope<'_>, call: &Call<'_>) -> Result<Value> {
+    let sql = call.text(0)?;
+    match scope.catalog.relation_with_oid(names::oid_of(call.value(1)?)?) {
+        Some(Relation::Table(table)) if flag(call, 2) && !sql.starts_with("nextval(") => {
+            Ok(ddl::prettify(sql, table, scope)?.into())
+        }
+        _ => Ok(sql.into()),
+    }
 }
 
 fn arguments(_: &Scope<'_>, call: &Call<'_>) -> Result<Value> {

@@ -1,14 +1,14 @@
 //! The functions that test a privilege.
 //!
-//! A catalog holds only the tables that the user may read, and no statement writes. The user
-//! therefore has exactly the reading privileges on every object that exists.
+//! A catalog holds only the tables that the user may read, so the user has the reading privileges
+//! on every object that exists. The session knows the others.
 
 use breccia_postgres_values::{Call, Error, Pattern as P, Result, SqlState, Type, Value};
 
 use super::{Function, Overloads, function};
 use crate::catalog::procedure::Procedure;
 use crate::catalog::role::Role;
-use crate::catalog::{Relation, Schema, Scope, names, oids};
+use crate::catalog::{Relation, Right, Schema, Scope, names, oids};
 
 /// Lists each way to name the object, after an optional role and before the privileges.
 macro_rules! overloads {
@@ -82,6 +82,24 @@ impl<'a> Question<'a> {
         let is_known_role = self.is_current_user || self.role == oids::OWNER;
         Ok(exists.then_some(is_granted && is_known_role).into())
     }
+
+    /// `writes` are the privileges besides `select` that this kind of object has.
+    fn answer_for(
+        &self,
+        scope: &Scope<'_>,
+        relation: Option<Relation<'_>>,
+        writes: &[&str],
+    ) -> Result<Value> {
+        let mut granted = vec!["select"];
+        if let Some(Relation::Table(table)) = relation {
+            granted.extend(writes.iter().copied().filter(|&privilege| match privilege {
+                "insert" | "update" | "delete" => scope.session.may(Right::Write, &table.name),
+                "truncate" => scope.session.may(Right::Manage, &table.name),
+                _ => false,
+            }));
+        }
+        self.answer(relation.is_some(), &granted, writes)
+    }
 }
 
 fn role(scope: &Scope<'_>, value: &Value) -> Result<u32> {
@@ -96,9 +114,9 @@ fn relation<'a>(scope: &Scope<'a>, value: &Value) -> Result<Option<Relation<'a>>
     }
 }
 
-fn table(scope: &Scope<'_>, call: &Call<'_>, denied: &[&str]) -> Result<Value> {
+fn table(scope: &Scope<'_>, call: &Call<'_>, writes: &[&str]) -> Result<Value> {
     let question = Question::new(scope, call, 1)?;
-    question.answer(relation(scope, question.object)?.is_some(), &["select"], denied)
+    question.answer_for(scope, relation(scope, question.object)?, writes)
 }
 
 fn column(scope: &Scope<'_>, call: &Call<'_>) -> Result<Value> {
@@ -108,7 +126,7 @@ fn column(scope: &Scope<'_>, call: &Call<'_>) -> Result<Value> {
         Value::Text(name) => relation.require_column(name).map(|()| true)?,
         wanted => relation.attributes().any(|(number, _)| Value::from(number) == *wanted),
     };
-    question.answer(exists, &["select"], COLUMN_WRITES)
+    question.answer_for(scope, exists.then_some(relation), COLUMN_WRITES)
 }
 
 fn schema(scope: &Scope<'_>, call: &Call<'_>) -> Result<Value> {

@@ -1,0 +1,79 @@
+//! The constraints of user tables.
+
+use breccia_postgres_values::{Result, quote_identifier};
+use breccia_schema::Check;
+
+use super::{Catalog, Relation, Scope, UserTable, oids};
+use crate::ddl;
+
+pub(super) struct Constraint<'a> {
+    pub oid: u32,
+    pub name: String,
+    pub kind: ConstraintKind<'a>,
+    table: &'a UserTable,
+    /// The positions of the constrained columns.
+    positions: Vec<usize>,
+}
+
+#[derive(Clone, Copy)]
+pub(super) enum ConstraintKind<'a> {
+    PrimaryKey { index_oid: u32 },
+    NotNull,
+    Check(&'a Check),
+}
+
+impl<'a> Constraint<'a> {
+    pub(super) fn all_of(relation: Relation<'a>, catalog: &Catalog) -> Vec<Self> {
+        let Relation::Table(table) = relation else { return Vec::new() };
+        let mut all = Vec::new();
+        let mut ordinal = 0;
+        let mut add = |name, kind, positions| {
+            all.push(Self { oid: oids::part(table.id, ordinal), name, kind, table, positions });
+            ordinal += 1;
+        };
+        // Checks come first, because OIDs can run out, and `attnotnull` also shows the others.
+        for check in table.checks() {
+            add(check.name.clone(), ConstraintKind::Check(check), check.program.columns());
+        }
+        for (position, column) in table.columns.iter().enumerate() {
+            if !column.is_nullable && !column.is_hidden {
+                let name = ddl::not_null_name(&table.name, &column.name);
+                add(name, ConstraintKind::NotNull, vec![position]);
+            }
+        }
+        if let Some(index) = catalog.relation_with_oid(oids::primary_index(table.id)) {
+            all.push(Self {
+                oid: oids::primary_key(table.id),
+                name: index.name().to_owned(),
+                kind: ConstraintKind::PrimaryKey { index_oid: index.oid() },
+                table,
+                positions: table.primary_key(),
+            });
+        }
+        all.retain(|constraint| constraint.oid != oids::INVALID);
+        all
+    }
+
+    /// Returns the attribute numbers of the columns.
+    pub(super) fn numbers(&self) -> impl Iterator<Item = usize> {
+        self.positions.iter().map(|position| position + 1)
+    }
+
+    pub(super) fn column_names(&self) -> Vec<&'a str> {
+        let table = self.table;
+        let columns = self.positions.iter().filter_map(|&position| table.columns.get(position));
+        columns.map(|column| column.name.as_str()).collect()
+    }
+
+    pub(super) fn definition(&self, scope: &Scope<'_>, is_pretty: bool) -> Result<String> {
+        let columns: Vec<_> = self.column_names().into_iter().map(quote_identifier).collect();
+        Ok(match self.kind {
+            ConstraintKind::PrimaryKey { .. } => format!("PRIMARY KEY ({})", columns.join(", ")),
+            ConstraintKind::NotNull => format!("NOT NULL {}", columns.join(", ")),
+            ConstraintKind::Check(check) if is_pretty => {
+                format!("CHECK ({})", ddl::prettify(&check.sql, self.table, scope)?)
+            }
+            ConstraintKind::Check(check) => format!("CHECK ({})", check.sql),
+        })
+    }
+}

@@ -1,0 +1,214 @@
+//! Turns a statement that defines tables or indexes into an [`Action`].
+
+mod indexes;
+mod tables;
+
+mod draft;
+mod options;
+
+mod expressions;
+mod names;
+mod printer;
+
+#[cfg(test)]
+mod tests;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use breccia_postgres_values::{Error, Result, SqlState, Type};
+use breccia_schema::Schema;
+use breccia_types::TableOptions;
+
+pub(crate) use expressions::prettify;
+pub(crate) use names::{not_null_name, object_name};
+
+use crate::syntax::ddl::tree::{CreateTable, Statement};
+use crate::syntax::{self, Token};
+use crate::{Analyzed, Scope, UserTable};
+
+/// The first words of the statements that [`DdlSyntax`] parses, or rejects by name.
+pub const FIRST_WORDS: &[&str] = &[
+    "alter", "analyse", "analyze", "comment", "create", "drop", "grant", "import", "reassign",
+    "refresh", "revoke", "security", "truncate", "vacuum",
+];
+
+/// A statement that defines tables or indexes, and whose names are not resolved yet.
+#[derive(Clone, Debug)]
+pub struct DdlSyntax(Arc<Statement>);
+
+impl DdlSyntax {
+    /// Parses all of `tokens` as one statement.
+    pub fn from_tokens(tokens: &[Token]) -> Result<Self> {
+        Ok(Self(Arc::new(syntax::ddl::statement(tokens)?)))
+    }
+
+    /// The name of the command, such as `CREATE TABLE`.
+    pub fn tag(&self) -> &'static str {
+        match *self.0 {
+            Statement::CreateTable(CreateTable { source: Some(_), .. }) => "CREATE TABLE AS",
+            Statement::CreateTable(_) => "CREATE TABLE",
+            Statement::AlterTable { .. } => "ALTER TABLE",
+            Statement::DropTables { .. } => "DROP TABLE",
+            Statement::Truncate { .. } => "TRUNCATE TABLE",
+            Statement::CreateIndex(_) => "CREATE INDEX",
+            Statement::DropIndexes { .. } => "DROP INDEX",
+            Statement::Hint { tag, .. } => tag,
+        }
+    }
+
+    /// Whether the statement is `vacuum` or `analyze`, which change nothing.
+    pub fn is_hint(&self) -> bool {
+        matches!(*self.0, Statement::Hint { .. })
+    }
+}
+
+/// An analyzed statement. It is valid for one execution, because it may hold the current time.
+#[derive(Debug)]
+pub struct Ddl {
+    /// The change to make.
+    pub action: Action,
+    /// The parts that `if exists` and `if not exists` have skipped.
+    pub notices: Vec<Error>,
+}
+
+/// A change to the tables or indexes of a cluster.
+#[derive(Debug)]
+#[expect(missing_docs, reason = "each variant describes its fields")]
+pub enum Action {
+    /// Changes nothing.
+    Nothing,
+    /// Creates a table.
+    CreateTable(Box<NewTable>),
+    /// Changes the schema of a typed table.
+    Alter(Box<SchemaChange>),
+    /// Gives a schema to an untyped table, with this name for its primary key.
+    Convert { table: Arc<UserTable>, key_name: String },
+    /// Sets the retention of a table's change feed, or turns the feed off.
+    SetFeed { table: String, retention: Option<Duration> },
+    /// Drops the tables with these distinct names.
+    DropTables(Vec<String>),
+    /// Empties the tables with these distinct names, and restarts their identities on request.
+    Truncate { tables: Vec<String>, restarts_identities: bool },
+    /// Creates an index on these columns.
+    CreateIndex { index: IndexName, columns: Vec<String> },
+    /// Drops these distinct indexes.
+    DropIndexes(Vec<IndexName>),
+}
+
+/// The definition of a table that does not exist yet.
+#[derive(Debug)]
+pub struct NewTable {
+    /// The name.
+    pub name: String,
+    /// The columns and constraints.
+    pub schema: Schema,
+    /// The options, without columns.
+    pub options: TableOptions,
+    /// The retention of the change feed, if the table has one.
+    pub feed: Option<Duration>,
+    /// The query that returns the first rows.
+    pub query: Option<Arc<Analyzed>>,
+}
+
+/// A change to the columns or constraints of a typed table.
+#[derive(Debug)]
+pub struct SchemaChange {
+    /// The table, with the schema from which the change starts.
+    pub table: Arc<UserTable>,
+    /// The schema of the first phase.
+    pub schema: Schema,
+    /// Whether a `using` clause asks to truncate strings, which a rewrite cannot do.
+    pub truncates: bool,
+}
+
+/// Identifies an index.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct IndexName {
+    /// The name of the table.
+    pub table: String,
+    /// Breccia's name of the index.
+    pub name: String,
+}
+
+/// The result of executing a statement.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Defined {
+    /// The statement has taken effect.
+    Done {
+        /// The command tag.
+        tag: String,
+        /// The rows that `create table as` has stored.
+        count: u64,
+    },
+    /// Nothing changed. The caller must fetch the catalog, and execute the statement again.
+    Outdated,
+}
+
+/// Returns the types of a statement's parameters. Only `create table as` can use any.
+pub fn parameters(
+    syntax: &DdlSyntax,
+    declared: &[Option<Type>],
+    scope: &Scope<'_>,
+) -> Result<Vec<Type>> {
+    match &*syntax.0 {
+        Statement::CreateTable(CreateTable { source: Some(source), .. }) => {
+            Ok(crate::analyze(&source.query, declared, scope)?.parameters)
+        }
+        _ => Ok(declared.iter().map(|ty| ty.unwrap_or(Type::TEXT)).collect()),
+    }
+}
+
+/// Analyzes a statement. No permission is checked.
+pub fn analyze(syntax: &DdlSyntax, parameters: &[Option<Type>], scope: &Scope<'_>) -> Result<Ddl> {
+    let mut planner = Planner { scope: *scope, notices: Vec::new() };
+    let action = match &*syntax.0 {
+        Statement::CreateTable(create) => planner.create_table(create, parameters)?,
+        Statement::AlterTable { name, if_exists, clauses } => {
+            match planner.table(name, *if_exists)? {
+                Some(table) => planner.alter_table(table, clauses)?,
+                None => Action::Nothing,
+            }
+        }
+        Statement::DropTables { names, if_exists } => {
+            let tables = planner.table_names(names, *if_exists)?;
+            if tables.is_empty() { Action::Nothing } else { Action::DropTables(tables) }
+        }
+        Statement::Truncate { names, restarts_identities } => Action::Truncate {
+            tables: planner.table_names(names, false)?,
+            restarts_identities: *restarts_identities,
+        },
+        Statement::CreateIndex(create) => planner.create_index(create)?,
+        Statement::DropIndexes { names, if_exists } => planner.drop_indexes(names, *if_exists)?,
+        Statement::Hint { targets, .. } => {
+            for target in targets {
+                planner.target(target)?;
+            }
+            Action::Nothing
+        }
+    };
+    Ok(Ddl { action, notices: planner.notices })
+}
+
+/// The state of one analysis.
+struct Planner<'a> {
+    scope: Scope<'a>,
+    notices: Vec<Error>,
+}
+
+impl Planner<'_> {
+    /// Turns the error about a missing or an existing object into a notice, if the statement allows.
+    fn skip(&mut self, error: Error, is_allowed: bool) -> Result<()> {
+        let state = match error.state() {
+            _ if !is_allowed => return Err(error),
+            state @ (SqlState::DUPLICATE_TABLE | SqlState::DUPLICATE_COLUMN) => state,
+            SqlState::UNDEFINED_TABLE
+            | SqlState::UNDEFINED_COLUMN
+            | SqlState::UNDEFINED_OBJECT
+            | SqlState::INVALID_SCHEMA_NAME => SqlState::SUCCESSFUL_COMPLETION,
+            _ => return Err(error),
+        };
+        self.notices.push(Error::new(state, format!("{error}, skipping")));
+        Ok(())
+    }
+}

@@ -1,0 +1,150 @@
+//! Adds, renames and drops constraints.
+
+use breccia_postgres_values::{Error, Result, SqlState};
+use breccia_schema::limits::CHECKS_MAX;
+use breccia_schema::{Alteration, Check, Key};
+
+use super::Draft;
+use super::columns::check_not_identity;
+use crate::ddl::expressions::stored_text;
+use crate::ddl::names::{duplicate_relation, not_null_name, unused_name};
+use crate::syntax::ast::Node;
+use crate::syntax::ddl::tree::{Constraint, Rule};
+use crate::write;
+
+impl Draft<'_, '_> {
+    pub(super) fn add_constraint(&mut self, constraint: &Constraint) -> Result<()> {
+        let name = constraint.name.as_deref();
+        match &constraint.rule {
+            Rule::Check(condition) => self.add_check(name, condition),
+            Rule::PrimaryKey(columns) => self.add_primary_key(name, columns),
+            Rule::NotNull(column)
+                if name.is_some_and(|it| it != not_null_name(self.table, column)) =>
+            {
+                Err(Error::unsupported("naming a not-null constraint"))
+            }
+            Rule::NotNull(column) => self.set_not_null(column, true),
+        }
+    }
+
+    pub(super) fn add_check(&mut self, name: Option<&str>, condition: &Node) -> Result<()> {
+        if self.schema.checks.len() >= CHECKS_MAX {
+            let message = format!("a table can have at most {CHECKS_MAX} check constraints");
+            return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
+        }
+        let expr = self.row_scope().check(condition)?;
+        let program = write::compile(&expr)?;
+        let name = if let Some(name) = name {
+            self.check_constraint_name(name)?;
+            name.to_owned()
+        } else {
+            let only = match program.columns().as_slice() {
+                [position] => self.schema.columns.get(*position),
+                _ => None,
+            };
+            let column = only.map_or("", |column| column.name.as_str());
+            unused_name(self.table, column, "check", &|name| self.has_constraint(name))
+        };
+        let check = Check { name, sql: stored_text(&expr, &self.schema.columns)?, program };
+        self.schema.checks.push(check.clone());
+        self.alterations.push(Alteration::AddCheck(check));
+        Ok(())
+    }
+
+    fn add_primary_key(&mut self, name: Option<&str>, columns: &[String]) -> Result<()> {
+        let ids = columns.iter().map(|name| self.column(name).map(|column| column.id));
+        let ids = ids.collect::<Result<_>>()?;
+        if self.schema.key != Key::Generated {
+            let message = format!("table \"{}\" can have only one primary key", self.table);
+            return Err(Error::new(SqlState::INVALID_TABLE_DEFINITION, message));
+        }
+        let name = if let Some(name) = name {
+            self.check_key_name(name)?;
+            name.to_owned()
+        } else {
+            unused_name(self.table, "", "pkey", &|name| self.check_key_name(name).is_err())
+        };
+        self.schema.key = Key::Columns { name: name.clone(), columns: ids };
+        self.alterations.push(Alteration::AddPrimaryKey { name, columns: columns.to_vec() });
+        Ok(())
+    }
+
+    pub(super) fn rename_constraint(&mut self, from: &str, to: &str) -> Result<()> {
+        if self.not_null_column(from).is_some() || self.is_implied_key(from) {
+            return Err(Error::unsupported(format_args!("renaming the constraint \"{from}\"")));
+        } else if self.schema.key.name() == Some(from) {
+            self.check_key_name(to)?;
+        } else if self.has_constraint(from) {
+            self.check_constraint_name(to)?;
+        } else {
+            return Err(self.missing(SqlState::UNDEFINED_OBJECT, "constraint", from));
+        }
+        self.alterations.push(Alteration::RenameConstraint { from: from.into(), to: to.into() });
+        Ok(())
+    }
+
+    pub(super) fn drop_constraint(&mut self, name: &str) -> Result<()> {
+        if self.schema.key.name() == Some(name) || self.is_implied_key(name) {
+            return Err(Error::unsupported("dropping a primary key"));
+        }
+        if let Some(position) = self.schema.checks.iter().position(|check| check.name == name) {
+            self.schema.checks.remove(position);
+            self.alterations.push(Alteration::DropConstraint { name: name.to_owned() });
+            return Ok(());
+        }
+        match self.not_null_column(name) {
+            Some(column) => self.drop_not_null(&column, SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE),
+            None => Err(self.missing(SqlState::UNDEFINED_OBJECT, "constraint", name)),
+        }
+    }
+
+    /// PostgreSQL's error for an identity column depends on the clause.
+    pub(super) fn drop_not_null(&mut self, column: &str, for_identity: SqlState) -> Result<()> {
+        check_not_identity(self.column(column)?, for_identity)?;
+        self.set_not_null(column, false)
+    }
+
+    fn set_not_null(&mut self, column: &str, is_not_null: bool) -> Result<()> {
+        self.column_mut(column)?.is_not_null = is_not_null;
+        self.alterations.push(Alteration::SetNotNull { name: column.to_owned(), is_not_null });
+        Ok(())
+    }
+
+    /// A primary key shares its name with its index.
+    fn check_key_name(&self, name: &str) -> Result<()> {
+        if name == self.table || self.planner.has_relation(name) {
+            return Err(duplicate_relation(name));
+        }
+        self.check_constraint_name(name)
+    }
+
+    fn check_constraint_name(&self, name: &str) -> Result<()> {
+        if self.has_constraint(name) {
+            return Err(self.duplicate(SqlState::DUPLICATE_OBJECT, "constraint", name));
+        }
+        Ok(())
+    }
+
+    fn has_constraint(&self, name: &str) -> bool {
+        self.schema.key.name() == Some(name)
+            || self.is_implied_key(name)
+            || self.schema.checks.iter().any(|check| check.name == name)
+            || self.not_null_column(name).is_some()
+    }
+
+    /// Whether `_key` is the primary key, and the catalog shows it under this name.
+    fn is_implied_key(&self, name: &str) -> bool {
+        self.schema.key == Key::Opaque && name.strip_suffix("_pkey") == Some(self.table)
+    }
+
+    fn not_null_column(&self, constraint: &str) -> Option<String> {
+        if !constraint.ends_with("_not_null") {
+            return None;
+        }
+        let required = self.schema.columns.iter().filter(|column| column.is_not_null);
+        required
+            .map(|column| &column.name)
+            .find(|name| not_null_name(self.table, name) == constraint)
+            .cloned()
+    }
+}

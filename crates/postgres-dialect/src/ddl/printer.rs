@@ -1,0 +1,231 @@
+//! Writes a typed expression as SQL, in the style of `pg_get_expr`.
+//!
+//! The text spells out every cast, so it keeps its meaning in any connection.
+
+use breccia_postgres_values::{Context, Error, Modifier, Result, Type, Value};
+use breccia_postgres_values::{quote_identifier, text};
+
+use crate::syntax::too_complex;
+use crate::tree::{ColumnId, Expr, ExprKind, When};
+
+/// The text of one expression. Shared operands are repeated, so it could grow exponentially.
+const TEXT_BYTES_MAX: usize = 64 << 10;
+const INLINED_NODES_MAX: usize = 1_000;
+
+/// The functions that are called without parentheses.
+const KEYWORDS: &str = "current_catalog current_date current_role current_timestamp current_user \
+    localtime localtimestamp session_user system_user user";
+
+pub(super) struct Printer<'a> {
+    /// Indexed by `ColumnId`.
+    pub columns: &'a [breccia_schema::Column],
+    /// Whether most redundant parentheses are omitted.
+    pub is_pretty: bool,
+}
+
+/// The strength with which an expression holds together, weakest first.
+#[derive(Clone, Copy, PartialEq, PartialOrd)]
+enum Strength {
+    Or,
+    And,
+    Not,
+    Operator,
+    Sum,
+    Product,
+    Atom,
+}
+
+impl Strength {
+    fn of(expr: &Expr) -> Self {
+        match &expr.kind {
+            ExprKind::Or(_) => Self::Or,
+            ExprKind::And(_) => Self::And,
+            ExprKind::Not(_) => Self::Not,
+            ExprKind::IsNull(_)
+            | ExprKind::IsTruth { .. }
+            | ExprKind::IsDistinct { .. }
+            | ExprKind::Quantified { .. } => Self::Operator,
+            ExprKind::Call { routine, arguments } => match routine.name {
+                "+" | "-" if arguments.len() == 2 => Self::Sum,
+                "*" | "/" | "%" => Self::Product,
+                name if name.contains(char::is_alphabetic) => Self::Atom,
+                _ => Self::Operator,
+            },
+            ExprKind::Let { body, .. } => Self::of(body),
+            _ => Self::Atom,
+        }
+    }
+}
+
+impl Printer<'_> {
+    pub(super) fn print(&self, expr: &Expr) -> Result<String> {
+        self.operand(expr, Strength::Or)
+    }
+
+    fn operand(&self, expr: &Expr, required: Strength) -> Result<String> {
+        let required = if self.is_pretty { required } else { Strength::Atom };
+        let text = self.bare(expr)?;
+        if text.len() > TEXT_BYTES_MAX {
+            return Err(too_complex());
+        }
+        Ok(if Strength::of(expr) < required { format!("({text})") } else { text })
+    }
+
+    fn bare(&self, expr: &Expr) -> Result<String> {
+        let atom = |operand: &Expr| self.operand(operand, Strength::Atom);
+        let list = |operands: &[Expr]| self.join(operands, ", ", Strength::Or);
+        Ok(match &expr.kind {
+            ExprKind::Constant(value) => self.constant(value, expr.ty)?,
+            ExprKind::Column(id) => {
+                let column = self.columns.get(id.index());
+                let column = column.ok_or_else(|| Error::internal("no such column"))?;
+                quote_identifier(&column.name).into_owned()
+            }
+            ExprKind::Call { routine, arguments } => {
+                self.call(routine.name, arguments, Strength::of(expr))?
+            }
+            ExprKind::Cast(operand) => self.cast(&atom(operand)?, expr.ty, expr.modifier),
+            ExprKind::And(operands) => self.join(operands, " AND ", Strength::And)?,
+            ExprKind::Or(operands) => self.join(operands, " OR ", Strength::Or)?,
+            ExprKind::Not(operand) => match &operand.kind {
+                ExprKind::IsNull(value) => format!("{} IS NOT NULL", atom(value)?),
+                _ => format!("NOT {}", self.operand(operand, Strength::Not)?),
+            },
+            ExprKind::IsNull(operand) => format!("{} IS NULL", atom(operand)?),
+            ExprKind::IsTruth { operand, truth } => {
+                format!("{} IS {}", atom(operand)?, if *truth { "TRUE" } else { "FALSE" })
+            }
+            ExprKind::IsDistinct { left, right, .. } => {
+                format!("{} IS DISTINCT FROM {}", atom(left)?, atom(right)?)
+            }
+            ExprKind::Case { branches, otherwise } => self.case(branches, otherwise)?,
+            ExprKind::Coalesce(operands) => format!("COALESCE({})", list(operands)?),
+            ExprKind::NullIf { left, right, .. } => {
+                format!("NULLIF({}, {})", self.print(left)?, self.print(right)?)
+            }
+            ExprKind::Extreme { is_greatest, arguments } => {
+                format!("{}({})", if *is_greatest { "GREATEST" } else { "LEAST" }, list(arguments)?)
+            }
+            ExprKind::Quantified { operator, is_all, left, array } => {
+                let quantifier = if *is_all { "ALL" } else { "ANY" };
+                format!("{} {} {quantifier} ({})", atom(left)?, operator.name, self.items(array)?)
+            }
+            ExprKind::Array(items) if items.is_empty() => {
+                format!("ARRAY[]::{}", expr.ty.format(Modifier::NONE))
+            }
+            ExprKind::Array(items) => format!("ARRAY[{}]", list(items)?),
+            ExprKind::Subscript { array, index } => {
+                format!("({})[{}]", self.print(array)?, self.print(index)?)
+            }
+            ExprKind::Let { column, value, body } => self.bare(&inline(body, *column, value)?)?,
+            _ => return Err(Error::unsupported("a row or a slice in a default or a check")),
+        })
+    }
+
+    fn join(&self, operands: &[Expr], separator: &str, required: Strength) -> Result<String> {
+        let mut text = String::new();
+        for operand in operands {
+            if text.len() > TEXT_BYTES_MAX {
+                return Err(too_complex());
+            }
+            text.push_str(if text.is_empty() { "" } else { separator });
+            text.push_str(&self.operand(operand, required)?);
+        }
+        Ok(text)
+    }
+
+    fn constant(&self, value: &Value, ty: Type) -> Result<String> {
+        let literal = match value {
+            Value::Null => "NULL".to_owned(),
+            Value::Bool(truth) => return Ok(truth.to_string()),
+            _ => {
+                let text = text::to_string(value, ty, &Context::default())?;
+                let is_plain = matches!(value, Value::Int(_) | Value::Float(_) | Value::Numeric(_))
+                    && text.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.');
+                if is_plain && (text.contains('.') || text.parse::<i32>().is_ok()) {
+                    let natural = if text.contains('.') { Type::NUMERIC } else { Type::INT4 };
+                    return Ok(if ty == natural {
+                        text
+                    } else {
+                        self.cast(&text, ty, Modifier::NONE)
+                    });
+                }
+                format!("'{}'", text.replace('\'', "''"))
+            }
+        };
+        Ok(if ty == Type::UNKNOWN {
+            literal
+        } else {
+            format!("{literal}::{}", ty.format(Modifier::NONE))
+        })
+    }
+
+    fn cast(&self, operand: &str, ty: Type, modifier: Modifier) -> String {
+        let ty = ty.format(modifier);
+        if self.is_pretty { format!("{operand}::{ty}") } else { format!("({operand})::{ty}") }
+    }
+
+    fn call(&self, name: &str, arguments: &[Expr], strength: Strength) -> Result<String> {
+        Ok(match arguments {
+            [] if KEYWORDS.split(' ').any(|keyword| keyword == name) => name.to_uppercase(),
+            [only] if strength != Strength::Atom => {
+                format!("{name} {}", self.operand(only, Strength::Atom)?)
+            }
+            [left, right] if strength != Strength::Atom => {
+                let first = if strength == Strength::Operator { Strength::Atom } else { strength };
+                let last =
+                    if strength == Strength::Sum { Strength::Product } else { Strength::Atom };
+                format!("{} {name} {}", self.operand(left, first)?, self.operand(right, last)?)
+            }
+            _ => {
+                format!("{}({})", quote_identifier(name), self.join(arguments, ", ", Strength::Or)?)
+            }
+        })
+    }
+
+    fn case(&self, branches: &[When], otherwise: &Expr) -> Result<String> {
+        let mut text = "CASE".to_owned();
+        for When { condition, result } in branches {
+            if text.len() > TEXT_BYTES_MAX {
+                return Err(too_complex());
+            }
+            text += &format!(" WHEN {} THEN {}", self.print(condition)?, self.print(result)?);
+        }
+        Ok(format!("{text} ELSE {} END", self.print(otherwise)?))
+    }
+
+    /// Writes the list of `in` item by item, although analysis has made it one constant.
+    fn items(&self, array: &Expr) -> Result<String> {
+        let ExprKind::Constant(Value::Array(values)) = &array.kind else {
+            return self.print(array);
+        };
+        let ty = array.ty.element().unwrap_or(array.ty);
+        let items = values.iter().map(|value| Expr::constant(value.clone(), ty));
+        self.print(&Expr::new(ExprKind::Array(items.collect()), array.ty))
+    }
+}
+
+/// Returns `body` with a copy of `value` for each use of `column`.
+fn inline(body: &Expr, column: ColumnId, value: &Expr) -> Result<Expr> {
+    if value.is_volatile() {
+        return Err(Error::unsupported("a default that compares a random value several times"));
+    }
+    let mut value_nodes = 0_usize;
+    value.walk(&mut |_| value_nodes += 1);
+    let mut nodes = 0;
+    let mut body = body.clone();
+    let mut pending = vec![&mut body];
+    while let Some(expr) = pending.pop() {
+        if expr.kind == ExprKind::Column(column) {
+            nodes += value_nodes;
+            expr.clone_from(value);
+        } else {
+            nodes += 1;
+            pending.extend(expr.children_mut());
+        }
+        if nodes > INLINED_NODES_MAX {
+            return Err(too_complex());
+        }
+    }
+    Ok(body)
+}

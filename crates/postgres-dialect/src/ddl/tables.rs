@@ -1,0 +1,109 @@
+//! `create table` and `alter table`.
+
+use std::sync::Arc;
+
+use breccia_postgres_values::{Error, Result, SqlState, Type, quote_identifier};
+use breccia_schema::{Column, ColumnId, Key, Schema};
+use breccia_types::table::check_name;
+
+use super::draft::Draft;
+use super::names::{duplicate_relation, object_name};
+use super::options::Options;
+use super::{Action, NewTable, Planner, SchemaChange};
+use crate::syntax::ddl::tree::{Clause, CreateTable, TableOption};
+use crate::syntax::syntax_error;
+use crate::{Analyzed, UserTable};
+
+impl Planner<'_> {
+    pub(super) fn create_table(
+        &mut self,
+        create: &CreateTable,
+        parameters: &[Option<Type>],
+    ) -> Result<Action> {
+        let source = create.source.as_ref();
+        let query =
+            source.map(|it| crate::analyze(&it.query, parameters, &self.scope)).transpose()?;
+        self.check_placement(&create.name)?;
+        let name = create.name.last.clone();
+        if self.has_relation(&name) {
+            self.skip(duplicate_relation(&name), create.if_not_exists)?;
+            return Ok(Action::Nothing);
+        }
+        check_name(&name)
+            .map_err(|error| Error::new(SqlState::FEATURE_NOT_SUPPORTED, error.to_string()))?;
+        let Options { table: options, feed } = Options::read(&create.options)?;
+        options.check().map_err(|error| Error::invalid_parameter(error.to_string()))?;
+        let schema = match source.zip(query.as_ref()) {
+            Some((source, query)) => schema_of(query, &source.names)?,
+            None => {
+                let Schema { columns, checks, key, .. } =
+                    Draft::of(self, &name, None, &create.clauses)?.schema;
+                Schema::new(columns, checks, key)?
+            }
+        };
+        if schema.columns.is_empty() {
+            return Err(Error::unsupported("a table without columns"));
+        }
+        let query = query.filter(|_| source.is_some_and(|source| source.has_data)).map(Arc::new);
+        Ok(Action::CreateTable(Box::new(NewTable { name, schema, options, feed, query })))
+    }
+
+    pub(super) fn alter_table(
+        &mut self,
+        table: &Arc<UserTable>,
+        clauses: &[Clause],
+    ) -> Result<Action> {
+        if let [Clause::SetOptions(options)] = clauses {
+            return set_options(table, options);
+        }
+        let Some(before) = table.schema.as_deref() else {
+            let name = quote_identifier(&table.name);
+            let hint = format!("Convert it first: ALTER TABLE {name} SET (typed = true).");
+            return Err(Error::unsupported("altering a table without a schema").with_hint(hint));
+        };
+        let draft = Draft::of(self, &table.name, Some(before), clauses)?;
+        if draft.schema.columns.is_empty() {
+            return Err(Error::unsupported("a table without columns"));
+        }
+        let schema = before.alter(&draft.alterations)?;
+        if draft.alterations.is_empty() {
+            return Ok(Action::Nothing);
+        }
+        let table = Arc::clone(table);
+        Ok(Action::Alter(Box::new(SchemaChange { table, schema, truncates: draft.truncates })))
+    }
+}
+
+fn schema_of(query: &Analyzed, names: &[String]) -> Result<Schema> {
+    let mut names = names.iter();
+    let mut columns = Vec::new();
+    for (id, output) in (1..=u16::MAX).map(ColumnId).zip(&query.query.outputs) {
+        let name = names.next().unwrap_or(&output.name);
+        columns.push(Column::new(id, name, output.ty, output.modifier));
+    }
+    if names.next().is_some() {
+        return Err(syntax_error("the table has more column names than the query has columns"));
+    }
+    Schema::new(columns, Vec::new(), Key::Generated)
+}
+
+/// Each option is changed by a command of its own, so only one at a time can be atomic.
+fn set_options(table: &Arc<UserTable>, options: &[TableOption]) -> Result<Action> {
+    let retention = Options::read(options)?.feed;
+    let names = options.iter().map(|option| option.name.as_str());
+    match names.filter(|name| *name != "fillfactor").collect::<Vec<_>>().as_slice() {
+        [] => Ok(Action::Nothing),
+        ["changes"] => Ok(Action::SetFeed { table: table.name.clone(), retention }),
+        ["typed"] => match &table.schema {
+            // This fails during a conversion, which may still be abandoned.
+            Some(schema) => schema.alter(&[]).map(|_| Action::Nothing),
+            None => {
+                let key_name = object_name(&table.name, "", "pkey");
+                Ok(Action::Convert { table: Arc::clone(table), key_name })
+            }
+        },
+        [name] => Err(Error::unsupported(format_args!("changing the option \"{name}\""))
+            .with_hint("Create a table with this option, and copy the rows.")),
+        _ => Err(Error::unsupported("changing several options in one statement")),
+    }
+}

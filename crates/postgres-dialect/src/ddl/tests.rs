@@ -1,0 +1,184 @@
+//! Runs statements against a catalog of empty tables.
+
+use std::collections::BTreeMap;
+
+use breccia_postgres_values::{Context, Zone};
+use breccia_schema::{Column, DefaultKind};
+use breccia_types::{Partition, TableKind};
+
+use super::*;
+use crate::analyze::stored::RowScope;
+use crate::catalog::TableIndex;
+use crate::catalog::tests::ANN;
+use crate::{Catalog, TableColumn};
+
+#[derive(Default)]
+struct Tables {
+    by_name: BTreeMap<String, UserTable>,
+    last_id: u32,
+    context: Context,
+}
+
+impl Tables {
+    fn catalog(&self) -> Catalog {
+        Catalog::new(self.by_name.values().cloned().map(Arc::new).collect())
+    }
+
+    fn plan(&self, sql: &str) -> Result<Ddl> {
+        let scope = Scope { catalog: &self.catalog(), session: &ANN, context: &self.context };
+        analyze(&DdlSyntax::from_tokens(&syntax::tokenize(sql)?)?, &[], &scope)
+    }
+
+    fn run(&mut self, sql: &str) -> Result<Vec<String>> {
+        if sql.starts_with("select") {
+            return Ok(ANN.query(&self.catalog(), sql));
+        }
+        let Ddl { action, notices } = self.plan(sql)?;
+        self.last_id += 1;
+        match action {
+            Action::CreateTable(table) => self.install(&table.name, table.schema),
+            Action::Alter(change) => {
+                self.install(&change.table.name, change.schema.advanced().advanced())
+            }
+            Action::CreateIndex { index: IndexName { table, name }, columns } => {
+                let index = TableIndex { id: self.last_id, name, columns };
+                self.by_name.get_mut(&table).unwrap().indexes.push(index);
+            }
+            Action::DropIndexes(indexes) => {
+                for IndexName { table, name } in indexes {
+                    self.by_name.get_mut(&table).unwrap().indexes.retain(|it| it.name != name);
+                }
+            }
+            other => assert!(matches!(other, Action::Nothing), "{sql}"),
+        }
+        Ok(notices.iter().map(|notice| format!("notice {}", notice.state())).collect())
+    }
+
+    fn install(&mut self, name: &str, schema: Schema) {
+        let new = UserTable { id: self.last_id, name: name.to_owned(), ..UserTable::default() };
+        let table = self.by_name.entry(name.to_owned()).or_insert(new);
+        let describe = |column: &Column| TableColumn {
+            modifier: column.modifier,
+            is_nullable: !column.is_not_null,
+            ..TableColumn::new(&column.name, column.ty)
+        };
+        table.columns = schema.columns.iter().map(describe).collect();
+        table.schema = Some(Arc::new(schema));
+    }
+}
+
+fn new_table(sql: &str) -> NewTable {
+    let Action::CreateTable(table) = Tables::default().plan(sql).unwrap().action else { panic!() };
+    *table
+}
+
+/// Each paragraph of the file has a statement, and the response of PostgreSQL 18.
+#[test]
+fn errors_notices_and_the_catalog_are_those_of_postgresql() {
+    let mut tables = Tables::default();
+    for paragraph in include_str!("answers.txt").split("\n\n") {
+        let lines: Vec<_> = paragraph.lines().collect();
+        let answer =
+            tables.run(lines[0]).unwrap_or_else(|it| vec![format!("error {}", it.state())]);
+        assert_eq!(answer, lines[1..], "{}", lines[0]);
+    }
+}
+
+#[test]
+fn unsupported_features_are_rejected_by_name() {
+    let mut tables = Tables::default();
+    tables.context.zone = Zone::from_setting("Europe/Berlin").unwrap();
+    tables.run("create table t (id int primary key, n int, w timestamp)").unwrap();
+    for (sql, feature) in [
+        ("create table u (a int references t)", "foreign key"),
+        ("create table u (a int, unique (a))", "unique"),
+        ("create table u (a int generated always as (1) stored)", "generated column"),
+        ("create table u (a int generated always as identity (increment by 2))", "increment"),
+        ("create table u (a int primary key deferrable)", "DEFERRABLE"),
+        ("create table u (a int default nextval('s'))", "nextval"),
+        ("create table u (a timestamptz check (a < now()))", "now"),
+        ("create table u (a int) partition by hash (a)", "PARTITION BY"),
+        ("create table u (a int) with (autovacuum_enabled = off)", "autovacuum_enabled"),
+        ("create table u (like t)", "LIKE"),
+        ("create temporary table u (a int)", "TEMPORARY TABLE"),
+        ("create or replace view v as select 1", "CREATE VIEW"),
+        ("create trigger g after insert on t execute function f()", "TRIGGER"),
+        ("create unique index on t (n)", "UNIQUE INDEX"),
+        ("create index on t (n) where n > 0", "WHERE"),
+        ("create index on t (abs(n))", "expression"),
+        ("alter table t add check (n > 0) not valid", "NOT VALID"),
+        ("alter table t add u uuid default gen_random_uuid()", "volatile"),
+        ("alter table t add s serial", "serial"),
+        ("alter table t alter n type bigint using id::bigint", "USING"),
+        ("alter table t alter n type bigint using n::smallint::bigint", "USING"),
+        ("alter table t alter w type timestamptz", "time zone other than UTC"),
+        ("alter table t drop constraint if exists t_pkey", "primary key"),
+        ("alter table t set (ttl = '1d')", "ttl"),
+        ("alter table t set (changes = '1d'), drop n", "options"),
+        ("alter table t reset (typed)", "typed"),
+        ("grant select on t to ann", "GRANT"),
+    ] {
+        let error = tables.plan(sql).unwrap_err();
+        assert_eq!(error.state(), SqlState::FEATURE_NOT_SUPPORTED, "{sql}: {error}");
+        assert!(error.message().contains(feature), "{sql}: {error}");
+    }
+}
+
+#[test]
+fn options_select_versions_expiry_a_feed_and_the_partition() {
+    let NewTable { options, feed, .. } = new_table(
+        "create table t (a int) with (versioned, keep_versions = 3, keep_for = '2 days',
+            ttl = '1h30m', changes = '1d', partition = 'before:/')",
+    );
+    assert_eq!(options.kind, TableKind::Versioned);
+    assert_eq!(options.partition, Partition::Before(b'/'));
+    assert_eq!(options.retention.keep_versions, Some(3));
+    let durations = [options.retention.keep_for, options.ttl, feed];
+    assert_eq!(durations.map(|it| it.unwrap().as_secs()), [172_800, 5_400, 86_400]);
+    for bad in
+        ["ttl = 30", "ttl = '1 month'", "ttl = '-1d'", "changes = '1ms'", "keep_versions = 1"]
+    {
+        let error = Tables::default().plan(&format!("create table t (a int) with ({bad})"));
+        assert_eq!(error.unwrap_err().state(), SqlState::INVALID_PARAMETER_VALUE, "{bad}");
+    }
+}
+
+#[test]
+fn only_a_default_that_never_varies_is_stored_as_a_constant() {
+    for (column, kind) in [
+        ("bigint default 1 + 2", DefaultKind::Constant("3".to_owned())),
+        ("timestamptz default now()", DefaultKind::Now),
+        ("uuid default gen_random_uuid()", DefaultKind::Uuid),
+        ("text default now()::text", DefaultKind::Expression),
+        ("text default current_user", DefaultKind::Expression),
+        ("float8 default random()", DefaultKind::Expression),
+        ("varchar(1) default 'long'", DefaultKind::Expression),
+    ] {
+        let table = new_table(&format!("create table t (a {column})"));
+        assert_eq!(table.schema.columns[0].default.as_ref().unwrap().kind, kind, "{column}");
+    }
+}
+
+#[test]
+fn a_printed_expression_keeps_its_meaning() {
+    let columns = &new_table("create table t (a int, \"select\" text, c char(2))").schema.columns;
+    let scope = Scope { catalog: &Catalog::default(), session: &ANN, context: &Context::default() };
+    let read = |sql: &str| {
+        let node = syntax::ddl::expression(sql).unwrap();
+        RowScope { scope, table: "t", columns }.value(&node).unwrap()
+    };
+    for sql in [
+        "a - (a - 1) - -a * 2::bigint / (a % 3000000000)",
+        "(a > 1.0 or a is not null) and not (a = 1) is true",
+        "case a when 1 then 'it''s \\' else left(t.\"select\", 2) end",
+        "coalesce(nullif(a, 0), greatest(a, -1)) is distinct from 0.1::float8",
+        "c = 'long' or c::varchar(1) like 'x%'",
+        "extract(year from current_date + interval '1 day')",
+    ] {
+        let expr = read(sql);
+        for is_pretty in [false, true] {
+            let text = printer::Printer { columns, is_pretty }.print(&expr).unwrap();
+            assert_eq!(read(&text), expr, "{text}");
+        }
+    }
+}

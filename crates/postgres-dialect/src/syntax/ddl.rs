@@ -1,0 +1,211 @@
+//! The grammar of the statements that define tables and indexes.
+
+mod clauses;
+mod columns;
+pub(crate) mod tree;
+
+use breccia_postgres_values::{Error, Result};
+
+use super::ast::{Name, Node};
+use super::{Parser, QuerySyntax, Token, TokenKind, syntax_error, tokenize};
+use tree::{CreateIndex, CreateTable, Source, Statement, TableOption, Target};
+
+/// The other phrases that can follow `create`, `alter` or `drop`.
+const OTHER_OBJECTS: &str = "access method,aggregate,cast,collation,constraint trigger,conversion,\
+    database,default conversion,default privileges,domain,event trigger,extension,\
+    foreign data wrapper,foreign table,function,global temporary,group,index,language,large object,\
+    local temporary,materialized view,operator,owned,policy,procedure,publication,recursive view,\
+    role,routine,rule,schema,sequence,server,statistics,subscription,system,tablespace,temp table,\
+    temp,temporary table,temporary,text search,transform,trigger,type,unique index,unlogged table,\
+    unlogged,user,view";
+
+const HINT_OPTIONS: &str = "analyse,analyze,buffer_usage_limit,disable_page_skipping,freeze,full,\
+    index_cleanup,only_database_stats,parallel,process_main,process_toast,skip_database_stats,\
+    skip_locked,truncate,verbose";
+
+pub(crate) fn statement(tokens: &[Token]) -> Result<Statement> {
+    let parser = &mut Parser::new(tokens)?;
+    let statement = match parser.advance() {
+        "create" if parser.eat("table") => Statement::CreateTable(create_table(parser)?),
+        "create" if parser.eat("index") => Statement::CreateIndex(create_index(parser)?),
+        "alter" if parser.eat("table") => Statement::AlterTable {
+            if_exists: parser.eat("if exists"),
+            name: table_name(parser)?,
+            clauses: clauses::alterations(parser)?,
+        },
+        "drop" if matches!(parser.peek(), "table" | "index") => drop_relations(parser)?,
+        verb @ ("create" | "alter" | "drop") => {
+            parser.eat("or replace");
+            reject(parser, verb, OTHER_OBJECTS)?;
+            return Err(parser.unexpected());
+        }
+        "truncate" => truncate(parser)?,
+        "vacuum" => hint(parser, "VACUUM", &["full", "freeze", "verbose", "analyze", "analyse"])?,
+        "analyze" | "analyse" => hint(parser, "ANALYZE", &["verbose"])?,
+        verb => return Err(Error::unsupported(verb.to_uppercase())),
+    };
+    parser.finish()?;
+    Ok(statement)
+}
+
+/// Parses the stored text of a default or a check.
+pub(crate) fn expression(text: &str) -> Result<Node> {
+    let tokens = tokenize(text)?;
+    let mut parser = Parser::new(&tokens)?;
+    let node = parser.expr()?;
+    parser.finish()?;
+    Ok(node)
+}
+
+/// Fails if one of `phrases`, which commas separate, comes next. The error names it after `context`.
+fn reject(parser: &mut Parser<'_>, context: &str, phrases: &str) -> Result<()> {
+    let position = parser.position();
+    let Some(phrase) = phrases.split(',').find(|phrase| parser.eat(phrase)) else { return Ok(()) };
+    let feature = format!("{context} {phrase}").to_uppercase();
+    Err(Error::unsupported(feature.trim()).at(position.0))
+}
+
+fn create_table(parser: &mut Parser<'_>) -> Result<CreateTable> {
+    let if_not_exists = parser.eat("if not exists");
+    let name = relation_name(parser)?;
+    reject(parser, "create table", "of,partition of")?;
+    let mut names = Vec::new();
+    let mut clauses = Vec::new();
+    if parser.eat("( )") {
+        return Err(Error::unsupported("a table without columns"));
+    } else if parser.peek() == "(" && matches!(parser.ahead(2), "," | ")") {
+        names = parser.enclosed_list(Parser::identifier)?;
+    } else if parser.peek() == "(" {
+        clauses = parser.enclosed_list(clauses::element)?;
+    }
+    parser.eat("using heap");
+    reject(parser, "create table", "inherits,partition by,using")?;
+    let has_options = !parser.eat("without oids") && parser.eat("with");
+    let options = if has_options { parser.enclosed_list(option)? } else { Vec::new() };
+    reject(parser, "create table", "on commit,tablespace,as execute")?;
+    let source = if clauses.is_empty() { Some(source(parser, names)?) } else { None };
+    Ok(CreateTable { name, if_not_exists, clauses, options, source })
+}
+
+fn source(parser: &mut Parser<'_>, names: Vec<String>) -> Result<Source> {
+    parser.expect("as")?;
+    let query = QuerySyntax(parser.query()?.into());
+    let has_data = parser.eat("with data") || !parser.eat("with no data");
+    Ok(Source { names, query, has_data })
+}
+
+fn option(parser: &mut Parser<'_>) -> Result<TableOption> {
+    let name = parser.name()?.to_string();
+    let value = if parser.eat("=") { option_value(parser)? } else { "true".to_owned() };
+    Ok(TableOption { name, value: Some(value) })
+}
+
+fn option_value(parser: &mut Parser<'_>) -> Result<String> {
+    let sign = if parser.eat("-") { "-" } else { "" };
+    match parser.take(TokenKind::Number).or_else(|| parser.take(TokenKind::String)) {
+        Some(literal) => Ok(format!("{sign}{literal}")),
+        None => Ok(format!("{sign}{}", parser.label()?)),
+    }
+}
+
+fn create_index(parser: &mut Parser<'_>) -> Result<CreateIndex> {
+    // No build blocks writers.
+    parser.eat("concurrently");
+    let if_not_exists = parser.eat("if not exists");
+    let has_name = if_not_exists || parser.peek() != "on";
+    let name = if has_name { Some(parser.identifier()?) } else { None };
+    parser.expect("on")?;
+    let table = table_name(parser)?;
+    if !parser.eat("using btree") && parser.eat("using") {
+        let method = parser.identifier()?;
+        return Err(Error::unsupported(format_args!("the index method {method}")));
+    }
+    let columns = parser.enclosed_list(index_column)?;
+    reject(parser, "create index", "include,nulls,with,tablespace,where")?;
+    Ok(CreateIndex { name, if_not_exists, target: Target { table, columns } })
+}
+
+fn index_column(parser: &mut Parser<'_>) -> Result<String> {
+    if parser.peek() == "(" || parser.ahead(1) == "(" {
+        return Err(parser.unsupported("an index on an expression"));
+    }
+    let column = parser.identifier()?;
+    parser.eat("asc");
+    parser.eat("nulls last");
+    reject(parser, "create index with", "desc,nulls first")
+        .map_err(|error| error.with_hint("Omit the order. An index serves both directions."))?;
+    if parser.peek() == "collate" || parser.is_identifier() {
+        return Err(parser.unsupported("a collation or an operator class in an index"));
+    }
+    Ok(column)
+}
+
+fn drop_relations(parser: &mut Parser<'_>) -> Result<Statement> {
+    let is_index = parser.advance() == "index";
+    if is_index {
+        parser.eat("concurrently");
+    }
+    let if_exists = parser.eat("if exists");
+    let names = parser.list(relation_name)?;
+    drop_behavior(parser);
+    Ok(if is_index {
+        Statement::DropIndexes { names, if_exists }
+    } else {
+        Statement::DropTables { names, if_exists }
+    })
+}
+
+fn truncate(parser: &mut Parser<'_>) -> Result<Statement> {
+    parser.eat("table");
+    let names = parser.list(table_name)?;
+    let restarts_identities = !parser.eat("continue identity") && parser.eat("restart identity");
+    drop_behavior(parser);
+    Ok(Statement::Truncate { names, restarts_identities })
+}
+
+/// Without views and foreign keys, `cascade` and `restrict` have the same effect.
+fn drop_behavior(parser: &mut Parser<'_>) {
+    if !parser.eat("cascade") {
+        parser.eat("restrict");
+    }
+}
+
+fn hint(parser: &mut Parser<'_>, tag: &'static str, flags: &[&str]) -> Result<Statement> {
+    if parser.peek() == "(" {
+        parser.enclosed_list(hint_option)?;
+    } else {
+        for flag in flags {
+            parser.eat(flag);
+        }
+    }
+    let targets = if parser.token().is_some() { parser.list(hint_target)? } else { Vec::new() };
+    Ok(Statement::Hint { tag, targets })
+}
+
+fn hint_option(parser: &mut Parser<'_>) -> Result<()> {
+    let name = parser.label()?;
+    if HINT_OPTIONS.split(',').all(|known| known != name) {
+        return Err(syntax_error(format!("unrecognized option \"{name}\"")));
+    }
+    if !matches!(parser.peek(), "," | ")") {
+        option_value(parser)?;
+    }
+    Ok(())
+}
+
+fn hint_target(parser: &mut Parser<'_>) -> Result<Target> {
+    let table = table_name(parser)?;
+    let columns =
+        if parser.peek() == "(" { parser.enclosed_list(Parser::identifier)? } else { Vec::new() };
+    Ok(Target { table, columns })
+}
+
+/// Without inheritance, `only` has no effect.
+fn table_name(parser: &mut Parser<'_>) -> Result<Name> {
+    parser.eat("only");
+    relation_name(parser)
+}
+
+fn relation_name(parser: &mut Parser<'_>) -> Result<Name> {
+    if parser.is_identifier() { parser.name() } else { Err(parser.unexpected()) }
+}

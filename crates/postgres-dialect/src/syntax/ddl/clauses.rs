@@ -1,0 +1,101 @@
+//! The elements of `create table`, and the actions of `alter table`.
+
+use breccia_postgres_values::{Error, Result};
+
+use super::tree::{Clause, Constraint, Rule, TableOption};
+use super::{columns, drop_behavior, option, reject};
+use crate::syntax::Parser;
+
+const OTHER_TABLE_ACTIONS: &str = "alter constraint,attach partition,cluster on,detach partition,\
+    disable,enable,force row level security,inherit,no force row level security,no inherit,not of,\
+    of,owner to,replica identity,set access method,set logged,set schema,set tablespace,\
+    set unlogged,set without,validate constraint";
+
+const OTHER_COLUMN_ACTIONS: &str = "add generated,drop expression,drop identity,options,reset,\
+    restart,set compression,set expression,set generated,set statistics,set storage,set";
+
+pub(super) fn element(parser: &mut Parser<'_>) -> Result<Clause> {
+    reject(parser, "create table", "like")?;
+    Ok(match columns::table_constraint(parser)? {
+        Some(constraint) => Clause::AddConstraint(constraint),
+        None => Clause::AddColumn { column: columns::column(parser)?, if_not_exists: false },
+    })
+}
+
+pub(super) fn alterations(parser: &mut Parser<'_>) -> Result<Vec<Clause>> {
+    if !parser.eat("rename") {
+        return parser.list(alteration);
+    }
+    if parser.peek() == "to" {
+        return Err(Error::unsupported("renaming a table"));
+    }
+    let is_constraint = !parser.eat("column") && parser.eat("constraint");
+    let from = parser.identifier()?;
+    parser.expect("to")?;
+    let to = parser.identifier()?;
+    Ok(vec![if is_constraint {
+        Clause::RenameConstraint { from, to }
+    } else {
+        Clause::RenameColumn { from, to }
+    }])
+}
+
+fn alteration(parser: &mut Parser<'_>) -> Result<Clause> {
+    reject(parser, "alter table", OTHER_TABLE_ACTIONS)?;
+    if parser.eat("add") {
+        addition(parser)
+    } else if parser.eat("drop") {
+        removal(parser)
+    } else if parser.eat("set") {
+        parser.enclosed_list(option).map(Clause::SetOptions)
+    } else if parser.eat("reset") {
+        let names = parser.enclosed_list(Parser::name)?;
+        let options = names.iter().map(|name| TableOption { name: name.to_string(), value: None });
+        Ok(Clause::SetOptions(options.collect()))
+    } else {
+        parser.expect("alter")?;
+        column_change(parser)
+    }
+}
+
+fn addition(parser: &mut Parser<'_>) -> Result<Clause> {
+    if let Some(constraint) = columns::table_constraint(parser)? {
+        return Ok(Clause::AddConstraint(constraint));
+    }
+    parser.eat("column");
+    let if_not_exists = parser.eat("if not exists");
+    Ok(Clause::AddColumn { column: columns::column(parser)?, if_not_exists })
+}
+
+fn removal(parser: &mut Parser<'_>) -> Result<Clause> {
+    let is_constraint = !parser.eat("column") && parser.eat("constraint");
+    let if_exists = parser.eat("if exists");
+    let name = parser.identifier()?;
+    drop_behavior(parser);
+    Ok(if is_constraint {
+        Clause::DropConstraint { name, if_exists }
+    } else {
+        Clause::DropColumn { name, if_exists }
+    })
+}
+
+fn column_change(parser: &mut Parser<'_>) -> Result<Clause> {
+    parser.eat("column");
+    let column = parser.identifier()?;
+    if parser.eat("type") || parser.eat("set data type") {
+        let ty = parser.type_name()?;
+        reject(parser, "alter column", "collate")?;
+        Ok(Clause::Retype { column, ty, using: parser.expr_after("using")? })
+    } else if parser.eat("set default") {
+        Ok(Clause::SetDefault { column, default: Some(parser.expr()?) })
+    } else if parser.eat("drop default") {
+        Ok(Clause::SetDefault { column, default: None })
+    } else if parser.eat("set not null") {
+        Ok(Clause::AddConstraint(Constraint { name: None, rule: Rule::NotNull(column) }))
+    } else if parser.eat("drop not null") {
+        Ok(Clause::DropNotNull { column })
+    } else {
+        reject(parser, "alter column", OTHER_COLUMN_ACTIONS)?;
+        Err(parser.unexpected())
+    }
+}

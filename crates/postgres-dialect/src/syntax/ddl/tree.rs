@@ -1,0 +1,100 @@
+//! The syntax tree of a statement that defines tables or indexes.
+
+use breccia_schema::Identity;
+
+use crate::QuerySyntax;
+use crate::syntax::ast::{Name, Node, TypeName};
+
+#[derive(Debug)]
+pub(crate) enum Statement {
+    CreateTable(CreateTable),
+    AlterTable { name: Name, if_exists: bool, clauses: Vec<Clause> },
+    DropTables { names: Vec<Name>, if_exists: bool },
+    Truncate { names: Vec<Name>, restarts_identities: bool },
+    CreateIndex(CreateIndex),
+    DropIndexes { names: Vec<Name>, if_exists: bool },
+    Hint { tag: &'static str, targets: Vec<Target> },
+}
+
+#[derive(Debug)]
+pub(crate) struct CreateTable {
+    pub name: Name,
+    pub if_not_exists: bool,
+    /// The columns and constraints, as changes to a table that has none.
+    pub clauses: Vec<Clause>,
+    pub options: Vec<TableOption>,
+    pub source: Option<Source>,
+}
+
+/// The query of `create table as`.
+#[derive(Debug)]
+pub(crate) struct Source {
+    /// New names for the first columns.
+    pub names: Vec<String>,
+    pub query: QuerySyntax,
+    pub has_data: bool,
+}
+
+#[derive(Debug)]
+pub(crate) struct CreateIndex {
+    pub name: Option<String>,
+    pub if_not_exists: bool,
+    pub target: Target,
+}
+
+/// A table and some of its columns.
+#[derive(Debug)]
+pub(crate) struct Target {
+    pub table: Name,
+    pub columns: Vec<String>,
+}
+
+#[derive(Debug)]
+pub(crate) struct TableOption {
+    pub name: String,
+    /// `None` resets the option.
+    pub value: Option<String>,
+}
+
+/// One change to a table.
+#[derive(Debug)]
+pub(crate) enum Clause {
+    AddColumn { column: NewColumn, if_not_exists: bool },
+    DropColumn { name: String, if_exists: bool },
+    RenameColumn { from: String, to: String },
+    Retype { column: String, ty: Box<TypeName>, using: Option<Node> },
+    SetDefault { column: String, default: Option<Node> },
+    DropNotNull { column: String },
+    AddConstraint(Constraint),
+    DropConstraint { name: String, if_exists: bool },
+    RenameConstraint { from: String, to: String },
+    SetOptions(Vec<TableOption>),
+}
+
+#[derive(Debug)]
+pub(crate) struct NewColumn {
+    pub name: String,
+    pub ty: Box<TypeName>,
+    pub filler: Option<Filler>,
+    pub constraints: Vec<Constraint>,
+}
+
+/// The source of a column's value if an insert gives none.
+#[derive(Debug)]
+pub(crate) enum Filler {
+    Default(Node),
+    Identity(Identity),
+}
+
+#[derive(Debug)]
+pub(crate) struct Constraint {
+    pub name: Option<String>,
+    pub rule: Rule,
+}
+
+#[derive(Debug)]
+pub(crate) enum Rule {
+    Check(Node),
+    NotNull(String),
+    PrimaryKey(Vec<String>),
+}

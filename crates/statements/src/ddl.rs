@@ -1,0 +1,120 @@
+//! Executes the statements that define tables and indexes.
+//!
+//! The node checks the permission `manage`, and writes the audit log.
+
+mod alter;
+mod copies;
+mod indexes;
+
+use breccia_node::typed::Definition;
+use breccia_postgres_dialect::ddl::{self, Action, Ddl, DdlSyntax, Defined, NewTable};
+use breccia_postgres_values::{Error, Result, Type};
+use breccia_types::RequestError;
+
+use crate::errors::{definite, unknown_outcome};
+use crate::{Request, Statements, error_of};
+
+/// Why an action has not completed.
+enum Failure {
+    /// The tables differ from those of the analysis, and nothing has changed.
+    Outdated,
+    Error(Error),
+}
+
+impl From<Error> for Failure {
+    fn from(error: Error) -> Self {
+        Self::Error(error)
+    }
+}
+
+impl From<RequestError> for Failure {
+    fn from(error: RequestError) -> Self {
+        match error {
+            // Only a new analysis can tell whether `if exists` or `if not exists` applies.
+            RequestError::UnknownTable { .. } | RequestError::TableExists { .. } => Self::Outdated,
+            error => Self::Error(error_of(error)),
+        }
+    }
+}
+
+impl Statements {
+    /// Analyzes and executes a statement. The host's catalog must have been confirmed for it.
+    ///
+    /// # Errors
+    /// Nothing has changed, unless the SQLSTATE is 40003.
+    pub async fn define(
+        &self,
+        syntax: &DdlSyntax,
+        types: &[Option<Type>],
+        request: Request<'_>,
+    ) -> Result<Defined> {
+        let done = Defined::Done { tag: syntax.tag().to_owned(), count: 0 };
+        // A retry cannot be analyzed, because the first attempt may have changed the columns.
+        if let Some(retry) = request.pass
+            && let Some(pass) = self.node.passes().recall(retry).await.map_err(error_of)?
+        {
+            self.await_pass(pass, request).await?;
+            return Ok(done);
+        }
+        let syntax = syntax.clone();
+        let types = types.to_vec();
+        let Ddl { action, notices } =
+            request.compute(move |scope, _| ddl::analyze(&syntax, &types, scope)).await?;
+        let result = match Box::pin(self.perform(action, request)).await {
+            Ok(None) => Ok(done),
+            Ok(Some(count)) => Ok(Defined::Done { tag: format!("SELECT {count}"), count }),
+            Err(Failure::Error(error)) => Err(error),
+            Err(Failure::Outdated) => {
+                self.node.refresh_tables().await.map_err(definite)?;
+                return Ok(Defined::Outdated);
+            }
+        };
+        for notice in notices {
+            request.host.notice(notice);
+        }
+        result
+    }
+
+    /// Returns the number of rows, if the action stores the result of a query.
+    async fn perform(&self, action: Action, request: Request<'_>) -> Result<Option<u64>, Failure> {
+        let tables = self.node.typed_tables();
+        match action {
+            Action::Nothing => {}
+            Action::CreateTable(table) => {
+                let NewTable { name, schema, options, feed, query } = *table;
+                let definition = Definition { options, schema, feed };
+                if let Some(query) = query {
+                    return self
+                        .create_from_query(&name, definition, &query, request)
+                        .await
+                        .map(Some);
+                }
+                tables.create(&name, definition).await?;
+            }
+            Action::Alter(change) => self.alter_schema(*change, request).await?,
+            Action::Convert { table, key_name } => {
+                self.convert_table(&table, key_name, request).await?
+            }
+            Action::SetFeed { table, retention } => self.set_feed(&table, retention).await?,
+            Action::DropTables(names) => tables.drop(&names).await?,
+            Action::Truncate { tables: names, restarts_identities } => {
+                tables.truncate(&names, restarts_identities).await?
+            }
+            Action::CreateIndex { index, columns } => {
+                self.create_index(&index, &columns, request).await?
+            }
+            Action::DropIndexes(indexes) => self.drop_indexes(&indexes).await?,
+        }
+        Ok(None)
+    }
+}
+
+/// Converts the error of a request that contacts the shards after it has changed the catalog.
+fn rejected_or_unknown(error: RequestError) -> Failure {
+    match error {
+        RequestError::UnknownTable { .. }
+        | RequestError::TableProtected { .. }
+        | RequestError::InvalidArgument { .. } => error.into(),
+        error => unknown_outcome(error).into(),
+    }
+}

@@ -1,0 +1,83 @@
+//! Changes the schema or the options of a table in place.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use breccia_node::passes::Started;
+use breccia_postgres_dialect::UserTable;
+use breccia_postgres_dialect::ddl::SchemaChange;
+use breccia_postgres_values::{Error, SqlState};
+use breccia_schema::{Change, Key, Schema};
+use breccia_types::{Right, Table};
+
+use super::{Failure, rejected_or_unknown};
+use crate::{Request, Statements};
+
+impl Statements {
+    pub(super) async fn alter_schema(
+        &self,
+        change: SchemaChange,
+        request: Request<'_>,
+    ) -> Result<(), Failure> {
+        let SchemaChange { table: described, schema, truncates } = change;
+        let table = self.table_to_alter(&described).await?;
+        let from = described.schema.as_ref().map(|schema| schema.revision);
+        if let (Some(Change::Rekey { .. }), Some(from)) = (&schema.change, from) {
+            return self.add_primary_key(&table, from, schema.advanced(), request).await;
+        }
+        match self.change_schema(&table, from, schema, request).await {
+            Err(Failure::Error(error))
+                if truncates && error.state() == SqlState::STRING_DATA_RIGHT_TRUNCATION =>
+            {
+                let unsupported = Error::unsupported("truncating strings in a USING clause");
+                Err(unsupported.with_detail(error.detail().unwrap_or(error.message())).into())
+            }
+            result => result,
+        }
+    }
+
+    pub(super) async fn convert_table(
+        &self,
+        described: &UserTable,
+        key_name: String,
+        request: Request<'_>,
+    ) -> Result<(), Failure> {
+        let table = self.table_to_alter(described).await?;
+        let mut schema = Schema::converting(&table.options)?;
+        if let Key::Template { name, .. } = &mut schema.key {
+            *name = key_name;
+        }
+        self.change_schema(&table, None, schema, request).await
+    }
+
+    pub(super) async fn set_feed(
+        &self,
+        table: &str,
+        retention: Option<Duration>,
+    ) -> Result<(), Failure> {
+        self.node.check_right_on(Right::Manage, table)?;
+        self.node.set_feed(table, retention).await.map_err(rejected_or_unknown)
+    }
+
+    async fn table_to_alter(&self, described: &UserTable) -> Result<Arc<Table>, Failure> {
+        self.node.check_right_on(Right::Manage, &described.name)?;
+        let table = self.node.table_now(&described.name).await?;
+        if table.id.get() != described.id || self.node.schema_of(table.id) != described.schema {
+            return Err(Failure::Outdated);
+        }
+        Ok(table)
+    }
+
+    async fn change_schema(
+        &self,
+        table: &Table,
+        from: Option<u64>,
+        to: Schema,
+        request: Request<'_>,
+    ) -> Result<(), Failure> {
+        let started = self.node.passes().start_change(table, from, to, request.pass).await?;
+        let Started::Running(pass) = started else { return Err(Failure::Outdated) };
+        self.await_pass(pass, request).await?;
+        Ok(())
+    }
+}

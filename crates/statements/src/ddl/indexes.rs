@@ -1,0 +1,79 @@
+//! Creates and drops indexes.
+
+use std::time::Duration;
+
+use breccia_node::{IndexState, IndexStatus};
+use breccia_postgres_dialect::ddl::IndexName;
+use breccia_postgres_values::{Error, SqlState};
+use breccia_types::{RequestError, Right};
+use tokio::time::{sleep, timeout};
+
+use super::{Failure, rejected_or_unknown};
+use crate::{Request, Statements};
+
+/// How long `create index` waits for the build, and how often it checks.
+const BUILD_WAIT_MAX: Duration = Duration::from_secs(600);
+const BUILD_POLL: Duration = Duration::from_millis(100);
+
+impl Statements {
+    pub(super) async fn create_index(
+        &self,
+        index: &IndexName,
+        columns: &[String],
+        request: Request<'_>,
+    ) -> Result<(), Failure> {
+        self.node.check_right_on(Right::Manage, &index.table)?;
+        let created =
+            match self.node.indexes().create(&index.table, columns, Some(&index.name)).await {
+                Ok(created) if created.is_new => created,
+                Ok(_) => return Err(Failure::Outdated),
+                // The analysis has found every error that PostgreSQL has, so this is a limit of Breccia.
+                Err(RequestError::InvalidArgument { argument: "index", reason }) => {
+                    return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, reason).into());
+                }
+                Err(error) => return Err(rejected_or_unknown(error)),
+            };
+        // The index exists now, and queries are correct without it, so the statement cannot fail.
+        let building = timeout(BUILD_WAIT_MAX, self.await_build(created.status));
+        if !matches!(request.cancel.run_until_cancelled(building).await, Some(Ok(true))) {
+            let message = format!("index \"{}\" is still being built", index.name);
+            let warning = Error::new(SqlState::WARNING, message);
+            request.host.notice(warning.with_hint("`breccia index list` shows the progress."));
+        }
+        Ok(())
+    }
+
+    /// Returns whether the build has ended, or `false` as soon as it has a problem.
+    async fn await_build(&self, mut status: IndexStatus) -> bool {
+        let indexes = self.node.indexes();
+        while status.state == IndexState::Building && status.problem.is_none() {
+            sleep(BUILD_POLL).await;
+            let Ok(all) = indexes.list(Some(&status.table)).await else { return false };
+            let Some(next) = all.into_iter().find(|it| it.index.id == status.index.id) else {
+                return true;
+            };
+            status = next;
+        }
+        status.state != IndexState::Building
+    }
+
+    pub(super) async fn drop_indexes(&self, names: &[IndexName]) -> Result<(), Failure> {
+        for index in names {
+            self.node.check_right_on(Right::Manage, &index.table)?;
+        }
+        let indexes = self.node.indexes();
+        for (dropped, index) in names.iter().enumerate() {
+            match indexes.drop(&index.table, &index.name).await {
+                Ok(false) if dropped == 0 => return Err(Failure::Outdated),
+                Err(error) if dropped == 0 => return Err(error.into()),
+                Ok(_) | Err(RequestError::UnknownTable { .. }) => {}
+                Err(error) => {
+                    let message =
+                        format!("only {dropped} of the indexes are known to be dropped: {error}");
+                    return Err(Error::new(SqlState::STATEMENT_COMPLETION_UNKNOWN, message).into());
+                }
+            }
+        }
+        Ok(())
+    }
+}
