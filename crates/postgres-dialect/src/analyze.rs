@@ -11,6 +11,7 @@ mod queries;
 mod select;
 mod sources;
 mod windows;
+pub(crate) mod writes;
 
 mod calls;
 mod coercion;
@@ -18,6 +19,7 @@ mod comparisons;
 mod containers;
 mod expressions;
 mod overloads;
+pub(crate) mod stored;
 
 #[cfg(test)]
 mod tests;
@@ -28,7 +30,7 @@ use breccia_postgres_values::limits::NAME_BYTES_MAX;
 use breccia_postgres_values::{Error, Result, SqlState, Type};
 
 use crate::translate::LookupCache;
-use crate::tree::{ExprKind, Query};
+use crate::tree::{Expr, ExprKind, Query};
 use crate::{QuerySyntax, Scope, UserTable};
 use analyzer::Analyzer;
 
@@ -44,6 +46,14 @@ pub struct Analyzed {
     pub(crate) lookup: LookupCache,
 }
 
+impl Analyzed {
+    /// Wraps a query within a write, whose own list has the types of the parameters.
+    pub(crate) fn inner(query: Query, tables: &[Arc<UserTable>]) -> Self {
+        let lookup = LookupCache::default();
+        Self { query, parameters: Vec::new(), tables: tables.to_vec(), lookup }
+    }
+}
+
 /// Analyzes a query. The type of a parameter that is `None` or beyond the list is inferred.
 pub fn analyze(
     syntax: &QuerySyntax,
@@ -53,7 +63,9 @@ pub fn analyze(
     let parameters = parameters.iter().map(|ty| ty.unwrap_or(Type::UNKNOWN)).collect();
     let mut analyzer = Analyzer::new(*scope, parameters);
     let mut query = *analyzer.query(&syntax.0)?;
-    check(&query, &analyzer.parameters)?;
+    let mut roots = Vec::new();
+    query.roots(&mut roots);
+    check(&roots, &analyzer.parameters)?;
     // Names are not truncated earlier, because those of Breccia's tables may be longer.
     for output in &mut query.outputs {
         output.name.truncate(output.name.floor_char_boundary(NAME_BYTES_MAX));
@@ -67,7 +79,7 @@ pub fn analyze(
 }
 
 /// Makes the checks that need the finished tree.
-fn check(query: &Query, parameters: &[Type]) -> Result<()> {
+fn check(roots: &[&Expr], parameters: &[Type]) -> Result<()> {
     let failure = |state, index: usize| {
         fail(state, format!("could not determine data type of parameter ${}", index + 1))
     };
@@ -75,13 +87,16 @@ fn check(query: &Query, parameters: &[Type]) -> Result<()> {
         return failure(SqlState::INDETERMINATE_DATATYPE, index);
     }
     let mut outcome = Ok(());
-    query.walk(&mut |expr| match (&expr.kind, expr.ty) {
+    let mut visit = |expr: &Expr| match (&expr.kind, expr.ty) {
         _ if outcome.is_err() => {}
         (ExprKind::Parameter(index), Type::UNKNOWN) => {
             outcome = failure(SqlState::AMBIGUOUS_PARAMETER, *index)
         }
         _ => outcome = containers::check_vector_casts(expr),
-    });
+    };
+    for root in roots {
+        root.walk(&mut visit);
+    }
     outcome
 }
 

@@ -13,10 +13,12 @@ mod analyze;
 pub mod tree;
 
 pub mod catalog;
+pub mod ddl;
 
 pub mod evaluate;
 pub mod local;
 pub mod translate;
+pub mod write;
 
 pub use analyze::{Analyzed, analyze};
 pub use catalog::{Catalog, Scope, Session, SystemTable, TableColumn, UserTable};

@@ -25,7 +25,7 @@ mod window;
 
 use breccia_postgres_values::{Result, Value};
 
-use self::machine::Machine;
+use self::machine::{Halt, Machine, finish};
 use crate::{Analyzed, Scope};
 
 /// The memory and time that a query may use.
@@ -55,4 +55,16 @@ pub fn run(
 ) -> Result<Vec<Vec<Value>>> {
     let machine = Machine::new(&analyzed.query, parameters, *scope, budget);
     Ok(machine.collect(&analyzed.query, usize::MAX)?.rows)
+}
+
+/// Like [`run`], but passes each row to `emit` instead of keeping it.
+pub fn stream(
+    analyzed: &Analyzed,
+    parameters: &[Value],
+    scope: &Scope<'_>,
+    budget: &dyn Budget,
+    emit: &mut dyn FnMut(Vec<Value>) -> Result<()>,
+) -> Result<()> {
+    let machine = Machine::new(&analyzed.query, parameters, *scope, budget);
+    finish(machine.query(&analyzed.query, &mut |row| emit(row).map_err(Halt::Failed)))
 }

@@ -6,6 +6,7 @@
 
 pub(crate) mod ast;
 mod calls;
+pub(crate) mod ddl;
 mod operands;
 mod operators;
 mod parser;
@@ -13,6 +14,7 @@ mod queries;
 mod sources;
 mod tokens;
 mod types;
+pub(crate) mod writes;
 
 use breccia_postgres_values::Result;
 
@@ -38,7 +40,7 @@ impl QuerySyntax {
         Self::from_tokens(&tokenize(text)?)
     }
 
-    /// Parses all of `tokens` as one query. A query that writes or locks rows fails with `25006`.
+    /// Parses all of `tokens` as one query. A query that writes or locks rows fails with `0A000`.
     pub fn from_tokens(tokens: &[Token]) -> Result<Self> {
         let mut parser = Parser::new(tokens)?;
         let query = parser.query()?;

@@ -28,7 +28,9 @@ use std::sync::Arc;
 use breccia_postgres_values::{Result, Type, Value};
 
 pub use aggregation::Aggregation;
+pub(crate) use fold::folded;
 pub use form::{Form, read_date, read_encoded, read_text, read_timestamp};
+pub(crate) use literal::mirrored;
 pub(crate) use lookup::LookupCache;
 pub use lookup::{Argument, Projection};
 pub use program::{Program, ProgramKind};

@@ -134,7 +134,7 @@ impl<'a> Analyzer<'a> {
         Ok(run.first)
     }
 
-    fn coerce_outputs(&mut self, query: &mut Query, types: &[Type]) -> Result<()> {
+    pub(super) fn coerce_outputs(&mut self, query: &mut Query, types: &[Type]) -> Result<()> {
         // A cast may merge or reorder values, so it must follow `distinct` and `order by`.
         let is_plain = query.order_by.is_empty();
         if let Body::Select(select) = &mut query.body {

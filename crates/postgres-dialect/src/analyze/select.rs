@@ -13,7 +13,7 @@ use crate::tree::{Body, Distinct, Expr, OrderKey, Query, Select};
 
 /// A value of the select list, or a further key for sorting or grouping, which has no name.
 pub(super) struct Target<'a> {
-    name: Option<String>,
+    pub name: Option<String>,
     /// The syntax, by which subqueries are matched: two copies of one define different columns.
     node: Option<&'a Node>,
     pub expr: Expr,
@@ -61,7 +61,7 @@ impl<'a> Analyzer<'a> {
         Ok(query)
     }
 
-    fn targets(&mut self, items: &'a [Item]) -> Result<Vec<Target<'a>>> {
+    pub(super) fn targets(&mut self, items: &'a [Item]) -> Result<Vec<Target<'a>>> {
         let mut targets = Vec::new();
         for Item { node, alias } in items {
             if let Some(columns) = self.expansion(node)? {

@@ -121,7 +121,7 @@ fn queries_cannot_write_or_lock() {
         "with gone as (delete from t returning *) select 1",
         "with s as (select 1) insert into t select * from s",
     ] {
-        assert_eq!(names(sql), "25006", "{sql}");
+        assert_eq!(names(sql), "0A000", "{sql}");
     }
 }
 

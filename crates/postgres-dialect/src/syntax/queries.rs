@@ -1,6 +1,6 @@
 //! Queries and their clauses.
 
-use breccia_postgres_values::{Error, Result};
+use breccia_postgres_values::Result;
 
 use super::ast::{
     Body, Cte, Group, Item, Kind, Position, Query, Select, Sort, SourceKind, Step, Window,
@@ -27,6 +27,8 @@ const CLAUSES: &[&str] = &[
     "fetch",
     "for",
     "into",
+    "on",
+    "returning",
 ];
 
 impl Parser<'_> {
@@ -62,7 +64,7 @@ impl Parser<'_> {
         Ok(query)
     }
 
-    fn cte(&mut self) -> Result<Cte> {
+    pub(super) fn cte(&mut self) -> Result<Cte> {
         let position = self.position();
         let alias = self.alias()?;
         if !self.eat("as materialized") && !self.eat("as not materialized") {
@@ -115,7 +117,7 @@ impl Parser<'_> {
             self.eat("only");
             select_all(self.position(), SourceKind::Table(self.name()?))
         } else if matches!(self.peek(), "insert" | "update" | "delete" | "merge") {
-            return Err(self.read_only(&self.peek().to_ascii_uppercase()));
+            return Err(self.unsupported(&format!("{} within a query", self.peek().to_uppercase())));
         } else {
             return self.enclosed_query();
         };
@@ -133,7 +135,7 @@ impl Parser<'_> {
             select.items = self.list(Self::item)?;
         }
         if self.peek() == "into" {
-            return Err(self.read_only("SELECT INTO"));
+            return Err(self.unsupported("SELECT INTO").with_hint("Use CREATE TABLE AS."));
         }
         if self.eat("from") {
             select.from = self.list(Self::source)?;
@@ -156,7 +158,7 @@ impl Parser<'_> {
         Ok(select)
     }
 
-    fn item(&mut self) -> Result<Item> {
+    pub(super) fn item(&mut self) -> Result<Item> {
         let position = self.position();
         if self.eat("*") {
             return Ok(Item { node: Kind::Star(Vec::new()).at(position), alias: None });
@@ -206,7 +208,7 @@ impl Parser<'_> {
             } else if self.peek() == "for"
                 && matches!(self.ahead(1), "update" | "share" | "no" | "key")
             {
-                return Err(self.read_only("SELECT FOR UPDATE or FOR SHARE"));
+                return Err(self.unsupported("SELECT FOR UPDATE or FOR SHARE"));
             } else if !self.eat("for read only") {
                 return Ok(());
             }
@@ -241,10 +243,6 @@ impl Parser<'_> {
                 !parser.eat("nulls last") && (parser.eat("nulls first") || is_descending);
             Ok(Sort { node, is_descending, nulls_first })
         })
-    }
-
-    fn read_only(&self, command: &str) -> Error {
-        crate::statement::read_only(command).at(self.position().0)
     }
 }
 

@@ -15,6 +15,13 @@ pub(super) struct Folder<'a> {
     pub(super) scope: &'a Scope<'a>,
 }
 
+/// Returns a folded copy of an expression.
+pub(crate) fn folded(expr: &Expr, parameters: &[Value], scope: &Scope<'_>) -> Result<Expr> {
+    let mut copy = expr.clone();
+    Folder { parameters, scope }.expr(&mut copy)?;
+    Ok(copy)
+}
+
 /// Returns the value of an expression that has been folded to a constant.
 pub(super) fn constant(expr: &Expr) -> Option<&Value> {
     match &expr.kind {

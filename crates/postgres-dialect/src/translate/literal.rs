@@ -70,7 +70,7 @@ pub(super) fn spell(value: &Value, form: Form) -> Option<String> {
 
 /// Returns the comparison that gives the same result for swapped operands, or `None` if `operator`
 /// is not a comparison.
-pub(super) fn mirrored(operator: &str) -> Option<&'static str> {
+pub(crate) fn mirrored(operator: &str) -> Option<&'static str> {
     Some(match operator {
         "=" => "=",
         "<>" => "<>",

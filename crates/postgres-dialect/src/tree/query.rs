@@ -26,6 +26,26 @@ pub struct Query {
     pub outputs: Vec<Output>,
 }
 
+impl Query {
+    /// A `select` or `values` without an order or a limit, whose outputs have no names.
+    pub(crate) fn unnamed(ctes: Vec<Cte>, body: Body) -> Self {
+        let row = match &body {
+            Body::Select(select) => Some(&select.targets),
+            Body::Values(rows) => rows.first(),
+            Body::SetOperation(_) => None,
+        };
+        let output = |&Expr { ty, modifier, .. }: &Expr| Output {
+            name: String::new(),
+            ty,
+            modifier,
+            origin: None,
+        };
+        let outputs = row.into_iter().flatten().map(output).collect();
+        let order_by = Vec::new();
+        Self { ctes, body, order_by, offset: None, limit: None, with_ties: false, outputs }
+    }
+}
+
 /// A column of a query's result.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Output {

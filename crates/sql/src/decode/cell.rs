@@ -26,7 +26,7 @@ pub(super) enum Builder {
 }
 
 /// Reads a number from the readable form of a monoid's state.
-pub(super) fn read_state_cell(
+pub(crate) fn read_state_cell(
     presented: &serde_json::Value,
     column: &StateColumn,
 ) -> Result<Cell, Misfit> {

@@ -1,0 +1,273 @@
+//! Writes: their table, `update` and `delete`, and `returning`.
+
+mod assignments;
+mod insert;
+
+use std::sync::{Arc, OnceLock};
+
+use breccia_postgres_values::limits::NAME_BYTES_MAX;
+use breccia_postgres_values::{Error, Modifier, Result, SqlState, Type, quote_identifier};
+use breccia_types::redis::Database;
+
+pub(crate) use assignments::default_of;
+
+use super::analyzer::{Analyzer, Clause, Role};
+use super::joins::cross;
+use super::namespace::{Named, Range};
+use super::{check, fail};
+use crate::catalog::Schema;
+use crate::syntax::ast::{self, Item};
+use crate::syntax::writes as syntax;
+use crate::tree::{Column, Cte, Expr, Output, Source};
+use crate::write::{Change, Formula, Modify, Operation, Selection, Write, WriteSyntax, row_width};
+use crate::{Scope, UserTable};
+
+/// The table that a statement writes.
+struct Destination {
+    table: Arc<UserTable>,
+    alias: Option<String>,
+    source: Source,
+    /// The columns of the written row. They are defined first, so their IDs are their positions.
+    columns: Vec<Column>,
+    /// The columns of a second row: `excluded`, `old`, or the `new` of a deletion.
+    others: Vec<Column>,
+    ctes: Vec<Cte>,
+}
+
+/// The list of `returning`, which may be empty.
+#[derive(Default)]
+struct Returning {
+    outputs: Vec<Output>,
+    values: Vec<Expr>,
+    /// The columns that the values read from the statement's query.
+    queried: Vec<Column>,
+}
+
+/// The analyzed clauses that follow the table's name.
+struct Clauses {
+    operation: Operation,
+    returning: Returning,
+    needs_transaction: Option<&'static str>,
+}
+
+/// Analyzes and compiles a write. The type of a parameter that is `None` or beyond the list is
+/// inferred.
+pub fn analyze(
+    syntax: &WriteSyntax,
+    parameters: &[Option<Type>],
+    scope: &Scope<'_>,
+) -> Result<Write> {
+    let verb = syntax.verb();
+    let syntax = &*syntax.0;
+    let parameters = parameters.iter().map(|ty| ty.unwrap_or(Type::UNKNOWN)).collect();
+    let mut analyzer = Analyzer::new(*scope, parameters);
+    let mut to = syntax.position.locate(analyzer.destination(syntax))?;
+    to.ctes = analyzer.with(&syntax.with)?;
+    let clauses = match &syntax.operation {
+        syntax::Operation::Insert(insert) => analyzer.insert(&to, insert, &syntax.returning),
+        syntax::Operation::Modify { change, from } => {
+            analyzer.modify(&to, change, from, &syntax.returning)
+        }
+    }?;
+    let Returning { outputs, values, queried } = clauses.returning;
+    let returns = !syntax.returning.is_empty();
+    let returning = returns.then(|| {
+        let inputs = [to.row(&to.columns), to.row(&to.others), &queried].concat();
+        analyzer.formula(&to, None, values, &inputs)
+    });
+    let mut write = Write {
+        returning: returning.transpose()?,
+        parameters: analyzer.parameters,
+        outputs: returns.then(|| outputs.into()),
+        table: to.table,
+        operation: clauses.operation,
+        needs_transaction: clauses.needs_transaction.or(returns.then_some("RETURNING")),
+        is_light: false,
+        cache: OnceLock::new(),
+        verb,
+    };
+    check(&write.roots(), &write.parameters)?;
+    write.is_light = write.weighs_little();
+    Ok(write)
+}
+
+impl<'a> Analyzer<'a> {
+    fn destination(&mut self, syntax: &syntax::Write) -> Result<Destination> {
+        let source = self.table(&syntax.table)?;
+        let Source::Table { table, columns, .. } = &source else {
+            return Err(Error::unsupported("writing to a system table"));
+        };
+        if Database::named(&table.name).is_some() {
+            return Err(Error::unsupported("writing to a Redis database with SQL"));
+        }
+        let table = Arc::clone(table);
+        let columns = columns.clone();
+        let others = self.table(&syntax.table)?.columns();
+        // Neither `with` nor the sources of rows can see the table, and an insert does not read it.
+        self.level.ranges.clear();
+        if matches!(syntax.operation, syntax::Operation::Insert(_)) {
+            self.tables.clear();
+        }
+        let alias = syntax.alias.clone();
+        Ok(Destination { table, alias, source, columns, others, ctes: Vec::new() })
+    }
+
+    /// Analyzes the clauses in PostgreSQL's order, on which the types of parameters depend.
+    fn modify(
+        &mut self,
+        to: &Destination,
+        syntax: &'a syntax::Change,
+        sources: &'a [ast::Source],
+        returning: &'a [Item],
+    ) -> Result<Clauses> {
+        let is_deletion = syntax.assignments.is_empty();
+        if !is_deletion {
+            to.schema()?;
+        }
+        let mut source = to.source.clone();
+        let mut joined = self.sources(sources)?;
+        self.level.ranges.insert(0, to.own_range());
+        self.check_aliases(0)?;
+        let filter = self.condition_in(Clause::Scalar("WHERE"), syntax.filter.as_ref())?;
+        let mut returning = self.returning(to, returning, is_deletion)?;
+        let change = Change { filter, ..self.assignments(to, &syntax.assignments)? };
+        if is_deletion {
+            returning.queried.extend(to.columns.iter().skip(row_width(&to.table)));
+        }
+        if let Some(joined) = &mut joined {
+            self.add_witnesses(joined)?;
+            returning.queried.extend(joined.columns());
+        }
+        let read = Formula::columns_read(&mut returning.values.iter());
+        returning.queried.retain(|column| read.contains(&column.id));
+        let mut needs_transaction = needs_transaction(&change, to);
+        if let Some(joined) = joined {
+            source = cross(Some(source), joined);
+            needs_transaction = Some("a join");
+        }
+        let Destination { table, columns, ctes, .. } = to;
+        let from = Selection { table, columns, source, ctes, tables: &self.tables };
+        let modify = Modify::new(change, &from, &returning.queried)?;
+        Ok(Clauses { operation: Operation::Modify(Arc::new(modify)), returning, needs_transaction })
+    }
+
+    fn returning(
+        &mut self,
+        to: &Destination,
+        items: &'a [Item],
+        is_deletion: bool,
+    ) -> Result<Returning> {
+        let mut returning = Returning::default();
+        if items.is_empty() {
+            return Ok(returning);
+        }
+        let visible = self.level.ranges.len();
+        let names = if is_deletion { ["old", "new"] } else { ["new", "old"] };
+        for (name, is_optional) in names.into_iter().zip([false, true]) {
+            if self.level.ranges.iter().all(|range| range.name.as_deref() != Some(name)) {
+                let columns = if is_optional { &to.others } else { &to.columns };
+                let witness = to.row(columns).last().copied();
+                let range = to.range(name, columns);
+                self.level.ranges.push(Range { is_merged: true, is_optional, witness, ..range });
+            }
+        }
+        self.level.clause = Clause::Scalar("RETURNING");
+        for mut target in self.targets(items)? {
+            self.settle(&mut target.expr)?;
+            let mut name = target.name.unwrap_or_default();
+            name.truncate(name.floor_char_boundary(NAME_BYTES_MAX));
+            returning.outputs.push(self.output(&name, &target.expr));
+            returning.values.push(target.expr);
+        }
+        self.level.ranges.truncate(visible);
+        Ok(returning)
+    }
+
+    /// Builds a formula, which must read no column of the table beyond its `inputs`.
+    fn formula(
+        &mut self,
+        to: &Destination,
+        filter: Option<Expr>,
+        values: Vec<Expr>,
+        inputs: &[Column],
+    ) -> Result<Arc<Formula>> {
+        let mut missing = Formula::columns_read(&mut filter.iter().chain(&values));
+        for input in inputs {
+            missing.remove(&input.id);
+        }
+        let mut columns = to.columns.iter().chain(&to.others).zip(to.table.columns.iter().cycle());
+        if let Some((_, named)) = columns.find(|(column, _)| missing.contains(&column.id)) {
+            let name = &named.name;
+            return Err(Error::unsupported(format_args!("reading {name} of a written row")));
+        }
+        let ordinal = self.define(Type::INT8, Modifier::NONE, Role::Internal)?;
+        Ok(Formula::new(filter, values, inputs).within(&to.ctes, &self.tables, ordinal))
+    }
+}
+
+/// Names what keeps the leaders from evaluating a change for each row by itself.
+fn needs_transaction(change: &Change, to: &Destination) -> Option<&'static str> {
+    let exprs = || change.filter.iter().chain(change.assignments.iter().map(|it| &it.value));
+    let key = to.table.primary_key();
+    let version = to.table.position("_version");
+    if exprs().any(Expr::has_subquery) {
+        Some("a subquery")
+    } else if change.assignments.iter().flat_map(|it| &it.columns).any(|it| key.contains(it)) {
+        Some("assigning to the primary key")
+    } else if !change.identities.is_empty() {
+        Some("assigning new identities")
+    } else {
+        let read = Formula::columns_read(&mut exprs());
+        read.iter().any(|id| Some(id.index()) == version).then_some("reading _version")
+    }
+}
+
+impl Destination {
+    fn schema(&self) -> Result<&Arc<breccia_schema::Schema>> {
+        self.table.schema.as_ref().ok_or_else(|| {
+            let name = quote_identifier(&self.table.name);
+            Error::unsupported(format_args!("INSERT or UPDATE on the untyped table {name}"))
+                .with_hint(format!(
+                    "Convert the table with: alter table {name} set (typed = true). The rows of a \
+                     monoid table can only be deleted."
+                ))
+        })
+    }
+
+    /// Returns those of a table's columns that a row has.
+    fn row<'c>(&self, columns: &'c [Column]) -> &'c [Column] {
+        columns.get(..row_width(&self.table)).unwrap_or(columns)
+    }
+
+    fn own_range(&self) -> Range {
+        let range = self.range(self.alias.as_ref().unwrap_or(&self.table.name), &self.columns);
+        Range { schema: self.alias.is_none().then_some(Schema::Public), ..range }
+    }
+
+    fn range(&self, name: &str, columns: &[Column]) -> Range {
+        let columns = self.table.columns.iter().zip(columns).map(|(named, column)| Named {
+            is_hidden: named.is_hidden,
+            ..Named::new(&named.name, (*column).into())
+        });
+        Range { name: Some(name.to_owned()), columns: columns.collect(), ..Range::default() }
+    }
+
+    /// The number of columns that can be assigned. They include `_key` if it is the primary key.
+    fn assignable(&self) -> Result<usize> {
+        let schema = self.schema()?;
+        Ok(schema.columns.len() + usize::from(schema.key == breccia_schema::Key::Opaque))
+    }
+
+    fn position(&self, column: &syntax::ColumnName) -> Result<usize> {
+        let syntax::ColumnName { name, position } = column;
+        let table = &self.table.name;
+        position.locate(match self.table.position(name) {
+            Some(found) if found < self.assignable()? => Ok(found),
+            Some(_) => Err(Error::unsupported(format_args!("assigning to {name}"))),
+            None => fail(
+                SqlState::UNDEFINED_COLUMN,
+                format!("column \"{name}\" of relation \"{table}\" does not exist"),
+            ),
+        })
+    }
+}

@@ -1,0 +1,210 @@
+//! `insert`: its columns, its rows and `on conflict`.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use breccia_postgres_values::{Result, SqlState, Type};
+use breccia_schema::IdentityKind;
+
+use super::{Clauses, Destination};
+use crate::Analyzed;
+use crate::analyze::analyzer::{Analyzer, Clause, check_width};
+use crate::analyze::fail;
+use crate::syntax::ast::{self, Item};
+use crate::syntax::syntax_error;
+use crate::syntax::writes::{self as syntax, Arbiter, Overriding, Rows};
+use crate::tree::{Body, ColumnId, Expr, ExprKind, Query, Select};
+use crate::write::{Compiled, Conflict, Insert, Layout, Operation, Upsert};
+
+/// The values for the given columns, as in [`Insert::rows`].
+type Cells = Vec<Option<Expr>>;
+
+impl<'a> Analyzer<'a> {
+    pub(super) fn insert(
+        &mut self,
+        to: &Destination,
+        syntax: &'a syntax::Insert,
+        returning: &'a [Item],
+    ) -> Result<Clauses> {
+        let mut columns = listed_columns(to, syntax)?;
+        let mut rows: Vec<Cells> = Vec::new();
+        let query = match &syntax.rows {
+            Rows::Values(lists) => {
+                self.level.clause = Clause::Scalar("VALUES");
+                for list in lists {
+                    if lists.first().is_some_and(|first| first.len() != list.len()) {
+                        return Err(syntax_error("VALUES lists must all be the same length"));
+                    }
+                    let cells = self.cells(list)?;
+                    if rows.is_empty() && syntax.columns.is_empty() {
+                        columns.truncate(cells.len());
+                    }
+                    rows.push(self.inserted_row(to, syntax, &columns, cells)?);
+                }
+                extract_subqueries(&mut rows)?
+            }
+            Rows::Query(query) => {
+                let query = self.inserted_query(to, &columns, query)?;
+                if syntax.columns.is_empty() {
+                    columns.truncate(query.outputs.len());
+                }
+                let cells = query.outputs.iter().zip(0..).map(|(it, id)| Some(output(id, it.ty)));
+                rows.push(self.inserted_row(to, syntax, &columns, cells.collect())?);
+                Some(query)
+            }
+        };
+        let query = query.map(|mut query| {
+            query.ctes = to.ctes.iter().cloned().chain(query.ctes).collect();
+            Arc::new(Analyzed::inner(query, &self.tables))
+        });
+        let needs_transaction = if matches!(syntax.rows, Rows::Values(_)) {
+            Some("VALUES")
+        } else if syntax.conflict.is_some() {
+            Some("ON CONFLICT")
+        } else {
+            // The query could find the rows that the statement has already inserted.
+            let is_read = self.tables.iter().any(|table| table.id == to.table.id);
+            is_read.then_some("reading the table that receives the rows")
+        };
+        self.level.ranges.push(to.own_range());
+        let conflict = match &syntax.conflict {
+            Some(conflict) => self.conflict(to, conflict)?,
+            None => Conflict::Fail,
+        };
+        let returning = self.returning(to, returning, false)?;
+        let layout = Layout::new(&to.table.name, Arc::clone(to.schema()?), &columns, &self.scope)?;
+        let operation = Operation::Insert(Arc::new(Insert { layout, query, rows, conflict }));
+        Ok(Clauses { operation, returning, needs_transaction })
+    }
+
+    /// Analyzes a query whose literals and parameters take the types of their columns.
+    fn inserted_query(
+        &mut self,
+        to: &Destination,
+        columns: &[usize],
+        syntax: &'a ast::Query,
+    ) -> Result<Query> {
+        let mut query = *self.open_query(syntax, None)?;
+        let wanted = columns.iter().filter_map(|column| to.columns.get(*column));
+        let types =
+            query.outputs.iter().zip(wanted).map(|(output, column)| {
+                if output.ty == Type::UNKNOWN { column.ty } else { output.ty }
+            });
+        let types = Vec::from_iter(types);
+        self.coerce_outputs(&mut query, &types)?;
+        Ok(query)
+    }
+
+    fn inserted_row(
+        &mut self,
+        to: &Destination,
+        syntax: &syntax::Insert,
+        columns: &[usize],
+        mut cells: Cells,
+    ) -> Result<Cells> {
+        if cells.len() != columns.len() {
+            let amount = if cells.len() > columns.len() { "more" } else { "fewer" };
+            return Err(syntax_error(format!("INSERT has {amount} values than columns")));
+        }
+        for (&column, cell) in columns.iter().zip(&mut cells) {
+            let is_default = cell.is_none();
+            *cell = self.cell_for(to, column, cell.take())?;
+            match (syntax.overriding, to.identity(column)) {
+                (Some(Overriding::User), Some(IdentityKind::Always | IdentityKind::ByDefault)) => {
+                    *cell = None;
+                }
+                (None, _) if !is_default => to.check_not_generated(column).map_err(|error| {
+                    error.with_hint("To store a value of your own, add OVERRIDING SYSTEM VALUE.")
+                })?,
+                _ => {}
+            }
+        }
+        Ok(cells)
+    }
+
+    fn conflict(&mut self, to: &Destination, syntax: &'a syntax::Conflict) -> Result<Conflict> {
+        self.check_arbiter(to, &syntax.arbiter)?;
+        let Some(syntax) = &syntax.change else { return Ok(Conflict::Skip) };
+        self.level.ranges.push(to.range("excluded", &to.others));
+        self.check_aliases(0)?;
+        let mut change = self.assignments(to, &syntax.assignments)?;
+        change.filter = self.condition_in(Clause::Scalar("WHERE"), syntax.filter.as_ref())?;
+        self.level.ranges.pop();
+        let inputs = [to.row(&to.others), to.row(&to.columns)].concat();
+        let formula = self.formula(to, change.filter.clone(), change.values(), &inputs)?;
+        let compiled = Compiled::for_upsert(&to.table, &change);
+        Ok(Conflict::Update(Box::new(Upsert { change, formula, compiled })))
+    }
+
+    /// Checks that `on conflict` names the primary key, which is a table's only unique constraint.
+    fn check_arbiter(&mut self, to: &Destination, arbiter: &'a Arbiter) -> Result<()> {
+        match arbiter {
+            Arbiter::Any => Ok(()),
+            Arbiter::Constraint(name) => check_constraint(to, name),
+            Arbiter::Columns { columns, predicate } => {
+                let clause = Clause::Scalar("ON CONFLICT");
+                let mut named = BTreeSet::new();
+                for node in columns {
+                    named.insert(match self.expr_in(clause, node)?.kind {
+                        ExprKind::Column(id) => Some(id.index()),
+                        _ => None,
+                    });
+                }
+                // An index of all rows satisfies any predicate.
+                self.condition_in(clause, predicate.as_ref())?;
+                if named == BTreeSet::from_iter(to.table.primary_key().into_iter().map(Some)) {
+                    return Ok(());
+                }
+                let message = "the columns of ON CONFLICT are not those of the primary key";
+                fail(SqlState::INVALID_COLUMN_REFERENCE, message)
+            }
+        }
+    }
+}
+
+fn listed_columns(to: &Destination, syntax: &syntax::Insert) -> Result<Vec<usize>> {
+    let assignable = to.assignable()?;
+    if syntax.columns.is_empty() {
+        return Ok((0..assignable).collect());
+    }
+    let mut columns = Vec::new();
+    for name in &syntax.columns {
+        let column = to.position(name)?;
+        if columns.contains(&column) {
+            let message = format!("column \"{}\" specified more than once", name.name);
+            return name.position.locate(fail(SqlState::DUPLICATE_COLUMN, message));
+        }
+        columns.push(column);
+    }
+    Ok(columns)
+}
+
+/// Moves the values that contain subqueries into a query with one row.
+fn extract_subqueries(rows: &mut [Cells]) -> Result<Option<Query>> {
+    let mut targets = Vec::new();
+    let values = rows.iter_mut().flatten().flatten().filter(|value| value.has_subquery());
+    for (value, id) in values.zip(0..) {
+        let column = output(id, value.ty);
+        targets.push(std::mem::replace(value, column));
+        check_width(targets.len())?;
+    }
+    Ok((!targets.is_empty()).then(|| {
+        Query::unnamed(Vec::new(), Body::Select(Box::new(Select { targets, ..Select::default() })))
+    }))
+}
+
+fn output(position: u32, ty: Type) -> Expr {
+    Expr::new(ExprKind::Column(ColumnId(position)), ty)
+}
+
+fn check_constraint(to: &Destination, name: &str) -> Result<()> {
+    let schema = to.schema()?;
+    let table = &to.table.name;
+    if !to.table.primary_key().is_empty() && name == to.table.primary_key_name() {
+        Ok(())
+    } else if schema.checks.iter().any(|check| check.name == name) {
+        fail(SqlState::WRONG_OBJECT_TYPE, format!("constraint \"{name}\" is not a primary key"))
+    } else {
+        fail(SqlState::UNDEFINED_OBJECT, format!("table \"{table}\" has no constraint \"{name}\""))
+    }
+}

@@ -1,0 +1,272 @@
+//! `insert`, `update` and `delete`: their plans, and what an executor needs to run them.
+//!
+//! Where possible, a plan has programs that a shard evaluates against its current rows. It always
+//! has a general form as well, in which the node computes the new rows and guards the old ones.
+//!
+//! A *row* has one value for each column of the schema, followed by its `_key`.
+
+mod host;
+
+mod change;
+mod insert;
+mod modify;
+
+mod compiler;
+mod formula;
+mod keys;
+mod layout;
+mod pass;
+
+use std::any::Any;
+use std::sync::{Arc, OnceLock};
+
+use breccia_postgres_values::{Result, Type};
+
+pub use crate::analyze::writes::analyze;
+pub(crate) use change::Assignment;
+pub use change::Change;
+pub use compiler::Compiled;
+pub(crate) use compiler::compile;
+pub use formula::Formula;
+pub use host::{Host, Outcome, Pending, REPLANS_MAX, Work, WriteOptions, Written, outdated};
+pub use insert::{Conflict, Insert, Upsert};
+pub use keys::GivenKey;
+pub use layout::{Identities, Layout, NewRow};
+pub(crate) use modify::Selection;
+pub use modify::{Keys, Modify, ShortPath};
+pub use pass::{Computation, Pass, PassInput, PassWork};
+
+use crate::UserTable;
+use crate::syntax::{Parser, Token, writes};
+use crate::tree::{Expr, ExprKind, Output};
+
+/// Light work takes microseconds and little stack, so it needs no worker thread.
+const LIGHT_EXPRESSIONS_MAX: usize = 128;
+const LIGHT_ROWS_MAX: usize = 16;
+/// The size of the constants of light work, and also that of its parameters.
+pub const LIGHT_BYTES_MAX: usize = 8 << 10;
+const LIGHT_ROUTINES: &str = "+ - * = <> < <= > >= || now current_timestamp current_date \
+    localtimestamp statement_timestamp clock_timestamp gen_random_uuid uuidv4 uuidv7 random";
+
+/// A write whose names and types are not resolved yet.
+#[derive(Clone, Debug)]
+pub struct WriteSyntax(pub(crate) Arc<writes::Write>);
+
+/// The plan of a write. It is valid until a table that it names changes.
+#[derive(Debug)]
+pub struct Write {
+    /// The declared or inferred type of each parameter.
+    pub parameters: Vec<Type>,
+    /// The columns of `returning`.
+    pub outputs: Option<Arc<[Output]>>,
+    /// The table that is written.
+    pub table: Arc<UserTable>,
+    /// The kind of write, with its clauses.
+    pub operation: Operation,
+    /// The values of `returning`. Their input is the written or deleted row, the row that it has
+    /// replaced or else nulls, and the last outputs of [`Modify::query`].
+    pub returning: Option<Arc<Formula>>,
+    /// The feature, if any, that keeps the statement from running in the non-atomic mode.
+    pub needs_transaction: Option<&'static str>,
+    /// Whether the node's share of the short path is light work, given small parameters.
+    pub is_light: bool,
+    /// What the executor derives from the plan at its first execution.
+    pub cache: OnceLock<Box<dyn Any + Send + Sync>>,
+    pub(crate) verb: &'static str,
+}
+
+/// The kinds of [`Write`].
+#[derive(Debug)]
+pub enum Operation {
+    /// `insert`.
+    Insert(Arc<Insert>),
+    /// `update` or `delete`.
+    Modify(Arc<Modify>),
+}
+
+impl WriteSyntax {
+    /// Whether the tokens start as an `insert`, `update` or `delete` does, possibly after `with`.
+    pub fn is_write(tokens: &[Token]) -> bool {
+        let mut symbols = tokens.iter().map(Token::symbol);
+        let mut first = symbols.next();
+        if first == Some("with") {
+            let mut depth = 0_usize;
+            let mut follows_group = false;
+            first = symbols.find(|symbol| {
+                let is_found = follows_group && !matches!(*symbol, "as" | ",");
+                match *symbol {
+                    "(" => depth += 1,
+                    ")" => depth = depth.saturating_sub(1),
+                    _ => {}
+                }
+                follows_group = depth == 0 && *symbol == ")";
+                is_found
+            });
+        }
+        matches!(first, Some("insert" | "update" | "delete"))
+    }
+
+    /// Parses all of `tokens` as one write.
+    pub fn from_tokens(tokens: &[Token]) -> Result<Self> {
+        Ok(Self(Arc::new(writes::statement(&mut Parser::new(tokens)?)?)))
+    }
+
+    /// `INSERT`, `UPDATE` or `DELETE`.
+    pub fn verb(&self) -> &'static str {
+        match &self.0.operation {
+            writes::Operation::Insert(_) => "INSERT",
+            writes::Operation::Modify { change, .. } if change.assignments.is_empty() => "DELETE",
+            writes::Operation::Modify { .. } => "UPDATE",
+        }
+    }
+}
+
+impl Write {
+    /// `INSERT`, `UPDATE` or `DELETE`.
+    pub fn verb(&self) -> &'static str {
+        self.verb
+    }
+
+    /// The command tag for this number of rows.
+    pub fn tag(&self, count: u64) -> String {
+        match self.operation {
+            Operation::Insert(_) => format!("INSERT 0 {count}"),
+            Operation::Modify(_) => format!("{} {count}", self.verb),
+        }
+    }
+
+    /// What happens to existing rows, unless the statement only inserts.
+    pub fn change(&self) -> Option<&Change> {
+        match &self.operation {
+            Operation::Insert(insert) => insert.upsert().map(|upsert| &upsert.change),
+            Operation::Modify(modify) => Some(&modify.change),
+        }
+    }
+
+    /// The way to build rows, unless the statement is a deletion.
+    pub fn layout(&self) -> Option<&Layout> {
+        match &self.operation {
+            Operation::Insert(insert) => Some(&insert.layout),
+            Operation::Modify(modify) => modify.layout.as_ref(),
+        }
+    }
+
+    /// Whether the statement itself contains all keys, so that it needs no query.
+    pub fn is_by_key(&self) -> bool {
+        self.is_reported()
+            && match &self.operation {
+                Operation::Insert(insert) => insert.query.is_none() && insert.has_short_path(),
+                Operation::Modify(modify) => {
+                    matches!(modify.short_path, Some(ShortPath { keys: Keys::Given(_), .. }))
+                }
+            }
+    }
+
+    /// Whether the result can be copied from the rows that the shards report. Any other result is
+    /// computed before the commit, because an error in it must prevent the write.
+    pub fn is_reported(&self) -> bool {
+        self.returning.as_ref().is_none_or(|formula| formula.only_copies(row_width(&self.table)))
+    }
+
+    /// Whether the result depends only on the rows that the shards report.
+    pub fn is_repeatable(&self) -> bool {
+        self.returning.as_ref().is_none_or(|formula| formula.only_reads(row_width(&self.table)))
+    }
+
+    /// Estimates the plan's size in memory.
+    pub fn size_bytes(&self) -> usize {
+        // An update's expressions also exist as programs, and in the query for its keys.
+        let copies = if matches!(self.operation, Operation::Insert(_)) { 2 } else { 4 };
+        let size = Size::of(&self.roots());
+        let nodes = size.expressions + self.table.columns.len();
+        size_of::<Self>() + copies * nodes * size_of::<Expr>() + 2 * size.constant_bytes
+    }
+
+    /// The outermost expressions of the general form.
+    pub(crate) fn roots(&self) -> Vec<&Expr> {
+        let mut roots = Vec::new();
+        match &self.operation {
+            Operation::Insert(insert) => {
+                roots.extend(insert.rows.iter().flatten().flatten());
+                roots.extend(insert.layout.defaults());
+                if let Some(analyzed) = &insert.query {
+                    analyzed.query.roots(&mut roots);
+                }
+                if let Conflict::Update(upsert) = &insert.conflict {
+                    upsert.formula.roots(&mut roots);
+                }
+            }
+            Operation::Modify(modify) => modify.query.query.roots(&mut roots),
+        }
+        if let Some(returning) = &self.returning {
+            returning.roots(&mut roots);
+        }
+        roots
+    }
+
+    pub(crate) fn weighs_little(&self) -> bool {
+        let mut roots = Vec::new();
+        match &self.operation {
+            _ if !self.is_by_key() => return false,
+            Operation::Insert(insert) if insert.rows.len() > LIGHT_ROWS_MAX => return false,
+            Operation::Insert(insert) => {
+                roots.extend(insert.rows.iter().flatten().flatten());
+                roots.extend(insert.layout.defaults());
+                roots.extend(insert.compiled().into_iter().flat_map(Compiled::inputs));
+            }
+            Operation::Modify(modify) => {
+                if let Some(ShortPath { keys: Keys::Given(key), compiled }) = &modify.short_path {
+                    roots.extend(key.values.iter().chain(compiled.inputs()));
+                }
+            }
+        }
+        let padded = self.table.columns.iter().filter(|it| Type::of(it.ty.scalar) == Type::BPCHAR);
+        let lengths = padded.filter_map(|it| usize::try_from(it.modifier.length()?).ok());
+        let size = Size::of(&roots);
+        size.expressions <= LIGHT_EXPRESSIONS_MAX
+            && size.constant_bytes + lengths.sum::<usize>() <= LIGHT_BYTES_MAX
+            && !roots.iter().any(|root| root.contains(&|expr| !is_cheap(expr)))
+    }
+}
+
+/// The number of values in a row, which are those of the table's first columns.
+pub fn row_width(table: &UserTable) -> usize {
+    table.schema.as_ref().map_or(0, |schema| schema.columns.len()) + 1
+}
+
+struct Size {
+    expressions: usize,
+    constant_bytes: usize,
+}
+
+impl Size {
+    fn of(roots: &[&Expr]) -> Self {
+        let mut size = Self { expressions: 0, constant_bytes: 0 };
+        for root in roots {
+            root.walk(&mut |expr| {
+                size.expressions += 1;
+                if let ExprKind::Constant(value) = &expr.kind {
+                    size.constant_bytes += value.size_bytes();
+                }
+            });
+        }
+        size
+    }
+}
+
+fn is_cheap(expr: &Expr) -> bool {
+    match &expr.kind {
+        // Repeated products of decimals grow without bound.
+        ExprKind::Call { routine, .. } if expr.ty == Type::NUMERIC => {
+            matches!(routine.name, "+" | "-")
+        }
+        ExprKind::Call { routine, .. } => LIGHT_ROUTINES.split(' ').any(|it| it == routine.name),
+        ExprKind::Cast(_) if expr.ty == Type::BPCHAR && expr.modifier.length().is_some() => false,
+        ExprKind::Cast(operand) => {
+            matches!(expr.ty.category(), 'N' | 'S' | 'D')
+                && operand.ty.category() == expr.ty.category()
+        }
+        ExprKind::Row { .. } | ExprKind::Subquery(_) | ExprKind::Quantified { .. } => false,
+        _ => true,
+    }
+}

@@ -1,0 +1,90 @@
+//! The `set` and `where` clauses of an update, an upsert or a deletion.
+
+use breccia_postgres_values::{Result, Value};
+
+use super::{Identities, Layout};
+use crate::Scope;
+use crate::translate::folded;
+use crate::tree::{Expr, ExprKind};
+
+/// What happens to a row that exists. A column of that row has its position as its `ColumnId`.
+#[derive(Clone, Debug, Default)]
+pub struct Change {
+    pub(crate) filter: Option<Expr>,
+    pub(crate) assignments: Vec<Assignment>,
+    /// The positions of the identity columns that get new numbers.
+    pub identities: Vec<usize>,
+    /// Whether a row may get another key.
+    pub moves_rows: bool,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Assignment {
+    pub columns: Vec<usize>,
+    /// The value of the only column, or else a record that may be null. No modifier is applied.
+    pub value: Expr,
+}
+
+impl Change {
+    pub(crate) fn values(&self) -> Vec<Expr> {
+        self.assignments.iter().map(|assignment| assignment.value.clone()).collect()
+    }
+
+    /// Changes `row`, and consumes one of `values` for each assignment.
+    pub fn assign(
+        &self,
+        layout: &Layout,
+        row: &mut [Value],
+        values: &mut dyn Iterator<Item = Value>,
+        identities: &mut Identities,
+    ) -> Result<()> {
+        for (Assignment { columns, .. }, value) in self.assignments.iter().zip(values) {
+            if let [column] = columns.as_slice() {
+                layout.set(row, *column, value)?;
+                continue;
+            }
+            let fields = value.record().unwrap_or_default();
+            for (index, column) in columns.iter().enumerate() {
+                layout.set(row, *column, fields.get(index).map(|it| it.value.clone()).into())?;
+            }
+        }
+        self.identities.iter().try_for_each(|it| layout.set(row, *it, identities.take(*it)?))
+    }
+
+    /// Evaluates all that is the same for every row. As in PostgreSQL, a constant that fails or does
+    /// not fit its column is an error even if no row matches.
+    pub fn fold(
+        &self,
+        layout: Option<&Layout>,
+        parameters: &[Value],
+        scope: &Scope<'_>,
+    ) -> Result<Self> {
+        let mut assignments = Vec::new();
+        for Assignment { columns, value } in &self.assignments {
+            let value = folded(value, parameters, scope)?;
+            if let (ExprKind::Constant(value), [column], Some(layout)) =
+                (&value.kind, columns.as_slice(), layout)
+            {
+                layout.fit(*column, value.clone())?;
+            }
+            assignments.push(Assignment { columns: columns.clone(), value });
+        }
+        let filter = self.filter.as_ref().map(|it| folded(it, parameters, scope)).transpose()?;
+        let identities = self.identities.clone();
+        Ok(Self { filter, assignments, identities, moves_rows: self.moves_rows })
+    }
+
+    /// The conditions that must all be true for the filter to hold.
+    pub(super) fn conditions(&self) -> Vec<&Expr> {
+        let mut conditions = Vec::new();
+        let mut pending = Vec::from_iter(&self.filter);
+        while let Some(next) = pending.pop() {
+            match &next.kind {
+                ExprKind::And(parts) => pending.extend(parts.iter().rev()),
+                ExprKind::Constant(Value::Bool(true)) => {}
+                _ => conditions.push(next),
+            }
+        }
+        conditions
+    }
+}

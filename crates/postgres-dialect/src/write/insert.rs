@@ -1,0 +1,115 @@
+//! The plan of an `insert`.
+
+use std::sync::Arc;
+
+use breccia_postgres_values::{Result, Value, meter};
+
+use super::{Change, Compiled, Formula, Identities, Layout};
+use crate::tree::Expr;
+use crate::{Analyzed, Scope, evaluate};
+
+/// An `insert`, which proposes each of its `rows` once for each row of its query.
+#[derive(Debug)]
+pub struct Insert {
+    /// The given columns, and the defaults of the others.
+    pub layout: Layout,
+    /// The query of `insert … select`, or one row with the values that contain subqueries. Without
+    /// a query, the input is one empty row.
+    pub query: Option<Arc<Analyzed>>,
+    /// For each given column, an expression over the query's outputs, or `None` for a new identity.
+    pub rows: Vec<Vec<Option<Expr>>>,
+    /// What happens if a key exists.
+    pub conflict: Conflict,
+}
+
+/// The forms of `on conflict`.
+#[derive(Debug)]
+pub enum Conflict {
+    /// The statement fails.
+    Fail,
+    /// `do nothing`.
+    Skip,
+    /// `do update`.
+    Update(Box<Upsert>),
+}
+
+/// The clause `on conflict do update`.
+#[derive(Debug)]
+pub struct Upsert {
+    /// The filter and the assignments.
+    pub change: Change,
+    /// The assigned values. Their input is the proposed row, followed by the existing one.
+    pub formula: Arc<Formula>,
+    /// The change as programs, if it fits them.
+    pub compiled: Option<Compiled>,
+}
+
+impl Insert {
+    /// Whether the shards can resolve conflicts by themselves.
+    pub fn has_short_path(&self) -> bool {
+        !matches!(&self.conflict, Conflict::Update(upsert) if upsert.compiled.is_none())
+    }
+
+    /// The programs that update a conflicting row.
+    pub fn compiled(&self) -> Option<&Compiled> {
+        self.upsert()?.compiled.as_ref()
+    }
+
+    pub(super) fn upsert(&self) -> Option<&Upsert> {
+        if let Conflict::Update(upsert) = &self.conflict { Some(upsert) } else { None }
+    }
+
+    /// The number of identities that a column needs for each row of the query.
+    pub fn identities_needed(&self, column: usize) -> usize {
+        match self.layout.given.iter().position(|given| *given == column) {
+            Some(at) => self.rows.iter().filter(|row| matches!(row.get(at), Some(None))).count(),
+            None => self.rows.len(),
+        }
+    }
+
+    /// Computes the proposed rows for some rows of the query. No constraint is checked yet.
+    pub fn propose(
+        &self,
+        inputs: &[Vec<Value>],
+        identities: &mut Identities,
+        parameters: &[Value],
+        scope: &Scope<'_>,
+    ) -> Result<Vec<Vec<Value>>> {
+        let mut proposed = Vec::with_capacity(inputs.len() * self.rows.len());
+        for input in inputs {
+            for cells in &self.rows {
+                let mut row = self.layout.start(identities, scope)?;
+                for (column, cell) in self.layout.given.iter().zip(cells) {
+                    let value = match cell {
+                        Some(expr) => evaluate(expr, input, parameters, scope),
+                        None => identities.take(*column),
+                    }?;
+                    self.layout.set(&mut row, *column, value)?;
+                    meter::retain(row.get(*column).map_or(0, Value::size_bytes))?;
+                }
+                meter::retain(size_of_val(row.as_slice()))?;
+                proposed.push(row);
+            }
+        }
+        Ok(proposed)
+    }
+}
+
+impl Upsert {
+    /// Computes the arguments that the programs need for one proposed row, which gets its key.
+    pub fn row_arguments(
+        &self,
+        proposed: &mut [Value],
+        key: &[u8],
+        parameters: &[Value],
+        scope: &Scope<'_>,
+    ) -> Result<Vec<Value>> {
+        if let [values @ .., last] = proposed
+            && self.formula.reads(values.len())
+        {
+            *last = Value::from(&*String::from_utf8_lossy(key));
+        }
+        let exprs = self.compiled.iter().flat_map(|compiled| &compiled.row_arguments);
+        exprs.map(|expr| self.formula.value(expr, proposed, parameters, scope)).collect()
+    }
+}

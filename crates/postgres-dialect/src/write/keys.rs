@@ -1,0 +1,134 @@
+//! Finds the key, or the range of keys, to which a filter confines a write.
+
+use std::ops::Bound;
+
+use breccia_postgres_values::{Modifier, Result, Type, Value};
+use breccia_schema::{KeyCodec, KeyRange};
+use bytes::Bytes;
+
+use super::compiler::is_invariant;
+use super::row_width;
+use crate::tree::{Expr, ExprKind};
+use crate::{Scope, UserTable, evaluate};
+
+/// The key that a filter names.
+#[derive(Debug)]
+pub struct GivenKey {
+    pub(super) values: Vec<Expr>,
+    /// `None` if the only value is the `_key` itself.
+    codec: Option<KeyCodec>,
+}
+
+/// A comparison of a column with a value that is the same for all rows.
+struct Test<'a> {
+    column: usize,
+    operator: &'static str,
+    value: &'a Expr,
+}
+
+impl GivenKey {
+    /// Removes the conditions that determine a whole key.
+    pub(super) fn extract(table: &UserTable, conditions: &mut Vec<&Expr>) -> Option<Self> {
+        let mut take = |column: usize| {
+            let is_equality = |test: Test<'_>| test.column == column && test.operator == "=";
+            let index = conditions.iter().position(|it| Test::of(it).is_some_and(is_equality))?;
+            Some(Test::of(conditions.remove(index))?.value.clone())
+        };
+        if let Some(key) = take(row_width(table) - 1) {
+            return Some(Self { values: vec![key], codec: None });
+        }
+        let codec = KeyCodec::new(table.schema.as_ref()?);
+        let values: Vec<_> = codec.positions().iter().copied().map(take).collect::<Option<_>>()?;
+        (!values.is_empty()).then_some(Self { values, codec: Some(codec) })
+    }
+
+    /// Returns the stored key, or `None` if no row can match.
+    pub fn bind(&self, parameters: &[Value], scope: &Scope<'_>) -> Result<Option<Bytes>> {
+        let values = self.values.iter().map(|value| evaluate(value, &[], parameters, scope));
+        let values: Vec<Value> = values.collect::<Result<_>>()?;
+        Ok(match (&self.codec, values.as_slice()) {
+            (Some(codec), values) => codec.of_values(values).map(Bytes::from),
+            (None, [Value::Text(key)]) => Some(Bytes::copy_from_slice(key.as_bytes())),
+            (None, _) => None,
+        })
+    }
+}
+
+/// Returns a range with every key for which the conditions hold. Their constants must be folded.
+pub(super) fn range(table: &UserTable, conditions: &[&Expr]) -> KeyRange {
+    let tests = Vec::from_iter(conditions.iter().copied().filter_map(Test::of));
+    let mut range = match &table.schema {
+        Some(schema) => range_of_columns(&KeyCodec::new(schema), &tests),
+        None => KeyRange { from: Vec::new(), to: None },
+    };
+    for test in tests.iter().filter(|test| test.column == row_width(table) - 1) {
+        let Some(Value::Text(text)) = test.constant() else { continue };
+        let KeyRange { from, to } = range_of_text(test.operator, text);
+        range.from = range.from.max(from);
+        range.to = range.to.into_iter().chain(to).min();
+    }
+    range.to = range.to.map(|to| to.max(range.from.clone()));
+    range
+}
+
+fn range_of_columns(codec: &KeyCodec, tests: &[Test<'_>]) -> KeyRange {
+    let mut equal = Vec::new();
+    for column in codec.positions() {
+        let find = |operator: &str| {
+            tests.iter().find(|it| it.column == *column && it.operator == operator)?.constant()
+        };
+        let bound = |strict: &str, lax: &str| {
+            let excluded = find(strict).map(Bound::Excluded);
+            excluded.or(find(lax).map(Bound::Included)).unwrap_or(Bound::Unbounded)
+        };
+        match find("=") {
+            Some(value) => equal.push(value.clone()),
+            None => return codec.range(&equal, bound(">", ">="), bound("<", "<=")),
+        }
+    }
+    codec.range(&equal, Bound::Unbounded, Bound::Unbounded)
+}
+
+fn range_of_text(operator: &str, text: &str) -> KeyRange {
+    let after = || Some([text.as_bytes(), &[0]].concat());
+    match operator {
+        "=" => KeyRange { from: text.into(), to: after() },
+        ">" | ">=" => KeyRange { from: text.into(), to: None },
+        "<" => KeyRange { from: Vec::new(), to: Some(text.into()) },
+        "<=" => KeyRange { from: Vec::new(), to: after() },
+        "~~" => range_of_text("starts_with", text.split(['%', '_', '\\']).next().unwrap_or("")),
+        "starts_with" => {
+            // No byte of UTF-8 is 255.
+            let to = text.as_bytes().split_last().map(|(last, rest)| [rest, &[last + 1]].concat());
+            KeyRange { from: text.into(), to }
+        }
+        _ => KeyRange { from: Vec::new(), to: None },
+    }
+}
+
+impl<'a> Test<'a> {
+    fn of(condition: &'a Expr) -> Option<Self> {
+        let ExprKind::Call { routine, arguments } = &condition.kind else { return None };
+        let [left, right] = arguments.as_slice() else { return None };
+        Self::new(left, routine.name, right)
+            .or_else(|| Self::new(right, crate::translate::mirrored(routine.name)?, left))
+    }
+
+    fn new(operand: &Expr, operator: &'static str, value: &'a Expr) -> Option<Self> {
+        let is_text = |expr: &Expr| matches!(expr.ty, Type::TEXT | Type::VARCHAR);
+        let is_relabeled = is_text(operand) && operand.modifier == Modifier::NONE;
+        let column = match &operand.kind {
+            ExprKind::Cast(inner) if is_relabeled && is_text(inner) => &**inner,
+            _ => operand,
+        };
+        let ExprKind::Column(id) = column.kind else { return None };
+        let are_alike =
+            operand.ty == value.ty || (operand.ty.is_integer() && value.ty.is_integer());
+        (are_alike && is_invariant(value)).then_some(Self { column: id.index(), operator, value })
+    }
+
+    fn constant(&self) -> Option<&'a Value> {
+        let ExprKind::Constant(value) = &self.value.kind else { return None };
+        (!value.is_null()).then_some(value)
+    }
+}

@@ -1,0 +1,69 @@
+//! Gives the errors of writes their SQLSTATEs.
+
+use std::fmt::Display;
+
+use breccia_postgres_values::{Error, SqlState};
+use breccia_types::RequestError;
+
+/// Converts the error of a request that may have changed something.
+#[must_use]
+pub fn error_of(error: RequestError) -> Error {
+    if leaves_doubt(&error) { unknown_outcome(error) } else { definite(error) }
+}
+
+/// Converts the error of a step that precedes any change.
+pub(crate) fn definite(error: RequestError) -> Error {
+    let state = match &error {
+        RequestError::Violation(violation) => return breccia_schema::error_of(violation),
+        RequestError::DeadlineExceeded | RequestError::OutcomeUnknown { .. } => {
+            let message = "a shard did not respond in time; nothing was changed";
+            return Error::new(SqlState::SERIALIZATION_FAILURE, message);
+        }
+        RequestError::GuardFailed { .. } | RequestError::SchemaChanged { .. } => {
+            SqlState::SERIALIZATION_FAILURE
+        }
+        RequestError::TransactionTooLarge { .. }
+        | RequestError::BatchTooLarge { .. }
+        | RequestError::ValueTooLong { .. }
+        | RequestError::TooManyTables { .. } => SqlState::PROGRAM_LIMIT_EXCEEDED,
+        RequestError::TableExists { .. } => SqlState::DUPLICATE_TABLE,
+        RequestError::TableProtected { .. } => SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
+        RequestError::WrongKind { .. } => SqlState::WRONG_OBJECT_TYPE,
+        RequestError::ReadOnly { .. } => SqlState::READ_ONLY_SQL_TRANSACTION,
+        _ => return breccia_sql::postgres::error_of(error.into()),
+    };
+    Error::new(state, error.to_string())
+}
+
+const fn leaves_doubt(error: &RequestError) -> bool {
+    matches!(
+        error,
+        RequestError::DeadlineExceeded
+            | RequestError::OutcomeUnknown { .. }
+            | RequestError::ShuttingDown
+            | RequestError::Storage { .. }
+            | RequestError::Internal { .. }
+    )
+}
+
+pub(crate) fn unknown_outcome(cause: impl Display) -> Error {
+    let message = format!("the statement may or may not have taken effect: {cause}");
+    Error::new(SqlState::STATEMENT_COMPLETION_UNKNOWN, message)
+}
+
+#[cfg(test)]
+mod tests {
+    use breccia_types::ShardId;
+
+    use super::*;
+
+    #[test]
+    fn a_timeout_is_an_unknown_outcome_only_once_a_change_was_sent() {
+        let shard = ShardId::new(1);
+        for error in [RequestError::DeadlineExceeded, RequestError::OutcomeUnknown { shard }] {
+            assert_eq!(definite(error.clone()).state().as_str(), "40001");
+            assert_eq!(error_of(error).state().as_str(), "40003");
+        }
+        assert_eq!(error_of(RequestError::LockTimeout { shard }).state().as_str(), "40001");
+    }
+}

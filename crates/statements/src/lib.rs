@@ -1,0 +1,42 @@
+//! Executes SQL statements that change rows or tables, for every interface.
+//!
+//! `breccia-postgres-dialect` analyzes a statement, and [`Statements`] runs it with one user's
+//! permissions. A `write` becomes a list of edits, which commit as one command or one transaction.
+//!
+//! This crate is internal to Breccia. Its items can change in any release, unless a supported crate
+//! re-exports them. See "API stability" in `docs/rust.md`.
+
+mod request;
+
+mod copy;
+mod ddl;
+mod load;
+mod write;
+
+mod errors;
+mod queries;
+mod rows;
+
+use breccia_node::{Consistency, Node};
+use breccia_sql::Sql;
+
+pub use errors::error_of;
+pub use request::Request;
+pub use rows::{Identities, NewRow, RowBuilder};
+pub use write::PassEvaluator;
+
+/// Runs statements with the permissions of a node handle.
+#[derive(Clone)]
+pub struct Statements {
+    pub(crate) node: Node,
+    pub(crate) sql: Sql,
+}
+
+impl Statements {
+    /// Creates an executor whose queries share the queues and the memory of `sql`.
+    #[must_use]
+    pub fn new(node: Node, sql: &Sql) -> Self {
+        let node = node.reading(Consistency::Linearizable);
+        Self { sql: sql.at(node.clone()).without_deadline(), node }
+    }
+}

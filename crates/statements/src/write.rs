@@ -1,0 +1,231 @@
+//! Runs `insert`, `update` and `delete`: plans a list of edits, commits it, and retries.
+
+mod edits;
+mod insert;
+mod modify;
+
+mod guarded;
+mod results;
+
+mod evaluator;
+mod explain;
+mod pass;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use breccia_postgres_dialect::Scope;
+use breccia_postgres_dialect::write::{LIGHT_BYTES_MAX, Operation, Outcome, Write};
+use breccia_postgres_values::{Error, Result, SqlState, Value};
+use breccia_types::{Actor, RequestError, Right, Table};
+use futures::future::{BoxFuture, FutureExt};
+use tokio::time::{Instant, sleep, timeout};
+
+pub use evaluator::PassEvaluator;
+
+use self::edits::{EditList, Prepared, too_large};
+use crate::errors::{definite, error_of, unknown_outcome};
+use crate::queries::row_bytes;
+use crate::request::canceled;
+use crate::{Request, Statements};
+
+/// How long a statement is planned again while other writes change the rows that it has read.
+const CONTENTION_TIMEOUT: Duration = Duration::from_secs(30);
+/// The bounds of the longest random pause before such a retry, which doubles each time.
+const BACKOFF_MIN: Duration = Duration::from_millis(2);
+const BACKOFF_MAX: Duration = Duration::from_millis(200);
+/// The time that a shard gets to install the schema that this node already knows.
+const INSTALL_PAUSE: Duration = Duration::from_millis(50);
+/// How long an error waits for the meta shard to confirm the schema that has caused it.
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// One execution of a write.
+struct Execution<'a> {
+    statements: &'a Statements,
+    write: &'a Arc<Write>,
+    prepared: &'a Prepared,
+    table: Arc<Table>,
+    request: Request<'a>,
+}
+
+impl Statements {
+    /// Runs a write.
+    ///
+    /// # Errors
+    /// After 40003, the write may have taken effect. After any other error, nothing has changed,
+    /// unless the statement was non-atomic and the error says so.
+    pub fn write<'a>(
+        &'a self,
+        write: &'a Arc<Write>,
+        request: Request<'a>,
+    ) -> BoxFuture<'a, Result<Outcome>> {
+        Box::pin(async move {
+            let table = match self.node.table(&write.table.name).await {
+                Ok(table) if self.is_described(write, &table) => table,
+                Ok(_) | Err(RequestError::UnknownTable { .. }) => return Ok(Outcome::Outdated),
+                Err(error) => return Err(definite(error)),
+            };
+            let prepared = Prepared::of(write)?;
+            let execution = Execution { statements: self, write, prepared, table, request };
+            if !write.is_by_key() {
+                self.check_may_write(write)?;
+            }
+            if is_non_atomic(write, request) {
+                return execution.non_atomic().boxed().await;
+            }
+            execution.atomic().await
+        })
+    }
+
+    fn is_described(&self, write: &Write, table: &Table) -> bool {
+        table.id.get() == write.table.id
+            && self.node.schema_of(table.id).map(|schema| schema.revision) == revision(write)
+    }
+
+    /// Rejects a user who may write no key at all, even if no row matches. The commit checks each
+    /// key.
+    fn check_may_write(&self, write: &Write) -> Result<()> {
+        let name = &write.table.name;
+        if self.node.signed_in().is_some_and(|it| !it.prefixes(Right::Write, name).is_empty()) {
+            return Ok(());
+        }
+        self.node.check_right_on(Right::Write, name).map_err(definite)
+    }
+}
+
+/// The non-atomic mode is a permission. A statement that cannot use it, or has no use for it,
+/// stays atomic.
+fn is_non_atomic(write: &Write, request: Request<'_>) -> bool {
+    request.options.is_non_atomic && write.needs_transaction.is_none() && !write.is_by_key()
+}
+
+fn allows_short_path(write: &Write, request: Request<'_>) -> bool {
+    !request.options.skips_short_paths && write.is_reported()
+}
+
+fn revision(write: &Write) -> Option<u64> {
+    write.table.schema.as_ref().map(|schema| schema.revision)
+}
+
+impl Execution<'_> {
+    async fn atomic(&self) -> Result<Outcome> {
+        // The reply to a commit does not say whose rows it reports.
+        if !self.write.is_repeatable()
+            && let Some(outcome) = self.recall().boxed().await?
+        {
+            return Ok(outcome);
+        }
+        let mut first_conflict = None;
+        let mut backoff = BACKOFF_MIN;
+        loop {
+            let list = match self.plan().await {
+                Ok(list) => list,
+                Err(error) => return self.confirm(error).boxed().await,
+            };
+            if let Some(outcome) = self.commit(list).await? {
+                return Ok(outcome);
+            }
+            if first_conflict.get_or_insert_with(Instant::now).elapsed() > CONTENTION_TIMEOUT {
+                let message = "concurrent writes kept changing the rows of this statement";
+                return Err(Error::new(SqlState::SERIALIZATION_FAILURE, message)
+                    .with_hint("Run it again, change fewer rows, or use the non-atomic mode."));
+            }
+            sleep(backoff.mul_f64(rand::random())).await;
+            backoff = BACKOFF_MAX.min(2 * backoff);
+        }
+    }
+
+    /// Computes the statement's edits. Nothing is written, so this can be interrupted anywhere.
+    async fn plan(&self) -> Result<EditList> {
+        let planning = async {
+            match &self.write.operation {
+                Operation::Insert(insert) => self.plan_insert(insert).await,
+                Operation::Modify(modify) => self.plan_modify(modify).await,
+            }
+        };
+        // Work that never waits does not register with the token.
+        tokio::select! {
+            biased;
+            list = planning => list,
+            () = self.request.cancel.cancelled() => Err(canceled()),
+        }
+    }
+
+    /// Returns `None` if a guard has failed.
+    async fn commit(&self, mut list: EditList) -> Result<Option<Outcome>> {
+        if self.request.cancel.is_cancelled() {
+            return Err(canceled());
+        }
+        let steps = list.take_steps(&self.table);
+        if steps.is_empty() {
+            self.statements.check_may_write(self.write)?;
+        }
+        match self.statements.node.transactions().edit(steps, self.request.id).await {
+            Ok(edited) => self.outcome(edited, Some(list.returned)).await.map(Some),
+            Err(RequestError::GuardFailed { .. }) => Ok(None),
+            Err(RequestError::TableDropped { .. } | RequestError::SchemaChanged { .. }) => {
+                if !self.has_changed().boxed().await {
+                    sleep(INSTALL_PAUSE).await;
+                }
+                Ok(Some(Outcome::Outdated))
+            }
+            Err(RequestError::TransactionTooLarge { .. }) => {
+                self.confirm(too_large(self.write)).boxed().await.map(Some)
+            }
+            Err(error) => Err(error_of(error.in_table(&self.table.name))),
+        }
+    }
+
+    /// Reports an error of the planning, unless an earlier call with the same request id or an
+    /// outdated schema can have caused it.
+    async fn confirm(&self, error: Error) -> Result<Outcome> {
+        if self.request.cancel.is_cancelled() {
+            return Err(error);
+        }
+        if let Some(outcome) = self.recall().await? {
+            return Ok(outcome);
+        }
+        if self.has_changed().await { Ok(Outcome::Outdated) } else { Err(error) }
+    }
+
+    async fn recall(&self) -> Result<Option<Outcome>> {
+        let Some(id) = self.request.id else { return Ok(None) };
+        match self.statements.node.transactions().recall(id).await {
+            Ok(None) => Ok(None),
+            Ok(Some(edited)) => self.outcome(edited, None).await.map(Some),
+            Err(error) if error.actor() == Actor::Fix => {
+                Err(definite(error.in_table(&self.table.name)))
+            }
+            Err(error) => Err(unknown_outcome(error)),
+        }
+    }
+
+    /// Asks the meta shard whether the table or its schema differs from that of the plan.
+    async fn has_changed(&self) -> bool {
+        match timeout(CONFIRM_TIMEOUT, self.statements.node.table_now(&self.table.name)).await {
+            Ok(Ok(table)) => !self.statements.is_described(self.write, &table),
+            Ok(Err(RequestError::UnknownTable { .. })) => true,
+            _ => false,
+        }
+    }
+
+    /// Runs a step of the short path with the parameters: in place if it is light work.
+    async fn bind<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&[Value], &Scope<'_>) -> Result<T> + Send + 'static,
+    ) -> Result<T> {
+        if self.write.is_light && row_bytes(self.request.parameters) <= LIGHT_BYTES_MAX {
+            return work(self.request.parameters, &self.request.host.scope());
+        }
+        self.compute(work).await
+    }
+
+    /// Runs a step with the parameters on a worker.
+    fn compute<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&[Value], &Scope<'_>) -> Result<T> + Send + 'static,
+    ) -> BoxFuture<'_, Result<T>> {
+        let parameters = Arc::clone(self.request.parameters);
+        self.request.compute(move |scope, _| work(&parameters, scope)).boxed()
+    }
+}

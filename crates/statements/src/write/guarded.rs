@@ -1,0 +1,176 @@
+//! The general form of every write: this node computes the rows, and guards those that it has read.
+
+use std::sync::Arc;
+
+use breccia_postgres_dialect::write::{Identities, NewRow, Write, row_width};
+use breccia_postgres_values::{Result, Value, meter};
+use breccia_types::RequestError;
+use breccia_types::edit::{Action, Edit, Guard, IfAbsent, IfPresent, Report};
+use breccia_types::kv::{Expiry, Row};
+use breccia_types::limits::TRANSACTION_BYTES_MAX;
+use bytes::Bytes;
+
+use super::Execution;
+use super::edits::{EditList, too_large};
+use super::results::RowDecoder;
+use crate::errors::definite;
+use crate::rows::draw;
+
+/// A row that the statement inserts, updates or deletes.
+pub(super) struct Match {
+    pub(super) old: Option<Row>,
+    new: Option<NewRow>,
+    /// The assigned values, followed by what `returning` reads from the query. Once the match is
+    /// complete, this is the whole input of `returning`.
+    values: Vec<Value>,
+}
+
+/// Turns matches into edits.
+pub(super) struct Guarded<'a> {
+    execution: &'a Execution<'a>,
+    list: EditList,
+    store: Arc<Action>,
+    delete: Arc<Action>,
+    /// The two halves of moving a row to another key.
+    depart: Arc<Action>,
+    arrive: Arc<Action>,
+    pub(super) has_moved: bool,
+}
+
+impl Match {
+    pub(super) fn of(old: Row, values: Vec<Value>) -> Self {
+        Self { old: Some(old), new: None, values }
+    }
+
+    pub(super) fn inserted(new: NewRow) -> Self {
+        Self { old: None, new: Some(new), values: Vec::new() }
+    }
+
+    fn complete(
+        &mut self,
+        write: &Write,
+        decoder: &mut RowDecoder,
+        identities: &mut Identities,
+    ) -> Result<()> {
+        let mut values = std::mem::take(&mut self.values).into_iter();
+        if let (Some(old), Some(change), Some(layout)) = (&self.old, write.change(), write.layout())
+        {
+            let mut row = decoder.row(&old.key, &old.value)?;
+            let assigned = change.assign(layout, &mut row, &mut values, identities);
+            assigned.map_err(|error| layout.in_row(error, &old.key))?;
+            meter::retain(self.new.insert(layout.finish(&row)?).value.len())?;
+        }
+        if write.is_reported() {
+            return Ok(());
+        }
+        if let Some(new) = &self.new {
+            self.values = decoder.row(&new.key, &new.value)?;
+        }
+        if let Some(old) = &self.old {
+            self.values.extend(decoder.row(&old.key, &old.value)?);
+        }
+        self.values.resize(2 * row_width(&write.table), Value::Null);
+        self.values.extend(values);
+        Ok(())
+    }
+}
+
+impl<'a> Guarded<'a> {
+    /// Fails if a constant of the change does, even though no row may match.
+    pub(super) async fn start(execution: &'a Execution<'a>) -> Result<Self> {
+        let write = Arc::clone(execution.write);
+        let folding = execution.compute(move |parameters, scope| match write.change() {
+            Some(change) => change.fold(write.layout(), parameters, scope).map(drop),
+            None => Ok(()),
+        });
+        folding.await?;
+        let delete = execution.action(IfAbsent::Skip, IfPresent::Delete);
+        Ok(Self {
+            execution,
+            list: execution.empty_list(),
+            store: Arc::new(execution.action(IfAbsent::Insert, IfPresent::Replace)),
+            depart: Arc::new(Action { report: Report::Nothing, ..delete.clone() }),
+            arrive: Arc::new(execution.action(IfAbsent::Insert, IfPresent::Fail)),
+            delete: Arc::new(delete),
+            has_moved: false,
+        })
+    }
+
+    pub(super) async fn add(&mut self, matches: Vec<Match>) -> Result<()> {
+        let execution = self.execution;
+        let mut edits = Vec::with_capacity(matches.len());
+        let mut inputs = Vec::with_capacity(matches.len());
+        for Match { old, new, values } in execution.complete(matches).await? {
+            self.push_edits(old, new, &mut edits);
+            inputs.push(values);
+        }
+        self.list.add(execution.write, edits).await?;
+        match &execution.write.returning {
+            Some(formula) if !execution.write.is_reported() => {
+                let rows = execution.apply(formula, inputs).await?;
+                let rows = rows.into_iter().flatten().collect();
+                self.list.add_returned(rows).await
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn push_edits(&mut self, old: Option<Row>, new: Option<NewRow>, edits: &mut Vec<Edit>) {
+        let table = self.execution.table.to_ref();
+        let edit = |key, action: &Arc<Action>| Edit::new(table, key, Arc::clone(action));
+        let guard = Guard::Value(old.as_ref().map(|old| old.value.clone()));
+        match (old, new) {
+            (Some(old), Some(new)) if old.key != new.key => {
+                self.has_moved = true;
+                let mut arrival = Edit { row: new.value, ..edit(new.key, &self.arrive) };
+                if let (Some(time), Expiry::Never) = (old.expires_at, self.arrive.expiry) {
+                    Arc::make_mut(&mut arrival.action).expiry = Expiry::At(time);
+                }
+                edits.extend([Edit { guard, ..edit(old.key, &self.depart) }, arrival]);
+            }
+            (_, Some(new)) => {
+                edits.push(Edit { guard, row: new.value, ..edit(new.key, &self.store) });
+            }
+            (old, None) => {
+                edits.extend(old.map(|old| Edit { guard, ..edit(old.key, &self.delete) }));
+            }
+        }
+    }
+
+    /// Moved rows arrive last, so that one can take the key that another has left.
+    pub(super) fn finish(mut self) -> EditList {
+        if self.has_moved {
+            self.list.edits.sort_by_key(|edit| edit.action.if_present == IfPresent::Fail);
+        }
+        self.list
+    }
+}
+
+impl Execution<'_> {
+    /// Computes the new rows of updates, and the inputs of `returning`.
+    async fn complete(&self, mut matches: Vec<Match>) -> Result<Vec<Match>> {
+        let mut identities = Identities::default();
+        if let (Some(change), Some(schema)) = (self.write.change(), &self.write.table.schema) {
+            let updates = matches.iter().filter(|found| found.old.is_some()).count();
+            let needed = |column| if change.identities.contains(&column) { updates } else { 0 };
+            identities = draw(&self.statements.node, &self.table, schema, &needed).await?;
+        }
+        let write = Arc::clone(self.write);
+        let mut decoder = self.decoder();
+        self.compute(move |_, _| {
+            for found in &mut matches {
+                found.complete(&write, &mut decoder, &mut identities)?;
+            }
+            Ok(matches)
+        })
+        .await
+    }
+
+    pub(super) async fn stored_rows(&self, keys: &[Bytes]) -> Result<Vec<Option<Row>>> {
+        let reading = self.statements.node.multi_get_all(&self.table, keys, TRANSACTION_BYTES_MAX);
+        reading.await.map_err(|error| match error {
+            RequestError::InvalidArgument { argument: "keys", .. } => too_large(self.write),
+            error => definite(error),
+        })
+    }
+}

@@ -1,0 +1,6 @@
+//! Statements on real nodes.
+#![allow(clippy::unwrap_used, clippy::indexing_slicing, clippy::panic)]
+
+mod cluster;
+mod ddl;
+mod writes;
