@@ -27,7 +27,7 @@ impl Statements {
             match self.node.indexes().create(&index.table, columns, Some(&index.name)).await {
                 Ok(created) if created.is_new => created,
                 Ok(_) => return Err(Failure::Outdated),
-                // The analysis has found every error that PostgreSQL has, so this is a limit of Breccia.
+                // The analysis finds the errors that PostgreSQL has, so this is our own limit.
                 Err(RequestError::InvalidArgument { argument: "index", reason }) => {
                     return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, reason).into());
                 }

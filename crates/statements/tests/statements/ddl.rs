@@ -35,7 +35,7 @@ async fn all_actions_of_an_alter_table_take_effect_or_none() {
         insert into t values (3, 0, 1) => error 23514";
     script(&client, lines).await;
 
-    client.request_id = Some(RequestId::new(1));
+    client.request_id = Some(RequestId::new([1; 16]));
     for _ in 0..2 {
         script(&client, "alter table t rename n to units => ALTER TABLE").await;
     }
