@@ -4,7 +4,7 @@ use std::cell::Cell;
 use std::sync::Arc;
 use std::time::Duration;
 
-use breccia_postgres_dialect::catalog::{CursorEntry, PreparedEntry, SettingEntry};
+use breccia_postgres_dialect::catalog::{CursorEntry, PreparedEntry, Right, SettingEntry};
 use breccia_postgres_dialect::{Budget, Session};
 use breccia_postgres_values::{Error, Result, meter};
 use breccia_resources::memory::Reservation;
@@ -40,6 +40,10 @@ pub(crate) struct SessionBudget<'a> {
 impl Session for SessionView {
     fn user(&self) -> &str {
         self.client.database.user()
+    }
+
+    fn may(&self, right: Right, table: &str) -> bool {
+        self.client.database.may(right, table)
     }
 
     fn database(&self) -> &str {
