@@ -336,9 +336,9 @@ impl ShardMachine {
         command: &Command,
     ) -> Result<Outcome, StoreError> {
         let request = Request::decode(command.payload.clone()).map_err(|_| unknown(command))?;
-        let BatchState { transaction, locks, dropped, feeds, changed, requests, .. } = state;
+        let BatchState { transaction, locks, dropped, feeds, changed, requests, typed, .. } = state;
         let shard = self.shard.shard();
-        Applier { shard, transaction, locks, dropped, feeds, changed, requests }
+        Applier { shard, transaction, locks, dropped, feeds, changed, requests, typed }
             .apply(request, command.request_id)
     }
 

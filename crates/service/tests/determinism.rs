@@ -3,6 +3,8 @@
 
 #![allow(clippy::expect_used, clippy::indexing_slicing, reason = "tests fail by panicking")]
 
+#[path = "determinism/edits.rs"]
+mod edits;
 #[path = "determinism/indexes.rs"]
 mod indexes;
 #[path = "determinism/transactions.rs"]

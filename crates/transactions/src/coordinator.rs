@@ -5,9 +5,9 @@ use std::time::Duration;
 use breccia_service::transactions::{
     Attempt, Decide, Decision, Identity, Intent, PlacedStep, Reply, Request,
 };
+use breccia_types::edit::{Changed, Edited};
 use breccia_types::limits::{REQUEST_ID_REMEMBERED, TRANSACTION_ATTEMPT_LIFETIME};
-use breccia_types::transaction::Committed;
-use breccia_types::{Command, RequestError, RequestId, ShardId, Slot, Timestamp};
+use breccia_types::{Command, RequestError, RequestId, ShardId, Slot, Timestamp, Violation};
 
 use crate::delivery::{Backoff, deliver, exchange, is_transient, unavailable, unexpected};
 use crate::groups::{Group, group};
@@ -27,9 +27,11 @@ const PREPARE_TIME_PER_UNIT: Duration = Duration::from_micros(100);
 /// A transaction that has passed the node's checks of limits, tables and permissions.
 #[derive(Debug, Clone)]
 pub struct Transaction {
-    /// The steps in the client's order. The slot of the first one is the home.
+    /// The steps in the client's order.
     pub steps: Vec<PlacedStep>,
-    /// The id under which the home stores a commit or a failed guard.
+    /// The slot whose shard decides, or `None` for that of the first step.
+    pub home: Option<Slot>,
+    /// The id under which the home stores a commit, a failed guard or a violation.
     pub request_id: Option<RequestId>,
     /// Distinguishes transactions that have the same request id. Unused without a request id.
     pub identity: Identity,
@@ -45,24 +47,32 @@ pub struct Transaction {
 ///
 /// # Errors
 /// Unless [`is_unknown`] holds for the error, this call has written nothing and never will.
-/// [`RequestError::GuardFailed`] is also the outcome of every other call with the same request id.
+/// A violation, or a failed guard other than an edit's, is also the outcome of every other call with
+/// the same request id.
 pub async fn commit(
     cluster: &impl Cluster,
     transaction: Transaction,
-) -> Result<Committed, RequestError> {
+) -> Result<Edited, RequestError> {
     let mut coordinator = Coordinator::new(cluster, transaction)?;
     let decision = match coordinator.decide().await {
         Ok(decision) => decision,
         // Boxed to keep the future of a successful transaction small.
         Err(failure) => Box::pin(coordinator.give_up(failure)).await?,
     };
-    if !decision.participants.is_empty() {
-        // Success promises that scans see every row, and a definite error that none is written.
-        let finished = finish(cluster, &decision, coordinator.cleanup_deadline()).await;
-        finished.map_err(|error| coordinator.unknown(&error))?;
-        cluster.settle_later(decision.attempt);
-    }
-    Ok(Committed { at: decision.at })
+    coordinator.conclude(decision).await
+}
+
+/// Returns what [`commit`] has returned for a request id, if the home has stored it. No step runs.
+///
+/// # Errors
+/// The stored failure, or the reason why a shard does not respond.
+pub async fn recall(
+    cluster: &impl Cluster,
+    transaction: Transaction,
+) -> Result<Option<Edited>, RequestError> {
+    let mut coordinator = Coordinator::new(cluster, transaction)?;
+    let Some(decision) = coordinator.recall(coordinator.home).await? else { return Ok(None) };
+    coordinator.conclude(decision).await.map(Some)
 }
 
 /// The reason why an attempt returned no decision.
@@ -71,6 +81,8 @@ pub(crate) enum Failure {
     Final(RequestError),
     /// A guard has failed in a participant, which the home does not know yet.
     Guard { index: u32 },
+    /// A step violates a schema in a participant, which the home does not know yet.
+    Violated { index: u32, violation: Box<Violation> },
     /// Another attempt would fail in the same way.
     Rejected(RequestError),
     /// Another attempt may succeed.
@@ -94,6 +106,14 @@ impl Failure {
     pub(crate) fn of_reply(shard: ShardId, reply: &Reply) -> Self {
         Self::from(match *reply {
             Reply::GuardFailed { index } => return Self::Guard { index },
+            Reply::Violated { index, ref violation } => {
+                return Self::Violated { index, violation: violation.clone() };
+            }
+            Reply::RowChanged { index } => guard_failed(index),
+            Reply::SchemaChanged { table } => RequestError::SchemaChanged { id: table },
+            Reply::TooLarge { commands, bytes } => {
+                RequestError::TransactionTooLarge { commands, bytes }
+            }
             Reply::Conflict => RequestError::LockTimeout { shard },
             Reply::Busy => RequestError::Busy { shard },
             Reply::TableDropped { table } => RequestError::TableDropped { id: table },
@@ -109,7 +129,7 @@ impl Failure {
 /// The state that lasts from one attempt of a transaction to the next.
 pub(crate) struct Coordinator<'c, C> {
     pub(crate) cluster: &'c C,
-    transaction: Transaction,
+    pub(crate) transaction: Transaction,
     home: Slot,
     pub(crate) deadline: Duration,
     pub(crate) prepare_timeout: Duration,
@@ -119,12 +139,15 @@ pub(crate) struct Coordinator<'c, C> {
     home_time: Timestamp,
     /// Whether an earlier attempt may have committed. Only the request id can tell.
     is_in_doubt: bool,
+    /// The reports of the attempt that has committed.
+    pub(crate) changed: Vec<Changed>,
 }
 
 impl<'c, C: Cluster> Coordinator<'c, C> {
     fn new(cluster: &'c C, transaction: Transaction) -> Result<Self, RequestError> {
         let empty = || RequestError::rejected("a transaction needs at least one command");
-        let home = transaction.steps.first().ok_or_else(empty)?.slot;
+        let first = transaction.steps.first().map(|step| step.slot);
+        let home = transaction.home.or(first).ok_or_else(empty)?;
         // An attempt is safe to repeat only while the home remembers the request id.
         let timeout = transaction.timeout.min(REQUEST_ID_REMEMBERED / 2);
         let units: usize = transaction.steps.iter().map(|it| 1 + it.step.bytes() / 100).sum();
@@ -138,6 +161,7 @@ impl<'c, C: Cluster> Coordinator<'c, C> {
             waits: false,
             home_time: Timestamp::MIN,
             is_in_doubt: false,
+            changed: Vec::new(),
         })
     }
 
@@ -149,7 +173,7 @@ impl<'c, C: Cluster> Coordinator<'c, C> {
         }
         let mut backoff = Backoff::default();
         loop {
-            let groups = group(&self.cluster.placement(), &self.transaction.steps);
+            let groups = group(&self.cluster.placement(), self.home, &self.transaction.steps);
             let result = match <[Group; 1]>::try_from(groups) {
                 Ok([only]) => self.commit_in_one_shard(only).await,
                 Err(groups) => Phases::begin(self).run(groups).await,
@@ -167,14 +191,26 @@ impl<'c, C: Cluster> Coordinator<'c, C> {
         }
     }
 
-    /// Returns the outcome that a former home has for the request id, if any.
-    async fn recall(&self, home: Slot) -> Result<Option<Decision>, RequestError> {
+    /// Finishes the parts of a commit.
+    async fn conclude(&mut self, decision: Decision) -> Result<Edited, RequestError> {
+        if !decision.participants.is_empty() {
+            // Success promises that scans see every row, and a definite error that none is written.
+            let finished = finish(self.cluster, &decision, self.cleanup_deadline()).await;
+            finished.map_err(|error| self.unknown(&error))?;
+            self.cluster.settle_later(decision.attempt);
+        }
+        Ok(Edited { at: decision.at, changed: std::mem::take(&mut self.changed) })
+    }
+
+    /// Returns the outcome that a present or former home has for the request id, if any.
+    async fn recall(&mut self, home: Slot) -> Result<Option<Decision>, RequestError> {
         let shard = self.cluster.placement().shard_of(home);
         let command = self.command(Attempt { home, ..self.new_attempt() }, shard, Intent::Abort);
-        match deliver(self.cluster, home, &command, self.deadline).await? {
-            Reply::Committed(decision) => Ok(Some(decision)),
-            Reply::GuardFailed { index } => Err(guard_failed(index)),
-            _ => Ok(None),
+        let reply = deliver(self.cluster, home, &command, self.deadline).await?;
+        match self.decision_of(shard, reply) {
+            Ok(decision) => Ok(Some(decision)),
+            Err(Failure::Final(error)) => Err(error),
+            Err(_) => Ok(None),
         }
     }
 
@@ -192,12 +228,14 @@ impl<'c, C: Cluster> Coordinator<'c, C> {
     /// Reports a failure, unless the request id has committed: the writes of an earlier call may be
     /// the very reason why a guard fails now.
     async fn give_up(&mut self, failure: Failure) -> Result<Decision, RequestError> {
+        let first = self.transaction.steps.first().and_then(|it| it.step.table());
+        let table = first.map(|table| table.id).unwrap_or_default();
         let (intent, error) = match failure {
             Failure::Final(error) => return Err(error),
-            Failure::Guard { index } => {
-                let first = self.transaction.steps.first().and_then(|it| it.step.table());
-                let table = first.map(|table| table.id).unwrap_or_default();
-                (Intent::GuardFailed { index, table }, guard_failed(index))
+            Failure::Guard { index } => (Intent::GuardFailed { index, table }, guard_failed(index)),
+            Failure::Violated { index, violation } => {
+                let error = RequestError::Violation(violation.clone());
+                (Intent::Violated { index, table, violation }, error)
             }
             Failure::Rejected(error) | Failure::Transient(error) => (Intent::Abort, error),
         };
@@ -263,6 +301,11 @@ impl<'c, C: Cluster> Coordinator<'c, C> {
         match reply {
             Reply::Committed(decision) => Ok(decision),
             Reply::GuardFailed { index } => Err(Failure::Final(guard_failed(index))),
+            Reply::CommittedEdits { decision, changed } => {
+                self.changed = changed;
+                Ok(decision)
+            }
+            Reply::Violated { violation, .. } => Err(Failure::Final(violation.into())),
             reply => Err(Failure::of_reply(shard, &reply)),
         }
     }

@@ -5,20 +5,27 @@ use std::ops::RangeInclusive;
 
 use breccia_ring::Placement;
 use breccia_service::transactions::PlacedStep;
-use breccia_types::ShardId;
+use breccia_types::{ShardId, Slot};
 
 /// The steps of one shard, in the client's order.
 pub(crate) struct Group {
     pub(crate) shard: ShardId,
-    /// The smallest range that includes the slots of all steps.
+    /// The smallest range that includes the slots of all steps, and the home if it is here.
     pub(crate) slots: RangeInclusive<u16>,
     pub(crate) steps: Vec<PlacedStep>,
 }
 
 /// Returns the groups in the order in which a waiting attempt locks them. That is the order of
 /// slots, because coordinators on both sides of a split would disagree on an order of shard ids.
-pub(crate) fn group(placement: &Placement, steps: &[PlacedStep]) -> Vec<Group> {
+/// The home has a group even if it has no steps.
+pub(crate) fn group(placement: &Placement, home: Slot, steps: &[PlacedStep]) -> Vec<Group> {
+    let shard = placement.shard_of(home);
+    let slots = home.get()..=home.get();
+    if steps.iter().all(|step| step.slot == home) {
+        return vec![Group { shard, slots, steps: steps.to_vec() }];
+    }
     let mut groups = BTreeMap::new();
+    groups.insert(shard, Group { shard, slots, steps: Vec::new() });
     for step in steps {
         let shard = placement.shard_of(step.slot);
         let slot = step.slot.get();

@@ -17,5 +17,5 @@ mod delivery;
 mod resolver;
 
 pub use cluster::{Cluster, is_unknown};
-pub use coordinator::{Transaction, commit};
+pub use coordinator::{Transaction, commit, recall};
 pub use resolver::{finish, resolve, settle};

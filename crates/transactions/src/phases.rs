@@ -3,9 +3,11 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
+use breccia_service::edits::check_returned;
 use breccia_service::transactions::{
-    Attempt, Decision, Finish, Intent, Participant, Prepare, Reply, Request, Verdict,
+    Attempt, Decision, Finish, Intent, Participant, PlacedStep, Prepare, Reply, Request, Verdict,
 };
+use breccia_types::edit::Changed;
 use breccia_types::{Rejected, RequestError, ShardId, Timestamp};
 use futures::future::join_all;
 
@@ -22,12 +24,16 @@ pub(crate) struct Phases<'a, 'c, C: Cluster> {
     participants: Vec<Participant>,
     /// The slots of the parts that may exist, and that the coordinator may discard.
     discardable: Vec<RangeInclusive<u16>>,
+    /// The reports of the edits that are prepared.
+    changed: Vec<Changed>,
+    returned_bytes: usize,
 }
 
 /// A participant's response to a prepare.
 struct Vote {
     shard: ShardId,
     slots: RangeInclusive<u16>,
+    has_edits: bool,
     deadline: Duration,
     reply: Result<Reply, RequestError>,
 }
@@ -36,13 +42,21 @@ impl<'a, 'c, C: Cluster> Phases<'a, 'c, C> {
     pub(crate) fn begin(coordinator: &'a mut Coordinator<'c, C>) -> Self {
         let attempt = coordinator.new_attempt();
         coordinator.cluster.begin(&attempt);
-        Self { coordinator, attempt, participants: Vec::new(), discardable: Vec::new() }
+        Self {
+            coordinator,
+            attempt,
+            participants: Vec::new(),
+            discardable: Vec::new(),
+            changed: Vec::new(),
+            returned_bytes: 0,
+        }
     }
 
     /// Returns the decision of this attempt, or of an earlier one with the same request id.
     pub(crate) async fn run(mut self, groups: Vec<Group>) -> Result<Decision, Failure> {
         let result = self.prepare_and_decide(groups).await;
         if result.as_ref().is_ok_and(|decision| decision.attempt == self.attempt) {
+            self.coordinator.changed = std::mem::take(&mut self.changed);
             return result;
         }
         let cluster = self.coordinator.cluster;
@@ -59,7 +73,11 @@ impl<'a, 'c, C: Cluster> Phases<'a, 'c, C> {
         let home = groups.iter_mut().find(|it| it.slots.contains(&self.attempt.home.get()));
         let home = home.ok_or_else(|| RequestError::internal("a transaction has no home"))?;
         let shard = home.shard;
-        let mut steps = Vec::new();
+        // A decision does not keep reports, so the coordinator must have all of them before it.
+        let has_edits = self.coordinator.transaction.steps.iter().any(PlacedStep::is_edit);
+        let home_prepares = has_edits || self.coordinator.waits;
+        let steps = if home_prepares { Vec::new() } else { std::mem::take(&mut home.steps) };
+        groups.retain(|group| !group.steps.is_empty());
         if self.coordinator.waits {
             // An attempt waits only for slots above those that it holds, so no cycle can form.
             for group in groups {
@@ -67,23 +85,29 @@ impl<'a, 'c, C: Cluster> Phases<'a, 'c, C> {
                 self.count(vote)?;
             }
         } else {
-            steps = std::mem::take(&mut home.steps);
-            groups.retain(|group| group.shard != shard);
             let votes = join_all(groups.into_iter().map(|group| self.prepare(group))).await;
             let failures = votes.into_iter().filter_map(|vote| self.count(vote).err());
             failures.min_by_key(precedence).map_or(Ok(()), Err)?;
         }
         let participants = std::mem::take(&mut self.participants);
-        self.decide(shard, Intent::Commit { steps, participants }).await
+        self.changed.sort_by_key(|changed| changed.index);
+        let intent = if has_edits && self.coordinator.transaction.request_id.is_some() {
+            Intent::CommitEdits { participants, changed: self.changed.clone() }
+        } else {
+            Intent::Commit { steps, participants }
+        };
+        self.decide(shard, intent).await
     }
 
     async fn prepare(&self, group: Group) -> Vote {
         let Group { shard, slots, steps } = group;
         let Coordinator { cluster, waits, deadline, prepare_timeout, .. } = *self.coordinator;
         let deadline = deadline.min(cluster.elapsed().saturating_add(prepare_timeout));
+        let has_edits = steps.iter().any(PlacedStep::is_edit);
         let prepare = Prepare { attempt: self.attempt, shard, waits, steps };
         let command = Request::Prepare(prepare).command(None);
-        Vote { shard, slots, deadline, reply: exchange(cluster, shard, command, deadline).await }
+        let reply = exchange(cluster, shard, command, deadline).await;
+        Vote { shard, slots, has_edits, deadline, reply }
     }
 
     fn count(&mut self, vote: Vote) -> Result<(), Failure> {
@@ -91,11 +115,22 @@ impl<'a, 'c, C: Cluster> Phases<'a, 'c, C> {
         let prepared_at = self.timestamp_of(vote)?;
         self.discardable.push(slots.clone());
         self.participants.push(Participant { slots, prepared_at });
-        Ok(())
+        let Some(last) = self.changed.last() else { return Ok(()) };
+        check_returned(self.returned_bytes, &last.key)
+            .map_err(|violation| Failure::Violated { index: last.index, violation })
     }
 
     fn timestamp_of(&mut self, vote: Vote) -> Result<Timestamp, Failure> {
         let error = match vote.reply {
+            Ok(Reply::PreparedEdits { at, changed }) => {
+                self.returned_bytes += changed.iter().map(Changed::bytes).sum::<usize>();
+                self.changed.extend(changed);
+                return Ok(at);
+            }
+            // Another copy of the prepare got the reports, which is as if the reply were lost.
+            Ok(Reply::Prepared { .. }) if vote.has_edits => {
+                RequestError::OutcomeUnknown { shard: vote.shard }
+            }
             Ok(Reply::Prepared { at }) => return Ok(at),
             Ok(reply) => return Err(Failure::of_reply(vote.shard, &reply)),
             Err(error) => error,
@@ -168,7 +203,7 @@ impl<C: Cluster> Drop for Phases<'_, '_, C> {
 fn precedence(failure: &Failure) -> u64 {
     match failure {
         Failure::Final(_) | Failure::Rejected(_) => 0,
-        Failure::Guard { index } => 1 + u64::from(*index),
+        Failure::Guard { index } | Failure::Violated { index, .. } => 1 + u64::from(*index),
         Failure::Transient(_) => u64::MAX,
     }
 }

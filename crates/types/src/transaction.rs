@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 
+use crate::edit::Edit;
 use crate::kv::KvWrite;
 use crate::table::TableRef;
 use crate::time::Timestamp;
@@ -22,6 +23,9 @@ pub enum Step {
     },
     /// A put, a deletion, a compare-and-set or a merge. Other writes are rejected.
     Write(KvWrite),
+    /// A write of a SQL statement, which sees the earlier edits of the transaction.
+    #[doc(hidden)]
+    Edit(Edit),
 }
 
 impl Step {
@@ -29,7 +33,7 @@ impl Step {
     #[must_use]
     pub const fn table(&self) -> Option<TableRef> {
         match self {
-            Self::Check { table, .. } => Some(*table),
+            Self::Check { table, .. } | Self::Edit(Edit { table, .. }) => Some(*table),
             Self::Write(write) => write.table(),
         }
     }
@@ -38,7 +42,7 @@ impl Step {
     #[must_use]
     pub fn key(&self) -> Option<&Bytes> {
         match self {
-            Self::Check { key, .. } => Some(key),
+            Self::Check { key, .. } | Self::Edit(Edit { key, .. }) => Some(key),
             Self::Write(write) => write.key(),
         }
     }
@@ -51,6 +55,7 @@ impl Step {
                 key.len() + expected.as_ref().map_or(0, Bytes::len)
             }
             Self::Write(write) => write.bytes(),
+            Self::Edit(edit) => edit.bytes(),
         }
     }
 }

@@ -162,7 +162,7 @@ const fn check_value(value: &[u8]) -> Result<(), RequestError> {
 /// Rejects a per-row expiry unless the table is plain. Versions and monoid states expire only by
 /// the table's time to live; otherwise, the result of a read would depend on the progress of
 /// compaction.
-fn check_expiry(table: &Table, expiry: Expiry) -> Result<(), RequestError> {
+pub(super) fn check_expiry(table: &Table, expiry: Expiry) -> Result<(), RequestError> {
     let is_plain = table.options.kind.row_kind() == RowKind::Plain;
     if is_plain || expiry == table.default_expiry() {
         return Ok(());

@@ -10,7 +10,7 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::check::{check, check_key, needs};
+use super::check::{check, check_expiry, check_key, needs};
 use crate::cluster::control::{Answer, Ask, ask};
 use crate::node::Node;
 use crate::rpc::Rpc;
@@ -63,6 +63,10 @@ impl Caller for Node {
         Self::table(self, name)
     }
 
+    fn user(&self) -> Option<&str> {
+        self.identity().user()
+    }
+
     fn refresh(&self) -> BoxFuture<'_, Result<(), RequestError>> {
         Box::pin(Self::refresh(self))
     }
@@ -71,6 +75,13 @@ impl Caller for Node {
         match step {
             Step::Check { key, .. } => self.check_keys(Right::Read, table, Keys::One(key)),
             Step::Write(write) => self.check_write(table, write),
+            Step::Edit(edit) => {
+                self.check_keys(Right::Write, table, Keys::One(&edit.key))?;
+                if edit.reads() {
+                    self.check_keys(Right::Read, table, Keys::One(&edit.key))?;
+                }
+                Ok(())
+            }
             _ => Err(unknown_step()),
         }
     }
@@ -82,6 +93,11 @@ impl Caller for Node {
             }
             Step::Check { key, .. } => check_key(key),
             Step::Write(write) => check(table, write, self.clock()),
+            Step::Edit(edit) if !edit.action.stores() => check_key(&edit.key),
+            Step::Edit(_) if table.options.kind.row_kind() == RowKind::Monoid => {
+                needs(table, RowKind::Plain, "an insert or update")
+            }
+            Step::Edit(edit) => check_key(&edit.key).and(check_expiry(table, edit.action.expiry)),
             _ => Err(unknown_step()),
         }
     }

@@ -11,6 +11,7 @@ use breccia_resources::memory::{Account, MemoryPool, REQUEST_COPIES, Reservation
 use breccia_ring::slot_of;
 use breccia_service::transactions::{Identity, PlacedStep};
 use breccia_transactions::{Transaction, commit};
+use breccia_types::edit::Edited;
 use breccia_types::transaction::Committed;
 use breccia_types::{RequestError, RequestId, Slot};
 use bytes::Bytes;
@@ -48,7 +49,7 @@ pub(crate) struct Coordinators {
 /// A coordinator that is detached if it is dropped before its end.
 struct Attached<'a> {
     owner: &'a Coordinators,
-    work: Option<BoxFuture<'static, Result<Committed, RequestError>>>,
+    work: Option<BoxFuture<'static, Result<Edited, RequestError>>>,
     /// The size of the keys and values, for which the client's request has reserved memory.
     data_bytes: usize,
 }
@@ -78,21 +79,31 @@ impl Coordinators {
         request_id: Option<RequestId>,
         deadline: Instant,
     ) -> Result<Committed, RequestError> {
-        let running = self.running.token();
-        if self.running.is_closed() {
-            return Err(RequestError::ShuttingDown);
-        }
-        let data_bytes = steps.iter().map(|it| it.step.bytes()).sum();
-        let step_bytes = steps.len() * STEP_BYTES;
-        let memory = (step_bytes > UNCHARGED_BYTES).then(|| self.charge(step_bytes));
         let named = steps.iter().map(|it| (it.table.name.as_str(), &it.step));
         let transaction = Transaction {
             identity: request_id.map(|_| Identity::of(named)).unwrap_or_default(),
             former_homes: request_id.and_then(|_| self.former_homes(&steps)).unwrap_or_default(),
             steps: self.place(steps),
+            home: None,
             request_id,
             timeout: deadline.saturating_duration_since(Instant::now()),
         };
+        self.coordinate(transaction, 0).await.map(|edited| Committed { at: edited.at })
+    }
+
+    /// Runs a coordinator that needs `extra_bytes` of memory in addition to its steps.
+    pub(super) async fn coordinate(
+        &self,
+        transaction: Transaction,
+        extra_bytes: usize,
+    ) -> Result<Edited, RequestError> {
+        let running = self.running.token();
+        if self.running.is_closed() {
+            return Err(RequestError::ShuttingDown);
+        }
+        let data_bytes = transaction.steps.iter().map(|it| it.step.bytes()).sum();
+        let step_bytes = transaction.steps.len() * STEP_BYTES + extra_bytes;
+        let memory = (step_bytes > UNCHARGED_BYTES).then(|| self.charge(step_bytes));
         let cluster = Arc::clone(&self.cluster);
         let mut attached = Attached { owner: self, work: None, data_bytes };
         let work = attached.work.insert(Box::pin(async move {
@@ -119,7 +130,7 @@ impl Coordinators {
     }
 
     /// Finds the slot of each step, and counts the step toward that slot's load.
-    fn place(&self, steps: Vec<TableStep>) -> Vec<PlacedStep> {
+    pub(super) fn place(&self, steps: Vec<TableStep>) -> Vec<PlacedStep> {
         let mut placed = Vec::with_capacity(steps.len());
         for (index, TableStep { table, step }) in (0..).zip(steps) {
             let key = step.key().map(Bytes::as_ref).unwrap_or_default();

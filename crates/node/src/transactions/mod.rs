@@ -6,6 +6,7 @@
 
 mod cluster;
 mod coordinators;
+mod edits;
 mod liveness;
 mod resolver;
 mod schedule;
@@ -28,6 +29,7 @@ use tokio::time::Instant;
 
 pub(crate) use self::cluster::NodeCluster;
 pub(crate) use self::coordinators::Coordinators;
+pub use self::edits::StatementId;
 pub(crate) use self::liveness::Liveness;
 pub(crate) use self::resolver::Resolver;
 pub use self::status::{StoredTransactions, TransactionMetrics};
@@ -61,6 +63,9 @@ pub(crate) struct Handle {
 pub(crate) trait Caller: Sync {
     /// Returns the table that this node knows by this name, once its predecessors are fenced.
     fn table<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Arc<Table>, RequestError>>;
+
+    /// Returns the client's name, if it has signed in.
+    fn user(&self) -> Option<&str>;
 
     /// Catches up with the meta shard.
     fn refresh(&self) -> BoxFuture<'_, Result<(), RequestError>>;

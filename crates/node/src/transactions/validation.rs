@@ -33,8 +33,34 @@ pub(super) fn check(
     Ok(())
 }
 
+/// Checks the steps of a statement. Errors have no position, which would mean nothing to its client.
+pub(super) fn check_edits(
+    caller: &dyn Caller,
+    view: &ClusterView,
+    steps: &[TableStep],
+    action_bytes: usize,
+) -> Result<(), RequestError> {
+    let commands = steps.len();
+    let bytes = action_bytes + steps.iter().map(|it| it.step.bytes()).sum::<usize>();
+    if commands > TRANSACTION_COMMANDS_MAX || bytes > TRANSACTION_BYTES_MAX {
+        return Err(RequestError::TransactionTooLarge { commands, bytes });
+    }
+    for TableStep { table, step } in steps {
+        // Edits would not see the effects of other writes.
+        if matches!(step, Step::Write(_)) || step.table() != Some(table.to_ref()) {
+            return Err(invalid("operation", "a statement can only edit and check its tables"));
+        }
+        caller.check_permission(table, step)?;
+        check_table(view, table)?;
+        caller.check_row(table, step)?;
+    }
+    Ok(())
+}
+
 fn check_operation(table: &Table, step: &Step) -> Result<(), RequestError> {
-    if step.key().is_none() || matches!(step, Step::Write(KvWrite::Conditional { .. })) {
+    if step.key().is_none()
+        || matches!(step, Step::Write(KvWrite::Conditional { .. }) | Step::Edit(_))
+    {
         let reason = "a transaction can only check, put, delete, compare-and-set and merge rows";
         return Err(invalid("operation", reason));
     }

@@ -1,6 +1,7 @@
 //! Transactions beside other features and under faults. Most tests hold one between its phases.
 //! `docs/internals/transaction-interactions.md` lists the rule that each test covers.
 
+mod edits;
 mod faults;
 mod locks;
 mod tables;

@@ -1,4 +1,4 @@
-//! Decides what an edit does to one row. Transactions and passes store the result.
+//! Decides what an edit does to one row. The transaction service stores the result.
 
 mod codec;
 
@@ -10,14 +10,14 @@ use bytes::Bytes;
 
 pub use breccia_schema::Assignment;
 use codec::decode_arguments;
-pub use codec::{LastAction, Programs, encode_arguments, put_action, take_action};
+pub use codec::{LastAction, Programs, encode_arguments};
+pub(crate) use codec::{put_action, take_action};
 
 use crate::typed::{Checked, RowCodec};
 
 /// A decoded [`Action`], which can be applied to many rows. The caller checks the schema's revision.
 #[derive(Debug, Default)]
-pub struct Editor {
-    if_present: IfPresent,
+pub(crate) struct Editor {
     programs: Programs,
     /// The action's arguments, followed by those of the current edit.
     arguments: Vec<Value>,
@@ -26,7 +26,7 @@ pub struct Editor {
 
 /// What becomes of a row.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Effect {
+pub(crate) enum Effect {
     /// The row stays as it is.
     Unchanged,
     /// The row gets this value, which satisfies the schema.
@@ -40,30 +40,17 @@ impl Editor {
     ///
     /// # Errors
     /// An internal error if they are malformed.
-    pub fn new(action: &Action) -> Checked<Self> {
+    pub(crate) fn new(action: &Action) -> Checked<Self> {
         let programs = Programs::decode(&action.programs).map_err(malformed)?;
         let arguments = decode_arguments(&action.arguments).map_err(malformed)?;
         let shared_arguments = arguments.len();
-        Ok(Self { if_present: action.if_present, programs, arguments, shared_arguments })
+        Ok(Self { programs, arguments, shared_arguments })
     }
 
-    /// Applies an update or a deletion to an existing row. An untyped table has no `codec`.
-    ///
-    /// # Errors
-    /// The failure of a program, or the constraint that the new row violates.
-    pub fn evaluate(
-        &self,
-        codec: Option<&mut RowCodec>,
-        key: &[u8],
-        old: &[u8],
-    ) -> Checked<Effect> {
-        self.change(codec, key, old, &Bytes::new())
-    }
-
-    /// Applies an edit that has this editor's action.
+    /// Applies an edit that has this editor's action. An untyped table has no `codec`.
     pub(crate) fn edit(
         &mut self,
-        codec: Option<&mut RowCodec>,
+        mut codec: Option<&mut RowCodec>,
         edit: &Edit,
         old: Option<&[u8]>,
     ) -> Checked<Effect> {
@@ -75,35 +62,26 @@ impl Editor {
         };
         self.arguments.truncate(self.shared_arguments);
         self.arguments.extend(decode_arguments(&edit.arguments).map_err(malformed)?);
-        self.change(codec, &edit.key, old, &edit.row)
-    }
-
-    fn change(
-        &self,
-        mut codec: Option<&mut RowCodec>,
-        key: &[u8],
-        old: &[u8],
-        given: &Bytes,
-    ) -> Checked<Effect> {
+        let key = &edit.key;
         let Programs { filter, assignments } = &self.programs;
         if let Some(filter) = filter
             && !typed(codec.as_deref_mut(), key)?.matches(key, old, filter, &self.arguments)?
         {
             return Ok(Effect::Unchanged);
         }
-        match self.if_present {
+        match edit.action.if_present {
             IfPresent::Skip => Ok(Effect::Unchanged),
             IfPresent::Fail => {
                 let codec = typed(codec, key)?;
                 // PostgreSQL checks a row's own constraints before its key.
-                codec.admit(key, given)?;
-                Err(violation(&codec.schema().duplicate_key(), key))
+                codec.admit(key, &edit.row)?;
+                Err(codec.violation(&codec.schema().duplicate_key(), key))
             }
             IfPresent::Update => {
                 let new = typed(codec, key)?.assign(key, old, assignments, &self.arguments)?;
                 Ok(Effect::Put(new.into()))
             }
-            IfPresent::Replace => store(codec, key, given),
+            IfPresent::Replace => store(codec, key, &edit.row),
             IfPresent::Delete => Ok(Effect::Delete),
         }
     }

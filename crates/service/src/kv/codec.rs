@@ -236,7 +236,7 @@ fn put_head(to: &mut Writer<'_>, operation: u8, table: TableRef) {
     table.put(to);
 }
 
-fn put_expiry(to: &mut Writer<'_>, expiry: Expiry) {
+pub(crate) fn put_expiry(to: &mut Writer<'_>, expiry: Expiry) {
     match expiry {
         Expiry::Never => to.put_u8(0),
         Expiry::After(duration) => {
@@ -250,7 +250,7 @@ fn put_expiry(to: &mut Writer<'_>, expiry: Expiry) {
     }
 }
 
-fn take_expiry(from: &mut Reader) -> Result<Expiry, DecodeError> {
+pub(crate) fn take_expiry(from: &mut Reader) -> Result<Expiry, DecodeError> {
     match from.take_u8()? {
         0 => Ok(Expiry::Never),
         1 => Ok(Expiry::After(Duration::from_micros(from.take_varint()?))),

@@ -3,11 +3,13 @@
 use std::collections::BTreeSet;
 
 use breccia_store::{StoreError, Transaction};
+use breccia_types::edit::Changed;
 use breccia_types::kv::KvWrite;
 use breccia_types::limits::TRANSACTION_PARTS_BYTES_MAX;
 use breccia_types::transaction::Step;
 use breccia_types::{Outcome, Rejected, RequestId, ShardId, TableId};
 
+use super::evaluation::evaluate;
 use super::locks::LockedRow;
 use super::{
     Attempt, Decide, Decision, Finish, Intent, LockMode, Part, Participant, PlacedStep, Prepare,
@@ -17,6 +19,7 @@ use crate::changes::Feeds;
 use crate::kv;
 use crate::requests::{self, IdentifiedRequest, NewRequests};
 use crate::service::DroppedTables;
+use crate::typed::Enforcer;
 
 /// The state that a command of the transaction service reads and changes.
 pub(crate) struct Applier<'a, 't> {
@@ -27,6 +30,7 @@ pub(crate) struct Applier<'a, 't> {
     pub(crate) feeds: &'a mut Feeds,
     pub(crate) changed: &'a mut BTreeSet<TableId>,
     pub(crate) requests: &'a mut NewRequests,
+    pub(crate) typed: &'a mut Enforcer,
 }
 
 impl Applier<'_, '_> {
@@ -59,7 +63,7 @@ impl Applier<'_, '_> {
     }
 
     fn prepare(&mut self, prepare: Prepare) -> Result<Reply, StoreError> {
-        let Prepare { attempt, shard, steps, .. } = prepare;
+        let Prepare { attempt, shard, mut steps, .. } = prepare;
         if shard != self.shard {
             return Ok(Reply::Moved);
         }
@@ -69,6 +73,11 @@ impl Applier<'_, '_> {
         if let Some(reply) = self.obstacle(&steps)? {
             return Ok(reply);
         }
+        let has_edits = steps.iter().any(PlacedStep::is_edit);
+        let changed = match evaluate(self.transaction, self.typed, &mut steps)? {
+            Ok(changed) => changed,
+            Err(reply) => return Ok(reply),
+        };
         let rows: Vec<_> = steps.into_iter().filter_map(|step| self.lock(step)).collect();
         let bytes: usize = rows.iter().map(LockedRow::bytes).sum();
         if self.locks.part_bytes() + bytes > TRANSACTION_PARTS_BYTES_MAX {
@@ -77,7 +86,8 @@ impl Applier<'_, '_> {
         if !rows.is_empty() {
             self.locks.add_part(Part::store(self.transaction, attempt, rows)?);
         }
-        Ok(Reply::Prepared { at: self.transaction.timestamp() })
+        let at = self.transaction.timestamp();
+        Ok(if has_edits { Reply::PreparedEdits { at, changed } } else { Reply::Prepared { at } })
     }
 
     /// Returns the reason why steps cannot be applied now. Locks come before guards, because the
@@ -152,24 +162,32 @@ impl Applier<'_, '_> {
         let waits = decide.is_single_shard();
         let reply = ended.map_or_else(|| self.decide(decide), Ok)?;
         let outcome = outcome_of(&reply, waits);
+        let has_committed = matches!(reply, Reply::Committed(_) | Reply::CommittedEdits { .. });
         if let Some(request) = &request
-            && matches!(reply, Reply::Committed(_) | Reply::GuardFailed { .. })
+            && (has_committed
+                || matches!(reply, Reply::GuardFailed { .. } | Reply::Violated { .. }))
         {
             self.requests.remember(self.transaction, request, &outcome);
         }
-        Ok(Decided { outcome, has_committed: matches!(reply, Reply::Committed(_)) })
+        Ok(Decided { outcome, has_committed })
     }
 
     fn decide(&mut self, decide: Decide) -> Result<Reply, StoreError> {
         match decide.intent {
             _ if decide.shard != self.shard => Ok(Reply::Moved),
             Intent::Commit { steps, participants } => {
-                self.commit(decide.attempt, steps, participants)
+                self.commit(decide.attempt, steps, participants, None)
             }
-            Intent::GuardFailed { table, .. } if self.dropped.contains(table) => {
+            Intent::CommitEdits { participants, changed } => {
+                self.commit(decide.attempt, Vec::new(), participants, Some(changed))
+            }
+            Intent::GuardFailed { table, .. } | Intent::Violated { table, .. }
+                if self.dropped.contains(table) =>
+            {
                 Ok(Reply::TableDropped { table })
             }
             Intent::GuardFailed { index, .. } => Ok(Reply::GuardFailed { index }),
+            Intent::Violated { index, violation, .. } => Ok(Reply::Violated { index, violation }),
             Intent::Abort => Ok(Reply::Aborted),
         }
     }
@@ -177,12 +195,17 @@ impl Applier<'_, '_> {
     fn commit(
         &mut self,
         attempt: Attempt,
-        steps: Vec<PlacedStep>,
+        mut steps: Vec<PlacedStep>,
         participants: Vec<Participant>,
+        reported: Option<Vec<Changed>>,
     ) -> Result<Reply, StoreError> {
         if let Some(reply) = self.obstacle(&steps)? {
             return Ok(reply);
         }
+        let changed = match evaluate(self.transaction, self.typed, &mut steps)? {
+            Ok(changed) => reported.unwrap_or(changed),
+            Err(reply) => return Ok(reply),
+        };
         let is_single_shard = participants.is_empty();
         let mut decision = Decision { attempt, at: self.transaction.timestamp(), participants };
         let is_home = |participant: &Participant| participant.slots.contains(&attempt.home.get());
@@ -205,7 +228,10 @@ impl Applier<'_, '_> {
         if !decision.participants.is_empty() {
             self.locks.add_decision(decision.clone());
         }
-        Ok(Reply::Committed(decision))
+        if changed.is_empty() {
+            return Ok(Reply::Committed(decision));
+        }
+        Ok(Reply::CommittedEdits { decision, changed })
     }
 
     fn finish(&mut self, finish: &Finish) -> Result<(), StoreError> {

@@ -1,19 +1,24 @@
 //! The byte format of the transaction service's commands and replies.
 //!
-//! Each consists of a version byte, a tag, and its fields in the order of their declaration.
+//! Each consists of a version byte, a tag, and its fields in the order of their declaration. A
+//! command that needs typed tables has a marker before its tag.
 
 use breccia_types::kv::KvWrite;
 use breccia_types::table::TableRef;
 use breccia_types::transaction::Step;
 use breccia_types::wire::{DecodeError, Reader, Writer};
-use breccia_types::{Command, NodeId, RequestId, ShardId, Slot, TableId, Timestamp};
+use breccia_types::{
+    Command, Level, NodeId, RequestId, ShardId, Slot, TableId, Timestamp, Violation,
+};
 use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+use super::edit_codec::{put_changed, put_edit, take_changed, take_edit};
 use super::{
     Attempt, Decide, Decision, Finish, Intent, Participant, PlacedStep, Prepare, Reply, Request,
     SERVICE_ID, Verdict,
 };
+use crate::edits::LastAction;
 use crate::kv::codec::{put_write, take_step_write};
 
 const VERSION: u8 = 1;
@@ -27,13 +32,17 @@ const DECIDE: u8 = 2;
 const RESOLVE: u8 = 3;
 const FINISH: u8 = 4;
 const SETTLE: u8 = 5;
+const TYPED: u8 = 6;
 
 const CHECK: u8 = 1;
 const WRITE: u8 = 2;
+const EDIT: u8 = 3;
 
 const COMMIT: u8 = 1;
 const ABORT: u8 = 2;
 const FAIL: u8 = 3;
+const COMMIT_EDITS: u8 = 4;
+const VIOLATION: u8 = 5;
 
 const PREPARED: u8 = 1;
 const COMMITTED: u8 = 2;
@@ -45,6 +54,12 @@ const MOVED: u8 = 7;
 const ABORTED: u8 = 8;
 const EXPIRED: u8 = 9;
 const DONE: u8 = 10;
+const PREPARED_EDITS: u8 = 11;
+const COMMITTED_EDITS: u8 = 12;
+const VIOLATED: u8 = 13;
+const ROW_CHANGED: u8 = 14;
+const SCHEMA_CHANGED: u8 = 15;
+const TOO_LARGE: u8 = 16;
 
 /// A hash of a whole transaction, which detects a request id that is reused by mistake.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -59,9 +74,15 @@ impl Identity {
             encoded.clear();
             let mut to = Writer::new(&mut encoded);
             to.put_bytes(table.as_bytes());
-            put_step(&mut to, &without_table_id(step.clone()));
+            put_step(&mut to, &without_table_id(step.clone()), &mut LastAction::default());
             xxh3_64_with_seed(&encoded, hash)
         }))
+    }
+
+    /// Returns a hash that also covers these bytes.
+    #[must_use]
+    pub fn including(self, bytes: &[u8]) -> Self {
+        Self(xxh3_64_with_seed(bytes, self.0))
     }
 }
 
@@ -86,6 +107,11 @@ pub(crate) fn is_cleanup(command: &Command) -> bool {
         && matches!(*command.payload, [VERSION, RESOLVE | FINISH | SETTLE, ..])
 }
 
+/// Returns the feature level that a command needs, without decoding it.
+pub(crate) const fn level_of(payload: &[u8]) -> Level {
+    if matches!(payload, [VERSION, TYPED, ..]) { Level::TYPED_TABLES } else { Level::TRANSACTIONS }
+}
+
 impl Request {
     /// Returns the command for a shard's log.
     #[must_use]
@@ -100,13 +126,16 @@ impl Request {
         let mut out = Vec::with_capacity(HEAD_BYTES + steps);
         let to = &mut Writer::new(&mut out);
         to.put_u8(VERSION);
+        if self.is_typed() {
+            to.put_u8(TYPED);
+        }
         match self {
             Self::Prepare(Prepare { attempt, shard, waits, steps }) => {
                 to.put_u8(PREPARE);
                 attempt.put(to);
                 to.put_varint(shard.get().into());
                 to.put_bool(*waits);
-                to.put_many(steps, put_placed);
+                put_steps(to, steps);
             }
             Self::Decide(Decide { attempt, shard, identity, intent }) => {
                 to.put_u8(DECIDE);
@@ -137,12 +166,14 @@ impl Request {
     /// [`DecodeError`] if the bytes are not a request that this build supports.
     pub fn decode(bytes: Bytes) -> Result<Self, DecodeError> {
         let mut from = Reader::versioned(bytes, VERSION)?;
-        let request = match from.take_u8()? {
+        let first = from.take_u8()?;
+        let tag = if first == TYPED { from.take_u8()? } else { first };
+        let request = match tag {
             PREPARE => Self::Prepare(Prepare {
                 attempt: Attempt::take(&mut from)?,
                 shard: ShardId::take(&mut from)?,
                 waits: from.take_bool()?,
-                steps: from.take_many(1, take_placed)?,
+                steps: take_steps(&mut from)?,
             }),
             DECIDE => Self::Decide(Decide {
                 attempt: Attempt::take(&mut from)?,
@@ -155,6 +186,9 @@ impl Request {
             SETTLE => Self::Settle(from.take_many(ATTEMPT_BYTES, Attempt::take)?),
             tag => return Err(from.unknown("transaction command", tag)),
         };
+        if request.is_typed() != (first == TYPED) {
+            return Err(from.unknown("transaction command", first));
+        }
         from.finish()?;
         Ok(request)
     }
@@ -187,6 +221,27 @@ impl Reply {
                 put_time(to, *now);
             }
             Self::Done { shard } => put_tagged(to, DONE, shard.get()),
+            Self::PreparedEdits { at, changed } => {
+                to.put_u8(PREPARED_EDITS);
+                put_time(to, *at);
+                to.put_many(changed, put_changed);
+            }
+            Self::CommittedEdits { decision, changed } => {
+                to.put_u8(COMMITTED_EDITS);
+                decision.put(to);
+                to.put_many(changed, put_changed);
+            }
+            Self::Violated { index, violation } => {
+                put_tagged(to, VIOLATED, *index);
+                violation.put(to);
+            }
+            Self::RowChanged { index } => put_tagged(to, ROW_CHANGED, *index),
+            Self::SchemaChanged { table } => put_tagged(to, SCHEMA_CHANGED, table.get()),
+            Self::TooLarge { commands, bytes } => {
+                to.put_u8(TOO_LARGE);
+                to.put_count(*commands);
+                to.put_count(*bytes);
+            }
         }
         out.into()
     }
@@ -208,6 +263,23 @@ impl Reply {
             ABORTED => Self::Aborted,
             EXPIRED => Self::Expired { now: take_time(&mut from)? },
             DONE => Self::Done { shard: ShardId::take(&mut from)? },
+            PREPARED_EDITS => Self::PreparedEdits {
+                at: take_time(&mut from)?,
+                changed: from.take_many(1, take_changed)?,
+            },
+            COMMITTED_EDITS => Self::CommittedEdits {
+                decision: Decision::take(&mut from)?,
+                changed: from.take_many(1, take_changed)?,
+            },
+            VIOLATED => Self::Violated {
+                index: from.take_number()?,
+                violation: Box::new(Violation::take(&mut from)?),
+            },
+            ROW_CHANGED => Self::RowChanged { index: from.take_number()? },
+            SCHEMA_CHANGED => Self::SchemaChanged { table: TableId::new(from.take_number()?) },
+            TOO_LARGE => {
+                Self::TooLarge { commands: from.take_number()?, bytes: from.take_number()? }
+            }
             tag => return Err(from.unknown("transaction reply", tag)),
         };
         from.finish()?;
@@ -268,7 +340,7 @@ fn put_intent(to: &mut Writer<'_>, intent: &Intent) {
     match intent {
         Intent::Commit { steps, participants } => {
             to.put_u8(COMMIT);
-            to.put_many(steps, put_placed);
+            put_steps(to, steps);
             to.put_many(participants, put_participant);
         }
         Intent::GuardFailed { index, table } => {
@@ -276,13 +348,23 @@ fn put_intent(to: &mut Writer<'_>, intent: &Intent) {
             to.put_varint(table.get().into());
         }
         Intent::Abort => to.put_u8(ABORT),
+        Intent::CommitEdits { participants, changed } => {
+            to.put_u8(COMMIT_EDITS);
+            to.put_many(participants, put_participant);
+            to.put_many(changed, put_changed);
+        }
+        Intent::Violated { index, table, violation } => {
+            put_tagged(to, VIOLATION, *index);
+            to.put_varint(table.get().into());
+            violation.put(to);
+        }
     }
 }
 
 fn take_intent(from: &mut Reader) -> Result<Intent, DecodeError> {
     match from.take_u8()? {
         COMMIT => Ok(Intent::Commit {
-            steps: from.take_many(1, take_placed)?,
+            steps: take_steps(from)?,
             participants: from.take_many(1, take_participant)?,
         }),
         FAIL => Ok(Intent::GuardFailed {
@@ -290,17 +372,29 @@ fn take_intent(from: &mut Reader) -> Result<Intent, DecodeError> {
             table: TableId::new(from.take_number()?),
         }),
         ABORT => Ok(Intent::Abort),
+        COMMIT_EDITS => Ok(Intent::CommitEdits {
+            participants: from.take_many(1, take_participant)?,
+            changed: from.take_many(1, take_changed)?,
+        }),
+        VIOLATION => Ok(Intent::Violated {
+            index: from.take_number()?,
+            table: TableId::new(from.take_number()?),
+            violation: Box::new(Violation::take(from)?),
+        }),
         tag => Err(from.unknown("intent", tag)),
     }
 }
 
-fn put_placed(to: &mut Writer<'_>, placed: &PlacedStep) {
-    to.put_varint(placed.index.into());
-    put_slot(to, placed.slot);
-    put_step(to, &placed.step);
+fn put_steps(to: &mut Writer<'_>, steps: &[PlacedStep]) {
+    let mut last = LastAction::default();
+    to.put_many(steps, |to, placed| {
+        to.put_varint(placed.index.into());
+        put_slot(to, placed.slot);
+        put_step(to, &placed.step, &mut last);
+    });
 }
 
-fn put_step(to: &mut Writer<'_>, step: &Step) {
+fn put_step(to: &mut Writer<'_>, step: &Step, last: &mut LastAction) {
     match step {
         Step::Check { table, key, expected } => {
             to.put_u8(CHECK);
@@ -312,12 +406,21 @@ fn put_step(to: &mut Writer<'_>, step: &Step) {
             to.put_u8(WRITE);
             put_write(to, write);
         }
+        Step::Edit(edit) => {
+            to.put_u8(EDIT);
+            put_edit(to, edit, last);
+        }
         // No step has this tag, so the leader keeps the command out of its log.
         _ => to.put_u8(0),
     }
 }
 
-fn take_placed(from: &mut Reader) -> Result<PlacedStep, DecodeError> {
+fn take_steps(from: &mut Reader) -> Result<Vec<PlacedStep>, DecodeError> {
+    let mut last = LastAction::default();
+    from.take_many(1, |from| take_placed(from, &mut last))
+}
+
+fn take_placed(from: &mut Reader, last: &mut LastAction) -> Result<PlacedStep, DecodeError> {
     let index = from.take_number()?;
     let slot = take_slot(from)?;
     let step = match from.take_u8()? {
@@ -327,6 +430,7 @@ fn take_placed(from: &mut Reader) -> Result<PlacedStep, DecodeError> {
             expected: from.take_option(Reader::take_bytes)?,
         },
         WRITE => Step::Write(take_step_write(from)?),
+        EDIT => Step::Edit(take_edit(from, last)?),
         tag => return Err(from.unknown("step", tag)),
     };
     Ok(PlacedStep { index, slot, step })

@@ -3,10 +3,11 @@
 use std::fmt;
 use std::ops::RangeInclusive;
 
+use breccia_types::edit::Changed;
 use breccia_types::kv::KvWrite;
 use breccia_types::table::RowKind;
 use breccia_types::transaction::Step;
-use breccia_types::{NodeId, ShardId, Slot, TableId, Timestamp};
+use breccia_types::{NodeId, ShardId, Slot, TableId, Timestamp, Violation};
 
 use super::Identity;
 use crate::kv;
@@ -33,6 +34,14 @@ pub struct PlacedStep {
     pub slot: Slot,
     /// The step.
     pub step: Step,
+}
+
+impl PlacedStep {
+    /// Whether the step is an edit.
+    #[must_use]
+    pub const fn is_edit(&self) -> bool {
+        matches!(self.step, Step::Edit(_))
+    }
 }
 
 /// A command of the transaction service. Only a [`Decide`] uses its command's request id. Every
@@ -111,6 +120,22 @@ pub enum Intent {
     },
     /// Aborts, and leaves the request id unused. The reply shows whether the id has an outcome.
     Abort,
+    /// Commits prepared edits, and stores their reports under the request id.
+    CommitEdits {
+        /// The shards that have prepared, including the home if it has steps.
+        participants: Vec<Participant>,
+        /// The reports of all participants.
+        changed: Vec<Changed>,
+    },
+    /// Aborts, and stores a participant's [`Reply::Violated`] under the request id.
+    Violated {
+        /// The position of the step in the client's order.
+        index: u32,
+        /// The table of the first step, as in [`Intent::GuardFailed`].
+        table: TableId,
+        /// The violation.
+        violation: Box<Violation>,
+    },
 }
 
 /// A shard that has prepared a part.
@@ -197,6 +222,45 @@ pub enum Reply {
         /// The shard that applied the command. A successor covers only its own slots.
         shard: ShardId,
     },
+    /// The shard has evaluated edits, and holds their part. A part does not keep the reports, so a
+    /// copy of the prepare gets [`Reply::Prepared`].
+    PreparedEdits {
+        /// The timestamp at which the part was stored.
+        at: Timestamp,
+        /// The reports of this shard's edits.
+        changed: Vec<Changed>,
+    },
+    /// Like [`Reply::Committed`], if the home has reports.
+    CommittedEdits {
+        /// The decision.
+        decision: Decision,
+        /// The reports of all edits.
+        changed: Vec<Changed>,
+    },
+    /// A step violates its table's schema, or its program has failed.
+    Violated {
+        /// The position of the step in the client's order.
+        index: u32,
+        /// The violation.
+        violation: Box<Violation>,
+    },
+    /// The guard of an edit has failed, which leaves the request id unused.
+    RowChanged {
+        /// The position of the edit in the client's order.
+        index: u32,
+    },
+    /// An edit was planned for another revision of its table's schema.
+    SchemaChanged {
+        /// The table.
+        table: TableId,
+    },
+    /// The rows of this shard alone exceed the size of a transaction.
+    TooLarge {
+        /// The number of steps in this shard.
+        commands: usize,
+        /// The size at which the shard stopped.
+        bytes: usize,
+    },
 }
 
 impl Request {
@@ -242,10 +306,23 @@ impl Request {
 
     fn participants(&self) -> &[Participant] {
         match self {
-            Self::Decide(Decide { intent: Intent::Commit { participants, .. }, .. }) => {
-                participants
-            }
+            Self::Decide(Decide {
+                intent:
+                    Intent::Commit { participants, .. } | Intent::CommitEdits { participants, .. },
+                ..
+            }) => participants,
             _ => &[],
+        }
+    }
+
+    /// Whether the command needs the feature level of typed tables.
+    pub(super) fn is_typed(&self) -> bool {
+        match self {
+            Self::Decide(Decide {
+                intent: Intent::CommitEdits { .. } | Intent::Violated { .. },
+                ..
+            }) => true,
+            _ => self.steps().iter().any(PlacedStep::is_edit),
         }
     }
 
@@ -257,6 +334,7 @@ impl Request {
                 table.kind != RowKind::Versioned
             }
             Step::Write(write) => kv::frees_space(write),
+            Step::Edit(edit) => !edit.action.stores() && edit.table.kind != RowKind::Versioned,
             step => matches!(step, Step::Check { .. }),
         })
     }

@@ -15,6 +15,8 @@
 mod apply;
 mod claims;
 mod codec;
+mod edit_codec;
+mod evaluation;
 mod holders;
 mod locks;
 mod messages;
@@ -27,7 +29,7 @@ pub(crate) use apply::Applier;
 pub(crate) use claims::claims_of_write;
 pub use claims::{Claim, LockMode};
 pub use codec::Identity;
-pub(crate) use codec::is_cleanup;
+pub(crate) use codec::{is_cleanup, level_of};
 pub use locks::{LockTable, Locks, Part};
 pub use messages::{
     Attempt, Decide, Decision, Finish, Intent, Participant, PlacedStep, Prepare, Reply, Request,

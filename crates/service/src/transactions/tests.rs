@@ -1,6 +1,7 @@
 //! One shard that receives the commands of transactions, for the tests in the submodules.
 
 mod decisions;
+mod edits;
 mod formats;
 mod locking;
 mod tables;

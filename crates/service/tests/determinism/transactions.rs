@@ -6,7 +6,8 @@ use std::sync::Arc;
 
 use breccia_ring::slot_of;
 use breccia_service::transactions::{
-    Attempt, Decide, Finish, Identity, Intent, Participant, PlacedStep, Prepare, Request, Verdict,
+    Attempt, Decide, Finish, Identity, Intent, Participant, PlacedStep, Prepare, Reply, Request,
+    Verdict,
 };
 use breccia_service::upgrade;
 use breccia_types::transaction::Step;
@@ -16,7 +17,7 @@ use breccia_types::{
 use proptest::prelude::*;
 use proptest::test_runner::{RngAlgorithm, TestRng, TestRunner};
 
-use super::{Bed, Fate, PLAIN, SHARD, cases, command, kv_single, name, portions, services};
+use super::{Bed, Fate, PLAIN, SHARD, cases, command, edits, kv_single, name, portions, services};
 
 #[derive(Debug, Clone)]
 enum Event {
@@ -38,7 +39,7 @@ fn attempt() -> impl Strategy<Value = Attempt> {
 
 fn steps() -> impl Strategy<Value = Vec<PlacedStep>> {
     let check = name().prop_map(|key| Step::Check { table: PLAIN, key, expected: None });
-    let step = prop_oneof![1 => check, 6 => kv_single().prop_map(Step::Write)];
+    let step = prop_oneof![1 => check, 6 => kv_single().prop_map(Step::Write), 3 => edits::step()];
     let placed = step.prop_filter_map("a step has one row", |step| {
         Some(PlacedStep { index: 0, slot: slot_of(Partition::WholeKey, step.key()?), step })
     });
@@ -67,6 +68,7 @@ fn event() -> impl Strategy<Value = Event> {
         6 => command().prop_filter("known", |it| services().know(it)).prop_map(Event::Command),
         3 => (request, id).prop_map(|(request, id)| Event::Command(request.command(id))),
         3 => (attempt(), any::<bool>(), steps()).prop_map(prepare).prop_map(Event::Prepare),
+        1 => (1..15_u64).prop_map(edits::rules).prop_map(Event::Command),
         2 => prop::collection::vec(attempt(), 1..4).prop_map(Event::Finish),
     ]
 }
@@ -75,8 +77,8 @@ fn event() -> impl Strategy<Value = Event> {
 fn log(events: Vec<Event>) -> Vec<Entry> {
     let stamp = |at: i64| Timestamp::from_micros(at / 3 * 10_000_000 + at % 3);
     let mut verdicts = BTreeMap::new();
-    let mut commands = vec![upgrade::raise_to(Level::TRANSACTIONS)];
-    for (now, event) in (1..).map(stamp).zip(events) {
+    let mut commands = vec![upgrade::raise_to(Level::TYPED_TABLES), edits::rules(1)];
+    for (now, event) in (2..).map(stamp).zip(events) {
         commands.push(match event {
             Event::Command(command) => command,
             Event::Prepare(prepare) => {
@@ -106,6 +108,7 @@ fn locks_parts_and_decisions_depend_on_the_entries_alone() {
     let logs = prop::collection::vec(event(), 20..80).prop_map(log);
     let inputs = (logs, portions(), prop::bool::weighted(0.1));
     let locked = Cell::new(0);
+    let edited = Cell::new(0);
     let result =
         TestRunner::new_with_rng(config, seeded).run(&inputs, |(log, portions, on_disk)| {
             let in_memory = || Bed::Memory(Arc::default());
@@ -119,8 +122,15 @@ fn locks_parts_and_decisions_depend_on_the_entries_alone() {
             let mut outcomes = expected.outcomes.iter().flatten();
             let has_waited = outcomes.any(|it| matches!(it, Err(Rejected::Locked { .. })));
             locked.set(locked.get() + u32::from(has_waited));
+            for reply in expected.outcomes.iter().flatten().flatten() {
+                let reply = Reply::decode(reply.clone());
+                edited.set(
+                    edited.get() + u32::from(matches!(reply, Ok(Reply::CommittedEdits { .. }))),
+                );
+            }
             Ok(())
         });
     result.expect("the replicas agree");
+    assert!(edited.get() > cases() / 8, "only {} edits changed a row", edited.get());
     assert!(locked.get() > cases() / 2, "only {} logs ran into a lock", locked.get());
 }

@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use breccia_transactions::is_unknown;
+use breccia_types::edit::Changed;
 use breccia_types::transaction::Committed;
 use breccia_types::{RequestError, Timestamp};
 
@@ -56,6 +57,7 @@ pub(crate) struct Commit {
     call: usize,
     order: usize,
     at: Timestamp,
+    changed: Vec<Changed>,
 }
 
 #[derive(Default)]
@@ -88,10 +90,11 @@ impl Judge {
         if self.commit_of(order).is_some() {
             self.fail(Property::ExactlyOnce, format!("order {order} committed twice"));
         }
+        let changed = changed_rows(self.values.clone(), &self.orders[order].operations);
         if !execute(&mut self.values, &self.orders[order].operations) {
             self.fail(Property::Serializability, format!("order {order} has a false guard"));
         }
-        self.commits.push(Commit { call, order, at });
+        self.commits.push(Commit { call, order, at, changed });
     }
 
     pub(crate) fn on_failed_guard(&mut self, call: usize, index: usize) {
@@ -108,6 +111,12 @@ impl Judge {
         }
     }
 
+    pub(crate) fn check_changed(&mut self, order: usize, changed: &[Changed]) {
+        if self.commit_of(order).is_some_and(|commit| commit.changed != changed) {
+            self.fail(Property::TrueOutcome, format!("order {order} returned {changed:?}"));
+        }
+    }
+
     /// Checks that a call's report is true, which it must be when it is made and ever after.
     pub(crate) fn check_report(&mut self, call: usize) {
         let Call { order, report: Some(report) } = &self.calls[call] else { return };
@@ -116,6 +125,9 @@ impl Judge {
             Ok(committed) => commit.is_some_and(|commit| commit.at == committed.at),
             Err(RequestError::GuardFailed { index }) => {
                 commit.is_none() && self.orders[*order].false_guards.contains(index)
+            }
+            Err(RequestError::Violation(_)) => {
+                commit.is_none() && !self.orders[*order].false_guards.is_empty()
             }
             Err(RequestError::Internal { .. } | RequestError::RequestIdReused) => false,
             Err(error) => is_unknown(error) || commit.is_none_or(|commit| commit.call != call),
@@ -150,6 +162,22 @@ impl Judge {
     }
 }
 
+/// Returns the rows that the edits among the operations store or delete.
+fn changed_rows(mut values: Values, operations: &[Operation]) -> Vec<Changed> {
+    let mut changed = Vec::new();
+    for (operation, index) in operations.iter().zip(0..) {
+        let old = values.get(&operation.row).copied();
+        execute(&mut values, &[*operation]);
+        if operation.row.table == Table::Stock
+            && let Some(n) = values.get(&operation.row).copied().or(old)
+        {
+            let row = format!(r#"{{"n":{n}}}"#).into();
+            changed.push(Changed { index, key: operation.row.name().clone(), row });
+        }
+    }
+    changed
+}
+
 /// Applies the writes, and returns whether all guards held before.
 fn execute(values: &mut Values, operations: &[Operation]) -> bool {
     let guards_hold = operations.iter().all(|operation| holds(values, operation));
@@ -157,7 +185,9 @@ fn execute(values: &mut Values, operations: &[Operation]) -> bool {
         match action {
             Action::Check(_) => {}
             Action::Set(None) => _ = values.remove(&row),
-            Action::Set(Some(new)) | Action::Swap { new, .. } => _ = values.insert(row, new),
+            Action::Set(Some(new)) | Action::Swap { new, .. } | Action::Insert(new) => {
+                _ = values.insert(row, new)
+            }
             Action::Add(amount) => *values.entry(row).or_default() += amount,
         }
     }
@@ -169,6 +199,7 @@ fn holds(values: &Values, operation: &Operation) -> bool {
         Action::Check(expected) | Action::Swap { expected, .. } => {
             values.get(&operation.row).copied() == expected
         }
+        Action::Insert(_) => !values.contains_key(&operation.row),
         Action::Set(_) | Action::Add(_) => true,
     }
 }

@@ -136,11 +136,13 @@ impl World {
         let committed = self.decisions.get(&order).map(|decision| decision.attempt);
         let is_awaited = self.elapsed < message.deadline;
         let situation = match (&message.request, reply) {
-            (_, Reply::Committed(decision)) if decision.at == now => {
+            (_, Reply::Committed(decision) | Reply::CommittedEdits { decision, .. })
+                if decision.at == now =>
+            {
                 self.decisions.insert(order, decision);
                 return self.judge.on_commit(call, now);
             }
-            (_, Reply::GuardFailed { index }) => {
+            (_, Reply::GuardFailed { index } | Reply::Violated { index, .. }) => {
                 return self.judge.on_failed_guard(call, index as usize);
             }
             (Some(Request::Prepare(prepare)), Reply::Prepared { at })

@@ -23,6 +23,7 @@ mod world;
 
 mod safety;
 mod scenarios;
+mod statements;
 mod workload;
 
 use std::collections::BTreeMap;

@@ -6,11 +6,13 @@ use std::time::Duration;
 use breccia_ring::Placement;
 use breccia_service::transactions::{Attempt, Identity};
 use breccia_transactions::{Cluster, Transaction, commit};
+use breccia_types::transaction::Committed;
 use breccia_types::{Command, NodeId, RequestId, ShardId, Timestamp};
 use futures::channel::oneshot;
 use rand::RngExt;
 
 use crate::judge::{Property, Report};
+use crate::statements;
 use crate::world::{Response, World};
 
 #[derive(Clone)]
@@ -42,16 +44,28 @@ impl Node {
     pub(crate) async fn coordinate(self, timeout: Duration) -> Report {
         let call = self.call.unwrap();
         let number = self.world().judge.calls[call].order;
-        let transaction = self.with(|world| {
+        let mut transaction = self.with(|world| {
             let order = &world.judge.orders[number];
             let numbered = order.operations.iter().zip(0..);
             let steps: Vec<_> = numbered.map(|(operation, at)| operation.placed(at)).collect();
             let identity = Identity::of(steps.iter().map(|placed| ("table", &placed.step)));
             let request_id = order.has_id.then(|| RequestId::named(&number.to_be_bytes()));
-            Transaction { steps, request_id, identity, former_homes: Vec::new(), timeout }
+            Transaction {
+                steps,
+                home: None,
+                request_id,
+                identity,
+                former_homes: Vec::new(),
+                timeout,
+            }
         });
-        let report = commit(&self, transaction).await;
+        statements::plan(&self.world(), call, &mut transaction);
+        let result = commit(&self, transaction).await;
         let world = &mut *self.world();
+        let report = result.map(|edited| {
+            world.judge.check_changed(number, &edited.changed);
+            Committed { at: edited.at }
+        });
         world.judge.calls[call].report = Some(report.clone());
         world.judge.check_report(call);
         if report.is_ok() && has_unfinished_part(world, number) {

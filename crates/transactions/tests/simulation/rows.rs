@@ -12,6 +12,8 @@ use breccia_types::transaction::Step;
 use breccia_types::{Partition, Slot, TableId};
 use bytes::Bytes;
 
+use crate::statements;
+
 /// The number of rows in each table. Their slots ascend, and each initial shard has two of them.
 pub(crate) const KEYS: usize = 6;
 /// The only row of a table of sums that changes without an opposite change in another row.
@@ -36,6 +38,8 @@ pub(crate) enum Table {
     Totals,
     /// Sums without a feed, whose merges share their locks.
     Counts,
+    /// Typed rows, which only edits change.
+    Stock,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -50,6 +54,7 @@ pub(crate) enum Action {
     Set(Option<i64>),
     Swap { expected: Option<i64>, new: i64 },
     Add(i64),
+    Insert(i64),
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -59,8 +64,11 @@ pub(crate) struct Operation {
 }
 
 impl Table {
-    pub(crate) const ALL: [Self; 4] = [Self::Accounts, Self::Flags, Self::Totals, Self::Counts];
-    pub(crate) const WITH_FEED: [Self; 3] = [Self::Accounts, Self::Flags, Self::Totals];
+    pub(crate) const ALL: [Self; 5] =
+        [Self::Accounts, Self::Flags, Self::Totals, Self::Counts, Self::Stock];
+    pub(crate) const UNTYPED: [Self; 4] = [Self::Accounts, Self::Flags, Self::Totals, Self::Counts];
+    pub(crate) const WITH_FEED: [Self; 4] =
+        [Self::Accounts, Self::Flags, Self::Totals, Self::Stock];
 
     pub(crate) const fn id(self) -> TableId {
         TableId::new(self as u32)
@@ -76,6 +84,10 @@ impl Table {
     }
 
     pub(crate) fn decode(self, value: &[u8]) -> i64 {
+        if self == Self::Stock {
+            let number = str::from_utf8(value).unwrap().trim_start_matches(r#"{"n":"#);
+            return number.trim_end_matches('}').parse().unwrap();
+        }
         if self.to_ref().kind == RowKind::Plain {
             return i64::from_be_bytes(value.try_into().unwrap());
         }
@@ -120,6 +132,9 @@ impl Operation {
     }
 
     pub(crate) fn step(self) -> Step {
+        if self.row.table == Table::Stock {
+            return Step::Edit(statements::edit_of(self));
+        }
         let table = self.row.table.to_ref();
         let key = self.row.name().clone();
         let expiry = Expiry::Never;
@@ -134,6 +149,7 @@ impl Operation {
                 let expected = expected.map(encode);
                 KvWrite::CompareAndSet { table, key, expected, new: Some(encode(new)), expiry }
             }
+            Action::Insert(_) => panic!("only statements insert"),
             Action::Add(amount) => {
                 let operand = SUM.parse_operand(amount.to_string().as_bytes()).unwrap().into();
                 KvWrite::Merge { table, key, operand, expiry }

@@ -17,6 +17,7 @@ use crate::node::Node;
 use crate::rows::{KEYS, Operation, Row, Table, UNBALANCED};
 use crate::run::{Run, SECOND, SKEW_MAX};
 use crate::safety::Rule;
+use crate::statements::random_statement;
 use crate::world::{NODES, Situation, World};
 
 const CLIENTS: usize = 6;
@@ -25,7 +26,10 @@ const GATE_LEASE: Duration = Duration::from_millis(100);
 
 /// Runs random clients under all faults, until each has made its orders.
 pub(crate) fn chaos(seed: u64, removed: Option<Rule>) -> Run {
-    let mut run = Run::new(seed);
+    chaos_in(Run::new(seed), removed)
+}
+
+pub(crate) fn chaos_in(mut run: Run, removed: Option<Rule>) -> Run {
     run.node.with(|world| {
         world.removed = removed;
         world.fault_rate = [0.005, 0.03, 0.12][world.random.random_range(0..3)];
@@ -67,9 +71,12 @@ impl Client {
     }
 
     async fn operations(&mut self) -> Vec<Operation> {
+        if self.node.world().has_statements && self.random.random_bool(0.8) {
+            return random_statement(&mut self.random);
+        }
         let mut operations = Vec::new();
         for _ in 0..self.random.random_range(1..=2) {
-            let table = Table::ALL[self.random.random_range(0..Table::ALL.len())];
+            let table = Table::UNTYPED[self.random.random_range(0..Table::UNTYPED.len())];
             let keys =
                 if matches!(table, Table::Totals | Table::Counts) { UNBALANCED } else { KEYS };
             let from = table.row(self.random.random_range(0..keys));
@@ -89,7 +96,7 @@ impl Client {
                     operations.push(to.set((amount % 5 != 0).then_some(amount)));
                     operations.push(from.check(self.get(from).await));
                 }
-                Table::Totals | Table::Counts => {
+                Table::Totals | Table::Counts | Table::Stock => {
                     operations.extend([from.merge(-amount), to.merge(amount)]);
                     match amount % 3 {
                         0 => _ = self.get(to).await,
@@ -193,7 +200,7 @@ pub(crate) async fn take_views(node: Node) {
         values.retain(|row, _| match row.table {
             Table::Accounts => true,
             Table::Flags => false,
-            Table::Totals | Table::Counts => row.key != UNBALANCED,
+            Table::Totals | Table::Counts | Table::Stock => row.key != UNBALANCED,
         });
         if values.values().sum::<i64>() != 0 {
             world.judge.fail(Property::ConsistentView, format!("{values:?} is unbalanced"));

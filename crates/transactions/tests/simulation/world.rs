@@ -19,6 +19,7 @@ use crate::leader::Leader;
 use crate::replica::Replica;
 use crate::rows::{Row, Table};
 use crate::safety::Rule;
+use crate::statements;
 
 pub(crate) const NODES: usize = 3;
 const START: Timestamp = Timestamp::from_micros(1_800_000_000_000_000);
@@ -74,6 +75,8 @@ pub(crate) struct World {
     pub(crate) decisions: BTreeMap<usize, Decision>,
     pub(crate) reached: BTreeSet<Situation>,
     pub(crate) removed: Option<Rule>,
+    /// Whether random clients also send edits.
+    pub(crate) has_statements: bool,
     /// The probability of each kind of fault for each message.
     pub(crate) fault_rate: f64,
     /// Selects the messages that stay in `held` until a test releases them.
@@ -118,7 +121,7 @@ impl World {
         let placement = Arc::new(Placement::even(Epoch::new(1), 3).unwrap());
         let leaders = placement.shards().map(|(id, _)| {
             let mut replica = Replica::open(id, BTreeMap::new());
-            replica.apply(&upgrade::raise_to(Level::TRANSACTIONS), START).unwrap();
+            replica.apply(&upgrade::raise_to(Level::TYPED_TABLES), START).unwrap();
             (id, Leader::new(replica))
         });
         let node = |_| NodeState { placement: Arc::clone(&placement), skew: Duration::ZERO };
@@ -134,6 +137,7 @@ impl World {
             decisions: BTreeMap::new(),
             reached: BTreeSet::new(),
             removed: None,
+            has_statements: false,
             fault_rate: 0.0,
             holds: |_| false,
             held: Vec::new(),
@@ -151,7 +155,9 @@ impl World {
         let partition = Partition::WholeKey;
         let rule = FeedRule { id: 1, retention, partition, is_versioned: false };
         let feeds = tables.iter().map(|table| (table.id(), rule)).collect();
-        self.install(&TableRules { revision, feeds, ..TableRules::default() });
+        let typed = [(Table::Stock.id(), 1)].into();
+        let schemas = [(Table::Stock.id(), statements::schema_rule())].into();
+        self.install(&TableRules { revision, feeds, typed, schemas, ..TableRules::default() });
     }
 
     pub(crate) fn install(&mut self, rules: &TableRules) {

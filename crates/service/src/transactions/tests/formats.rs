@@ -4,7 +4,7 @@ use super::*;
 
 /// Parses hexadecimal digits. `A` stands for attempt 1, `T` for the time of one second, and `P` for
 /// the other shard.
-fn bytes(fixture: &str) -> Bytes {
+pub(super) fn bytes(fixture: &str) -> Bytes {
     let hex = fixture
         .replace('A', "8000000007270e00 0000000000000001 0000000000000009 0005")
         .replace('P', "807d ff7f T")

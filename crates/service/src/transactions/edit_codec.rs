@@ -1,0 +1,67 @@
+//! The byte format of edits and their reports.
+//!
+//! ```text
+//! edit     table | key | optional action | row | arguments | guard
+//! report   index | key | row
+//! ```
+//!
+//! An edit without an action has that of the preceding edit.
+
+use std::sync::Arc;
+
+use breccia_types::edit::{Changed, Edit, Guard};
+use breccia_types::table::TableRef;
+use breccia_types::wire::{DecodeError, Reader, Writer};
+
+use crate::edits::{LastAction, put_action, take_action};
+
+const NO_GUARD: u8 = 0;
+const VALUE: u8 = 1;
+const CHANGES: u8 = 2;
+
+pub(super) fn put_edit(to: &mut Writer<'_>, edit: &Edit, last: &mut LastAction) {
+    edit.table.put(to);
+    to.put_bytes(&edit.key);
+    to.put_option(last.advance(edit), put_action);
+    to.put_bytes(&edit.row);
+    to.put_bytes(&edit.arguments);
+    match &edit.guard {
+        Guard::None => to.put_u8(NO_GUARD),
+        Guard::Value(value) => {
+            to.put_u8(VALUE);
+            to.put_option(value.as_ref(), |to, value| to.put_bytes(value));
+        }
+        Guard::Changes(changes) => {
+            to.put_u8(CHANGES);
+            to.put_bool(*changes);
+        }
+    }
+}
+
+pub(super) fn take_edit(from: &mut Reader, last: &mut LastAction) -> Result<Edit, DecodeError> {
+    let table = TableRef::take(from)?;
+    let key = from.take_bytes()?;
+    if let Some(action) = from.take_option(take_action)? {
+        last.0 = Some(Arc::new(action));
+    }
+    let action = last.0.clone().ok_or_else(|| from.unknown("action", 0))?;
+    let row = from.take_bytes()?;
+    let arguments = from.take_bytes()?;
+    let guard = match from.take_u8()? {
+        NO_GUARD => Guard::None,
+        VALUE => Guard::Value(from.take_option(Reader::take_bytes)?),
+        CHANGES => Guard::Changes(from.take_bool()?),
+        tag => return Err(from.unknown("guard", tag)),
+    };
+    Ok(Edit { table, key, action, row, arguments, guard })
+}
+
+pub(super) fn put_changed(to: &mut Writer<'_>, changed: &Changed) {
+    to.put_varint(changed.index.into());
+    to.put_bytes(&changed.key);
+    to.put_bytes(&changed.row);
+}
+
+pub(super) fn take_changed(from: &mut Reader) -> Result<Changed, DecodeError> {
+    Ok(Changed { index: from.take_number()?, key: from.take_bytes()?, row: from.take_bytes()? })
+}
