@@ -17,6 +17,11 @@ use crate::tables::{TableDescription, described};
 #[derive(Debug, Clone)]
 pub struct StageTable(v1::StageRequest);
 
+/// Gives a staged copy the schema of a backup.
+#[doc(hidden)]
+#[derive(Debug, Clone)]
+pub struct RestoreSchema(v1::RestoreSchemaRequest);
+
 /// Gives a table's name to its staged copy.
 #[derive(Debug, Clone)]
 pub struct PublishTable {
@@ -75,6 +80,23 @@ impl Client {
     /// ```
     pub fn stage_table(&self, name: &str) -> Request<StageTable> {
         self.request(StageTable(v1::StageRequest { table: name.to_owned(), ..Default::default() }))
+    }
+
+    /// Gives a staged copy the schema of a backup, or none. Only `breccia backup restore` needs
+    /// this.
+    #[doc(hidden)]
+    pub fn restore_schema(
+        &self,
+        name: &str,
+        staged: TableId,
+        schema: Option<String>,
+    ) -> Request<RestoreSchema> {
+        let table = name.to_owned();
+        self.request(RestoreSchema(v1::RestoreSchemaRequest {
+            table,
+            staged_id: staged.get(),
+            schema,
+        }))
     }
 
     /// Gives a table's name to its staged copy. Every request sees the old rows or the new ones.
@@ -221,6 +243,18 @@ impl Operation for RecordLoad {
         });
         let v1::RecordLoadResponse { recorded } = response.await?;
         Ok(recorded)
+    }
+}
+
+impl Operation for RestoreSchema {
+    type Answer = ();
+
+    async fn run(self, caller: Caller) -> Result<(), Error> {
+        let response = caller.ask(Repetition::Harmless, self.0, |node, request| async move {
+            node.unary("/breccia.v1.Replacement/RestoreSchema", request).await
+        });
+        let v1::RestoreSchemaResponse {} = response.await?;
+        Ok(())
     }
 }
 

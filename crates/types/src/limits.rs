@@ -27,6 +27,8 @@ pub const TRANSACTION_ATTEMPT_LIFETIME: Duration = Duration::from_secs(2 * 60);
 pub const TABLE_NAME_BYTES_MAX: usize = 128;
 /// The maximum number of tables in a cluster.
 pub const TABLES_MAX: usize = 10_000;
+/// The total size of the schemas of typed tables at which no more can be created or changed.
+pub const SCHEMAS_BYTES_MAX: usize = 16 << 20;
 /// The maximum number of columns in an index.
 pub const INDEX_COLUMNS_MAX: usize = 4;
 /// The longest name of an index, and its longest list of columns, in bytes.

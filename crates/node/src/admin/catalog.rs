@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use breccia_service::frozen;
 use breccia_service::meta::rules::RulesChange;
 use breccia_service::meta::{MetaReply, MetaWrite};
 use breccia_service::rules::TableRules;
@@ -9,10 +10,13 @@ use breccia_types::access::Keys;
 use breccia_types::index::IndexError;
 use breccia_types::kv::Scan;
 use breccia_types::limits::INDEX_NAME_BYTES_MAX;
-use breccia_types::{AccessMode, Index, Level, RequestError, Right, Table};
+use breccia_types::{
+    AccessMode, Index, Level, RequestError, Right, ShardId, Table, TableId, TableKind,
+};
 use futures::future::BoxFuture;
 
 use crate::base::catalog::Catalog;
+use crate::base::outcome::applied;
 use crate::cluster::upgrade::upgrade_unfinished;
 use crate::node::Node;
 
@@ -70,6 +74,57 @@ impl Catalog for NodeCatalog {
         write: &'a MetaWrite,
     ) -> BoxFuture<'a, Result<Arc<Table>, RequestError>> {
         Box::pin(self.node.change_table(name, write))
+    }
+
+    fn check_writer(&self, name: &str) -> Result<(), RequestError> {
+        let is_writer =
+            self.node.signed_in().is_some_and(|it| !it.prefixes(Right::Write, name).is_empty());
+        if is_writer {
+            self.node.check_right(Right::Write)
+        } else {
+            self.node.check_right_on(Right::Write, name)
+        }
+    }
+
+    fn check_level(&self, level: Level) -> Result<(), RequestError> {
+        self.node.check_open()?;
+        self.node.check_not_recovering()?;
+        if self.node.cluster_level() < level { Err(upgrade_unfinished()) } else { Ok(()) }
+    }
+
+    fn stores_nothing<'a>(&'a self, table: &'a Table) -> BoxFuture<'a, Result<bool, RequestError>> {
+        if table.options.kind != TableKind::Versioned {
+            return self.is_empty(table);
+        }
+        Box::pin(async move {
+            let owner = Node::of(Arc::clone(&self.node.inner));
+            let first = Scan { limit: 1, ..Scan::default() };
+            let (_, page) = owner.scan_versions_part(table, first, None).await?;
+            Ok(page.rows.is_empty())
+        })
+    }
+
+    fn unsettled_shard(
+        &self,
+        table: TableId,
+    ) -> BoxFuture<'_, Result<Option<ShardId>, RequestError>> {
+        Box::pin(async move {
+            for (shard, outcomes) in self.node.command_everywhere(&frozen::probe(table)).await {
+                match outcomes.and_then(|outcomes| applied(shard, outcomes.into_iter().next())) {
+                    Ok(_) => {}
+                    Err(RequestError::LockTimeout { .. }) => return Ok(Some(shard)),
+                    Err(error) => return Err(error),
+                }
+            }
+            Ok(None)
+        })
+    }
+
+    fn change_audited<'a>(
+        &'a self,
+        write: &'a MetaWrite,
+    ) -> BoxFuture<'a, Result<MetaReply, RequestError>> {
+        Box::pin(self.node.change_audited(write))
     }
 
     fn fence_predecessors<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<(), RequestError>> {

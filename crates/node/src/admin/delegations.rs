@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use breccia_schema::Schema;
 use breccia_types::changes::{Part, Start};
 use breccia_types::{Index, RequestError, Table, TableId, TableOptions, Timestamp};
 use bytes::Bytes;
@@ -124,6 +125,12 @@ impl Node {
     #[must_use]
     pub fn previous_table(&self, name: &str) -> Option<(Table, Timestamp)> {
         self.replacer().previous_copy(name)
+    }
+
+    /// Returns the schema of a table as this node knows it, or `None` if the table is not typed.
+    #[must_use]
+    pub fn schema_of(&self, table: TableId) -> Option<Arc<Schema>> {
+        self.inner.shared.view.schema(table)
     }
 
     /// Returns the status of a table, or `None` if it is not a staged copy.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use breccia_service::meta::rules::RulesChange;
 use breccia_service::meta::{MetaReply, MetaWrite};
 use breccia_service::rules::TableRules;
-use breccia_types::{RequestError, Table};
+use breccia_types::{Level, RequestError, ShardId, Table, TableId};
 use futures::future::BoxFuture;
 
 /// The cluster's tables, accessed with the permissions of one caller.
@@ -41,6 +41,27 @@ pub(crate) trait Catalog: Send + Sync {
         name: &'a str,
         write: &'a MetaWrite,
     ) -> BoxFuture<'a, Result<Arc<Table>, RequestError>>;
+
+    /// Checks that the caller may write at least some keys of a table.
+    fn check_writer(&self, name: &str) -> Result<(), RequestError>;
+
+    /// Checks that the catalog may be changed now with a command of this feature level.
+    fn check_level(&self, level: Level) -> Result<(), RequestError>;
+
+    /// Like [`Catalog::is_empty`], but old versions and deletions also count.
+    fn stores_nothing<'a>(&'a self, table: &'a Table) -> BoxFuture<'a, Result<bool, RequestError>>;
+
+    /// Returns a shard in which a table is not frozen or has pending writes, if there is one.
+    fn unsettled_shard(
+        &self,
+        table: TableId,
+    ) -> BoxFuture<'_, Result<Option<ShardId>, RequestError>>;
+
+    /// Records a change in the meta shard and the audit log, without any check.
+    fn change_audited<'a>(
+        &'a self,
+        write: &'a MetaWrite,
+    ) -> BoxFuture<'a, Result<MetaReply, RequestError>>;
 
     /// Ensures that no shard accepts or returns rows of an earlier table that had this name.
     fn fence_predecessors<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<(), RequestError>>;

@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use breccia_router::{Consistency, Router, ShardRead};
-use breccia_service::meta::{self, ClusterState, MetaReply, MetaWrite};
+use breccia_service::meta::{self, ClusterState, MetaRefusal, MetaReply, MetaWrite};
+use breccia_types::limits::TABLES_MAX;
 use breccia_types::{Command, LogIndex, RequestError, RequestId, ShardId};
 use bytes::Bytes;
 use tokio::time::Instant;
@@ -80,6 +81,20 @@ impl MetaLog {
         }
         let reason = "this node has not caught up with the cluster state".to_owned();
         Err(RequestError::ShardUnavailable { shard: ShardId::META, reason })
+    }
+}
+
+/// The error for a rejected change to the table with this name.
+pub(crate) fn table_error(name: &str, refusal: MetaRefusal) -> RequestError {
+    let name = name.to_owned();
+    match refusal {
+        MetaRefusal::UnknownTable => RequestError::UnknownTable { name },
+        MetaRefusal::TableExists => RequestError::TableExists { name },
+        MetaRefusal::TableProtected => RequestError::TableProtected { name },
+        MetaRefusal::TooManyTables => RequestError::TooManyTables { max: TABLES_MAX },
+        MetaRefusal::Superseded => RequestError::Busy { shard: ShardId::META },
+        MetaRefusal::Typed { reason } => RequestError::rejected(reason),
+        other => unexpected(&other),
     }
 }
 

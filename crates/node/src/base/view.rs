@@ -9,7 +9,9 @@ use std::time::Duration;
 use arc_swap::{ArcSwapOption, Guard};
 use breccia_ring::{Placement, PlacementError};
 use breccia_router::{PlacementWatch, Placements};
+use breccia_schema::Schema;
 use breccia_service::meta::ClusterState;
+use breccia_service::meta::rules::typed::is_private;
 use breccia_service::rules::FeedRule;
 use breccia_store::{Reader, RetentionRules};
 use breccia_types::{
@@ -129,7 +131,7 @@ impl ClusterView {
 
     /// Loads the state from the meta shard and publishes it.
     pub(crate) fn publish_from(&self, meta: &dyn Reader) {
-        match ClusterState::load(meta) {
+        match ClusterState::load_after(meta, self.state().as_deref()) {
             Ok(Some(state)) if state.applied.get() < self.floor.load(Ordering::Relaxed) => {}
             Ok(Some(state)) => {
                 let versioned = state.kept_tables().filter(|table| {
@@ -191,8 +193,14 @@ impl ClusterView {
     /// The table with this name.
     pub(crate) fn table(&self, name: &str) -> Result<Arc<Table>, RequestError> {
         let state = self.state.load();
-        let found = state.as_ref().and_then(|state| state.tables.get(name));
+        let found =
+            state.as_ref().and_then(|state| state.tables.get(name)).filter(|_| !is_private(name));
         found.cloned().ok_or_else(|| RequestError::UnknownTable { name: name.to_owned() })
+    }
+
+    /// The schema of a table, if it is typed.
+    pub(crate) fn schema(&self, table: TableId) -> Option<Arc<Schema>> {
+        self.state.load().as_ref()?.schema(table).cloned()
     }
 
     /// The service that owns a table, if any. Only its functions may write to the table.
@@ -215,10 +223,11 @@ impl ClusterView {
         self.state.load().as_ref()?.rules.wanted.feeds.get(&table).copied()
     }
 
-    /// All tables, sorted by name.
+    /// All tables except private copies, sorted by name.
     pub(crate) fn tables(&self) -> Vec<Arc<Table>> {
         let state = self.state.load();
-        state.as_ref().map_or_else(Vec::new, |state| state.tables.values().cloned().collect())
+        let all = state.iter().flat_map(|state| state.tables.values());
+        all.filter(|table| !is_private(&table.name)).cloned().collect()
     }
 }
 

@@ -143,6 +143,9 @@ impl TableIndexes {
             MetaReply::Refused { refusal: MetaRefusal::UnknownTable } => {
                 return Err(RequestError::UnknownTable { name: table.to_owned() });
             }
+            MetaReply::Refused { refusal: MetaRefusal::Typed { reason } } => {
+                return Err(RequestError::rejected(reason));
+            }
             other => return Err(unexpected(&other)),
         };
         self.catalog.try_install_rules().await;

@@ -124,7 +124,10 @@ impl IndexStatus {
             shards_ready: 0,
             rows: 0,
             bytes: 0,
-            problem: index.problem(&table.options.columns),
+            problem: index.problem(&table.options.columns).or_else(|| {
+                (!index.is_enabled())
+                    .then(|| "it is rebuilt when the schema change ends".to_owned())
+            }),
             is_stalled: false,
         }
     }

@@ -11,7 +11,7 @@ use breccia_service::meta::rules::RulesChange;
 use breccia_service::rules::TableRules;
 use breccia_types::kv::KvWrite;
 use breccia_types::table::live_name;
-use breccia_types::{Level, RequestError, Right, ShardId, Table, TableId};
+use breccia_types::{Level, Outcome, Rejected, RequestError, Right, ShardId, Table, TableId};
 use futures::future::BoxFuture;
 use tokio::time::{sleep, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
@@ -121,7 +121,17 @@ impl Node {
         if state.rules.installed >= revision {
             return Ok(());
         }
-        self.send_rules(&state.rules.wanted).await?;
+        let changes = state.rules_since(state.rules.installed).command();
+        let written = self.command_everywhere(&changes).await;
+        // After a recovery, a shard may lack schemas that it once had.
+        let lacks_schemas = written.iter().any(|(_, outcomes)| {
+            matches!(outcomes.as_deref(), Ok([Err(Rejected::Missing { .. })]))
+        });
+        if lacks_schemas {
+            self.send_rules(&state.rules_since(0)).await?;
+        } else {
+            all_applied(written)?;
+        }
         let write = MetaWrite::Rules { change: RulesChange::Installed { revision } };
         self.inner.cluster.meta.change(&write).await.map(drop)
     }
@@ -137,10 +147,7 @@ impl Node {
     }
 
     pub(crate) async fn send_rules(&self, rules: &TableRules) -> Result<(), RequestError> {
-        let written = self.command_everywhere(&rules.command()).await;
-        written.into_iter().try_for_each(|(shard, outcomes)| {
-            applied(shard, outcomes?.into_iter().next()).map(drop)
-        })
+        all_applied(self.command_everywhere(&rules.command()).await)
     }
 
     pub(crate) async fn remove_rows(&self, table: &Table) -> Result<(), RequestError> {
@@ -221,8 +228,19 @@ impl Node {
 
     fn has_expired_copy(&self) -> bool {
         let (state, now) = (self.inner.shared.view.state(), self.clock().now());
-        state.is_some_and(|state| state.previous.values().any(|copy| copy.kept_until <= now))
+        state.is_some_and(|state| {
+            state.previous.values().any(|copy| copy.kept_until <= now)
+                || state.rules.typed.expired(now).next().is_some()
+        })
     }
+}
+
+fn all_applied(
+    written: Vec<(ShardId, Result<Vec<Outcome>, RequestError>)>,
+) -> Result<(), RequestError> {
+    written
+        .into_iter()
+        .try_for_each(|(shard, outcomes)| applied(shard, outcomes?.into_iter().next()).map(drop))
 }
 
 #[cfg(test)]

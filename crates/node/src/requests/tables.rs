@@ -5,9 +5,8 @@ use std::time::Duration;
 
 use breccia_router::{Consistency, LocalShards};
 use breccia_service::meta::inferred::{self, InferColumns};
-use breccia_service::meta::{MetaError, MetaRefusal, MetaReply, MetaWrite};
+use breccia_service::meta::{MetaError, MetaReply, MetaWrite};
 use breccia_types::kv::KvWrite;
-use breccia_types::limits::TABLES_MAX;
 use breccia_types::redis::Database;
 use breccia_types::table::{PREVIOUS_SUFFIX, STAGED_SUFFIX, check_name};
 use breccia_types::{Column, Level, Partition, RequestError, Right, ShardId, Table, TableOptions};
@@ -15,7 +14,7 @@ use futures::future::BoxFuture;
 use tokio::time::timeout;
 
 use crate::base::context;
-use crate::base::meta::unexpected;
+use crate::base::meta::{table_error, unexpected};
 use crate::cluster::upgrade::upgrade_unfinished;
 use crate::node::Node;
 use crate::requests::check::check;
@@ -338,9 +337,7 @@ impl Node {
             let writing: BoxFuture<'static, _> = Box::pin(async move {
                 match meta.submit(write.encode()).await? {
                     MetaReply::Table { table } => Ok(Arc::new(table)),
-                    MetaReply::Refused { refusal: MetaRefusal::UnknownTable } => {
-                        Err(RequestError::UnknownTable { name: write.name })
-                    }
+                    MetaReply::Refused { refusal } => Err(table_error(&write.name, refusal)),
                     other => Err(unexpected(&other)),
                 }
             });
@@ -467,17 +464,9 @@ impl Node {
                 reason: reason.into(),
             });
         }
-        let name = || name.to_owned();
         match self.change_audited(write).await? {
             MetaReply::Table { table } => Ok(Arc::new(table)),
-            MetaReply::Refused { refusal } => Err(match refusal {
-                MetaRefusal::UnknownTable => RequestError::UnknownTable { name: name() },
-                MetaRefusal::TableExists => RequestError::TableExists { name: name() },
-                MetaRefusal::TableProtected => RequestError::TableProtected { name: name() },
-                MetaRefusal::TooManyTables => RequestError::TooManyTables { max: TABLES_MAX },
-                MetaRefusal::Superseded => RequestError::Busy { shard: ShardId::META },
-                other => unexpected(&other),
-            }),
+            MetaReply::Refused { refusal } => Err(table_error(name, refusal)),
             other => Err(unexpected(&other)),
         }
     }

@@ -19,6 +19,7 @@ mod fetching;
 
 mod moment;
 mod table;
+mod typed;
 mod verifying;
 
 mod blocking;

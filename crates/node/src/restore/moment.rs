@@ -22,6 +22,7 @@ use super::blocking::Blocking;
 use super::error::RestoreError;
 use super::scratch::Scratch;
 use super::source::{BackupSource, Fetcher};
+use super::typed::RecordedSchema;
 
 /// The most by which the timestamp of a command after a backup can precede the backup's own.
 const CLOCK_MARGIN: Duration = Duration::from_secs(2 * 60);
@@ -94,6 +95,14 @@ impl Replay {
         let shards = later.data_shards();
         let scratch = Blocking::with_room_for(scratch_dir, &later, &shards, Some(0)).await?;
         Ok(Self { interval, later, scratch, table, feed, parent: None })
+    }
+
+    /// Brings the schema of the earlier backup forward to the moment.
+    pub(super) async fn advance(
+        &mut self,
+        schema: RecordedSchema,
+    ) -> Result<RecordedSchema, RestoreError> {
+        schema.advance(&self.scratch, &mut self.later, self.interval.moment).await
     }
 
     /// The shards of the later backup, in the order of their slots.

@@ -9,11 +9,12 @@ use breccia_backup::Summary;
 use breccia_redis::batch;
 use breccia_redis::transfer::{PART_MEMBERS_MAX, export_command};
 use breccia_service::kv;
+use breccia_service::meta::rules::typed::{RestoredSchema, is_private};
 use breccia_store::Engine;
 use breccia_types::kv::{Page, Row, RowVersion, Scan};
 use breccia_types::read::{KvRead, KvReadReply, ReadOperation};
 use breccia_types::redis::Database;
-use breccia_types::{Index, ShardId, Table, TableKind, Timestamp};
+use breccia_types::{Index, ShardId, Table, TableKind, Timestamp, Violation};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 
@@ -22,6 +23,7 @@ use super::error::RestoreError;
 use super::moment::{Interval, Replay};
 use super::scratch::Scratch;
 use super::source::{BackupSource, Fetcher, OnProgress};
+use super::typed::{RecordedSchema, TypedRows};
 use crate::base::member_page::MemberPage;
 
 /// The maximum number of rows in a page. The usual limit on the bytes of a page also applies.
@@ -38,6 +40,7 @@ pub struct BackupTable {
     service: Option<String>,
     feed_retention: Option<Duration>,
     indexes: Vec<Index>,
+    typed: Option<Box<TypedRows>>,
     replay: Option<Box<Replay>>,
 }
 
@@ -64,7 +67,8 @@ impl BackupTable {
             let state = state?;
             let owned =
                 |table: &Arc<Table>| (Arc::clone(table), state.owners.get(&table.id).cloned());
-            Ok((fetcher.summary().clone(), state.tables.values().map(owned).collect()))
+            let tables = state.tables.values().filter(|table| !is_private(&table.name));
+            Ok((fetcher.summary().clone(), tables.map(owned).collect()))
         })
     }
 
@@ -125,20 +129,37 @@ impl BackupTable {
                 )),
                 None => RestoreError::UnknownTable { backup, name: name.clone() },
             })?;
+            let mut schema = RecordedSchema::read(&scratch, &fetcher, &state, table.id).await?;
             let mut replay = None;
             if let Some(interval) = interval {
                 let opening =
                     Replay::open((source, interval), &state, Arc::clone(&table), scratch_dir);
-                replay = Some(Box::new(opening.await?));
+                let mut opened = Box::new(opening.await?);
+                schema = opened.advance(schema).await?;
+                replay = Some(opened);
             }
-            Ok((state, table, replay))
+            Ok((state, table, replay, schema))
         };
         match finding.await {
-            Ok((state, table, replay)) => {
+            Ok((state, mut table, replay, schema)) => {
                 let service = state.owners.get(&table.id).cloned();
                 let feed_retention = state.rules.retention(table.id);
-                let indexes = state.rules.indexes(table.id).to_vec();
-                Ok(Self { fetcher, scratch, table, service, feed_retention, indexes, replay })
+                let mut indexes = state.rules.indexes(table.id).to_vec();
+                let typed = schema.into_rows().map(Box::new);
+                if let Some(typed) = &typed {
+                    table = Arc::new(typed.describe(&table));
+                    indexes = typed.indexes(&state, &table);
+                }
+                Ok(Self {
+                    fetcher,
+                    scratch,
+                    table,
+                    service,
+                    feed_retention,
+                    indexes,
+                    typed,
+                    replay,
+                })
             }
             Err(error) => {
                 scratch.close().await;
@@ -164,6 +185,12 @@ impl BackupTable {
     #[must_use]
     pub fn description(&self) -> &Table {
         &self.table
+    }
+
+    /// Whether the table had a schema, which [`BackupPages::schema`] then returns.
+    #[must_use]
+    pub const fn is_typed(&self) -> bool {
+        self.typed.is_some()
     }
 
     /// Returns the service that owned the table at the time of the backup, if any.
@@ -201,6 +228,9 @@ impl BackupTable {
             prefix,
             |scan| ReadOperation::Scan { scan, bytes_max: u32::MAX },
             |reply| if let KvReadReply::Page(page) = reply { Some(page) } else { None },
+            |typed, row: &mut Row, is_replayed| {
+                typed.restore(&row.key, &mut row.value, is_replayed)
+            },
         )
     }
 
@@ -218,6 +248,11 @@ impl BackupTable {
             prefix,
             |scan| ReadOperation::ScanVersions { scan, bytes_max: u32::MAX },
             |reply| if let KvReadReply::VersionPage(page) = reply { Some(page) } else { None },
+            // An old version may predate a constraint.
+            |typed, it: &mut RowVersion, _| match &mut it.value {
+                Some(value) => typed.restore(&it.key, value, false),
+                None => Ok(()),
+            },
         ))
     }
 
@@ -226,8 +261,9 @@ impl BackupTable {
         prefix: Bytes,
         operation: fn(Scan) -> ReadOperation,
         page_of: fn(KvReadReply) -> Option<Page<R>>,
+        restore: RestoreRow<R>,
     ) -> BackupPages<R> {
-        let Self { mut fetcher, scratch, table, replay, .. } = self;
+        let Self { mut fetcher, scratch, table, typed, replay, .. } = self;
         // The meta shard was read when the table was opened.
         fetcher.finish_shard();
         BackupPages {
@@ -242,6 +278,8 @@ impl BackupTable {
             table,
             operation,
             page_of,
+            typed,
+            restore,
         }
     }
 }
@@ -268,7 +306,12 @@ pub struct BackupPages<R> {
     scan: Scan,
     operation: fn(Scan) -> ReadOperation,
     page_of: fn(KvReadReply) -> Option<Page<R>>,
+    typed: Option<Box<TypedRows>>,
+    restore: RestoreRow<R>,
 }
+
+/// Brings a row into the form of its schema. The flag says whether changes were replayed.
+type RestoreRow<R> = fn(&mut TypedRows, &mut R, bool) -> Result<(), Box<Violation>>;
 
 impl<R: Send + 'static> BackupPages<R> {
     /// Returns the next page, which is never empty, or `None` after the last one. A call takes long
@@ -298,7 +341,8 @@ impl<R: Send + 'static> BackupPages<R> {
                     kv::read(data.as_ref(), at, &read).map_err(|error| of.store_error(error))
                 });
                 let page = (self.page_of)(reading.await?);
-                let page = page.ok_or_else(|| of.unreadable("a scan returned no page"))?;
+                let mut page = page.ok_or_else(|| of.unreadable("a scan returned no page"))?;
+                self.restore_typed(&mut page.rows)?;
                 self.scan.cursor = page.cursor;
                 if self.scan.cursor.is_none() {
                     self.shards.pop_front();
@@ -318,6 +362,31 @@ impl<R: Send + 'static> BackupPages<R> {
             }
             Ok(None)
         })
+    }
+
+    /// Returns the schema of the rows, if the table was typed. After the last page, its counters
+    /// are at or above the identities of all rows.
+    #[must_use]
+    pub fn schema(&self) -> Option<&RestoredSchema> {
+        self.typed.as_ref().map(|typed| &typed.restored)
+    }
+
+    fn restore_typed(&mut self, rows: &mut [R]) -> Result<(), RestoreError> {
+        let Some(typed) = &mut self.typed else { return Ok(()) };
+        for row in rows {
+            // Near the end of a phase, the timestamps of the meta shard and a data shard can
+            // disagree.
+            if let Err(violation) = (self.restore)(typed, row, self.replay.is_some())
+                && let Some(replay) = &self.replay
+            {
+                return Err(replay.interval.not_covered(&format!(
+                    "the schema of table {} was changing ({violation}), so choose a moment a few \
+                     seconds earlier or later",
+                    self.table.name
+                )));
+            }
+        }
+        Ok(())
     }
 }
 

@@ -41,6 +41,7 @@ mod tables;
 mod tasks;
 mod transactions;
 mod traps;
+mod typed_catalog;
 mod watching;
 
 use std::time::Duration;

@@ -1,5 +1,6 @@
 //! Backups that are restored as new clusters, verified, and read without a cluster.
 
+mod schemas;
 mod together;
 mod whole_transactions;
 

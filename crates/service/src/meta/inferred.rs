@@ -61,6 +61,9 @@ impl InferColumns {
 /// # Errors
 /// [`MetaError`] if the meta shard cannot be read.
 pub fn read(shard: &dyn Reader, table: &Table) -> Result<Option<Vec<String>>, MetaError> {
+    if shard.get(&key::own(&records::schema_rule(table.id)))?.is_some() {
+        return Ok(Some(Vec::new()));
+    }
     let Some(stored) = shard.get(&key::own(&records::inferred(table.id)))? else { return Ok(None) };
     let types = HashMap::<_, _>::from_iter(decode::<Record>(&stored)?);
     let columns = table.options.columns.iter();

@@ -276,6 +276,15 @@ pub enum MetaReply {
         /// The number of the backup or drill that will satisfy the request.
         number: u64,
     },
+    /// Values of an identity column were reserved. There are none if the column has run out.
+    Reserved {
+        /// The value before the first one.
+        after: i64,
+        /// The last value.
+        last: i64,
+        /// The epoch until whose end the values may be used.
+        epoch: i64,
+    },
     /// The change was rejected.
     Refused {
         /// The reason for the rejection.
@@ -329,6 +338,11 @@ pub enum MetaRefusal {
     /// Another coordinator has begun or ended a backup or a drill in the meantime, or another node
     /// has changed the schema or the Lua libraries, or is switching the table.
     Superseded,
+    /// The schema of the table does not allow the change.
+    Typed {
+        /// The message for the user.
+        reason: String,
+    },
     /// The table cannot have the index.
     Index {
         /// The reason.

@@ -11,6 +11,9 @@
 //! mi | table id, u32 BE  -> the columns whose types an import chose
 //! mP | table name        -> the table that the last publish has replaced
 //! mr          -> the table rules: change feeds and retired tables
+//! mT | table id, u32 BE  -> the schema of a typed table
+//! mI | table id, u32 BE  -> the counters of the identities of a table and its copies
+//! mH | expiry, i64 BE | table id, u32 BE  -> a recent schema of a table with a feed
 //! mS | service name      -> the stored schema of a service
 //! mf | function name                        -> a function
 //! mw | function name | 0 | version, u64 BE  -> its module, as it was deployed
@@ -29,6 +32,8 @@
 //! mq          -> the placement of the meta shard
 //! ```
 
+mod typed;
+
 use breccia_ring::Placement;
 use breccia_store::Transaction;
 use breccia_types::limits::USERS_MAX;
@@ -39,6 +44,7 @@ use breccia_types::{
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+pub(super) use self::typed::{counters, schema_rule};
 use super::backups::BackupRecord;
 use super::disabled::{self, DisabledMethod};
 use super::maintenance::{MaintenanceRecord, MaintenanceScope};
@@ -59,6 +65,9 @@ pub(super) const OWNERS: &[u8] = b"mo";
 pub(super) const INFERRED: &[u8] = b"mi";
 pub(super) const PREVIOUS: &[u8] = b"mP";
 pub(super) const RULES: &[u8] = b"mr";
+pub(super) const TABLE_SCHEMAS: &[u8] = b"mT";
+pub(super) const COUNTERS: &[u8] = b"mI";
+pub(super) const SCHEMA_HISTORY: &[u8] = b"mH";
 pub(super) const SCHEMAS: &[u8] = b"mS";
 pub(super) const FUNCTIONS: &[u8] = b"mf";
 pub(super) const USERS: &[u8] = b"mu";
@@ -98,6 +107,14 @@ impl<'r, 't> Records<'r, 't> {
 
     pub(super) fn put_cluster(&mut self, cluster: &ClusterRecord) {
         self.put(CLUSTER, cluster);
+    }
+
+    pub(super) fn take_table_id(&mut self) -> Result<TableId, MetaError> {
+        let mut cluster = self.cluster()?;
+        let id = cluster.next_table;
+        cluster.next_table = TableId::new(id.get().saturating_add(1));
+        self.put_cluster(&cluster);
+        Ok(id)
     }
 
     pub(super) fn configure(&mut self, settings: Settings) -> Result<(), MetaError> {

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use breccia_ring::{Placement, Weight};
+use breccia_schema::Schema;
 use breccia_store::transaction::own_records;
 use breccia_store::{Reader, ShardBatch, StoreError, Transaction, key};
 use breccia_types::access::TokenId;
@@ -26,6 +27,8 @@ use super::restore::RestoreRecord;
 use super::rules::{PreviousTable, RulesRecord};
 use super::{DisabledMethod, NodePreferences, PlacementOf, StoredSchema, decode, encode};
 use crate::machine::read_applied;
+use crate::rules::TableRules;
+use crate::schema_rules::SchemaRule;
 use crate::service::WriteError;
 use crate::upgrade;
 
@@ -62,6 +65,8 @@ pub struct ClusterState {
     pub previous: BTreeMap<String, PreviousTable>,
     /// The change feeds, the indexes and the retired tables.
     pub rules: RulesRecord,
+    /// The schemas of the typed tables.
+    pub typed: BTreeMap<TableId, SchemaRule>,
     /// The functions, by name.
     pub functions: BTreeMap<String, Arc<Function>>,
     /// Whether users must sign in.
@@ -217,6 +222,17 @@ impl ClusterState {
     /// # Errors
     /// [`MetaError`].
     pub fn load(shard: &dyn Reader) -> Result<Option<Self>, MetaError> {
+        Self::load_after(shard, None)
+    }
+
+    /// Like [`ClusterState::load`], and shares the unchanged schemas with an earlier state.
+    ///
+    /// # Errors
+    /// [`MetaError`].
+    pub fn load_after(
+        shard: &dyn Reader,
+        earlier: Option<&Self>,
+    ) -> Result<Option<Self>, MetaError> {
         // Check the level before reading records that an older version might misinterpret.
         let level = upgrade::level_of(shard)?;
         let Some(stored) = shard.get(&key::own(records::CLUSTER))? else {
@@ -250,10 +266,11 @@ impl ClusterState {
         let periods = shard.get(&key::own(records::MAINTENANCE))?;
         let disabled = shard.get(&key::own(records::DISABLED))?;
         let libraries = shard.get(&key::own(records::LIBRARIES))?;
-        let rules = shard.get(&key::own(records::RULES))?;
+        let rules = load_all::<RulesRecord>(shard, records::RULES)?.pop().unwrap_or_default();
         let previous = load_all::<PreviousTable>(shard, records::PREVIOUS)?;
         Ok(Some(Self {
-            rules: rules.map(|stored| decode(&stored)).transpose()?.unwrap_or_default(),
+            typed: load_typed(shard, &rules, earlier)?,
+            rules,
             previous: previous.into_iter().map(|it| (it.table.name.clone(), it)).collect(),
             libraries: Arc::new(libraries.map(|it| decode(&it)).transpose()?.unwrap_or_default()),
             disabled: disabled.map(|stored| decode(&stored)).transpose()?.unwrap_or_default(),
@@ -283,6 +300,21 @@ impl ClusterState {
             meta_placement: load_placement(shard, PlacementOf::Meta)?,
             backups: backups.map(|stored| decode(&stored)).transpose()?.unwrap_or_default(),
         }))
+    }
+
+    /// Returns the schema of a table, if it is typed.
+    #[must_use]
+    pub fn schema(&self, table: TableId) -> Option<&Arc<Schema>> {
+        self.typed.get(&table).map(|rule| &rule.schema)
+    }
+
+    /// Returns the wanted rules, with the schemas that have changed since a revision.
+    #[must_use]
+    pub fn rules_since(&self, revision: u64) -> TableRules {
+        let wanted = &self.rules.wanted;
+        let changed = wanted.typed.iter().filter(|(_, stamp)| **stamp > revision);
+        let schemas = changed.filter_map(|(id, _)| Some((*id, self.typed.get(id)?.clone())));
+        TableRules { schemas: schemas.collect(), ..wanted.clone() }
     }
 
     /// Whether leaders are moved and shards are split because of load. Nodes of earlier releases
@@ -336,6 +368,23 @@ fn load_all<T: for<'de> Deserialize<'de>>(
 ) -> Result<Vec<T>, MetaError> {
     let found: Vec<(Vec<u8>, Bytes)> = own_records(shard, prefix, usize::MAX)?;
     found.iter().map(|(_, stored)| decode(stored)).collect()
+}
+
+fn load_typed(
+    shard: &dyn Reader,
+    rules: &RulesRecord,
+    earlier: Option<&ClusterState>,
+) -> Result<BTreeMap<TableId, SchemaRule>, MetaError> {
+    let mut typed = BTreeMap::new();
+    for (table, stamp) in &rules.wanted.typed {
+        let unchanged = earlier.filter(|state| state.rules.wanted.typed.get(table) == Some(stamp));
+        if let Some(rule) = unchanged.and_then(|state| state.typed.get(table)) {
+            typed.insert(*table, rule.clone());
+        } else if let Some(stored) = shard.get(&key::own(&records::schema_rule(*table)))? {
+            typed.insert(*table, decode(&stored)?);
+        }
+    }
+    Ok(typed)
 }
 
 fn load_owners(shard: &dyn Reader) -> Result<BTreeMap<TableId, String>, MetaError> {

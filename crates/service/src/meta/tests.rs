@@ -1,3 +1,5 @@
+mod typed;
+
 use std::sync::Arc;
 
 use breccia_ring::{ReplicaPlace, Step};

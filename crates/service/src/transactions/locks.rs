@@ -10,6 +10,7 @@ use bytes::Bytes;
 
 use super::holders::Holders;
 use super::{Attempt, Claim, Decision, LockMode};
+use crate::frozen;
 
 /// A handle to the [`LockTable`] of a shard. Clones share the table.
 ///
@@ -35,6 +36,7 @@ pub struct LockTable {
     pub(super) part_bytes: usize,
     pub(super) mark: u64,
     pub(super) tables_with_feeds: BTreeSet<TableId>,
+    pub(super) frozen: BTreeSet<TableId>,
 }
 
 /// The locks and pending writes of one attempt in one shard.
@@ -82,7 +84,8 @@ impl Locks {
     pub(crate) fn update<T>(&self, change: impl FnOnce(&mut LockTable) -> T) -> T {
         let mut table = self.0.table.write().unwrap_or_else(PoisonError::into_inner);
         let result = change(&mut table);
-        self.0.has_locks.store(!table.parts.is_empty(), Ordering::Release);
+        let has_locks = !table.parts.is_empty() || !table.frozen.is_empty();
+        self.0.has_locks.store(has_locks, Ordering::Release);
         result
     }
 }
@@ -91,7 +94,8 @@ impl LockTable {
     /// Whether the shard would now reject a command with this claim.
     #[must_use]
     pub fn blocks(&self, claim: &Claim) -> bool {
-        self.holders.block(claim, &Holders::default(), &self.tables_with_feeds)
+        frozen::blocks(&self.frozen, claim)
+            || self.holders.block(claim, &Holders::default(), &self.tables_with_feeds)
     }
 
     /// Whether a part has a write for a row.

@@ -109,7 +109,8 @@ impl LockTable {
     pub fn load(shard: &dyn breccia_store::Reader) -> Result<Self, StoreError> {
         let transaction = Transaction::new(shard);
         let tables_with_feeds = Feeds::of(&transaction)?.tables().collect();
-        let mut table = Self { tables_with_feeds, ..Self::default() };
+        let frozen = crate::frozen::installed(&transaction)?;
+        let mut table = Self { tables_with_feeds, frozen, ..Self::default() };
         let Some(Summary { mark, floor }) = Summary::read(shard)? else { return Ok(table) };
         table.mark = mark;
         scan(&transaction, DECISION, floor, |key, value| {

@@ -9,6 +9,7 @@ use breccia_types::{TableId, Timestamp};
 use super::holders::{Holders, effective_mode};
 use super::records::Summary;
 use super::{Attempt, Claim, Decision, LockMode, LockTable, Part};
+use crate::frozen;
 
 /// A lock table together with the changes of the batch so far. The table itself is never copied.
 pub(crate) struct WorkingLocks<'l> {
@@ -25,6 +26,7 @@ pub(crate) struct LockChanges {
     part_bytes: usize,
     mark: u64,
     tables_with_feeds: Option<BTreeSet<TableId>>,
+    frozen: Option<BTreeSet<TableId>>,
     /// Whether a command that had to wait may now succeed.
     pub(crate) releases_locks: bool,
 }
@@ -36,12 +38,13 @@ impl<'l> WorkingLocks<'l> {
         Self { base, changes }
     }
 
-    pub(crate) const fn is_empty(&self) -> bool {
-        self.changes.part_bytes == 0
+    pub(crate) fn is_empty(&self) -> bool {
+        self.changes.part_bytes == 0 && self.frozen().is_empty()
     }
 
     pub(crate) fn blocks(&self, claim: &Claim) -> bool {
-        self.base.holders.block(claim, &self.changes.holders, self.tables_with_feeds())
+        frozen::blocks(self.frozen(), claim)
+            || self.base.holders.block(claim, &self.changes.holders, self.tables_with_feeds())
     }
 
     pub(super) fn effective_mode(&self, table: TableId, mode: LockMode) -> LockMode {
@@ -55,6 +58,22 @@ impl<'l> WorkingLocks<'l> {
     pub(crate) fn set_tables_with_feeds(&mut self, tables: BTreeSet<TableId>) {
         self.changes.tables_with_feeds = Some(tables);
         self.changes.releases_locks = true;
+    }
+
+    fn frozen(&self) -> &BTreeSet<TableId> {
+        self.changes.frozen.as_ref().unwrap_or(&self.base.frozen)
+    }
+
+    pub(crate) fn set_frozen(&mut self, tables: BTreeSet<TableId>) {
+        self.changes.frozen = Some(tables);
+    }
+
+    /// Whether a table is frozen, and no part has a write for it.
+    pub(crate) fn is_final(&self, table: TableId) -> bool {
+        let attempts = self.base.parts.keys().chain(self.changes.parts.keys());
+        let mut rows =
+            attempts.filter_map(|attempt| self.part(attempt)).flat_map(|part| &part.rows);
+        self.frozen().contains(&table) && !rows.any(|row| row.table == table && row.write.is_some())
     }
 
     pub(super) const fn part_bytes(&self) -> usize {
@@ -98,7 +117,8 @@ impl<'l> WorkingLocks<'l> {
     pub(crate) fn into_changes(self, transaction: &mut Transaction<'_>) -> Option<LockChanges> {
         let Self { base, changes } = self;
         if changes.parts.is_empty() && changes.decisions.is_empty() {
-            return changes.tables_with_feeds.is_some().then_some(changes);
+            let has_rules = changes.tables_with_feeds.is_some() || changes.frozen.is_some();
+            return has_rules.then_some(changes);
         }
         let floor = earliest_expiry(&base.parts, &changes.parts)
             .min(earliest_expiry(&base.decisions, &changes.decisions));
@@ -114,6 +134,9 @@ impl LockChanges {
         table.holders.absorb(self.holders);
         table.part_bytes = self.part_bytes;
         table.mark = self.mark;
+        if let Some(tables) = self.frozen {
+            table.frozen = tables;
+        }
         if let Some(tables) = self.tables_with_feeds {
             table.tables_with_feeds = tables;
         }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use breccia_api::v1::replacement_server::Replacement;
 use breccia_api::{millis, v1};
+use breccia_node::typed::RestoredSchema;
 use breccia_node::{LoadStep, PublishOptions, Switched};
 use breccia_types::{RequestError, TableId, TableOptions, Timestamp};
 use tonic::Request;
@@ -18,6 +19,7 @@ impl Replacement for App {
         publish [Manage]: v1::PublishRequest => v1::SwitchResponse,
         publish_if [Manage]: v1::PublishIfRequest => v1::SwitchResponse,
         record_load [Manage]: v1::RecordLoadRequest => v1::RecordLoadResponse,
+        restore_schema [Manage]: v1::RestoreSchemaRequest => v1::RestoreSchemaResponse,
         rollback [Manage]: v1::RollbackRequest => v1::SwitchResponse,
         list_previous []: v1::ListPreviousRequest => v1::ListPreviousResponse,
     }
@@ -71,6 +73,16 @@ async fn record_load(
     let staged = TableId::new(staged_id);
     let recorded = breccia_node::record_load(&app.node, &table, staged, load, step).await?;
     Ok(v1::RecordLoadResponse { recorded })
+}
+
+async fn restore_schema(
+    app: App,
+    request: Request<v1::RestoreSchemaRequest>,
+) -> Result<v1::RestoreSchemaResponse> {
+    let v1::RestoreSchemaRequest { table, staged_id, schema } = request.into_inner();
+    let restored = schema.as_deref().map(RestoredSchema::from_json).transpose()?;
+    app.node.typed_tables().restore_schema(&table, TableId::new(staged_id), restored).await?;
+    Ok(v1::RestoreSchemaResponse {})
 }
 
 async fn rollback(app: App, request: Request<v1::RollbackRequest>) -> Result<v1::SwitchResponse> {

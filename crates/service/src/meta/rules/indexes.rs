@@ -157,9 +157,9 @@ impl Changing<'_, '_, '_> {
         self.stage_indexes(live, copy)
     }
 
-    /// Adapts the indexes of a table to its new schema. An index is disabled while one of its columns
-    /// is being filled or cast, because entries are computed from the stored rows, which have two
-    /// forms. A rename keeps the entries.
+    /// Adapts the indexes of a table to its new schema. An index is disabled while one of its
+    /// columns is being filled or cast, because entries are computed from the stored rows, which
+    /// have two forms. A rename keeps the entries.
     pub(super) fn follow_schema(
         &mut self,
         table: &Table,

@@ -40,9 +40,9 @@ use crate::units::{parse_moment, show_instant};
 #[command(
     allow_missing_positional = true,
     after_help = "\
-The table is restored with its options, columns, indexes, expiry times and versions. The command \
-reads the store itself, one shard at a time, so the directory TMPDIR needs room for the largest \
-shard.
+The table is restored with its options, columns or schema, indexes, expiry times and versions. \
+The command reads the store itself, one shard at a time, so the directory TMPDIR needs room for \
+the largest shard.
 
 The rows are loaded into the copy NAME:next, which then replaces the table at once. A Redis \
 database, a service's table, an existing empty table, and any table during an upgrade are written \
@@ -110,7 +110,12 @@ pub(super) async fn run(args: RestoreArgs, server_args: &ServerArgs) -> Result<E
         let target = staged.insert(target);
         let load_name = format!("restore of backup {}", backup.number);
         let load = StagedLoad::whole(&server, target, &load_name).await?;
+        target::remove_schema(&server, &plan, target).await?;
         let copied = copy_into(&server, table, &plan, target).await?;
+        if let Some(schema) = &copied.schema {
+            let schema = serde_json::to_string(schema)?;
+            server.ask(server.restore_schema(name, id, Some(schema))).await?;
+        }
         load.finish(&server).await?;
         advice = format!(
             "the rows are loaded: if `breccia table list` still shows {name}:next, `breccia \
@@ -153,6 +158,7 @@ async fn prepare(args: RestoreArgs, server: &Server) -> Result<(BackupTable, Pla
         name: args.table.clone(),
         options: table.description().options.clone(),
         service: table.service().map(str::to_owned),
+        is_typed: table.is_typed(),
     };
     // Inspecting a Redis database would already create its table.
     plan::check_names(&original, name).map_err(Failure::fix)?;
@@ -170,8 +176,14 @@ async fn prepare(args: RestoreArgs, server: &Server) -> Result<(BackupTable, Pla
     if server.ask_if_offered(server.previous_copies()).await?.is_some() {
         plan.stage_if_possible();
     }
+    if table.is_typed() && !plan.is_staged {
+        return Err(Failure::fix(
+            "a typed table cannot be restored into this cluster before its upgrade",
+        )
+        .into());
+    }
     target::check_permissions(server, &plan).await?;
-    if args.at.is_some() {
+    if args.at.is_some() && !table.is_typed() {
         plan.notes.extend(moment::note_on_columns(server, &original).await);
     }
     drop(bar);

@@ -13,6 +13,8 @@ pub(super) struct Definition {
     pub(super) options: TableOptions,
     /// The service that owns the table.
     pub(super) service: Option<String>,
+    /// Whether the table has a schema that must be restored.
+    pub(super) is_typed: bool,
 }
 
 /// The table that has the target's name in the cluster.
@@ -63,11 +65,12 @@ impl Plan {
         check_services(original, name, existing).map_err(Failure::fix)?;
         let has_service = current.is_some_and(|current| current.service.is_some());
         let (options, notes) = target_options(original, current);
-        let has_options = current.is_some_and(|current| current.options == options);
+        // Only a staged copy can be given a schema.
+        let has_options = !original.is_typed && current.is_some_and(|it| it.options == options);
         let preparation = match existing {
             None => Preparation::Create,
             Some(it) if it.is_empty && (has_options || is_redis(name)) => Preparation::Keep,
-            Some(existing) if !may_replace => return Err(occupied(existing)),
+            Some(existing) if !may_replace => return Err(occupied(original, existing)),
             Some(_) if has_service || is_redis(name) => Preparation::Clear,
             Some(_) => Preparation::Recreate,
         };
@@ -110,7 +113,7 @@ fn check_services(
     name: &str,
     existing: Option<&Existing>,
 ) -> Result<(), String> {
-    let Definition { name: from, options, service } = original;
+    let Definition { name: from, options, service, .. } = original;
     if options.partition == Partition::SECOND_COMPONENT {
         return Err(format!(
             "{from} is an index: restore the table that it indexes, which also updates the index"
@@ -175,9 +178,12 @@ fn target_options(
     (options, notes)
 }
 
-fn occupied(existing: &Existing) -> Failure {
+fn occupied(original: &Definition, existing: &Existing) -> Failure {
     let Definition { name, options, .. } = &existing.definition;
     let problem = match options.kind {
+        _ if existing.is_empty && original.is_typed => {
+            "no rows, but cannot be given the backup's schema"
+        }
         _ if existing.is_empty => "other options or columns than in the backup",
         TableKind::Versioned => "versions or deletions, which could hide the restored rows",
         _ => "rows",
@@ -197,7 +203,12 @@ mod tests {
     fn table(text: &str) -> Definition {
         let words: Vec<_> = text.split(' ').collect();
         let options = TableOptions { kind: words[1].parse().unwrap(), ..TableOptions::default() };
-        Definition { name: words[0].into(), options, service: words.get(2).map(|it| (*it).into()) }
+        Definition {
+            name: words[0].into(),
+            options,
+            is_typed: false,
+            service: words.get(2).map(|it| (*it).into()),
+        }
     }
 
     #[test]

@@ -3,6 +3,7 @@
 use anyhow::{Context, Result};
 use breccia_client::{Expiry, ImportRow};
 use breccia_node::restore::{BackupPages, BackupTable};
+use breccia_node::typed::RestoredSchema;
 use breccia_store::collection::json::has_members;
 use breccia_types::kv::{Row, RowVersion};
 use breccia_types::limits::VALUE_BYTES_MAX;
@@ -22,6 +23,8 @@ pub(super) struct Copied {
     pub(super) rows: u64,
     /// The number of rows that were left out, because they have expired since the backup.
     pub(super) expired: u64,
+    /// The schema of the rows, if the table was typed.
+    pub(super) schema: Option<RestoredSchema>,
 }
 
 impl Copied {
@@ -58,7 +61,7 @@ async fn copy_versions(table: BackupTable, sender: &mut Sender<'_>) -> Result<Co
             }
         }
     }
-    Ok(copied)
+    Ok(Copied { schema: pages.schema().cloned(), ..copied })
 }
 
 async fn copy_rows(table: BackupTable, sender: &mut Sender<'_>) -> Result<Copied> {
@@ -81,7 +84,7 @@ async fn copy_rows(table: BackupTable, sender: &mut Sender<'_>) -> Result<Copied
             }
         }
     }
-    Ok(copied)
+    Ok(Copied { schema: pages.schema().cloned(), ..copied })
 }
 
 /// Sends a large Redis collection whose row is on the last page.

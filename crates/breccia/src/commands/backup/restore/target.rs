@@ -10,6 +10,7 @@ use super::sender::Sender;
 use crate::client::Server;
 use crate::commands::access::signed_in_user;
 use crate::commands::import::{existing, fixed_columns, set_columns};
+use crate::commands::index::definitions;
 use crate::exit::{Exit, Failure};
 
 /// Describes the table with this name, if the cluster has one.
@@ -24,7 +25,7 @@ pub(super) async fn inspect(server: &Server, name: &str) -> Result<Option<Existi
         TableKind::Versioned => server.ask(scan.version_pages().try_next()).await?.is_none(),
         _ => server.ask(scan.pages().try_next()).await?.is_none(),
     };
-    let definition = Definition { name: name.to_owned(), options, service };
+    let definition = Definition { name: name.to_owned(), options, service, is_typed: false };
     Ok(Some(Existing { definition, is_empty }))
 }
 
@@ -63,6 +64,30 @@ pub(super) async fn prepare(server: &Server, plan: &Plan) -> Result<Table, Failu
         sender.hand_over().await?;
     }
     Ok(table)
+}
+
+/// Removes the schema and the columns that a staged copy has inherited from a typed table. The rows
+/// are loaded without a schema, because an import would fill in defaults, and would reject old
+/// versions that predate a constraint.
+pub(super) async fn remove_schema(
+    server: &Server,
+    plan: &Plan,
+    staged: &Table,
+) -> Result<(), Failure> {
+    let staged = staged.description();
+    server.ask_if_offered(server.restore_schema(&plan.name, staged.id, None)).await?;
+    if staged.options != plan.options {
+        let key = Some(plan.options.key_template.clone().unwrap_or_default());
+        server.ask(server.set_columns(&staged.name, &plan.options.columns, key)).await?;
+        // An index on a column that was renamed since would take the name of the backup's index.
+        let is_restored = |name: &String| plan.options.columns.iter().any(|it| it.name == *name);
+        for index in definitions::of(server, &staged.name).await? {
+            if !index.columns.iter().all(is_restored) {
+                server.ask(server.drop_index(&staged.name, &index.name)).await?;
+            }
+        }
+    }
+    Ok(())
 }
 
 /// Fails if another client has replaced the table, and so discarded the restored rows.

@@ -1,0 +1,152 @@
+//! Determines the schema with which a table is restored, and brings its rows into that form.
+//!
+//! A schema change that was still checking rows is left out, because it had not been acknowledged
+//! and might have failed. One that was rewriting rows is completed as they are read.
+
+use std::sync::Arc;
+
+use breccia_schema::{Change, Schema, Value};
+use breccia_service::machine::read_applied;
+use breccia_service::meta::ClusterState;
+use breccia_service::meta::rules::typed::identities::{self, Counter};
+use breccia_service::meta::rules::typed::{RestoredSchema, history, mirrored, renamed_columns};
+use breccia_service::typed::RowCodec;
+use breccia_store::Engine;
+use breccia_types::{Index, IndexColumn, ShardId, Table, TableId, Timestamp, Violation};
+use bytes::Bytes;
+
+use super::blocking::Blocking;
+use super::error::RestoreError;
+use super::scratch::Scratch;
+use super::source::Fetcher;
+
+/// What the meta shards of backups say about the schema of one table.
+pub(super) struct RecordedSchema {
+    table: TableId,
+    family: TableId,
+    schema: Option<Schema>,
+    counters: Vec<Counter>,
+    /// The timestamp of the meta shard in the earlier backup.
+    applied: Timestamp,
+}
+
+/// The rows of a typed table in a backup.
+pub(super) struct TypedRows {
+    codec: RowCodec,
+    pub(super) restored: RestoredSchema,
+}
+
+impl RecordedSchema {
+    /// Reads the meta shard with this state, which `scratch` must have loaded.
+    pub(super) async fn read(
+        scratch: &Blocking<Scratch>,
+        fetcher: &Fetcher,
+        state: &ClusterState,
+        table: TableId,
+    ) -> Result<Self, RestoreError> {
+        let schema = state.schema(table).map(|schema| Schema::clone(schema));
+        let family = state.rules.typed.family(table);
+        let of = fetcher.shard(ShardId::META);
+        let reading = scratch.run(move |scratch| {
+            let meta = scratch.engine.open_shard(ShardId::META)?;
+            let counters =
+                identities::read(meta.as_ref(), family).map_err(|it| of.meta_error(it))?;
+            Ok(Self {
+                table,
+                family,
+                schema,
+                counters,
+                applied: read_applied(meta.as_ref())?.stamp,
+            })
+        });
+        reading.await
+    }
+
+    /// Follows the schema changes up to a moment, which a later backup has recorded.
+    pub(super) async fn advance(
+        mut self,
+        scratch: &Blocking<Scratch>,
+        later: &mut Fetcher,
+        moment: Timestamp,
+    ) -> Result<Self, RestoreError> {
+        scratch.load(later, ShardId::META).await?;
+        let of = later.shard(ShardId::META);
+        let reading = scratch.run(move |scratch| {
+            let meta = scratch.engine.open_shard(ShardId::META)?;
+            let change = history::last_change(meta.as_ref(), self.table, self.applied, moment);
+            if let Some(change) = change.map_err(|it| of.meta_error(it))? {
+                self.schema = change.schema;
+            }
+            // Rows that were deleted by the moment may have used further values.
+            let counters =
+                identities::read(meta.as_ref(), self.family).map_err(|it| of.meta_error(it))?;
+            if !counters.is_empty() {
+                self.counters = counters;
+            }
+            Ok(self)
+        });
+        reading.await
+    }
+
+    /// Returns `None` if the table is restored without a schema.
+    pub(super) fn into_rows(self) -> Option<TypedRows> {
+        let recorded = self.schema?;
+        let of_rows = match recorded.change {
+            None | Some(Change::Rewrite(_)) => recorded,
+            Some(_) => recorded.abandoned()?,
+        };
+        let schema = Schema { change: None, ..of_rows.clone() };
+        let counters =
+            schema.columns.iter().filter_map(|it| Counter::of(it, &self.counters)).collect();
+        let restored = RestoredSchema { schema, counters };
+        Some(TypedRows { codec: RowCodec::new(Arc::new(of_rows)), restored })
+    }
+}
+
+impl TypedRows {
+    /// Returns the table with the restored columns.
+    pub(super) fn describe(&self, table: &Table) -> Table {
+        Table { options: mirrored(table.options.clone(), &self.restored.schema), ..table.clone() }
+    }
+
+    /// Returns the indexes in `state` whose columns are restored, under their restored names.
+    pub(super) fn indexes(&self, state: &ClusterState, table: &Table) -> Vec<Index> {
+        let earlier = state.schema(table.id).map(Arc::as_ref);
+        let renamed = state.rules.indexes(table.id).iter().filter_map(|index| {
+            let names = renamed_columns(index, earlier, Some(&self.restored.schema))?;
+            let columns = names.iter().map(|name| IndexColumn::of(name, &table.options.columns));
+            Some(Index { columns: columns.collect(), ..index.clone() })
+        });
+        renamed.collect()
+    }
+
+    /// Rewrites a row or a version if necessary, and raises the counters to its identities. With
+    /// `must_fit`, a row that violates the schema is an error. Otherwise, it stays as it is.
+    pub(super) fn restore(
+        &mut self,
+        key: &[u8],
+        row: &mut Bytes,
+        must_fit: bool,
+    ) -> Result<(), Box<Violation>> {
+        let rewritten = if must_fit {
+            self.codec.admit(key, row)?
+        } else {
+            self.codec.rewrite(key, row).unwrap_or_default()
+        };
+        if let Some(rewritten) = rewritten {
+            *row = rewritten.into();
+        }
+        let RestoredSchema { schema, counters } = &mut self.restored;
+        if counters.is_empty() {
+            return Ok(());
+        }
+        let values = self.codec.decode(key, row).unwrap_or_default();
+        let identities = schema.columns.iter().zip(values).filter(|(it, _)| it.identity.is_some());
+        for (counter, (_, value)) in counters.iter_mut().zip(identities) {
+            if let Value::Int(used) = value {
+                counter.last = counter.last.max(used);
+            }
+        }
+        Ok(())
+    }
+}

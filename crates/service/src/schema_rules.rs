@@ -1,0 +1,110 @@
+//! The schemas among a shard's [table rules](crate::rules).
+//!
+//! The rules list every typed table with a *stamp*: the revision of the rules in which its schema
+//! last changed. A command carries only the schemas that a shard may lack. A shard that lacks
+//! another one installs nothing, and the sender repeats the command with all schemas.
+//!
+//! ```text
+//! `rules/typed`                      version u8 = 1 | JSON: the stamp of each typed table
+//! `rules/typed/` | table id, u32 BE  version u8 = 1 | JSON: the table's rule
+//! ```
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use breccia_schema::Schema;
+use breccia_store::{StoreError, Transaction};
+use breccia_types::table::{RowKind, TableRef, as_text};
+use breccia_types::{Partition, TableId};
+use serde::{Deserialize, Serialize};
+
+use crate::rules::{TableRules, decode_record, encode};
+
+const STAMPS: &[u8] = b"rules/typed";
+const RULES: &[u8] = b"rules/typed/";
+
+/// The schema of a table, with what a shard needs to enforce it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct SchemaRule {
+    /// The name that errors show. A copy has the name of its live table.
+    pub name: String,
+    /// The table's partition rule.
+    #[serde(with = "as_text")]
+    pub partition: Partition,
+    /// Whether the table is versioned.
+    pub is_versioned: bool,
+    /// The schema.
+    #[serde(with = "shared")]
+    pub schema: Arc<Schema>,
+}
+
+impl SchemaRule {
+    /// Returns a reference to the table that has this rule.
+    #[must_use]
+    pub const fn table(&self, id: TableId) -> TableRef {
+        TableRef { id, kind: if self.is_versioned { RowKind::Versioned } else { RowKind::Plain } }
+    }
+}
+
+/// Returns the stamps of a shard's typed tables. A rule changes only together with its stamp.
+///
+/// # Errors
+/// Any error from reading the shard.
+pub fn stamps(transaction: &Transaction<'_>) -> Result<BTreeMap<TableId, u64>, StoreError> {
+    transaction.get_own(STAMPS)?.map_or(Ok(BTreeMap::new()), |stored| decode_record(&stored))
+}
+
+/// Returns the rule that a shard has installed for a table, if the table is typed.
+///
+/// # Errors
+/// Any error from reading the shard.
+pub fn installed(
+    transaction: &Transaction<'_>,
+    table: TableId,
+) -> Result<Option<SchemaRule>, StoreError> {
+    transaction.get_own(&record_name(table))?.map(|stored| decode_record(&stored)).transpose()
+}
+
+/// Stores the schemas of `rules`. Returns `false` and writes nothing if one of them is missing.
+pub(crate) fn install(
+    transaction: &mut Transaction<'_>,
+    rules: &TableRules,
+) -> Result<bool, StoreError> {
+    let present = stamps(transaction)?;
+    if present == rules.typed {
+        return Ok(true);
+    }
+    let changed = rules.typed.iter().filter(|(table, stamp)| present.get(table) != Some(stamp));
+    let changed: Option<Vec<_>> =
+        changed.map(|(table, _)| rules.schemas.get_key_value(table)).collect();
+    let Some(changed) = changed else { return Ok(false) };
+    for (table, rule) in changed {
+        transaction.put_own(&record_name(*table), encode(rule));
+    }
+    for table in present.keys().filter(|table| !rules.typed.contains_key(table)) {
+        transaction.delete_own(&record_name(*table));
+    }
+    transaction.put_own(STAMPS, encode(&rules.typed));
+    Ok(true)
+}
+
+fn record_name(table: TableId) -> Vec<u8> {
+    [RULES, &table.get().to_be_bytes()].concat()
+}
+
+/// Serializes a shared schema like an owned one.
+mod shared {
+    use std::sync::Arc;
+
+    use breccia_schema::Schema;
+    use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+    pub(super) fn serialize<S: Serializer>(schema: &Schema, to: S) -> Result<S::Ok, S::Error> {
+        schema.serialize(to)
+    }
+
+    pub(super) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Arc<Schema>, D::Error> {
+        Schema::deserialize(from).map(Arc::new)
+    }
+}
