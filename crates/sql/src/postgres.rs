@@ -3,6 +3,7 @@
 //! A translation is ordinary SQL that may call programs. The programs travel with the query, and
 //! every node registers them as `functions` and `aggregates` before it plans the query.
 
+mod stored_column;
 mod tables;
 
 mod aggregates;
@@ -17,6 +18,7 @@ use breccia_postgres_values::{Error, Value};
 pub use errors::error_of;
 pub(crate) use errors::with_advice;
 pub(crate) use functions::register;
+pub use stored_column::StoredColumn;
 pub use tables::user_table;
 pub(crate) use tables::{check_tables, keeps_columns};
 

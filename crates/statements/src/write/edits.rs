@@ -106,8 +106,7 @@ impl EditList {
     async fn charge(&mut self, edit_bytes: usize, result_bytes: usize) -> Result<()> {
         self.result_bytes += result_bytes;
         check_result(self.result_bytes)?;
-        let bytes = edit_bytes + result_bytes;
-        if self.memory.try_grow(bytes) { Ok(()) } else { Box::pin(grow(&self.memory, bytes)).await }
+        grow(&self.memory, edit_bytes + result_bytes).await
     }
 
     /// Hands the edits to a coordinator, which charges their memory itself.

@@ -178,7 +178,8 @@ async fn a_thousand_wide_rows_fit_a_statement_and_an_endless_series_fails_early(
     let mut client = filled(SHORT).await;
     let columns = String::from_iter((0..20).map(|column| format!("c{column} int, ")));
     client.run(&format!("create table w ({columns} id serial primary key)")).await.unwrap();
-    let row = |row| Vec::from_iter((1..=20).map(|at| format!("${}", 20 * row + at))).join(", ");
+    let row =
+        |row: usize| Vec::from_iter((1..=20).map(|at| format!("${}", 20 * row + at))).join(", ");
     let rows = Vec::from_iter((0..1_000).map(row)).join("), (");
     client.parameters = (0..20_000).map(Value::Int).collect();
     let returned = String::from_iter((0..1_000).map(|row| format!("{}|{}; ", row + 1, 20 * row)));
