@@ -25,7 +25,7 @@ const FILES: [&str; 18] = [
 ];
 
 /// The messages that REST and `--json` serialize as JSON, under their protobuf field names.
-const AS_JSON: [&str; 85] = [
+const AS_JSON: [&str; 88] = [
     "NodeStatus",
     "MemoryStatus",
     "ShardStatus",
@@ -103,6 +103,9 @@ const AS_JSON: [&str; 85] = [
     "RetryMethodResponse",
     "MethodFault",
     "MethodFaultsResponse",
+    "TableSchema",
+    "SchemaColumn",
+    "SchemaCheck",
     "TableIndex",
     "CreateIndexResponse",
     "ListIndexesResponse",
@@ -140,6 +143,7 @@ const ADDED_METHODS: &[&str] = &[
     "publish_if",
     "record_load",
     "restore_schema",
+    "describe_schema",
     "create_index",
     "list_indexes",
     "drop_index",

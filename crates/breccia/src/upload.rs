@@ -49,6 +49,8 @@ pub(crate) struct UploadOptions {
     pub(crate) overwrite: bool,
     /// Write only the rows whose keys are absent.
     pub(crate) if_absent: bool,
+    /// The node generates a key for each row whose key is empty.
+    pub(crate) derived_keys: bool,
 }
 
 /// The rows that one command writes to a table. Clones share their state.
@@ -157,6 +159,10 @@ impl<'a> Upload<'a> {
             match import.await {
                 Err(error) if is_node_lost(&error) && resends < resends_max => {}
                 result => return result.map_err(|error| self.server.failed(error)),
+            }
+            let mut rows = segment.iter().flatten();
+            if self.options.derived_keys && rows.any(|row| row.as_ref().key.is_empty()) {
+                return Err(cannot_continue("a row could get two generated keys".to_owned()));
             }
             if resends == 0 {
                 self.unconfirmed.lock().add(segment, kind).map_err(cannot_continue)?;

@@ -184,7 +184,10 @@ pub use scan::Scan;
 pub use sql::{MissingShard, Query, QueryColumn, QueryEnd, QueryEvent, QueryFormat};
 pub use statement::{Execute, Executed};
 pub use table::Table;
-pub use tables::{CreateTable, DropTable, ListTables, OpenTable, SetColumns, TableDescription};
+pub use tables::{
+    CreateTable, DescribeSchema, DropTable, ListTables, OpenTable, SchemaCheck, SchemaColumn,
+    SetColumns, TableDescription, TableSchema,
+};
 pub use transact::Transact;
 pub use transaction::{RunTransaction, Transaction};
 pub use write::{CompareAndSet, Delete, Merge, Put};

@@ -2,10 +2,13 @@
 
 use breccia_api::v1;
 
+use crate::client::Client;
 use crate::error::Error;
-use crate::request::{Caller, Operation, ReadOperation};
+use crate::request::{Caller, Operation, ReadOperation, Request};
 use crate::retry::Repetition;
 use crate::table::Table;
+
+pub use breccia_api::v1::{SchemaCheck, SchemaColumn, TableSchema};
 
 /// The id, name and options of a table.
 pub type TableDescription = breccia_types::Table;
@@ -31,6 +34,30 @@ impl Operation for OpenTable {
         });
         let table = table.await?;
         Ok(Table::new(caller.cluster, described(table)?))
+    }
+}
+
+/// Describes the schema of a typed table.
+#[derive(Debug, Clone)]
+pub struct DescribeSchema(v1::DescribeTableRequest);
+
+impl Client {
+    /// Returns the columns and constraints of a table, or `None` if it is not typed.
+    pub fn table_schema(&self, name: &str) -> Request<DescribeSchema> {
+        self.request(DescribeSchema(v1::DescribeTableRequest { name: name.to_owned() }))
+    }
+}
+
+impl ReadOperation for DescribeSchema {}
+
+impl Operation for DescribeSchema {
+    type Answer = Option<TableSchema>;
+
+    async fn run(self, caller: Caller) -> Result<Option<TableSchema>, Error> {
+        let response = caller.ask(Repetition::Harmless, self.0, |node, request| async move {
+            node.tables().describe_schema(request).await
+        });
+        Ok(response.await?.schema)
     }
 }
 

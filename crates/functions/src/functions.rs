@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use breccia_node::{NewFunction, Node, Reduction};
+use breccia_service::typed::Spelling;
 use breccia_service::typed::accepted;
 use breccia_types::limits::{FUNCTION_FUEL_DEFAULT, FUNCTION_INPUT_BYTES_MAX, KEY_BYTES_MAX};
 use breccia_types::reduce::{Meter, Scope};
@@ -173,10 +174,13 @@ impl Functions {
                 );
                 return Err(RequestError::InvalidArgument { argument: "args", reason });
             }
-            if let Some(long) = asked.keys.iter().find(|key| key.len() > KEY_BYTES_MAX) {
+            let spelling = Spelling::new(self.node.schema_of(table.id));
+            let mut keys = asked.keys;
+            keys.iter_mut().for_each(|key| spelling.key(key));
+            if let Some(long) = keys.iter().find(|key| key.len() > KEY_BYTES_MAX) {
                 return Err(RequestError::KeyTooLong { bytes: long.len() });
             }
-            let call = Call::new(&function, table, asked.keys, asked.args);
+            let call = Call::new(&function, table, keys, asked.args);
             let slot = call.slot().ok_or_else(|| RequestError::InvalidArgument {
                 argument: "keys",
                 reason: "a call needs at least one key, which determines the shard".to_owned(),

@@ -25,11 +25,11 @@ mod program;
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
-use breccia_postgres_values::{Result, Type, Value};
+use breccia_postgres_values::{Modifier, Result, Type, Value};
 
 pub use aggregation::Aggregation;
 pub(crate) use fold::folded;
-pub use form::{Form, read_date, read_encoded, read_text, read_timestamp};
+pub use form::{Form, read_date, read_encoded, read_real, read_text, read_timestamp};
 pub(crate) use literal::mirrored;
 pub(crate) use lookup::LookupCache;
 pub use lookup::{Argument, Projection};
@@ -61,8 +61,11 @@ pub struct Translation {
     /// The tables that `sql` reads. With other column types, the same text has another meaning.
     pub tables: Vec<Arc<UserTable>>,
     /// The types of the columns that `sql` returns. Any further column is not an output. A lookup
-    /// with a `jsonb` column also returns `_value`, and leaves [`DOCUMENT`] to its reader.
+    /// with a `jsonb` column of an untyped table also returns `_value`, and leaves [`DOCUMENT`] to
+    /// its reader.
     pub types: Arc<[Type]>,
+    /// The modifier that the reader of a lookup must apply to each column, if any.
+    pub modifiers: Arc<[Option<Modifier>]>,
     /// The computation of the outputs from those columns, unless they are the outputs.
     pub projection: Option<Projection>,
 }
@@ -74,6 +77,8 @@ struct Translator<'a> {
     used: HashSet<ColumnId>,
     /// The way to read each column in the `select` that is being built.
     bindings: HashMap<ColumnId, block::Sql>,
+    /// The stored column behind each call that pads a `character(n)`, by the text of the call.
+    unpadded: HashMap<String, block::Sql>,
     ctes: HashMap<CteId, sets::NamedRows>,
     programs: Vec<program::Definition>,
     /// The number of names and columns that have been generated.
@@ -106,6 +111,7 @@ pub fn translate(
         scope,
         used,
         bindings: HashMap::new(),
+        unpadded: HashMap::new(),
         ctes: HashMap::new(),
         programs: Vec::new(),
         generated: 0,
@@ -117,6 +123,7 @@ pub fn translate(
         programs: Some(program::encode_all(translator.programs, scope.context)?.into()),
         tables: analyzed.tables.clone(),
         types: query.outputs.iter().map(|output| output.ty).collect(),
+        modifiers: Arc::default(),
         projection: None,
     })
 }

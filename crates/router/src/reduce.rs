@@ -296,7 +296,12 @@ impl ReducerState {
 
 /// Whether a retry may succeed after this error.
 fn may_pass(error: &RequestError) -> bool {
-    error.actor() == Actor::Retry || matches!(error, RequestError::Storage { .. })
+    match error {
+        RequestError::Storage { .. } => true,
+        // Only a new plan can succeed.
+        RequestError::SchemaChanged { .. } => false,
+        _ => error.actor() == Actor::Retry,
+    }
 }
 
 fn late() -> String {

@@ -103,7 +103,8 @@ impl Column {
     pub fn is_mirror_exact(&self) -> bool {
         match self.ty {
             Type::NUMERIC => decimal(self.modifier).is_some(),
-            Type::FLOAT4 | Type::BPCHAR | Type::INTERVAL | Type::JSON | Type::JSONB => false,
+            Type::BPCHAR => self.modifier != Modifier::NONE,
+            Type::FLOAT4 | Type::INTERVAL | Type::JSON | Type::JSONB => false,
             ty => !ty.is_array,
         }
     }

@@ -151,16 +151,17 @@ impl KeyCodec {
         Err(Error::new(SqlState::INTEGRITY_CONSTRAINT_VIOLATION, message))
     }
 
+    /// Whether any schema would pad a part of this key.
+    pub fn may_be_short(key: &[u8]) -> bool {
+        key.split(|byte| *byte == b'/').any(is_short_integer)
+    }
+
     /// Pads the short unsigned integers in a key or a bound, such as the `42` in `berlin/42`.
     pub fn normalize<'k>(&self, key: &'k [u8]) -> Cow<'k, [u8]> {
         let mut padded = Cow::Borrowed(key);
         let mut start = 0;
         for (part, field) in self.parts.iter().zip(key.split(|byte| *byte == b'/')) {
-            if part.column.ty.is_integer()
-                && !part.is_template
-                && (1..INTEGER_DIGITS).contains(&field.len())
-                && field.iter().all(u8::is_ascii_digit)
-            {
+            if part.column.ty.is_integer() && !part.is_template && is_short_integer(field) {
                 let zeros = INTEGER_DIGITS - field.len();
                 padded.to_mut().splice(start..start, std::iter::repeat_n(b'0', zeros));
                 start += zeros;
@@ -285,6 +286,10 @@ impl Part {
         }
         Ok(())
     }
+}
+
+fn is_short_integer(field: &[u8]) -> bool {
+    (1..INTEGER_DIGITS).contains(&field.len()) && field.iter().all(u8::is_ascii_digit)
 }
 
 /// Returns a random UUID, for a row of a table without a primary key.

@@ -13,6 +13,7 @@ mod alteration;
 mod change;
 mod conversion;
 
+mod import;
 mod json;
 mod key;
 mod member;

@@ -107,6 +107,7 @@ impl Form {
                 json.starts_with('"')
                     && self.has_room(json.len().saturating_sub(2))
                     && !json.contains("\\u")
+                    && !(self.ty == Type::BPCHAR && json.ends_with(" \""))
             }
             Type::NUMERIC if self.modifier == Modifier::NONE => {
                 json.starts_with(|first: char| first.is_ascii_digit()) && json::is_ordinary(json)
@@ -140,6 +141,10 @@ impl Form {
             Type::JSON | Type::JSONB => return json::extract(cell, self.ty),
             Type { is_array: true, .. } => return self.decode_array(cell),
             Type::NUMERIC => return self.decode_numeric(cell),
+            // With one spelling of each value, keys, indexes and filters can compare the text.
+            Type::BPCHAR if self.unpadded(cell) != cell => {
+                return Err(self.mismatch("a string with trailing spaces"));
+            }
             Type::TEXT | Type::VARCHAR | Type::BPCHAR => cell.into(),
             Type::FLOAT4 | Type::FLOAT8 => {
                 text::parse(cell, self.ty, &CONTEXT).map_err(|_| Error::out_of_range(self.ty))?

@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use breccia_schema::Schema;
-use breccia_store::{StoreError, Transaction};
+use breccia_store::{Reader, StoreError, Transaction, key};
 use breccia_types::table::{RowKind, TableRef, as_text};
 use breccia_types::{Partition, TableId};
 use serde::{Deserialize, Serialize};
@@ -64,6 +64,34 @@ pub fn installed(
     table: TableId,
 ) -> Result<Option<SchemaRule>, StoreError> {
     transaction.get_own(&record_name(table))?.map(|stored| decode_record(&stored)).transpose()
+}
+
+/// Returns the schema under which one state of a shard holds a table's rows.
+///
+/// # Errors
+/// Any error from reading the shard.
+pub fn schema_in(shard: &dyn Reader, table: TableId) -> Result<Option<Arc<Schema>>, StoreError> {
+    let stored = shard.get(&key::own(&record_name(table)))?;
+    stored.map(|stored| decode_record(&stored).map(|rule: SchemaRule| rule.schema)).transpose()
+}
+
+/// Returns the revision of [`schema_in`], without building the schema.
+///
+/// # Errors
+/// Any error from reading the shard.
+pub fn revision_in(shard: &dyn Reader, table: TableId) -> Result<Option<u64>, StoreError> {
+    #[derive(Deserialize)]
+    struct PartialRule {
+        schema: PartialSchema,
+    }
+    #[derive(Deserialize)]
+    struct PartialSchema {
+        revision: u64,
+    }
+
+    let stored = shard.get(&key::own(&record_name(table)))?;
+    let rule = stored.map(|stored| decode_record::<PartialRule>(&stored)).transpose()?;
+    Ok(rule.map(|rule| rule.schema.revision))
 }
 
 /// Stores the schemas of `rules`. Returns `false` and writes nothing if one of them is missing.

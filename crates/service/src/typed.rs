@@ -9,7 +9,9 @@
 //! ```
 
 mod codec;
+mod import;
 mod members;
+mod spelling;
 #[cfg(test)]
 mod tests;
 
@@ -23,6 +25,8 @@ use breccia_types::{RequestError, TableId, Violation};
 use bytes::Bytes;
 
 pub use self::codec::RowCodec;
+pub use self::import::{CompleteRow, IdentityValue, RowCompleter};
+pub use self::spelling::Spelling;
 use crate::schema_rules;
 use crate::service::WriteError;
 

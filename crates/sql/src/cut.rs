@@ -22,10 +22,13 @@ use datafusion::physical_plan::{
 };
 
 use crate::leaf::Leaf;
-use crate::limits::ROWS_AT_ONCE_MAX;
+use crate::limits::{LOOKUP_ENTRIES_MAX, LOOKUP_KEY_BYTES_MAX, ROWS_AT_ONCE_MAX};
+use crate::lookup::selection;
 use crate::ranges::KeySet;
 use crate::relation::Scan;
 use crate::sieve::Sieve;
+use crate::typed::{KeyLimit, PrimaryKey};
+use crate::view::View;
 
 /// A part of a plan that runs at the shards.
 #[derive(Debug, Clone)]
@@ -35,6 +38,8 @@ pub(crate) struct StagePlan {
     pub(crate) scan: Scan,
     /// The keys that can pass its filters.
     pub(crate) keys: Arc<KeySet>,
+    /// The limit of a sort by the primary key.
+    pub(crate) key_limit: Option<KeyLimit>,
     /// The conditions of the filter directly above the scan that compare columns with constants.
     pub(crate) sieves: Vec<Sieve>,
     /// The columns that the scan reads.
@@ -61,6 +66,18 @@ pub(crate) enum Kind {
 }
 
 impl StagePlan {
+    /// Narrows the keys by the conditions on the primary key of a typed table.
+    fn use_primary_key(&mut self) {
+        let Some(key) = self.scan.typed.as_deref().and_then(PrimaryKey::of) else { return };
+        let (condition, top) = selection(self);
+        let is_sorted = self.kind == Kind::Best && self.scan.view == View::Present;
+        let top = top.filter(|top| is_sorted && top.rows <= LOOKUP_ENTRIES_MAX);
+        if let Some(access) = key.access(&condition, top.as_ref(), LOOKUP_KEY_BYTES_MAX) {
+            self.keys = Arc::new(self.keys.and(&access.keys));
+            self.key_limit = access.limit;
+        }
+    }
+
     /// Whether the stage returns rows, and may return many.
     pub(crate) fn may_be_many_rows(&self) -> bool {
         match self.kind {
@@ -124,7 +141,8 @@ pub(crate) fn cut(
     plan: &Arc<dyn ExecutionPlan>,
     on_stage: &mut dyn FnMut(StagePlan) -> Arc<dyn ExecutionPlan>,
 ) -> Result<Arc<dyn ExecutionPlan>> {
-    if let Some(stage) = stage_of(plan) {
+    if let Some(mut stage) = stage_of(plan) {
+        stage.use_primary_key();
         return Ok(on_stage(stage));
     }
     let children = plan.children();
@@ -161,6 +179,7 @@ fn stage_of(plan: &Arc<dyn ExecutionPlan>) -> Option<StagePlan> {
         plan: Arc::clone(plan),
         scan,
         keys,
+        key_limit: None,
         sieves,
         scanned,
         kind,

@@ -8,6 +8,7 @@ use breccia_monoid::Monoid;
 use breccia_service::cells::{Cell, CellReader};
 use breccia_service::reduce::{CollectionMember, Misfit};
 use breccia_service::row_format::{RowFormat, shown};
+use breccia_service::typed::RowCodec;
 use breccia_store::RowRef;
 use breccia_store::collection::{Kind, json::kind_of};
 use breccia_types::{Column, ColumnType, TableKind};
@@ -15,7 +16,8 @@ use datafusion::arrow::array::{ArrayRef, BinaryBuilder, RecordBatch, RecordBatch
 use datafusion::arrow::datatypes::{Schema, SchemaRef};
 use datafusion::error::Result;
 
-use self::cell::{Builder, read_state_cell};
+use self::cell::Builder;
+pub(crate) use self::cell::read_state_cell;
 use crate::monoids::StateColumn;
 use crate::relation::{Scan, Source};
 
@@ -31,6 +33,8 @@ pub(crate) struct Decoder {
     monoid: Option<Monoid>,
     /// The format of the rows, in the table of a service.
     form: Option<Arc<dyn RowFormat>>,
+    /// Converts the rows that a schema change has not reached yet.
+    pub(crate) rewriter: Option<RowCodec>,
     /// Rows and bytes after which a batch is full.
     batch_rows: usize,
     batch_bytes: usize,
@@ -94,6 +98,7 @@ impl Decoder {
             extras: Vec::new(),
             monoid: None,
             form,
+            rewriter: None,
             batch_rows: usize::MAX,
             batch_bytes: usize::MAX,
             rows: 0,
@@ -129,6 +134,12 @@ impl Decoder {
     /// # Errors
     /// [`Misfit`] if the row is invalid, in which case it is not added.
     pub(crate) fn push(&mut self, row: RowRef<'_>) -> Result<(), Misfit> {
+        if let Some(rewriter) = &mut self.rewriter {
+            let rewritten = rewriter.rewrite(row.key, row.value);
+            let rewritten = rewritten.map_err(|violation| Misfit(violation.message.into()))?;
+            return self
+                .push_read(RowRef { value: rewritten.as_deref().unwrap_or(row.value), ..row });
+        }
         let Some(form) = self.form.clone() else { return self.push_read(row) };
         shown(form.as_ref(), row, |row| self.push_read(row))
     }

@@ -65,6 +65,7 @@ mod spill;
 mod split;
 mod stage;
 mod states;
+mod typed;
 mod view;
 mod walk;
 mod widths;

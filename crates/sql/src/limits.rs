@@ -85,6 +85,8 @@ pub(crate) const LOOKUP_ENTRIES_MAX: usize = 65_536;
 pub(crate) const SCANNED_ROWS_PER_ENTRY: u64 = 100;
 /// Bytes of the keys that a lookup collects in one shard.
 pub(crate) const LOOKUP_KEY_BYTES_MAX: usize = 8 << 20;
+/// The number of ranges that conditions on a primary key yield, times the number of its columns.
+pub(crate) const KEY_INTERVALS_MAX: usize = 32_768;
 
 /// Bytes of the text of a statement on the short path.
 pub(crate) const SHORT_TEXT_BYTES_MAX: usize = 8 << 10;

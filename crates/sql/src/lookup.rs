@@ -27,7 +27,7 @@ use thiserror::Error;
 pub(crate) use self::access::{Access, Accesses};
 pub(crate) use self::choice::Choice;
 pub(crate) use self::condition::{Comparison, Condition, SortKey, Top};
-pub(crate) use self::plan::last_filter;
+pub(crate) use self::plan::{last_filter, selection};
 use self::region::Region;
 use self::span::Span;
 pub(crate) use self::walk::Sink;

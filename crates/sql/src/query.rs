@@ -47,6 +47,7 @@ use crate::short::ShortPath;
 use crate::spill::Disk;
 use crate::split::with_short_batches;
 use crate::stage::{Query, Stage};
+use crate::typed::{Schemas, TypedRelations, schemas_of};
 use crate::view::{self, Used};
 use crate::{guard, nesting, notes, sizes};
 
@@ -192,6 +193,8 @@ struct Request {
     asked: Asked,
     meter: Arc<Meter>,
     account: Arc<Account>,
+    /// Empty until the tables have been listed.
+    schemas: Schemas,
 }
 
 impl Sql {
@@ -281,8 +284,10 @@ impl Sql {
             }
             let account = self.memory.account(Role::Query, asked.within);
             let (asked, meter) = (asked.clone(), Arc::clone(meter));
-            let (this, request) =
-                (self.clone(), Request { sql: sql.to_owned(), parameters, asked, meter, account });
+            let this = self.clone();
+            let schemas = Schemas::new();
+            let request =
+                Request { sql: sql.to_owned(), parameters, asked, meter, account, schemas };
             // In a task, because this future may be polled at the pace of a client.
             let starting = RequestContext::current().scope(this.start_on_any_path(request));
             let starting = AbortOnDropHandle::new(tokio::spawn(starting));
@@ -311,7 +316,9 @@ impl Sql {
         let words = request.sql.to_lowercase();
         let is_named = |name: &str| words.contains(&name.to_lowercase());
         let tables = copies::with_previous(&self.node, tables, is_named)?;
+        request.schemas = schemas_of(&self.node, &tables);
         context.scope(self.node.settle_tables(&tables, &is_named)).await?;
+        copies::check_live(&self.node, &tables, is_named)?;
         // The stages must end in time to report why a shard could not be read.
         if self.has_deadline {
             request.asked.within = within.saturating_sub(begun.elapsed());
@@ -374,7 +381,7 @@ impl Sql {
         tables: &[Arc<Table>],
         turn: Turn,
     ) -> Result<(Planned, Option<Explain>), DataFusionError> {
-        crate::postgres::check_tables(&self.described_tables, tables)?;
+        crate::postgres::check_tables(&self.described_tables, tables, &request.schemas)?;
         let (at, level) = (self.node.clock().now(), self.node.cluster_level());
         let parameters = &request.parameters;
         if level < Level::SQL_PARAMETERS && !parameters.is_empty() {
@@ -383,13 +390,14 @@ impl Sql {
                 Level::SQL_PARAMETERS.get()
             );
         }
+        let typed = Arc::new(TypedRelations::new(request.schemas.clone(), &request.sql));
         let relations =
-            tables.iter().map(|table| Arc::new(Relation::new(Arc::clone(table), level)));
+            tables.iter().map(|it| Arc::new(typed.apply(Relation::new(Arc::clone(it), level))));
         let functions = self.functions.reduce_functions();
         let aggregates = functions.iter().map(|f| aggregate(f, self.functions.modules())).collect();
         let by_name = tables.iter().map(|table| (table.name.clone(), Arc::clone(table)));
         let used = Used::default();
-        let views = view::functions(&Arc::new(by_name.collect()), &used, level);
+        let views = view::functions(&Arc::new(by_name.collect()), &typed, &used, level);
         let mut state = session::open(relations, (aggregates, views), at, level)?;
         if let Some(programs) = &self.programs {
             crate::postgres::register(&mut state, programs)?;
@@ -427,6 +435,7 @@ impl Sql {
         let named = tables.iter().filter(is_named).map(|table| table.as_ref().clone()).collect();
         let mut query = Query::new((sql, parameters.clone()), at, named, functions, level);
         query.programs.clone_from(&self.programs);
+        query.set_schemas(&request.schemas);
         let planned = self.divide(request, &query, (&plan, &state), turn)?;
         let route =
             || self.short_path.explain(&self.node, &request.sql, parameters, &request.asked);

@@ -66,8 +66,13 @@ impl KeySet {
 
     /// The keys of one range.
     pub(crate) fn of(range: &KeyRange) -> Self {
-        let to = range.to.clone().map_or(End::Unbounded, End::Before);
-        Self::span(range.from.clone().unwrap_or_default(), to).and(&Self::prefix(&range.prefix))
+        Self::between(range.from.clone().unwrap_or_default(), range.to.clone())
+            .and(&Self::prefix(&range.prefix))
+    }
+
+    /// The keys with `from <= key < to`.
+    pub(crate) fn between(from: Bytes, to: Option<Bytes>) -> Self {
+        Self::span(from, to.map_or(End::Unbounded, End::Before))
     }
 
     /// The keys that are in both sets.
@@ -96,6 +101,11 @@ impl KeySet {
     /// Whether each range is one key.
     pub(crate) fn are_single_keys(&self) -> bool {
         self.0.iter().all(|span| range(&span.from, &span.to).only_key().is_some())
+    }
+
+    /// The keys, if each range is one key.
+    pub(crate) fn single_keys(&self) -> Option<Vec<Bytes>> {
+        self.0.iter().map(|span| range(&span.from, &span.to).only_key().cloned()).collect()
     }
 
     /// A superset of the keys for which a condition is true, where the key is column `at`.
@@ -179,7 +189,8 @@ impl KeySet {
         Self(if is_empty { Vec::new() } else { vec![Span { from, to }] })
     }
 
-    fn any(sets: impl IntoIterator<Item = Self>) -> Self {
+    /// The keys that are in any of the sets.
+    pub(crate) fn any(sets: impl IntoIterator<Item = Self>) -> Self {
         let mut spans: Vec<_> = sets.into_iter().flat_map(|set| set.0).collect();
         spans.sort();
         spans.dedup_by(|next, last| {

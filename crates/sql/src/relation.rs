@@ -4,12 +4,15 @@
 //! `_value` is the readable form of the state. A versioned table also has `_version`, the timestamp
 //! of the latest version. The declared columns come before `_value`. The table of a Redis database
 //! ends with `_type`, and a monoid table with the [typed columns](crate::monoids) that a query names.
+//!
+//! A typed table has the columns of its schema, followed by any others that a query names.
 
 use std::fmt;
 use std::future::ready;
 use std::pin::Pin;
 use std::sync::Arc;
 
+use breccia_schema::{Key, Schema as TableSchema};
 use breccia_types::redis::Database;
 use breccia_types::reduce::KeyRange;
 use breccia_types::{Column, ColumnType, DecimalType, Level, Table, TableKind};
@@ -46,6 +49,7 @@ const SCORE: &str = "_score";
 #[derive(Debug)]
 pub(crate) struct Relation {
     pub(crate) table: Arc<Table>,
+    typed: Option<Arc<TableSchema>>,
     view: View,
     schema: SchemaRef,
     sources: Vec<Source>,
@@ -107,6 +111,19 @@ impl Relation {
         Self::of(table, view, sources)
     }
 
+    /// Replaces the columns with those of a schema, followed by the hidden ones that are `named`.
+    pub(crate) fn with_schema(self, schema: &Arc<TableSchema>, named: &[&str]) -> Self {
+        let Self { table, view, sources, .. } = self;
+        let others = sources.into_iter().filter(|source| match source {
+            Source::Member(_) => false,
+            Source::Key if schema.key == Key::Opaque => true,
+            Source::Version if view == View::Versions => true,
+            _ => named.contains(&source.name()),
+        });
+        let sources = schema.mirror().into_iter().map(Source::Member).chain(others).collect();
+        Self { typed: Some(Arc::clone(schema)), ..Self::of(table, view, sources) }
+    }
+
     /// Adds a typed column of a monoid table. Returns `None` if the table cannot have this column,
     /// or the relation already has it.
     pub(crate) fn with_state_column(&self, name: &str) -> Option<Self> {
@@ -126,7 +143,7 @@ impl Relation {
 
     fn of(table: Arc<Table>, view: View, sources: Vec<Source>) -> Self {
         let fields: Vec<_> = sources.iter().map(Source::field).collect();
-        Self { table, view, schema: Arc::new(Schema::new(fields)), sources }
+        Self { table, typed: None, view, schema: Arc::new(Schema::new(fields)), sources }
     }
 
     /// The leaf of a plan, which reads these columns of the keys that can match the filters.
@@ -142,7 +159,7 @@ impl Relation {
         let sources = projection.iter().filter_map(|at| self.sources.get(*at).cloned()).collect();
         let table = Arc::clone(&self.table);
         let (view, keys) = (self.view, keys::range_of(filters));
-        let scan = Scan { table, view, sources, keys, limit };
+        let scan = Scan { table, typed: self.typed.clone(), view, sources, keys, limit };
         Ok(Leaf::of(scan, schema, PARTITIONS))
     }
 }
@@ -253,6 +270,8 @@ impl TableProvider for Relation {
 #[derive(Debug, Clone)]
 pub(crate) struct Scan {
     pub(crate) table: Arc<Table>,
+    /// The schema for which the scan of a typed table was planned.
+    pub(crate) typed: Option<Arc<TableSchema>>,
     pub(crate) view: View,
     /// Where each column comes from.
     pub(crate) sources: Vec<Source>,

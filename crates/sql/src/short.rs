@@ -14,12 +14,14 @@ mod indexed;
 mod selection;
 mod statement;
 mod syntax;
+mod typed;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use breccia_node::Node;
+use breccia_schema::Schema;
 use breccia_store::RowRef;
 use breccia_types::access::Keys;
 use breccia_types::reduce::{Coverage, Gaps, KeyRange, Misfits, Read, Scope};
@@ -33,10 +35,14 @@ pub(crate) use self::indexed::IndexedSelection;
 use self::selection::{Collector, Match, Selection};
 use self::statement::{Statement, Statements};
 use crate::admission::Turns;
-use crate::limits::{QUERIES_WAITING_MAX, SHORT_BYTES_MAX, SHORT_LOOKUPS_AT_ONCE, SHORT_TIME_MAX};
+use crate::limits::{
+    QUERIES_WAITING_MAX, SHORT_BYTES_MAX, SHORT_LOOKUPS_AT_ONCE, SHORT_ROWS_MAX, SHORT_TIME_MAX,
+};
 use crate::memory::{Memory, Role};
 use crate::parameter::Parameter;
 use crate::query::Asked;
+use crate::ranges::{KeySet, hull};
+use crate::typed::is_enforced;
 
 /// The complete result of a query that has taken the short path.
 #[derive(Debug)]
@@ -48,6 +54,7 @@ pub struct ShortAnswer {
     /// The size of the rows that the shards returned, in bytes.
     pub bytes_gathered: usize,
     pub(crate) table: Arc<Table>,
+    pub(crate) typed: Option<Arc<Schema>>,
 }
 
 /// The state that the short queries of a node share.
@@ -87,7 +94,10 @@ impl ShortPath {
         Some(match Route::choose(node, &statement, parameters, asked)? {
             Route::Keys { keys, .. } if keys.len() == 1 => "gets 1 key".to_owned(),
             Route::Keys { keys, .. } => format!("gets {} keys", keys.len()),
-            Route::Index { request, .. } => format!("looks up the index {}", request.lookup.name()),
+            Route::Index { request, .. } => match &request.lookup {
+                Some(lookup) => format!("looks up the index {}", lookup.name()),
+                None => "reads a range of the primary key".to_owned(),
+            },
         })
     }
 
@@ -129,15 +139,25 @@ impl ShortPath {
         }
         let offset = route.selection().offset;
         let Found { matches, coverage } = match route {
-            Route::Keys { selection, keys } => get(node, &table, &selection, &keys).await?,
+            Route::Keys { selection, keys } => get(node, statement, &selection, &keys).await?,
             Route::Index { request, keys } => {
                 let scope = Scope { keys, within, ..Scope::default() };
                 // The box keeps the future of a get small.
                 self.look_up(node, &table, &request, &scope).boxed().await?
             }
         };
+        if !statement.has_current_schema(node) {
+            return None;
+        }
+        let typed = statement.typed.as_ref().map(|typed| Arc::clone(&typed.schema));
         let batch = statement.batch(matches.get(offset..).unwrap_or_default())?;
-        Some(ShortAnswer { batch, coverage, bytes_gathered: Match::bytes_of(&matches), table })
+        Some(ShortAnswer {
+            batch,
+            coverage,
+            bytes_gathered: Match::bytes_of(&matches),
+            table,
+            typed,
+        })
     }
 
     async fn look_up(
@@ -173,15 +193,33 @@ impl Route {
         let user = node.signed_in().filter(|_| node.access_mode() != AccessMode::Open);
         let may_read =
             |keys: Keys<'_>| user.as_ref().is_none_or(|it| it.may(Right::Read, &table.name, keys));
-        if let Some(keys) = selection.listed_keys() {
-            let is_allowed = !keys.is_empty() && keys.iter().all(|key| may_read(Keys::One(key)));
+        let typed = statement.typed.as_ref();
+        let by_key = typed.and_then(|typed| {
+            typed.key.as_ref()?.access(
+                &selection.condition(),
+                selection.wanted().as_ref(),
+                SHORT_BYTES_MAX,
+            )
+        });
+        if let Some(keys) = selection.listed_keys().or_else(|| by_key.as_ref()?.keys.single_keys())
+        {
+            let is_allowed = (1..=SHORT_ROWS_MAX).contains(&keys.len())
+                && keys.iter().all(|key| may_read(Keys::One(key)));
             return is_allowed.then_some(Self::Keys { selection, keys });
         }
-        let keys = selection.key_range();
-        if asked.misfits == Misfits::Refuse || !may_read(Keys::from(&keys)) {
+        let mut keys = selection.key_range();
+        if let Some(by_key) = &by_key {
+            keys = hull(&by_key.keys.and(&KeySet::of(&keys)).ranges());
+        }
+        let may_have_misfits = !typed.is_some_and(|typed| is_enforced(&typed.schema));
+        if (asked.misfits == Misfits::Refuse && may_have_misfits)
+            || typed.is_some_and(|typed| typed.rewriter.is_some())
+            || !may_read(Keys::from(&keys))
+        {
             return None;
         }
-        let request = IndexedSelection::choose(selection, table, &node.indexes_of(table.id))?;
+        let indexes = node.indexes_of(table.id);
+        let request = IndexedSelection::choose(selection, statement, &indexes, by_key)?;
         Some(Self::Index { request: Box::new(request), keys })
     }
 
@@ -194,11 +232,24 @@ impl Route {
 }
 
 /// Reads rows by key. Those of one shard come from one snapshot.
-async fn get(node: &Node, table: &Table, selection: &Selection, keys: &[Bytes]) -> Option<Found> {
-    let rows = match keys {
+async fn get(
+    node: &Node,
+    statement: &Statement,
+    selection: &Selection,
+    keys: &[Bytes],
+) -> Option<Found> {
+    let table = &*statement.table;
+    let mut rows = match keys {
         [key] => vec![node.get(table, key).await.ok()?],
         _ => node.multi_get_all(table, keys, SHORT_BYTES_MAX).await.ok()?,
     };
+    if let Some(typed) = &statement.typed {
+        // A get also accepts the short spelling of a key, but `_key` does not equal that.
+        for (row, key) in rows.iter_mut().zip(keys) {
+            row.take_if(|row| row.key != *key);
+        }
+        typed.prepare(node, &mut rows).await?;
+    }
     let mut collector = Collector::new(selection);
     let mut read = Read::default();
     for row in rows.iter().flatten() {

@@ -40,7 +40,7 @@ use crate::ranges::KeySet;
 use crate::short::IndexedSelection;
 use crate::sieve::Sieve;
 use crate::{sizes, widths};
-use found::Found;
+use found::{Found, leading_keys};
 use prepared::{Batches, Prepared, Wanted};
 pub(crate) use query::Query;
 
@@ -257,6 +257,8 @@ impl Stage {
         if *is_sample {
             return Ok(encode(&prepared.sample(rows, &sieves, keys, account)?).into());
         }
+        let leading = if keys.is_none() { leading_keys(prepared, rows, account)? } else { None };
+        let keys = keys.or(leading.as_deref());
         if keys.is_none() && prepared.reads_whole_columns() {
             let (scan, (_, now)) = (&prepared.stage.scan, rows.shard());
             RecentColumns::of(&self.modules).lock().note(scan.table.id, scan.members(), now);
@@ -489,6 +491,9 @@ impl std::fmt::Display for Stage {
         displayable(stage.plan.as_ref()).indent(false).fmt(f)?;
         if stage.scan.has_plain_keys() && *stage.keys != KeySet::of(&stage.scan.keys) {
             writeln!(f, "reads only the keys {}", stage.keys)?;
+        }
+        if stage.key_limit.is_some() {
+            writeln!(f, "reads in the order of the primary key")?;
         }
         if let Some(lookup) = &self.request.lookup {
             writeln!(f, "uses the index {lookup}")?;

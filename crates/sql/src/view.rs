@@ -14,6 +14,7 @@ use datafusion::logical_expr::Expr;
 use parking_lot::Mutex;
 
 use crate::relation::Relation;
+use crate::typed::TypedRelations;
 
 /// The rows and columns of a table that a relation exposes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -60,13 +61,14 @@ pub(crate) type Used = Arc<Mutex<BTreeMap<String, Arc<Table>>>>;
 /// The table functions over these tables. They record the tables that they are given in `used`.
 pub(crate) fn functions(
     tables: &Arc<BTreeMap<String, Arc<Table>>>,
+    typed: &Arc<TypedRelations>,
     used: &Used,
     level: Level,
 ) -> Vec<TableFunction> {
     let all = [Sort::Versions, Sort::AsOf, Sort::States, Sort::Members];
     let made = all.into_iter().map(|sort| {
         let (tables, used) = (Arc::clone(tables), Arc::clone(used));
-        let function = ViewFunction { sort, tables, used, level };
+        let function = ViewFunction { sort, tables, typed: Arc::clone(typed), used, level };
         TableFunction::new(sort.name().to_owned(), Arc::new(function))
     });
     made.collect()
@@ -95,6 +97,7 @@ impl Sort {
 struct ViewFunction {
     sort: Sort,
     tables: Arc<BTreeMap<String, Arc<Table>>>,
+    typed: Arc<TypedRelations>,
     used: Used,
     level: Level,
 }
@@ -138,7 +141,7 @@ impl TableFunctionImpl for ViewFunction {
             );
         }
         self.used.lock().insert(name.to_owned(), Arc::clone(table));
-        Ok(Arc::new(Relation::seen(Arc::clone(table), view)))
+        Ok(Arc::new(self.typed.apply(Relation::seen(Arc::clone(table), view))))
     }
 }
 

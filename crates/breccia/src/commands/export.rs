@@ -1,5 +1,6 @@
 //! `export`: writes a table to standard output, to a directory or to S3.
 
+mod typed;
 mod writer;
 
 use std::path::PathBuf;
@@ -27,7 +28,7 @@ const PAGE_ROWS: u32 = 5_000;
 #[derive(Debug, Args)]
 #[command(after_help = "\
 To restore an export, run `breccia import` without --key. Create the table first if it needs a \
-time to live, a retention policy, a partition rule or a monoid.
+schema, a time to live, a retention policy, a partition rule or a monoid.
 
 The format ndjson has one document per line, {\"key\":...,\"value\":...}, and preserves \
 everything, including versions and expiry times. JSON objects and arrays are written unchanged, \
@@ -126,6 +127,7 @@ enum ExportFormat {
 pub(crate) async fn run(args: ExportArgs) -> Result<Exit> {
     let range = Range { prefix: args.selection.prefix()?, ..Range::default() };
     let server = args.server.connect().await?;
+    let schema = typed::settled_schema(&server, &args.table).await?;
     let table = server.ask(server.table(&args.table)).await?;
     if args.part.is_some() {
         // A node that does not know this call would ignore the part, and return all rows.
@@ -146,6 +148,7 @@ pub(crate) async fn run(args: ExportArgs) -> Result<Exit> {
     // The scan starts first, so that an export which is denied writes nothing.
     let begin = || {
         let mut writer = RowWriter::new(&args.selection, &args.table, options)?;
+        writer.set_schema(schema.as_ref());
         writer.indexes = indexes.iter().map(Into::into).collect();
         writer.share = args.part.map(|part| Share {
             part: part.to_string(),
@@ -182,6 +185,7 @@ pub(crate) async fn run(args: ExportArgs) -> Result<Exit> {
             (writer, bar)
         }
     };
+    typed::check_unchanged(&server, &args.table, schema.as_ref()).await?;
     writer.finish(&bar)?;
     Ok(Exit::Done)
 }

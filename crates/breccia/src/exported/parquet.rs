@@ -28,6 +28,8 @@ pub(crate) struct Layout {
     has_all_values: bool,
     /// Whether a row with a version is a Redis collection, which columns do not describe.
     has_collections: bool,
+    /// Whether a column of text takes the digits of a number, as for a `numeric` of any precision.
+    pub(crate) spells_numbers: bool,
 }
 
 impl Layout {
@@ -46,7 +48,7 @@ impl Layout {
         let declared: Vec<_> = declared.map(|it| own(&it.name, it.column_type)).collect();
         let has_all_values = has_all_values || declared.is_empty();
         columns.extend(declared.into_iter().chain([own(VALUE, ColumnType::Text)]));
-        Self { columns, has_all_values, has_collections: false }
+        Self { columns, has_all_values, has_collections: false, spells_numbers: false }
     }
 
     /// Adds the column that distinguishes the collections of a Redis database from its strings.
@@ -58,7 +60,8 @@ impl Layout {
     /// Returns the layout of a file with these columns, unless it is not an export.
     pub(crate) fn of_names(names: &[String]) -> Option<Self> {
         let columns = names.iter().map(|name| (name.clone(), ColumnType::Json)).collect();
-        let layout = Self { columns, has_all_values: false, has_collections: false };
+        let layout =
+            Self { columns, has_all_values: false, has_collections: false, spells_numbers: false };
         names.iter().any(|name| name == KEY).then_some(layout)
     }
 
@@ -124,6 +127,9 @@ impl Layout {
             _ => {
                 let member = members.as_mut().and_then(|members| members.remove(name));
                 let cell = member.map_or(Some(Cell::Null), |it| Cell::of_json(it, *column_type));
+                let spelled =
+                    member.filter(|_| self.spells_numbers && *column_type == ColumnType::Text);
+                let cell = cell.or_else(|| Some(Cell::Text(spelled?.get().into())));
                 is_irregular |= cell.is_none();
                 cell.unwrap_or_default()
             }

@@ -8,6 +8,7 @@ mod recurring;
 mod redis;
 mod several;
 mod sources;
+mod typed;
 mod types;
 mod values;
 

@@ -13,6 +13,7 @@ use breccia_schema::Schema;
 use breccia_service::meta::ClusterState;
 use breccia_service::meta::rules::typed::is_private;
 use breccia_service::rules::FeedRule;
+use breccia_service::typed::Spelling;
 use breccia_store::{Reader, RetentionRules};
 use breccia_types::{
     Epoch, LogIndex, Member, NodeId, RequestError, ShardId, Slot, Table, TableId, TableKind,
@@ -201,6 +202,11 @@ impl ClusterView {
     /// The schema of a table, if it is typed.
     pub(crate) fn schema(&self, table: TableId) -> Option<Arc<Schema>> {
         self.state.load().as_ref()?.schema(table).cloned()
+    }
+
+    /// The conversion of the keys that clients send for a table.
+    pub(crate) fn spelling(&self, table: TableId) -> Spelling {
+        Spelling::new(self.schema(table))
     }
 
     /// The service that owns a table, if any. Only its functions may write to the table.

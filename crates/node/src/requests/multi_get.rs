@@ -15,7 +15,7 @@ use futures::stream::{FuturesUnordered, TryStreamExt};
 
 use crate::node::Node;
 use crate::requests::check::check_key;
-use crate::requests::read::unexpected;
+use crate::requests::read::{stored_key, unexpected};
 use crate::requests::scan::SHARDS_AT_ONCE;
 
 /// Bytes of keys and values after which the result of [`Node::multi_get`] ends.
@@ -123,7 +123,7 @@ impl Node {
         let (placement, mut stored) = (self.placement(), Vec::with_capacity(keys.len()));
         let mut by_shard: BTreeMap<ShardId, ShardKeys> = BTreeMap::new();
         for (at, key) in keys.iter().enumerate() {
-            let key = match self.row_formats().key(table, key)? {
+            let key = match stored_key(self, table, key)? {
                 Cow::Borrowed(_) => key.clone(),
                 Cow::Owned(named) => named.into(),
             };

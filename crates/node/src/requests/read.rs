@@ -1,6 +1,8 @@
 //! Point reads. A read is served from memory on the calling thread if possible, and otherwise on a
 //! blocking thread or by the shard's leader.
 
+use std::borrow::Cow;
+
 use breccia_activity::trace;
 use breccia_resources::memory::read_within_current;
 use breccia_router::{Consistency, LocalError, ShardRead};
@@ -26,7 +28,7 @@ impl Node {
     /// # Errors
     /// [`RequestError::KeyTooLong`], or any error of reading the shard.
     pub async fn get(&self, table: &Table, key: &[u8]) -> Result<Option<Row>, RequestError> {
-        let key = self.row_formats().key(table, key)?;
+        let key = stored_key(self, table, key)?;
         check_key(&key)?;
         self.check_keys(Right::Read, table, Keys::One(&key))?;
         let _subject = trace::name_later(&table.name, Some(&key), false);
@@ -34,7 +36,7 @@ impl Node {
     }
 
     /// A cheaper [`Node::get`] that never waits. The outer `Option` is `None` unless the result is
-    /// in memory and this node is certain that it leads the shard.
+    /// in memory and this node is certain that it leads the shard. The key must have its stored form.
     ///
     /// # Errors
     /// As [`Node::get`].
@@ -79,7 +81,7 @@ impl Node {
     ) -> BoxFuture<'a, Result<Option<Row>, RequestError>> {
         Box::pin(async move {
             needs(table, RowKind::Versioned, "a read as of a timestamp")?;
-            let key = self.row_formats().key(table, key)?;
+            let key = stored_key(self, table, key)?;
             check_key(&key)?;
             self.check_keys(Right::Read, table, Keys::One(&key))?;
             trace::name(&table.name, Some(&key), false);
@@ -113,7 +115,7 @@ impl Node {
     ) -> BoxFuture<'a, Result<Vec<Version>, RequestError>> {
         Box::pin(async move {
             needs(table, RowKind::Versioned, "history")?;
-            let key = self.row_formats().key(table, &history.key)?.into_owned().into();
+            let key = stored_key(self, table, &history.key)?.into_owned().into();
             let history = History { key, ..history };
             check_key(&history.key)?;
             self.check_keys(Right::Read, table, Keys::One(&history.key))?;
@@ -186,6 +188,16 @@ impl LocalShard {
         };
         found.map_err(|error| self.on_read_error(&error))
     }
+}
+
+/// Converts a key as a client wrote it: a service's key as text, or a primary key without padding.
+pub(super) fn stored_key<'k>(
+    node: &Node,
+    table: &Table,
+    key: &'k [u8],
+) -> Result<Cow<'k, [u8]>, RequestError> {
+    let key = node.row_formats().key(table, key)?;
+    Ok(node.inner.shared.view.spelling(table.id).stored(key))
 }
 
 /// The error for a reply whose kind does not match the read.

@@ -112,7 +112,9 @@ impl Node {
         meter: &Arc<Meter>,
     ) -> Result<Reduction, RequestError> {
         breccia_activity::trace::name(&table.name, None, false);
-        let reduced = self.reduce_as(table, asked.clone(), scope, meter).await?;
+        let keys = self.inner.shared.view.spelling(table.id).range(scope.keys.clone());
+        let scope = Scope { keys, ..scope.clone() };
+        let reduced = self.reduce_as(table, asked.clone(), &scope, meter).await?;
         let (local_reducer, partial) =
             (self.inner.requests.local_reducer.clone(), reduced.partial.clone());
         // Presenting the result may run slow user code.

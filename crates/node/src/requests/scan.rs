@@ -73,6 +73,7 @@ impl Node {
         share: Part,
     ) -> BoxFuture<'a, Result<(ScanPart, Page), RequestError>> {
         Box::pin(async move {
+            let scan = self.inner.shared.view.spelling(table.id).scan(scan);
             self.check_row_scan(table, &scan)?;
             self.merge_parts(table, scan, part, share).await
         })
@@ -89,6 +90,7 @@ impl Node {
         shards: &'a [ShardId],
     ) -> BoxFuture<'a, Result<Page, RequestError>> {
         Box::pin(async move {
+            let scan = self.inner.shared.view.spelling(table.id).scan(scan);
             self.check_row_scan(table, &scan)?;
             self.merge_pages(table, &scan, shards).await
         })
@@ -147,6 +149,7 @@ impl Node {
     ) -> BoxFuture<'a, Result<(ScanPart, Page<RowVersion>), RequestError>> {
         Box::pin(async move {
             needs(table, RowKind::Versioned, "a scan of versions")?;
+            let scan = self.inner.shared.view.spelling(table.id).scan(scan);
             check_scan(table, &scan)?;
             self.check_keys(Right::Read, table, range_of(&scan))?;
             let scan = Scan { direction: Direction::Forward, as_of: None, ..scan };

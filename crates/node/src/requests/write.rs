@@ -46,10 +46,11 @@ impl Node {
     pub fn write<'a>(
         &'a self,
         table: &'a Table,
-        write: KvWrite,
+        mut write: KvWrite,
         request_id: Option<RequestId>,
     ) -> BoxFuture<'a, Result<KvReply, RequestError>> {
         Box::pin(async move {
+            self.inner.shared.view.spelling(table.id).write(&mut write);
             self.check_write(table, &write)?;
             check_command(self, table, &write)?;
             self.check_owner(table)?;
@@ -70,13 +71,16 @@ impl Node {
     pub fn write_many<'a>(
         &'a self,
         table: &'a Table,
-        writes: Vec<KvWrite>,
+        mut writes: Vec<KvWrite>,
     ) -> BoxFuture<'a, Vec<Result<KvReply, RequestError>>> {
+        let spelling = self.inner.shared.view.spelling(table.id);
+        writes.iter_mut().for_each(|write| spelling.write(write));
         Box::pin(async move { self.write_imported(table, Vec::from_iter(&writes), None).await })
     }
 
     /// Like [`Node::write_many`]. With a `lease`, a command is neither forwarded nor retried, and
     /// is queued only before that time; otherwise it fails with an error that allows a retry.
+    /// The keys must have their stored form.
     #[doc(hidden)]
     pub fn write_imported<'a>(
         &'a self,

@@ -160,11 +160,14 @@ impl<'a> Transactions<'a> {
 
     async fn commit_once(
         self,
-        steps: Vec<TableStep>,
+        mut steps: Vec<TableStep>,
         request_id: Option<RequestId>,
         deadline: Instant,
     ) -> Result<Committed, RequestError> {
         let view = &self.handle.cluster.view;
+        for TableStep { table, step } in &mut steps {
+            view.spelling(table.id).step(step);
+        }
         validation::check(self.caller, view, &steps)?;
         if validation::check_level(view).is_err() {
             // The upgrade may just have been finished through another node.

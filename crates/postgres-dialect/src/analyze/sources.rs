@@ -120,8 +120,11 @@ impl<'a> Analyzer<'a> {
         if self.tables.iter().all(|other| other.id != table.id) {
             self.tables.push(Arc::clone(table));
         }
-        let definitions =
-            if view == TableView::Members { &member_columns() } else { &table.columns };
+        let definitions = match view {
+            TableView::Members => &member_columns(),
+            TableView::Versions => &version_columns(table),
+            _ => &table.columns,
+        };
         let name = match view {
             TableView::Current => &table.name,
             TableView::Versions => "versions",
@@ -368,4 +371,11 @@ pub(super) fn rename(names: Vec<&mut String>, alias: &Alias) -> Result<()> {
         name.clone_from(new);
     }
     Ok(())
+}
+
+/// A typed table hides `_version`, but its history would be meaningless without it.
+fn version_columns(table: &UserTable) -> Vec<TableColumn> {
+    let mut columns = table.columns.clone();
+    columns.iter_mut().for_each(|column| column.is_hidden &= column.name != "_version");
+    columns
 }

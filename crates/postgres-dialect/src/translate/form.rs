@@ -1,8 +1,10 @@
 //! The forms in which the engine holds PostgreSQL's values.
 
 use breccia_postgres_values::{
-    Context, Date, Error, Result, SqlState, Timestamp, Type, Value, order, text,
+    Context, Date, Error, Modifier, Result, Scalar, SqlState, Timestamp, Type, Value, order, text,
 };
+use breccia_schema::ColumnId;
+use breccia_types::ColumnType;
 use serde::{Deserialize, Serialize};
 
 use crate::tree::Column;
@@ -32,8 +34,11 @@ pub enum Form {
         /// The number of digits after the point.
         scale: u8,
     },
-    /// A `jsonb` as the text that a table stores. No program returns this form.
+    /// A value as a table stores it, without its order or equality. No program returns this form.
     Document,
+    /// The only spelling that a typed table allows for a value, which has its order and equality.
+    /// No program returns this form.
+    Canonical,
     /// Bytes that preserve any value, but neither its order nor its equality.
     Encoded,
     /// Bytes that have the order and equality of a value, but cannot be read again.
@@ -47,7 +52,7 @@ impl Form {
     pub(super) const WIDE_INT: Self = Self::Decimal { precision: 19, scale: 0 };
 
     /// Returns the form that holds every value of a type.
-    pub(super) fn of(ty: Type) -> Self {
+    pub fn of(ty: Type) -> Self {
         match ty {
             Type::BOOL => Self::Bool,
             Type::INT2 | Type::INT4 | Type::INT8 => Self::Int,
@@ -66,14 +71,14 @@ impl Form {
 
     /// Returns the form of a user table's column.
     pub(super) fn stored(column: Column) -> Self {
-        let digits = |count: Option<i32>| count.and_then(|count| u8::try_from(count).ok());
-        match column.ty {
-            Type::JSONB => Self::Document,
-            Type::NUMERIC => Self::Decimal {
-                precision: digits(column.modifier.numeric_precision()).unwrap_or(PRECISION_MAX),
-                scale: digits(column.modifier.numeric_scale()).unwrap_or(0),
-            },
-            ty => Self::of(ty),
+        let stored = stored_column(column.ty, column.modifier);
+        match (stored.mirror_type(), Self::of(column.ty)) {
+            (ColumnType::Decimal(decimal), _) => {
+                Self::Decimal { precision: decimal.precision(), scale: decimal.scale() }
+            }
+            _ if !stored.is_mirror_exact() => Self::Document,
+            (_, Self::Encoded) => Self::Canonical,
+            (_, form) => form,
         }
     }
 
@@ -88,7 +93,7 @@ impl Form {
             Self::Bool => "boolean",
             Self::Int => "bigint",
             Self::Float => "double",
-            Self::Text | Self::Document => "varchar",
+            Self::Text | Self::Document | Self::Canonical => "varchar",
             Self::Date => "date",
             Self::Timestamp => "timestamp(6)",
             Self::Decimal { precision, scale } => &format!("decimal({precision}, {scale})"),
@@ -123,6 +128,18 @@ impl Form {
     }
 }
 
+/// Returns the modifier that restores the spaces or zeros that a table need not store.
+pub(super) fn padding(column: Column) -> Option<Modifier> {
+    let is_padded = matches!(column.ty.scalar, Scalar::Bpchar | Scalar::Numeric)
+        && column.modifier != Modifier::NONE
+        && !matches!(Form::stored(column), Form::Decimal { .. });
+    is_padded.then_some(column.modifier)
+}
+
+fn stored_column(ty: Type, modifier: Modifier) -> breccia_schema::Column {
+    breccia_schema::Column::new(ColumnId(1), "", ty, modifier)
+}
+
 /// Reads a [`Form::Date`]. Fails outside PostgreSQL's range.
 pub fn read_date(days: i32) -> Result<Value> {
     Ok(Value::Date(if Date(days).is_finite() { Date::from_unix(days)? } else { Date(days) }))
@@ -134,9 +151,27 @@ pub fn read_timestamp(micros: i64) -> Result<Value> {
     Ok(Value::Timestamp(if raw.is_finite() { Timestamp::from_unix(micros)? } else { raw }))
 }
 
-/// Reads a [`Form::Text`] or a [`Form::Document`]. Fails if `jsonb` cannot hold the document.
+/// Reads any form that is text. Fails if `jsonb` cannot hold a document.
 pub fn read_text(stored: &str, ty: Type) -> Result<Value> {
-    if ty == Type::JSONB { text::parse(stored, ty, &Context::default()) } else { Ok(stored.into()) }
+    let decode = || stored_column(ty, Modifier::NONE).decode_cell(stored);
+    match ty {
+        Type::TEXT | Type::VARCHAR | Type::NAME => Ok(stored.into()),
+        // Untyped tables allow longer numbers, and only typed ones have strings without quotes.
+        Type::JSONB => {
+            text::parse(stored, ty, &Context::default()).or_else(|error| decode().or(Err(error)))
+        }
+        _ => decode(),
+    }
+}
+
+/// Reads a `real`. A table stores its shortest digits, which the engine parses with 64 bits.
+#[expect(clippy::cast_possible_truncation, reason = "the cast tests whether rounding is needed")]
+pub fn read_real(number: f64) -> Result<Value> {
+    if number.is_nan() || f64::from(number as f32) == number {
+        return Ok(Value::Float(number));
+    }
+    // A cast would round the digits for a second time.
+    text::parse(&format!("{number:e}"), Type::FLOAT4, &Context::default())
 }
 
 /// Reads a [`Form::Encoded`]. Fails if records are nested more than about 40 levels deep.

@@ -36,7 +36,7 @@ pub(super) fn literal(value: &Value, form: Form) -> Option<String> {
     let spelled = spell(value, form)?;
     Some(match form {
         Form::Bool | Form::Int => spelled,
-        Form::Text => quoted(&spelled),
+        Form::Text | Form::Canonical => quoted(&spelled),
         _ => form.cast(&quoted(&spelled)),
     })
 }
@@ -51,6 +51,14 @@ pub(super) fn spell(value: &Value, form: Form) -> Option<String> {
         (Value::Text(text), Form::Text) if text.len() <= TEXT_BYTES_MAX => {
             Some(String::from(&**text))
         }
+        (Value::Text(text), Form::Canonical) if text.len() <= TEXT_BYTES_MAX => {
+            Some(text.trim_end_matches(' ').to_owned())
+        }
+        (Value::Bytes(bytes), Form::Canonical) if 2 * bytes.len() < TEXT_BYTES_MAX => {
+            written(Type::BYTEA)
+        }
+        (Value::Time(_), Form::Canonical) => written(Type::TIME),
+        (Value::Uuid(_), Form::Canonical) => written(Type::UUID),
         (Value::Numeric(number), Form::Decimal { precision, scale }) => {
             let units = number.to_mantissa(scale.into())?;
             let fits = units.unsigned_abs() < 10_u128.checked_pow(precision.into())?;
@@ -82,19 +90,18 @@ pub(crate) fn mirrored(operator: &str) -> Option<&'static str> {
     })
 }
 
-/// Returns the operand of a cast that widens a date or a timestamp, or else the expression itself.
+/// Returns the operand of a cast to a wider type of its kind, or else the expression itself.
 /// [`Test::adapt`] converts the constant instead.
 pub(super) fn without_widening(expr: &Expr) -> &Expr {
-    match &expr.kind {
-        ExprKind::Cast(operand)
-            if expr.modifier == Modifier::NONE
-                && matches!(operand.ty, Type::DATE | Type::TIMESTAMP)
-                && matches!(expr.ty, Type::TIMESTAMP | Type::TIMESTAMPTZ) =>
-        {
-            operand
-        }
-        _ => expr,
-    }
+    let ExprKind::Cast(operand) = &expr.kind else { return expr };
+    let widens = match operand.ty {
+        Type::DATE | Type::TIMESTAMP => matches!(expr.ty, Type::TIMESTAMP | Type::TIMESTAMPTZ),
+        Type::INT2 | Type::INT4 => matches!(expr.ty, Type::INT4 | Type::INT8),
+        Type::VARCHAR => expr.ty == Type::TEXT,
+        Type::BPCHAR => expr.ty == Type::BPCHAR,
+        _ => false,
+    };
+    if widens && expr.modifier == Modifier::NONE { operand } else { expr }
 }
 
 /// A test of the form `operand operator constant`.

@@ -2,10 +2,10 @@
 
 use std::sync::{Arc, OnceLock};
 
-use breccia_postgres_values::{Body as RoutineBody, Context, Result, Type, Value};
+use breccia_postgres_values::{Body as RoutineBody, Context, Modifier, Result, Type, Value};
 
 use super::block::direction;
-use super::form::Form;
+use super::form::{Form, padding};
 use super::literal::{Test, identifier, mirrored, spell, without_widening};
 use super::program::extract_inputs;
 use super::{Translation, VALUE};
@@ -43,6 +43,7 @@ struct Lookup {
     sql: Arc<str>,
     placeholders: Vec<Placeholder>,
     types: Arc<[Type]>,
+    modifiers: Arc<[Option<Modifier>]>,
     outputs: Option<Arc<[Expr]>>,
 }
 
@@ -82,6 +83,7 @@ impl LookupCache {
             programs: None,
             tables: analyzed.tables.clone(),
             types: Arc::clone(&lookup.types),
+            modifiers: Arc::clone(&lookup.modifiers),
             projection: lookup.outputs.clone().map(|outputs| Projection {
                 outputs,
                 parameters: parameters.to_vec(),
@@ -153,7 +155,8 @@ impl Lookup {
         let mut list =
             inputs.iter().map(|input| compiler.column(input)).collect::<Option<Vec<_>>>()?;
         let value = format!("t.{}", identifier(VALUE));
-        if inputs.iter().any(|input| input.ty == Type::JSONB) && !list.contains(&value) {
+        let has_document = inputs.iter().any(|input| input.ty == Type::JSONB);
+        if has_document && table.schema.is_none() && !list.contains(&value) {
             list.push(value);
         }
         let list = if list.is_empty() {
@@ -166,7 +169,8 @@ impl Lookup {
             sql += &format!(" where {}", compiler.condition(filter)?);
         }
         for (position, key) in query.order_by.iter().enumerate() {
-            let target = select.targets.get(key.target).filter(|it| it.ty != Type::JSONB)?;
+            let target = select.targets.get(key.target)?;
+            Form::stored(compiler.definition(target)?).is_comparable().then_some(())?;
             sql += if position == 0 { " order by " } else { ", " };
             sql += &compiler.column(target)?;
             sql += direction(key.is_descending, key.nulls_first);
@@ -176,6 +180,7 @@ impl Lookup {
                 sql += &format!(" {clause} {}", compiler.placeholder(count, Form::Int, None)?);
             }
         }
+        let modifiers = inputs.iter().map(|it| padding(compiler.definition(it)?)).collect();
         let is_plain = inputs.len() == outputs.len()
             && outputs.iter().all(|output| matches!(output.kind, ExprKind::Column(_)));
         // The outputs for many rows are better computed by the shards.
@@ -183,6 +188,7 @@ impl Lookup {
             sql: sql.into(),
             placeholders: compiler.placeholders,
             types: inputs.iter().map(|input| input.ty).collect(),
+            modifiers,
             outputs: (!is_plain).then(|| outputs.into()),
         })
     }
@@ -241,15 +247,16 @@ impl Compiler<'_> {
         let position = self.position(operand)?;
         let name = self.names.get(position)?;
         let is_indexed = name == UserTable::KEY
+            || self.table.primary_key().first() == Some(&position)
             || self.table.indexes.iter().any(|index| index.columns.first() == Some(name));
         self.is_selective |= is_indexed && matches!(operator, "=" | "in");
         let test = Test { operand: operand.ty, operator, constant: Type::of(value.ty.scalar) };
-        let value =
-            self.placeholder(value, Form::stored(*self.columns.get(position)?), Some(test))?;
+        let form = Form::stored(*self.columns.get(position)?);
+        let value = self.placeholder(value, form, Some(test))?;
         let column = self.column(operand)?;
         match operator {
             "in" | "not in" => Some(format!("{column} {operator} ({value})")),
-            "~~" => Some(format!("{column} like {value}")),
+            "~~" if form == Form::Text => Some(format!("{column} like {value}")),
             "starts_with" => Some(format!("starts_with({column}, {value})")),
             _ => mirrored(operator).map(|_| format!("{column} {operator} {value}")),
         }
@@ -274,6 +281,10 @@ impl Compiler<'_> {
 
     fn column(&self, expr: &Expr) -> Option<String> {
         Some(format!("t.{}", identifier(self.names.get(self.position(expr)?)?)))
+    }
+
+    fn definition(&self, expr: &Expr) -> Option<Column> {
+        self.columns.get(self.position(expr)?).copied()
     }
 
     fn position(&self, expr: &Expr) -> Option<usize> {

@@ -111,6 +111,7 @@ impl Native<'_> {
             | (Form::Float, Type::FLOAT8)
             | (Form::Text, Type::TEXT | Type::VARCHAR)
             | (Form::Decimal { .. }, Type::NUMERIC) => return Some(sql),
+            (Form::Int, Type::INT4) if operand.ty == Type::INT2 => return Some(sql),
             (Form::Int, Type::FLOAT8) => Form::Float,
             (Form::Int, Type::NUMERIC) => Form::WIDE_INT,
             _ => return None,
@@ -134,18 +135,25 @@ impl Native<'_> {
 
     fn comparison(self, left: &Expr, operator: &'static str, right: &Expr) -> Option<String> {
         let left = if constant(right).is_some() { without_widening(left) } else { left };
-        let own = self.expr(left).filter(|sql| sql.form.is_comparable())?;
+        let own = self.comparable(left)?;
         let test = Test { operand: left.ty, operator, constant: right.ty };
         if let Some(value) = constant(right).and_then(|value| self.adapted(test, value, own.form)) {
             return Some(format!("{} {operator} {value}", own.text));
         }
-        let other = self.expr(right)?;
+        let other = self.comparable(right)?;
         let are_alike = match own.form {
             Form::Timestamp => left.ty == right.ty,
             // Decimals that can be subtracted have a common type.
             form => form == other.form || arithmetic(&own, "-", &other).is_some(),
         };
         are_alike.then(|| format!("{} {operator} {}", own.text, other.text))
+    }
+
+    /// Translates an operand of a comparison, for which the padding of a string does not matter.
+    fn comparable(self, operand: &Expr) -> Option<Sql> {
+        let sql = self.expr(operand)?;
+        let sql = self.translator.unpadded.get(&sql.text).cloned().unwrap_or(sql);
+        sql.form.is_comparable().then_some(sql)
     }
 
     fn pattern(self, left: &Expr, operator: &'static str, right: &Expr) -> Option<String> {
@@ -166,7 +174,7 @@ impl Native<'_> {
             return Some((operator != "in").to_string());
         }
         let left = without_widening(left);
-        let own = self.expr(left).filter(|sql| sql.form.is_comparable())?;
+        let own = self.comparable(left)?;
         let test = Test { operand: left.ty, operator, constant: array.ty.element()? };
         let mut list = String::new();
         for item in items {

@@ -4,7 +4,7 @@ use breccia_postgres_values::{Error, Result, Type, Value};
 
 use super::block::{Block, Item, Sql};
 use super::fold::constant;
-use super::form::Form;
+use super::form::{Form, padding};
 use super::literal::{identifier, quoted, spell};
 use super::program::{Generator, Operation};
 use super::query::{Rows, required_constant};
@@ -59,18 +59,39 @@ impl Translator<'_> {
         };
         let alias = self.name("t");
         let mut block = Block { from: Some(format!("{source} {alias}")), ..Block::default() };
+        let needs_value = |column: &Column| column.ty == Type::JSONB && table.schema.is_none();
         for (column, name) in columns.iter().zip(names) {
+            if !self.used.contains(&column.id) {
+                continue;
+            }
             let mut text = format!("{alias}.{}", identifier(name));
-            if column.ty == Type::JSONB {
+            if needs_value(column) {
                 text = format!("{DOCUMENT}({text}, {alias}.{VALUE}, {})", quoted(name));
             }
-            self.bind(&mut block, column.id, Sql { text, form: Form::stored(*column) });
+            let sql = self.stored(text, *column)?;
+            self.bind(&mut block, column.id, sql);
         }
-        if columns.iter().any(|it| it.ty == Type::JSONB && self.used.contains(&it.id)) {
+        if columns.iter().any(|it| needs_value(it) && self.used.contains(&it.id)) {
             // Otherwise, the shards would send whole values to a join or a window.
             self.extend(&mut block, Vec::new())?;
         }
         Ok(block)
+    }
+
+    /// Returns the values of a table's column, which the engine reads with `text`.
+    fn stored(&mut self, text: String, column: Column) -> Result<Sql> {
+        let stored = Sql { text, form: Form::stored(column) };
+        if column.ty == Type::FLOAT4 {
+            let form = Form::Float;
+            return Ok(Sql { text: self.convert(stored, column.ty, form)?, form });
+        }
+        let Some(modifier) = padding(column) else { return Ok(stored) };
+        let operand = Box::new(self.embed(stored.clone(), column.ty));
+        let mut cast = Expr::new(ExprKind::Cast(operand), column.ty);
+        cast.modifier = modifier;
+        let padded = self.expr(&cast)?;
+        self.unpadded.insert(padded.text.clone(), stored);
+        Ok(padded)
     }
 
     fn join(&mut self, join: &Join) -> Result<Block> {

@@ -239,7 +239,7 @@ fn offset(distance: &Expr, key: Form) -> Result<String> {
                 "frame offset must not be null",
             ));
         }
-        _ if key == Form::Key => {
+        _ if matches!(key, Form::Key | Form::Canonical) => {
             return Err(Error::unsupported(
                 "a RANGE offset from a time, an interval or a computed numeric",
             ));

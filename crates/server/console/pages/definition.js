@@ -11,8 +11,11 @@ const INDEXES_TIMEOUT_MS = 20_000;
 
 /** @param {Schemas['Table']} described */
 export function definition(described) {
-  const { name, kind, partition, key_template, ttl_ms, changes_ms, columns } = described;
+  const { name, kind, partition, key_template, ttl_ms, changes_ms, columns, schema } = described;
   const declared = columns.map(({ name, type }) => h('li', {}, name, ' ', h('span', { class: 'muted' }, type)));
+  const untyped = columns.length
+    ? [note(count(columns.length, 'column')), h('ul', { class: 'declared' }, declared)]
+    : note('No columns are declared.');
   return section(
     'Definition',
     `breccia table describe ${quoted(name)}`,
@@ -20,14 +23,29 @@ export function definition(described) {
     facts([
       ['Kind', kind, kind === 'versioned' && retention(described)],
       ['Partition rule', partition],
-      ['Key template', key_template ?? 'None'],
+      schema ? ['Primary key', schema.primary_key.join(', ') || 'None'] : ['Key template', key_template ?? 'None'],
       ['Time to live', ttl_ms ? period(ttl_ms / 1000) : 'None'],
       ['Change feed', changes_ms ? 'On' : 'Off', changes_ms && `keeps ${period(changes_ms / 1000)}`],
     ]),
-    columns.length
-      ? [note(count(columns.length, 'column')), h('ul', { class: 'declared' }, declared)]
-      : note('No columns are declared.'),
+    schema ? typed(schema) : untyped,
   );
+}
+
+/** @param {Schemas['TableSchema']} schema */
+function typed({ columns, checks, change }) {
+  return [
+    change !== '' && note(`A schema change is in its ${change} phase.`),
+    table('Columns', columns, [
+      ['Column', ({ name }) => name],
+      ['Type', ({ sql_type, not_null }) => (not_null ? `${sql_type} not null` : sql_type)],
+      ['Default', ({ identity, default_sql }) => (identity ? `identity (${identity})` : default_sql), 'wide'],
+    ]),
+    checks.length > 0 &&
+      table('Checks', checks, [
+        ['Check', ({ name }) => name],
+        ['Condition', ({ sql }) => sql, 'wide'],
+      ]),
+  ];
 }
 
 /** @param {Schemas['Table']} described */

@@ -7,6 +7,7 @@ mod absent;
 mod batch;
 mod queues;
 mod redis;
+mod typed;
 
 use std::collections::BTreeSet;
 use std::pin::pin;
@@ -26,6 +27,7 @@ use tokio::time::{Instant, sleep_until};
 use self::absent::IfAbsent;
 use self::batch::{Destination, PendingRow};
 use self::queues::{DUE_BYTES, QueuedBatch, Queues};
+use self::typed::TypedImport;
 use super::admission::HeldBody;
 use super::app::App;
 use super::command::RowCommand;
@@ -36,6 +38,7 @@ use super::limits::{
 /// An import into one table.
 pub(crate) struct Importer {
     destination: Arc<Destination>,
+    typed: Option<TypedImport>,
     queues: Queues<PendingRow>,
     writing: FuturesUnordered<BoxFuture<'static, EndedBatch>>,
     /// The queues that have returned a row to the client, and so must return all later ones.
@@ -137,6 +140,7 @@ impl Importer {
             service = Some(node.audited(action, starting.boxed()).await?);
         }
         Ok(Self {
+            typed: TypedImport::start(&node, &table),
             destination: Arc::new(Destination {
                 node,
                 table,
@@ -183,7 +187,7 @@ impl Importer {
         key: Bytes,
         command: Result<RowCommand, RequestError>,
     ) -> Result<(), RequestError> {
-        match command.and_then(|command| self.destination.prepare(origin, command)) {
+        match self.prepare(origin, command).await {
             Ok(row) => {
                 let slot = self.destination.slot_of(&row);
                 let bytes = row.write.bytes();
@@ -195,6 +199,19 @@ impl Importer {
             self.start_round().await?;
         }
         Ok(())
+    }
+
+    async fn prepare(
+        &mut self,
+        origin: RowOrigin,
+        command: Result<RowCommand, RequestError>,
+    ) -> Result<PendingRow, RequestError> {
+        let mut command = command?;
+        let has_new_key = match &mut self.typed {
+            Some(typed) => Box::pin(typed.complete(&mut command)).await?,
+            None => false,
+        };
+        self.destination.prepare(origin, command, has_new_key)
     }
 
     /// Starts a batch if the body holds too much memory. Call this at the end of a line or message,
@@ -259,6 +276,7 @@ impl Importer {
     /// Makes all waiting rows due, and waits until there is room for more.
     async fn start_round(&mut self) -> Result<(), RequestError> {
         self.round_offset = self.complete_offset;
+        self.raise_identities().await?;
         self.queues.make_due();
         self.start_batches();
         while self.is_full() {
@@ -271,6 +289,14 @@ impl Importer {
         }
         self.round_at = Instant::now();
         Ok(())
+    }
+
+    /// Keeps other clients from generating the identities of rows that are about to be written.
+    async fn raise_identities(&mut self) -> Result<(), RequestError> {
+        let Some(typed) = &mut self.typed else { return Ok(()) };
+        let raised = typed.raise_identities().await;
+        while raised.is_err() && self.writing.next().await.is_some() {}
+        raised
     }
 
     /// Starts the batches that are due, and releases the part of the body that no row needs.
@@ -301,6 +327,7 @@ impl Importer {
         }
         self.summary.add(outcome);
         self.queues.end_batch(ended.queue);
+        self.raise_identities().await?;
         self.start_batches();
         Ok(())
     }

@@ -39,6 +39,7 @@ mod sql;
 #[cfg(feature = "sql")]
 mod statements;
 mod statistics;
+mod table_schema;
 mod trace;
 mod transactions;
 mod versions;

@@ -24,6 +24,7 @@ use super::operand::Operand;
 use super::{Choice, Comparison, Condition, NoIndex, SortKey, Top};
 use crate::cut::{Kind, StagePlan};
 use crate::relation::Source;
+use crate::typed::is_enforced;
 use crate::view::View;
 
 type Expression = Arc<dyn PhysicalExpr>;
@@ -41,7 +42,8 @@ impl Choice {
         } else if stage.keys.are_single_keys() {
             Some(NoIndex::ByKey)
         } else {
-            (misfits == Misfits::Refuse).then_some(NoIndex::Strict)
+            let may_have_misfits = !scan.typed.as_deref().is_some_and(is_enforced);
+            (misfits == Misfits::Refuse && may_have_misfits).then_some(NoIndex::Strict)
         };
         if indexes.is_empty() || !scan.has_plain_keys() {
             let selects = stage.kind == Kind::Best || last_filter(stage).is_some();
@@ -77,7 +79,8 @@ fn selecting(stage: &StagePlan) -> Vec<&Arc<dyn ExecutionPlan>> {
     operators
 }
 
-fn selection(stage: &StagePlan) -> (Condition, Option<Top>) {
+/// The condition of a stage, and its order and limit if it has a limit.
+pub(crate) fn selection(stage: &StagePlan) -> (Condition, Option<Top>) {
     let mut inputs = Inputs::of_scan(stage);
     let mut conditions = Vec::new();
     let mut order = Vec::new();

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use breccia_postgres_dialect::translate::{
-    Form, read_date, read_encoded, read_text, read_timestamp,
+    Form, read_date, read_encoded, read_real, read_text, read_timestamp,
 };
 use breccia_postgres_values::{Error, Numeric, Result, SqlState, Type, Value};
 use datafusion::arrow::array::{
@@ -39,14 +39,17 @@ fn read(array: &dyn Array, ty: Type, at: usize) -> Result<Value> {
         (DataType::Int64, Type::INT2 | Type::INT4 | Type::INT8) => {
             Ok(Value::Int(array.as_primitive::<Int64Type>().value(at)))
         }
-        (DataType::Float64, Type::FLOAT4 | Type::FLOAT8) => {
+        (DataType::Float64, Type::FLOAT4) => {
+            read_real(array.as_primitive::<Float64Type>().value(at))
+        }
+        (DataType::Float64, Type::FLOAT8) => {
             Ok(Value::Float(array.as_primitive::<Float64Type>().value(at)))
         }
         (DataType::Decimal128(_, scale), Type::NUMERIC) => {
             let units = array.as_primitive::<Decimal128Type>().value(at);
             Ok(Value::Numeric(Numeric::new(units, u16::from(scale.unsigned_abs()))))
         }
-        (DataType::Utf8, Type::TEXT | Type::VARCHAR | Type::NAME | Type::JSONB) => {
+        (DataType::Utf8, _) if matches!(Form::of(ty), Form::Text | Form::Encoded) => {
             read_text(array.as_string::<i32>().value(at), ty)
         }
         (DataType::Date32, Type::DATE) => read_date(array.as_primitive::<Date32Type>().value(at)),

@@ -46,6 +46,9 @@ pub fn error_of(error: SqlError) -> Error {
                         set breccia.strict = off";
             return Error::new(SqlState::DATA_EXCEPTION, message).with_hint(hint);
         }
+        SqlError::Request(RequestError::Violation(violation)) => {
+            return breccia_schema::error_of(violation);
+        }
         SqlError::TooLong { .. } => SqlState::PROGRAM_LIMIT_EXCEEDED,
         SqlError::OverLimit { .. } | SqlError::Cancelled => SqlState::OUT_OF_MEMORY,
         SqlError::Busy => SqlState::INSUFFICIENT_RESOURCES,

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use breccia_postgres_dialect::Translation;
 use breccia_postgres_dialect::translate::Projection;
+use breccia_postgres_values::cast::apply_modifier;
 use breccia_postgres_values::{Error, Result, SqlState, Type, Value};
 use breccia_types::reduce::Coverage;
 use datafusion::arrow::array::RecordBatch;
@@ -81,7 +82,9 @@ impl Results {
     }
 
     fn accept(&mut self, batch: RecordBatch) -> Result<()> {
-        let batch = documents::recover_all(batch, &self.translation.types);
+        let Translation { tables, types, .. } = &self.translation;
+        let is_typed = tables.iter().all(|table| table.schema.is_some());
+        let batch = if is_typed { Ok(batch) } else { documents::recover_all(batch, types) };
         self.batch = Some(batch.map_err(Error::internal)?);
         Ok(())
     }
@@ -114,7 +117,7 @@ impl Results {
 
     /// Converts the first rows of a batch, and keeps the rest.
     fn rows(&mut self, batch: &RecordBatch) -> Result<Vec<Vec<Value>>> {
-        let Translation { types, projection, .. } = &self.translation;
+        let Translation { types, modifiers, projection, .. } = &self.translation;
         let began = projection.as_ref().map(|_| Instant::now());
         let mut rows = Vec::new();
         let mut bytes = 0;
@@ -125,6 +128,11 @@ impl Results {
             }
             let mut row = Vec::with_capacity(types.len());
             arrays::read_row(batch.columns(), types, at, &mut row)?;
+            for ((value, ty), modifier) in row.iter_mut().zip(types.iter()).zip(modifiers.iter()) {
+                if let Some(modifier) = modifier {
+                    *value = apply_modifier(std::mem::take(value), *ty, *modifier, false)?;
+                }
+            }
             if let Some(projection) = projection {
                 row = project(projection, &row)?;
             }

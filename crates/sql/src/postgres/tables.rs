@@ -6,12 +6,14 @@ use breccia_node::Node;
 use breccia_postgres_dialect::catalog::TableIndex;
 use breccia_postgres_dialect::{TableColumn, UserTable};
 use breccia_postgres_values::{Error, Modifier, SqlState, Type};
+use breccia_schema::{Key, Schema};
 use breccia_types::{ColumnType, Level, Table, TableKind};
 use datafusion::common::Result;
 
 use super::errors::raised;
 use crate::monoids::{NUMBER, StateColumn};
 use crate::relation::{KEY, Relation, Source, VALUE, VERSION, declared_columns};
+use crate::typed::Schemas;
 
 /// Describes a table and its indexes. No permission is checked.
 #[must_use]
@@ -21,25 +23,31 @@ pub fn user_table(node: &Node, table: &Arc<Table>) -> UserTable {
         columns: index.column_names(),
         name: index.name,
     });
+    let schema = node.schema_of(table.id);
     UserTable {
         id: table.id.get(),
         name: table.name.clone(),
-        columns: columns(table),
+        columns: columns(table, schema.as_ref()),
         indexes: indexes.collect(),
         is_versioned: table.options.kind == TableKind::Versioned,
+        schema,
     }
 }
 
 /// Fails unless the tables still have the columns for which a query was translated. They can change
 /// after a portal is bound, while the query waits for its turn, and before it restarts.
-pub(crate) fn check_tables(described: &[Arc<UserTable>], tables: &[Arc<Table>]) -> Result<()> {
+pub(crate) fn check_tables(
+    described: &[Arc<UserTable>],
+    tables: &[Arc<Table>],
+    schemas: &Schemas,
+) -> Result<()> {
     for description in described {
         let name = &description.name;
         let Some(table) = tables.iter().find(|table| table.name == *name) else {
             let message = format!("relation \"{name}\" does not exist");
             return Err(raised(Error::new(SqlState::UNDEFINED_TABLE, message)));
         };
-        if !keeps_columns(table, description) {
+        if !keeps_columns(table, schemas.get(&table.id), description) {
             let message = format!("the columns of \"{name}\" changed while the query started");
             let error = Error::new(SqlState::SERIALIZATION_FAILURE, message);
             return Err(raised(error.with_hint("Run the statement again.")));
@@ -49,21 +57,27 @@ pub(crate) fn check_tables(described: &[Arc<UserTable>], tables: &[Arc<Table>]) 
 }
 
 /// Returns whether a table has all columns of an earlier description, with the same types.
-pub(crate) fn keeps_columns(table: &Arc<Table>, description: &UserTable) -> bool {
+pub(crate) fn keeps_columns(
+    table: &Arc<Table>,
+    schema: Option<&Arc<Schema>>,
+    description: &UserTable,
+) -> bool {
     // Every lookup runs this check, so the usual case allocates nothing.
     let mut declared = declared_columns(table);
-    let is_unchanged = description.columns.iter().all(|old| {
+    let is_declared = |old: &TableColumn| {
         [KEY, VERSION, VALUE].contains(&old.name.as_str())
             || declared.next().is_some_and(|new| {
                 new.name == old.name
                     && type_of(new.column_type) == old.ty
                     && modifier_of(new.column_type) == old.modifier
             })
-    });
-    if is_unchanged {
+    };
+    if schema == description.schema.as_ref()
+        && (schema.is_some() || description.columns.iter().all(is_declared))
+    {
         return true;
     }
-    let current = columns(table);
+    let current = columns(table, schema);
     description.columns.iter().all(|old| {
         current
             .iter()
@@ -71,7 +85,23 @@ pub(crate) fn keeps_columns(table: &Arc<Table>, description: &UserTable) -> bool
     })
 }
 
-fn columns(table: &Arc<Table>) -> Vec<TableColumn> {
+fn columns(table: &Arc<Table>, schema: Option<&Arc<Schema>>) -> Vec<TableColumn> {
+    let Some(schema) = schema else { return untyped_columns(table) };
+    let own = schema.columns.iter().map(|column| TableColumn {
+        modifier: column.modifier,
+        is_nullable: !column.is_not_null,
+        ..TableColumn::new(&column.name, column.ty)
+    });
+    let version = (table.options.kind == TableKind::Versioned).then_some(Source::Version);
+    let others = [Source::Key].into_iter().chain(version).chain([Source::Value]);
+    let others = others.map(|source| TableColumn {
+        is_hidden: source != Source::Key || schema.key != Key::Opaque,
+        ..column(&source, true)
+    });
+    own.chain(others).collect()
+}
+
+fn untyped_columns(table: &Arc<Table>) -> Vec<TableColumn> {
     let mut sources = Relation::new(Arc::clone(table), Level::POSTGRES_QUERIES).into_sources();
     for number in StateColumn::all(table) {
         if sources.iter().all(|source| source.name() != number.name) {

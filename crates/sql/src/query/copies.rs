@@ -26,6 +26,20 @@ pub(super) fn with_previous(
     Ok(tables)
 }
 
+/// Restarts a query whose table was replaced after it was listed, because its schema may be gone.
+pub(super) fn check_live(
+    node: &Node,
+    tables: &[Arc<Table>],
+    is_named: impl Fn(&str) -> bool,
+) -> Result<(), RequestError> {
+    for table in tables.iter().filter(|table| is_named(&table.name)) {
+        if node.settled_table(&table.name).is_some_and(|live| live.id != table.id) {
+            return Err(RequestError::TableDropped { id: table.id });
+        }
+    }
+    Ok(())
+}
+
 /// Rejects a query that names a staged or previous copy that is not among its tables.
 pub(super) fn check_named(
     named: &[TableReference],

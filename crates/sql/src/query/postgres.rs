@@ -47,7 +47,10 @@ impl Sql {
         if mode == Mode::Rows && self.tries_short_path {
             let answer = self.query_short(&translation.sql, &parameters, &mut asked).await;
             if let Some(answer) = answer
-                && translation.tables.iter().all(|it| keeps_columns(&answer.table, it))
+                && translation
+                    .tables
+                    .iter()
+                    .all(|it| keeps_columns(&answer.table, answer.typed.as_ref(), it))
             {
                 return Results::short(translation, answer);
             }

@@ -1,4 +1,4 @@
-//! Starts a query again if it loses a snapshot or a table before it has returned any rows.
+//! Starts a query again if it loses a snapshot, a table or a column before it has returned rows.
 
 use std::sync::Arc;
 
@@ -56,7 +56,10 @@ impl Restartable {
         let mut losses = 0..RESTARTS_MAX;
         for _ in 0..SWITCHES_MAX {
             let lost = match answer.batches.try_next().await {
-                Err(SqlError::Request(error @ RequestError::TableDropped { .. })) => error,
+                Err(SqlError::Request(
+                    error
+                    @ (RequestError::TableDropped { .. } | RequestError::SchemaChanged { .. }),
+                )) => error,
                 Err(SqlError::Request(error))
                     if Snapshots::is_lost(&error) && losses.next().is_some() =>
                 {

@@ -60,7 +60,7 @@ impl Report {
 }
 
 fn streamed(answer: ShortAnswer, began: Instant) -> Answer {
-    let ShortAnswer { batch, coverage, bytes_gathered, table } = answer;
+    let ShortAnswer { batch, coverage, bytes_gathered, table, .. } = answer;
     let stage = StageReport {
         stage: 0,
         table: table.name.clone(),

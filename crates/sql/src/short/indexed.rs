@@ -1,28 +1,37 @@
-//! A short query by index, as a reduction that needs no planning on the shards.
+//! A short query by index or key range, as a reduction that needs no planning on the shards.
 
 use std::ops::ControlFlow;
 
 use breccia_service::cells::Scalar;
 use breccia_service::reduce::{Misfit, Reduce, ReduceError, Rows};
+use breccia_service::schema_rules::revision_in;
 use breccia_store::RowRef;
 use breccia_types::wire::{DecodeError, Reader, Writer};
-use breccia_types::{ColumnType, Index, ReductionId, Table};
+use breccia_types::{ColumnType, Index, ReductionId};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::condition::{Comparison, Condition, Test};
 use super::datum::Datum;
 use super::selection::{Collector, Input, Match, Rejection, Selection};
+use super::statement::Statement;
 use crate::limits::{SHORT_ENTRIES_MAX, SHORT_ROWS_MAX};
 use crate::lookup::{self, Access, Choice, Sink, Top};
 use crate::relation::KEY;
 use crate::stage;
+use crate::typed::{KeyAccess, KeyLimit, Walked, walk};
 
 /// The request to the shards. A shard that cannot serve it fails the whole reduction.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct IndexedSelection {
     pub(super) selection: Selection,
-    pub(super) lookup: Choice,
+    /// `None` to read the reduction's key range, which only typed tables do.
+    pub(super) lookup: Option<Choice>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    key_limit: Option<KeyLimit>,
+    /// The revision of the schema that the shard of a typed table must have.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    revision: Option<u64>,
 }
 
 /// Receives the rows that the index of one shard nominates.
@@ -32,20 +41,42 @@ struct Candidates<'s> {
     has_rows: bool,
 }
 
-impl IndexedSelection {
-    /// Returns `None` if none of the indexes serves the selection.
-    pub(super) fn choose(selection: Selection, table: &Table, indexes: &[Index]) -> Option<Self> {
-        let Selection { inputs, filter, order, fetch, .. } = &selection;
-        let condition = lookup::Condition::All(widen(filter, inputs));
-        let order = order.iter().map(|key| lookup::SortKey {
-            column: inputs.get(key.column).and_then(name_of).map(str::to_owned),
+impl Selection {
+    /// The filter in the form from which indexes and key ranges are chosen.
+    pub(super) fn condition(&self) -> lookup::Condition {
+        lookup::Condition::All(widen(&self.filter, &self.inputs))
+    }
+
+    /// The order and the limit, if there is a limit.
+    pub(super) fn wanted(&self) -> Option<Top> {
+        let order = self.order.iter().map(|key| lookup::SortKey {
+            column: self.inputs.get(key.column).and_then(name_of).map(str::to_owned),
             is_descending: key.is_descending,
             nulls_first: key.nulls_first,
         });
-        let top = fetch.map(|rows| Top { order: order.collect(), rows });
-        let lookup = Choice::new(table, indexes, &condition, top.as_ref()).ok()?;
+        self.fetch.map(|rows| Top { order: order.collect(), rows })
+    }
+}
+
+impl IndexedSelection {
+    /// Returns `None` unless an index or one range of the primary key serves the selection.
+    pub(super) fn choose(
+        selection: Selection,
+        statement: &Statement,
+        indexes: &[Index],
+        by_key: Option<KeyAccess>,
+    ) -> Option<Self> {
+        let by_key =
+            by_key.filter(|it| (it.is_narrow || it.limit.is_some()) && it.keys.ranges().len() == 1);
+        let top = selection.wanted();
+        let lookup = Choice::new(&statement.table, indexes, &selection.condition(), top.as_ref());
         // The full path reads no shard at all for some contradictions.
-        (1..=SHORT_ROWS_MAX).contains(&lookup.ranges()).then_some(Self { selection, lookup })
+        let lookup = lookup.ok().filter(|it| (1..=SHORT_ROWS_MAX).contains(&it.ranges()));
+        let lookup =
+            lookup.filter(|it| it.is_narrow() || !by_key.as_ref().is_some_and(|key| key.is_narrow));
+        let key_limit = if lookup.is_some() { None } else { by_key?.limit };
+        let revision = statement.typed.as_ref().map(|typed| typed.schema.revision);
+        Some(Self { selection, lookup, key_limit, revision })
     }
 }
 
@@ -68,12 +99,23 @@ impl Reduce for IndexedSelection {
     }
 
     fn partial(&self, rows: &mut Rows<'_>) -> Result<Vec<Match>, ReduceError> {
+        if self.revision.is_some() && self.revision != revision_in(rows.shard().0, rows.table().id)?
+        {
+            return Err(needs_full_path());
+        }
         let mut candidates =
             Candidates { collector: Collector::new(&self.selection), passed: 0, has_rows: false };
-        match self.lookup.visit(rows, SHORT_ENTRIES_MAX, &mut candidates)? {
-            Access::Index => candidates.collector.finish().ok_or_else(needs_full_path),
-            _ => Err(needs_full_path()),
-        }
+        let is_complete = if let Some(lookup) = &self.lookup {
+            lookup.visit(rows, SHORT_ENTRIES_MAX, &mut candidates)? == Access::Index
+        } else {
+            let ranges = [rows.keys()];
+            walk(rows, &ranges, self.key_limit, SHORT_ENTRIES_MAX, &mut candidates)?
+                != Walked::Abandoned
+        };
+        is_complete
+            .then_some(candidates.collector)
+            .and_then(Collector::finish)
+            .ok_or_else(needs_full_path)
     }
 
     fn combine(&self, mut left: Vec<Match>, right: Vec<Match>) -> Result<Vec<Match>, ReduceError> {

@@ -14,8 +14,10 @@ use parking_lot::RwLock;
 use super::datum::{Datum, array};
 use super::selection::{Input, Match};
 use super::syntax::Select;
+use super::typed::TypedInputs;
 use crate::limits::{SHORT_BYTES_MAX, SHORT_CACHE_BYTES, SHORT_COLUMNS_MAX, SHORT_TEXT_BYTES_MAX};
 use crate::relation::{Relation, Source};
+use crate::typed::{Schemas, TypedRelations, schemas_of};
 use crate::view::View;
 
 /// An upper estimate of the memory for one byte of a statement's text.
@@ -27,6 +29,7 @@ const BYTES_PER_COLUMN: usize = 512;
 #[derive(Debug)]
 pub(super) struct Statement {
     pub(super) table: Arc<Table>,
+    pub(super) typed: Option<TypedInputs>,
     /// The statement, with `*` expanded.
     pub(super) select: Select,
     /// The source of each of the statement's columns.
@@ -64,7 +67,8 @@ impl Statements {
         }
         let select = Select::parse(sql)?;
         let table = node.settled_table(&select.table)?;
-        let statement = Arc::new(Statement::compile(select, table)?);
+        let schemas = schemas_of(node, std::slice::from_ref(&table));
+        let statement = Arc::new(Statement::compile(sql, select, table, schemas)?);
         self.insert(sql, Arc::clone(&statement));
         Some(statement)
     }
@@ -84,11 +88,13 @@ impl Statements {
 }
 
 impl Statement {
-    fn compile(mut select: Select, table: Arc<Table>) -> Option<Self> {
+    fn compile(sql: &str, mut select: Select, table: Arc<Table>, schemas: Schemas) -> Option<Self> {
         if !has_plain_rows(&table) {
             return None;
         }
-        let sources = Relation::seen(Arc::clone(&table), View::Present).into_sources();
+        let typed = schemas.get(&table.id).cloned();
+        let relation = Relation::seen(Arc::clone(&table), View::Present);
+        let sources = TypedRelations::new(schemas, sql).apply(relation).into_sources();
         if select.items.is_empty() && sources.len() <= SHORT_COLUMNS_MAX {
             sources.iter().for_each(|source| select.add_item(source.name()));
         }
@@ -114,9 +120,23 @@ impl Statement {
                 || select.order.iter().any(|key| key.column == column)
                 || select.filter.iter().any(|part| part.test_of(column).is_some())
         });
+        let typed = typed.map(|schema| TypedInputs::new(schema, &used));
         let inputs = used.into_iter().map(Input::of).collect::<Option<_>>()?;
         let schema = Arc::new(Schema::new(fields));
-        is_plain.then_some(Self { table, select, inputs, parameters, needs_all_inputs, schema })
+        is_plain.then_some(Self {
+            table,
+            typed,
+            select,
+            inputs,
+            parameters,
+            needs_all_inputs,
+            schema,
+        })
+    }
+
+    /// Whether the statement was compiled for the schema that the node knows now.
+    pub(super) fn has_current_schema(&self, node: &Node) -> bool {
+        node.schema_of(self.table.id).as_ref() == self.typed.as_ref().map(|typed| &typed.schema)
     }
 
     /// Builds the result, unless its column names would make it too large as JSON.

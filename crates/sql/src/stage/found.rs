@@ -1,4 +1,4 @@
-//! Finds the keys of a stage through an index. The stage then runs over the rows of those keys.
+//! Finds the keys of a stage through an index or in their own order, before the stage runs.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -15,15 +15,20 @@ use super::refused;
 use crate::cut::with_leaf;
 use crate::decode::Decoder;
 use crate::leaf::Leaf;
-use crate::limits::{LOOKUP_ENTRIES_MAX, PAGE_BYTES_MIN, STAGE_MEMORY_BYTES};
+use crate::limits::{LOOKUP_ENTRIES_MAX, LOOKUP_ENTRIES_MIN, PAGE_BYTES_MIN, STAGE_MEMORY_BYTES};
 use crate::lookup::{Access, Choice, Sink, last_filter};
 use crate::memory::{Account, Charge};
 use crate::pump::Feed;
+use crate::ranges::KeySet;
+use crate::typed::{Walked, walk};
 
 /// The memory of a key besides its bytes: its place in a map, and its range.
 const KEY_OVERHEAD_BYTES: usize = 160;
 /// The charge for the keys grows in steps of this size.
 const CHARGE_STEP_BYTES: usize = 64 << 10;
+
+/// The rows that a sort by the primary key reads for each one that it needs, before it scans.
+const ROWS_PER_WANTED_ROW: usize = 4;
 
 /// The outcome of a stage's lookup in one shard.
 pub(super) struct Found {
@@ -41,17 +46,7 @@ impl Found {
         rows: &mut Rows<'_>,
         account: &Arc<Account>,
     ) -> Result<Self, ReduceError> {
-        let now = Instant::now();
-        let mut counter = Counter {
-            prepared,
-            account,
-            decoder: prepared.decoder(rows, (prepared.config.batch_size(), PAGE_BYTES_MIN)),
-            passed: 0,
-            give_up_at: now + rows.stop().deadline.saturating_duration_since(now) / 2,
-            obstacle: Access::Interrupted,
-            key_bytes: 0,
-            charge: account.empty(),
-        };
+        let mut counter = Counter::new(prepared, rows, account)?;
         let scan = |access| Self { access, keys: Vec::new(), _charge: account.empty() };
         // The stage reads and counts these rows again.
         match rows.without_counting(|rows| lookup.nominate(rows, LOOKUP_ENTRIES_MAX, &mut counter))
@@ -74,6 +69,24 @@ impl Found {
     }
 }
 
+/// Returns the ranges that hold the result of a sort by the primary key, unless the shard must scan.
+pub(super) fn leading_keys(
+    prepared: &Prepared,
+    rows: &mut Rows<'_>,
+    account: &Arc<Account>,
+) -> Result<Option<Vec<KeyRange>>, ReduceError> {
+    let Some(limit) = prepared.stage.key_limit else { return Ok(None) };
+    let mut counter = Counter::new(prepared, rows, account)?;
+    let keys = prepared.stage.keys.and(&KeySet::of(&rows.keys()));
+    let rows_max = LOOKUP_ENTRIES_MIN.max(limit.rows * ROWS_PER_WANTED_ROW);
+    let walked = rows
+        .without_counting(|rows| walk(rows, &keys.ranges(), Some(limit), rows_max, &mut counter));
+    Ok(match walked? {
+        Walked::Within(range) => Some(keys.and(&KeySet::of(&range)).ranges()),
+        Walked::Abandoned => None,
+    })
+}
+
 /// Counts the rows that pass the filters of a stage.
 struct Counter<'a> {
     prepared: &'a Prepared,
@@ -87,7 +100,25 @@ struct Counter<'a> {
     charge: Charge,
 }
 
-impl Counter<'_> {
+impl<'a> Counter<'a> {
+    fn new(
+        prepared: &'a Prepared,
+        rows: &Rows<'_>,
+        account: &'a Arc<Account>,
+    ) -> Result<Self, ReduceError> {
+        let now = Instant::now();
+        Ok(Self {
+            prepared,
+            account,
+            decoder: prepared.decoder(rows, (prepared.config.batch_size(), PAGE_BYTES_MIN))?,
+            passed: 0,
+            give_up_at: now + rows.stop().deadline.saturating_duration_since(now) / 2,
+            obstacle: Access::Interrupted,
+            key_bytes: 0,
+            charge: account.empty(),
+        })
+    }
+
     /// Each batch gets its own operators, because a filter holds rows back until its input ends.
     fn flush(&mut self) -> Result<()> {
         let Some(batch) = self.decoder.finish()? else { return Ok(()) };

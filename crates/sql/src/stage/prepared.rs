@@ -29,7 +29,7 @@ use crate::pump::{Feed, Pump};
 use crate::ranges::KeySet;
 use crate::sieve::{Sieve, sifted};
 use crate::view::View;
-use crate::{guard, session};
+use crate::{guard, session, typed};
 
 /// A result, and the charge for it.
 pub(super) type Batches = (Vec<RecordBatch>, Charge);
@@ -136,11 +136,13 @@ impl Prepared {
         if !self.stage.has_groups() {
             pump.count_state();
         }
-        let decoder = self.decoder(rows, (batch_rows, batch_bytes));
+        let decoder = self.decoder(rows, (batch_rows, batch_bytes))?;
+        // The cache holds the columns of the rows as they are stored.
+        let needs_rows =
+            is_short || page_bytes < SEGMENTED_PAGE_BYTES_MIN || decoder.rewriter.is_some();
         let (sieves, pause_at, resumed) =
             (&wanted.sieves, wanted.pause_at, wanted.resumed.as_ref());
         let feeding = Feeding { decoder, pump, sieves, bytes_max, pause_at, resumed };
-        let needs_rows = is_short || page_bytes < SEGMENTED_PAGE_BYTES_MIN;
         let all = self.ranges(rows);
         let (pump, after) = match found.unwrap_or(&all) {
             [range] if self.may_use_segments() && !needs_rows => {
@@ -168,10 +170,10 @@ impl Prepared {
         let limits = (STAGE_MEMORY_BYTES, BATCH_BYTES);
         let mut pump = self.start(&plan, feed, account, limits).map_err(refused)?;
         let (decoder, mut sample) =
-            (self.decoder(rows, (batch_rows, BATCH_BYTES)), Sample::default());
+            (self.decoder(rows, (batch_rows, BATCH_BYTES))?, Sample::default());
         let all = self.ranges(rows);
         match found.unwrap_or(&all) {
-            [range] if self.may_use_segments() && found.is_none() => {
+            [range] if self.may_use_segments() && found.is_none() && decoder.rewriter.is_none() => {
                 rows.set_keys(range);
                 let mut columns = Columns::new(rows, &self.stage, decoder, sieves);
                 for number in (1..=u32::MAX).take_while(|_| Instant::now() < until) {
@@ -206,8 +208,16 @@ impl Prepared {
         Ok(Sample { counted: rows.read().rows, passed, ..sample })
     }
 
-    pub(super) fn decoder(&self, rows: &Rows<'_>, batch_limits: (usize, usize)) -> Decoder {
-        Decoder::new(&self.stage.scan, rows.form().cloned(), self.stage.scanned(), batch_limits)
+    pub(super) fn decoder(
+        &self,
+        rows: &Rows<'_>,
+        batch_limits: (usize, usize),
+    ) -> Result<Decoder, ReduceError> {
+        let scan = &self.stage.scan;
+        let mut decoder =
+            Decoder::new(scan, rows.form().cloned(), self.stage.scanned(), batch_limits);
+        decoder.rewriter = typed::rewriter(scan, rows)?;
+        Ok(decoder)
     }
 
     /// Selects the stage's view of the rows, and returns the key ranges to read.

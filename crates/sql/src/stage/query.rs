@@ -15,6 +15,7 @@ use crate::plans::QueryPlan;
 use crate::postgres;
 use crate::relation::Relation;
 use crate::session;
+use crate::typed::{Schemas, TypedRelations};
 use crate::view::{self, Used};
 
 /// A query, and what its plan depends on.
@@ -37,6 +38,9 @@ pub(crate) struct Query {
     /// The encoded programs of a translated query, from [`Level::POSTGRES_QUERIES`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) programs: Option<Arc<str>>,
+    /// The schemas of its typed tables, from [`Level::TYPED_TABLES`].
+    #[serde(default, skip_serializing_if = "Schemas::is_empty")]
+    schemas: Schemas,
 }
 
 impl Query {
@@ -55,7 +59,14 @@ impl Query {
             level,
             parameters,
             programs: None,
+            schemas: Schemas::new(),
         }
+    }
+
+    /// Keeps the schemas of the tables that the query names.
+    pub(crate) fn set_schemas(&mut self, all: &Schemas) {
+        let named = self.tables.iter().filter_map(|it| Some((it.id, all.get(&it.id)?.clone())));
+        self.schemas = named.collect();
     }
 
     /// Whether the query names the table with this id as a previous copy.
@@ -66,13 +77,16 @@ impl Query {
 
 impl QueryPlan {
     pub(super) fn new(query: &Query, modules: &Arc<Modules>) -> Result<Self> {
-        let Query { sql, at_micros, tables, functions, level, parameters, programs } = query;
-        let relation = |table: &Table| Arc::new(Relation::new(Arc::new(table.clone()), *level));
+        let Query { sql, at_micros, tables, functions, level, parameters, programs, schemas } =
+            query;
+        let typed = Arc::new(TypedRelations::new(schemas.clone(), sql));
+        let relation =
+            |table: &Table| Arc::new(typed.apply(Relation::new(Arc::new(table.clone()), *level)));
         let relations = tables.iter().map(relation);
         let at = Timestamp::from_micros(*at_micros);
         let functions = functions.iter().map(|function| aggregate(function, modules)).collect();
         let by_name = tables.iter().map(|table| (table.name.clone(), Arc::new(table.clone())));
-        let views = view::functions(&Arc::new(by_name.collect()), &Used::default(), *level);
+        let views = view::functions(&Arc::new(by_name.collect()), &typed, &Used::default(), *level);
         let mut state = session::open(relations, (functions, views), at, *level)?;
         if let Some(programs) = programs {
             postgres::register(&mut state, programs)?;

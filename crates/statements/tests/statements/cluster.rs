@@ -55,7 +55,7 @@ pub(crate) struct Client {
     pub(crate) request_id: Option<RequestId>,
     pub(crate) cancel: CancellationToken,
     pub(crate) notices: Arc<Mutex<Vec<Error>>>,
-    sql: Sql,
+    pub(crate) sql: Sql,
     account: Account,
 }
 

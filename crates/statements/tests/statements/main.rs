@@ -3,4 +3,5 @@
 
 mod cluster;
 mod ddl;
+mod reads;
 mod writes;

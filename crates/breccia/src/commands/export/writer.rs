@@ -3,12 +3,13 @@
 use std::io::{self, BufWriter, IsTerminal, Stdout, Write};
 
 use anyhow::Result;
-use breccia_client::{Row, RowVersion, TableKind, TableOptions, Timestamp};
+use breccia_client::{Row, RowVersion, TableKind, TableOptions, TableSchema, Timestamp};
 use breccia_files::{Part, Target, parquet};
 use bytes::Bytes;
 use indicatif::ProgressBar;
 use serde::{Deserialize, Serialize};
 
+use super::typed::Defaulted;
 use super::{ExportFormat, Selection};
 use crate::collection::{self, is_redis};
 use crate::commands::index::definitions::IndexDefinition;
@@ -29,6 +30,7 @@ pub(crate) struct RowWriter {
     file: Option<File>,
     names: Vec<String>,
     is_monoid: bool,
+    defaulted: Defaulted,
     pub(crate) rows: u64,
     /// The share of the table that is exported, unless that is all of it.
     pub(crate) share: Option<Share>,
@@ -115,6 +117,7 @@ impl RowWriter {
             file: None,
             names: Vec::new(),
             is_monoid,
+            defaulted: Defaulted::default(),
             rows: 0,
             share: None,
             indexes: Vec::new(),
@@ -125,10 +128,18 @@ impl RowWriter {
         Ok(writer)
     }
 
+    /// Prepares for the rows of a typed table, if there is a schema.
+    pub(super) fn set_schema(&mut self, schema: Option<&TableSchema>) {
+        self.defaulted = schema.map(Defaulted::of).unwrap_or_default();
+        if let Form::Parquet(layout) = &mut self.form {
+            layout.spells_numbers = schema.is_some();
+        }
+    }
+
     pub(crate) fn write_row(&mut self, row: Row) -> Result<()> {
         let content = match self.is_monoid {
             true => Content::State(row.value),
-            false => Content::Value(row.value),
+            false => Content::Value(self.defaulted.with_nulls(row.value)),
         };
         let exported =
             ExportedRow { key: row.key, content, version: row.version, expires_at: row.expires_at };
@@ -143,9 +154,10 @@ impl RowWriter {
     }
 
     pub(crate) fn write_version(&mut self, version: RowVersion) -> Result<()> {
+        let value = version.value.map(|value| self.defaulted.with_nulls(value));
         let exported = ExportedRow {
             key: version.key,
-            content: version.value.map_or(Content::Deleted, Content::Value),
+            content: value.map_or(Content::Deleted, Content::Value),
             version: Some(version.version),
             expires_at: None,
         };

@@ -104,7 +104,8 @@ pub(super) fn open(
 /// Returns the rules for a file that starts with these objects, and notes on its new columns.
 fn rules_of(first: &[&Line], keys: Option<&Keys>, schema: &Schema) -> (Rules, Vec<String>) {
     let mut samples = IndexMap::<String, DateSample>::new();
-    let objects = first.iter().filter(|_| !schema.is_export).filter_map(|line| object(line).ok());
+    let may_add_columns = !schema.is_export && !schema.is_typed;
+    let objects = first.iter().filter(|_| may_add_columns).filter_map(|line| object(line).ok());
     let mut days = HashMap::<String, Days>::new();
     for (name, value) in objects.flatten() {
         let seen = days.entry(name.clone()).or_default();

@@ -26,6 +26,7 @@ pub(super) struct Keys {
     has_line_column: bool,
     /// The names whose values are the same for all rows of the file.
     constants: Vec<(String, Option<String>)>,
+    is_provisional: bool,
 }
 
 impl Keys {
@@ -56,7 +57,28 @@ impl Keys {
         if parts.is_empty() {
             return refuse("the template contains no column, so all rows would have the same key");
         }
-        Ok(Self { parts, end: text, version, has_line_column: false, constants: Vec::new() })
+        Ok(Self {
+            parts,
+            end: text,
+            version,
+            has_line_column: false,
+            constants: Vec::new(),
+            is_provisional: false,
+        })
+    }
+
+    /// Returns keys that only name rows and reveal duplicates, because the node replaces them. The
+    /// key of a row that lacks one of the columns is empty.
+    pub(super) fn provisional(columns: &[String], version: Option<String>) -> Self {
+        let separators = std::iter::once("").chain(std::iter::repeat("/")).map(str::to_owned);
+        Self {
+            parts: separators.zip(columns.iter().cloned()).collect(),
+            end: String::new(),
+            version,
+            has_line_column: true,
+            constants: Vec::new(),
+            is_provisional: true,
+        }
     }
 
     /// Returns the keys for a file in which these names have fixed values.
@@ -106,6 +128,9 @@ impl Keys {
             });
         };
         keys.match_case(columns);
+        if keys.is_provisional && keys.columns().any(|name| !columns.contains(name)) {
+            keys.parts.clear();
+        }
         let of_version = keys.version_column().map(|name| ("--version", name));
         let mut named = keys.columns().map(|name| ("--key", name)).chain(of_version);
         match named.find(|(_, name)| !columns.contains(name)) {
@@ -177,10 +202,16 @@ impl Keys {
             }
             key.push_str(before);
             let found = text_of(name, &mut |text| key.push_str(text));
+            if found.is_none() && self.is_provisional {
+                key.clear();
+                break;
+            }
             found.ok_or_else(|| format!("the key column {name} has no value"))?;
         }
         key.push_str(&self.end);
-        if let Some((_, name)) = self.parts.first().filter(|_| key.is_empty()) {
+        if let Some((_, name)) =
+            self.parts.first().filter(|_| key.is_empty() && !self.is_provisional)
+        {
             return Err(format!("the key column {name} has no value"));
         }
         Ok(version)
@@ -204,7 +235,7 @@ impl Spelling {
         key: &[u8],
         other: impl Fn(&str) -> Option<T>,
     ) {
-        if self.rows == SPELLING_ROWS || self.warning.is_some() {
+        if self.rows == SPELLING_ROWS || self.warning.is_some() || keys.is_provisional {
             return;
         }
         self.rows += 1;

@@ -34,13 +34,14 @@ mod spool;
 mod table;
 #[cfg(test)]
 mod tests;
+mod typed;
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
-use breccia_client::Column;
+use breccia_client::{Column, TableOptions};
 use breccia_files::Input;
 use breccia_types::table::live_name;
 use clap::{ArgGroup, Args};
@@ -71,7 +72,7 @@ use crate::commands::backup::store::until_signal;
 use crate::commands::index::definitions::{self, IndexDefinition};
 use crate::commands::replace::{self, Guards, StagedLoad};
 use crate::commands::s3::S3Args;
-use crate::exit::Exit;
+use crate::exit::{Exit, Failure};
 use crate::exported::ExportedRow;
 use crate::output::write_line;
 use crate::progress;
@@ -93,6 +94,10 @@ type that you declared. If the table does not exist, it is created: as a version
 Without --key, the file must come from `breccia export`, and its rows are restored with their \
 values, versions and expiry times. Create the table first if it needs a time to live, a retention \
 policy or a partition rule.
+
+A table from SQL's `create table` needs no --key for any file. Its rows get their keys from its \
+primary key, and its defaults and identities for the columns that they lack. Its columns never \
+change, and lines that violate its schema are skipped.
 
 FILE is a CSV, TSV, NDJSON, JSON, Parquet or Excel file. It can also be a directory, a pattern such \
 as 'logs/**/*.csv', a ZIP archive, or a URL such as s3://bucket/prefix, whose credentials and \
@@ -174,16 +179,16 @@ struct Import {
     #[arg(long, value_name = "N", default_value_t = 0, hide_default_value = true)]
     skip_lines: u64,
     /// The CSV or TSV file has no header; its columns are named column_1, column_2 and so on
-    #[arg(long, requires = "key")]
+    #[arg(long)]
     no_header: bool,
     /// The names of the columns of a CSV or TSV file that has no header, separated by commas
-    #[arg(long, value_name = "NAMES", value_delimiter = ',', requires = "key")]
+    #[arg(long, value_name = "NAMES", value_delimiter = ',')]
     columns: Vec<String>,
     /// The decimal separator in a CSV or TSV file [default: detected for each column]
-    #[arg(long, value_enum, requires = "key")]
+    #[arg(long, value_enum)]
     decimal: Option<Decimal>,
     /// A text that stands for a missing value in a CSV or TSV file; can be repeated
-    #[arg(long = "null", value_name = "TEXT", allow_hyphen_values = true, requires = "key")]
+    #[arg(long = "null", value_name = "TEXT", allow_hyphen_values = true)]
     nulls: Vec<String>,
     /// How dates are written: dmy, mdy or ymd for the order of their parts, excel or excel1904 for
     /// serial numbers, or a pattern such as %d%m%Y; can be repeated for different columns
@@ -194,7 +199,7 @@ struct Import {
     round: bool,
     /// Skip a line if a value would lose leading zeros, or if its type in JSON or Parquet is not
     /// the one that you declared [default: convert the value, and warn]
-    #[arg(long, requires = "key")]
+    #[arg(long)]
     strict_types: bool,
     /// The member of a JSON object that holds the array of rows, such as items or result.rows
     #[arg(long, value_name = "PATH")]
@@ -344,7 +349,7 @@ impl Import {
     /// allow it.
     async fn run(self, sources: Sources, omissions: &Omissions, server: &Server) -> Result<Report> {
         let (name, key, started) = (self.table.clone(), self.key.clone(), Instant::now());
-        let allowed = self.allowed()?;
+        let mut allowed = self.allowed()?;
         let is_source_whole = omissions.objection(&self, Severity::Missing).is_none();
         let replacement = Replacement::of(&self, &sources)?;
         let load_name = replace::import_name(&self.files, &self.selection(), sources.has_pipe());
@@ -362,17 +367,13 @@ impl Import {
         let load = StagedLoad::part(server, &target, &load_name).await?;
         let options = existing.clone().unwrap_or_default();
         let has_service = table::has_service(server, &name, &options).await?;
-        let mut schema = self.schema(options.columns.clone());
-        let mut erasure = None;
         // A service checks the rows of its tables itself.
-        if existing.is_some() && !has_service {
-            schema.fixed = fixed_columns(server, &name, &options).await?;
-            match replacement {
-                Some(_) => schema.forget_widened_types(),
-                None if self.if_absent => {}
-                None => erasure = ErasureCheck::of(server, &name, &options.columns).await,
-            }
-        }
+        let is_checked = existing.is_some() && !has_service;
+        let schema = self.schema_of_table(server, &options, is_checked).await?;
+        allowed.derived_keys = schema.primary_key.is_some();
+        let may_erase = is_checked && !self.replace && !self.if_absent;
+        let erasure =
+            if may_erase { ErasureCheck::of(server, &name, &options.columns).await } else { None };
         let bar = progress::bytes(None, "reading columns");
         let rows = self.open_sources(sources, schema, bar.clone()).await?;
         let new = table::to_create(&name, existing.as_ref(), rows.kind()).context(NOTHING)?;
@@ -417,6 +418,29 @@ impl Import {
         Ok(report.after(started.elapsed()))
     }
 
+    /// Returns the rules for the files. With `is_checked`, values must fit the declared types.
+    async fn schema_of_table(
+        &self,
+        server: &Server,
+        options: &TableOptions,
+        is_checked: bool,
+    ) -> Result<Schema, Failure> {
+        let mut schema = self.schema(options.columns.clone());
+        if is_checked {
+            schema.fixed = fixed_columns(server, &self.table, options).await?;
+            if let Some(typed) = server.ask_if_offered(server.table_schema(&self.table)).await? {
+                schema = self.typed_schema(options, &typed)?;
+            } else if self.replace {
+                schema.forget_widened_types();
+            }
+        }
+        let lacks_keys = self.key.is_none() && schema.primary_key.is_none();
+        match self.option_for_keyed_files().filter(|_| lacks_keys) {
+            Some(option) => Err(Failure::usage(format!("{option} needs --key"))),
+            None => Ok(schema),
+        }
+    }
+
     async fn open_sources(
         self,
         sources: Sources,
@@ -442,10 +466,12 @@ impl Import {
         let bandwidth = self.bandwidth.as_ref().map(|text| parse_bandwidth("--bandwidth", text));
         Ok(Allowed {
             // An export must be restored completely.
-            future_versions: self.allow_future_versions || self.key.is_none(),
+            future_versions: self.allow_future_versions
+                || (self.key.is_none() && self.version.is_none()),
             overwrite: self.overwrite,
             if_absent: self.if_absent,
             direct: !self.no_direct,
+            derived_keys: false,
             bandwidth: bandwidth.transpose()?.flatten(),
         })
     }
@@ -458,6 +484,7 @@ impl Import {
             || self.round
             || !self.dates.is_empty()
             || self.allow_different_columns
+            || self.option_for_keyed_files().is_some()
     }
 
     fn schema(&self, columns: Vec<Column>) -> Schema {

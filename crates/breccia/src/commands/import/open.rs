@@ -21,6 +21,8 @@ impl Import {
         schema: &Schema,
         notes: Option<&str>,
     ) -> Result<Box<dyn Rows>> {
+        let needs_keys = self.version.is_some() || self.option_for_keyed_files().is_some();
+        let keys = keys.or_else(|| schema.primary_key.clone().filter(|_| needs_keys));
         let is_export = keys.is_none();
         let rows = match (self.binary_format(source)?, source.blob()) {
             (Some(Format::Parquet), Some(blob)) => {
@@ -86,6 +88,7 @@ impl Import {
         let given = converted.or(self.format);
         let format = given.map_or_else(|| Format::of(&source.name, &first), Ok)?;
         self.check_options(format)?;
+        let keys = keys.or_else(|| schema.keys_of_text(format, &first));
         let delimiter = match format {
             Format::Ndjson => return json::open(&first, text, keys, self.rows.as_deref(), schema),
             Format::Tsv => b'\t',

@@ -76,7 +76,7 @@ pub(super) fn open(
     }
     let form = match Layout::of_names(&names).filter(|_| keys.is_none()) {
         Some(layout) => Form::Export(layout),
-        None => Form::Keyed(Keys::require(keys, &names)?),
+        None => Form::Keyed(Keys::require(keys.or(schema.primary_key.clone()), &names)?),
     };
     schema.check_dates(&names)?;
     let (stored, notes) = schema.stored_names(&names);

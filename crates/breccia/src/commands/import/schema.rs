@@ -10,6 +10,7 @@ use serde_json::value::RawValue;
 use serde_json::{Map, Value};
 
 use super::dates::{DateFormat, DateOption};
+use super::keys::Keys;
 use super::rule::{Changes, Rule, Strictness};
 use crate::exit::Failure;
 
@@ -35,6 +36,10 @@ pub(super) struct Schema {
     pub(super) strictness: Strictness,
     pub(super) rounds: bool,
     pub(super) is_export: bool,
+    /// Whether the table has a schema, so that it cannot get new columns.
+    pub(super) is_typed: bool,
+    /// The keys for a file that is not an export, if the node derives or generates the stored ones.
+    pub(super) primary_key: Option<Keys>,
 }
 
 impl Schema {
@@ -157,7 +162,10 @@ impl Schema {
 
     /// Whether a new column has a name that SQL uses for something else.
     pub(super) fn is_reserved(&self, name: &str) -> bool {
-        !self.is_export && RESERVED.contains(&name) && self.type_in_table(name).is_none()
+        !self.is_export
+            && !self.is_typed
+            && RESERVED.contains(&name)
+            && self.type_in_table(name).is_none()
     }
 
     /// Returns the names under which the columns of a file are stored, and a note on each change.

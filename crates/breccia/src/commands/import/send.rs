@@ -49,6 +49,8 @@ pub(super) struct Allowed {
     pub(super) if_absent: bool,
     /// Connect to the leaders of the shards, beside the given nodes.
     pub(super) direct: bool,
+    /// Leave the keys to the node, which generates one for each row whose key is empty.
+    pub(super) derived_keys: bool,
     /// Send at most this many bytes of keys and values per second.
     pub(super) bandwidth: Option<u64>,
 }
@@ -81,10 +83,14 @@ pub(super) async fn send(
         let _ = sender.blocking_send(last.rows);
         (report, read.map(|()| rows.columns()))
     });
-    let Allowed { future_versions, overwrite, if_absent, .. } = allowed;
-    let upload =
-        Upload::new(server, table.clone(), UploadOptions { future_versions, overwrite, if_absent });
-    let summary = if allowed.direct {
+    let Allowed { future_versions, overwrite, if_absent, derived_keys, .. } = allowed;
+    let upload = Upload::new(
+        server,
+        table.clone(),
+        UploadOptions { future_versions, overwrite, if_absent, derived_keys },
+    );
+    // The leader of a row is not known before its key.
+    let summary = if allowed.direct && !derived_keys {
         upload.send_directly(messages).await
     } else {
         upload.send(messages).await
@@ -145,12 +151,13 @@ fn read(
                 eprintln!("warning: {} (and possibly others): {problem}", report.names.show(line))
             });
         }
-        if let Some(warning) = erasure.as_mut().and_then(|check| check.examine(&row)) {
+        let is_new = allowed.derived_keys && row.key.is_empty();
+        if !is_new && let Some(warning) = erasure.as_mut().and_then(|check| check.examine(&row)) {
             erasure = None;
             bar.suspend(|| eprintln!("{warning}"));
         }
         // Versions of a row share its key without replacing each other.
-        if row.version.is_none() && !allowed.if_absent {
+        if row.version.is_none() && !allowed.if_absent && !is_new {
             repeats.add(&row.key);
         }
         let mut open = draft.lock();

@@ -172,6 +172,7 @@ pub(super) async fn drop_if_empty(server: &Server, name: &str) -> Result<(), Fai
 
 /// Widens the columns of a table to hold those of the file, and reports which change their type.
 /// The rows are written by now, so a user who may not change the table gets a note, not an error.
+/// A typed table stays as it is.
 pub(super) async fn declare(
     server: &Server,
     name: &str,
@@ -179,6 +180,9 @@ pub(super) async fn declare(
     key: Option<String>,
     load: Load,
 ) -> Result<(), Failure> {
+    if server.ask_if_offered(server.table_schema(name)).await?.is_some() {
+        return Ok(());
+    }
     // A user or another import may have changed the columns in the meantime.
     let old = server.ask(server.table(name)).await?.description().options.clone();
     let fixed = fixed_columns(server, name, &old).await?;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::Result;
 use breccia_client::{
     Feed, IndexState, PreviousCopy, TableDescription, TableIndex, TableKind, TableOptions,
-    Timestamp,
+    TableSchema, Timestamp,
 };
 use breccia_types::table::live_name;
 use serde_json::{Value, json};
@@ -51,10 +51,12 @@ pub(super) async fn describe(server: &Server, name: &str, count: bool, json: boo
     let rows = if count { Some(server.ask(table.count()).await?) } else { None };
     let table = table.description();
     let details = Details::of(server).await?;
+    let schema = server.ask_if_offered(server.table_schema(name)).await?;
     if json {
         let mut document = details.document(table);
-        if let (Some(rows), Some(members)) = (rows, document.as_object_mut()) {
-            members.insert("rows".to_owned(), rows.into());
+        if let Some(members) = document.as_object_mut() {
+            members.extend(schema.map(|schema| ("schema".to_owned(), json!(schema))));
+            members.extend(rows.map(|rows| ("rows".to_owned(), json!(rows))));
         }
         return write_line(&document.to_string());
     }
@@ -81,6 +83,9 @@ pub(super) async fn describe(server: &Server, name: &str, count: bool, json: boo
         let remark = if index.state() == IndexState::Disabled { " (disabled)" } else { "" };
         view.row(["index".to_owned(), format!("{}{remark}", definitions::label(index))]);
     }
+    if let Some(schema) = schema {
+        return describe_typed(view, schema);
+    }
     write_line(&view.to_string())?;
     if !columns.is_empty() {
         let mut view = TableView::new(&["column", "type"]);
@@ -90,6 +95,28 @@ pub(super) async fn describe(server: &Server, name: &str, count: bool, json: boo
         write_line(&format!("\n{view}"))?;
     }
     Ok(())
+}
+
+/// Adds the constraints to the facts about a table, and prints them with its columns.
+fn describe_typed(mut facts: TableView, schema: TableSchema) -> Result<()> {
+    let key = schema.primary_key.join(", ");
+    facts.row(["primary key", if key.is_empty() { "none" } else { key.as_str() }]);
+    for check in schema.checks {
+        facts.row(["check".to_owned(), format!("{}: {}", check.name, check.sql)]);
+    }
+    if !schema.change.is_empty() {
+        facts.row(["schema change".to_owned(), format!("in its {} phase", schema.change)]);
+    }
+    let mut columns = TableView::new(&["column", "type", "nullable", "default"]);
+    for column in schema.columns {
+        let nullable = if column.not_null { "not null" } else { "" }.to_owned();
+        let default = match column.identity.as_str() {
+            "" => column.default_sql,
+            kind => format!("identity ({kind})"),
+        };
+        columns.row([column.name, column.sql_type, nullable, default]);
+    }
+    write_line(&format!("{facts}\n\n{columns}"))
 }
 
 impl Details {

@@ -7,7 +7,7 @@ use breccia_types::{Column, RequestError};
 use tonic::Request;
 
 use crate::http::app::App;
-use crate::http::{consistency, indexes};
+use crate::http::{consistency, indexes, table_schema};
 
 type Result<T> = std::result::Result<T, RequestError>;
 
@@ -16,6 +16,7 @@ impl Tables for App {
         create [Manage]: v1::CreateTableRequest => v1::Table,
         list []: v1::ListTablesRequest => v1::ListTablesResponse,
         describe []: v1::DescribeTableRequest => v1::Table,
+        describe_schema []: v1::DescribeTableRequest => v1::DescribeSchemaResponse,
         drop [Manage]: v1::DropTableRequest => v1::DropTableResponse,
         set_columns [Manage]: v1::SetColumnsRequest => v1::Table,
         create_index [Manage]: v1::CreateIndexRequest => v1::CreateIndexResponse,
@@ -46,6 +47,15 @@ async fn list(app: App, request: Request<v1::ListTablesRequest>) -> Result<v1::L
 async fn describe(app: App, request: Request<v1::DescribeTableRequest>) -> Result<v1::Table> {
     let app = reading(&app, &request)?;
     Ok(v1::Table::from(&*app.node.table_now(&request.get_ref().name).await?))
+}
+
+async fn describe_schema(
+    app: App,
+    request: Request<v1::DescribeTableRequest>,
+) -> Result<v1::DescribeSchemaResponse> {
+    let app = reading(&app, &request)?;
+    let table = app.node.table_now(&request.get_ref().name).await?;
+    Ok(v1::DescribeSchemaResponse { schema: table_schema::describe(&app.node, &table) })
 }
 
 /// Applies the requested consistency. Table descriptions can be read stale like rows, although

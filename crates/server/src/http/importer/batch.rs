@@ -7,6 +7,7 @@ use breccia_node::Node;
 use breccia_node::route::slot_of;
 use breccia_redis::transfer::Continuity;
 use breccia_toolkit::{ImportedRow, ServiceImport};
+use breccia_types::condition::Condition;
 use breccia_types::kv::KvWrite;
 use breccia_types::table::{RowKind, live_name};
 use breccia_types::{Actor, RequestError, Right, Slot, Table};
@@ -14,7 +15,7 @@ use bytes::Bytes;
 use tokio::time::Instant;
 
 use super::absent::IfAbsent;
-use super::{ImportOutcome, RowOrigin, redis};
+use super::{ImportOutcome, RowOrigin, redis, typed};
 use crate::http::command::RowCommand;
 use crate::http::limits::{IMPORT_BUSY_RETRIES_MAX, IMPORT_BUSY_WAIT_MAX};
 
@@ -41,6 +42,8 @@ pub(super) struct PendingRow {
     pub(super) write: KvWrite,
     /// The call that performs `write`, if the table belongs to a service.
     call: Option<Box<ImportedRow>>,
+    /// Whether the key contains a generated identity, so that the row must not replace another.
+    has_new_key: bool,
 }
 
 impl PendingRow {
@@ -55,13 +58,16 @@ impl Destination {
         &self,
         origin: RowOrigin,
         command: RowCommand,
+        has_new_key: bool,
     ) -> Result<PendingRow, RequestError> {
         let mut write = command.into_write(&self.table)?;
         if self.if_absent.is_some() {
             write = IfAbsent::guard(&self.table, write)?;
+        } else if has_new_key {
+            write = write.only_if(Condition::ABSENT);
         }
         let call = self.service.as_ref().map(|service| service.prepare(write.clone()));
-        Ok(PendingRow { origin, write, call: call.transpose()?.map(Box::new) })
+        Ok(PendingRow { origin, write, call: call.transpose()?.map(Box::new), has_new_key })
     }
 
     /// The slot by which a row is queued. The rows of a Redis database have none, because the
@@ -77,6 +83,13 @@ impl Destination {
     /// Counts a row that was not written because its key exists.
     fn skip(&self, row: PendingRow, outcome: &mut ImportOutcome) {
         match self.if_absent.as_ref().map_or(Ok(()), |it| it.check_skipped(&row.key())) {
+            Ok(()) if row.has_new_key => {
+                outcome.reject(
+                    row.origin,
+                    row.key(),
+                    typed::duplicate_key(&self.table, &row.key()),
+                );
+            }
             Ok(()) => outcome.rows_skipped += 1,
             Err(error) => outcome.reject(row.origin, row.key(), error),
         }
@@ -112,7 +125,7 @@ impl Destination {
                     Err(RequestError::GuardFailed { .. }) => self.skip(row, &mut outcome),
                     Err(error) if is_fatal(&error) => return Err(error),
                     Err(RequestError::Busy { .. }) if may_wait => rows.push(row),
-                    Err(error) if may_retry && may_repeat(&row.write, &error) => {
+                    Err(error) if may_retry && may_repeat(&row, &error) => {
                         uses_retry = true;
                         rows.push(row);
                     }
@@ -158,9 +171,11 @@ impl Destination {
 
 /// Whether a failed write may be retried. A write with an unknown outcome is retried only if it is
 /// idempotent.
-fn may_repeat(write: &KvWrite, error: &RequestError) -> bool {
+fn may_repeat(row: &PendingRow, error: &RequestError) -> bool {
     match error {
-        RequestError::OutcomeUnknown { .. } | RequestError::DeadlineExceeded => match write {
+        RequestError::OutcomeUnknown { .. } | RequestError::DeadlineExceeded => match &row.write {
+            // A second attempt would take the row of the first one for a duplicate.
+            _ if row.has_new_key => false,
             KvWrite::Put { table, version, .. } | KvWrite::Delete { table, version, .. } => {
                 version.is_some() || table.kind != RowKind::Versioned
             }

@@ -5,6 +5,7 @@ mod line;
 use axum::Json;
 use axum::body::Body;
 use axum::extract::Request;
+use breccia_schema::Key;
 use breccia_types::RequestError;
 use breccia_types::limits::HTTP_BODY_BYTES_MAX;
 use breccia_types::table::RowKind;
@@ -105,13 +106,14 @@ pub(super) async fn import(
     let deadline = Deadline::of(request.extensions());
     let body = HeldBody::of(request.extensions());
     let kind = table.options.kind.row_kind();
+    let derives_keys = app.node.schema_of(table.id).is_some_and(|schema| schema.key != Key::Opaque);
     let options = ImportOptions {
         may_overwrite: params.overwrite,
         if_absent: params.mode == Mode::IfAbsent,
         lease: None,
     };
     let importer = Importer::start(&app, table, options, body).await?;
-    let intake = RestImport { importer, mode: params.mode, kind, line: 0 };
+    let intake = RestImport { importer, mode: params.mode, kind, derives_keys, line: 0 };
     let summary = deadline.limit(intake.run(request.into_body())).await??;
     if let Some(first) = summary.failures.first().filter(|_| params.strict) {
         return Err(Problem::rows_rejected(format!(
@@ -127,6 +129,8 @@ struct RestImport {
     importer: Importer,
     mode: Mode,
     kind: RowKind,
+    /// Whether the table's schema supplies the key of a row that has none.
+    derives_keys: bool,
     line: u64,
 }
 
@@ -159,7 +163,7 @@ impl RestImport {
             Line::TooLong => Err(format!("it is longer than {HTTP_BODY_BYTES_MAX} bytes")),
         };
         let row = row.map_err(|reason| invalid("line", reason));
-        let (key, command) = match row.and_then(|row| Ok((row.key()?, row))) {
+        let (key, command) = match row.and_then(|row| Ok((row.key(self.derives_keys)?, row))) {
             Ok((key, row)) => (key.clone(), row.into_command(key, self.mode, self.kind)),
             Err(error) => (Bytes::new(), Err(error)),
         };

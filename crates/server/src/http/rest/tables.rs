@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use axum::Json;
 use axum::http::StatusCode;
-use breccia_api::millis;
+use breccia_api::{millis, v1};
 use breccia_node::{Named, Node};
 use breccia_types::{Column, RequestError, Retention, Table, TableOptions};
 use serde::{Deserialize, Serialize};
@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::extract::{JsonBody, Params, PathParts, Reading};
 use super::problem::Problem;
 use crate::http::app::App;
+use crate::http::table_schema;
 
 /// A table as JSON.
 #[derive(Debug, Serialize)]
@@ -29,6 +30,8 @@ pub(super) struct TableBody {
     columns: Vec<ColumnBody>,
     #[serde(skip_serializing_if = "Option::is_none")]
     key_template: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    schema: Option<v1::TableSchema>,
     /// The retention of the change feed.
     #[serde(skip_serializing_if = "Option::is_none")]
     changes_ms: Option<u64>,
@@ -77,6 +80,7 @@ impl TableBody {
             keep_for_ms: options.retention.keep_for.map(millis),
             columns: options.columns.iter().map(ColumnBody::from).collect(),
             key_template: options.key_template.clone(),
+            schema: table_schema::describe(node, table),
             changes_ms: node.feed_retention(table).map(millis),
             previous,
             staged_at_micros: staged.map(|staged| staged.staged_at.as_micros()),

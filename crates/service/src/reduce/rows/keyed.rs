@@ -2,7 +2,8 @@
 
 use std::ops::ControlFlow;
 
-use breccia_store::RowRef;
+use breccia_store::{RowRef, ScanRange};
+use breccia_types::kv::Direction;
 use breccia_types::reduce::KeyRange;
 use breccia_types::table::TableRef;
 
@@ -35,6 +36,29 @@ impl Rows<'_> {
         }
         self.set_keys(keys);
         self.visit_while(on_row)
+    }
+
+    /// Like [`Rows::visit_range`], for the current rows in descending order.
+    ///
+    /// # Errors
+    /// See [`Rows::visit`].
+    pub fn visit_range_backward(
+        &mut self,
+        keys: &KeyRange,
+        mut on_row: impl FnMut(RowRef<'_>) -> Result<ControlFlow<()>, Misfit>,
+    ) -> Result<(), ReduceError> {
+        let KeyRange { prefix, from, to } = keys.clone();
+        let range =
+            ScanRange { prefix, from, to, direction: Direction::Reverse, ..ScanRange::default() };
+        let mut monitor = ScanMonitor { stop: &self.stop, meter: self.meter, told: &mut self.told };
+        for found in self.table.rows(&range) {
+            let found = found?;
+            let row = RowRef { key: &found.key, value: &found.value, version: found.version };
+            if monitor.after_row(&mut self.read, row, on_row(row), self.misfits)?.is_break() {
+                break;
+            }
+        }
+        monitor.check(self.read)
     }
 
     /// Calls `on_row` with the current row of a key, if there is one, and returns its decision. The

@@ -29,7 +29,8 @@ pub(super) struct Sender<'a> {
 
 impl<'a> Sender<'a> {
     pub(super) fn new(server: &'a Server, table: &'a Table) -> Self {
-        let options = UploadOptions { future_versions: true, overwrite: true, if_absent: false };
+        let options =
+            UploadOptions { future_versions: true, overwrite: true, ..UploadOptions::default() };
         Self { upload: Some(Upload::new(server, table.clone(), options)), ..Self::default() }
     }
 

@@ -46,9 +46,10 @@ fn is_there<'de, D: Deserializer<'de>>(member: D) -> Result<bool, D::Error> {
 }
 
 impl RowLine<'_> {
-    pub(super) fn key(&self) -> Result<Bytes, RequestError> {
+    pub(super) fn key(&self, is_derived: bool) -> Result<Bytes, RequestError> {
         let key = either("key", self.key.clone(), self.key_base64.as_deref())?;
-        key.map(|key| key.0).ok_or_else(|| invalid("line", "missing field `key`".to_owned()))
+        let key = key.map(|key| key.0).or((is_derived && !self.deleted).then(Bytes::new));
+        key.ok_or_else(|| invalid("line", "missing field `key`".to_owned()))
     }
 
     pub(super) fn into_command(

@@ -1,0 +1,76 @@
+//! Imports into tables that have a schema, and their exports.
+
+use breccia_testkit::process::Node;
+use serde_json::{Value, json};
+
+fn write(node: &Node, sql: &str) -> String {
+    node.run(&["sql", "--write", sql]).ok()
+}
+
+fn select(node: &Node, sql: &str) -> String {
+    node.run(&["sql", sql, "--format", "csv"]).ok()
+}
+
+#[test]
+fn an_import_takes_keys_defaults_and_identities_from_the_schema() {
+    let (_folder, node) = Node::alone();
+    write(
+        &node,
+        "create table t (id serial primary key, n int2 check (n > 0),
+         s text default 'new', tags int[])",
+    );
+    let describe = || node.run(&["table", "describe", "t", "--json"]).ok();
+    let described = describe();
+    let document: Value = serde_json::from_str(&described).expect("JSON");
+    assert_eq!(document["schema"]["primary_key"], json!(["id"]));
+    assert!(node.run(&["table", "describe", "t"]).ok().contains("identity (serial)"));
+    let import = |format: &str, text: &str| {
+        node.run_with(&["import", "t", "-", "--format", format], text.as_bytes())
+    };
+
+    let said = import("csv", "id,n,tags\n7,1,\"{1,2}\"\n2,40000,\n3,0,\n4,1.5,\n5,2,[3]\n");
+    assert_eq!(said.code, 4, "{said:?}");
+    for part in ["line 3", "22003", "line 4", "23514", "line 5"] {
+        assert!(format!("{said:?}").contains(part), "{part}: {said:?}");
+    }
+    import("ndjson", "{\"n\":3,\"s\":null}\n").ok();
+    assert!(format!("{:?}", import("csv", "id,other\n1,1\n")).contains("42703"));
+    let expected = "id,n,s,tags\n5,2,new,[3]\n7,1,new,\"[1,2]\"\n8,3,,\n";
+    assert_eq!(select(&node, "select * from t order by id"), expected);
+    assert!(node.run(&["get", "t", "7"]).ok().contains("new"));
+    assert_eq!(describe(), described);
+
+    write(&node, "insert into t (id, n) values (9, 1)");
+    assert!(format!("{:?}", import("csv", "n,s\n5,a\n")).contains("23505"));
+    let other_key = node.run_with(&["import", "t", "-", "--key", "{n}"], b"id,n\n1,1\n");
+    assert!(other_key.err.contains("omit --key"), "{other_key:?}");
+}
+
+#[test]
+fn an_export_in_each_format_restores_a_typed_table() {
+    let (folder, node) = Node::alone();
+    write(
+        &node,
+        "create table t (key text, id int, n numeric, d numeric(6,2) default 1, r real, c char(3),
+         y bytea, z timestamptz, i interval, value jsonb, a text[], primary key (key, id))",
+    );
+    write(
+        &node,
+        r#"insert into t values
+           ('a/b', -1, 1.50, 2, 0.1, 'x', '\x00ff', '2026-02-01 10:00+01', '1 day', '"1"', '{NULL}'),
+           ('b', 2, 'NaN', null, 1e20, '', '', null, null, 'null', '{}'),
+           ('c', 3, null, null, null, null, null, null, null, '{"a": [1.0]}', '{"x,y"}')"#,
+    );
+    node.run(&["put", "t", "d/4", r#"{"key":"d","id":4}"#]).ok();
+    let rows = || node.run(&["sql", "select * from t order by _key", "--format", "json"]).ok();
+    let expected = rows();
+    for format in ["ndjson", "csv", "parquet"] {
+        let place = folder.path().join(format).display().to_string();
+        node.run(&["export", "t", "--format", format, "--to", &place]).ok();
+        write(&node, "update t set n = 0");
+        node.run(&["import", "t", &place, "--replace"]).ok();
+        assert_eq!(rows(), expected, "{format}");
+    }
+    let violation = node.run(&["put", "t", "d/4", r#"{"key":"d","id":4,"r":"high"}"#]);
+    assert!(violation.err.contains("22P02"), "{violation:?}");
+}
