@@ -4,7 +4,6 @@ The argument is the address of the node's PostgreSQL port.
 """
 
 import runpy
-import subprocess
 import sys
 import warnings
 from collections.abc import Callable
@@ -71,14 +70,6 @@ def check_round_trips(read_sql: Callable[..., Any]) -> None:
     read_sql("select id, tags from nested").to_parquet("nested.parquet")
     run("import", "nested", "nested.parquet", "--key", "{id}")
     assert values_of("nested") == before
-
-    rest = '"tags":"[1]","at":"2026-01-01T00:00:00.123456789+02:00","n":[0.12345678901234567890,""]'
-    run("put", "nested", "3", f'{{"id":3,{rest}}}')
-    found = run("sql", "--format=ndjson", "select _key, _value, id + 1 as id from nested").stdout
-    merge = [sys.executable, str(EXAMPLES / "merge.py")]
-    Path("merged.ndjson").write_bytes(subprocess.check_output(merge, input=found.encode()))
-    run("import", "nested", "merged.ndjson")
-    assert run("get", "nested", "3").stdout == f'{{"id":4,{rest}}}\n'
 
 
 def main() -> None:

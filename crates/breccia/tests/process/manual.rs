@@ -181,6 +181,22 @@ fn offers_are_indexed_and_paged_through_as_the_manual_says() {
 }
 
 #[test]
+fn typed_tables_are_loaded_changed_and_restored_as_the_manual_says() {
+    let pages = [
+        "docs/psql-tour.md",
+        "docs/typed-tables.md",
+        "docs/typed-rows.md",
+        "docs/sql-writes.md",
+        "docs/large-changes.md",
+        "docs/schema-changes.md",
+    ];
+    // By default, psql succeeds even if a statement of its script fails.
+    let begin = "echo '\\set ON_ERROR_STOP on' > psqlrc; export PSQLRC=$PWD/psqlrc
+        trap 'kill $(jobs -pr); wait' EXIT";
+    check(&pages, begin);
+}
+
+#[test]
 fn users_sign_in_as_the_manual_says() {
     check(&["docs/security.md", "docs/tls.md"], NODE);
 }

@@ -215,6 +215,43 @@ fn the_limits_of_postgres_connections_are_those_of_the_code() {
     assert_same(page, code.map(|(what, limit)| format!("| {what} | {limit}")));
 }
 
+#[cfg(feature = "sql")]
+#[test]
+fn the_limits_of_writes_and_schemas_are_those_of_the_code() {
+    use breccia_postgres::limits as postgres;
+    use breccia_schema::limits as schema;
+    use breccia_types::edit::RETURNED_BYTES_MAX;
+
+    let bytes = size(all::TRANSACTION_BYTES_MAX);
+    let statement = format!("{}, with {bytes}", grouped(all::TRANSACTION_COMMANDS_MAX));
+    let nodes = grouped(schema::PROGRAM_NODES_MAX);
+    let program = format!("{nodes} nodes, {} levels", schema::PROGRAM_DEPTH_MAX);
+    let cost = format!("about {}", size(schema::PROGRAM_COST_MAX));
+    let padded = usize::try_from(schema::PADDED_LENGTH_MAX).expect("a positive number");
+    let digits = format!(
+        "{} on each side of the point, {} in the exponent",
+        grouped(schema::NUMBER_DIGITS_MAX),
+        schema::EXPONENT_DIGITS_MAX
+    );
+    let code = [
+        ("rows of an atomic statement", statement),
+        ("rows that one shard evaluates for it", bytes),
+        ("whole rows and keys that the shards send for `returning`", size(RETURNED_BYTES_MAX)),
+        ("returned rows as JSON", size(postgres::RETURNED_JSON_BYTES_MAX)),
+        ("time to wait for the outcome of a canceled write", time(postgres::CANCEL_TIMEOUT)),
+        ("columns of a table, including dropped ones", grouped(schema::COLUMNS_MAX.into())),
+        ("columns of a primary key", grouped(schema::KEY_COLUMNS_MAX)),
+        ("checks of a table", grouped(schema::CHECKS_MAX)),
+        ("expression that a shard evaluates", program),
+        ("data that such an expression processes for one row", cost),
+        ("length of a `char(n)` column", grouped(padded)),
+        ("digits of a stored number", digits),
+        ("all schemas as JSON", size(all::SCHEMAS_BYTES_MAX)),
+    ];
+    let page = rows(include_str!("../../../../docs/postgres-limits.md"), &["Writes", "Schemas"], 2);
+    assert_same(page, code.map(|(what, limit)| format!("| {what} | {limit}")));
+}
+
 #[test]
 fn every_error_code_has_its_statuses_and_a_remedy() {
     let code = ERRORS.lines().map(|line| {

@@ -168,7 +168,7 @@ async fn the_rewrite_that_an_error_suggests_works() {
         check(&sql, &[(rewrite, expected)]).await;
     }
     let error = text(&sql, "delete from t where a = 1").await.unwrap_err();
-    assert!(error.to_string().contains("docs/sql-clients.md"), "{error}");
+    assert!(error.to_string().contains("breccia sql --write"), "{error}");
 }
 
 #[tokio::test]
