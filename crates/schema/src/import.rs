@@ -11,8 +11,12 @@ impl Column {
     /// text, so a string may also hold an array in JSON, or a value as PostgreSQL spells it.
     pub fn encode_imported(&self, json: &str, out: &mut String) -> Result<()> {
         let is_string = json.starts_with('"');
+        if is_string && matches!(self.ty, Type::JSON | Type::JSONB) {
+            let content = unquote(json).map_err(|error| error.with_column(&self.name))?;
+            return self.encode(&self.decode_cell(&content)?, out);
+        }
         match self.verify(json) {
-            Ok(()) if is_string && matches!(self.ty, Type::NUMERIC | Type::JSON | Type::JSONB) => {
+            Ok(()) if is_string && self.ty == Type::NUMERIC => {
                 self.encode(&self.decode(json)?, out)
             }
             Ok(()) => {

@@ -3,6 +3,7 @@
 //! Queries see a string member without its quotes, and a null member as SQL's null. To keep every
 //! value distinct, *a string whose content is valid JSON stands for that JSON*. JSON's null is thus
 //! stored as `"null"`, and the string `"1"` as `"\"1\""`. Most values are stored as they are.
+//! Such a string is accepted only if its value needs that form, so that `"1"` is never read as 1.
 
 use std::borrow::Cow;
 use std::fmt::Write;
@@ -18,15 +19,28 @@ const EMBEDDED_DEPTH_MAX: usize = 100;
 
 /// Appends a `json` or `jsonb` value as a member.
 pub(crate) fn embed(json: &str, out: &mut String) {
-    let is_plain = if json.starts_with('"') {
+    if is_plain(json) { out.push_str(json) } else { quote(json, out) }
+}
+
+fn is_plain(json: &str) -> bool {
+    if json.starts_with('"') {
         unquote(json).is_ok_and(|content| !is_valid(&content) && quoted(&content) == json)
     } else {
         json != "null"
             && json.trim_ascii().len() == json.len()
             && !json.contains(['\n', '\r'])
             && Outline::of(json).depth <= EMBEDDED_DEPTH_MAX
-    };
-    if is_plain { out.push_str(json) } else { quote(json, out) }
+    }
+}
+
+/// Reads a `json` or `jsonb` value from the content of a string member.
+pub(crate) fn extract_string(content: &str, ty: Type) -> Result<Value> {
+    let value = extract(content, ty)?;
+    if is_valid(content) && (is_plain(content) || value.text()? != content) {
+        let what = format!("a {ty} string whose content is valid JSON, unless it is quoted twice,");
+        return Err(Error::unsupported(what));
+    }
+    Ok(value)
 }
 
 /// Reads a `json` or `jsonb` value from a member, or from its content if the member is a string.

@@ -24,5 +24,9 @@ pub const PROGRAM_NODES_MAX: usize = 4_096;
 /// The nesting of a program.
 pub const PROGRAM_DEPTH_MAX: usize = 100;
 
-/// The cost of evaluating a program once, which is about the bytes that its operations read.
+/// The cost of a row's filter, of its assignments, or of its checks, which is about the bytes that
+/// their operations read.
 pub const PROGRAM_COST_MAX: usize = 64 << 20;
+
+/// The cost of all rows of a command. A log entry that has reached it puts off further commands.
+pub const COMMAND_COST_MAX: usize = 1 << 30;

@@ -123,6 +123,7 @@ impl Form {
         match json.bytes().next().unwrap_or_default() {
             b'n' => Ok(Value::Null),
             b'-' | b'0'..=b'9' if is_number || self.ty == Type::NUMERIC => self.decode_cell(json),
+            b'"' if self.is_json() => json::extract_string(&unquote(json)?, self.ty),
             b'"' if is_string => self.decode_cell(&unquote(json)?),
             b't' | b'f' if self.ty == Type::BOOL => Ok(Value::Bool(json == "true")),
             b'[' if self.ty.is_array => self.decode_array(json),

@@ -197,7 +197,8 @@ impl Schema {
                 return Err(column.null_violation());
             }
         }
-        self.checks.iter().try_for_each(|check| check.test(key, row))
+        let mut spent = 0;
+        self.checks.iter().try_for_each(|check| check.test(key, row, &mut spent))
     }
 
     /// The error `23505`, for a row whose key exists.
@@ -209,9 +210,10 @@ impl Schema {
 }
 
 impl Check {
-    /// Fails with `23514` if the condition is false for a row.
-    pub fn test(&self, key: &[u8], row: &[Value]) -> Result<()> {
-        let error = match self.program.evaluate(&Inputs { key, row, arguments: &[] }) {
+    /// Fails with `23514` if the condition is false for a row. Adds the cost to `spent`.
+    pub fn test(&self, key: &[u8], row: &[Value], spent: &mut usize) -> Result<()> {
+        let inputs = Inputs { key, row, arguments: &[] };
+        let error = match self.program.evaluate_counting(&inputs, spent) {
             Ok(Value::Bool(false)) => {
                 let message = format!("the row violates check constraint \"{}\"", self.name);
                 Error::new(SqlState::CHECK_VIOLATION, message)

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use breccia_schema::limits::COMMAND_COST_MAX;
 use breccia_store::{Applied, Reader, ShardBatch, ShardEngine, StoreError, Transaction};
 use breccia_types::limits::{ENTRY_FUEL_MAX, ENTRY_REPLY_BYTES_MAX, ENTRY_WRITTEN_BYTES_MAX};
 use breccia_types::{Command, Entry, Level, Outcome, Rejected, TableId, Timestamp};
@@ -246,6 +247,7 @@ impl ShardMachine {
         let mut timestamp = entry.stamp;
         let mut written_bytes = 0;
         let mut reply_bytes = 0;
+        let mut typed_cost = 0;
         let mut fuel_used = 0;
         let mut is_sealed = false;
         for command in &entry.commands {
@@ -257,6 +259,7 @@ impl ShardMachine {
             timestamp = timestamp.next();
             let is_full = written_bytes >= ENTRY_WRITTEN_BYTES_MAX
                 || reply_bytes >= ENTRY_REPLY_BYTES_MAX
+                || typed_cost >= COMMAND_COST_MAX
                 || fuel_used >= ENTRY_FUEL_MAX;
             if is_full && !transactions::is_cleanup(command) {
                 outcomes.push(Err(Rejected::TooMuch { service: command.service }));
@@ -268,6 +271,7 @@ impl ShardMachine {
             } else {
                 self.run_command(state, command, &mut fuel_used)?
             };
+            typed_cost += state.typed.end_command();
             let BatchState { transaction, dropped, feeds, changed, locks, indexes, .. } = state;
             feeds.record(transaction, dropped, changed)?;
             // Index entries do not count, so that an index never causes a command to be rejected.

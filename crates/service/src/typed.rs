@@ -18,6 +18,8 @@ mod tests;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use breccia_schema::limits::COMMAND_COST_MAX;
+use breccia_schema::{Error, SqlState};
 use breccia_store::{StoreError, Transaction};
 use breccia_types::kv::KvWrite;
 use breccia_types::wire::{Reader, Writer};
@@ -53,6 +55,8 @@ pub struct Enforcer {
     schemas: Schemas,
     /// The codecs of the tables that the batch has used.
     codecs: BTreeMap<TableId, RowCodec>,
+    /// The cost that the current command has been charged.
+    cost: usize,
 }
 
 impl Schemas {
@@ -73,7 +77,7 @@ impl Schemas {
 
 impl Enforcer {
     pub(crate) const fn new(schemas: Schemas) -> Self {
-        Self { schemas, codecs: BTreeMap::new() }
+        Self { schemas, codecs: BTreeMap::new(), cost: 0 }
     }
 
     /// Switches to the schemas that a command has just installed.
@@ -105,7 +109,7 @@ impl Enforcer {
                 {
                     *value = rewritten.into();
                 }
-                Ok(())
+                self.charge(table.id, key)
             }
             KvWrite::Batch(writes) => writes.iter_mut().try_for_each(|it| self.admit_write(it)),
             KvWrite::Conditional { write, .. } => self.admit_write(write),
@@ -115,6 +119,25 @@ impl Enforcer {
             | KvWrite::Merge { .. }
             | KvWrite::DropTable { .. } => Ok(()),
         }
+    }
+
+    /// Adds the work on a row to the cost of the command, and fails if that exceeds its limit.
+    pub(crate) fn charge(&mut self, table: TableId, key: &[u8]) -> Checked<()> {
+        let Some(codec) = self.codecs.get_mut(&table) else { return Ok(()) };
+        self.cost += codec.take_cost();
+        if self.cost <= COMMAND_COST_MAX {
+            return Ok(());
+        }
+        let message = "the write needs too much work in one shard; change fewer rows at a time, or \
+                       use the non-atomic mode";
+        Err(codec.violation(&Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message), key))
+    }
+
+    /// Returns the cost of a command, including the row at which it failed. Nothing may carry over
+    /// to the next command, because replicas batch entries differently.
+    pub(crate) fn end_command(&mut self) -> usize {
+        let uncharged: usize = self.codecs.values_mut().map(RowCodec::take_cost).sum();
+        std::mem::take(&mut self.cost) + uncharged
     }
 }
 

@@ -93,6 +93,10 @@ impl Driver {
 /// An edit is finished only after it has ended in every shard, which makes its count exact. A
 /// schema change that has gone wrong has nothing to count.
 fn next_step(pass: &PassRecord, has_table: bool, tally: &Tally) -> Option<PassStep> {
+    // Another schema would make the whole table unavailable until the missing shard returns.
+    if !pass.kind.is_edit() && has_table && tally.problem.is_some() {
+        return None;
+    }
     let has_ended = tally.ends.len() == tally.shards;
     let failure = failure(&tally.ends);
     let end = if has_ended && failure.is_none() {
@@ -171,6 +175,10 @@ mod tests {
             };
             let tally = Tally { shards: 2, ends, ..Tally::default() };
             assert_eq!(next_step(&pass, has_table, &tally), expected, "{pass:?} {tally:?}");
+            if !kind.is_edit() {
+                let tally = Tally { problem: Some("a shard is down".into()), ..tally };
+                assert_eq!(next_step(&pass, has_table, &tally), None, "{pass:?}");
+            }
         }
     }
 }

@@ -34,6 +34,7 @@ use crate::base::catalog::Catalog;
 use crate::base::context;
 use crate::base::meta::{MetaLog, unexpected};
 use crate::inspect::Collector;
+use crate::typed::check_schema_size;
 
 /// The largest encoded edit. Every change to the table rules carries it while the pass runs.
 const DEFINITION_BYTES_MAX: usize = 256 << 10;
@@ -149,6 +150,7 @@ impl Passes {
         Box::pin(async move {
             self.caller.check_rules_change(&table.name).await?;
             to.validate().map_err(|error| rejection(table, error.state(), error.to_string()))?;
+            check_schema_size(&to)?;
             if matches!(to.change, Some(Change::Rekey { .. })) {
                 return Err(RequestError::internal("a pass cannot change the keys of rows"));
             }

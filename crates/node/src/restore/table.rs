@@ -248,9 +248,8 @@ impl BackupTable {
             prefix,
             |scan| ReadOperation::ScanVersions { scan, bytes_max: u32::MAX },
             |reply| if let KvReadReply::VersionPage(page) = reply { Some(page) } else { None },
-            // An old version may predate a constraint.
-            |typed, it: &mut RowVersion, _| match &mut it.value {
-                Some(value) => typed.restore(&it.key, value, false),
+            |typed, it: &mut RowVersion, is_replayed| match &mut it.value {
+                Some(value) => typed.restore(&it.key, value, is_replayed),
                 None => Ok(()),
             },
         ))

@@ -6,7 +6,7 @@ mod identities;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use breccia_schema::{Schema, violation};
+use breccia_schema::{Change, Error, Schema, SqlState, violation};
 use breccia_service::meta::rules::RulesChange;
 use breccia_service::meta::rules::typed::TypedChange;
 pub use breccia_service::meta::rules::typed::{Definition, RestoredSchema};
@@ -101,7 +101,7 @@ impl TypedTables {
     }
 
     /// Gives a staged copy the schema that its rows had in a backup, or removes the schema that it
-    /// has inherited. The rows are not checked, because old versions may predate a constraint.
+    /// has inherited. The rows are not checked before the table's next rewrite or check.
     ///
     /// # Errors
     /// [`RequestError::UnknownTable`] if the staged copy has another id, or as
@@ -209,12 +209,23 @@ fn check_schema(options: &TableOptions, schema: &Schema) -> Result<(), RequestEr
         "a monoid table cannot have one".to_owned()
     } else if schema.change.is_some() {
         "it has a change in progress".to_owned()
-    } else if serde_json::to_vec(schema).map_err(RequestError::internal)?.len() > SCHEMA_BYTES_MAX {
-        format!("it is larger than {SCHEMA_BYTES_MAX} bytes")
     } else {
-        return Ok(());
+        return check_schema_size(schema);
     };
     Err(RequestError::InvalidArgument { argument: "schema", reason })
+}
+
+/// Checks the size of a schema, or of the one to which its check leads. Every command that installs
+/// the rules must fit the log, and a restore must accept every schema.
+pub(crate) fn check_schema_size(schema: &Schema) -> Result<(), RequestError> {
+    if let Some(Change::Check { target }) = &schema.change {
+        return check_schema_size(target);
+    }
+    if serde_json::to_vec(schema).map_err(RequestError::internal)?.len() <= SCHEMA_BYTES_MAX {
+        return Ok(());
+    }
+    let message = format!("the table's schema would be larger than {SCHEMA_BYTES_MAX} bytes");
+    Err(violation(&Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message), &[]).into())
 }
 
 const fn write_of(typed: TypedChange) -> MetaWrite {

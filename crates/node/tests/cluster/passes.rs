@@ -221,3 +221,14 @@ async fn passes_finish_exactly_once_while_a_shard_is_split_and_their_node_stops(
     assert_eq!(checked_rows(&node).await, 1_000);
     cluster.shut_down().await;
 }
+
+#[tokio::test]
+async fn a_change_cannot_take_a_schema_beyond_its_size_limit() {
+    let node = in_memory().await;
+    let table = create_typed_offers(&node, 1).await;
+    let from = node.schema_of(table.id).expect("is typed");
+    let rename = Alteration::RenameColumn { from: "price".into(), to: "x".repeat(1 << 20) };
+    let to = from.alter(&[rename]).expect("alters");
+    let started = node.passes().start_change(&table, Some(from.revision), to, None).await;
+    assert!(matches!(started, Err(RequestError::Violation(it)) if it.state == "54000"));
+}

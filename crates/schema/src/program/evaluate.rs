@@ -27,18 +27,19 @@ pub struct Inputs<'a> {
 
 struct Evaluation<'a> {
     inputs: Inputs<'a>,
-    budget: usize,
+    spent: &'a mut usize,
 }
 
 impl Program {
     /// Computes the program's value.
     pub fn evaluate(&self, inputs: &Inputs<'_>) -> Result<Value> {
-        Evaluation { inputs: *inputs, budget: PROGRAM_COST_MAX }.value(self)
+        self.evaluate_counting(inputs, &mut 0)
     }
 
-    /// Whether a condition is true, rather than false or null.
-    pub fn holds(&self, inputs: &Inputs<'_>) -> Result<bool> {
-        Ok(matches!(self.evaluate(inputs)?, Value::Bool(true)))
+    /// Computes the program's value, and adds its cost to that of the row's earlier programs. The
+    /// limit applies to the sum.
+    pub fn evaluate_counting(&self, inputs: &Inputs<'_>, spent: &mut usize) -> Result<Value> {
+        Evaluation { inputs: *inputs, spent }.value(self)
     }
 }
 
@@ -127,11 +128,12 @@ impl Evaluation<'_> {
     }
 
     fn spend(&mut self, cost: usize) -> Result<()> {
-        self.budget = self.budget.checked_sub(cost).ok_or_else(|| {
-            let message = "the expression needs too much work for one row";
-            Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message)
-        })?;
-        Ok(())
+        *self.spent = self.spent.saturating_add(cost);
+        if *self.spent <= PROGRAM_COST_MAX {
+            return Ok(());
+        }
+        let message = "the expressions need too much work for one row";
+        Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message))
     }
 }
 

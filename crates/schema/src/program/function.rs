@@ -136,3 +136,15 @@ pub(super) fn allows_cast(from: Type, to: Type) -> bool {
         || (source.is_float() && target.category() == 'S');
     is_storable(from) && is_storable(to) && !needs_session && coercion(from, to).is_some()
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_overload_joins_the_list_unnoticed() {
+        let overloads: usize = LIST.keys().map(|name| routines::named(name).len()).sum();
+        let advice = "older replicas lack a new overload, so exclude it in `is_permitted`";
+        assert_eq!(overloads, 416, "{advice}");
+    }
+}

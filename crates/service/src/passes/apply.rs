@@ -2,6 +2,7 @@
 
 use std::ops::ControlFlow;
 
+use breccia_schema::limits::PROGRAM_COST_MAX;
 use breccia_schema::{Assignment, Error, Program, take_values, violation};
 use breccia_store::{StoreError, Transaction, key, row};
 use breccia_types::wire::Reader;
@@ -32,6 +33,7 @@ struct Evaluation<'p> {
     rows_read: usize,
     bytes_read: usize,
     bytes_written: usize,
+    cost: usize,
     writes: Vec<RawWrite>,
     violations: Vec<Violation>,
     /// The row at which the page has ended early.
@@ -102,6 +104,7 @@ impl<'p> Evaluation<'p> {
             rows_read: 0,
             bytes_read: 0,
             bytes_written: 0,
+            cost: 0,
             writes: Vec::new(),
             violations: Vec::new(),
             stopped_at: None,
@@ -111,7 +114,10 @@ impl<'p> Evaluation<'p> {
     fn visit(&mut self, row: &Visited<'_>) -> ControlFlow<()> {
         let Some(value) = row.value else { return ControlFlow::Continue(()) };
         let bytes = self.bytes_read.max(self.bytes_written);
-        if self.rows_read >= PAGE_ROWS_MAX || bytes >= PAGE_BYTES_MAX {
+        if self.rows_read >= PAGE_ROWS_MAX
+            || bytes >= PAGE_BYTES_MAX
+            || self.cost >= PROGRAM_COST_MAX
+        {
             return self.stop_at(row);
         }
         match self.evaluate(row.key, value) {
@@ -134,6 +140,7 @@ impl<'p> Evaluation<'p> {
             }
         }
         self.rows_read += 1;
+        self.cost += self.codec.as_mut().map_or(0, RowCodec::take_cost);
         self.bytes_read += row.key.len() + value.len();
         ControlFlow::Continue(())
     }
@@ -154,7 +161,8 @@ impl<'p> Evaluation<'p> {
             }
             (_, None) => Ok(Effect::Delete),
             (Work::Check, Some(codec)) => codec.admit(key, value).map(|_| Effect::Keep),
-            // A rewrite cannot be undone, so one unreadable row must not stop it halfway.
+            // A rewrite cannot be undone, so one unreadable row must not stop it halfway. A table
+            // that may have such rows is checked first.
             (Work::Rewrite, Some(codec)) => {
                 Ok(codec.rewrite(key, value).ok().flatten().map_or(Effect::Keep, Effect::Put))
             }

@@ -384,3 +384,16 @@ fn pages_definitions_and_progress_have_stable_formats() {
     let progress = Progress::new("f".into(), Timestamp::from_micros(1));
     assert_eq!(encode(&progress), format!("\x01{json}").into_bytes());
 }
+
+#[test]
+fn a_page_ends_early_when_its_programs_are_costly() {
+    let mut replica = Replica::new(TableOptions::default());
+    replica.put(0..5, "{}");
+    let filter = Some(Program::IsNull(Program::Array(vec![Program::Argument(0); 600]).into()));
+    let arguments = vec![Value::from("x".repeat(32 << 10))];
+    let edit = BulkEdit::Programs { filter, assignments: Vec::new(), arguments };
+    replica.start(Work::Edit(edit), PassRange::default());
+    replica.apply(vec![replica.plan(10)]).expect("applies");
+    assert_eq!(replica.progress().cursor.key, key(2));
+    assert_eq!(replica.finish().rows_read, 5);
+}

@@ -43,7 +43,7 @@ impl Applier<'_, '_> {
         let reply = match request {
             Request::Prepare(prepare) => self.prepare(prepare)?,
             Request::Decide(decide) if decide.is_single_shard() => {
-                return self.decide_once(decide, id, None).map(|decided| decided.outcome);
+                return self.decide_alone(decide, id);
             }
             Request::Decide(decide) => return self.decide_across_shards(decide, id),
             Request::Resolve(attempt) => self.ended(&attempt)?.unwrap_or_else(|| {
@@ -119,6 +119,26 @@ impl Applier<'_, '_> {
         Some(LockedRow { table, key, slot, mode, write: without_guard(step) })
     }
 
+    /// The router repeats a command that has a request id. If edits fail and leave that id unused,
+    /// the client may get a definite error, so a delayed copy of the command must never commit.
+    fn decide_alone(
+        &mut self,
+        decide: Decide,
+        id: Option<RequestId>,
+    ) -> Result<Outcome, StoreError> {
+        let attempt = decide.attempt;
+        let may_have_copies = match &decide.intent {
+            Intent::Commit { steps, .. } => id.is_some() && steps.iter().any(PlacedStep::is_edit),
+            _ => false,
+        };
+        let ended = if may_have_copies { self.ended(&attempt)? } else { None };
+        let decided = self.decide_once(decide, id, ended)?;
+        if may_have_copies && decided.is_declined {
+            records::put_outcome(self.transaction, &attempt, None);
+        }
+        Ok(decided.outcome)
+    }
+
     fn decide_across_shards(
         &mut self,
         decide: Decide,
@@ -157,7 +177,7 @@ impl Applier<'_, '_> {
         if let Some(request) = &request
             && let Some(outcome) = requests::recall(self.transaction, request)?
         {
-            return Ok(Decided { outcome, has_committed: false });
+            return Ok(Decided { outcome, has_committed: false, is_declined: false });
         }
         let waits = decide.is_single_shard();
         let reply = ended.map_or_else(|| self.decide(decide), Ok)?;
@@ -169,7 +189,14 @@ impl Applier<'_, '_> {
         {
             self.requests.remember(self.transaction, request, &outcome);
         }
-        Ok(Decided { outcome, has_committed })
+        let is_declined = matches!(
+            reply,
+            Reply::RowChanged { .. }
+                | Reply::SchemaChanged { .. }
+                | Reply::TooLarge { .. }
+                | Reply::TableDropped { .. }
+        );
+        Ok(Decided { outcome, has_committed, is_declined })
     }
 
     fn decide(&mut self, decide: Decide) -> Result<Reply, StoreError> {
@@ -267,6 +294,8 @@ struct Decided {
     outcome: Outcome,
     /// Whether this command has committed, as opposed to an earlier one or none.
     has_committed: bool,
+    /// Whether the command has failed for a reason that may pass, but that is reported as definite.
+    is_declined: bool,
 }
 
 fn outcome_of(reply: &Reply, waits: bool) -> Outcome {

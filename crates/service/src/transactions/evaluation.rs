@@ -122,6 +122,7 @@ impl Evaluation {
             return Err(Stop::Guard);
         }
         let effect = self.editor.edit(codec, edit, old.as_deref())?;
+        typed.charge(table.id, &edit.key)?;
         let changes = effect != Effect::Unchanged;
         if matches!(edit.guard, Guard::Changes(expected) if expected != changes) {
             return Err(Stop::Guard);

@@ -15,6 +15,8 @@ use super::members::{Buffers, Members, Names, names};
 
 /// The room by which a row can grow without a second allocation.
 const GROWTH_BYTES: usize = 32;
+/// The cost of each byte that a rewrite adds to a written row, which the command holds in memory.
+const ADDED_BYTE_COST: usize = 16;
 
 /// Works on the rows of one schema, and reuses its buffers. Every method accepts rows that the
 /// rewrite in progress has not reached.
@@ -23,6 +25,8 @@ pub struct RowCodec {
     plan: Arc<Plan>,
     buffers: Buffers,
     key_buffer: String,
+    /// The cost of the rows and programs since [`RowCodec::take_cost`].
+    cost: usize,
 }
 
 /// A schema, prepared for use on many rows.
@@ -51,7 +55,7 @@ impl RowCodec {
     #[must_use]
     pub fn named(table: &str, schema: Arc<Schema>) -> Self {
         let plan = Arc::new(Plan::new(table, schema));
-        Self { plan, buffers: Buffers::default(), key_buffer: String::new() }
+        Self { plan, buffers: Buffers::default(), key_buffer: String::new(), cost: 0 }
     }
 
     /// The schema.
@@ -70,7 +74,13 @@ impl RowCodec {
 
     /// Checks that a row may be stored. Returns the row to store instead, if it needs a rewrite.
     pub fn admit(&mut self, key: &[u8], row: &[u8]) -> Checked<Option<Vec<u8>>> {
-        let admitted = self.plan.admit(key, row, &mut self.buffers, &mut self.key_buffer);
+        let mut spent = 0;
+        let admitted =
+            self.plan.admit(key, row, &mut self.buffers, &mut self.key_buffer, &mut spent);
+        if let Ok(Some(rewritten)) = &admitted {
+            spent += rewritten.len().saturating_sub(row.len()) * ADDED_BYTE_COST;
+        }
+        self.cost = self.cost.saturating_add(row.len() + spent);
         admitted.map_err(|error| self.violation(&error, key))
     }
 
@@ -81,7 +91,7 @@ impl RowCodec {
 
     /// Returns the value of each column.
     pub fn decode(&mut self, key: &[u8], row: &[u8]) -> Checked<Vec<Value>> {
-        self.read(key, row, |plan, members| {
+        self.read(key, row, |plan, members, _| {
             let mut values = Vec::with_capacity(plan.schema.columns.len());
             for (position, column) in plan.schema.columns.iter().enumerate() {
                 values.push(column.decode(members.json(position))?);
@@ -98,8 +108,9 @@ impl RowCodec {
         filter: &Program,
         arguments: &[Value],
     ) -> Checked<bool> {
-        self.read(key, row, |_, members| {
-            filter.holds(&Inputs { key, row: members.values_for(filter)?, arguments })
+        self.read(key, row, |_, members, spent| {
+            let inputs = Inputs { key, row: members.values_for(filter)?, arguments };
+            Ok(matches!(filter.evaluate_counting(&inputs, spent)?, Value::Bool(true)))
         })
     }
 
@@ -112,12 +123,12 @@ impl RowCodec {
         arguments: &[Value],
     ) -> Checked<Vec<u8>> {
         let mut updated = String::with_capacity(row.len() + GROWTH_BYTES);
-        self.read(key, row, |plan, members| {
+        self.read(key, row, |plan, members, spent| {
             plan.encoder.encode_with(&mut updated, |position, column, out| {
                 match assignments.iter().find(|it| it.column == position) {
                     Some(Assignment { program, .. }) => {
                         let inputs = Inputs { key, row: members.values_for(program)?, arguments };
-                        let value = program.evaluate(&inputs);
+                        let value = program.evaluate_counting(&inputs, spent);
                         column.encode(&value.map_err(|it| it.with_column(&column.name))?, out)?;
                     }
                     None => out.push_str(members.json(position)),
@@ -128,15 +139,23 @@ impl RowCodec {
         Ok(self.admit(key, updated.as_bytes())?.unwrap_or(updated.into_bytes()))
     }
 
+    /// Returns the cost of the work since the last call, which is the same on every replica.
+    pub(crate) fn take_cost(&mut self) -> usize {
+        std::mem::take(&mut self.cost)
+    }
+
     fn read<T>(
         &mut self,
         key: &[u8],
         row: &[u8],
-        read: impl FnOnce(&Plan, &mut Members<'_>) -> Result<T>,
+        read: impl FnOnce(&Plan, &mut Members<'_>, &mut usize) -> Result<T>,
     ) -> Checked<T> {
         let rewritten = self.rewrite(key, row)?;
-        let members = self.plan.scan(rewritten.as_deref().unwrap_or(row), &mut self.buffers);
-        let result = members.and_then(|mut members| read(&self.plan, &mut members));
+        let row = rewritten.as_deref().unwrap_or(row);
+        let mut spent = 0;
+        let members = self.plan.scan(row, &mut self.buffers);
+        let result = members.and_then(|mut members| read(&self.plan, &mut members, &mut spent));
+        self.cost = self.cost.saturating_add(row.len() + spent);
         result.map_err(|error| self.violation(&error, key))
     }
 }
@@ -182,8 +201,10 @@ impl Plan {
         row: &[u8],
         buffers: &mut Buffers,
         key_buffer: &mut String,
+        spent: &mut usize,
     ) -> Result<Option<Vec<u8>>> {
         let rewritten = self.rewrite(row, buffers)?;
+        check_size(rewritten.as_ref().map_or(0, Vec::len))?;
         let mut members = self.scan(rewritten.as_deref().unwrap_or(row), buffers)?;
         // As in PostgreSQL, a wrong type is reported before a missing value.
         let mut missing = None;
@@ -197,7 +218,7 @@ impl Plan {
             return Err(column.null_violation());
         }
         for check in &self.schema.checks {
-            check.test(key, members.values_for(&check.program)?)?;
+            check.test(key, members.values_for(&check.program)?, spent)?;
         }
         self.keys.verify(key, &|position| members.json(position), key_buffer)?;
         if let Some(target) = &self.target {
@@ -205,13 +226,13 @@ impl Plan {
             for (position, retyping) in &target.retypings {
                 retyping.check(members.json(*position))?;
             }
-            let converted = target.admit(key, row, buffers, key_buffer)?;
-            check_size(converted.map_or(0, |row| row.len()))?;
+            let converted = target.admit(key, row, buffers, key_buffer, spent)?;
+            *spent += converted.map_or(0, |row| row.len());
         }
         Ok(rewritten)
     }
 
-    /// A rewrite cannot be abandoned, so it may take a row beyond the limit on values.
+    /// A rewrite cannot be abandoned, so it may take a stored row beyond the limit on values.
     fn rewrite(&self, row: &[u8], buffers: &mut Buffers) -> Result<Option<Vec<u8>>> {
         if self.schema.rewrites().is_empty() {
             return Ok(None);

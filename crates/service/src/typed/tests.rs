@@ -195,6 +195,17 @@ fn a_conversion_fails_for_a_row_that_it_would_misread() {
 }
 
 #[test]
+fn text_that_becomes_jsonb_is_stored_as_json() {
+    let retype =
+        Alteration::Retype { name: "note".into(), ty: Type::JSONB, modifier: Modifier::NONE };
+    let rewriting = stock().alter(&[retype]).unwrap().advanced();
+    assert_eq!(
+        admit(&rewriting, r#"{"id":"k","note":"[1]"}"#),
+        r#"{"id":"k","n":null,"note":[1]}"#
+    );
+}
+
+#[test]
 fn a_rejection_has_a_stable_format() {
     let bytes = Bytes::from_static(b"\0\x01\x0523502\x01t\x01k\x01\x01c\0\x03why");
     let Err(RequestError::Violation(violation)) = accepted(bytes.clone()) else { panic!() };

@@ -133,7 +133,16 @@ pub(super) fn apply(
     }
     match step {
         PassStep::Edit { origin, definition } => start_edit(records, origin, definition, now),
-        PassStep::Alter { origin, from, to } => {
+        PassStep::Alter { origin, from, mut to } => {
+            // A rewrite cannot fail, so it would pass over rows that do not fit the old schema.
+            if rules.typed.unverified.contains(&origin.table)
+                && work_of(&to) == Some(Work::Rewrite)
+                && let Some(old) = records.schema_rule(origin.table)?
+            {
+                let revision = to.revision;
+                let change = Some(Change::Check { target: to });
+                to = Box::new(Schema { revision, change, ..Schema::clone(&old.schema) });
+            }
             let work = work_of(&to);
             let revision = Some(to.revision);
             let reply = set_schema(records, &origin.name, origin.table, from, Some(*to), now)?;
@@ -210,6 +219,9 @@ fn finish(
         next = advance_schema(records, &pass.origin, &mut result.end, now)?;
     }
     let mut rules = records.rules()?.unwrap_or_default();
+    if pass.kind == PassKind::Check && result.end == PassEnd::Done {
+        rules.typed.unverified.remove(&pass.origin.table);
+    }
     rules.wanted.passes.remove(&pass.phase);
     rules.revise(now);
     pass.changed_at = now;

@@ -138,6 +138,9 @@ pub struct TypedRecord {
     private: BTreeMap<TableId, PrivateRecord>,
     /// The staged copies that may replace a table with another schema.
     restored: BTreeSet<TableId>,
+    /// The tables whose rows no shard has checked since a table restore or a recovery.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(super) unverified: BTreeSet<TableId>,
 }
 
 impl TypedRecord {
@@ -212,6 +215,7 @@ impl Changing<'_, '_, '_> {
             self.follow_schema(&table, None, &schema)?;
             self.put_schema(name, &table, schema.into())?;
             self.restore_counters(id, &counters)?;
+            self.rules.typed.unverified.insert(id);
         } else if self.rules.remove_schema(self.records, id)? {
             self.rules.switch(&table.name, self.now);
         }
@@ -258,9 +262,11 @@ impl Changing<'_, '_, '_> {
         }))
     }
 
-    /// A recovery may have lost rows of private copies, and reservations of identities.
+    /// A recovery may have lost rows of private copies, reservations of identities, and one side
+    /// of a schema change.
     pub(super) fn recover_typed(&mut self) -> Result<(), MetaError> {
         self.discard_expired(Timestamp::MAX)?;
+        self.rules.typed.unverified = self.rules.wanted.typed.keys().copied().collect();
         self.skip_identities()
     }
 }
@@ -279,6 +285,7 @@ impl RulesRecord {
         now: Timestamp,
     ) -> Result<(), MetaError> {
         self.typed.restored.remove(&table);
+        self.typed.unverified.remove(&table);
         self.end_private(table, now);
         self.remove_schema(records, table).map(drop)
     }

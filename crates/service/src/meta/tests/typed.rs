@@ -1,6 +1,8 @@
 //! Typed tables in the catalog, and the installation of their schemas in shards.
 
-use breccia_schema::{Column, ColumnId, Identity, IdentityKind, Key, Modifier, Schema, Type};
+use breccia_schema::{
+    Alteration, Column, ColumnId, Identity, IdentityKind, Key, Modifier, Schema, Type,
+};
 use breccia_store::{Reader, Transaction, key};
 use breccia_types::{Level, TableId, TableOptions, Timestamp};
 
@@ -8,8 +10,9 @@ use super::{Shard, is_refused};
 use crate::meta::records::Records;
 use crate::meta::rules::typed::identities::CounterChange;
 use crate::meta::rules::typed::{COPY_LEASE, CopySource, Definition, TypedChange};
-use crate::meta::rules::{self, RulesChange};
+use crate::meta::rules::{self, PassId, PassOrigin, PassResult, PassStep, RulesChange};
 use crate::meta::{MetaRefusal, MetaReply, MetaWrite};
+use crate::passes::{PassEnd, PassKind};
 use crate::schema_rules;
 
 fn change(shard: &mut Shard, typed: TypedChange) -> MetaReply {
@@ -121,4 +124,33 @@ fn the_records_have_stable_formats_and_end_with_the_last_copy_of_their_table() {
         assert_eq!(stored(shard.shard.as_ref(), name), None);
     }
     assert_eq!(shard.state().rules.typed, Default::default());
+}
+
+#[test]
+fn the_first_rewrite_after_a_recovery_checks_the_rows_first() {
+    let mut shard = Shard::founded();
+    let table = create(&mut shard, "t");
+    let now = Timestamp::from_micros(1_000);
+    let mut transaction = Transaction::new(shard.shard.as_ref());
+    let mut records = Records::new(&mut transaction);
+    rules::on_recovery(&mut records, now).expect("recovers");
+    let mut phases = Vec::new();
+    for id in [1, 2].map(PassId) {
+        let old = records.schema_rule(table).expect("reads").expect("exists").schema;
+        let rename =
+            Alteration::RenameColumn { from: old.columns[0].name.clone(), to: format!("c{id}") };
+        let to = Box::new(old.alter(&[rename]).expect("alters"));
+        let origin = PassOrigin { id, statement: None, user: "u".into(), name: "t".into(), table };
+        let mut step = PassStep::Alter { origin, from: Some(old.revision), to };
+        loop {
+            rules::change(&mut records, RulesChange::Pass { step }, now, Level::KNOWN)
+                .expect("applies");
+            let rules = records.rules().expect("reads").expect("exist");
+            let Some(pass) = rules.running_passes().next() else { break };
+            phases.push(pass.kind);
+            let result = PassResult { end: PassEnd::Done, rows_read: 0, rows_changed: 0 };
+            step = PassStep::Finish { phase: pass.phase, result };
+        }
+    }
+    assert_eq!(phases, [PassKind::Check, PassKind::Rewrite, PassKind::Rewrite]);
 }

@@ -264,3 +264,30 @@ fn edits_and_their_replies_have_a_stable_format_and_need_their_feature_level() {
         assert_eq!(Reply::decode(hex(fixture)), Ok(reply));
     }
 }
+
+#[test]
+fn a_delayed_copy_of_declined_edits_does_not_commit() {
+    let mut replica = typed();
+    let steps = [Step::Edit(Edit { guard: Guard::Value(Some(row(2))), ..add("a", 1) })];
+    let request = commit_alone(1, &steps);
+    assert_eq!(replica.try_send(&request, ID).unwrap(), Reply::RowChanged { index: 10 });
+    replica.write(&put(PLAIN, "a", row(2))).unwrap();
+    assert_eq!(replica.try_send(&request, ID).unwrap(), Reply::Aborted);
+    assert_eq!(rows(replica.try_send(&commit_alone(2, &steps), ID).unwrap()), [row(3)]);
+}
+
+#[test]
+fn the_cost_of_programs_is_bounded_for_each_command_and_each_entry() {
+    let costly = with(add("a", 1), |it| {
+        let filter = Some(Program::IsNull(Program::Array(vec![Program::Argument(0); 600]).into()));
+        it.programs = Programs { filter, assignments: Vec::new() }.encode();
+        it.arguments = encode_arguments(&[Value::from("x".repeat(32 << 10))]);
+    });
+    let request = |rows: usize| commit_alone(1, &vec![Step::Edit(costly.clone()); rows]);
+    let mut replica = typed();
+    let reply = replica.send(&request(30));
+    assert!(matches!(reply, Reply::Violated { violation, .. } if violation.state == "54000"));
+    let outcomes = replica.apply(vec![request(20).command(None); 3]);
+    assert!(matches!(Reply::decode(outcomes[1].clone().unwrap()), Ok(Reply::Committed(_))));
+    assert!(matches!(outcomes[2], Err(Rejected::TooMuch { .. })));
+}
