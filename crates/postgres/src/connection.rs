@@ -76,6 +76,10 @@ impl<'a> Connection<'a> {
 
     /// Serves requests until the client disconnects or a fatal error occurs.
     pub(crate) async fn run(&mut self) -> Result<()> {
+        self.serve().await.map_err(|error| self.with_commits(error))
+    }
+
+    async fn serve(&mut self) -> Result<()> {
         self.report_settings()?;
         let key = self.client.key;
         self.socket
@@ -143,16 +147,21 @@ impl<'a> Connection<'a> {
                 | SqlState::INVALID_AUTHORIZATION_SPECIFICATION
                 | SqlState::INVALID_PASSWORD
         );
-        let error = match self.transaction.as_ref().map_or(0, |it| it.committed_writes) {
-            0 => error,
-            writes => after_commit(&error, writes),
-        };
         if is_fatal {
             return Err(error);
         }
+        let error = self.with_commits(error);
         self.abort();
         self.shared.metrics.on_error();
         self.socket.responses.error("ERROR", &error)
+    }
+
+    /// Keeps an error from claiming that the transaction's writes were rolled back.
+    fn with_commits(&self, error: Error) -> Error {
+        match self.transaction.as_ref().map_or(0, |it| it.committed_writes) {
+            0 => error,
+            writes => after_commit(&error, writes),
+        }
     }
 
     fn warn(&mut self, warning: &Error) -> Result<()> {

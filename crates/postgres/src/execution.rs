@@ -207,7 +207,10 @@ pub(crate) async fn stop(
     };
     let plain = canceling("user request");
     result.map_err(|error| {
-        if error.state() != SqlState::QUERY_CANCELED || *cause == plain {
+        // A client would retry the statement that it has just canceled.
+        if error.state() == SqlState::SERIALIZATION_FAILURE {
+            cause.clone().with_detail(error.message())
+        } else if error.state() != SqlState::QUERY_CANCELED || *cause == plain {
             error
         } else if error == plain {
             cause.clone()

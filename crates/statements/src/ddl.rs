@@ -49,6 +49,9 @@ impl Statements {
         request: Request<'_>,
     ) -> Result<Defined> {
         let done = Defined::Done { tag: syntax.tag().to_owned(), count: 0 };
+        if syntax.tag() != "ALTER TABLE" {
+            reject_id(request, syntax.tag())?;
+        }
         // A retry cannot be analyzed, because the first attempt may have changed the columns.
         if let Some(retry) = request.pass
             && let Some(pass) = self.node.passes().recall(retry).await.map_err(error_of)?
@@ -95,7 +98,10 @@ impl Statements {
             Action::Convert { table, key_name } => {
                 self.convert_table(&table, key_name, request).await?
             }
-            Action::SetFeed { table, retention } => self.set_feed(&table, retention).await?,
+            Action::SetFeed { table, retention } => {
+                reject_id(request, "changing a table's feed")?;
+                self.set_feed(&table, retention).await?;
+            }
             Action::DropTables(names) => tables.drop(&names).await?,
             Action::Truncate { tables: names, restarts_identities } => {
                 tables.truncate(&names, restarts_identities).await?
@@ -107,6 +113,15 @@ impl Statements {
         }
         Ok(None)
     }
+}
+
+/// An id promises that a retry is harmless, but only passes remember it. A second `truncate`, for
+/// example, would lose later writes.
+fn reject_id(request: Request<'_>, action: &str) -> Result<()> {
+    if request.id.is_some() {
+        return Err(Error::unsupported(format_args!("a request id for {action}")));
+    }
+    Ok(())
 }
 
 /// Converts the error of a request that contacts the shards after it has changed the catalog.

@@ -138,10 +138,12 @@ impl Execution<'_> {
     /// Computes the statement's edits. Nothing is written, so this can be interrupted anywhere.
     async fn plan(&self) -> Result<EditList> {
         let planning = async {
-            match &self.write.operation {
-                Operation::Insert(insert) => self.plan_insert(insert).await,
-                Operation::Modify(modify) => self.plan_modify(modify).await,
-            }
+            let list = match &self.write.operation {
+                Operation::Insert(insert) => self.plan_insert(insert).await?,
+                Operation::Modify(modify) => self.plan_modify(modify).await?,
+            };
+            list.reserve_copies().await?;
+            Ok::<_, Error>(list)
         };
         // Work that never waits does not register with the token.
         tokio::select! {
@@ -160,7 +162,9 @@ impl Execution<'_> {
         if steps.is_empty() {
             self.statements.check_may_write(self.write)?;
         }
-        match self.statements.node.transactions().edit(steps, self.request.id).await {
+        let result = self.statements.node.transactions().edit(steps, self.request.id).await;
+        list.release_copies();
+        match result {
             Ok(edited) => self.outcome(edited, Some(list.returned)).await.map(Some),
             Err(RequestError::GuardFailed { .. }) => Ok(None),
             Err(RequestError::TableDropped { .. } | RequestError::SchemaChanged { .. }) => {

@@ -3,7 +3,8 @@
 use std::ops::Bound;
 
 use breccia_postgres_values::{Modifier, Result, Type, Value};
-use breccia_schema::{KeyCodec, KeyRange};
+use breccia_schema::{Change, KeyCodec, KeyRange};
+use breccia_types::limits::KEY_BYTES_MAX;
 use bytes::Bytes;
 
 use super::compiler::is_invariant;
@@ -37,7 +38,9 @@ impl GivenKey {
         if let Some(key) = take(row_width(table) - 1) {
             return Some(Self { values: vec![key], codec: None });
         }
-        let codec = KeyCodec::new(table.schema.as_ref()?);
+        // Until a conversion has checked the rows, their keys need not follow from their columns.
+        let schema = table.schema.as_ref().filter(|it| !matches!(it.change, Some(Change::Convert)));
+        let codec = KeyCodec::new(schema?);
         let values: Vec<_> = codec.positions().iter().copied().map(take).collect::<Option<_>>()?;
         (!values.is_empty()).then_some(Self { values, codec: Some(codec) })
     }
@@ -48,7 +51,9 @@ impl GivenKey {
         let values: Vec<Value> = values.collect::<Result<_>>()?;
         Ok(match (&self.codec, values.as_slice()) {
             (Some(codec), values) => codec.of_values(values).map(Bytes::from),
-            (None, [Value::Text(key)]) => Some(Bytes::copy_from_slice(key.as_bytes())),
+            (None, [Value::Text(key)]) if key.len() <= KEY_BYTES_MAX => {
+                Some(Bytes::copy_from_slice(key.as_bytes()))
+            }
             (None, _) => None,
         })
     }

@@ -1,7 +1,7 @@
 //! Writes and `copy … from stdin`.
 
 use breccia_postgres::limits::MESSAGE_BYTES_MAX;
-use breccia_postgres_values::Type;
+use breccia_postgres_values::{Error, SqlState, Type};
 use futures::future::{FutureExt, pending, ready};
 
 use crate::client::Server;
@@ -27,6 +27,8 @@ async fn responses_agree_with_the_number_of_commits() {
         ("Q begin; drop table stock", "C(BEGIN) E(0A000) Z(E)", 0),
         ("Q begin read only; copy stock from stdin", "C(BEGIN) E(25006) Z(E)", 0),
         ("Q set transaction read only; WRITE", "C(SET) E(25006) Z(I)", 0),
+        ("Q set lock_timeout = '1s'; WRITE", "C(SET) E(0A000) Z(I)", 0),
+        ("Q set lock_timeout = '30s'; WRITE", "C(SET) C(DELETE 3) Z(I)", 1),
         ("Q WRITE; WRITE", "C(DELETE 3) N(01000) C(DELETE 3) Z(I)", 2),
         ("Q WRITE; table none | Q table none", "C(DELETE 3) E(40003) Z(I) E(42P01) Z(I)", 1),
         ("Q WRITE; rollback", "C(DELETE 3) E(40003) Z(I)", 1),
@@ -65,6 +67,7 @@ async fn a_timeout_reports_what_the_write_has_really_done() {
     client.exchange("Q set statement_timeout = '2s'").await;
     for (end, expected) in [
         (ready(Err(canceled())).boxed(), "E(57014) Z(I)"),
+        (ready(Err(Error::new(SqlState::SERIALIZATION_FAILURE, ""))).boxed(), "E(57014) Z(I)"),
         (ready(Ok(())).boxed(), "C(DELETE 3) Z(I)"),
         (pending().boxed(), "E(40003) Z(I)"),
     ] {
@@ -94,4 +97,14 @@ async fn a_copy_takes_messages_of_any_size_and_needs_its_end() {
     drop(client.pipe);
     client.task.await.unwrap();
     assert_eq!(server.node.state().commits, 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_fatal_error_before_the_sync_does_not_deny_a_commit() {
+    let server = Server::new();
+    let mut client = server.connect().await;
+    client.exchange(&format!("P a {DELETE} | S | Q set transaction_timeout = '2s'")).await;
+    client.send("B - a | E -").await;
+    let responses = client.receive(1).await;
+    assert!(responses.contains("C(DELETE 3)") && responses.contains("40003"), "{responses}");
 }

@@ -16,7 +16,7 @@ use breccia_postgres::{
 use breccia_postgres_dialect::ddl::{DdlSyntax, Defined};
 use breccia_postgres_dialect::write::{Outcome, Written};
 use breccia_postgres_dialect::{Catalog, Translation};
-use breccia_postgres_values::{Error, Result, Type};
+use breccia_postgres_values::{Error, Result, SqlState, Type};
 use breccia_sql::postgres::{Event, Mode, error_of};
 use breccia_sql::{Asked, Sql};
 use breccia_statements::{Request, Statements};
@@ -193,12 +193,19 @@ impl Database for NodeDatabase {
         types: &'a [Option<Type>],
         request: WriteRequest<'a>,
     ) -> BoxFuture<'a, Result<Defined>> {
-        // An id promises that a retry is harmless, but a second `truncate` would lose later writes.
-        if self.id.is_some() && syntax.tag() != "ALTER TABLE" {
-            let error = Error::unsupported(format_args!("a request id for {}", syntax.tag()));
-            return Box::pin(std::future::ready(Err(error)));
-        }
-        Box::pin(self.statements.define(syntax, types, self.request(request)))
+        Box::pin(async move {
+            // With outdated tables, `drop table if exists` could succeed and leave its table.
+            if !self.is_confirmed.load(Ordering::Relaxed) {
+                self.node.refresh_tables().await.map_err(|error| {
+                    let message = format!("cannot read the current tables: {error}");
+                    Error::new(SqlState::SERIALIZATION_FAILURE, message)
+                })?;
+                if !std::ptr::eq(&*self.visible_tables(), request.host.scope().catalog) {
+                    return Ok(Defined::Outdated);
+                }
+            }
+            self.statements.define(syntax, types, self.request(request)).await
+        })
     }
 
     /// The node has already written any refusal to the audit log.

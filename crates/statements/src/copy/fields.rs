@@ -51,6 +51,11 @@ impl Fields {
             self.spans.push(if is_null {
                 Span::Null
             } else if target.input.default.as_deref().map(str::as_bytes) == Some(raw) {
+                let typed = target.schema.columns.get(column.position);
+                if typed.is_none_or(|it| it.default.is_none() && it.identity.is_none()) {
+                    let name = &column.definition.name;
+                    return Err(malformed(format!("column \"{name}\" has no default")));
+                }
                 Span::Default
             } else {
                 Span::Text(start..self.contents.len())

@@ -7,7 +7,7 @@ use breccia_postgres_dialect::catalog::SettingEntry;
 use breccia_postgres_dialect::statement::{Command, CopyTarget};
 use breccia_postgres_dialect::{Catalog, Scope, Session, Statement, TableColumn, UserTable, parse};
 use breccia_postgres_values::{Context, Modifier, Result, Type, Value};
-use breccia_schema::{Column, ColumnId, Key, Schema};
+use breccia_schema::{Column, ColumnDefault, ColumnId, DefaultKind, Key, Schema};
 use rand::prelude::*;
 
 use super::reader::Reader;
@@ -46,14 +46,17 @@ impl Session for NoSession {
     }
 }
 
-/// Resolves a `copy` into the table `t (a int, b text)`.
+/// Resolves a `copy` into the table `t (a int default 0, b text)`.
 fn target(options: &str) -> Result<Arc<CopyTarget>> {
     let columns = vec![TableColumn::new("a", Type::INT4), TableColumn::new("b", Type::TEXT)];
     let typed = columns
         .iter()
         .zip(1..)
         .map(|(it, id)| Column::new(ColumnId(id), &it.name, it.ty, Modifier::NONE));
-    let schema = Some(Arc::new(Schema::new(typed.collect(), Vec::new(), Key::Generated)?));
+    let mut typed = Vec::from_iter(typed);
+    typed[0].default =
+        Some(ColumnDefault { sql: "0".into(), kind: DefaultKind::Constant("0".into()) });
+    let schema = Some(Arc::new(Schema::new(typed, Vec::new(), Key::Generated)?));
     let table = UserTable { id: 100, name: "t".into(), columns, schema, ..UserTable::default() };
     let catalog = Catalog::new(vec![Arc::new(table)]);
     let scope = Scope { catalog: &catalog, session: &NoSession, context: &Context::default() };
@@ -121,7 +124,8 @@ fn text_and_csv_may_be_split_anywhere() {
         ["", "1\t\\0", "22021 line 1, column b"],
         ["", "1\n", "22P04 line 1, column b"],
         ["", "1\ta\t", "22P04 line 1"],
-        ["(default 'D')", "1\tD\nD\tx\n3\ty", "1:default default:x 3:y"],
+        ["(default 'D')", "1\tw\nD\tx\n3\ty", "1:w default:x 3:y"],
+        ["(default 'D', on_error ignore)", "1\tD", "22P04 line 1"],
         ["(on_error ignore)", "x\ta\n1\tb\ny\tc\n2\td", "1:b 2:d"],
         ["(on_error ignore, reject_limit 1)", "x\ta\ny\tb", "22P02 line 2, column a"],
         ["csv header", "any\n1,a\"b,\"\"\"c\n2,\"\"\n3,", "1:ab,\"c 2: 3:Null"],

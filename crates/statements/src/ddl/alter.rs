@@ -10,7 +10,7 @@ use breccia_postgres_values::{Error, SqlState};
 use breccia_schema::{Change, Key, Schema};
 use breccia_types::{Right, Table};
 
-use super::{Failure, rejected_or_unknown};
+use super::{Failure, reject_id, rejected_or_unknown};
 use crate::{Request, Statements};
 
 impl Statements {
@@ -23,6 +23,7 @@ impl Statements {
         let table = self.table_to_alter(&described).await?;
         let from = described.schema.as_ref().map(|schema| schema.revision);
         if let (Some(Change::Rekey { .. }), Some(from)) = (&schema.change, from) {
+            reject_id(request, "adding a primary key")?;
             return self.add_primary_key(&table, from, schema.advanced(), request).await;
         }
         match self.change_schema(&table, from, schema, request).await {

@@ -65,7 +65,7 @@ impl Statements {
         for (dropped, index) in names.iter().enumerate() {
             match indexes.drop(&index.table, &index.name).await {
                 Ok(false) if dropped == 0 => return Err(Failure::Outdated),
-                Err(error) if dropped == 0 => return Err(error.into()),
+                Err(error) if dropped == 0 => return Err(rejected_or_unknown(error)),
                 Ok(_) | Err(RequestError::UnknownTable { .. }) => {}
                 Err(error) => {
                     let message =

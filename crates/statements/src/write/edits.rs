@@ -5,7 +5,7 @@ use std::sync::Arc;
 use breccia_node::TableStep;
 use breccia_postgres_dialect::write::{Operation, Write};
 use breccia_postgres_values::{Error, Result, SqlState, Value};
-use breccia_resources::memory::Reservation;
+use breccia_resources::memory::{REQUEST_COPIES, Reservation};
 use breccia_service::edits::Programs;
 use breccia_types::Table;
 use breccia_types::edit::{Action, Edit, IfAbsent, IfPresent, Report};
@@ -109,9 +109,17 @@ impl EditList {
         grow(&self.memory, edit_bytes + result_bytes).await
     }
 
-    /// Hands the edits to a coordinator, which charges their memory itself.
-    pub(super) fn take_steps(&mut self, table: &Arc<Table>) -> Vec<TableStep> {
+    /// Waits for the memory of a commit. A coordinator charges for steps, but not for their data.
+    pub(super) async fn reserve_copies(&self) -> Result<()> {
+        let bytes = REQUEST_COPIES * self.edit_bytes + self.result_bytes;
+        grow(&self.memory, bytes.saturating_sub(self.memory.bytes())).await
+    }
+
+    pub(super) fn release_copies(&self) {
         self.memory.set(self.result_bytes);
+    }
+
+    pub(super) fn take_steps(&mut self, table: &Arc<Table>) -> Vec<TableStep> {
         let step = |edit| TableStep { table: Arc::clone(table), step: Step::Edit(edit) };
         std::mem::take(&mut self.edits).into_iter().map(step).collect()
     }

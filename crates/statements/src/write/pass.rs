@@ -25,7 +25,11 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(3);
 impl Execution<'_> {
     pub(super) async fn non_atomic(&self) -> Result<Outcome> {
         let count = match &self.write.operation {
-            Operation::Insert(insert) => self.load(insert).await?,
+            // The query of a retry could fail, or have outgrown a transaction.
+            Operation::Insert(insert) => match self.recall().await? {
+                Some(outcome) => return Ok(outcome),
+                None => self.load(insert).await?,
+            },
             Operation::Modify(modify) => match self.start_pass(modify).await? {
                 Started::Running(id) => self.statements.await_pass(id, self.request).await?,
                 Started::Outdated => return Ok(Outcome::Outdated),

@@ -122,3 +122,15 @@ async fn a_statement_that_loses_a_race_must_be_analyzed_again() {
         assert_eq!(defined, Ok(Defined::Outdated), "{sql}");
     }
 }
+
+#[tokio::test]
+async fn a_request_id_is_rejected_if_a_retry_would_run_again() {
+    let mut client = Client::new(&node().await);
+    script(&client, "create table t (n int)").await;
+    client.request_id = Some(RequestId::new([1; 16]));
+    let lines = "truncate t => error 0A000
+        drop table t => error 0A000
+        alter table t add primary key (n) => error 0A000
+        alter table t reset (changes) => error 0A000";
+    script(&client, lines).await;
+}

@@ -159,6 +159,18 @@ async fn a_retry_returns_the_first_result_although_it_finds_other_rows() {
 }
 
 #[tokio::test]
+async fn a_retried_load_returns_its_first_count_although_its_query_would_fail() {
+    let mut client = filled(NON_ATOMIC).await;
+    let other = client.clone();
+    other.run("create table u (n int)").await.unwrap();
+    client.request_id = Some(RequestId::new([1; 16]));
+    for _ in 0..2 {
+        expect(&client, &[["insert into u select 1 / (n + 1) from t", "INSERT 0 8"]]).await;
+        other.run("update t set n = -1 where id = 1").await.unwrap();
+    }
+}
+
+#[tokio::test]
 async fn an_outdated_or_canceled_write_changes_nothing() {
     let client = filled(SHORT).await;
     let sql = "insert into t values (9)";
@@ -234,6 +246,7 @@ async fn untyped_and_monoid_tables_accept_only_deletions() {
         let cases = [
             ["delete from plain where n > 5", "error 22000"],
             ["delete from plain where _key like 'b%'", "DELETE 1"],
+            ["delete from plain where _key = repeat('x', 100000)", "DELETE 0"],
             ["delete from plain where n > 1", "DELETE 2"],
             ["delete from plain returning *", "1|1; DELETE 1"],
             ["delete from counts where _number = 2", "DELETE 1"],
