@@ -128,7 +128,7 @@ SERVICES = $(if $(SERVICE),$(or $(filter register wallet tickets,$(SERVICE)),reg
 HOLD = held=$$(mktemp -d $(TARGET)/$(PROFILE)/held.XXXXXX); trap 'rm -r "$$held"' EXIT; \
   ln -t "$$held" $(addprefix $(TARGET)/$(PROFILE)/,$(1));
 PROVE = $(TARGET)/$(PROFILE)/breccia-prove --nodes $(NODES) --seconds $(SECONDS) --room --indexes --transactions \
-  $(if $(filter-out 1 2,$(NODES)),--gap-max-ms 3000 --advice --overlap) \
+  --statements $(if $(filter-out 1 2,$(NODES)),--gap-max-ms 3000 --advice --overlap) \
   $(if $(TLS),--tls) $(if $(SEED),--seed $(SEED)) $(if $(FAULTS),--faults $(FAULTS)) \
   --binary $$held
 

@@ -34,6 +34,8 @@ mod pipelines;
 
 mod transactions;
 
+mod statements;
+
 pub mod gauges;
 
 pub mod nemesis;

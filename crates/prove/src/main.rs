@@ -52,6 +52,9 @@ struct Arguments {
     /// Also run transactions across tables and shards, and check their histories and sums
     #[arg(long, conflicts_with_all = ["strings_only", "zones"])]
     transactions: bool,
+    /// Also run SQL writes, non-atomic updates and schema changes on typed tables
+    #[arg(long, conflicts_with_all = ["strings_only", "zones"])]
+    statements: bool,
     /// Use TLS between nodes, and rotate their CA continuously
     #[arg(long)]
     tls: bool,
@@ -215,7 +218,7 @@ fn prove(arguments: &Arguments) -> Result<ExitCode> {
     allow_many_files();
     println!("seed {}", config.workload.seed);
     if cfg!(debug_assertions) && config.faults.contains(&Fault::Hog) {
-        println!("no SQL queries run under faults, because this run is unoptimized and has `hog`");
+        println!("no SQL runs under faults, because this run is unoptimized and has `hog`");
     }
     let runtime = tokio::runtime::Runtime::new()?;
     let ended = runtime.block_on(async {
@@ -248,6 +251,7 @@ async fn run(arguments: &Arguments, config: RunConfig) -> Result<Ended> {
     workloads.pipelines = !arguments.strings_only;
     workloads.indexes = arguments.indexes;
     workloads.transactions = arguments.transactions;
+    workloads.statements = arguments.statements;
     if arguments.zones {
         let times = ScaleTimes {
             recovery_max: Duration::from_millis(arguments.recovery_max_ms),

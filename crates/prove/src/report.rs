@@ -37,15 +37,21 @@ impl fmt::Display for DrillReport {
             writeln!(f, "| safe-to-stop said no, and yes after the fault | {no} |")?;
             writeln!(f, "| doctor named the node and the cause | {diagnoses} |")?;
         }
-        if !self.transactions.is_empty() {
-            writeln!(f, "\n| transactions | count |\n|---|---|")?;
-        }
-        for (check, count) in &self.transactions {
-            let warning = if *count == 0 { " (NOT CHECKED in this run)" } else { "" };
-            writeln!(f, "| {check} | {count}{warning} |")?;
-        }
+        write_checks(f, "transactions", &self.transactions)?;
+        write_checks(f, "statements", &self.statements)?;
         self.report.found(f)
     }
+}
+
+fn write_checks(f: &mut fmt::Formatter<'_>, title: &str, checks: &[(&str, usize)]) -> fmt::Result {
+    if !checks.is_empty() {
+        writeln!(f, "\n| {title} | count |\n|---|---|")?;
+    }
+    for (check, count) in checks {
+        let warning = if *count == 0 { " (NOT CHECKED in this run)" } else { "" };
+        writeln!(f, "| {check} | {count}{warning} |")?;
+    }
+    Ok(())
 }
 
 impl fmt::Display for ScaleReport {

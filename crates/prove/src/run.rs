@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
+use breccia_testkit::faults::POSTGRES_PORT;
 
 use self::running::Running;
 use crate::bank::Bank;
@@ -109,6 +110,8 @@ pub struct DrillReport {
     pub advice: AdviceCounts,
     /// Each kind of check of transactions, and how often it was made. Empty without that workload.
     pub transactions: Vec<(&'static str, usize)>,
+    /// Each kind of check of SQL writes, and how often it was made. Empty without that workload.
+    pub statements: Vec<(&'static str, usize)>,
 }
 
 /// The workloads that run beside the clients whose histories are checked.
@@ -136,6 +139,8 @@ pub struct Workloads {
     pub indexes: bool,
     /// Whether clients run transactions across tables and shards. This needs SQL.
     pub transactions: bool,
+    /// Whether clients write to typed tables while their columns change. This needs SQL.
+    pub statements: bool,
 }
 
 /// How the faults of a run are chosen.
@@ -180,6 +185,7 @@ pub async fn run_scheduled(
         pipelines: extras.redis,
         indexes: false,
         transactions: false,
+        statements: false,
     };
     Ok(run_drills(config, workloads, schedule, Drills::default(), say).await?.report)
 }
@@ -202,7 +208,11 @@ pub async fn run_drills(
     let start = Instant::now();
     let environment = Vec::from_iter(bank.as_ref().map(Bank::variable));
     let delays_syncs = config.faults.iter().any(|fault| fault.delays_syncs());
-    let (nodes, ready) = (config.cluster.clone(), config.patience.ready);
+    let ready = config.patience.ready;
+    let mut nodes = config.cluster.clone();
+    if workloads.statements {
+        nodes.more.push(format!("--postgres={{ip}}:{POSTGRES_PORT}"));
+    }
     let mut cluster = Cluster::start_with(nodes, &environment, delays_syncs, ready).await?;
     let starting = cluster.until_whole(config.patience.whole).await;
     say(&format!(

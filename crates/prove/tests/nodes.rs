@@ -144,9 +144,11 @@ fn three_nodes_whose_splits_are_interrupted_are_linearizable() {
         matches!(steps.iter().map(|step| step.form % 8).collect::<Vec<_>>()[..], [1..=3, 5..=7])
     };
     let seed = (0..1_000).find(kills_then_pauses).expect("a seed").to_string();
-    let arguments = ["--nodes", "3", "--indexes", "--seed", &seed];
+    let arguments = ["--nodes", "3", "--indexes", "--statements", "--seed", &seed];
     let report = assert_kept_by(&breccia(), "split,split", &arguments);
     assert!(report.contains("found its writes by value"), "{report}");
+    assert!(report.contains("| faults under statements | 2 |"), "{report}");
+    assert!(!report.contains("NOT CHECKED"), "{report}");
 }
 
 #[test]
@@ -207,7 +209,7 @@ fn four_nodes_in_three_zones_survive_a_lost_zone_a_full_disk_a_drain_and_a_join(
 fn every_family_of_the_soak_test_runs() {
     let mut soak = Command::new(env!("CARGO_BIN_EXE_breccia-soak"));
     let report = run(soak.arg("--smoke").arg("--binary").arg(program("ledger")), b"").ok();
-    assert_eq!(report.matches("requests succeeded").count(), 24, "{report}");
+    assert_eq!(report.matches("requests succeeded").count(), 25, "{report}");
     assert_eq!(report.matches("aging: ").count(), 7, "{report}");
     assert!(report.contains("indexed queue: "), "{report}");
 }

@@ -11,8 +11,9 @@ use crate::history::{Key, Operation};
 use crate::nemesis::{
     AdviceCounts, Drill, Drills, Fault, Happened, Incident, Planner, check_room, inject,
 };
-use crate::pipelines::Pipelines;
+use crate::pipelines::{Pipelines, allows_sql};
 use crate::redis::RedisWorkloads;
+use crate::statements::Statements;
 use crate::transactions::Transactions;
 use crate::workload::Workload;
 
@@ -33,6 +34,9 @@ pub(super) struct Running<'a> {
     redis: Option<RedisWorkloads>,
     pipelines: Option<Pipelines>,
     transactions: Option<Transactions>,
+    statements: Option<Statements>,
+    /// Whether the statements start after the last fault, because one of the faults rules out SQL.
+    defers_statements: bool,
     pub(super) findings: Findings,
     happened: Vec<Happened>,
     pairs: Vec<(Fault, Fault)>,
@@ -52,6 +56,8 @@ impl<'a> Running<'a> {
             redis: None,
             pipelines: None,
             transactions: None,
+            statements: None,
+            defers_statements: false,
             findings: Findings::default(),
             happened: Vec::new(),
             pairs: Vec::new(),
@@ -62,6 +68,9 @@ impl<'a> Running<'a> {
 
     /// Makes the final checks, and stops the cluster.
     pub(super) async fn finish(mut self, mut cluster: Cluster, start: Instant) -> DrillReport {
+        // Statements take locks, of which the check of transactions must find none.
+        self.check_statements(&cluster).await;
+        let statements = self.statements.as_ref().map(Statements::report).unwrap_or_default();
         self.check_transactions(&cluster).await;
         self.check_extras(&cluster).await;
         self.audit().await;
@@ -81,7 +90,7 @@ impl<'a> Running<'a> {
         let counts = workload.counts();
         let report = Report { counts, took: start.elapsed(), happened, findings, kept, config };
         let transactions = workload.ledger.as_ref().map(|it| it.report()).unwrap_or_default();
-        DrillReport { report, pairs, advice, transactions }
+        DrillReport { report, pairs, advice, transactions, statements }
     }
 
     pub(super) fn trouble(&mut self, trouble: String) {
@@ -113,6 +122,18 @@ impl<'a> Running<'a> {
                 }
                 Err(error) => self.trouble(format!("cannot start the transactions: {error:#}")),
             }
+        }
+        if workloads.statements && allows_sql(&self.config.faults) {
+            self.start_statements(cluster).await;
+        } else {
+            self.defers_statements = workloads.statements;
+        }
+    }
+
+    async fn start_statements(&mut self, cluster: &Cluster) {
+        match Statements::start(cluster, self.config).await {
+            Ok(statements) => self.statements = Some(statements),
+            Err(error) => self.trouble(format!("cannot start the statements: {error:#}")),
         }
     }
 
@@ -193,6 +214,11 @@ impl<'a> Running<'a> {
         {
             self.trouble(format!("transactions after {fault}: {error:#}"));
         }
+        if let Some(statements) = &self.statements
+            && let Err(error) = statements.check_after(fault).await
+        {
+            self.trouble(format!("statements after {fault}: {error:#}"));
+        }
         if let Some(second) = incident.second {
             // Two faults may leave no majority, so their gap has no limit.
             return self.pairs.push((fault, second.fault));
@@ -227,8 +253,28 @@ impl<'a> Running<'a> {
         let extra = of_redis.into_iter().chain(of_pipelines.unwrap_or_default());
         let of_transactions = self.transactions.as_ref().map(Transactions::take_unexpected);
         let extra = extra.chain(of_transactions.unwrap_or_default());
+        let of_statements = self.statements.as_ref().map(Statements::take_unexpected);
+        let extra = extra.chain(of_statements.unwrap_or_default());
         for unexpected in self.workload.take_unexpected().into_iter().chain(extra) {
             self.trouble(format!("unexpected response: {unexpected}"));
+        }
+    }
+
+    /// Stops the statements, if the run has them, and checks their final state.
+    async fn check_statements(&mut self, cluster: &Cluster) {
+        if self.defers_statements && !self.findings.is_over() {
+            self.start_statements(cluster).await;
+        }
+        if let Some(statements) = &self.statements
+            && !self.findings.is_over()
+            && let Err(error) = statements.complete_checks().await
+        {
+            self.trouble(format!("statements: {error:#}"));
+        }
+        if let Some(statements) = &mut self.statements
+            && let Err(error) = statements.finish().await
+        {
+            self.trouble(format!("statements at the end: {error:#}"));
         }
     }
 

@@ -10,27 +10,27 @@ use porcupine_rs::{CheckResult, Model, Operation, check_operations_timeout};
 
 pub(super) const KEYS: usize = 8;
 /// The value that stands for a missing row. All keys begin with it.
-pub(super) const ABSENT: u32 = 0;
+pub(crate) const ABSENT: u32 = 0;
 
 /// Values by the numbers of their keys.
-pub(super) type Values = BTreeMap<usize, u32>;
+pub(crate) type Values = BTreeMap<usize, u32>;
 
 /// A request with its response. A rejected request is left out, so any effect of it is a violation.
 #[derive(Debug, Clone)]
-pub(super) struct Event {
+pub(crate) struct Event {
     /// The time from the request to the response, since the start of the history.
-    pub(super) during: Range<Duration>,
-    pub(super) access: Access,
+    pub(crate) during: Range<Duration>,
+    pub(crate) access: Access,
 }
 
 #[derive(Debug, Clone)]
-pub(super) enum Access {
+pub(crate) enum Access {
     Get { key: usize, found: u32 },
     Transaction { guards: Values, writes: Values, outcome: Outcome },
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Outcome {
+pub(crate) enum Outcome {
     Committed,
     GuardFailed,
     Unknown,
@@ -72,7 +72,7 @@ impl Access {
 }
 
 /// Fails, and lists the history, unless Porcupine finds a valid order in time.
-pub(super) fn check(history: &[Event], within: Duration) -> Result<()> {
+pub(crate) fn check(history: &[Event], within: Duration) -> Result<()> {
     let nanos = |time: Duration| i64::try_from(time.as_nanos()).unwrap_or(i64::MAX);
     let operation = |Event { during, access }: &Event| Operation::<Rows> {
         client_id: None,

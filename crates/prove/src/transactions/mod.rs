@@ -2,7 +2,7 @@
 
 mod accounts;
 mod histories;
-mod judge;
+pub(crate) mod judge;
 mod ledger;
 mod restores;
 

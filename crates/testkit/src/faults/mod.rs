@@ -40,6 +40,8 @@ use crate::process::{Signal, peak_resident_bytes, reset_peak_resident_bytes};
 pub const MEMORY_BUDGET_BYTES: usize = 64 << 20;
 /// Each node's limit on open files: the usual default of a login shell.
 pub const OPEN_FILES_MAX: u64 = 1_024;
+/// The port for the PostgreSQL protocol, if [`ClusterConfig::more`] has `--postgres`.
+pub const POSTGRES_PORT: u16 = 7432;
 
 const HTTP_PORT: u16 = 7400;
 const RESP_PORT: u16 = 7379;
@@ -78,7 +80,7 @@ pub struct ClusterConfig {
     pub has_service: bool,
     /// Whether nodes speak TLS among themselves, by a CA that is replaced all the time.
     pub has_tls: bool,
-    /// More arguments for `serve`.
+    /// More arguments for `serve`. In them, `{ip}` stands for the node's IP address.
     pub more: Vec<String>,
 }
 

@@ -177,7 +177,8 @@ impl Node {
         if config.has_network {
             arguments.push("--allow-remote".to_owned());
         }
-        arguments.extend_from_slice(&config.more);
+        let ip = self.peer.ip().to_string();
+        arguments.extend(config.more.iter().map(|argument| argument.replace("{ip}", &ip)));
         arguments
     }
 

@@ -35,6 +35,7 @@ pub(crate) enum Family {
     Indexes,
     Postgres,
     Commits,
+    Statements,
     Queue,
     Aging,
     Splits,
@@ -51,7 +52,12 @@ impl Family {
     pub(crate) const fn clients(self) -> usize {
         match self {
             Self::Backups | Self::Publishes | Self::Splits => 1,
-            Self::Sql | Self::Connections | Self::Feeds | Self::Indexes | Self::Postgres => 3,
+            Self::Sql
+            | Self::Connections
+            | Self::Feeds
+            | Self::Indexes
+            | Self::Postgres
+            | Self::Statements => 3,
             _ => 12,
         }
     }
@@ -70,7 +76,12 @@ impl Family {
     pub(crate) const fn stores_request_ids(self) -> bool {
         matches!(
             self,
-            Self::Grpc | Self::Services | Self::Watches | Self::Publishes | Self::Commits
+            Self::Grpc
+                | Self::Services
+                | Self::Watches
+                | Self::Publishes
+                | Self::Commits
+                | Self::Statements
         )
     }
 }

@@ -9,6 +9,7 @@ mod postgres;
 mod queue;
 mod redis;
 mod session;
+mod statements;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -157,6 +158,9 @@ async fn smoke_test(cluster: &Cluster, families: &[Family]) -> Result<()> {
         if family == Family::Commits {
             commits::check_released(cluster).await?;
         }
+        if family == Family::Statements {
+            statements::check_ended(cluster).await?;
+        }
         println!("{family}: {requests} requests succeeded");
     }
     Ok(())
@@ -196,6 +200,11 @@ async fn soak_family(
     problems.extend(exceeded.unwrap_or_default());
     if family == Family::Commits
         && let Err(error) = commits::check_forgotten(cluster).await
+    {
+        problems.push(format!("{error:#}"));
+    }
+    if family == Family::Statements
+        && let Err(error) = statements::check_ended(cluster).await
     {
         problems.push(format!("{error:#}"));
     }

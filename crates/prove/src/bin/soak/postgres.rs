@@ -54,7 +54,15 @@ impl Postgres {
         self.exchange(b's').await
     }
 
-    async fn query(&mut self, sql: &str, expected: u8) -> Result<()> {
+    /// Runs a statement that must fail with this SQLSTATE.
+    pub(crate) async fn expect_error(&mut self, sql: &str, state: &str) -> Result<()> {
+        let error =
+            self.query(sql, b'C').await.err().with_context(|| format!("no error: {sql}"))?;
+        ensure!(error.root_cause().to_string().contains(&format!("C{state}")), error);
+        Ok(())
+    }
+
+    pub(crate) async fn query(&mut self, sql: &str, expected: u8) -> Result<()> {
         self.add("Q", &format!("{sql}\0")).await?;
         self.exchange(expected).await.with_context(|| sql.to_owned())
     }

@@ -20,6 +20,7 @@ use crate::commits;
 use crate::family::Family;
 use crate::postgres::Postgres;
 use crate::redis::{self, pipeline};
+use crate::statements;
 
 #[allow(dead_code, unreachable_pub, clippy::all, clippy::restriction, reason = "generated code")]
 mod proto {
@@ -93,6 +94,7 @@ impl Session {
             Family::Indexes => self.look_up(step).await,
             Family::Postgres => self.postgres.step(step).await,
             Family::Commits => commits::step(&self.client, &self.table, step).await,
+            Family::Statements => statements::step(&mut self.postgres, &self.client, step).await,
             Family::Splits => self.split(step).await,
         }
     }
