@@ -194,7 +194,7 @@ redis-libraries: $(BUILD_UNLESS_GIVEN) ## Test Redis libraries on three nodes, a
 moments-compare: $(BUILD_UNLESS_GIVEN) ## Compare restores to a moment with what Valkey held then; options: MOMENTS (40), SEED
 	@tools/moments-compare.sh
 
-sql-compare: $(BUILD_UNLESS_GIVEN) ## Compare the results of random queries with PostgreSQL's and DuckDB's; options: REFERENCE, POSTGRES_BIN, QUERIES, LOOKUPS, SEED, SKIP
+sql-compare: $(BUILD_UNLESS_GIVEN) ## Compare the results of random statements with PostgreSQL's and DuckDB's; options: REFERENCE, POSTGRES_BIN, QUERIES, STATEMENTS, LOOKUPS, SEED, SKIP
 	@tools/sql-compare.sh
 
 postgres-clients: $(BUILD_UNLESS_GIVEN) ## Compare what psql, drivers and a notebook get from three secured nodes and from PostgreSQL; option: ONLY

@@ -8,6 +8,7 @@
 #   POSTGRES_BIN=directory  of PostgreSQL's programs, unless they are on the PATH
 #   QUERIES=N      for PostgreSQL: 20000, in rounds of 100 with new tables
 #                  for DuckDB: 50000, in rounds of 50; one more query in 300 spills
+#   STATEMENTS=N   for PostgreSQL: writes and schema changes, in rounds of 100; default: QUERIES, or 50000
 #   LOOKUPS=N      for DuckDB: further lookups, in rounds of 100; default: 100 + QUERIES / 5
 #   SEED=N         of the first round, and one more for each further round; default: the time
 #   LIMIT=20       the number of classes that ends the run
@@ -23,6 +24,7 @@ tools/setup.sh python3-venv
 binary=${BINARY:-${CARGO_TARGET_DIR:-target}/release/breccia}
 [ -x "$binary" ] || { echo "sql-compare: build first: make build" >&2; exit 1; }
 queries=${QUERIES:-50000}
+statements=${STATEMENTS:-$queries}
 seed=${SEED:-$(date +%s)}
 echo "sql-compare: SEED=$seed"
 
@@ -37,7 +39,7 @@ fail() {
   exit 1
 }
 
-if [ "$reference" != duckdb ] && [ "$queries" != 0 ]; then
+if [ "$reference" != duckdb ] && ((queries + statements > 0)); then
   if ! PATH=${POSTGRES_BIN:-$PATH} command -v postgres >/dev/null; then
     echo "sql-compare: set POSTGRES_BIN to the directory of PostgreSQL 18's programs, or REFERENCE=duckdb" >&2
     exit 1
@@ -45,9 +47,11 @@ if [ "$reference" != duckdb ] && [ "$queries" != 0 ]; then
   flags=(--memory 512MiB --shards 4 --fsync never --threads "$threads")
   start_node "$binary" postgres "$base" "${flags[@]}" --postgres "127.0.0.1:$((base + 20))"
   postgres_base=$((base + 20)) start_cluster "$binary" postgres $((base + 10)) "${flags[@]}"
-  tools/interop.sh postgres_compare.py "one node=127.0.0.1:$((base + 20)),127.0.0.1:$((base + 1))" \
-    "three nodes=127.0.0.1:$((base + 22)),127.0.0.1:$((base + 12))" \
-    --seed "$seed" --queries "${QUERIES:-20000}" --limit "${LIMIT:-20}" --skip "${SKIP:-}" || fail
+  options=("one node=127.0.0.1:$((base + 20)),127.0.0.1:$((base + 1))"
+    "three nodes=127.0.0.1:$((base + 22)),127.0.0.1:$((base + 12))"
+    --seed "$seed" --limit "${LIMIT:-20}" --skip "${SKIP:-}")
+  ((queries == 0)) || tools/interop.sh postgres_compare.py "${options[@]}" --queries "${QUERIES:-20000}" || fail
+  ((statements == 0)) || tools/interop.sh postgres_writes.py "${options[@]}" --statements "$statements" || fail
   stop_nodes
 fi
 if [ "$reference" = postgres ]; then exit; fi

@@ -63,6 +63,7 @@ class Finding(NamedTuple):
 
 @dataclass
 class Report:
+    subject: str = "queries"
     counts: Counter[str] = field(default_factory=Counter)
     rules: Counter[str] = field(default_factory=Counter)
     # The SQL of the rejected queries, by message.
@@ -74,15 +75,21 @@ class Report:
         return sum(map(len, self.rejections.values()))
 
     def show(self) -> None:
-        for title, counts in (("queries", self.counts), ("tolerated differences", self.rules)):
+        for title, counts in ((self.subject, self.counts), ("tolerated differences", self.rules)):
             print(f"\n{title}:", *(f"{n:7} {name}" for name, n in sorted(counts.items())), sep="\n")
         print("\nrejected as unsupported:")
         for message, queries in sorted(self.rejections.items(), key=lambda it: -len(it[1])):
             print(f"{len(queries):7} {message}\n          {min(queries, key=len)}")
-        print(f"\n{self.counts['compared']} queries, {self.rejected()} rejected, ", end="")
+        print(f"\n{self.counts['compared']} {self.subject}, {self.rejected()} rejected, ", end="")
         print(f"{self.findings.total()} differences, in {time.monotonic() - self.started:.0f} s")
         for number, (finding, count) in enumerate(self.findings.items(), 1):
             print(f"{count:7} like #{number}, {finding.symptom}")
+
+    def exit(self) -> None:
+        allowed = max(REJECTED_ALWAYS_ALLOWED, REJECTED_SHARE_MAX * self.counts["compared"])
+        if self.rejected() > allowed:
+            raise Failure(f"more than {REJECTED_SHARE_MAX:.0%} of the {self.subject} were rejected")
+        sys.exit(bool(self.findings))
 
 
 class Round(contextlib.ExitStack):
@@ -351,11 +358,7 @@ def main() -> None:
             with Round(seed, options, report) as current:
                 current.run()
             seed += 1
-    if report.rejected() > max(
-        REJECTED_ALWAYS_ALLOWED, REJECTED_SHARE_MAX * report.counts["compared"]
-    ):
-        raise Failure(f"more than {REJECTED_SHARE_MAX:.0%} of the queries were rejected")
-    sys.exit(bool(report.findings))
+    report.exit()
 
 
 if __name__ == "__main__":

@@ -35,16 +35,16 @@ KEY_USES = [
 ]
 
 
-def read_grammar() -> dict[str, list[str]]:
+def read_grammar(file: str) -> dict[str, list[str]]:
     grammar: dict[str, list[str]] = {}
-    for block in Path(__file__).with_name("postgres_grammar.txt").read_text("utf-8").split("\n\n"):
+    for block in Path(__file__).with_name(file).read_text("utf-8").split("\n\n"):
         if lines := [it.strip() for it in block.splitlines() if not it.startswith("#")]:
             for name in lines[0].removesuffix(":").split(", "):
                 grammar.setdefault(name, []).extend(lines[1:])
     return grammar
 
 
-GRAMMAR = read_grammar()
+GRAMMAR = read_grammar("postgres_grammar.txt")
 
 
 def request_of(query: Tree, binds: bool, is_binary: bool) -> Request:
@@ -89,6 +89,8 @@ class Relational(Queries):
 class Typed:
     """Generates a query around one expression of postgres_grammar.txt, over a table or without."""
 
+    grammar = GRAMMAR
+
     def __init__(self, dice: Random, table: str | None) -> None:
         self.dice = dice
         self.table = table
@@ -114,13 +116,15 @@ class Typed:
         return CHOICE.sub(lambda it: self.dice.choice(it[1].split(";")), self.dice.choice(lines))
 
     def expand(self, symbol: str, depth: int) -> Tree:
-        is_type = f"{symbol} values" in GRAMMAR
+        is_type = f"{symbol} values" in self.grammar
         if is_type and depth <= 0:
             return self.leaf(symbol)
         is_generic = is_type and self.dice.random() < 0.08
-        form = self.choose(GRAMMAR["every type" if is_generic else symbol]).replace("SELF", symbol)
+        form = self.choose(self.grammar["every type" if is_generic else symbol]).replace(
+            "SELF", symbol
+        )
         if "<T>" in form:
-            form = form.replace("<T>", self.choose(GRAMMAR["any"]))
+            form = form.replace("<T>", self.choose(self.grammar["any"]))
         if alias := SYMBOL.fullmatch(form):
             return self.expand(alias[1], depth)
         children = tuple(self.operand(name, depth - 1) for name in SYMBOL.findall(form))
@@ -134,12 +138,12 @@ class Typed:
         return made
 
     def leaf(self, kind: str) -> Tree:
-        columns = GRAMMAR.get(f"{kind} columns")
+        columns = self.grammar.get(f"{kind} columns")
         if self.table and columns and self.dice.random() < 0.7:
             return Tree(kind, self.choose(columns), form=f"{kind} column")
         if self.dice.random() < 0.03:
             return Tree(kind, f"null::{kind}", form="null")
-        value = self.choose(GRAMMAR[f"{kind} values"])
+        value = self.choose(self.grammar[f"{kind} values"])
         is_bare = kind in ("int4", "numeric") and re.fullmatch(r"\d+(\.\d+)?", value)
         text = (
             value

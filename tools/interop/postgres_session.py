@@ -5,6 +5,7 @@ from typing import NamedTuple
 
 import psycopg
 from psycopg.pq import DiagnosticField, ExecStatus
+from psycopg.pq.abc import PGresult
 
 from sql_tables import COLUMNS, MISFIT, Table
 
@@ -19,6 +20,8 @@ TYPES = {
     "json": "jsonb",
 }
 CONNECTION_FAILURE = "08006"
+# Small messages end within rows, fields and characters.
+COPY_MESSAGE_BYTES = 23
 
 
 class Parameter(NamedTuple):
@@ -31,6 +34,8 @@ class Request(NamedTuple):
     sql: str
     parameters: tuple[Parameter, ...] = ()
     is_binary: bool = False
+    # The input of `copy`.
+    data: bytes = b""
 
     def oids(self) -> list[int]:
         return [psycopg.postgres.types.get_oid(it.type) if it.type else 0 for it in self.parameters]
@@ -46,6 +51,7 @@ class Column(NamedTuple):
 class Result:
     columns: list[Column]
     rows: list[Row]
+    tag: str
 
 
 @dataclass
@@ -79,14 +85,16 @@ class Session:
     def answer(self, request: Request) -> Answer:
         if self.connection.closed:
             self.connection = self.connect()
-        sql, parameters, is_binary = request
+        sql, parameters, is_binary, data = request
         if parameters or is_binary:
             values = [it.value.encode() for it in parameters]
             oids = request.oids()
             result = self.connection.pgconn.exec_params(sql.encode(), values, oids, None, is_binary)
         else:
             result = self.connection.pgconn.exec_(sql.encode())
-        if result.status != ExecStatus.TUPLES_OK:
+        if result.status == ExecStatus.COPY_IN:
+            result = self.send(data)
+        if result.status not in (ExecStatus.TUPLES_OK, ExecStatus.COMMAND_OK):
             state = result.error_field(DiagnosticField.SQLSTATE)
             message = result.error_field(DiagnosticField.MESSAGE_PRIMARY) or result.error_message
             return Error(
@@ -101,7 +109,16 @@ class Session:
                 for at in fields
             ],
             [tuple(result.get_value(row, at) for at in fields) for row in range(result.ntuples)],
+            (result.command_status or b"").decode(),
         )
+
+    def send(self, data: bytes) -> PGresult:
+        connection = self.connection.pgconn
+        for at in range(0, len(data), COPY_MESSAGE_BYTES):
+            connection.put_copy_data(data[at : at + COPY_MESSAGE_BYTES])
+        connection.put_copy_end()
+        result, *_ = iter(connection.get_result, None)
+        return result
 
 
 class Reference(Session):

@@ -4,4 +4,5 @@
 mod cluster;
 mod ddl;
 mod reads;
+mod seeded;
 mod writes;

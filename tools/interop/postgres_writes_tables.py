@@ -1,0 +1,82 @@
+"""One copy of the tables t1, t2 and t3, on which generated statements run."""
+
+import itertools
+import re
+from collections.abc import Iterator
+from dataclasses import replace
+from typing import NamedTuple
+
+from postgres_queries import request_of
+from postgres_session import Answer, Error, Request, Session
+from scale_cluster import Failure
+from sql_tree import Tree
+
+# This also matches the start of the names of indexes and constraints.
+TABLE = re.compile(r"\bt[123]")
+BINARY_HEADER = b"PGCOPY\n\xff\r\n\0" + bytes(8)
+BINARY_TRAILER = b"\xff\xff"
+# The classes of the errors that rows cause: cardinality, data and constraints.
+ROW_FAULTS = ("21", "22", "23")
+
+
+class Style(NamedTuple):
+    """How the statements of a round are sent."""
+
+    zone: str = "UTC"
+    binds: bool = False
+    is_binary: bool = False
+
+    def request(self, statement: Tree) -> Request:
+        if statement.kind == "copy":
+            sql, _, lines = statement.sql().partition(";\n")
+            if statement.form == "binary":
+                return Request(sql, data=BINARY_HEADER + bytes.fromhex(lines) + BINARY_TRAILER)
+            return Request(sql, data=f"{lines}\n".encode())
+        return request_of(statement, self.binds and statement.kind != "create", self.is_binary)
+
+
+class Tables(Session):
+    """A session that prefixes the tables' names, so that a server can hold several copies."""
+
+    def __init__(self, url: str, style: Style, prefix: str) -> None:
+        super().__init__(url, style.zone)
+        self.style = style
+        self.prefix = prefix
+
+    def close(self) -> None:
+        self.answer(Request("rollback"))
+        self.answer(Request("drop table if exists t1, t2, t3"))
+        super().close()
+
+    def answer(self, request: Request) -> Answer:
+        return super().answer(request._replace(sql=TABLE.sub(rf"{self.prefix}\g<0>", request.sql)))
+
+    def run(self, statement: Tree) -> Answer:
+        return self.answer(self.style.request(statement))
+
+    def texts(self, sql: str) -> list[list[str | None]]:
+        """Returns the rows of a statement that must succeed."""
+        answer = self.answer(Request(sql))
+        if isinstance(answer, Error):
+            raise Failure(f"{sql}: {answer.state} {answer.message}")
+        return [[None if it is None else it.decode() for it in row] for row in answer.rows]
+
+    def faults(self, statement: Tree) -> Iterator[str]:
+        """Yields PostgreSQL's SQLSTATEs for parts of a statement, on all rows and on each alone."""
+        variants = [statement]
+        for part in statement.walk():
+            items = part.fallback if part.form == "row" else part
+            if items and items.kind == "list" and items.text != " and ":
+                variants += [
+                    statement.substitute(part, replace(items, children=kept))
+                    for count in (1, 2)
+                    for kept in itertools.combinations(items.children, count)
+                ]
+        rows = [] if statement.kind == "create" else self.texts("select ctid from t1")
+        for setup in ["", *(f"delete from t1 where ctid <> '{row}'" for [row] in rows)]:
+            for variant in variants:
+                self.texts(f"begin; {setup}")
+                answer = self.run(variant)
+                self.texts("rollback")
+                if isinstance(answer, Error):
+                    yield answer.state
