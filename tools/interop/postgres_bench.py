@@ -5,7 +5,6 @@ fails or a result is wrong; a slow run does not count as a failure.
 """
 
 import argparse
-import contextlib
 import dataclasses
 import json
 import os
@@ -16,7 +15,6 @@ import sys
 import tempfile
 import time
 from collections.abc import Callable
-from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
 from statistics import median
@@ -27,67 +25,17 @@ from indexes_data import FIRST_KEY, PRICES, TITLE, Row
 from indexes_databases import pgbench
 from indexes_measurements import Figures, expect, ratio
 from node import open_duckdb, timed
-from postgres_bench_clusters import Breccia, Postgres, Servers, Setup, url_of
+from postgres_bench_clusters import Servers, url_of
+from postgres_bench_run import CONNECTIONS, SMALL, Run, Sizes
+from postgres_bench_writes import WRITES
 from postgres_server import find_programs, output_of
 from scale import show
 from scale_cluster import Failure, require
 
-CONNECTIONS = 64
 SHOPS = 100
 COLUMNS = f"cast({FIRST_KEY} + i as text) as id, i % {SHOPS} as shop, i % {PRICES} as price"
 SUM = "select shop, sum(price) from sales group by shop"
 DESCRIBED_COLUMNS = [f"column_{number}" for number in range(10)]
-
-
-@dataclasses.dataclass(frozen=True)
-class Sizes:
-    read_rows: int = 1_000_000
-    sum_rows: int = 10_000_000
-    tables: int = 1_000
-    memory_mebibytes: int = 2048
-    # A round includes connecting, and PostgreSQL's new processes start with cold caches.
-    seconds: int = 5
-    rounds: int = 3
-
-
-SMALL = Sizes(read_rows=1_000, sum_rows=2_000, tables=10, memory_mebibytes=256, seconds=3, rounds=1)
-
-
-class Run(contextlib.ExitStack):
-    """The servers of one measurement, which are stopped at the end of a `with` block."""
-
-    def __init__(self, arguments: argparse.Namespace, programs: Path) -> None:
-        super().__init__()
-        self.binary: Path = arguments.binary.resolve()
-        self.programs = programs
-        self.sizes: Sizes = arguments.sizes
-        self.data: Path = arguments.data.resolve()
-        self.port: int = arguments.port
-
-    def open(self, name: str, load: Callable[[Servers], None]) -> tuple[Breccia, Postgres]:
-        """Starts both systems with the data of this name."""
-
-        def setup(system: str, port: int) -> Setup:
-            # The servers store each other's addresses.
-            return Setup(self.data / f"{system}-{name}-{port}", port, self.sizes.memory_mebibytes)
-
-        breccia = Breccia(self.binary, setup("breccia", self.port))
-        postgres = Postgres(self.programs, setup("postgres", self.port + Breccia.PORTS))
-        with ThreadPoolExecutor() as pool:
-            opening = pool.submit(self.enter_context(postgres).open, load)
-            self.enter_context(breccia).open(load)
-            opening.result()
-        return breccia, postgres
-
-    def alternate(self, *loads: Callable[[], float]) -> list[list[float]]:
-        """Returns the figures of each load. Every other round reverses their order."""
-        figures: dict[Callable[[], float], list[float]] = {load: [] for load in loads}
-        for number in range(self.sizes.rounds):
-            for load in reversed(loads) if number % 2 else loads:
-                figures[load].append(load())
-        for rounds in figures.values():
-            print("  rounds:", *map(show, rounds), flush=True)
-        return list(figures.values())
 
 
 def reads(run: Run) -> Figures:
@@ -171,7 +119,7 @@ def describe(run: Run) -> Figures:
     }
 
 
-MEASUREMENTS = {"reads": reads, "sums": sums, "describe": describe}
+MEASUREMENTS = {"reads": reads, "sums": sums, "describe": describe} | WRITES
 
 
 def main() -> int:

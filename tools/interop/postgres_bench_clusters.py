@@ -118,6 +118,11 @@ class Breccia(Servers):
         self.cluster.until_balanced()
         settle(self.nodes)
 
+    def peak_mebibytes(self) -> float:
+        """Returns the most resident memory that any node has had since its start."""
+        statuses = (Path(f"/proc/{it.running().pid}/status").read_text() for it in self.nodes)
+        return max(int(it.partition("VmHWM:")[2].split()[0]) for it in statuses) / 1024
+
     def follower(self) -> int:
         """Returns the index of a node that has to ask another whether its tables are current."""
         meta = self.nodes[0].get("/v1/shards")["shards"][-1]
@@ -128,9 +133,10 @@ class Breccia(Servers):
 
 
 class Postgres(Servers):
-    def __init__(self, programs: Path, setup: Setup) -> None:
+    def __init__(self, programs: Path, setup: Setup, measures_writes: bool = False) -> None:
         super().__init__(setup)
         self.programs = programs
+        self.measures_writes = measures_writes
 
     def start(self) -> None:
         self.serve(0)
@@ -149,9 +155,8 @@ class Postgres(Servers):
         flags = [
             f"--shared_buffers={self.setup.memory_mebibytes}MB",
             "--synchronous_standby_names=any 1 (*)",
-            # Only loading writes, and it is not measured.
-            "--fsync=off",
-            "--wal_keep_size=64MB",
+            f"--fsync={self.measures_writes}",
+            f"--wal_keep_size={'1GB' if self.measures_writes else '64MB'}",
             f"--max_worker_processes={cores + 8}",
             f"--max_parallel_workers={cores}",
             f"--max_parallel_workers_per_gather={cores}",
@@ -185,6 +190,15 @@ class Postgres(Servers):
     def settle(self) -> None:
         for number in range(1, SERVERS):
             self.serve(number)
+        self.until_replicated()
+        with self.connect() as connection:
+            # A scan of a large table does not fill the shared buffers.
+            connection.execute("create extension if not exists pg_prewarm")
+            connection.execute(
+                "select pg_prewarm(oid) from pg_class where relnamespace = 'public'::regnamespace"
+            )
+
+    def until_replicated(self) -> None:
         current = (
             "select pid from pg_stat_replication "
             "where sync_state = 'quorum' and replay_lsn = pg_current_wal_flush_lsn()"
@@ -196,11 +210,6 @@ class Postgres(Servers):
                 require(count == SERVERS - 1, f"only {count} standbys are up to date", NotYet)
 
             retry(check_standbys, START_SECONDS_MAX)
-            # A scan of a large table does not fill the shared buffers.
-            connection.execute("create extension if not exists pg_prewarm")
-            connection.execute(
-                "select pg_prewarm(oid) from pg_class where relnamespace = 'public'::regnamespace"
-            )
 
     def url(self) -> str:
         return url_of(self.setup.port)
