@@ -14,7 +14,8 @@ from psycopg.types.json import Jsonb
 
 from postgres_cluster import COLUMNS, NODES, ROWS, USER, secured_cluster
 from postgres_server import reference
-from postgres_transcripts import CLIENTS
+from postgres_transcripts import CLIENTS, Transcript
+from postgres_transcripts_writes import WRITERS
 
 POSTGRES_TYPES = {"integer": "bigint", "json": "jsonb"}
 
@@ -28,6 +29,7 @@ def main() -> None:
         del os.environ[variable]
     with reference() as superuser, secured_cluster() as cluster:
         postgres = load(superuser)
+        cluster.run("grant", USER, "read,write,manage", "stock")
         results = [
             compare(name, postgres, cluster.url(turn % len(NODES)))
             for turn, name in enumerate(names)
@@ -49,17 +51,28 @@ def load(superuser: str) -> str:
                 connection.execute(f'insert into "{table}" values (%s{", %s" * len(row)})', values)
             connection.execute(f'grant select on "{table}" to {USER}')
         connection.execute("create index on orders (customer, amount)")
+        connection.execute(f"grant create on schema public to {USER}")
     address = urlsplit(superuser)
     return f"postgresql://{address.hostname}:{address.port}/breccia?user={USER}"
 
 
+def transcript(name: str, url: str) -> Transcript:
+    try:
+        yield from CLIENTS[name](url)
+        if name in WRITERS:
+            yield from WRITERS[name](url)
+    finally:
+        with psycopg.connect(url, autocommit=True) as connection:
+            connection.execute("drop table if exists stock")
+
+
 def compare(name: str, postgres: str, breccia: str) -> bool:
     """Prints the differences for one client, and returns whether there are none."""
-    expected = [line for item in CLIENTS[name](postgres) for line in str(item).splitlines()]
+    expected = [line for item in transcript(name, postgres) for line in str(item).splitlines()]
     assert expected, f"{name} got nothing from PostgreSQL"
     actual = []
     try:
-        for item in CLIENTS[name](breccia):
+        for item in transcript(name, breccia):
             actual += str(item).splitlines()
     except Exception as error:  # noqa: BLE001 - Each client has its own errors.
         del expected[len(actual) + 1 :]

@@ -1,4 +1,4 @@
-"""Checks sign-in, permissions, cancellation and failover with psycopg and asyncpg on three nodes."""
+"""Checks sign-in, permissions, writes, cancellation and failover with drivers on three nodes."""
 
 import asyncio
 import contextlib
@@ -29,6 +29,7 @@ def main() -> None:
             check_values,
             check_sign_in,
             check_permissions,
+            check_writes,
             check_schema_changes,
             check_cancellation,
             check_records,
@@ -67,9 +68,6 @@ def check_values(cluster: Cluster) -> None:
         with connect(cluster.url(node)) as connection:
             for binary in (False, True):
                 assert connection.execute(lookup, ["a"], binary=binary).fetchall() == [row]
-            connection.execute("set default_transaction_read_only = on")
-            with failing("25006"):
-                connection.execute("delete from orders")
 
     async def aggregate() -> list[Any]:
         async with asyncpg.create_pool(cluster.url(1), min_size=1) as pool:
@@ -123,6 +121,28 @@ def check_permissions(cluster: Cluster) -> None:
             cursor.fetchall()
         with failing("42P01"):
             column(connection, lookup, "own/1")
+
+
+def check_writes(cluster: Cluster) -> None:
+    cluster.run("grant", USER, "read,write,manage", "stock")
+    take = "update stock set n = n - %s where id = %s returning n"
+    with connect(cluster.url(0, target_session_attrs="read-write")) as connection:
+        connection.execute("create table stock (id int primary key, n int check (n >= 0))")
+        with connection.cursor().copy("copy stock from stdin") as copy:
+            copy.write("1\t3\n2\t5\n")
+        for node in NODES:
+            with connect(cluster.url(node)) as other:
+                assert column(other, take, 1, 1) == [2 - node]
+        with failing("23514"):
+            connection.execute("update stock set n = n - 1")
+        with failing("42501"):
+            connection.execute("delete from orders")
+        with failing("0A000"), connection.transaction():
+            column(connection, take, 1, 2)
+        connection.execute("set default_transaction_read_only = on")
+        with failing("25006"):
+            column(connection, take, 1, 2)
+        assert column(connection, "select n from stock order by id") == [0, 5]
 
 
 def check_schema_changes(cluster: Cluster) -> None:

@@ -202,6 +202,9 @@ def with_jupysql(url: str) -> Transcript:
         assert sum(heights) == 3, heights
         yield chart, heights
         axes.figure.clear()
+    magic("sql create table stock as select customer, amount from orders")
+    magic("sql delete from stock where amount > 5")
+    yield magic("sql select * from stock order by amount")
     magic("sql --close server")
 
 

@@ -6,6 +6,7 @@ import java.sql.PreparedStatement;
 import java.sql.ResultSet;
 import java.sql.ResultSetMetaData;
 import java.sql.SQLException;
+import java.sql.Statement;
 import java.sql.Types;
 import java.time.LocalDate;
 import java.util.Arrays;
@@ -42,7 +43,28 @@ public final class Client {
                 show("prepared", statement::executeQuery);
             }
             connection.commit();
+            connection.setAutoCommit(true);
+            write(connection);
         }
+    }
+
+    private static void write(Connection connection) throws SQLException {
+        Statement plain = connection.createStatement();
+        plain.execute("create table stock (id serial primary key, price numeric(8,2), due date)");
+        PreparedStatement insert = connection.prepareStatement(
+                "insert into stock (price, due) values (?, ?)", Statement.RETURN_GENERATED_KEYS);
+        PreparedStatement update =
+                connection.prepareStatement("update stock set price = price * 2 where id = ?");
+        for (int day = 1; day <= EXECUTIONS; day++) {
+            insert.setBigDecimal(1, new BigDecimal("1.005"));
+            insert.setObject(2, LocalDate.of(2030, 1, day));
+            show("inserted " + insert.executeUpdate(), insert::getGeneratedKeys);
+            update.setInt(1, 2 * day);
+            update.addBatch();
+        }
+        System.out.println(Arrays.toString(update.executeBatch()));
+        System.out.println(plain.executeUpdate("delete from stock where price < 2"));
+        show("stock", () -> describe(plain.executeQuery("select * from stock order by id")));
     }
 
     private static void showMetadata(DatabaseMetaData metadata) throws SQLException {

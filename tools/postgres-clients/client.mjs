@@ -21,4 +21,15 @@ await show({
   values: [[3, 7], 100.5, new Date(2030, 0, 1), 5],
 });
 await show({ text: 'select missing from orders' }).catch((error) => console.log(error.code, error.position));
+
+await show({ text: 'create table stock (id int primary key, n int check (n < 5), tags text[], details jsonb)' });
+for (const id of [1, 2, 1, 1]) {
+  await show({
+    name: 'upsert',
+    text: 'insert into stock values ($1, $2, $3, $4) on conflict (id) do update set n = stock.n + $2 returning *',
+    values: [id, 2, ['a b', null], { id }],
+  }).catch((error) => console.log(error.code, error.table, error.constraint));
+}
+await show({ text: 'delete from stock where n < $1', values: [3] });
+await show({ text: 'select * from stock' });
 await pool.end();
