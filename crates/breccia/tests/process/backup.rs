@@ -2,6 +2,7 @@
 
 mod moments;
 mod tables;
+mod typed;
 
 use std::fs;
 use std::net::TcpListener;

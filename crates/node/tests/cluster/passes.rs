@@ -6,12 +6,13 @@ use std::time::Duration;
 use breccia_node::passes::{
     BulkEdit, PassEnd, PassId, PassRange, PassRequest, PassStatus, Started,
 };
-use breccia_node::{Credentials, Node, NodeConfig, PublishOptions};
+use breccia_node::{Credentials, Node, NodeConfig, PublishOptions, RequestContext};
 use breccia_schema::{Alteration, Assignment, Function, Modifier, Program, Schema, Type, Value};
 use breccia_testkit::cluster::{Cluster, open_again, single, split_all};
 use breccia_testkit::waiting::wait_until;
 use breccia_types::kv::Scan;
-use breccia_types::{AccessMode, Grant, RequestError, RequestId, Right, Table};
+use breccia_types::{AccessMode, Grant, RequestError, RequestId, Right, ShardId, Table};
+use tokio::time::Instant;
 
 use crate::indexes::{checked_rows, create_index, create_offers};
 use crate::support::key;
@@ -231,4 +232,31 @@ async fn a_change_cannot_take_a_schema_beyond_its_size_limit() {
     let to = from.alter(&[rename]).expect("alters");
     let started = node.passes().start_change(&table, Some(from.revision), to, None).await;
     assert!(matches!(started, Err(RequestError::Violation(it)) if it.state == "54000"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_schema_change_does_not_start_while_a_shard_is_unavailable() {
+    let mut cluster = Cluster::start_with(3, |config| config.replicas = Some(1)).await;
+    let table = create_typed_offers(&cluster.nodes[0], 1).await;
+    let has_only_data = |node: &Node| !node.leads(ShardId::META) && !node.led_shards().is_empty();
+    wait_until("a shard has moved away from the meta shard", async || {
+        cluster.at_rest().await;
+        let placement = cluster.nodes[0].placement();
+        cluster.nodes.iter().any(has_only_data)
+            && placement.shards().all(|(shard, _)| placement.replicas(shard).len() == 1)
+    })
+    .await;
+    let victim = cluster.nodes.iter().position(has_only_data).expect("exists");
+    cluster.nodes.remove(victim).shutdown().await;
+
+    let node = &cluster.nodes[0];
+    let from = node.schema_of(table.id).expect("is typed");
+    let to = from.alter(&[rename()]).expect("alters");
+    let context = RequestContext::default().with_deadline(Instant::now() + Duration::from_secs(1));
+    let started =
+        context.scope(node.passes().start_change(&table, Some(from.revision), to, None)).await;
+    assert!(matches!(started, Err(RequestError::ShardUnavailable { .. })), "{started:?}");
+    node.refresh_tables().await.expect("the meta shard is available");
+    assert_eq!(node.schema_of(table.id), Some(from));
+    cluster.shut_down().await;
 }

@@ -4,6 +4,8 @@ use std::net::SocketAddr;
 
 use breccia_node::{Node, NodeConfig};
 use breccia_server::{http, postgres};
+use breccia_testkit::waiting::wait_until;
+use breccia_types::TableId;
 use bytes::BufMut;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -73,7 +75,12 @@ impl Connection {
     }
 }
 
-async fn serve() -> SocketAddr {
+struct Served {
+    address: SocketAddr,
+    node: Node,
+}
+
+async fn serve() -> Served {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let address = listener.local_addr().expect("an address");
     let mut http = http::Config::new(address);
@@ -84,13 +91,13 @@ async fn serve() -> SocketAddr {
     tokio::spawn(server.run(CancellationToken::new()));
     let create = "create table t (id serial primary key, v text not null)";
     Connection::open(address).await.run(create, "CREATE TABLE").await;
-    address
+    Served { address, node }
 }
 
 /// cockroach#85887
 #[tokio::test(flavor = "multi_thread")]
 async fn a_bad_last_row_names_its_line_and_leaves_nothing() {
-    let mut connection = Connection::open(serve().await).await;
+    let mut connection = Connection::open(serve().await.address).await;
     for [last, state] in [["x,c", "C22P02"], ["3,", "C23502"], ["1,c", "C23505"]] {
         connection.run("copy t from stdin csv", "G ").await;
         connection.send(b"d", format!("1,a\n2,b\n{last}").as_bytes()).await;
@@ -106,7 +113,7 @@ async fn a_bad_last_row_names_its_line_and_leaves_nothing() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_large_copy_is_atomic_into_an_empty_table_and_otherwise_needs_the_setting() {
-    let mut connection = Connection::open(serve().await).await;
+    let mut connection = Connection::open(serve().await.address).await;
     connection.start_wide_copy((0..LARGE).chain([0])).await;
     connection.finish_copy("C23505").await;
     connection.start_wide_copy(0..LARGE).await;
@@ -121,12 +128,14 @@ async fn a_large_copy_is_atomic_into_an_empty_table_and_otherwise_needs_the_sett
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_large_copy_never_discards_a_concurrent_insert() {
-    let address = serve().await;
+    let Served { address, node } = serve().await;
+    let copy = TableId::new(node.table("t").await.expect("exists").id.get() + 1);
     let mut loader = Connection::open(address).await;
     loader.start_wide_copy(0..LARGE + 8).await;
+    // An earlier insert would keep the load from staging a copy at all.
+    wait_until("the load has staged its copy", async || node.schema_of(copy).is_some()).await;
     Connection::open(address).await.run("insert into t values (-1, 'kept')", "INSERT 0 1").await;
-    // If the sockets buffer the extra rows, the load sees the insert before it stages a copy.
     let error = loader.finish_copy("breccia.non_atomic").await;
-    assert!(error.contains("C40001") || error.contains("C54000"), "{error}");
+    assert!(error.contains("C40001"), "{error}");
     loader.run("select v || count(*) over () from t", "kept1").await;
 }

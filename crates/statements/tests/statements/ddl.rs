@@ -10,7 +10,7 @@ use breccia_types::{Column, ColumnType, RequestId, TableOptions};
 use crate::cluster::{Client, node};
 
 /// Runs lines of the form `statement => answer`. A statement without an answer must succeed.
-async fn script(client: &Client, lines: &str) {
+pub(crate) async fn script(client: &Client, lines: &str) {
     for line in lines.lines().map(str::trim) {
         if let Some((sql, expected)) = line.split_once(" => ") {
             assert_eq!(client.answer(sql).await, expected, "{sql}");

@@ -3,6 +3,7 @@
 
 mod cluster;
 mod ddl;
+mod interactions;
 mod reads;
 mod seeded;
 mod writes;

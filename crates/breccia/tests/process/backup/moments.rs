@@ -10,7 +10,7 @@ use super::tables::{contents, json, start};
 use crate::lines::{assert_fails, run, run_all};
 
 /// The current time in microseconds, as `--at` accepts it.
-fn now() -> u128 {
+pub(super) fn now() -> u128 {
     UNIX_EPOCH.elapsed().expect("after 1970").as_micros()
 }
 

@@ -77,14 +77,18 @@ impl Postgres {
     async fn exchange(&mut self, expected: u8) -> Result<()> {
         self.stream.flush().await?;
         let mut tags = Vec::new();
+        let mut error = Vec::new();
         while tags.last() != Some(&b'Z') {
             let tag = self.stream.read_u8().await?;
             let mut body =
                 vec![0; usize::try_from(self.stream.read_u32().await?.saturating_sub(4))?];
             self.stream.read_exact(&mut body).await?;
-            ensure!(tag != b'E' || tag == expected, "{}", body.escape_ascii());
+            if tag == b'E' && tag != expected {
+                error = body;
+            }
             tags.push(tag);
         }
+        ensure!(error.is_empty(), "{}", error.escape_ascii());
         ensure!(tags.contains(&expected), "no {} in {}", char::from(expected), tags.escape_ascii());
         Ok(())
     }
