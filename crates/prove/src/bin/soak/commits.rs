@@ -53,7 +53,7 @@ pub(crate) async fn check_released(cluster: &Cluster) -> Result<()> {
     until_zero(&cluster.http_addresses()?, &OPEN_TRANSACTIONS, RELEASED_WITHIN).await
 }
 
-/// Like [`check_released`], and also waits until the idle shards have deleted their markers.
+/// Like [`check_released`], and also waits until the markers of the idle shards have expired.
 pub(crate) async fn check_forgotten(cluster: &Cluster) -> Result<()> {
     let began = Instant::now();
     check_released(cluster).await?;
