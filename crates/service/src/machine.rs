@@ -72,12 +72,6 @@ impl Prepared {
         self.dropped.as_ref()
     }
 
-    /// Whether commands that wait for locks may succeed once this batch is committed.
-    #[must_use]
-    pub fn releases_locks(&self) -> bool {
-        self.locks.as_ref().is_some_and(|changes| changes.releases_locks)
-    }
-
     /// Takes the tables whose feeds have new changes or new settings in this batch.
     pub fn take_changed(&mut self) -> BTreeSet<TableId> {
         std::mem::take(&mut self.changed)

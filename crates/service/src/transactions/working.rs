@@ -25,8 +25,6 @@ pub(crate) struct LockChanges {
     part_bytes: usize,
     mark: u64,
     tables_with_feeds: Option<BTreeSet<TableId>>,
-    /// Whether a command that had to wait may now succeed.
-    pub(crate) releases_locks: bool,
 }
 
 impl<'l> WorkingLocks<'l> {
@@ -54,7 +52,6 @@ impl<'l> WorkingLocks<'l> {
 
     pub(crate) fn set_tables_with_feeds(&mut self, tables: BTreeSet<TableId>) {
         self.changes.tables_with_feeds = Some(tables);
-        self.changes.releases_locks = true;
     }
 
     pub(super) const fn part_bytes(&self) -> usize {
@@ -76,7 +73,6 @@ impl<'l> WorkingLocks<'l> {
         self.changes.holders.unlock(&part);
         self.changes.part_bytes -= part.bytes;
         self.changes.parts.insert(*attempt, None);
-        self.changes.releases_locks = true;
         Some(part)
     }
 
