@@ -12,6 +12,7 @@ mod lookup;
 
 mod block;
 mod expression;
+mod filter_order;
 mod grouping;
 mod native;
 mod query;

@@ -14,3 +14,4 @@ pub use query::{
     GroupingCall, Join, JoinKind, OrderKey, Origin, Output, Query, Select, SetCall, SetOperation,
     SetOperator, SortKey, Source, TableFunction, TableView, WindowCall,
 };
+pub(crate) use walk::conjuncts;

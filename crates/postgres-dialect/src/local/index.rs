@@ -98,16 +98,3 @@ pub(super) fn key_of<'q>(exprs: &[&'q Expr], evaluator: &Evaluator<'_, 'q>) -> R
     }
     Ok(Some(key))
 }
-
-/// Splits a condition at `and`.
-pub(super) fn conjuncts(condition: Option<&Expr>) -> Vec<&Expr> {
-    let mut found = Vec::new();
-    let mut pending = Vec::from_iter(condition);
-    while let Some(condition) = pending.pop() {
-        match &condition.kind {
-            ExprKind::And(operands) => pending.extend(operands.iter().rev()),
-            _ => found.push(condition),
-        }
-    }
-    found
-}

@@ -7,11 +7,10 @@ use std::collections::BTreeSet;
 
 use breccia_postgres_values::{Error, Result};
 
-use super::index::conjuncts;
 use super::machine::Machine;
 use super::reads::Reads;
 use super::scan::Scan;
-use crate::tree::{Column, ColumnId, Expr, Join, JoinKind, Source};
+use crate::tree::{Column, ColumnId, Expr, Join, JoinKind, Source, conjuncts};
 
 /// Nested loops, with the outermost first.
 pub(super) struct Plan<'q> {

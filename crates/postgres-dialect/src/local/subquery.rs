@@ -3,13 +3,13 @@
 use breccia_postgres_values::limits::check_size;
 use breccia_postgres_values::{Error, Result, SqlState, Type, Value, order};
 
-use super::index::{Equalities, Indexed, conjuncts, have_same_keys, key_of};
+use super::index::{Equalities, Indexed, have_same_keys, key_of};
 use super::machine::{Halt, Machine, at, finish};
 use super::memory::{Charge, Keys, Memo};
 use super::plan::ids;
 use super::reads::Reads;
 use crate::evaluate::{Evaluator, quantify};
-use crate::tree::{Body, Expr, ExprKind, Query, Subquery, SubqueryKind};
+use crate::tree::{Body, Expr, ExprKind, Query, Subquery, SubqueryKind, conjuncts};
 
 /// The length from which hashing a constant list is faster than searching it.
 const HASHED_LIST_LENGTH_MIN: usize = 8;

@@ -8,6 +8,7 @@ use std::collections::{HashMap, HashSet};
 use breccia_postgres_values::{Error, Modifier, Result, SqlState, Type};
 
 use super::Translator;
+use super::filter_order::cheapest_first;
 use super::form::Form;
 use crate::tree::{Column, ColumnId, Expr, ExprKind, SortKey};
 
@@ -164,7 +165,8 @@ impl Translator<'_> {
 
     pub(super) fn filter(&mut self, block: &mut Block, condition: Option<&Expr>) -> Result<()> {
         if let Some(condition) = condition {
-            block.filters.push(self.expr(condition)?.text);
+            let ordered = cheapest_first(condition);
+            block.filters.push(self.expr(ordered.as_ref().unwrap_or(condition))?.text);
         }
         Ok(())
     }

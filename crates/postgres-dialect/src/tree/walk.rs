@@ -1,6 +1,8 @@
 //! Traversal of the expressions and columns of a query.
 
-use super::{Body, Column, Expr, FrameBound, Query, Select, Source, TableView, WindowCall};
+use super::{
+    Body, Column, Expr, ExprKind, FrameBound, Query, Select, Source, TableView, WindowCall,
+};
 
 impl Query {
     /// Calls `visit` for every expression at any depth, including those of nested queries.
@@ -128,3 +130,16 @@ macro_rules! roots {
 
 roots!(roots, iter);
 roots!(roots_mut, iter_mut, mut);
+
+/// Splits a condition at `and`.
+pub(crate) fn conjuncts(condition: Option<&Expr>) -> Vec<&Expr> {
+    let mut found = Vec::new();
+    let mut pending = Vec::from_iter(condition);
+    while let Some(condition) = pending.pop() {
+        match &condition.kind {
+            ExprKind::And(operands) => pending.extend(operands.iter().rev()),
+            _ => found.push(condition),
+        }
+    }
+    found
+}
