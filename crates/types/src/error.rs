@@ -141,7 +141,7 @@ pub enum RequestError {
     /// The keys of an atomic request are not all in the same slot.
     #[error(
         "all keys of an atomic batch must have the same partition key, so that they are in the \
-         same slot"
+         same slot; a transaction has no such limit"
     )]
     CrossSlot,
     /// The operand is not valid for the table's monoid.
@@ -230,7 +230,9 @@ pub enum RequestError {
     )]
     RequestIdReused,
     /// A guard of an atomic batch or a transaction failed, so nothing was written.
-    #[error("command {index} did not find the expected value; nothing was written")]
+    #[error(
+        "command {index} (counting from 0) did not find the expected value; nothing was written"
+    )]
     GuardFailed {
         /// The position of the guard among the commands, from 0.
         index: usize,
@@ -292,8 +294,7 @@ pub enum RequestError {
     /// was in flight. The write may have been applied or may be applied later, but at most once.
     #[error(
         "lost contact with the leader of shard {shard}, so the write may or may not have been \
-         applied; read the affected rows before you retry, or send writes with a request id, \
-         which makes retries safe"
+         applied; a retry is safe only if both attempts have the same request id"
     )]
     OutcomeUnknown {
         /// The shard.

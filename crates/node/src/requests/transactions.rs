@@ -10,7 +10,7 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::check::{check, check_key, needs};
+use super::check::{check, check_key};
 use crate::cluster::control::{Answer, Ask, ask};
 use crate::node::Node;
 use crate::rpc::Rpc;
@@ -78,7 +78,12 @@ impl Caller for Node {
     fn check_row(&self, table: &Table, step: &Step) -> Result<(), RequestError> {
         match step {
             Step::Check { .. } if table.options.kind.row_kind() == RowKind::Monoid => {
-                needs(table, RowKind::Plain, "check")
+                Err(RequestError::WrongKind {
+                    table: table.name.clone(),
+                    kind: table.options.kind.name(),
+                    operation: "check",
+                    needed: "plain or versioned",
+                })
             }
             Step::Check { key, .. } => check_key(key),
             Step::Write(write) => check(table, write, self.clock()),

@@ -64,6 +64,17 @@ async fn a_transaction_over_three_kinds_of_table_is_applied_once_or_not_at_all()
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_query_parameter_other_than_the_timeout_is_rejected() {
+    let server = start().await;
+    let body = json!({ "commands": [put("_wA", "1")] });
+    let response = server.post(&format!("{PATH}?key_encoding=base64url"), &body).await;
+    let detail = response.problem(400, "invalid-argument");
+    assert!(detail.contains("key_encoding"), "{detail}");
+    server.get("/v1/tables/t/rows/_wA").await.problem(404, "no-such-row");
+    server.post(&format!("{PATH}?timeout_ms=30000"), &body).await.ok();
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_mistake_in_one_command_is_explained_and_leaves_no_write_or_lock() {
     let server = start().await;
     let long = "k".repeat(65_536);

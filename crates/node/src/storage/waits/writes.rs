@@ -77,16 +77,24 @@ impl LocalShard {
             return self.propose_now(commands);
         };
         let kind = match &request {
-            Request::Prepare(prepare) => Kind::Prepare(prepare.attempt),
             _ if request.commits_across_shards() => {
                 let needs = Needs { kind: Kind::Decision, claims: Vec::new() };
                 return self.enqueue(needs, commands, true, deadline);
             }
+            // The log will reject the command, so it need not wait for locks.
+            _ if self.uses_dropped_table(&request) => return self.propose_now(commands),
+            Request::Prepare(prepare) => Kind::Prepare(prepare.attempt),
             _ if request.waits() => Kind::Write,
             _ => return self.propose_now(commands),
         };
         let needs = Needs { kind, claims: request.claims().collect() };
         self.enqueue(needs, commands, request.waits(), deadline)
+    }
+
+    fn uses_dropped_table(&self, request: &Request) -> bool {
+        let dropped = self.data.dropped();
+        let mut tables = request.steps().iter().filter_map(|placed| placed.step.table());
+        tables.any(|table| dropped.contains(table.id))
     }
 
     fn propose_now(&self, commands: Vec<Command>) -> Result<Submitted, WaitError> {

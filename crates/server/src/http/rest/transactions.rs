@@ -6,11 +6,16 @@ use breccia_types::RequestError;
 use serde::{Deserialize, Deserializer, Serialize};
 
 use super::batch::{CommandBody, DeleteBody, MergeBody, PutBody, SwapBody};
-use super::extract::{Idempotency, JsonBody, invalid};
+use super::extract::{Idempotency, JsonBody, Params, invalid};
 use super::octets::Octets;
 use super::problem::Problem;
 use crate::http::app::App;
 use crate::http::transactions::{self, NamedStep, RowStep};
+
+/// The route has no query parameters. Ignoring `key_encoding` would write to the wrong rows.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct NoParams {}
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -54,6 +59,7 @@ pub(super) struct CommittedBody {
 pub(super) async fn transact(
     app: App,
     Idempotency(request_id): Idempotency,
+    _: Params<NoParams>,
     request: Request,
 ) -> Result<Json<CommittedBody>, Problem> {
     transactions::admit(&app.node)?;
