@@ -89,7 +89,12 @@ impl Caller for Node {
     fn check_row(&self, table: &Table, step: &Step) -> Result<(), RequestError> {
         match step {
             Step::Check { .. } if table.options.kind.row_kind() == RowKind::Monoid => {
-                needs(table, RowKind::Plain, "check")
+                Err(RequestError::WrongKind {
+                    table: table.name.clone(),
+                    kind: table.options.kind.name(),
+                    operation: "check",
+                    needed: "plain or versioned",
+                })
             }
             Step::Check { key, .. } => check_key(key),
             Step::Write(write) => check(table, write, self.clock()),
