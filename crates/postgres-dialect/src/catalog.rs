@@ -75,7 +75,7 @@ impl Catalog {
             catalog.make_unique(&mut index.name, index.oid);
             catalog.insert(Entry::Index(Arc::new(index)));
         }
-        for mut sequence in tables.iter().flat_map(|table| Sequence::all_of(table)) {
+        for mut sequence in tables.iter().flat_map(Sequence::all_of) {
             catalog.make_unique(&mut sequence.name, sequence.oid);
             catalog.insert(Entry::Sequence(Arc::new(sequence)));
         }

@@ -1,5 +1,6 @@
 //! Turns a statement that defines tables or indexes into an [`Action`].
 
+mod identities;
 mod indexes;
 mod tables;
 
@@ -49,6 +50,7 @@ impl DdlSyntax {
             Statement::CreateTable(CreateTable { source: Some(_), .. }) => "CREATE TABLE AS",
             Statement::CreateTable(_) => "CREATE TABLE",
             Statement::AlterTable { .. } => "ALTER TABLE",
+            Statement::RestartSequence { .. } => "ALTER SEQUENCE",
             Statement::DropTables { .. } => "DROP TABLE",
             Statement::Truncate { .. } => "TRUNCATE TABLE",
             Statement::CreateIndex(_) => "CREATE INDEX",
@@ -86,6 +88,8 @@ pub enum Action {
     Convert { table: Arc<UserTable>, key_name: String },
     /// Sets the retention of a table's change feed, or turns the feed off.
     SetFeed { table: String, retention: Option<Duration> },
+    /// Makes an identity column continue with `next`, or else with its start.
+    RestartIdentity { table: Arc<UserTable>, column: String, next: Option<i64> },
     /// Drops the tables with these distinct names.
     DropTables(Vec<String>),
     /// Empties the tables with these distinct names, and restarts their identities on request.
@@ -169,6 +173,9 @@ pub fn analyze(syntax: &DdlSyntax, parameters: &[Option<Type>], scope: &Scope<'_
                 Some(table) => planner.alter_table(table, clauses)?,
                 None => Action::Nothing,
             }
+        }
+        Statement::RestartSequence { name, if_exists, next } => {
+            planner.restart_sequence(name, *if_exists, *next)?
         }
         Statement::DropTables { names, if_exists } => {
             let tables = planner.table_names(names, *if_exists)?;

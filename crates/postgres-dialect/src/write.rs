@@ -63,6 +63,8 @@ pub struct Write {
     pub table: Arc<UserTable>,
     /// The kind of write, with its clauses.
     pub operation: Operation,
+    /// The only key that the statement names, if every retry names the same one.
+    pub fixed_key: Option<GivenKey>,
     /// The values of `returning`. Their input is the written or deleted row, the row that it has
     /// replaced or else nulls, and the last outputs of [`Modify::query`].
     pub returning: Option<Arc<Formula>>,

@@ -39,8 +39,6 @@ pub const SLOW_AFTER: Duration = Duration::from_secs(5);
 pub const WORKER_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long a canceled write may take to learn its outcome, which is then reported as unknown.
 pub const CANCEL_TIMEOUT: Duration = Duration::from_secs(40);
-/// The shortest `lock_timeout` that a write can keep, because a commit may wait this long.
-pub const LOCK_TIMEOUT_MIN: Duration = Duration::from_secs(30);
 /// The time in which a client must sign in.
 pub const STARTUP_TIMEOUT: Duration = Duration::from_secs(10);
 /// The time after which a connection is closed if its client reads none of its pending responses.

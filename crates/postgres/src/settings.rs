@@ -42,7 +42,6 @@ pub(crate) struct Values {
     pub(crate) transaction_timeout: Option<Duration>,
     pub(crate) idle_timeout: Option<Duration>,
     pub(crate) idle_in_transaction_timeout: Option<Duration>,
-    pub(crate) lock_timeout: Option<Duration>,
     pub(crate) hides_warnings: bool,
     pub(crate) hides_notices: bool,
     pub(crate) query: QueryOptions,
@@ -194,7 +193,7 @@ impl Values {
             }
             "search_path" => self.search_path = Some(value.into()),
             "statement_timeout" => self.statement_timeout = duration,
-            "lock_timeout" => self.lock_timeout = duration,
+            "lock_timeout" => self.write.lock_timeout = duration,
             "transaction_timeout" => self.transaction_timeout = duration,
             "idle_session_timeout" => self.idle_timeout = duration,
             "idle_in_transaction_session_timeout" => self.idle_in_transaction_timeout = duration,

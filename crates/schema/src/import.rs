@@ -3,7 +3,7 @@
 use breccia_postgres_values::{Scalar, Timestamp, cast, order, text};
 use serde_json::value::RawValue;
 
-use crate::json::{check_numbers, quote, unquote};
+use crate::json::{check_numbers, quote, quoted, unquote};
 use crate::{CONTEXT, Column, DefaultKind, Error, Result, SqlState, Type, Value, generate_key};
 
 impl Column {
@@ -26,6 +26,16 @@ impl Column {
             Err(misfit) if is_string => self.respell(json, out).ok_or(misfit),
             Err(misfit) => Err(misfit),
         }
+    }
+
+    /// Like [`Column::encode_imported`], but a string in a JSON column remains a string, unless it
+    /// is the stored form of another value, as in an export.
+    pub fn encode_imported_json(&self, json: &str, out: &mut String) -> Result<()> {
+        let is_json_string = json.starts_with('"') && matches!(self.ty, Type::JSON | Type::JSONB);
+        if is_json_string && self.verify(json).is_err() {
+            return self.encode_imported(&quoted(json), out);
+        }
+        self.encode_imported(json, out)
     }
 
     fn respell(&self, json: &str, out: &mut String) -> Option<()> {

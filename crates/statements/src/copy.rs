@@ -54,7 +54,7 @@ impl Statements {
             let reader = Reader::new(Arc::clone(&target));
             let input = Input { data, reader, memory: request.account.reservation(), request };
             let destination = Destination::new(&self.node, name, &table, &target.schema);
-            destination.load(input.into_batches(), request).await
+            request.context().scope(destination.load(input.into_batches(), request)).await
         })
     }
 }

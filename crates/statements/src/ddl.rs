@@ -63,7 +63,7 @@ impl Statements {
         let types = types.to_vec();
         let Ddl { action, notices } =
             request.compute(move |scope, _| ddl::analyze(&syntax, &types, scope)).await?;
-        let result = match Box::pin(self.perform(action, request)).await {
+        let result = match request.context().scope(Box::pin(self.perform(action, request))).await {
             Ok(None) => Ok(done),
             Ok(Some(count)) => Ok(Defined::Done { tag: format!("SELECT {count}"), count }),
             Err(Failure::Error(error)) => Err(error),
@@ -101,6 +101,11 @@ impl Statements {
             Action::SetFeed { table, retention } => {
                 reject_id(request, "changing a table's feed")?;
                 self.set_feed(&table, retention).await?;
+            }
+            Action::RestartIdentity { table, column, next } => {
+                reject_id(request, "restarting an identity")?;
+                let table = self.table_to_alter(&table).await?;
+                tables.restart_identity(&table, &column, next).await?;
             }
             Action::DropTables(names) => tables.drop(&names).await?,
             Action::Truncate { tables: names, restarts_identities } => {

@@ -187,8 +187,10 @@ fn unpublished(error: Error) -> Error {
 fn live_result(Progress { rows, error }: Progress) -> Result<u64> {
     let Some(mut error) = error else { return Ok(rows) };
     let is_unknown = error.state() == SqlState::STATEMENT_COMPLETION_UNKNOWN;
-    // Drivers repeat a statement after 40001, which would load these rows twice.
-    if error.state() == SqlState::SERIALIZATION_FAILURE && rows > 0 {
+    // Drivers repeat a statement after these errors, which would load these rows twice.
+    if matches!(error.state(), SqlState::SERIALIZATION_FAILURE | SqlState::LOCK_NOT_AVAILABLE)
+        && rows > 0
+    {
         error = Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, error.message());
     }
     let detail = format!(

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use breccia_node::StatementId;
 use breccia_node::passes::PassRequest;
+use breccia_node::{RequestContext, StatementId};
 use breccia_postgres_dialect::write::{Host, Work, WriteOptions};
 use breccia_postgres_dialect::{Budget, Scope};
 use breccia_postgres_values::{Error, Result, SqlState, Value};
@@ -31,6 +31,11 @@ pub struct Request<'a> {
 }
 
 impl Request<'_> {
+    /// Returns the context in which the statement must run.
+    pub(crate) fn context(self) -> RequestContext {
+        RequestContext::current().with_lock_timeout(self.options.lock_timeout)
+    }
+
     /// Runs `work` on one of the host's worker threads.
     pub(crate) async fn compute<T: Send + 'static>(
         self,

@@ -59,22 +59,28 @@ impl Statements {
         write: &'a Arc<Write>,
         request: Request<'a>,
     ) -> BoxFuture<'a, Result<Outcome>> {
-        Box::pin(async move {
+        Box::pin(request.context().scope(async move {
             let table = match self.node.table(&write.table.name).await {
                 Ok(table) if self.is_described(write, &table) => table,
                 Ok(_) | Err(RequestError::UnknownTable { .. }) => return Ok(Outcome::Outdated),
                 Err(error) => return Err(definite(error)),
             };
             let prepared = Prepared::of(write)?;
-            let execution = Execution { statements: self, write, prepared, table, request };
+            let mut execution = Execution { statements: self, write, prepared, table, request };
             if !write.is_by_key() {
                 self.check_may_write(write)?;
             }
             if is_non_atomic(write, request) {
                 return execution.non_atomic().boxed().await;
             }
+            if request.id.is_some()
+                && write.fixed_key.is_some()
+                && let Some(outcome) = execution.move_home().boxed().await?
+            {
+                return Ok(outcome);
+            }
             execution.atomic().await
-        })
+        }))
     }
 
     fn is_described(&self, write: &Write, table: &Table) -> bool {
@@ -108,6 +114,28 @@ fn revision(write: &Write) -> Option<u64> {
 }
 
 impl Execution<'_> {
+    /// Makes the slot of the statement's key its home, unless a former home has a result.
+    async fn move_home(&mut self) -> Result<Option<Outcome>> {
+        let write = Arc::clone(self.write);
+        let binding = self.bind(move |parameters, scope| {
+            write.fixed_key.as_ref().map_or(Ok(None), |key| key.bind(parameters, scope))
+        });
+        let key = match binding.await {
+            // A bad value fails in every retry, and the planning reports it.
+            Err(error) if error.state().as_str().starts_with("22") => None,
+            result => result?,
+        };
+        let Some((id, key)) = self.request.id.zip(key) else { return Ok(None) };
+        for former in self.statements.node.transactions().former_ids(id, &self.table, &key) {
+            self.request.id = Some(former);
+            if let Some(outcome) = self.recall().boxed().await? {
+                return Ok(Some(outcome));
+            }
+        }
+        self.request.id = Some(id.beside(&self.table, &key));
+        Ok(None)
+    }
+
     async fn atomic(&self) -> Result<Outcome> {
         // The reply to a commit does not say whose rows it reports.
         if !self.write.is_repeatable()

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use breccia_service::transactions::{
-    Attempt, Decide, Decision, Identity, Intent, PlacedStep, Reply, Request,
+    Attempt, Decide, Decision, Identity, Intent, PlacedStep, Reply, Request, with_lock_timeout,
 };
 use breccia_types::edit::{Changed, Edited};
 use breccia_types::limits::{REQUEST_ID_REMEMBERED, TRANSACTION_ATTEMPT_LIFETIME};
@@ -40,6 +40,8 @@ pub struct Transaction {
     pub former_homes: Vec<Slot>,
     /// The time for which the client waits. Releasing locks can take a few seconds longer.
     pub timeout: Duration,
+    /// The wait of edits for locks after which the transaction fails. It is at most `timeout`.
+    pub lock_timeout: Option<Duration>,
 }
 
 /// Commits a transaction, and returns when all its writes are readable. Dropping the future is safe,
@@ -152,12 +154,13 @@ impl<'c, C: Cluster> Coordinator<'c, C> {
         let timeout = transaction.timeout.min(REQUEST_ID_REMEMBERED / 2);
         let units: usize = transaction.steps.iter().map(|it| 1 + it.step.bytes() / 100).sum();
         let units = u32::try_from(units).unwrap_or(u32::MAX);
+        let lock_timeout = transaction.lock_timeout.unwrap_or_default();
         Ok(Self {
             cluster,
             transaction,
             home,
             deadline: cluster.elapsed() + timeout.saturating_sub(MARGIN_MAX.min(timeout / 5)),
-            prepare_timeout: PREPARE_TIMEOUT + PREPARE_TIME_PER_UNIT * units,
+            prepare_timeout: PREPARE_TIMEOUT + PREPARE_TIME_PER_UNIT * units + lock_timeout,
             waits: false,
             home_time: Timestamp::MIN,
             is_in_doubt: false,
@@ -217,6 +220,7 @@ impl<'c, C: Cluster> Coordinator<'c, C> {
     async fn commit_in_one_shard(&mut self, group: Group) -> Result<Decision, Failure> {
         let intent = Intent::Commit { steps: group.steps, participants: Vec::new() };
         let command = self.command(self.new_attempt(), group.shard, intent);
+        let command = with_lock_timeout(command, self.transaction.lock_timeout);
         match exchange(self.cluster, group.shard, command, self.deadline).await {
             Ok(reply) => self.decision_of(group.shard, reply),
             Err(error) if is_unknown(&error) => Err(self.doubt(error)),

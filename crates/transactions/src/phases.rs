@@ -6,6 +6,7 @@ use std::time::Duration;
 use breccia_service::edits::check_returned;
 use breccia_service::transactions::{
     Attempt, Decision, Finish, Intent, Participant, PlacedStep, Prepare, Reply, Request, Verdict,
+    with_lock_timeout,
 };
 use breccia_types::edit::Changed;
 use breccia_types::{Rejected, RequestError, ShardId, Timestamp};
@@ -106,6 +107,7 @@ impl<'a, 'c, C: Cluster> Phases<'a, 'c, C> {
         let has_edits = steps.iter().any(PlacedStep::is_edit);
         let prepare = Prepare { attempt: self.attempt, shard, waits, steps };
         let command = Request::Prepare(prepare).command(None);
+        let command = with_lock_timeout(command, self.coordinator.transaction.lock_timeout);
         let reply = exchange(cluster, shard, command, deadline).await;
         Vote { shard, slots, has_edits, deadline, reply }
     }
@@ -137,7 +139,8 @@ impl<'a, 'c, C: Cluster> Phases<'a, 'c, C> {
         };
         let coordinator = &mut *self.coordinator;
         let has_waited = coordinator.waits && matches!(error, RequestError::LockTimeout { .. });
-        if has_waited && vote.deadline == coordinator.deadline {
+        let has_lock_timeout = coordinator.transaction.lock_timeout.is_some();
+        if has_waited && (has_lock_timeout || vote.deadline == coordinator.deadline) {
             return Err(Failure::Rejected(error));
         }
         if has_waited || error == RequestError::DeadlineExceeded {

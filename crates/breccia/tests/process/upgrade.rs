@@ -4,6 +4,7 @@
 
 mod feed;
 mod transactions;
+mod typed;
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -157,6 +158,19 @@ fn start_released(released: &Path, folders: &[TempDir]) -> (BTreeMap<usize, Node
     (nodes, old_level.expect("a level"))
 }
 
+/// Checks that the first upgraded node rejects what the old nodes could not apply.
+fn assert_new_features_wait(node: &Node, old_level: u64) {
+    if old_level < breccia_types::Level::TRANSACTIONS.get().into() {
+        transactions::assert_rejected(node);
+        let has_snapshots = old_level >= breccia_types::Level::SQL_PARAMETERS.get().into();
+        transactions::assert_query_needs_no_gate(node, has_snapshots);
+    }
+    typed::import(node);
+    if old_level < breccia_types::Level::TYPED_TABLES.get().into() {
+        typed::assert_rejected(node);
+    }
+}
+
 /// Checks that the level stays as it was until the upgrade is finished, and finishes it.
 fn finish(nodes: &BTreeMap<usize, Node>, old_level: u64) {
     let next_level = if old_level < LEVEL.into() { LEVEL.into() } else { Value::Null };
@@ -172,6 +186,7 @@ fn finish(nodes: &BTreeMap<usize, Node>, old_level: u64) {
         nodes.values().all(|node| level(node)["level"] == LEVEL)
     });
     transactions::assert_accepted(&nodes[&2]);
+    typed::assert_accepted(&nodes[&1], &nodes[&2]);
 }
 
 fn upgrade_in(order: [usize; NODES], released: &Path) {
@@ -202,10 +217,8 @@ fn upgrade_in(order: [usize; NODES], released: &Path) {
         tell(&nodes);
         let enough = 40 * (step as u64 + 1);
         wait_for("the load keeps up", || load.acknowledged.load(Ordering::SeqCst) >= enough);
-        if step == 0 && old_level < breccia_types::Level::TRANSACTIONS.get().into() {
-            transactions::assert_rejected(&nodes[&at]);
-            let has_snapshots = old_level >= breccia_types::Level::SQL_PARAMETERS.get().into();
-            transactions::assert_query_needs_no_gate(&nodes[&at], has_snapshots);
+        if step == 0 {
+            assert_new_features_wait(&nodes[&at], old_level);
         }
         // Old and new nodes must run each other's stages, with the results of the old version.
         if let Some(expected) = old_results.as_ref().filter(|_| step < NODES - 1) {

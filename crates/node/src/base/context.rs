@@ -31,6 +31,8 @@ tokio::task_local! {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct RequestContext {
     deadline: Option<Instant>,
+    /// Zero for none. A `Duration` would make the future of every request larger.
+    lock_timeout_millis: u32,
     allows_future_versions: bool,
     pub(crate) has_current_tables: bool,
 }
@@ -62,6 +64,22 @@ impl RequestContext {
     #[must_use]
     pub const fn with_current_tables(self) -> Self {
         Self { has_current_tables: true, ..self }
+    }
+
+    /// Limits each wait of a SQL write or a schema change for locks.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_lock_timeout(self, timeout: Option<Duration>) -> Self {
+        let millis = timeout.unwrap_or_default().as_millis();
+        Self { lock_timeout_millis: u32::try_from(millis).unwrap_or(u32::MAX), ..self }
+    }
+
+    /// Returns the limit on waits for locks, if one is set.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn lock_timeout(self) -> Option<Duration> {
+        (self.lock_timeout_millis > 0)
+            .then(|| Duration::from_millis(self.lock_timeout_millis.into()))
     }
 
     /// Returns the deadline, if one is set.
@@ -102,6 +120,11 @@ pub(crate) fn write_deadline_from(now: Instant) -> Instant {
 /// How long a read that starts now may take.
 pub(crate) fn time_left() -> Duration {
     deadline().saturating_duration_since(Instant::now())
+}
+
+/// The client's limit on each wait for locks.
+pub(crate) fn lock_timeout() -> Option<Duration> {
+    RequestContext::current().lock_timeout()
 }
 
 /// The client's deadline, if it leaves more time than the default.

@@ -247,7 +247,8 @@ impl Passes {
             found.filter(|_| state.rules.pass(origin.id).is_none())
         };
         let patience = START_WAIT_MAX.min(context::time_left() / 2);
-        view.wait_until(patience, |state| obstacle(state).is_none()).await;
+        let limit = context::lock_timeout().filter(|limit| *limit <= patience);
+        view.wait_until(limit.unwrap_or(patience), |state| obstacle(state).is_none()).await;
         let state = view.known_state()?;
         if let Some(id) = recorded(&state, origin.id, origin.statement)? {
             return Ok(Started::Running(id));
@@ -257,7 +258,8 @@ impl Passes {
                 "cannot change table \"{}\" now, because {reason}; see `breccia sql --passes`",
                 table.name
             );
-            return Err(rejection(table, SqlState::OBJECT_IN_USE, message));
+            let code = limit.map_or(SqlState::OBJECT_IN_USE, |_| SqlState::LOCK_NOT_AVAILABLE);
+            return Err(rejection(table, code, message));
         }
         let reply = self.caller.record(step).await;
         match reply.or(Err(RequestError::OutcomeUnknown { shard: ShardId::META }))? {

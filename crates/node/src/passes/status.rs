@@ -19,6 +19,8 @@ use crate::inspect::protocol::{InspectRequest, InspectResponse};
 const SHARDS_AT_ONCE: usize = 64;
 /// How long the shards may take to report their progress.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
+/// The reason of a job that a lock holds up.
+pub(super) const WAITING_FOR_LOCK: &str = "it is waiting for a prepared transaction";
 
 /// A pass, with the progress of its current phase. The counts of rows are 0 for a caller who did
 /// not start the pass and may only read a part of the table.
@@ -212,6 +214,12 @@ impl Tally {
 }
 
 impl PassStatus {
+    /// Whether a transaction has held up a shard for at least a second.
+    #[must_use]
+    pub fn waits_for_lock(&self) -> bool {
+        self.problem.as_ref().is_some_and(|problem| problem.ends_with(WAITING_FOR_LOCK))
+    }
+
     /// Returns the error for the client, unless the pass is running or has succeeded.
     #[must_use]
     pub fn error(&self) -> Option<Error> {

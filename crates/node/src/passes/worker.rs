@@ -18,6 +18,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::monitor::{JobId, PassMonitor};
+use super::status::WAITING_FOR_LOCK;
 use crate::base::outcome::applied;
 use crate::inspect::Collector;
 use crate::storage::local::LocalShard;
@@ -251,7 +252,7 @@ impl<'w> Job<'w> {
             part.prepared_at <= limit && part.keys().any(|(table, _)| table == self.table.id)
         });
         if is_blocked || !knows_locks {
-            return Err("it is waiting for a prepared transaction".to_owned());
+            return Err(WAITING_FOR_LOCK.to_owned());
         }
         Ok(())
     }

@@ -87,6 +87,7 @@ impl Coordinators {
             home: None,
             request_id,
             timeout: deadline.saturating_duration_since(Instant::now()),
+            lock_timeout: None,
         };
         self.coordinate(transaction, 0).await.map(|edited| Committed { at: edited.at })
     }

@@ -7,7 +7,7 @@ use breccia_service::transactions::Identity;
 use breccia_transactions::{Transaction, recall};
 use breccia_types::edit::{Edited, RETURNED_BYTES_MAX, Report};
 use breccia_types::transaction::Step;
-use breccia_types::{Level, Partition, RequestError, RequestId};
+use breccia_types::{Level, Partition, RequestError, RequestId, Slot, Table};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use tokio::time::Instant;
@@ -23,13 +23,23 @@ const RETURNED_ROW_BYTES: usize = 1 << 10;
 pub struct StatementId {
     request_id: RequestId,
     identity: Identity,
+    /// The slot whose shard stores the result.
+    home: Slot,
 }
 
 impl StatementId {
     /// Combines a request id with the text and parameters that the client has sent under it.
     #[must_use]
     pub fn new(request_id: RequestId, statement: &[u8]) -> Self {
-        Self { request_id, identity: Identity::default().including(statement) }
+        let home = slot_of(Partition::WholeKey, request_id.as_bytes());
+        Self { request_id, identity: Identity::default().including(statement), home }
+    }
+
+    /// Stores the result with a row, so that writing that row takes one command. Every retry must
+    /// name the same key, and first recall its [former ids](Transactions::former_ids).
+    #[must_use]
+    pub fn beside(self, table: &Table, key: &[u8]) -> Self {
+        Self { home: slot_of(table.options.partition, key), ..self }
     }
 }
 
@@ -69,6 +79,25 @@ impl<'a> Transactions<'a> {
         })
     }
 
+    /// Returns the other homes that may have the result of a statement on one key, if its table
+    /// has recently got a primary key or another partition rule. `id` must not be beside a key yet.
+    #[must_use]
+    pub fn former_ids(self, id: StatementId, table: &Table, key: &[u8]) -> Vec<StatementId> {
+        let cluster = &self.handle.cluster;
+        let state = cluster.view.present();
+        let Some(state) = state.as_ref().filter(|it| !it.rules.former_partitions.is_empty()) else {
+            return Vec::new();
+        };
+        let rules = state.rules.former_partitions.of(&table.name, cluster.clock.now());
+        let mut ids =
+            Vec::from_iter(rules.map(|rule| StatementId { home: slot_of(rule, key), ..id }));
+        if !ids.is_empty() {
+            ids.push(id);
+        }
+        ids.retain(|former| *former != id.beside(table, key));
+        ids
+    }
+
     async fn edit_once(
         self,
         steps: Vec<TableStep>,
@@ -99,13 +128,15 @@ impl<'a> Transactions<'a> {
     fn statement(self, steps: Vec<TableStep>, id: Option<StatementId>) -> Transaction {
         // A stored result has rows, which another user must not get by repeating the request.
         let user = self.caller.user().unwrap_or_default().as_bytes();
+        let timeout = context::write_deadline().saturating_duration_since(Instant::now());
         Transaction {
             steps: self.handle.coordinators.place(steps),
-            home: id.map(|id| slot_of(Partition::WholeKey, id.request_id.as_bytes())),
+            home: id.map(|id| id.home),
             request_id: id.map(|id| id.request_id),
             identity: id.map(|id| id.identity.including(user)).unwrap_or_default(),
             former_homes: Vec::new(),
-            timeout: context::write_deadline().saturating_duration_since(Instant::now()),
+            timeout,
+            lock_timeout: context::lock_timeout().filter(|limit| *limit < timeout),
         }
     }
 

@@ -89,7 +89,9 @@ impl TypedTables {
             if !copy.freeze().await? {
                 return Err(BUSY);
             }
-            let deadline = Instant::now() + context::time_left().min(REQUEST_DEADLINE_DEFAULT);
+            let patience = context::time_left().min(REQUEST_DEADLINE_DEFAULT);
+            let deadline =
+                Instant::now() + context::lock_timeout().unwrap_or(patience).min(patience);
             while let Some(shard) = self.catalog.unsettled_shard(live.id).await.map_err(definite)? {
                 if Instant::now() + 2 * PROBE_INTERVAL >= deadline {
                     return Err(RequestError::LockTimeout { shard });

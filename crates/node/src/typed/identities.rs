@@ -11,7 +11,7 @@ use breccia_service::meta::{ClusterState, MetaReply, MetaWrite};
 use breccia_types::{Level, RequestError, Table, TableId, Violation};
 use futures::future::BoxFuture;
 use tokio::sync::{Mutex, OwnedMutexGuard};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, sleep, timeout_at};
 
 use super::{BUSY, TypedTables, definite, unknown_outcome, write_of};
 use crate::base::context;
@@ -23,6 +23,8 @@ const BLOCK_VALUES_MAX: u32 = 128_000;
 const BLOCK_LIFE_MIN: Duration = Duration::from_secs(1);
 /// A column has room for at least this many blocks, so that restarts do not exhaust a `smallint`.
 const BLOCKS_MIN: i64 = 1_000;
+/// How long a node uses a block before it asks the meta shard whether the counter was moved.
+const BLOCK_LEASE: Duration = Duration::from_millis(250);
 
 /// The blocks that a node has reserved.
 #[derive(Default)]
@@ -41,6 +43,7 @@ struct Block {
     unused: Range<i64>,
     size: u32,
     reserved_at: Option<Instant>,
+    leased_until: Option<Instant>,
     /// A value above which all blocks of this epoch are known to lie.
     floor: Option<i64>,
 }
@@ -85,8 +88,8 @@ impl TypedTables {
         })
     }
 
-    /// Makes an identity column continue with `next`, or else with its start. Other nodes discard
-    /// their blocks as soon as they learn of it.
+    /// Makes an identity column continue with `next`, or else with its start. When this returns, no
+    /// node draws from an older block.
     ///
     /// # Errors
     /// As [`TypedTables::next_identities`], but the caller needs the permission `manage`.
@@ -99,16 +102,25 @@ impl TypedTables {
         Box::pin(async move {
             self.catalog.check_rules_change(&table.name).await?;
             self.catalog.check_level(Level::TYPED_TABLES)?;
-            let sequence = self.sequence(table, column).await?;
-            let write = sequence.write(CounterChange::Restart(next));
-            match self.catalog.change_audited(&write).await.map_err(unknown_outcome)? {
-                MetaReply::Done => Ok(()),
-                _ => Err(outdated(table)),
+            let write = self.sequence(table, column).await?.write(CounterChange::Restart(next));
+            if self.catalog.change_audited(&write).await.map_err(unknown_outcome)?
+                != MetaReply::Done
+            {
+                return Err(outdated(table));
             }
+            Self::outwait_leases().await;
+            Ok(())
         })
     }
 
+    /// Waits until no node draws from a block that was invalidated before the call.
+    pub async fn outwait_leases() {
+        // The margin covers clocks that run at different rates.
+        sleep(BLOCK_LEASE + BLOCK_LEASE / 10).await;
+    }
+
     /// Makes an identity column continue above a value that a row is about to be given.
+    /// Other nodes are certain to do so only after [`TypedTables::outwait_leases`].
     ///
     /// # Errors
     /// As [`TypedTables::next_identities`].
@@ -130,7 +142,8 @@ impl TypedTables {
                 return Err(outdated(table));
             }
             let epoch = self.meta.cluster.known_state()?.rules.typed.epoch(sequence.id.family);
-            *sequence.block = Block { epoch, floor: Some(used), ..Block::default() };
+            let leased_until = sequence.block.leased_until;
+            *sequence.block = Block { epoch, leased_until, floor: Some(used), ..Block::default() };
             Ok(())
         })
     }
@@ -144,11 +157,17 @@ impl TypedTables {
         let column = state.schema(table.id).and_then(|schema| schema.column(column));
         let column = column.filter(|it| it.identity.is_some()).ok_or_else(|| outdated(table))?;
         let id = CounterId { family: state.rules.typed.family(table.id), column: column.id.0 };
+        let called_at = Instant::now();
         let locking = self.reservations.block(id, &state).lock_owned();
         let mut block = timeout_at(context::deadline(), locking).await.or(Err(BUSY))?;
+        if block.leased_until <= Some(called_at) {
+            let asked_at = Instant::now();
+            Box::pin(self.meta.refresh()).await.map_err(definite)?;
+            block.leased_until = Some(asked_at + BLOCK_LEASE);
+        }
         let epoch = self.meta.cluster.known_state()?.rules.typed.epoch(id.family);
         if block.epoch < epoch {
-            *block = Block { epoch, ..Block::default() };
+            *block = Block { epoch, leased_until: block.leased_until, ..Block::default() };
         }
         Ok(Sequence { table, id, value_max: value_max(column), block })
     }
@@ -168,7 +187,9 @@ impl TypedTables {
             return Err(outdated(sequence.table));
         };
         let reserved_at = Some(Instant::now());
-        *sequence.block = Block { epoch, unused: after..last, size, reserved_at, floor: None };
+        let leased_until = sequence.block.leased_until;
+        *sequence.block =
+            Block { epoch, unused: after..last, size, reserved_at, leased_until, floor: None };
         Ok(())
     }
 }

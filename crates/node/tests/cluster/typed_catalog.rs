@@ -5,13 +5,15 @@ use std::time::Duration;
 
 use breccia_node::passes::{PassEnd, Started};
 use breccia_node::typed::Definition;
-use breccia_node::{Node, NodeConfig, PublishOptions};
+use breccia_node::{Node, NodeConfig, PublishOptions, RequestContext};
 use breccia_schema::{
     Alteration, Column, ColumnId, Identity, IdentityKind, Key, Modifier, Schema, Type,
 };
-use breccia_testkit::cluster::Cluster;
+use breccia_testkit::cluster::{Cluster, shut_down};
 use breccia_testkit::phases::{Phased, blocked, keys_apart, transfer};
+use breccia_testkit::waiting::wait_until;
 use breccia_types::{RequestError, Table, TableOptions};
+use tokio::time::Instant;
 
 use crate::passes::ended;
 
@@ -64,6 +66,24 @@ async fn identities_are_unique_across_nodes_until_they_restart_or_run_out() {
     let beyond = two.typed_tables().next_identities(&table, "id", 1).await;
     assert!(matches!(beyond, Err(RequestError::Violation(it)) if it.state == "2200H"));
     cluster.shut_down().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_that_could_miss_a_restart_stops_using_its_block() {
+    let cluster = Cluster::start(3).await;
+    cluster.settled(3, 0).await;
+    let node = &cluster.nodes[2];
+    let table = create(node, "t").await;
+    assert_eq!(next_id(node, "t").await, 1);
+    shut_down(&cluster.nodes[..2]).await;
+    wait_until("the lease has ended", async || {
+        let deadline = Instant::now() + Duration::from_millis(100);
+        let context = RequestContext::default().with_deadline(deadline);
+        // Drawing values would eventually fail in any case, at the end of the block.
+        context.scope(node.typed_tables().next_identities(&table, "id", 0)).await.is_err()
+    })
+    .await;
+    shut_down([node]).await;
 }
 
 #[tokio::test]

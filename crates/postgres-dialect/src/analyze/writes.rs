@@ -19,7 +19,9 @@ use crate::catalog::Schema;
 use crate::syntax::ast::{self, Item};
 use crate::syntax::writes as syntax;
 use crate::tree::{Column, Cte, Expr, Output, Source};
-use crate::write::{Change, Formula, Modify, Operation, Selection, Write, WriteSyntax, row_width};
+use crate::write::{
+    Change, Formula, GivenKey, Modify, Operation, Selection, Write, WriteSyntax, row_width,
+};
 use crate::{Scope, UserTable};
 
 /// The table that a statement writes.
@@ -81,6 +83,7 @@ pub fn analyze(
         outputs: returns.then(|| outputs.into()),
         table: to.table,
         operation: clauses.operation,
+        fixed_key: None,
         needs_transaction: clauses.needs_transaction.or(returns.then_some("RETURNING")),
         is_light: false,
         cache: OnceLock::new(),
@@ -88,6 +91,7 @@ pub fn analyze(
     };
     check(&write.roots(), &write.parameters)?;
     write.is_light = write.weighs_little();
+    write.fixed_key = GivenKey::fixed(&write.table, &write.operation);
     Ok(write)
 }
 

@@ -1,5 +1,7 @@
 //! The sequences as which the catalog shows serial and identity columns.
 
+use std::sync::Arc;
+
 use breccia_postgres_values::{Type, quote_identifier};
 use breccia_schema::{Column, Identity, IdentityKind};
 
@@ -11,20 +13,24 @@ use crate::ddl;
 pub struct Sequence {
     pub(super) oid: u32,
     pub(super) name: String,
-    pub(super) ty: Type,
+    pub(crate) table: Arc<UserTable>,
+    pub(crate) column: String,
+    pub(crate) ty: Type,
     pub(super) start: i64,
     pub(super) is_serial: bool,
 }
 
 impl Sequence {
     /// Returns a table's sequences with their preferred names, which may be taken.
-    pub(super) fn all_of(table: &UserTable) -> Vec<Self> {
+    pub(super) fn all_of(table: &Arc<UserTable>) -> Vec<Self> {
         let mut all = Vec::new();
         for column in table.typed_columns() {
             let Some(Identity { kind, start }) = &column.identity else { continue };
             all.push(Self {
                 oid: oids::part(table.id, all.len()),
                 name: ddl::object_name(&table.name, &column.name, "seq"),
+                table: Arc::clone(table),
+                column: column.name.clone(),
                 ty: column.ty,
                 start: *start,
                 is_serial: *kind == IdentityKind::Serial,

@@ -65,6 +65,9 @@ impl<'d, 'a> Draft<'d, 'a> {
             Clause::SetDefault { column, default: None } => self.set_default(column, None),
             Clause::RenameColumn { from, to } => self.rename_column(from, to),
             Clause::RenameConstraint { from, to } => self.rename_constraint(from, to),
+            Clause::Restart { .. } => {
+                Err(Error::unsupported("restarting an identity along with other actions"))
+            }
             Clause::SetOptions(_) => {
                 Err(Error::unsupported("changing options along with other actions"))
             }

@@ -7,6 +7,7 @@ use breccia_schema::{Column, ColumnId, Key, Schema};
 use breccia_types::table::check_name;
 
 use super::draft::Draft;
+use super::identities::restart_column;
 use super::names::{duplicate_relation, object_name};
 use super::options::Options;
 use super::{Action, NewTable, Planner, SchemaChange};
@@ -55,6 +56,9 @@ impl Planner<'_> {
     ) -> Result<Action> {
         if let [Clause::SetOptions(options)] = clauses {
             return set_options(table, options);
+        }
+        if let [Clause::Restart { column, next }] = clauses {
+            return restart_column(table, column, *next);
         }
         let Some(before) = table.schema.as_deref() else {
             let name = quote_identifier(&table.name);

@@ -4,7 +4,7 @@ mod clauses;
 mod columns;
 pub(crate) mod tree;
 
-use breccia_postgres_values::{Error, Result};
+use breccia_postgres_values::{Error, Result, Type};
 
 use super::ast::{Name, Node};
 use super::{Parser, QuerySyntax, Token, TokenKind, syntax_error, tokenize};
@@ -33,6 +33,7 @@ pub(crate) fn statement(tokens: &[Token]) -> Result<Statement> {
             name: table_name(parser)?,
             clauses: clauses::alterations(parser)?,
         },
+        "alter" if parser.eat("sequence") => alter_sequence(parser)?,
         "drop" if matches!(parser.peek(), "table" | "index") => drop_relations(parser)?,
         verb @ ("create" | "alter" | "drop") => {
             parser.eat("or replace");
@@ -106,6 +107,28 @@ fn option_value(parser: &mut Parser<'_>) -> Result<String> {
         Some(literal) => Ok(format!("{sign}{literal}")),
         None => Ok(format!("{sign}{}", parser.label()?)),
     }
+}
+
+fn alter_sequence(parser: &mut Parser<'_>) -> Result<Statement> {
+    let if_exists = parser.eat("if exists");
+    let name = relation_name(parser)?;
+    if parser.eat("restart") {
+        let next = restart_value(parser)?;
+        if parser.token().is_none() {
+            return Ok(Statement::RestartSequence { name, if_exists, next });
+        }
+    }
+    Err(parser.unsupported("ALTER SEQUENCE with an action other than RESTART"))
+}
+
+fn restart_value(parser: &mut Parser<'_>) -> Result<Option<i64>> {
+    let is_required = parser.eat("with");
+    let sign = ["-", "+"].into_iter().find(|sign| parser.eat(sign)).unwrap_or_default();
+    let Some(digits) = parser.take(TokenKind::Number) else {
+        return if is_required || !sign.is_empty() { Err(parser.unexpected()) } else { Ok(None) };
+    };
+    let number = format!("{sign}{digits}");
+    number.parse().map(Some).map_err(|_| Error::invalid_text(Type::INT8, &number))
 }
 
 fn create_index(parser: &mut Parser<'_>) -> Result<CreateIndex> {

@@ -1,6 +1,7 @@
 //! The contract between an interface that receives statements and their executor.
 
 use std::pin::Pin;
+use std::time::Duration;
 
 use breccia_postgres_values::{Error, Result, SqlState, Value};
 
@@ -35,6 +36,8 @@ pub struct WriteOptions {
     pub is_non_atomic: bool,
     /// Whether every write takes its general form, so that tests can compare the two.
     pub skips_short_paths: bool,
+    /// The limit on each wait for locks.
+    pub lock_timeout: Option<Duration>,
 }
 
 /// The ways in which a write ends without an error.

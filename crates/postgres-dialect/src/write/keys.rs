@@ -8,11 +8,11 @@ use breccia_types::limits::KEY_BYTES_MAX;
 use bytes::Bytes;
 
 use super::compiler::is_invariant;
-use super::row_width;
+use super::{Insert, Operation, row_width};
 use crate::tree::{Expr, ExprKind};
 use crate::{Scope, UserTable, evaluate};
 
-/// The key that a filter names.
+/// The key that a filter or an inserted row names.
 #[derive(Debug)]
 pub struct GivenKey {
     pub(super) values: Vec<Expr>,
@@ -28,6 +28,29 @@ struct Test<'a> {
 }
 
 impl GivenKey {
+    /// Returns the only key that a write names, if its text and parameters determine that key.
+    /// The form of the plan must not count, because a schema change can alter it before a retry.
+    pub(crate) fn fixed(table: &UserTable, operation: &Operation) -> Option<Self> {
+        let key = match operation {
+            Operation::Insert(insert) => Self::inserted(insert),
+            Operation::Modify(modify) => Self::extract(table, &mut modify.change.conditions()),
+        };
+        key.filter(|key| !key.values.iter().any(|value| value.contains(&may_vary)))
+    }
+
+    fn inserted(insert: &Insert) -> Option<Self> {
+        let [cells] = insert.rows.as_slice() else { return None };
+        let layout = &insert.layout;
+        if insert.query.is_some() || matches!(layout.schema.change, Some(Change::Convert)) {
+            return None;
+        }
+        let codec = KeyCodec::new(&layout.schema);
+        let cell =
+            |column: &usize| cells.get(layout.given.iter().position(|it| it == column)?)?.clone();
+        let values: Vec<Expr> = codec.positions().iter().map(cell).collect::<Option<_>>()?;
+        (!values.is_empty()).then_some(Self { values, codec: Some(codec) })
+    }
+
     /// Removes the conditions that determine a whole key.
     pub(super) fn extract(table: &UserTable, conditions: &mut Vec<&Expr>) -> Option<Self> {
         let mut take = |column: usize| {
@@ -57,6 +80,13 @@ impl GivenKey {
             (None, _) => None,
         })
     }
+}
+
+/// Even a constant date can differ in a retry, because it may be spelled `today`.
+fn may_vary(expr: &Expr) -> bool {
+    let is_plain = expr.ty.is_integer() || expr.ty == Type::UUID || expr.ty.category() == 'S';
+    !is_plain
+        || !matches!(expr.kind, ExprKind::Constant(_) | ExprKind::Parameter(_) | ExprKind::Cast(_))
 }
 
 /// Returns a range with every key for which the conditions hold. Their constants must be folded.

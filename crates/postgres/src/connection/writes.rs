@@ -21,7 +21,6 @@ use super::portals::Started;
 use crate::backend::Change;
 use crate::execution::{Completed, Execution, Running, stop};
 use crate::interrupts::{Activity, canceling};
-use crate::limits::LOCK_TIMEOUT_MIN;
 use crate::portal::{Portal, Rows};
 use crate::prepared::Prepared;
 use crate::request::Phase;
@@ -135,11 +134,6 @@ impl Connection<'_> {
                 .with_hint(
                     "Omit BEGIN, or turn on autocommit in the driver. Each statement is atomic.",
                 ));
-        }
-        if self.settings.values().lock_timeout.is_some_and(|it| it < LOCK_TIMEOUT_MIN) {
-            let feature = format!("{verb} with a lock_timeout below {LOCK_TIMEOUT_MIN:?}");
-            let hint = "Run: set lock_timeout = 0. Waits for locks are always limited.";
-            return Err(Error::unsupported(feature).with_hint(hint));
         }
         if self.transaction().committed_writes == 1 && !self.settings.values().write.is_non_atomic {
             let message = "writes that are sent together commit one by one, not as a transaction";

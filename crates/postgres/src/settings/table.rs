@@ -59,7 +59,7 @@ pub(super) const DEFINITIONS: &[Definition] = &[
     define("lc_monetary", "C", Fixed(&Text), "The locale of currency symbols."),
     define("lc_numeric", "C", Fixed(&Text), "The locale of formatted numbers."),
     define("lc_time", "C", Fixed(&Text), "The locale of formatted dates."),
-    define("lock_timeout", "0", TIME, "Writes need 0 or at least 30s. Reads ignore it."),
+    define("lock_timeout", "0", TIME, "Limits each wait of a write for locks."),
     define("max_identifier_length", "63", ReadOnly(&COUNT), "The size of a name, in bytes."),
     define("max_index_keys", "32", ReadOnly(&COUNT), "An upper bound on an index's columns."),
     define("max_parallel_workers_per_gather", "2", COUNT, IGNORED),

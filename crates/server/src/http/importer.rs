@@ -59,13 +59,15 @@ struct EndedBatch {
     written: Result<ImportOutcome, RequestError>,
 }
 
-/// How an import treats the rows that its table already has.
+/// How an import treats its rows, and those that its table already has.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct ImportOptions {
     /// Whether a service's table may have rows.
     pub(crate) may_overwrite: bool,
     /// Whether only the rows whose keys are absent are written.
     pub(crate) if_absent: bool,
+    /// Whether the rows were written as JSON, so that no string is the text of a CSV field.
+    pub(crate) is_json: bool,
     /// For a direct import, the time until which it may write to the shards that this node leads.
     pub(crate) lease: Option<Instant>,
 }
@@ -140,7 +142,7 @@ impl Importer {
             service = Some(node.audited(action, starting.boxed()).await?);
         }
         Ok(Self {
-            typed: TypedImport::start(&node, &table),
+            typed: TypedImport::start(&node, &table, options.is_json),
             destination: Arc::new(Destination {
                 node,
                 table,
@@ -264,6 +266,9 @@ impl Importer {
         self.start_round().await?;
         while let Some(ended) = self.writing.next().await {
             self.end_batch(ended).await?;
+        }
+        if let Some(typed) = self.typed.take() {
+            typed.finish().await;
         }
         self.summary.returned.sort_unstable();
         Ok(self.summary)

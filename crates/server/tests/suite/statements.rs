@@ -77,3 +77,14 @@ async fn the_client_repeats_cancels_and_lists_statements() -> anyhow::Result<()>
     assert_eq!(server.get("/v1/passes").await.ok()["passes"][0]["rows_changed"], 2);
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rest_import_does_not_turn_a_json_string_into_a_number() {
+    let server = Running::start().await;
+    server.post(PATH, &json!({ "sql": "create table t (j jsonb)" })).await.ok();
+    let lines = ["1", "\"1\""].map(|it| json!({ "value": { "j": it } }).to_string()).join("\n");
+    let ndjson = [("content-type", "application/x-ndjson")];
+    server.send("POST", "/v1/tables/t/import", &ndjson, lines.as_bytes()).await.ok();
+    let delete = json!({ "sql": r#"delete from t where j = '"1"'"# });
+    assert_eq!(server.post(PATH, &delete).await.ok()["count"], 2);
+}

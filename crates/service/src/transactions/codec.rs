@@ -1,7 +1,9 @@
 //! The byte format of the transaction service's commands and replies.
 //!
 //! Each consists of a version byte, a tag, and its fields in the order of their declaration. A
-//! command that needs typed tables has a marker before its tag.
+//! command that needs typed tables has a marker before its tag, which a lock timeout may follow.
+
+use std::time::Duration;
 
 use breccia_types::kv::KvWrite;
 use breccia_types::table::TableRef;
@@ -33,6 +35,7 @@ const RESOLVE: u8 = 3;
 const FINISH: u8 = 4;
 const SETTLE: u8 = 5;
 const TYPED: u8 = 6;
+const LOCK_TIMEOUT: u8 = 7;
 
 const CHECK: u8 = 1;
 const WRITE: u8 = 2;
@@ -112,6 +115,28 @@ pub(crate) const fn level_of(payload: &[u8]) -> Level {
     if matches!(payload, [VERSION, TYPED, ..]) { Level::TYPED_TABLES } else { Level::TRANSACTIONS }
 }
 
+/// Limits how long the leader lets a command with edits wait for locks. An earlier deadline would
+/// also limit its replication, and so leave its outcome unknown.
+#[must_use]
+pub fn with_lock_timeout(mut command: Command, timeout: Option<Duration>) -> Command {
+    if let Some(timeout) = timeout
+        && let Some(rest) = command.payload.strip_prefix(&[VERSION, TYPED])
+    {
+        let millis = u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX).to_be_bytes();
+        command.payload =
+            [[VERSION, TYPED, LOCK_TIMEOUT].as_slice(), &millis, rest].concat().into();
+    }
+    command
+}
+
+/// Returns the limit that [`with_lock_timeout`] has set.
+#[must_use]
+pub fn lock_timeout_of(command: &Command) -> Option<Duration> {
+    let millis =
+        command.payload.strip_prefix(&[VERSION, TYPED, LOCK_TIMEOUT])?.first_chunk::<4>()?;
+    Some(Duration::from_millis(u32::from_be_bytes(*millis).into()))
+}
+
 impl Request {
     /// Returns the command for a shard's log.
     #[must_use]
@@ -167,7 +192,11 @@ impl Request {
     pub fn decode(bytes: Bytes) -> Result<Self, DecodeError> {
         let mut from = Reader::versioned(bytes, VERSION)?;
         let first = from.take_u8()?;
-        let tag = if first == TYPED { from.take_u8()? } else { first };
+        let mut tag = if first == TYPED { from.take_u8()? } else { first };
+        if first == TYPED && tag == LOCK_TIMEOUT {
+            from.take_array::<4>()?;
+            tag = from.take_u8()?;
+        }
         let request = match tag {
             PREPARE => Self::Prepare(Prepare {
                 attempt: Attempt::take(&mut from)?,

@@ -19,6 +19,7 @@ pub struct RowCompleter {
     /// A row in which only the key's columns are set.
     key_values: Vec<Value>,
     text: String,
+    is_json: bool,
 }
 
 /// A row as it is stored.
@@ -42,9 +43,9 @@ pub struct IdentityValue {
 }
 
 impl RowCompleter {
-    /// Creates a completer.
+    /// Creates a completer. Unless `is_json`, a string in a JSON column is parsed if possible.
     #[must_use]
-    pub fn new(schema: Arc<Schema>) -> Self {
+    pub fn new(schema: Arc<Schema>, is_json: bool) -> Self {
         Self {
             names: names(&schema),
             keys: KeyCodec::new(&schema),
@@ -52,6 +53,7 @@ impl RowCompleter {
             buffers: Buffers::default(),
             key_values: vec![Value::Null; schema.columns.len()],
             text: String::new(),
+            is_json,
             schema,
         }
     }
@@ -89,7 +91,7 @@ impl RowCompleter {
         identities: &[IdentityValue],
         now: Timestamp,
     ) -> Result<CompleteRow> {
-        let Self { schema, names, keys, encoder, buffers, key_values, text } = self;
+        let Self { schema, names, keys, encoder, buffers, key_values, text, is_json } = self;
         let members = Members::scan(schema, names, row, buffers)?;
         text.clear();
         encoder.encode_with(text, |position, column, out| {
@@ -97,6 +99,7 @@ impl RowCompleter {
             let identity = identities.iter().find(|it| it.position == position);
             match (identity.and_then(|it| it.value), members.get(position)) {
                 (Some(number), _) => column.encode(&Value::Int(number), out)?,
+                (None, Some(json)) if *is_json => column.encode_imported_json(json, out)?,
                 (None, Some(json)) => column.encode_imported(json, out)?,
                 (None, None) => column.encode_default(now, out)?,
             }

@@ -60,7 +60,10 @@ impl Statements {
         self.node.set_feed(table, retention).await.map_err(rejected_or_unknown)
     }
 
-    async fn table_to_alter(&self, described: &UserTable) -> Result<Arc<Table>, Failure> {
+    pub(super) async fn table_to_alter(
+        &self,
+        described: &UserTable,
+    ) -> Result<Arc<Table>, Failure> {
         self.node.check_right_on(Right::Manage, &described.name)?;
         let table = self.node.table_now(&described.name).await?;
         if table.id.get() != described.id || self.node.schema_of(table.id) != described.schema {

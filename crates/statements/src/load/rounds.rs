@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use breccia_node::route::slot_of;
-use breccia_node::{StatementId, TableStep};
+use breccia_node::{RequestContext, StatementId, TableStep};
 use breccia_postgres_values::{Error, SqlState};
 use breccia_types::edit::{Action, Edit, Edited, IfAbsent, IfPresent, Report};
 use breccia_types::transaction::Step;
-use breccia_types::{Partition, RequestError, RequestId, ShardId};
+use breccia_types::{RequestError, RequestId, ShardId};
 use futures::stream::{self, StreamExt};
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::{Instant, sleep};
@@ -31,7 +31,6 @@ const PARTS_MAX: usize = 32;
 /// How long a part is retried while its shard is busy or has no leader.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
-const ID_DRAWS_MAX: usize = 10_000;
 const NOTICE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The rows that have certainly been written, and the reason why others have not.
@@ -62,7 +61,10 @@ impl Destination {
         let mut noticed_at = Instant::now();
         while progress.error.is_none() {
             if let Some(round) = next.take() {
-                rounds.spawn(self.clone().write_round(round, request.cancel.clone()));
+                let context =
+                    RequestContext::default().with_lock_timeout(request.options.lock_timeout);
+                let writing = self.clone().write_round(round, request.cancel.clone());
+                rounds.spawn(context.scope(writing));
             }
             if source.has_ended() {
                 break;
@@ -127,7 +129,9 @@ impl Destination {
         if cancel.is_cancelled() {
             return Err(canceled());
         }
-        let id = rows.first().map(|first| self.id_beside(&first.row.key));
+        // The id keeps a retry from mistaking its own rows for duplicates.
+        let id = StatementId::new(RequestId::new(rand::random()), &[]);
+        let id = rows.first().map(|first| id.beside(&self.table, &first.row.key));
         let deadline = Instant::now() + RETRY_TIMEOUT;
         let mut doubt = None;
         loop {
@@ -135,7 +139,8 @@ impl Destination {
                 return Ok(rows.len() as u64);
             };
             match &error {
-                Busy { .. } | LockTimeout { .. } | ShardUnavailable { .. } => {}
+                Busy { .. } | ShardUnavailable { .. } => {}
+                LockTimeout { .. } if RequestContext::current().lock_timeout().is_none() => {}
                 OutcomeUnknown { .. } | DeadlineExceeded => doubt = Some(error.clone()),
                 _ => return Err(self.failure(doubt.unwrap_or(error), rows)),
             }
@@ -144,17 +149,6 @@ impl Destination {
             }
             sleep(RETRY_PAUSE).await;
         }
-    }
-
-    /// Draws an id whose home is the shard of a key. The id keeps a retry from mistaking its own
-    /// rows for duplicates, and a home elsewhere would cost a second phase.
-    fn id_beside(&self, key: &[u8]) -> StatementId {
-        let placement = self.node.placement();
-        let shard = placement.shard_of(slot_of(self.table.options.partition, key));
-        let id = (0..ID_DRAWS_MAX)
-            .map(|_| rand::random::<[u8; 16]>())
-            .find(|id| placement.shard_of(slot_of(Partition::WholeKey, id)) == shard);
-        StatementId::new(RequestId::new(id.unwrap_or_else(rand::random)), &[])
     }
 
     /// Inserts rows in one transaction.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use breccia_node::passes::{BulkEdit, PassId, PassRange, PassStatus, Started};
+use breccia_node::passes::{BulkEdit, PassEnd, PassId, PassRange, PassStatus, Started};
 use breccia_postgres_dialect::write::{
     Insert, Modify, Operation, Outcome, Pass, PassWork, Write, Written,
 };
@@ -13,9 +13,10 @@ use breccia_types::RequestError;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::{StreamExt, TryStreamExt};
+use tokio::time::Instant;
 
 use super::{Execution, revision};
-use crate::errors::{error_of, unknown_outcome};
+use crate::errors::{error_of, lock_timeout, unknown_outcome};
 use crate::load::Load;
 use crate::{Request, Statements};
 
@@ -102,31 +103,52 @@ pub(super) async fn bind(
 
 impl Statements {
     /// Reports the progress of a pass until it ends, and returns the number of changed rows. If the
-    /// statement is canceled, so is the pass.
+    /// statement is canceled or exceeds its lock timeout, the pass is canceled.
     pub(crate) async fn await_pass(&self, id: PassId, request: Request<'_>) -> Result<u64> {
         let passes = self.node.passes();
         let lost = |error: RequestError| {
             let hint = format!("`breccia sql --passes` shows whether pass {id} is still running.");
             unknown_outcome(error).with_hint(hint)
         };
+        let limit = request.options.lock_timeout.unwrap_or(Duration::MAX);
+        let interval = limit.clamp(PROGRESS_INTERVAL / 3, PROGRESS_INTERVAL);
+        let mut unblocked_at = Instant::now();
+        let mut has_timed_out = false;
         let mut is_stopping = false;
         loop {
             let status = tokio::select! {
-                status = passes.wait(id, PROGRESS_INTERVAL) => Some(status.map_err(lost)?),
+                status = passes.wait(id, interval) => Some(status.map_err(lost)?),
                 () = request.cancel.cancelled(), if !is_stopping => None,
             };
-            match status {
-                Some(status) if status.end.is_some() => {
-                    return status.error().map_or(Ok(status.rows_changed), Err);
+            if let Some(status) = status {
+                if status.end.is_some() {
+                    return result_of(&status, has_timed_out);
                 }
-                Some(status) => request.host.notice(progress(&status)),
-                None => {
-                    passes.cancel(id).await.map_err(lost)?;
-                    is_stopping = true;
+                request.host.notice(progress(&status));
+                if !status.waits_for_lock() {
+                    unblocked_at = Instant::now();
+                    continue;
                 }
+                if is_stopping || unblocked_at.elapsed() < limit {
+                    continue;
+                }
+                has_timed_out = true;
             }
+            passes.cancel(id).await.map_err(lost)?;
+            is_stopping = true;
         }
     }
+}
+
+fn result_of(status: &PassStatus, has_timed_out: bool) -> Result<u64> {
+    let Some(error) = status.error() else { return Ok(status.rows_changed) };
+    if !has_timed_out || status.end != Some(PassEnd::Canceled) {
+        return Err(error);
+    }
+    let timeout = lock_timeout();
+    // Tools repeat a statement after 55P03, which would change rows twice.
+    let state = if status.rows_changed == 0 { timeout.state() } else { error.state() };
+    Err(Error::new(state, timeout.message()).with_detail(error.detail().unwrap_or_default()))
 }
 
 fn progress(status: &PassStatus) -> Error {

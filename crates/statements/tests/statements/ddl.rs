@@ -89,6 +89,28 @@ async fn truncate_keeps_the_definition_and_restarts_identities_on_request() {
 }
 
 #[tokio::test]
+async fn a_restart_moves_an_identity_past_explicit_values() {
+    let lines = "create table t (id serial primary key, g int2 generated always as identity)
+        insert into t (id) values (1), (2)
+        insert into t default values => error 23505
+        alter sequence t_id_seq restart with 3 => ALTER SEQUENCE
+        alter table t alter column g restart 70 => ALTER TABLE
+        insert into t default values returning * => 3|70; INSERT 0 1
+        alter table t alter g restart
+        alter table t alter id restart with 9 => error 55000
+        alter table t alter x restart => error 42703
+        alter table t alter g restart with 0 => error 22023
+        alter table t alter g restart with 40000 => error 22023
+        alter table t alter g restart with 9, add n int => error 0A000
+        alter sequence t_id_seq restart with 9 cycle => error 0A000
+        alter sequence t restart => error 42809
+        alter sequence x restart => error 42P01
+        alter sequence if exists x restart
+        insert into t default values returning * => 4|1; INSERT 0 1";
+    script(&Client::new(&node().await), lines).await;
+}
+
+#[tokio::test]
 async fn a_table_is_converted_only_if_its_rows_fit() {
     let client = Client::new(&node().await);
     let column = Column { name: "n".to_owned(), column_type: ColumnType::Integer, nullable: true };

@@ -1,6 +1,7 @@
 //! Statements beside other features. `docs/internals/typed-interactions.md` lists the rules.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use breccia_node::Credentials;
 use breccia_postgres_values::Error;
@@ -57,6 +58,29 @@ async fn a_canceled_update_reports_its_rows_and_a_canceled_check_leaves_no_const
         error.detail().unwrap().starts_with(&format!("{changed} rows were changed")),
         "{error:?}"
     );
+}
+
+#[tokio::test]
+async fn a_lock_timeout_ends_waits_for_locks_and_nothing_else() {
+    let node = node().await;
+    let mut client = Client::new(&node);
+    script(&client, "create table t as select 0 as n from generate_series(1, 20)").await;
+    node.transactions().pause_resolver(true);
+    let table = node.table("t").await.unwrap();
+    let keys = keys_apart(&node, &table, "key");
+    node.write(&table, table.put(keys[1].clone(), r#"{"n":0}"#.into()), None).await.unwrap();
+    let held = Phased::prepare(&node, transfer(&[Arc::clone(&table), table], &keys, 5)).await;
+    client.options.lock_timeout = Some(Duration::from_millis(1));
+    let locked = String::from_utf8_lossy(&keys[1]);
+    let lines = format!(
+        "update t set n = 1 where _key = '{locked}' => error 55P03
+        update t set n = 1 => error 55P03
+        alter table t add check (n < 9) => error 55P03"
+    );
+    script(&client, &lines).await;
+    assert!(node.transactions().metrics().lock_wait_time < Duration::from_secs(2));
+    held.commit().await;
+    script(&client, "update t set n = 9 where n = 0 => UPDATE 20").await;
 }
 
 #[tokio::test]

@@ -5,6 +5,7 @@ use std::time::Duration;
 use breccia_node::Credentials;
 use breccia_postgres_dialect::write::{Outcome, WriteOptions};
 use breccia_postgres_values::{Type, Value};
+use breccia_testkit::waiting::wait_until;
 use breccia_types::kv::{Expiry, KvWrite};
 use breccia_types::{
     AccessMode, Column, ColumnType, Grant, RequestId, Right, TableKind, TableOptions,
@@ -18,7 +19,8 @@ use crate::cluster::{Client, cluster, node};
 /// The answers of PostgreSQL 18 to these statements, in this order.
 const ANSWERS: &str = include_str!("writes.txt");
 
-const SHORT: WriteOptions = WriteOptions { is_non_atomic: false, skips_short_paths: false };
+const SHORT: WriteOptions =
+    WriteOptions { is_non_atomic: false, skips_short_paths: false, lock_timeout: None };
 const GENERAL: WriteOptions = WriteOptions { skips_short_paths: true, ..SHORT };
 const NON_ATOMIC: WriteOptions = WriteOptions { is_non_atomic: true, ..SHORT };
 
@@ -155,6 +157,52 @@ async fn a_retry_returns_the_first_result_although_it_finds_other_rows() {
         let sql = "update t set n = n + 1 returning old.n";
         expect(&client, &[[sql, "2; UPDATE 1"], [sql, "error 40003"], ["select n from t", "3"]])
             .await;
+    }
+}
+
+/// Each recent one has left a marker.
+async fn commits_across_shards(client: &Client) -> u64 {
+    let transactions = client.node.transactions();
+    wait_until("all commits are settled", async || transactions.metrics().decisions == 0).await;
+    transactions.markers(1_000)
+}
+
+#[tokio::test]
+async fn a_write_of_a_fixed_key_needs_no_second_phase_for_its_request_id() {
+    let mut client = filled(SHORT).await;
+    let before = commits_across_shards(&client).await;
+    let increments = [
+        ["update t set n = n + 1 where id = 1", "UPDATE 1"],
+        ["insert into t values (1) on conflict (id) do update set n = t.n + 1", "INSERT 0 1"],
+    ];
+    for (id, case) in (1_u8..).zip(increments.repeat(8)) {
+        client.request_id = Some(RequestId::new([id; 16]));
+        expect(&client, &[case, case]).await;
+    }
+    assert!(commits_across_shards(&client).await <= before);
+    expect(&client, &[["select sum(n) from t", "16"]]).await;
+    let host = client.host().await;
+    for sql in [
+        "insert into t values (1), (2)",
+        "insert into t (n) values (1)",
+        "delete from t where id = pg_backend_pid()",
+        "delete from t where _key = $1::date::text",
+    ] {
+        assert!(host.analyze(sql).unwrap().fixed_key.is_none(), "{sql}");
+    }
+}
+
+#[tokio::test]
+async fn a_retry_finds_its_result_after_the_table_has_got_a_primary_key() {
+    let owner = Client::new(&node().await);
+    let mut client = owner.clone();
+    for change in ["create table t as select 1 id, 0 n", "alter table t add primary key (id)"] {
+        owner.run(change).await.unwrap();
+        for id in 1..=8 {
+            client.request_id = Some(RequestId::new([id; 16]));
+            let answer = client.answer("update t set n = n + 1 where id = 1 returning n").await;
+            assert_eq!(answer, format!("{id}; UPDATE 1"));
+        }
     }
 }
 

@@ -57,6 +57,7 @@ impl Node {
                 identity,
                 former_homes: Vec::new(),
                 timeout,
+                lock_timeout: None,
             }
         });
         statements::plan(&self.world(), call, &mut transaction);

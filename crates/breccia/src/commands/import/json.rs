@@ -18,7 +18,7 @@ use super::inference::Members;
 use super::keys::{Keys, Spelling};
 use super::lines::{Line, Lines, Numbered};
 use super::local_days::Days;
-use super::schema::{Rules, Schema};
+use super::schema::{Rules, Schema, quote_strings};
 use super::source::Text;
 use super::table::RowForm;
 use crate::exit::Failure;
@@ -37,6 +37,7 @@ struct Documents {
     members: Members,
     /// The names of the columns that the table has a type for.
     known: HashSet<String>,
+    json_columns: Vec<String>,
     notes: Vec<String>,
     spelling: Spelling,
 }
@@ -98,7 +99,8 @@ pub(super) fn open(
     let (rules, notes) = rules_of(&objects, keys.as_ref(), schema);
     let known = schema.columns.iter().map(|column| column.name.clone()).collect();
     let (members, spelling) = (Members::with_rules(rules), Spelling::default());
-    Ok(Box::new(Documents { lines, keys, kind, members, known, notes, spelling }))
+    let json_columns = schema.json_columns.clone();
+    Ok(Box::new(Documents { lines, keys, kind, members, known, json_columns, notes, spelling }))
 }
 
 /// Returns the rules for a file that starts with these objects, and notes on its new columns.
@@ -162,8 +164,11 @@ impl Rows for Documents {
                     other_spelling(&object, &line, name, fitted.is_some())
                 });
                 self.members.observe(&object);
-                let content =
-                    Content::Value(fitted.unwrap_or_else(|| Bytes::copy_from_slice(json)));
+                let mut value = fitted.unwrap_or_else(|| Bytes::copy_from_slice(json));
+                if self.json_columns.iter().any(|it| object.get(it).is_some_and(Value::is_string)) {
+                    value = quote_strings(&value, &self.json_columns)?;
+                }
+                let content = Content::Value(value);
                 Ok(ExportedRow { key, content, version, expires_at: None })
             }),
         };

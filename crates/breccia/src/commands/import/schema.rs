@@ -38,6 +38,8 @@ pub(super) struct Schema {
     pub(super) is_export: bool,
     /// Whether the table has a schema, so that it cannot get new columns.
     pub(super) is_typed: bool,
+    /// The `json` and `jsonb` columns of a typed table.
+    pub(super) json_columns: Vec<String>,
     /// The keys for a file that is not an export, if the node derives or generates the stored ones.
     pub(super) primary_key: Option<Keys>,
 }
@@ -228,6 +230,24 @@ impl Rules {
     pub(super) fn notes(&self) -> Vec<String> {
         self.0.iter().flat_map(Rule::notes).collect()
     }
+}
+
+/// Quotes the strings in these members a second time, because the node parses their content.
+pub(super) fn quote_strings(json: &[u8], names: &[String]) -> Result<Bytes, String> {
+    let mut parser = serde_json::Deserializer::from_slice(json);
+    let spans = parser.deserialize_map(Spans(json)).map_err(|error| error.to_string())?;
+    let mut text = Vec::new();
+    let mut copied = 0;
+    for (name, span) in spans {
+        let member = json.get(span.clone()).unwrap_or_default();
+        if member.starts_with(b"\"") && names.contains(&name) {
+            text.extend_from_slice(json.get(copied..span.start).unwrap_or_default());
+            text.extend(Value::from(String::from_utf8_lossy(member)).to_string().bytes());
+            copied = span.end;
+        }
+    }
+    text.extend_from_slice(json.get(copied..).unwrap_or_default());
+    Ok(text.into())
 }
 
 /// Finds the name of each member of an object, and the position of its value in this text.

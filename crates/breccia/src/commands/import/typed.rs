@@ -21,6 +21,9 @@ impl Import {
             Schema { is_typed: true, is_export: false, ..self.schema(options.columns.clone()) };
         for (column, declared) in schema.columns.iter_mut().zip(&typed.columns) {
             let is_string = declared.sql_type == "text" || declared.sql_type.contains("char");
+            if matches!(declared.sql_type.as_str(), "json" | "jsonb") {
+                schema.json_columns.push(column.name.clone());
+            }
             if column.column_type == ColumnType::Json {
                 // The node parses the text of a field, as for the other types that only it knows.
                 column.column_type = ColumnType::Text;

@@ -74,3 +74,14 @@ fn an_export_in_each_format_restores_a_typed_table() {
     let violation = node.run(&["put", "t", "d/4", r#"{"key":"d","id":4,"r":"high"}"#]);
     assert!(violation.err.contains("22P02"), "{violation:?}");
 }
+
+#[test]
+fn a_json_column_keeps_the_strings_of_ndjson_and_parses_the_fields_of_csv() {
+    let (_folder, node) = Node::alone();
+    write(&node, "create table t (id serial primary key, j jsonb, expected text)");
+    let values = [json!("1"), json!(1), json!("null"), json!("{}"), json!("\"a\""), json!("a")];
+    let lines = values.map(|it| json!({ "j": it, "expected": it.to_string() }).to_string());
+    node.run_with(&["import", "t", "-", "--format", "ndjson"], lines.join("\n").as_bytes()).ok();
+    node.run_with(&["import", "t", "-", "--format", "csv"], b"j,expected\n[1],[1]\n").ok();
+    assert_eq!(write(&node, "delete from t where j = expected::jsonb").trim(), "DELETE 7");
+}

@@ -2,7 +2,7 @@
 
 use breccia_replication::{Proposal, ProposeError, ShardConsensus};
 use breccia_service::Services;
-use breccia_service::transactions::{Claim, Reply, Request, SERVICE_ID};
+use breccia_service::transactions::{Claim, Reply, Request, SERVICE_ID, lock_timeout_of};
 use breccia_types::{Command, NodeClock, Outcome};
 use futures::future::{BoxFuture, Either, FutureExt, TryFutureExt, ready};
 use tokio::time::Instant;
@@ -88,7 +88,8 @@ impl LocalShard {
             _ => return self.propose_now(commands),
         };
         let needs = Needs { kind, claims: request.claims().collect() };
-        self.enqueue(needs, commands, request.waits(), deadline)
+        let limit = commands.first().and_then(lock_timeout_of).map(|it| Instant::now() + it);
+        self.enqueue(needs, commands, request.waits(), deadline.into_iter().chain(limit).min())
     }
 
     fn uses_dropped_table(&self, request: &Request) -> bool {

@@ -3,7 +3,7 @@
 use breccia_postgres_values::{Error, Result};
 
 use super::tree::{Clause, Constraint, Rule, TableOption};
-use super::{columns, drop_behavior, option, reject};
+use super::{columns, drop_behavior, option, reject, restart_value};
 use crate::syntax::Parser;
 
 const OTHER_TABLE_ACTIONS: &str = "alter constraint,attach partition,cluster on,detach partition,\
@@ -12,7 +12,7 @@ const OTHER_TABLE_ACTIONS: &str = "alter constraint,attach partition,cluster on,
     set unlogged,set without,validate constraint";
 
 const OTHER_COLUMN_ACTIONS: &str = "add generated,drop expression,drop identity,options,reset,\
-    restart,set compression,set expression,set generated,set statistics,set storage,set";
+    set compression,set expression,set generated,set statistics,set storage,set";
 
 pub(super) fn element(parser: &mut Parser<'_>) -> Result<Clause> {
     reject(parser, "create table", "like")?;
@@ -94,6 +94,10 @@ fn column_change(parser: &mut Parser<'_>) -> Result<Clause> {
         Ok(Clause::AddConstraint(Constraint { name: None, rule: Rule::NotNull(column) }))
     } else if parser.eat("drop not null") {
         Ok(Clause::DropNotNull { column })
+    } else if parser.eat("restart") {
+        let next = restart_value(parser)?;
+        reject(parser, "alter column", "set")?;
+        Ok(Clause::Restart { column, next })
     } else {
         reject(parser, "alter column", OTHER_COLUMN_ACTIONS)?;
         Err(parser.unexpected())

@@ -9,6 +9,7 @@ use crate::syntax::ast::{Name, Node, TypeName};
 pub(crate) enum Statement {
     CreateTable(CreateTable),
     AlterTable { name: Name, if_exists: bool, clauses: Vec<Clause> },
+    RestartSequence { name: Name, if_exists: bool, next: Option<i64> },
     DropTables { names: Vec<Name>, if_exists: bool },
     Truncate { names: Vec<Name>, restarts_identities: bool },
     CreateIndex(CreateIndex),
@@ -65,6 +66,7 @@ pub(crate) enum Clause {
     Retype { column: String, ty: Box<TypeName>, using: Option<Node> },
     SetDefault { column: String, default: Option<Node> },
     DropNotNull { column: String },
+    Restart { column: String, next: Option<i64> },
     AddConstraint(Constraint),
     DropConstraint { name: String, if_exists: bool },
     RenameConstraint { from: String, to: String },

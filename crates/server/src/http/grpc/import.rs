@@ -89,7 +89,12 @@ async fn run(
     if let Some(id) = table_id.filter(|id| *id != table.id) {
         return Err(refuse(RequestError::TableDropped { id }));
     }
-    let options = ImportOptions { may_overwrite, if_absent, lease: is_direct.then_some(lease) };
+    let options = ImportOptions {
+        may_overwrite,
+        if_absent,
+        is_json: false,
+        lease: is_direct.then_some(lease),
+    };
     let importer = Importer::start(&app, Arc::clone(&table), options, body);
     let importer = importer.await.map_err(refuse)?;
     let mut intake = GrpcImport { importer, table, mode, if_absent, is_direct, rows: 0 };

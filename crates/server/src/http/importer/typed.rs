@@ -22,18 +22,22 @@ pub(super) struct TypedImport {
     started_at: Timestamp,
     /// The highest value that rows have supplied for each identity since it was last raised.
     unraised: BTreeMap<ColumnId, i64>,
+    has_raised: bool,
+    is_json: bool,
 }
 
 impl TypedImport {
     /// Returns `None` if the table has no schema.
-    pub(super) fn start(node: &Node, table: &Arc<Table>) -> Option<Self> {
+    pub(super) fn start(node: &Node, table: &Arc<Table>, is_json: bool) -> Option<Self> {
         Some(Self {
-            completer: RowCompleter::new(node.schema_of(table.id)?),
+            completer: RowCompleter::new(node.schema_of(table.id)?, is_json),
             node: node.clone(),
             tables: node.typed_tables(),
             table: Arc::clone(table),
             started_at: node.clock().now(),
             unraised: BTreeMap::new(),
+            has_raised: false,
+            is_json,
         })
     }
 
@@ -44,7 +48,7 @@ impl TypedImport {
     ) -> Result<bool, RequestError> {
         let Some(schema) = self.node.schema_of(self.table.id) else { return Ok(false) };
         if !Arc::ptr_eq(&schema, self.completer.schema()) {
-            self.completer = RowCompleter::new(Arc::clone(&schema));
+            self.completer = RowCompleter::new(Arc::clone(&schema), self.is_json);
         }
         match command {
             RowCommand::Put { key, content: Content::Value(value), .. } => {
@@ -92,10 +96,18 @@ impl TypedImport {
         for (id, highest) in &self.unraised {
             if let Some(column) = schema.column_with_id(*id).filter(|it| it.identity.is_some()) {
                 self.tables.raise_identity(&self.table, &column.name, *highest).await?;
+                self.has_raised = true;
             }
         }
         self.unraised.clear();
         Ok(())
+    }
+
+    /// Waits until no node can generate an identity that a row has supplied.
+    pub(super) async fn finish(self) {
+        if self.has_raised {
+            TypedTables::outwait_leases().await;
+        }
     }
 }
 

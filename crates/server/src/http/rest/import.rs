@@ -110,6 +110,7 @@ pub(super) async fn import(
     let options = ImportOptions {
         may_overwrite: params.overwrite,
         if_absent: params.mode == Mode::IfAbsent,
+        is_json: true,
         lease: None,
     };
     let importer = Importer::start(&app, table, options, body).await?;

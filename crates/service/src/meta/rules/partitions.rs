@@ -2,6 +2,9 @@
 //!
 //! A transaction's request id is stored in the slot of its first row. A switch can move that row to
 //! another slot, so a retry needs the earlier rules to find its outcome.
+//!
+//! A table that gets a primary key is recorded with its unchanged rule, because the results of
+//! statements on one key move from the slot of their request id to that of the key.
 
 use std::time::Duration;
 

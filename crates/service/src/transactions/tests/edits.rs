@@ -244,6 +244,11 @@ fn edits_and_their_replies_have_a_stable_format_and_need_their_feature_level() {
             "010602 A 01 0000000000000007 05 04 10 0132 0000000000",
         ),
     ] {
+        let timeout = Some(std::time::Duration::from_millis(258));
+        let limited = crate::transactions::with_lock_timeout(request.command(None), timeout);
+        assert_eq!(limited.payload, hex(&fixture.replacen("0106", "01060700000102", 1)));
+        assert_eq!(crate::transactions::lock_timeout_of(&limited), timeout);
+        assert_eq!(Request::decode(limited.payload).as_ref(), Ok(&request));
         assert!(Request::decode(hex(&fixture.replacen("0106", "01", 1))).is_err());
         let fixture = hex(fixture);
         assert_eq!(request.encode(), fixture);

@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use breccia_schema::Schema;
+use breccia_schema::{Key, Schema};
 use breccia_types::table::PREVIOUS_SUFFIX;
 use breccia_types::{Table, TableId, Timestamp};
 use serde::{Deserialize, Serialize};
@@ -215,8 +215,15 @@ impl Changing<'_, '_, '_> {
             self.rules.switch(&record.name, self.now);
             return Ok(MetaReply::Table { table });
         };
+        if self.key_of(live.id)? != self.key_of(id)? {
+            self.rules.former_partitions.record(&live.name, live.options.partition, self.now);
+        }
         self.count_tables(-1)?;
         Ok(MetaReply::Table { table: self.supersede(live, copy)? })
+    }
+
+    fn key_of(&self, table: TableId) -> Result<Option<Key>, MetaError> {
+        Ok(self.records.schema_rule(table)?.map(|rule| rule.schema.key.clone()))
     }
 
     pub(super) fn discard(&mut self, copy: TableId) -> Result<(), MetaError> {

@@ -109,6 +109,9 @@ impl Changing<'_, '_, '_> {
             self.records.put_table(&table);
             self.follow_schema(&table, old, &new)?;
         }
+        if old.is_some_and(|old| matches!(old.change, Some(Change::Convert))) {
+            self.rules.former_partitions.record(&table.name, table.options.partition, self.now);
+        }
         self.prune_counters(table.id, &new)?;
         self.put_schema(&table.name, &table, new.into())?;
         Ok(table)
