@@ -199,10 +199,13 @@ impl ValueFile {
     }
 
     fn read(&self) -> Option<CachedValue> {
-        let mut contents = vec![0; self.file.bytes().try_into().ok()?];
-        File::open(self.file.path()).ok()?.read_exact(&mut contents).ok()?;
-        let (bytes, mut contents) = (contents.len(), Bytes::from(contents));
-        (crc32c::crc32c(&contents) == self.checksum).then_some(())?;
+        let bytes = usize::try_from(self.file.bytes()).ok()?;
+        // Zeroing the buffer first would take a tenth of a scan that reads such files.
+        let mut contents = Vec::with_capacity(bytes);
+        let mut file = File::open(self.file.path()).ok()?.take(self.file.bytes());
+        file.read_to_end(&mut contents).ok()?;
+        (contents.len() == bytes && crc32c::crc32c(&contents) == self.checksum).then_some(())?;
+        let mut contents = Bytes::from(contents);
         let value = (self.codec.decode)(contents.split_to(self.value_bytes))?;
         let segment = Segment::decode(contents, self.version).ok()?;
         Some(CachedValue { segment, value, bytes, codec: None })
