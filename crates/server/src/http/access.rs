@@ -6,10 +6,9 @@ pub(crate) mod session;
 use std::convert::Infallible;
 use std::sync::Arc;
 
-use axum::extract::{ConnectInfo, FromRequestParts, MatchedPath, Request, State};
+use axum::extract::{ConnectInfo, FromRequestParts, MatchedPath, Request};
 use axum::http::request::Parts;
 use axum::http::{Extensions, HeaderMap, HeaderValue, Method, header};
-use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -96,25 +95,17 @@ pub(crate) async fn sign_in<F: Future<Output = Response>>(
     next(request).await
 }
 
-/// Rejects a user who does not have the route's permission on any table or service.
-pub(crate) async fn permit(
-    State((app, rights)): State<(App, Rights)>,
-    request: Request,
-    next: Next,
-) -> Response {
+/// Rejects a user who does not have a REST route's permission on any table or service, and a
+/// precondition that the route would ignore. Requests for other routes pass.
+pub(crate) fn permit(app: &App, rights: &Rights, request: &Request) -> Result<(), RequestError> {
     let path = request.extensions().get::<MatchedPath>().map(MatchedPath::as_str);
     let method = if request.method() == Method::HEAD { &Method::GET } else { request.method() };
     let is_it = |(of, by, _): &&(&str, Method, _)| Some(*of) == path && by == method;
-    if let Some((_, _, Some(right))) = rights.iter().find(is_it)
-        && let Err(error) = app.of(request.extensions()).node.check_right(*right)
-    {
-        return refuse(&request, error);
+    let Some((route, _, right)) = rights.iter().find(is_it) else { return Ok(()) };
+    if let Some(right) = right {
+        app.of(request.extensions()).node.check_right(*right)?;
     }
-    // This check shares the layer, because each layer allocates for every request.
-    if let Err(error) = check_preconditions(method, path.unwrap_or_default(), request.headers()) {
-        return refuse(&request, error);
-    }
-    next.run(request).await
+    check_preconditions(method, route, request.headers())
 }
 
 /// Builds the gRPC or REST response for a rejected request.

@@ -6,7 +6,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use axum::body::{Body, HttpBody};
 use axum::extract::Request;
 use axum::http::{Extensions, Version};
-use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use breccia_node::Identity;
 use breccia_resources::memory::{Account, MemoryExhausted, REQUEST_COPIES, Reservation};
@@ -186,9 +185,13 @@ impl HeldBody {
 
 /// Reserves memory for a request, and for its body as that arrives. Responds with `busy` if none
 /// becomes available.
-pub(crate) async fn admit(app: &App, request: Request, next: Next) -> Response {
+pub(crate) async fn admit<F: Future<Output = Response>>(
+    app: &App,
+    request: Request,
+    next: impl FnOnce(Request) -> F,
+) -> Response {
     let Some(memory) = request.extensions().get::<RequestMemory>().cloned() else {
-        return next.run(request).await;
+        return next(request).await;
     };
     if request.extensions().get::<Identity>().is_some() {
         memory.connection().on_signed_in();
@@ -214,11 +217,11 @@ pub(crate) async fn admit(app: &App, request: Request, next: Next) -> Response {
         return busy(error.into());
     }
     if !has_body {
-        return next.run(request).await;
+        return next(request).await;
     }
     let admission = Arc::clone(&app.admission);
     let request = request.map(|body| charge(body, memory.clone(), admission, unread_bytes));
-    let response = next.run(request).await;
+    let response = next(request).await;
     HeldBody(Some(memory)).overload().map_or(response, busy)
 }
 

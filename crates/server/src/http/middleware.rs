@@ -6,18 +6,28 @@ use std::future::ready;
 use axum::extract::{Request, State};
 use axum::middleware::Next;
 use axum::response::Response;
+use futures::future::Either;
 
+use super::access::Rights;
 use super::app::App;
 use super::cors::{self, Origin, Sharing};
 use super::metrics::measure;
 use super::rest::EventSource;
 use super::{access, admission, deadline, rest};
 
-/// Measures a request, renders its errors, enforces its deadline, authenticates it and reserves its
-/// memory.
-pub(super) async fn handle(State(app): State<App>, request: Request, next: Next) -> Response {
+/// Measures a request, renders its errors, enforces its deadline, authenticates it, reserves its
+/// memory and checks its permission.
+pub(super) async fn handle(
+    State((app, rights)): State<(App, Rights)>,
+    request: Request,
+    next: Next,
+) -> Response {
     let app = &app;
-    let admit = |request| admission::admit(app, request, next);
+    let permit = |request: Request| match access::permit(app, &rights, &request) {
+        Ok(()) => Either::Left(next.run(request)),
+        Err(error) => Either::Right(ready(access::refuse(&request, error))),
+    };
+    let admit = |request| admission::admit(app, request, permit);
     let sign_in = |request| access::sign_in(app, request, admit);
     let limit = |request| deadline::enforce(request, sign_in);
     let render = |request| rest::render_problems(request, limit);

@@ -198,7 +198,7 @@ fn router(app: &App) -> Router {
     let routes = grpc::router(app).merge(services::router(app)).merge(rest::router(app.clone()));
     routes
         .merge(console::router())
-        .layer(from_fn_with_state(app.clone(), middleware::handle))
+        .layer(from_fn_with_state((app.clone(), rest::rights()), middleware::handle))
         // Builds the handlers' services once, rather than for each request.
         .with_state(())
 }

@@ -147,7 +147,7 @@ pub(crate) async fn measure<F: Future<Output = Response>>(
     let route = request.extensions().get::<MatchedPath>().map(MatchedPath::as_str);
     let method = match (request.method().as_str(), route) {
         (verb @ ("GET" | "HEAD" | "PUT" | "POST" | "DELETE"), Some(route)) => {
-            Some(format!("{verb} {route}"))
+            Some([verb, route].join(" "))
         }
         _ => None,
     };

@@ -39,8 +39,8 @@ impl<T: DeserializeOwned, S: Send + Sync> FromRequestParts<S> for Params<T> {
     type Rejection = Problem;
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Problem> {
-        let own = own_query(&parts.uri)?;
-        match Query::try_from_uri(&own) {
+        let own = parts.uri.query().map(own_query).transpose()?;
+        match Query::try_from_uri(own.as_ref().unwrap_or(&parts.uri)) {
             Ok(Query(values)) => Ok(Self(values)),
             Err(rejection) => Err(invalid("query", rejection.body_text()).into()),
         }
@@ -48,8 +48,8 @@ impl<T: DeserializeOwned, S: Send + Sync> FromRequestParts<S> for Params<T> {
 }
 
 /// Removes `timeout_ms`, which every route accepts, from the query string.
-fn own_query(uri: &Uri) -> Result<Uri, Problem> {
-    let pairs = uri.query().unwrap_or_default().split('&');
+fn own_query(query: &str) -> Result<Uri, Problem> {
+    let pairs = query.split('&');
     let is_own = |pair: &&str| pair.split('=').next() != Some(TIMEOUT_PARAMETER);
     let own: Vec<&str> = pairs.filter(is_own).filter(|pair| !pair.is_empty()).collect();
     let text = format!("/?{}", own.join("&"));

@@ -43,5 +43,5 @@ pub(crate) use self::events::{EventSource, access_token};
 pub(crate) use self::pages::method_not_allowed;
 pub(crate) use self::preconditions::check_route as check_preconditions;
 pub(crate) use self::problem::{Problem, render_problems};
-pub(crate) use self::route::router;
+pub(crate) use self::route::{rights, router};
 pub(crate) use self::services::{answer as answer_service, watch as watch_service};

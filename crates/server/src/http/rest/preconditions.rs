@@ -1,8 +1,10 @@
 //! Entity tags of rows, and the headers `If-Match` and `If-None-Match` (RFC 9110, section 13).
 
+use std::fmt::Write;
+
 use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
-use axum::http::{HeaderMap, HeaderValue, Method};
+use axum::http::{HeaderMap, HeaderValue, Method, header};
 use breccia_types::RequestError;
 use breccia_types::condition::{Condition, RowPattern, RowState, RowTag};
 
@@ -12,6 +14,7 @@ use super::problem::Problem;
 const IF_MATCH: &str = "If-Match";
 const IF_NONE_MATCH: &str = "If-None-Match";
 const RAW_SUFFIX: &str = "-raw";
+const TAG_DIGITS: usize = 32;
 /// The start of the routes that evaluate preconditions.
 const ROW_ROUTE: &str = "/v1/tables/{table}/rows/{key}";
 /// The routes that change nothing, although their method is `POST`.
@@ -34,19 +37,18 @@ pub(super) enum Representation {
 impl Representation {
     /// Returns the value of the header `ETag`.
     pub(super) fn etag(self, tag: RowTag) -> Option<HeaderValue> {
-        HeaderValue::try_from(format!("\"{}\"", self.opaque_tag(tag))).ok()
-    }
-
-    fn opaque_tag(self, tag: RowTag) -> String {
         let suffix = if self == Self::Raw { RAW_SUFFIX } else { "" };
-        format!("{:032x}{suffix}", u128::from_be_bytes(tag.0))
+        // A string without spare capacity becomes a header without another allocation.
+        let mut etag = String::with_capacity(TAG_DIGITS + suffix.len() + 2);
+        write!(etag, "\"{:0TAG_DIGITS$x}{suffix}\"", u128::from_be_bytes(tag.0)).ok()?;
+        HeaderValue::try_from(etag).ok()
     }
 
     /// Returns `None` for an entity tag that no row has in this representation.
     fn row_tag(self, opaque: &str) -> Option<RowTag> {
         let digits = opaque.strip_suffix(RAW_SUFFIX).unwrap_or(opaque);
         let tag = RowTag(u128::from_str_radix(digits, 16).ok()?.to_be_bytes());
-        (self.opaque_tag(tag) == opaque).then_some(tag)
+        (self.etag(tag)? == format!("\"{opaque}\"")).then_some(tag)
     }
 }
 
@@ -101,10 +103,12 @@ fn condition(
     headers: &HeaderMap,
     representations: &[Representation],
 ) -> Result<Option<Condition>, RequestError> {
+    if !headers.contains_key(header::IF_MATCH) && !headers.contains_key(header::IF_NONE_MATCH) {
+        return Ok(None);
+    }
     let required = pattern(headers, IF_MATCH, representations)?;
     let forbidden = pattern(headers, IF_NONE_MATCH, representations)?;
-    let is_given = required.is_some() || forbidden.is_some();
-    Ok(is_given.then_some(Condition { required, forbidden }))
+    Ok(Some(Condition { required, forbidden }))
 }
 
 /// Parses all lines of a header, which are together either `*` or a list of entity tags.

@@ -3,7 +3,6 @@
 use axum::Router;
 use axum::handler::Handler;
 use axum::http::{HeaderMap, Method};
-use axum::middleware::from_fn_with_state;
 use axum::response::{IntoResponse, Response};
 use axum::routing::MethodRouter;
 use breccia_types::Right::{self, Admin, Manage, Observe, Operate, Read, Write};
@@ -17,7 +16,7 @@ use super::{
 };
 #[cfg(feature = "sql")]
 use super::{sql, statements};
-use crate::http::access::{Rights, permit};
+use crate::http::access::Rights;
 use crate::http::app::App;
 use crate::http::grpc;
 
@@ -183,14 +182,19 @@ fn operator_routes() -> Vec<Route> {
 
 /// Builds the REST router, with a fallback for requests that match no route.
 pub(crate) fn router(app: App) -> Router {
-    let (mut router, mut rights) = (Router::new(), Vec::new());
-    for Route { path, methods, handlers } in routes() {
-        rights.extend(methods.into_iter().map(|(method, needs)| (path, method, needs)));
+    let mut router = Router::new();
+    for Route { path, handlers, .. } in routes() {
         router = router.route(path, handlers);
     }
-    let router =
-        router.route_layer(from_fn_with_state((app.clone(), Rights::from(rights)), permit));
     router.method_not_allowed_fallback(pages::method_not_allowed).fallback(fallback).with_state(app)
+}
+
+/// Returns the permissions of the routes of [`router`], which the middleware must enforce.
+pub(crate) fn rights() -> Rights {
+    let of_route = |Route { path, methods, .. }| {
+        methods.into_iter().map(move |(method, needs)| (path, method, needs))
+    };
+    routes().into_iter().flat_map(of_route).collect()
 }
 
 async fn fallback(headers: HeaderMap, uri: axum::http::Uri) -> Response {

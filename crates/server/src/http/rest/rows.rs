@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Json;
+use axum::extract::Request;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use breccia_node::{ConditionalWrites, Named, Node};
@@ -102,8 +103,10 @@ pub(super) async fn get(
     Reading(app): Reading,
     PathParts((table, key)): PathParts<(String, String)>,
     Params(params): Params<GetParams>,
-    headers: HeaderMap,
+    request: Request,
 ) -> Result<Response, Problem> {
+    // The extractor for headers would copy them.
+    let headers = request.into_parts().0.headers;
     let key = params.key_encoding.decode(key)?;
     let as_of = params.as_of_micros.map(Timestamp::from_micros);
     let (node, key) = (&app.node, &key);
