@@ -2,6 +2,7 @@
 
 mod copies;
 mod postgres;
+mod report;
 mod restart;
 mod short;
 
@@ -13,7 +14,7 @@ use breccia_functions::{FunctionVersion, Functions};
 use breccia_node::{Consistency, Node, RequestContext};
 use breccia_postgres_dialect::UserTable;
 use breccia_types::limits::REQUEST_DEADLINE_DEFAULT;
-use breccia_types::reduce::{Coverage, Gaps, Meter, Misfits, Scope};
+use breccia_types::reduce::{Gaps, Meter, Misfits, Scope};
 use breccia_types::{Level, RequestError, Table};
 use datafusion::arrow::array::{RecordBatch, RecordBatchOptions};
 use datafusion::arrow::datatypes::{Field, Schema, SchemaRef};
@@ -28,6 +29,7 @@ use tokio::runtime::Handle;
 use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
 
+pub use self::report::{Report, StageReport};
 use crate::admission::{Turn, Turns};
 use crate::buffer::{Buffer, Buffers};
 use crate::columns::recent::RecentColumns;
@@ -35,7 +37,7 @@ use crate::columns::warm;
 use crate::error::SqlError;
 use crate::explain::{self, Explain};
 use crate::function::aggregate;
-use crate::gather::{Gather, Gatherer, StageReports};
+use crate::gather::{Gather, Gatherer};
 use crate::leaf::Leaf;
 use crate::limits::{LARGE_QUERIES_WAITING_MAX, Limits, QUERIES_WAITING_MAX, QUERY_BYTES_MAX};
 use crate::memory::{Account, Memory, Role};
@@ -113,65 +115,6 @@ pub struct Answer {
     pub batches: BoxStream<'static, Result<RecordBatch, SqlError>>,
     /// Statistics of the query, which are complete once all rows have been read.
     pub report: Report,
-}
-
-/// Statistics on the data that the stages of a query have read and returned so far, and the notes
-/// about the query.
-#[derive(Clone)]
-pub struct Report {
-    stages: Arc<parking_lot::Mutex<Arc<StageReports>>>,
-    notes: Vec<String>,
-    is_short: bool,
-}
-
-/// Statistics on the data that one stage has read and returned.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct StageReport {
-    /// The number of the stage, starting at 0.
-    pub stage: usize,
-    /// The table.
-    pub table: String,
-    /// The shards that the stage covers, and the rows and bytes that it read.
-    pub coverage: Coverage,
-    /// Rows that the shards returned.
-    pub rows_gathered: usize,
-    /// Bytes that the shards returned.
-    pub bytes_gathered: usize,
-    /// The time from the start of the query until the stage last returned data.
-    pub took: Duration,
-}
-
-impl Report {
-    /// Advice about parts of the query that are valid but often mistaken. Each note is one line
-    /// for people to read. The notes are complete before the first row.
-    #[must_use]
-    pub fn notes(&self) -> &[String] {
-        &self.notes
-    }
-
-    /// The stages that have returned data, in order.
-    #[must_use]
-    pub fn stages(&self) -> Vec<StageReport> {
-        self.stages.lock().lock().values().cloned().collect()
-    }
-
-    /// All stages together: the shards and rows of a table that is read twice count twice.
-    #[must_use]
-    pub fn coverage(&self) -> Coverage {
-        let mut all = Coverage::default();
-        for StageReport { coverage, .. } in self.stages() {
-            all.shards_asked += coverage.shards_asked;
-            all.missing.extend(coverage.missing);
-            all.read = all.read.and(coverage.read);
-        }
-        all
-    }
-
-    /// Bytes that all stages returned.
-    #[must_use]
-    pub fn bytes_gathered(&self) -> usize {
-        self.stages().iter().map(|stage| stage.bytes_gathered).sum()
-    }
 }
 
 /// A query that was planned.

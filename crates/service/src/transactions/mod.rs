@@ -21,6 +21,7 @@ mod holders;
 mod locks;
 mod messages;
 mod records;
+mod reply_codec;
 mod working;
 
 use breccia_types::ServiceId;

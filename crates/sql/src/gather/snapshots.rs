@@ -55,12 +55,12 @@ impl Gatherer {
         let shards = Vec::from_iter(self.after_splits(shards));
         let is_consistent = self.is_consistent;
         let taking = self.spawn(async move {
-            let taking = if is_consistent {
-                Snapshots::take_consistent(&node, &tables, &shards, &scope)
+            let taken = if is_consistent {
+                Snapshots::take_consistent(&node, &tables, &shards, &scope).await
             } else {
-                Snapshots::take(&node, &tables, &shards, &scope)
+                Snapshots::take(&node, &tables, &shards, &scope).await
             };
-            taking.await.map_err(external)
+            taken.map_err(external)
         });
         let taken = taking.await?;
         self.snapshots.get_or_init(|| taken);

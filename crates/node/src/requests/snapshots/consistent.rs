@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use breccia_types::reduce::{Gaps, Scope};
 use breccia_types::{Level, RequestError, ShardId, Table};
-use futures::future::BoxFuture;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 use super::Snapshots;
@@ -17,42 +16,40 @@ impl Snapshots {
     /// # Errors
     /// [`RequestError::InvalidArgument`] if the scope allows gaps or the node's handle allows stale
     /// reads; [`RequestError::ShardUnavailable`] for a shard that prevents such snapshots.
-    pub fn take_consistent<'a>(
-        node: &'a Node,
-        tables: &'a [Arc<Table>],
-        shards: &'a [ShardId],
-        scope: &'a Scope,
-    ) -> BoxFuture<'a, Result<Self, RequestError>> {
-        Box::pin(async move {
-            check_options(node, scope)?;
-            let deadline = Instant::now() + scope.within;
-            let gate = &node.inner.requests.gate;
+    pub async fn take_consistent(
+        node: &Node,
+        tables: &[Arc<Table>],
+        shards: &[ShardId],
+        scope: &Scope,
+    ) -> Result<Self, RequestError> {
+        check_options(node, scope)?;
+        let deadline = Instant::now() + scope.within;
+        let gate = &node.inner.requests.gate;
+        if !gate.is_supported() {
+            let taken = Self::take(node, tables, shards, scope).await?;
+            // Transactions may have begun under a level that this node does not know yet.
+            let refreshed = timeout_at(deadline, node.inner.cluster.meta.refresh()).await;
+            refreshed.map_err(|_| RequestError::DeadlineExceeded)??;
             if !gate.is_supported() {
-                let taken = Self::take(node, tables, shards, scope).await?;
-                // Transactions may have begun under a level that this node does not know yet.
-                let refreshed = timeout_at(deadline, node.inner.cluster.meta.refresh()).await;
-                refreshed.map_err(|_| RequestError::DeadlineExceeded)??;
-                if !gate.is_supported() {
-                    return Ok(taken);
-                }
+                return Ok(taken);
             }
-            loop {
-                let closed = gate.close(deadline).await?;
-                let began = Instant::now();
-                let rest = Scope { within: deadline.duration_since(began), ..scope.clone() };
-                let taken = Self::take(node, tables, shards, &rest).await?;
-                let Some(shard) = closed.reopen(deadline).await? else { return Ok(taken) };
-                drop(taken);
-                // Transactions get at least as much time as the failed attempt has taken.
-                let retry_at = Instant::now() + began.elapsed();
-                if retry_at >= deadline {
-                    let reason = "it was split or committed a transaction while the query took its \
-                                  snapshots; run the query again";
-                    return Err(RequestError::ShardUnavailable { shard, reason: reason.into() });
-                }
-                sleep_until(retry_at).await;
+        }
+        loop {
+            let closed = gate.close(deadline).await?;
+            let began = Instant::now();
+            let rest = Scope { within: deadline.duration_since(began), ..scope.clone() };
+            let taken = Self::take(node, tables, shards, &rest).await?;
+            let Some(shard) = closed.reopen(deadline).await? else { return Ok(taken) };
+            drop(taken);
+            // Transactions get at least as much time as the failed attempt has taken.
+            let retry_at = Instant::now() + began.elapsed();
+            if retry_at >= deadline {
+                let reason = "it was split or committed a transaction while the query took its \
+                              snapshots; run the query again";
+                return Err(RequestError::ShardUnavailable { shard, reason: reason.into() });
             }
-        })
+            sleep_until(retry_at).await;
+        }
     }
 }
 
