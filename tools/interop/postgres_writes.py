@@ -19,10 +19,13 @@ from pathlib import Path
 from random import Random
 from typing import NamedTuple
 
+from psycopg.pq import TransactionStatus
+
 import postgres_server
 from postgres_compare import ZONES, Finding, Report, Server, server_of, summary
 from postgres_session import Answer, Error, Request, Result
 from postgres_verdict import Outcome, Verdict, judge_error
+from postgres_writes_blocks import CONTROL, Blocks
 from postgres_writes_statements import Statements
 from postgres_writes_tables import ROW_FAULTS, TABLE, Style, Tables
 from scale_cluster import Failure
@@ -84,18 +87,29 @@ class Comparison:
 
     def run(self, statement: Tree) -> Check:
         """Runs a statement everywhere, and returns the worst result."""
-        self.reference.texts("begin")
+        status = self.reference.status()
+        is_trial = statement.kind != CONTROL and status != TransactionStatus.INERROR
+        is_nested = is_trial and self.reference.begin_trial()
         expected = self.reference.run(statement)
         checks = []
         for route, tables in self.routes.items():
-            if route == NON_ATOMIC:
+            if route == NON_ATOMIC and status == TransactionStatus.IDLE:
                 # After a failure, this mode would leave some rows changed.
-                tables.texts(f"set breccia.non_atomic = {isinstance(expected, Result)}")
+                is_safe = is_trial and isinstance(expected, Result)
+                tables.texts(f"set breccia.non_atomic = {is_safe}")
             found = tables.run(statement)
             checks.append(Check(judge(found, expected), route, found, expected))
         is_rejected = all(it.verdict.outcome is Outcome.REJECTED for it in checks)
-        self.reference.texts("rollback" if is_rejected else "commit")
-        checks = [self.tolerate(statement, it) for it in checks]
+        has_failed = is_rejected or isinstance(expected, Error)
+        if is_trial:
+            self.reference.end_trial(is_nested, keeps=not has_failed)
+            checks = [self.tolerate(statement, it) for it in checks]
+        if is_nested and has_failed:
+            # Undoing the trial has revived the block.
+            self.reference.answer(Request("select 1 / 0"))
+        for check in checks.copy():
+            if self.routes[check.route].status() != self.reference.status():
+                checks.append(check._replace(verdict=Verdict(Outcome.DIFFERENT, "block status")))
         return max(checks, key=lambda it: list(Outcome).index(it.verdict.outcome))
 
     def tolerate(self, statement: Tree, check: Check) -> Check:
@@ -110,7 +124,11 @@ class Comparison:
         check = self.run(statement)
         if check.verdict.outcome is Outcome.DIFFERENT or statement.kind == "select":
             return check
-        probes = [f"select * from {it}" for it in sorted(set(TABLE.findall(statement.sql())))]
+        # A probe inside a block would add guards, and so hide the commits that have none.
+        if self.reference.status() != TransactionStatus.IDLE:
+            return check
+        names = ["t1", "t2"] if statement.kind == CONTROL else TABLE.findall(statement.sql())
+        probes = [f"select * from {it}" for it in sorted(set(names))]
         for probe in probes + (CATALOG if statement.kind in ("create", "alter") else []):
             expected = self.reference.answer(Request(probe))
             for route, tables in self.routes.items():
@@ -146,8 +164,12 @@ class Round:
         script: list[Tree] = []
         skip = self.options.skip
         with self.comparison(self.routes) as comparison:
-            statements = Statements(self.dice, comparison.reference)
-            for statement in itertools.islice(statements, ROUND_STATEMENTS):
+            generator = Blocks if self.dice.random() < 0.5 else Statements
+            statements = generator(self.dice, comparison.reference, self.dice.random() < 0.5)
+            last = Tree(CONTROL, "commit")
+            for statement in itertools.chain(
+                itertools.islice(statements, ROUND_STATEMENTS - 1), [last]
+            ):
                 if skip and re.search(skip, statement.sql()):
                     self.report.counts["not compared: skipped"] += 1
                     if statement.kind == "create":
@@ -193,9 +215,12 @@ class Round:
         findings[known] += 1
 
     def replay(self, script: Sequence[Tree], check: Check) -> Check:
+        """Checks the last statement. A script that diverges in its blocks earlier is no match."""
         with self.comparison([check.route]) as comparison:
             for statement in script[:-1]:
-                comparison.run(statement)
+                check = comparison.run(statement)
+                if comparison.routes[check.route].status() != comparison.reference.status():
+                    return check._replace(verdict=EQUAL)
             return comparison.check(script[-1])
 
     def show(self, script: list[Tree], check: Check) -> None:

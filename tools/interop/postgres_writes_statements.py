@@ -34,6 +34,11 @@ COLUMNS = """
 CHECKS = "select conname from pg_constraint where conrelid = 't1'::regclass and contype = 'c'"
 INDEXES = """
     select indexrelid::regclass from pg_index where indrelid = 't1'::regclass and not indisprimary"""
+UNIQUE_NAMES = CHECKS.replace("'c'", "'u'")
+UNIQUE_COLUMNS = """
+    select string_agg(attname, ' ') from pg_index
+    join pg_attribute on attrelid = indrelid and attnum = any(indkey)
+    where indrelid = 't1'::regclass and indisunique and not indisprimary group by indexrelid"""
 
 
 class Column(NamedTuple):
@@ -56,12 +61,14 @@ def fixed(kind: str, parts: list[Tree], separator: str = ", ") -> Tree:
 class Statements(Typed):
     grammar = GRAMMAR | read_grammar("postgres_writes_grammar.txt")
 
-    def __init__(self, dice: Random, reference: Tables) -> None:
+    def __init__(self, dice: Random, reference: Tables, has_unique: bool = False) -> None:
         super().__init__(dice, None)
         self.reference = reference
         self.numbers = itertools.count(1)
         self.columns: list[Column] = []
         self.keys: list[Column] = []
+        self.has_unique = has_unique
+        self.uniques: list[list[Column]] = []
         self.rows: list[list[str | None]] = []
         # The qualifiers with which the current expression may read columns.
         self.scope: list[str] = []
@@ -77,20 +84,32 @@ class Statements(Typed):
                     for name, oid, *flags in self.reference.texts(COLUMNS)
                 ]
                 self.keys = [it for it in self.columns if it.is_key]
-            self.rows = sorted(self.reference.texts("select * from t1"), key=repr)
-            weights: dict[Callable[[], Tree], int] = {
-                self.insert: 30 if len(self.rows) > 4 else 120,
-                self.update: 32,
-                self.delete: 7 if len(self.rows) < ROWS_MAX else 200,
-                self.copy: 8,
-                self.alter: 8,
-                self.index: 1,
-                self.select: 4,
-                self.other: 8,
-            }
+                self.uniques = sorted(
+                    [it for it in self.columns if it.name in str(found).split()]
+                    for [found] in self.reference.texts(UNIQUE_COLUMNS)
+                )
+            weights = self.choices()
             yield (last := self.dice.choices(list(weights), list(weights.values()))[0]())
             if last.form == "create table as":
                 yield Tree("drop", "drop table if exists t3")
+
+    def choices(self) -> dict[Callable[[], Tree], int]:
+        """Reads the current rows, and returns the weight of each kind of statement."""
+        self.rows = sorted(self.reference.texts("select * from t1"), key=repr)
+        return {
+            self.insert: 30 if len(self.rows) > 4 else 120,
+            self.update: 32,
+            self.delete: 7 if len(self.rows) < ROWS_MAX else 200,
+            self.copy: 8,
+            self.alter: 8,
+            self.index: 1,
+            self.select: 4,
+            self.other: 8,
+            self.unique: (4 if self.uniques else 40) if self.has_unique else 0,
+        }
+
+    def is_unique(self, column: Column) -> bool:
+        return any(column in it for it in self.uniques)
 
     def chance(self, probability: float) -> bool:
         return self.dice.random() < probability
@@ -144,6 +163,11 @@ class Statements(Typed):
 
     def value(self, column: Column, *scope: str) -> Tree:
         """Returns something to store in a column."""
+        if self.is_unique(column):
+            if self.chance(0.2):
+                return self.stored([column])[0]
+            # PostgreSQL checks each row at once, so its outcome would depend on their order.
+            scope = ()
         if self.chance(0.01 if column.is_required else 0.12):
             return Tree("value", word := self.pick("null", "default"), form=word)
         if self.chance(0.01):
@@ -219,28 +243,29 @@ class Statements(Typed):
 
     def insert(self) -> Tree:
         columns = self.targets()
-        conflict = self.on_conflict() if self.chance(0.5 if self.keys else 0.03) else NOTHING
-        if self.chance(0.12):
+        arbiter = self.dice.choice([*self.uniques, self.keys]) if self.uniques else self.keys
+        conflict = self.on_conflict(arbiter) if self.chance(0.5 if arbiter else 0.03) else NOTHING
+        is_ordered = self.keys or not self.uniques or conflict is NOTHING
+        if self.chance(0.12) and is_ordered:
             values = fixed("values", [self.expression(it, "t1.") for it in columns])
             order = f" order by {names(self.keys)}" if self.keys else ""
             source = Tree("source", "select {} from t1{}" + order, (values, self.where()), "select")
         else:
             count = self.dice.choice([1, 1, 1, 2, 3, 5])
-            rows = [
-                self.row(columns, 0 if conflict is NOTHING else 0.6 / count) for _ in range(count)
-            ]
+            chance = 0 if conflict is NOTHING else 0.6 / count
+            rows = [self.row(columns, arbiter, chance) for _ in range(count)]
             source = Tree("source", "values {}", (listed(rows),))
         text = f"insert into t1 ({names(columns)}) {{}}{{}}{{}}"
         return Tree("insert", text, (source, conflict, self.returning()))
 
-    def row(self, columns: list[Column], conflict_chance: float) -> Tree:
-        keys = self.keys if self.chance(conflict_chance) else []
+    def row(self, columns: list[Column], arbiter: list[Column], conflict_chance: float) -> Tree:
+        keys = arbiter if self.chance(conflict_chance) else []
         given = dict(zip(keys, self.stored(keys), strict=True))
         values = [given.get(it) or self.value(it) for it in columns]
         return Tree("row", "({})", (fixed("values", values),))
 
-    def on_conflict(self) -> Tree:
-        target = f"({names(self.keys or self.columns[:1])})"
+    def on_conflict(self, arbiter: list[Column]) -> Tree:
+        target = f"({names(arbiter or self.columns[:1])})"
         if self.chance(0.1):
             target = "on constraint t1_pkey"
         if self.chance(0.3) or self.keys == self.columns:
@@ -256,7 +281,7 @@ class Statements(Typed):
 
     def update(self) -> Tree:
         integers = [it for it in self.columns if it.kind in INTEGERS]
-        targets = [it.name for it in integers if not it.is_key]
+        targets = [it.name for it in integers if not (it.is_key or self.is_unique(it))]
         if targets and self.chance(0.12):
             name = self.dice.choice(targets)
             assignment = self.pick(f"{name} = `;{name} + ;{name} / `v.d")
@@ -329,6 +354,8 @@ class Statements(Typed):
             parts.append(clause("not null", " not null"))
         if self.chance(0.4):
             parts.append(clause("default", f" default {quoted(self.text(column.kind))}"))
+        if self.has_unique and column.kind in KEY_KINDS and self.chance(0.25):
+            parts.append(clause("unique", " unique"))
         if self.chance(0.2):
             parts.append(clause("check", f" {self.check(column)}"))
         return fixed("definition", parts, "")
@@ -384,6 +411,18 @@ class Statements(Typed):
             return Tree("index", f"drop index {self.existing(INDEXES)}", form="drop")
         name = f"t1_index{next(self.numbers)}"
         return Tree("index", f"create index {name} on t1 ({names(self.some(columns))})")
+
+    def unique(self) -> Tree:
+        columns = self.some([it for it in self.columns if not re.search("json|]", it.kind)])
+        if not columns or self.chance(0.3 * len(self.uniques)):
+            text = f"alter table t1 drop constraint {self.existing(UNIQUE_NAMES)}"
+            return Tree("alter", text, form="drop unique")
+        name = f"t1_unique{next(self.numbers)}"
+        if self.chance(0.3):
+            text = f"create unique index {name} on t1 ({names(columns)})"
+            return Tree("index", text, form="unique")
+        text = self.pick(f"alter table t1 add `;constraint {name} `unique ({names(columns)})")
+        return Tree("alter", text, form="unique")
 
     def other(self) -> Tree:
         if self.chance(0.7):

@@ -6,6 +6,8 @@ from collections.abc import Iterator
 from dataclasses import replace
 from typing import NamedTuple
 
+from psycopg.pq import TransactionStatus
+
 from postgres_queries import request_of
 from postgres_session import Answer, Error, Request, Session
 from scale_cluster import Failure
@@ -54,6 +56,21 @@ class Tables(Session):
     def run(self, statement: Tree) -> Answer:
         return self.answer(self.style.request(statement))
 
+    def status(self) -> TransactionStatus:
+        return self.connection.info.transaction_status
+
+    def begin_trial(self) -> bool:
+        """Starts work that can be undone, and returns whether a block was open already."""
+        is_nested = self.status() != TransactionStatus.IDLE
+        self.texts("savepoint trial" if is_nested else "begin")
+        return is_nested
+
+    def end_trial(self, is_nested: bool, keeps: bool) -> None:
+        if is_nested:
+            self.texts("release trial" if keeps else "rollback to trial; release trial")
+        else:
+            self.texts("commit" if keeps else "rollback")
+
     def texts(self, sql: str) -> list[list[str | None]]:
         """Returns the rows of a statement that must succeed."""
         answer = self.answer(Request(sql))
@@ -75,8 +92,10 @@ class Tables(Session):
         rows = [] if statement.kind == "create" else self.texts("select ctid from t1")
         for setup in ["", *(f"delete from t1 where ctid <> '{row}'" for [row] in rows)]:
             for variant in variants:
-                self.texts(f"begin; {setup}")
+                is_nested = self.begin_trial()
+                if setup:
+                    self.texts(setup)
                 answer = self.run(variant)
-                self.texts("rollback")
+                self.end_trial(is_nested, keeps=False)
                 if isinstance(answer, Error):
                     yield answer.state

@@ -7,6 +7,7 @@ mod namespace;
 mod ctes;
 mod grouping;
 mod joins;
+mod locking;
 mod queries;
 mod select;
 mod sources;
@@ -24,6 +25,7 @@ pub(crate) mod stored;
 #[cfg(test)]
 mod tests;
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use breccia_postgres_values::limits::NAME_BYTES_MAX;
@@ -33,6 +35,7 @@ use crate::translate::LookupCache;
 use crate::tree::{Expr, ExprKind, Query};
 use crate::{QuerySyntax, Scope, UserTable};
 use analyzer::Analyzer;
+use locking::Locking;
 
 /// A query whose names and types are resolved. It is valid until a table that it names changes.
 #[derive(Clone, Debug)]
@@ -44,13 +47,32 @@ pub struct Analyzed {
     /// The user tables that the query reads, without repetitions.
     pub tables: Vec<Arc<UserTable>>,
     pub(crate) lookup: LookupCache,
+    locking: Option<Locking>,
 }
 
 impl Analyzed {
     /// Wraps a query within a write, whose own list has the types of the parameters.
     pub(crate) fn inner(query: Query, tables: &[Arc<UserTable>]) -> Self {
         let lookup = LookupCache::default();
-        Self { query, parameters: Vec::new(), tables: tables.to_vec(), lookup }
+        Self { query, parameters: Vec::new(), tables: tables.to_vec(), lookup, locking: None }
+    }
+
+    /// The statement's name, such as `SELECT FOR UPDATE`, if it locks the rows of any table.
+    #[must_use]
+    pub fn locking(&self) -> Option<&'static str> {
+        self.locking.as_ref().map(|locking| locking.statement)
+    }
+
+    pub(crate) fn locked_tables(&self) -> Vec<u32> {
+        self.locking.as_ref().map(|locking| locking.tables.clone()).unwrap_or_default()
+    }
+
+    /// The query that the engine runs, which also returns the locked rows.
+    pub(crate) fn executed(&self) -> Cow<'_, Query> {
+        match &self.locking {
+            Some(locking) => Cow::Owned(locking.extend(&self.query)),
+            None => Cow::Borrowed(&self.query),
+        }
     }
 }
 
@@ -62,6 +84,7 @@ pub fn analyze(
 ) -> Result<Analyzed> {
     let parameters = parameters.iter().map(|ty| ty.unwrap_or(Type::UNKNOWN)).collect();
     let mut analyzer = Analyzer::new(*scope, parameters);
+    analyzer.may_lock = true;
     let mut query = *analyzer.query(&syntax.0)?;
     let mut roots = Vec::new();
     query.roots(&mut roots);
@@ -75,6 +98,7 @@ pub fn analyze(
         parameters: analyzer.parameters,
         tables: analyzer.tables,
         lookup: LookupCache::default(),
+        locking: analyzer.locking.filter(|locking| !locking.tables.is_empty()),
     })
 }
 

@@ -69,6 +69,9 @@ pub struct Translation {
     pub modifiers: Arc<[Option<Modifier>]>,
     /// The computation of the outputs from those columns, unless they are the outputs.
     pub projection: Option<Projection>,
+    /// The ids of the tables whose rows the query locks. `types` then ends with `_key` and `_value`
+    /// for each, which the reader must remove, and there is no projection.
+    pub locked_tables: Vec<u32>,
 }
 
 /// The state of one translation.
@@ -100,7 +103,7 @@ pub fn translate(
     if let Some(translation) = analyzed.lookup.translate(analyzed, parameters, scope) {
         return Ok(translation);
     }
-    let mut query = analyzed.query.clone();
+    let mut query = analyzed.executed().into_owned();
     fold::Folder { parameters, scope }.query(&mut query)?;
     let mut used = HashSet::new();
     query.walk(&mut |expr| {
@@ -126,5 +129,6 @@ pub fn translate(
         types: query.outputs.iter().map(|output| output.ty).collect(),
         modifiers: Arc::default(),
         projection: None,
+        locked_tables: analyzed.locked_tables(),
     })
 }

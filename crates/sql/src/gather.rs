@@ -2,6 +2,7 @@
 //! result.
 
 mod snapshots;
+mod substitutes;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -30,6 +31,7 @@ use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio_util::task::AbortOnDropHandle;
 
+use self::substitutes::Substitutes;
 use crate::cut::StagePlan;
 use crate::error::MEMORY_ADVICE;
 use crate::estimate::{Sample, Size};
@@ -65,12 +67,15 @@ pub(crate) struct Gatherer {
     pub(crate) samples: Mutex<BTreeMap<(usize, usize), Option<Size>>>,
     /// The use that the shards have made of an index, by the number of the stage.
     pub(crate) accesses: Mutex<BTreeMap<usize, Accesses>>,
+    /// The rows that an open transaction supplies, by the number of the stage.
+    pub(crate) substitutes: Mutex<BTreeMap<usize, Arc<Substitutes>>>,
     pub(crate) began: Instant,
     /// The node's main runtime. Stages are sent from there, not from the threads that run plans.
     pub(crate) runtime: Handle,
 }
 
-/// The result of a stage, all of which is in the first partition.
+/// The result of a stage: over the shards in the first partition, and over its substitutes in the
+/// second.
 pub(crate) struct Gather {
     pub(crate) stage: Stage,
     pub(crate) gatherer: Arc<Gatherer>,
@@ -465,6 +470,11 @@ impl Origin for Gather {
         context: &Arc<TaskContext>,
     ) -> Result<SendableRecordBatchStream> {
         let schema = Arc::clone(schema);
+        if partition == 1
+            && let Some(rows) = self.gatherer.substituted(&self.stage, context)?
+        {
+            return Ok(rows);
+        }
         if partition > 0 {
             return Ok(Box::pin(RecordBatchStreamAdapter::new(schema, stream::empty())));
         }

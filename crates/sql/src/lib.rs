@@ -71,6 +71,7 @@ mod walk;
 mod widths;
 
 pub mod format;
+pub mod overlay;
 pub mod postgres;
 
 pub use buffer::Buffer;

@@ -16,7 +16,7 @@ pub(crate) mod results;
 use breccia_postgres_values::{Error, Value};
 
 pub use errors::error_of;
-pub(crate) use errors::with_advice;
+pub(crate) use errors::{raised, with_advice};
 pub(crate) use functions::register;
 pub use stored_column::StoredColumn;
 pub use tables::user_table;

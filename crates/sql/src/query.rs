@@ -41,6 +41,7 @@ use crate::gather::{Gather, Gatherer};
 use crate::leaf::Leaf;
 use crate::limits::{LARGE_QUERIES_WAITING_MAX, Limits, QUERIES_WAITING_MAX, QUERY_BYTES_MAX};
 use crate::memory::{Account, Memory, Role};
+use crate::overlay::Overlay;
 use crate::parameter::Parameter;
 use crate::relation::Relation;
 use crate::running::{Job, Workers, interruptible};
@@ -82,6 +83,7 @@ pub struct Sql {
     programs: Option<Arc<str>>,
     /// The tables for which a query was translated, in the copy that runs it.
     described_tables: Vec<Arc<UserTable>>,
+    overlay: Option<Overlay>,
 }
 
 /// The options of a query.
@@ -154,6 +156,7 @@ impl Sql {
             is_consistent: false,
             programs: None,
             described_tables: Vec::new(),
+            overlay: None,
             node,
             functions,
             limits,
@@ -275,6 +278,10 @@ impl Sql {
             planned.job.turn = turns.take(within).await?;
         }
         if explain != Some(Explain::Plan) {
+            if let Some(overlay) = &self.overlay {
+                let read = planned.gatherer.substitute(overlay, &planned.stages, &account).await;
+                read.map_err(|error| SqlError::of_running(&error, &account))?;
+            }
             let prepared = planned.gatherer.prepare(&planned.job.plan, &planned.stages).await;
             prepared.map_err(|error| SqlError::of_running(&error, &account))?;
         }
@@ -409,6 +416,7 @@ impl Sql {
             reports: Arc::default(),
             samples: parking_lot::Mutex::default(),
             accesses: parking_lot::Mutex::default(),
+            substitutes: parking_lot::Mutex::default(),
             began: Instant::now(),
             runtime: Handle::current(),
         });
@@ -416,7 +424,7 @@ impl Sql {
         let modules = self.functions.modules();
         let rest = Stage::cut(query, plan, (state, modules), &mut |stage, plan| {
             let stage = stage.with_pause_margin((!self.has_deadline).then(|| asked.within / 2));
-            let stage = stage.with_lookup(&self.node, asked.misfits);
+            let stage = stage.with_lookup(&self.node, asked.misfits).under(self.overlay.as_ref());
             stages.push(stage.clone());
             Leaf::replacing(Gather { stage, gatherer: Arc::clone(&gatherer) }, plan, PARTITIONS)
         });

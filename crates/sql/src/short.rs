@@ -16,6 +16,7 @@ mod statement;
 mod syntax;
 mod typed;
 
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -39,6 +40,7 @@ use crate::limits::{
     QUERIES_WAITING_MAX, SHORT_BYTES_MAX, SHORT_LOOKUPS_AT_ONCE, SHORT_ROWS_MAX, SHORT_TIME_MAX,
 };
 use crate::memory::{Memory, Role};
+use crate::overlay::{Overlay, row_of};
 use crate::parameter::Parameter;
 use crate::query::Asked;
 use crate::ranges::{KeySet, hull};
@@ -105,6 +107,7 @@ impl ShortPath {
     pub(crate) async fn run(
         &self,
         node: &Node,
+        overlay: Option<&Overlay>,
         sql: &str,
         parameters: &[Parameter],
         asked: &mut Asked,
@@ -113,7 +116,8 @@ impl ShortPath {
         let route = Route::choose(node, &statement, parameters, asked)?;
         let began = Instant::now();
         let within = SHORT_TIME_MAX.min(asked.within / 2);
-        let answer = timeout_at(began + within, self.follow(node, &statement, route, within)).await;
+        let following = self.follow(node, overlay, &statement, route, within);
+        let answer = timeout_at(began + within, following).await;
         answer.ok().flatten().or_else(|| {
             tracing::debug!(table = %statement.table.name, "a query has left the short path");
             asked.within = asked.within.saturating_sub(began.elapsed());
@@ -124,6 +128,7 @@ impl ShortPath {
     async fn follow(
         &self,
         node: &Node,
+        overlay: Option<&Overlay>,
         statement: &Statement,
         route: Route,
         within: Duration,
@@ -139,8 +144,13 @@ impl ShortPath {
         }
         let offset = route.selection().offset;
         let Found { matches, coverage } = match route {
-            Route::Keys { selection, keys } => get(node, statement, &selection, &keys).await?,
+            Route::Keys { selection, keys } => {
+                get(node, overlay, statement, &selection, &keys).await?
+            }
             Route::Index { request, keys } => {
+                if overlay.is_some_and(|overlay| overlay.affects(table.id, &KeySet::of(&keys))) {
+                    return None;
+                }
                 let scope = Scope { keys, within, ..Scope::default() };
                 // The box keeps the future of a get small.
                 self.look_up(node, &table, &request, &scope).boxed().await?
@@ -234,21 +244,40 @@ impl Route {
 /// Reads rows by key. Those of one shard come from one snapshot.
 async fn get(
     node: &Node,
+    overlay: Option<&Overlay>,
     statement: &Statement,
     selection: &Selection,
     keys: &[Bytes],
 ) -> Option<Found> {
     let table = &*statement.table;
-    let mut rows = match keys {
-        [key] => vec![node.get(table, key).await.ok()?],
-        _ => node.multi_get_all(table, keys, SHORT_BYTES_MAX).await.ok()?,
+    let is_stored = |key: &Bytes| overlay.is_none_or(|it| it.get(table.id, key).is_none());
+    let stored: Cow<'_, [Bytes]> = if keys.iter().all(is_stored) {
+        Cow::Borrowed(keys)
+    } else {
+        keys.iter().filter(|key| is_stored(key)).cloned().collect()
+    };
+    let mut rows = match (&*stored, overlay) {
+        ([], _) => Vec::new(),
+        (keys, Some(overlay)) if overlay.is_repeatable() => {
+            overlay.reads().read(node, &statement.table, keys).boxed().await.ok()?
+        }
+        ([key], _) => vec![node.get(table, key).await.ok()?],
+        (keys, _) => node.multi_get_all(table, keys, SHORT_BYTES_MAX).await.ok()?,
     };
     if let Some(typed) = &statement.typed {
         // A get also accepts the short spelling of a key, but `_key` does not equal that.
-        for (row, key) in rows.iter_mut().zip(keys) {
+        for (row, key) in rows.iter_mut().zip(stored.iter()) {
             row.take_if(|row| row.key != *key);
         }
         typed.prepare(node, &mut rows).await?;
+    }
+    if let Some(overlay) = overlay {
+        let schema = statement.typed.as_ref().map(|typed| &*typed.schema);
+        for key in keys {
+            let Some(buffered) = overlay.get(table.id, key) else { continue };
+            overlay.read_back(&statement.table, schema, key, buffered).ok()?;
+            rows.push(row_of(key, buffered.value.as_ref()));
+        }
     }
     let mut collector = Collector::new(selection);
     let mut read = Read::default();

@@ -1,6 +1,7 @@
 //! A stage of a query as a reduction.
 
 mod found;
+mod hidden;
 mod prepared;
 mod query;
 
@@ -41,6 +42,7 @@ use crate::short::IndexedSelection;
 use crate::sieve::Sieve;
 use crate::{sizes, widths};
 use found::{Found, leading_keys};
+use hidden::HiddenKeys;
 use prepared::{Batches, Prepared, Wanted};
 pub(crate) use query::Query;
 
@@ -96,6 +98,8 @@ struct Request {
     /// The result then ends with [`Accesses`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     lookup: Option<Box<Choice>>,
+    #[serde(default, skip_serializing_if = "HiddenKeys::is_empty")]
+    hidden: HiddenKeys,
 }
 
 /// Adds the stages of queries to `reductions`. `modules` is the node's cache of compiled functions.
@@ -137,6 +141,7 @@ impl Stage {
                 is_sample: false,
                 resumed: None,
                 lookup: None,
+                hidden: HiddenKeys::default(),
             };
             stages.push(stage.clone());
             let replaced = Arc::clone(&stage.plan);
@@ -251,13 +256,16 @@ impl Stage {
         account.cancel_on(&rows.stop().is_given_up);
         let Request { page_bytes, pause_margin, sieves, is_sample, resumed, .. } = &self.request;
         let sieves = [sieves.as_slice(), &prepared.stage.sieves].concat();
+        let hidden = self.hidden();
+        let _hidden_memory = account.charge(hidden.bytes()).map_err(refused)?;
         let lookup = self.request.lookup.as_deref();
-        let found = lookup.map(|lookup| Found::new(prepared, lookup, rows, account)).transpose()?;
+        let found = lookup.map(|it| Found::new(prepared, it, hidden, rows, account)).transpose()?;
         let keys = found.as_ref().and_then(Found::keys);
         if *is_sample {
             return Ok(encode(&prepared.sample(rows, &sieves, keys, account)?).into());
         }
-        let leading = if keys.is_none() { leading_keys(prepared, rows, account)? } else { None };
+        let leading =
+            if keys.is_none() { leading_keys(prepared, hidden, rows, account)? } else { None };
         let keys = keys.or(leading.as_deref());
         if keys.is_none() && prepared.reads_whole_columns() {
             let (scan, (_, now)) = (&prepared.stage.scan, rows.shard());
@@ -266,7 +274,7 @@ impl Stage {
         let page_bytes = page_bytes.unwrap_or(PAGE_BYTES).clamp(PAGE_BYTES_MIN, PAGE_BYTES);
         let pause_at = pause_margin.and_then(|margin| rows.stop().deadline.checked_sub(margin));
         let page_bytes = self.is_paged().then_some(page_bytes);
-        let wanted = Wanted { page_bytes, pause_at, sieves, resumed: resumed.clone() };
+        let wanted = Wanted { page_bytes, pause_at, sieves, resumed: resumed.clone(), hidden };
         let (batches, after) = prepared.partial(rows, &wanted, keys, account)?;
         let accesses = found.map(|found| Accesses::of(found.access));
         let bytes: usize = batches.0.iter().map(widths::of_batch).sum();

@@ -9,6 +9,7 @@ use breccia_postgres_values::{Modifier, Result, SqlState, Type, meter};
 
 use super::ctes::CteEntry;
 use super::fail;
+use super::locking::Locking;
 use super::namespace::Range;
 use crate::syntax::ast::{self, Node, Position};
 use crate::syntax::too_complex;
@@ -46,6 +47,9 @@ pub(super) struct Analyzer<'a> {
     pub subquery_names: HashMap<u32, String>,
     /// Whether a collation was named in which only ASCII letters have a case.
     pub has_ascii_collation: bool,
+    /// Whether the outermost query is a statement of its own, and so may lock rows.
+    pub may_lock: bool,
+    pub locking: Option<Locking>,
     steps: Cell<usize>,
 }
 
@@ -151,6 +155,8 @@ impl<'a> Analyzer<'a> {
             literals: HashMap::new(),
             subquery_names: HashMap::new(),
             has_ascii_collation: false,
+            may_lock: false,
+            locking: None,
             steps: Cell::new(0),
         }
     }

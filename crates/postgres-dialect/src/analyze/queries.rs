@@ -65,7 +65,7 @@ impl<'a> Analyzer<'a> {
             query.limit = Some(self.invariant(limit, Type::INT8, "LIMIT")?);
         }
         query.with_ties = syntax.with_ties;
-        Ok(())
+        self.lock(&syntax.locks, query)
     }
 
     fn values(&mut self, nodes: &'a [Vec<Node>]) -> Result<Box<Query>> {

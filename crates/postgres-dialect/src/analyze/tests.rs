@@ -113,9 +113,8 @@ fn user_tables_have_a_primary_key_and_hidden_columns() {
 }
 
 #[test]
-fn queries_cannot_write_or_lock() {
+fn queries_cannot_write_and_subqueries_cannot_lock() {
     for sql in [
-        "select * from t for update",
         "select * from (select * from t limit 1 for key share) s",
         "select * into u from t",
         "with gone as (delete from t returning *) select 1",

@@ -217,6 +217,16 @@ pub(crate) struct Query {
     pub offset: Option<Node>,
     pub limit: Option<Node>,
     pub with_ties: bool,
+    pub locks: Vec<Lock>,
+}
+
+/// A clause such as `for update`.
+#[derive(Debug, PartialEq)]
+pub(crate) struct Lock {
+    /// The statement's name in messages.
+    pub statement: &'static str,
+    /// The names after `of`. An empty list stands for all tables.
+    pub tables: Vec<String>,
 }
 
 #[derive(Debug, PartialEq)]
@@ -244,6 +254,7 @@ impl Body {
             offset: None,
             limit: None,
             with_ties: false,
+            locks: Vec::new(),
         })
     }
 }

@@ -3,7 +3,7 @@
 use breccia_postgres_values::Result;
 
 use super::ast::{
-    Body, Cte, Group, Item, Kind, Position, Query, Select, Sort, SourceKind, Step, Window,
+    Body, Cte, Group, Item, Kind, Lock, Position, Query, Select, Sort, SourceKind, Step, Window,
 };
 use super::operators::Precedence;
 use super::parser::Parser;
@@ -205,14 +205,32 @@ impl Parser<'_> {
             } else if query.offset.is_none() && self.eat("offset") {
                 query.offset = Some(self.expr()?);
                 self.eat_rows();
-            } else if self.peek() == "for"
-                && matches!(self.ahead(1), "update" | "share" | "no" | "key")
-            {
-                return Err(self.unsupported("SELECT FOR UPDATE or FOR SHARE"));
+            } else if let Some(lock) = self.lock()? {
+                query.locks.push(lock);
             } else if !self.eat("for read only") {
                 return Ok(());
             }
         }
+    }
+
+    fn lock(&mut self) -> Result<Option<Lock>> {
+        let statement = if self.eat("for update") {
+            "SELECT FOR UPDATE"
+        } else if self.eat("for no key update") {
+            "SELECT FOR NO KEY UPDATE"
+        } else if self.eat("for share") {
+            "SELECT FOR SHARE"
+        } else if self.eat("for key share") {
+            "SELECT FOR KEY SHARE"
+        } else {
+            return Ok(None);
+        };
+        let tables = if self.eat("of") { self.list(Self::identifier)? } else { Vec::new() };
+        // No query waits for an open transaction, so `nowait` always holds.
+        if !self.eat("nowait") && self.eat("skip locked") {
+            return Err(self.unsupported("SKIP LOCKED"));
+        }
+        Ok(Some(Lock { statement, tables }))
     }
 
     fn fetch(&mut self, query: &mut Query) -> Result<()> {

@@ -73,7 +73,10 @@ impl LookupCache {
         parameters: &[Value],
         scope: &Scope<'_>,
     ) -> Option<Translation> {
-        let lookup = self.0.get_or_init(|| Lookup::compile(&analyzed.query)).as_ref()?;
+        let lookup = self.0.get_or_init(|| Lookup::compile(&analyzed.executed())).as_ref()?;
+        if lookup.outputs.is_some() && analyzed.locking().is_some() {
+            return None;
+        }
         let arguments = lookup.placeholders.iter().map(|it| it.bind(parameters, scope));
         let arguments: Vec<Argument> = arguments.collect::<Option<_>>()?;
         let bytes: usize = arguments.iter().flat_map(|it| &it.texts).map(String::len).sum();
@@ -82,6 +85,7 @@ impl LookupCache {
             arguments,
             programs: None,
             tables: analyzed.tables.clone(),
+            locked_tables: analyzed.locked_tables(),
             types: Arc::clone(&lookup.types),
             modifiers: Arc::clone(&lookup.modifiers),
             projection: lookup.outputs.clone().map(|outputs| Projection {

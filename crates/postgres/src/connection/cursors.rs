@@ -25,6 +25,11 @@ impl Connection<'_> {
         }
         self.make_room_for_portal(&declare.name)?;
         let query = portal.prepared.inner_query()?;
+        if declare.is_holdable
+            && let Some(statement) = query.plan()?.analyzed.locking()
+        {
+            return Err(Error::unsupported(format!("a cursor WITH HOLD for {statement}")));
+        }
         let mut cursor =
             self.new_portal(&declare.name, query, Arc::clone(&portal.parameters)).await?;
         cursor.cursor = Some(Arc::new(Cursor {

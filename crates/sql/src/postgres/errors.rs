@@ -15,7 +15,7 @@ use crate::error::{MEMORY_ADVICE, SqlError};
 const MARKER: &str = "PostgreSQL error ";
 
 /// Wraps the error of a program so that [`error_of`] can restore it on any node.
-pub(super) fn raised(error: Error) -> DataFusionError {
+pub(crate) fn raised(error: Error) -> DataFusionError {
     let encoded = serde_json::to_string(&error).unwrap_or_default();
     DataFusionError::Execution(format!("{MARKER}{encoded}"))
 }

@@ -13,6 +13,7 @@ use futures::TryStreamExt;
 
 use super::{Event, Mode, arrays, documents, error_of};
 use crate::limits::{FUNCTION_BYTES_MAX, RESULT_BATCH_BYTES};
+use crate::overlay::Overlay;
 use crate::query::Answer;
 use crate::short::ShortAnswer;
 
@@ -31,6 +32,8 @@ pub(crate) struct Results {
     /// The omissions for which there have been warnings.
     reported: Coverage,
     must_yield: bool,
+    /// The transaction that must guard the locked rows.
+    locker: Option<Overlay>,
 }
 
 impl Results {
@@ -45,6 +48,10 @@ impl Results {
         Self { answer: Some(answer), ..Self::empty(translation, mode) }
     }
 
+    pub(crate) fn locked_by(self, locker: Option<Overlay>) -> Self {
+        Self { locker, ..self }
+    }
+
     fn empty(translation: Translation, mode: Mode) -> Self {
         let warnings = VecDeque::new();
         Self {
@@ -55,6 +62,7 @@ impl Results {
             warnings,
             reported: Coverage::default(),
             must_yield: false,
+            locker: None,
         }
     }
 
@@ -117,7 +125,7 @@ impl Results {
 
     /// Converts the first rows of a batch, and keeps the rest.
     fn rows(&mut self, batch: &RecordBatch) -> Result<Vec<Vec<Value>>> {
-        let Translation { types, modifiers, projection, .. } = &self.translation;
+        let Translation { types, modifiers, projection, locked_tables, .. } = &self.translation;
         let began = projection.as_ref().map(|_| Instant::now());
         let mut rows = Vec::new();
         let mut bytes = 0;
@@ -131,6 +139,12 @@ impl Results {
             for ((value, ty), modifier) in row.iter_mut().zip(types.iter()).zip(modifiers.iter()) {
                 if let Some(modifier) = modifier {
                     *value = apply_modifier(std::mem::take(value), *ty, *modifier, false)?;
+                }
+            }
+            if !locked_tables.is_empty() {
+                let locked = row.split_off(row.len().saturating_sub(2 * locked_tables.len()));
+                if let Some(overlay) = &self.locker {
+                    overlay.lock(locked_tables, &locked)?;
                 }
             }
             if let Some(projection) = projection {

@@ -10,11 +10,19 @@ use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 
 use super::{Asked, Sql};
 use crate::nesting;
+use crate::overlay::Overlay;
 use crate::parameter::{Parameter, ParameterError};
 use crate::postgres::results::Results;
 use crate::postgres::{Event, Mode, error_of, keeps_columns, with_advice};
 
 impl Sql {
+    /// Returns a copy whose queries run inside a transaction: they see its rows, and record the
+    /// reads that its commit must guard.
+    #[must_use]
+    pub fn with_overlay(self, overlay: Overlay) -> Self {
+        Self { overlay: Some(overlay), ..self }
+    }
+
     /// Runs a translated query with the permissions of this engine's node handle. The query starts
     /// when the stream is first polled, and stops on all nodes when the stream is dropped.
     #[must_use]
@@ -44,6 +52,8 @@ impl Sql {
         }
         let parameters = translation.arguments.iter().map(parameter);
         let parameters = parameters.collect::<Result<Vec<_>, _>>().map_err(Error::internal)?;
+        let locker =
+            self.overlay.as_ref().filter(|_| !translation.locked_tables.is_empty()).cloned();
         if mode == Mode::Rows && self.tries_short_path {
             let answer = self.query_short(&translation.sql, &parameters, &mut asked).await;
             if let Some(answer) = answer
@@ -52,7 +62,10 @@ impl Sql {
                     .iter()
                     .all(|it| keeps_columns(&answer.table, answer.typed.as_ref(), it))
             {
-                return Results::short(translation, answer);
+                if let Some(overlay) = &locker {
+                    overlay.reads().register(&answer.table);
+                }
+                return Ok(Results::short(translation, answer)?.locked_by(locker));
             }
         }
         let prefix = match mode {
@@ -73,7 +86,7 @@ impl Sql {
         };
         let meter = Arc::default();
         let answer = engine.query_with(&sql, parameters, &asked, &meter).await.map_err(error_of)?;
-        Ok(Results::streamed(translation, mode, answer))
+        Ok(Results::streamed(translation, mode, answer).locked_by(locker))
     }
 }
 

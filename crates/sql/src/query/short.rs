@@ -27,7 +27,7 @@ impl Sql {
         if self.is_consistent {
             return Box::pin(std::future::ready(None));
         }
-        Box::pin(self.short_path.run(&self.node, sql, parameters, asked))
+        Box::pin(self.short_path.run(&self.node, self.overlay.as_ref(), sql, parameters, asked))
     }
 
     /// Returns a copy whose [`Sql::query`] does not try [`Sql::query_short`] first.

@@ -10,6 +10,7 @@ use breccia_types::reduce::KeyRange;
 use datafusion::arrow::array::RecordBatch;
 use datafusion::common::Result;
 
+use super::hidden::HiddenKeys;
 use super::prepared::Prepared;
 use super::refused;
 use crate::cut::with_leaf;
@@ -43,10 +44,11 @@ impl Found {
     pub(super) fn new(
         prepared: &Prepared,
         lookup: &Choice,
+        hidden: &HiddenKeys,
         rows: &mut Rows<'_>,
         account: &Arc<Account>,
     ) -> Result<Self, ReduceError> {
-        let mut counter = Counter::new(prepared, rows, account)?;
+        let mut counter = Counter::new(prepared, hidden, rows, account)?;
         let scan = |access| Self { access, keys: Vec::new(), _charge: account.empty() };
         // The stage reads and counts these rows again.
         match rows.without_counting(|rows| lookup.nominate(rows, LOOKUP_ENTRIES_MAX, &mut counter))
@@ -72,11 +74,12 @@ impl Found {
 /// Returns the ranges that hold the result of a sort by the primary key, unless the shard must scan.
 pub(super) fn leading_keys(
     prepared: &Prepared,
+    hidden: &HiddenKeys,
     rows: &mut Rows<'_>,
     account: &Arc<Account>,
 ) -> Result<Option<Vec<KeyRange>>, ReduceError> {
     let Some(limit) = prepared.stage.key_limit else { return Ok(None) };
-    let mut counter = Counter::new(prepared, rows, account)?;
+    let mut counter = Counter::new(prepared, hidden, rows, account)?;
     let keys = prepared.stage.keys.and(&KeySet::of(&rows.keys()));
     let rows_max = LOOKUP_ENTRIES_MIN.max(limit.rows * ROWS_PER_WANTED_ROW);
     let walked = rows
@@ -91,6 +94,7 @@ pub(super) fn leading_keys(
 struct Counter<'a> {
     prepared: &'a Prepared,
     account: &'a Arc<Account>,
+    hidden: &'a HiddenKeys,
     decoder: Decoder,
     passed: usize,
     give_up_at: Instant,
@@ -103,6 +107,7 @@ struct Counter<'a> {
 impl<'a> Counter<'a> {
     fn new(
         prepared: &'a Prepared,
+        hidden: &'a HiddenKeys,
         rows: &Rows<'_>,
         account: &'a Arc<Account>,
     ) -> Result<Self, ReduceError> {
@@ -110,6 +115,7 @@ impl<'a> Counter<'a> {
         Ok(Self {
             prepared,
             account,
+            hidden,
             decoder: prepared.decoder(rows, (prepared.config.batch_size(), PAGE_BYTES_MIN))?,
             passed: 0,
             give_up_at: now + rows.stop().deadline.saturating_duration_since(now) / 2,
@@ -143,6 +149,9 @@ impl Sink for Counter<'_> {
         if Instant::now() >= self.give_up_at {
             self.obstacle = Access::Late;
             return Ok(ControlFlow::Break(()));
+        }
+        if self.hidden.contains(row.key) {
+            return Ok(ControlFlow::Continue(()));
         }
         if self.decoder.is_full() && self.flush().is_err() {
             return Ok(ControlFlow::Break(()));

@@ -15,6 +15,7 @@ use datafusion::physical_plan::ExecutionPlan;
 use datafusion::physical_plan::aggregates::{AggregateExec, AggregateMode};
 use datafusion::prelude::SessionConfig;
 
+use super::hidden::HiddenKeys;
 use super::refused;
 use crate::columns::Columns;
 use crate::cut::{Kind, StagePlan};
@@ -43,7 +44,7 @@ pub(super) struct Prepared {
 }
 
 /// What a request wants from a shard.
-pub(super) struct Wanted {
+pub(super) struct Wanted<'a> {
     /// The size of a page; `None` for the whole result.
     pub(super) page_bytes: Option<usize>,
     /// The time at which to stop reading, even if the page is not full.
@@ -51,6 +52,7 @@ pub(super) struct Wanted {
     pub(super) sieves: Vec<Sieve>,
     /// Where the previous page ended, if that was within a Redis collection.
     pub(super) resumed: Option<Pause>,
+    pub(super) hidden: &'a HiddenKeys,
 }
 
 /// The rows of a shard on their way into a plan.
@@ -104,7 +106,7 @@ impl Prepared {
     pub(super) fn partial(
         &self,
         rows: &mut Rows<'_>,
-        wanted: &Wanted,
+        wanted: &Wanted<'_>,
         found: Option<&[KeyRange]>,
         account: &Arc<Account>,
     ) -> Result<(Batches, Option<Pause>), ReduceError> {
@@ -145,11 +147,11 @@ impl Prepared {
         let feeding = Feeding { decoder, pump, sieves, bytes_max, pause_at, resumed };
         let all = self.ranges(rows);
         let (pump, after) = match found.unwrap_or(&all) {
-            [range] if self.may_use_segments() && !needs_rows => {
+            [range] if self.may_use_segments() && !needs_rows && wanted.hidden.is_empty() => {
                 rows.set_keys(range);
                 self.feed_columns(rows, feeding)?
             }
-            ranges => self.feed_rows(rows, ranges, feeding)?,
+            ranges => self.feed_rows(rows, ranges, wanted.hidden, feeding)?,
         };
         Ok((pump.finish().map_err(refused)?, after))
     }
@@ -194,7 +196,7 @@ impl Prepared {
                 let (bytes_max, pause_at) = (BATCH_BYTES, Some(until));
                 let feeding = Feeding { decoder, pump, sieves, bytes_max, pause_at, resumed: None };
                 let after;
-                (pump, after) = self.feed_rows(rows, ranges, feeding)?;
+                (pump, after) = self.feed_rows(rows, ranges, &HiddenKeys::default(), feeding)?;
                 (sample.examined, sample.is_complete) = (rows.read().rows, after.is_none());
             }
         }
@@ -280,6 +282,7 @@ impl Prepared {
         &self,
         rows: &mut Rows<'_>,
         ranges: &[KeyRange],
+        hidden: &HiddenKeys,
         feeding: Feeding<'_>,
     ) -> Result<(Pump, Option<Pause>), ReduceError> {
         let scan = &self.stage.scan;
@@ -302,6 +305,9 @@ impl Prepared {
                 if let Some(key) = page_of.as_ref().filter(|key| key.as_ref() != row.key) {
                     after = Some(key.clone());
                     return Ok(ControlFlow::Break(()));
+                }
+                if hidden.contains(row.key) {
+                    return Ok(ControlFlow::Continue(()));
                 }
                 decoder.push(row)?;
                 taken += 1;

@@ -2,8 +2,10 @@
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, clippy::panic)]
 
 mod cluster;
+mod conflicts;
 mod ddl;
 mod interactions;
+mod overlay;
 mod reads;
 mod seeded;
 mod writes;

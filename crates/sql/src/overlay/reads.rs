@@ -1,0 +1,233 @@
+//! The committed values on which an open transaction depends.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use breccia_node::{Consistency, Node};
+use breccia_postgres_values::{Error, Result, SqlState};
+use breccia_types::kv::Row;
+use breccia_types::limits::{TRANSACTION_BYTES_MAX, TRANSACTION_COMMANDS_MAX};
+use breccia_types::redis::Database;
+use breccia_types::{RequestError, Table, TableId, TableKind};
+use bytes::Bytes;
+use parking_lot::Mutex;
+
+use super::{row_of, table_changed};
+use crate::postgres::error_of;
+
+/// The memory of an entry besides its key and value, in a map whose nodes may be half empty.
+const ENTRY_BYTES: usize = 2 * (size_of::<Bytes>() + size_of::<Option<Row>>());
+
+/// The rows that must be unchanged when a transaction commits. A savepoint does not undo a read.
+#[derive(Debug, Default)]
+pub struct Reads(Mutex<State>);
+
+/// A row as a transaction has seen it.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Seen {
+    /// The row's table.
+    pub table: Arc<Table>,
+    /// The row's key.
+    pub key: Bytes,
+    /// The committed value, or `None` if there was no row.
+    pub value: Option<Bytes>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    tables: BTreeMap<TableId, TableReads>,
+    rows: usize,
+    /// The size of all keys and values.
+    bytes: usize,
+}
+
+#[derive(Debug)]
+struct TableReads {
+    table: Arc<Table>,
+    /// The schema's revision at the first repeatable read that found a schema.
+    revision: Option<u64>,
+    rows: BTreeMap<Bytes, Option<Row>>,
+}
+
+impl Reads {
+    /// Records a committed value, or the absence of a row.
+    ///
+    /// # Errors
+    /// 40001 if the row was seen with another value, 54000 beyond the limits of a transaction, or
+    /// 0A000 if the table's rows cannot be guarded.
+    pub fn record(&self, table: &Arc<Table>, key: &Bytes, value: Option<&Bytes>) -> Result<()> {
+        check_guardable(table)?;
+        self.0.lock().insert(table, key, row_of(key, value))
+    }
+
+    /// Reads and records committed rows. A row that was seen before has the same value again.
+    ///
+    /// # Errors
+    /// Those of [`Reads::record`], and 40001 if a key is new and any row that was seen has changed.
+    pub async fn read(
+        &self,
+        node: &Node,
+        table: &Arc<Table>,
+        keys: &[Bytes],
+    ) -> Result<Vec<Option<Row>>> {
+        check_guardable(table)?;
+        let revision = node.schema_of(table.id).map(|schema| schema.revision);
+        let unseen = self.0.lock().of(table).unseen(keys, revision)?;
+        let mut found = Vec::new();
+        if !unseen.is_empty() {
+            let node = node.reading(Consistency::Linearizable);
+            found = fetch(&node, table, &unseen).await?;
+            // There is no snapshot, so the new rows could show a commit that earlier ones lack.
+            let mut all = self.all();
+            if unseen.len() > 1 {
+                all.extend(unseen.iter().zip(&found).map(|(key, row)| Seen::new(table, key, row)));
+            }
+            verify(&node, &all).await?;
+        }
+        let mut state = self.0.lock();
+        for (key, row) in unseen.iter().zip(found) {
+            state.insert(table, key, row)?;
+        }
+        let rows = &state.of(table).rows;
+        Ok(keys.iter().map(|key| rows.get(key).cloned().flatten()).collect())
+    }
+
+    /// Lists the recorded rows, ordered by table and key.
+    #[must_use]
+    pub fn all(&self) -> Vec<Seen> {
+        let state = self.0.lock();
+        let mut all = Vec::with_capacity(state.rows);
+        for TableReads { table, rows, .. } in state.tables.values() {
+            all.extend(rows.iter().map(|(key, row)| Seen::new(table, key, row)));
+        }
+        all
+    }
+
+    /// Whether no row is recorded.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.0.lock().rows == 0
+    }
+
+    /// The memory that the recorded rows take.
+    #[must_use]
+    pub fn bytes(&self) -> usize {
+        let state = self.0.lock();
+        state.bytes + state.rows * ENTRY_BYTES
+    }
+
+    /// Removes the recorded rows of a table.
+    pub fn forget(&self, table: TableId) {
+        let mut state = self.0.lock();
+        let Some(removed) = state.tables.remove(&table) else { return };
+        state.rows -= removed.rows.len();
+        state.bytes -= removed.rows.iter().map(|(key, row)| bytes_of(key, row)).sum::<usize>();
+    }
+
+    /// Notes a table that a query reads, because its results name the table only by its id.
+    pub(crate) fn register(&self, table: &Arc<Table>) {
+        self.0.lock().of(table);
+    }
+
+    pub(super) fn registered(&self, id: TableId) -> Option<Arc<Table>> {
+        self.0.lock().tables.get(&id).map(|reads| Arc::clone(&reads.table))
+    }
+}
+
+impl Seen {
+    fn new(table: &Arc<Table>, key: &Bytes, row: &Option<Row>) -> Self {
+        Self { table: Arc::clone(table), key: key.clone(), value: value_of(row).cloned() }
+    }
+}
+
+impl State {
+    fn of(&mut self, table: &Arc<Table>) -> &mut TableReads {
+        let empty =
+            || TableReads { table: Arc::clone(table), revision: None, rows: BTreeMap::new() };
+        self.tables.entry(table.id).or_insert_with(empty)
+    }
+
+    fn insert(&mut self, table: &Arc<Table>, key: &Bytes, row: Option<Row>) -> Result<()> {
+        if let Some(seen) = self.of(table).rows.get(key) {
+            return if value_of(seen) == value_of(&row) { Ok(()) } else { Err(conflict(table)) };
+        }
+        let bytes = self.bytes + bytes_of(key, &row);
+        if self.rows >= TRANSACTION_COMMANDS_MAX || bytes > TRANSACTION_BYTES_MAX {
+            return Err(too_large());
+        }
+        self.of(table).rows.insert(key.clone(), row);
+        self.rows += 1;
+        self.bytes = bytes;
+        Ok(())
+    }
+}
+
+impl TableReads {
+    /// Fails if the rows that were seen may have the form of another schema.
+    fn unseen(&mut self, keys: &[Bytes], revision: Option<u64>) -> Result<Vec<Bytes>> {
+        self.revision = self.revision.or(revision);
+        if self.revision != revision {
+            return Err(table_changed());
+        }
+        Ok(keys.iter().filter(|key| !self.rows.contains_key(*key)).cloned().collect())
+    }
+}
+
+async fn verify(node: &Node, mut rest: &[Seen]) -> Result<()> {
+    while let Some(Seen { table, .. }) = rest.first() {
+        let count = rest.iter().take_while(|seen| seen.table.id == table.id).count();
+        let (own, others) = rest.split_at(count);
+        let keys = Vec::from_iter(own.iter().map(|seen| seen.key.clone()));
+        let rows = fetch(node, table, &keys).await?;
+        if own.iter().zip(&rows).any(|(seen, row)| seen.value.as_ref() != value_of(row)) {
+            return Err(conflict(table));
+        }
+        rest = others;
+    }
+    Ok(())
+}
+
+async fn fetch(node: &Node, table: &Table, keys: &[Bytes]) -> Result<Vec<Option<Row>>> {
+    node.multi_get_all(table, keys, TRANSACTION_BYTES_MAX).await.map_err(|error| match error {
+        RequestError::InvalidArgument { argument: "keys", .. } => too_large(),
+        RequestError::DeadlineExceeded => {
+            Error::new(SqlState::SERIALIZATION_FAILURE, "a shard did not respond in time")
+        }
+        error => error_of(error.into()),
+    })
+}
+
+fn check_guardable(table: &Table) -> Result<()> {
+    if matches!(table.options.kind, TableKind::Plain | TableKind::Versioned)
+        && !table.options.partition.has_components()
+        && Database::of_table(table.id).is_none()
+    {
+        return Ok(());
+    }
+    let what = format!("locking \"{}\", or reading it above READ COMMITTED,", table.name);
+    Err(Error::unsupported(what)
+        .with_detail("Transactions cannot guard the rows of monoid, Redis or service tables."))
+}
+
+fn value_of(row: &Option<Row>) -> Option<&Bytes> {
+    row.as_ref().map(|row| &row.value)
+}
+
+fn bytes_of(key: &[u8], row: &Option<Row>) -> usize {
+    key.len() + value_of(row).map_or(0, Bytes::len)
+}
+
+fn conflict(table: &Table) -> Error {
+    let message = "could not serialize access due to concurrent update";
+    Error::new(SqlState::SERIALIZATION_FAILURE, message)
+        .with_detail(format!("A row of \"{}\" has changed since it was read.", table.name))
+        .with_hint("Retry the transaction.")
+}
+
+fn too_large() -> Error {
+    let message = format!(
+        "a transaction can guard at most {TRANSACTION_COMMANDS_MAX} rows and \
+         {TRANSACTION_BYTES_MAX} bytes"
+    );
+    Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message)
+}
