@@ -53,8 +53,11 @@ impl Client {
     /// Runs one statement in PostgreSQL's dialect: `insert`, `update`, `delete`, or a change to
     /// tables. It has no time limit, unless the request or the client sets a deadline.
     ///
-    /// An atomic write of rows gets a request id, so its retries apply it only once. Any other
-    /// statement is not retried once its outcome is unknown.
+    /// Several statements, separated by `;`, form one transaction and share the parameters. The
+    /// result is that of the last one.
+    ///
+    /// A single atomic write of rows gets a request id, so its retries apply it only once. Any
+    /// other statement is not retried once its outcome is unknown.
     ///
     /// ```no_run
     /// # async fn example(client: breccia_client::Client) -> Result<(), breccia_client::Error> {
@@ -164,7 +167,9 @@ impl Execute {
     fn is_atomic_write(&self) -> bool {
         let first = self.statement.sql.split_whitespace().next().unwrap_or_default();
         let verbs = ["insert", "update", "delete", "with"];
-        !self.statement.non_atomic && verbs.iter().any(|verb| first.eq_ignore_ascii_case(verb))
+        !self.statement.non_atomic
+            && !may_be_several(&self.statement.sql)
+            && verbs.iter().any(|verb| first.eq_ignore_ascii_case(verb))
     }
 
     fn messages(&self) -> Messages {
@@ -187,6 +192,17 @@ impl Execute {
         }
         Err(Failure::Broken(Status::unavailable("the response is incomplete")))
     }
+}
+
+/// Whether a semicolon precedes a comment or a statement. A literal can cause a false positive.
+fn may_be_several(sql: &str) -> bool {
+    const STARTS: &str = "-- /* alter analyse analyze comment create delete drop explain insert truncate \
+        update vacuum with";
+    sql.split(';').skip(1).map(str::trim_start).any(|rest| {
+        STARTS
+            .split(' ')
+            .any(|start| rest.get(..start.len()).is_some_and(|it| it.eq_ignore_ascii_case(start)))
+    })
 }
 
 async fn open(node: &Node, request: tonic::Request<Messages>) -> Result<Responses, Status> {

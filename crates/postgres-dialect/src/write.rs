@@ -28,8 +28,10 @@ pub use change::Change;
 pub use compiler::Compiled;
 pub(crate) use compiler::compile;
 pub use formula::Formula;
-pub use host::{Host, Outcome, Pending, REPLANS_MAX, Work, WriteOptions, Written, outdated};
-pub use insert::{Conflict, Insert, Upsert};
+pub use host::{
+    Host, Isolation, Outcome, Pending, REPLANS_MAX, Work, WriteOptions, Written, outdated,
+};
+pub use insert::{Arbiters, Conflict, Insert, Upsert};
 pub use keys::GivenKey;
 pub use layout::{Identities, Layout, NewRow};
 pub(crate) use modify::Selection;
@@ -173,6 +175,12 @@ impl Write {
     /// Whether the result depends only on the rows that the shards report.
     pub fn is_repeatable(&self) -> bool {
         self.returning.as_ref().is_none_or(|formula| formula.only_reads(row_width(&self.table)))
+    }
+
+    /// Whether `returning` reads a column other than those at these positions.
+    pub fn returns_more_than(&self, positions: &[usize]) -> bool {
+        let mut others = (0..row_width(&self.table) - 1).filter(|it| !positions.contains(it));
+        self.returning.as_ref().is_some_and(|formula| others.any(|it| formula.reads(it)))
     }
 
     /// Estimates the plan's size in memory.

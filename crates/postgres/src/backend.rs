@@ -7,7 +7,7 @@ use std::time::Duration;
 use breccia_postgres_dialect::catalog::Right;
 use breccia_postgres_dialect::ddl::{DdlSyntax, Defined};
 use breccia_postgres_dialect::statement::CopyTarget;
-use breccia_postgres_dialect::write::{Host, Outcome, Write, WriteOptions};
+use breccia_postgres_dialect::write::{Host, Isolation, Outcome, Write, WriteOptions};
 use breccia_postgres_dialect::{Catalog, Translation};
 use breccia_postgres_values::{Error, Result, Type, Value};
 use breccia_resources::memory::Account;
@@ -99,6 +99,28 @@ pub trait Database: Send + Sync {
         types: &'a [Option<Type>],
         request: WriteRequest<'a>,
     ) -> BoxFuture<'a, Result<Defined>>;
+
+    /// Opens a buffer, which later statements use until the commit or the rollback. Without one,
+    /// each write commits by itself.
+    fn begin(&self, isolation: Isolation, account: &Account);
+
+    /// Whether the buffer has rows of a table, so that the commit notices any change to the table.
+    fn has_written(&self, table: u32) -> bool;
+
+    /// Returns the buffer's position, for a savepoint. It is zero without a buffer.
+    fn mark(&self) -> u64;
+
+    /// Undoes the statements after a mark, and returns warnings about what remains of them.
+    fn roll_back_to(&self, mark: u64) -> Result<Vec<Error>>;
+
+    /// Discards the buffer, and returns warnings about what remains of its statements.
+    fn roll_back(&self) -> Vec<Error>;
+
+    /// Commits and closes the buffer. After an error, the caller must roll back.
+    ///
+    /// # Errors
+    /// After 40003, the transaction may have committed.
+    fn commit<'a>(&'a self, request: WriteRequest<'a>) -> BoxFuture<'a, Result<()>>;
 
     /// Records a statement that has ended, for the log of slow requests and the audit log.
     fn record(&self, statement: &StatementRecord<'_>);

@@ -76,7 +76,8 @@ impl<'a> Connection<'a> {
 
     /// Serves requests until the client disconnects or a fatal error occurs.
     pub(crate) async fn run(&mut self) -> Result<()> {
-        self.serve().await.map_err(|error| self.with_commits(error))
+        let result = self.serve().await.map_err(|error| self.with_commits(error));
+        result.and(self.roll_back())
     }
 
     async fn serve(&mut self) -> Result<()> {
@@ -151,7 +152,7 @@ impl<'a> Connection<'a> {
             return Err(error);
         }
         let error = self.with_commits(error);
-        self.abort();
+        self.abort()?;
         self.shared.metrics.on_error();
         self.socket.responses.error("ERROR", &error)
     }

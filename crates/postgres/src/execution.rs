@@ -32,6 +32,7 @@ pub(crate) struct Execution<'a> {
 }
 
 /// The result of a write.
+#[derive(Default)]
 pub(crate) struct Completed {
     pub(crate) tag: String,
     pub(crate) count: u64,
@@ -62,6 +63,15 @@ impl Execution<'_> {
         };
         let count = written.count;
         Ok(Completed { tag: format!("COPY {count}"), count, rows: Vec::new() })
+    }
+
+    /// Commits the database's buffer.
+    pub(crate) fn commit(&self) -> Running<'_> {
+        Box::pin(async move {
+            let parameters: Arc<[Value]> = Arc::default();
+            self.database().commit(self.request(&parameters)).await?;
+            Ok(Completed::default())
+        })
     }
 
     async fn write(
@@ -120,7 +130,8 @@ impl Execution<'_> {
         for _ in 0..=REPLANS_MAX {
             let defined = self.database().define(syntax, &types, self.request(parameters)).await?;
             if let Defined::Done { tag, count } = defined {
-                return Ok(Completed { tag, count, rows: Vec::new() });
+                let rows = Vec::from_iter(syntax.returned_value().map(|it| vec![Value::Int(it)]));
+                return Ok(Completed { tag, count, rows });
             }
             self.refresh().await?;
         }
@@ -137,7 +148,7 @@ impl Execution<'_> {
         Namespace::new(&self.catalog, &self.session.settings.lock())
     }
 
-    fn database(&self) -> &dyn Database {
+    pub(crate) fn database(&self) -> &dyn Database {
         &*self.session.client.database
     }
 
@@ -225,9 +236,8 @@ pub(crate) async fn stop(
 pub(crate) fn after_commit(error: &Error, writes: u64) -> Error {
     let committed = if writes == 1 { "1 write".to_owned() } else { format!("{writes} writes") };
     let message = format!("{error} (SQLSTATE {}), after {committed} had committed", error.state());
-    let converted = Error::new(SqlState::STATEMENT_COMPLETION_UNKNOWN, message).with_hint(
-        "Each write commits by itself, and is not rolled back. Do not repeat those writes.",
-    );
+    let converted = Error::new(SqlState::STATEMENT_COMPLETION_UNKNOWN, message)
+        .with_hint("Those writes are not rolled back. Do not repeat them.");
     let converted = error.detail().into_iter().fold(converted, Error::with_detail);
     error.context().into_iter().fold(converted, Error::with_context)
 }

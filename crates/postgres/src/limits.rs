@@ -8,6 +8,8 @@ pub const MESSAGE_BYTES_MAX: usize = 16 << 20;
 pub const SHORT_MESSAGE_BYTES_MAX: usize = 10_000;
 /// The size of the rows that a write returns through REST or gRPC, as JSON.
 pub const RETURNED_JSON_BYTES_MAX: usize = 32 << 20;
+/// The statements in one request through REST or gRPC.
+pub const CALL_STATEMENTS_MAX: usize = 1_000;
 /// The size of one encoded row.
 pub const ROW_BYTES_MAX: usize = 64 << 20;
 /// The memory of a connection's statements, portals, savepoints and catalog queries together.
@@ -39,6 +41,8 @@ pub const SLOW_AFTER: Duration = Duration::from_secs(5);
 pub const WORKER_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long a canceled write may take to learn its outcome, which is then reported as unknown.
 pub const CANCEL_TIMEOUT: Duration = Duration::from_secs(40);
+/// How long a write waits for the next message, which tells whether it can commit by itself.
+pub const LOOKAHEAD_TIMEOUT: Duration = Duration::from_secs(1);
 /// The time in which a client must sign in.
 pub const STARTUP_TIMEOUT: Duration = Duration::from_secs(10);
 /// The time after which a connection is closed if its client reads none of its pending responses.

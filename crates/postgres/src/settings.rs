@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use breccia_postgres_dialect::catalog::SettingEntry;
-use breccia_postgres_dialect::write::WriteOptions;
+use breccia_postgres_dialect::write::{Isolation, WriteOptions};
 use breccia_postgres_values::{Error, Result, SqlState, Zone};
 
 use self::kind::Kind;
@@ -49,6 +49,9 @@ pub(crate) struct Values {
     /// `None` unless the transaction has chosen its mode.
     is_read_only: Option<bool>,
     is_read_only_by_default: bool,
+    /// `None` unless the transaction has chosen its level.
+    isolation: Option<Isolation>,
+    default_isolation: Isolation,
 }
 
 impl Settings {
@@ -155,6 +158,10 @@ impl Settings {
 }
 
 impl Values {
+    pub(crate) fn isolation(&self) -> Isolation {
+        self.isolation.unwrap_or(self.default_isolation)
+    }
+
     pub(crate) fn is_read_only(&self) -> bool {
         self.is_read_only.unwrap_or(self.is_read_only_by_default)
     }
@@ -203,6 +210,8 @@ impl Values {
             }
             "transaction_read_only" => self.is_read_only = Some(value == "on"),
             "default_transaction_read_only" => self.is_read_only_by_default = value == "on",
+            "transaction_isolation" => self.isolation = Some(isolation(value)),
+            "default_transaction_isolation" => self.default_isolation = isolation(value),
             "breccia.non_atomic" => self.write.is_non_atomic = value == "on",
             "breccia.short_writes" => self.write.skips_short_paths = value == "off",
             "breccia.allow_partial" => self.query.allows_partial = value == "on",
@@ -214,6 +223,14 @@ impl Values {
         self.size_bytes = size_bytes;
         self.changed.insert(name.to_owned(), value.to_owned());
         Ok(())
+    }
+}
+
+fn isolation(value: &str) -> Isolation {
+    match value {
+        "serializable" => Isolation::Serializable,
+        "repeatable read" => Isolation::RepeatableRead,
+        _ => Isolation::ReadCommitted,
     }
 }
 

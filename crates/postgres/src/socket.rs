@@ -18,7 +18,7 @@ use tokio::time::{Instant, timeout};
 
 use crate::backend::Stream;
 use crate::interrupts::Interrupts;
-use crate::limits::{ALLOWANCE_BYTES, CLOSE_TIMEOUT, UNREAD_TIMEOUT};
+use crate::limits::{ALLOWANCE_BYTES, CLOSE_TIMEOUT, LOOKAHEAD_TIMEOUT, UNREAD_TIMEOUT};
 use crate::memory;
 use crate::metrics::Metrics;
 use crate::request::{Frame, Phase};
@@ -93,6 +93,17 @@ impl Socket {
                 self.interrupts.cancels.take();
             }
         }
+    }
+
+    /// Whether a Sync has arrived, and is the next message apart from a Flush.
+    pub(crate) fn is_sync_next(&self) -> bool {
+        self.input.starts_with(b"S") || self.input.starts_with(b"H\0\0\0\x04S")
+    }
+
+    /// Waits a limited time for more input. A client must send some before it expects a response.
+    pub(crate) async fn look_ahead(&mut self) -> Result<()> {
+        self.resize_input(BUFFER_BYTES).await?;
+        timeout(LOOKAHEAD_TIMEOUT, self.read()).await.unwrap_or(Ok(true)).map(drop)
     }
 
     /// The buffer grows with the bytes that have arrived, not with the length that they announce.

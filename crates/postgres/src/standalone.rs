@@ -1,11 +1,13 @@
-//! Runs a write that arrives through another protocol, as if on a connection of its own.
+//! Runs writes that arrive through another protocol, as if on a connection of their own.
+
+mod steps;
 
 use std::collections::HashSet;
 use std::sync::Arc;
 
 use breccia_postgres_dialect::statement::Command;
 use breccia_postgres_dialect::tree::Output;
-use breccia_postgres_dialect::{Scope, Statement, ddl, parse, write};
+use breccia_postgres_dialect::write::Isolation;
 use breccia_postgres_values::{
     Context, Error, Field, Result, SqlState, Timestamp, Type, Value, meter, write_json,
 };
@@ -14,20 +16,20 @@ use futures::future::{BoxFuture, FutureExt};
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
+use self::steps::{Bound, Plan};
 use crate::backend::Database;
 use crate::cancel::CancelKey;
 use crate::connection::text_columns;
-use crate::execution::{Completed, Execution, after_commit, stop};
+use crate::execution::{Completed, Execution, Running, after_commit, stop};
 use crate::limits::{CATALOG_BYTES_MAX, CATALOG_BYTES_MIN, RETURNED_JSON_BYTES_MAX};
-use crate::memory::{retained, row_bytes};
-use crate::parameters;
-use crate::prepared::{Prepared, Script, WritePlan};
+use crate::memory::row_bytes;
+use crate::prepared::Prepared;
 use crate::session::SessionView;
 use crate::settings::Settings;
 use crate::startup::Client;
 use crate::workers::Workers;
 
-/// Runs single writes with the default settings.
+/// Runs writes with the default settings.
 pub struct Standalone {
     workers: Workers,
 }
@@ -38,7 +40,7 @@ pub struct Call {
     pub database: Arc<dyn Database>,
     /// The account to which the statement's memory is charged.
     pub account: Account,
-    /// One statement.
+    /// One statement, or several that form a transaction and share the parameters.
     pub text: String,
     /// The values of the parameters.
     pub arguments: Vec<Argument>,
@@ -61,7 +63,7 @@ pub struct Argument {
     pub is_array: bool,
 }
 
-/// The result of a [`Call`].
+/// The result of the last statement of a [`Call`].
 pub struct CallResult {
     /// The command tag, such as `INSERT 0 2`.
     pub tag: String,
@@ -73,10 +75,7 @@ pub struct CallResult {
     pub rows: Vec<String>,
 }
 
-struct Bound {
-    prepared: Prepared,
-    parameters: Arc<[Value]>,
-}
+type Interruption = BoxFuture<'static, Error>;
 
 impl Default for Standalone {
     fn default() -> Self {
@@ -113,22 +112,76 @@ impl Standalone {
                 cancel: &cancel,
                 notify: &notify,
             };
-            let Bound { prepared, parameters } = tokio::select! {
-                bound = bind(&execution, text, arguments) => bound?,
+            let plan = tokio::select! {
+                plan = Plan::new(&execution, text, arguments) => plan?,
                 cause = &mut interruption => return Err(cause),
             };
-            let memory = execution.account.reservation();
-            memory.set(row_bytes(&parameters));
-            let completed = {
-                let mut running = execution.run(&prepared, &parameters, None).boxed();
-                tokio::select! {
-                    result = &mut running => result?,
-                    cause = interruption => stop(running, &cancel, &cause).await?,
-                }
-            };
-            encode(&execution, &prepared, completed).await.map_err(|error| after_commit(&error, 1))
+            if plan.rest.is_empty() {
+                let completed = execute(&mut execution, &plan.first, &mut interruption).await?;
+                let encoded = encode(&execution, &plan.first.prepared, completed).await;
+                return encoded.map_err(|error| after_commit(&error, 1));
+            }
+            if is_non_atomic {
+                return Err(Error::unsupported("the non-atomic mode for several statements"));
+            }
+            execution.database().begin(Isolation::ReadCommitted, &execution.account);
+            let result = transact(&mut execution, plan, &mut interruption).boxed().await;
+            // A REST error has no notices, so the error itself says what remains.
+            result
+                .map_err(|error| execution.database().roll_back().iter().fold(error, with_remains))
         })
     }
+}
+
+async fn transact(
+    execution: &mut Execution<'_>,
+    plan: Plan,
+    interruption: &mut Interruption,
+) -> Result<CallResult> {
+    let Plan { first: mut bound, rest } = plan;
+    let mut completed = execute(execution, &bound, interruption).await?;
+    for step in rest {
+        execution.catalog = execution.database().known_catalog()?;
+        bound = tokio::select! {
+            bound = step.bind_on_worker(execution) => bound?,
+            cause = &mut *interruption => return Err(cause),
+        };
+        completed = execute(execution, &bound, interruption).await?;
+    }
+    let result = encode(execution, &bound.prepared, completed).await?;
+    supervise(execution.commit(), execution.cancel, interruption).await?;
+    Ok(result)
+}
+
+async fn execute(
+    execution: &mut Execution<'_>,
+    bound: &Bound,
+    interruption: &mut Interruption,
+) -> Result<Completed> {
+    let memory = execution.account.reservation();
+    memory.set(row_bytes(&bound.parameters));
+    let cancel = execution.cancel;
+    let running = execution.run(&bound.prepared, &bound.parameters, None).boxed();
+    supervise(running, cancel, interruption).await
+}
+
+async fn supervise(
+    mut running: Running<'_>,
+    cancel: &CancellationToken,
+    interruption: &mut Interruption,
+) -> Result<Completed> {
+    let cause = tokio::select! {
+        result = &mut running => return result,
+        cause = &mut *interruption => cause,
+    };
+    // If it is too late for this statement, the interruption stops the next one.
+    *interruption = std::future::ready(cause.clone()).boxed();
+    stop(running, cancel, &cause).await
+}
+
+fn with_remains(error: Error, warning: &Error) -> Error {
+    let message = format!("{error} (SQLSTATE {}); {warning}", error.state());
+    Error::new(SqlState::STATEMENT_COMPLETION_UNKNOWN, message)
 }
 
 fn session(
@@ -155,81 +208,6 @@ fn session(
         cursors: Vec::new(),
         waiter: None,
     })
-}
-
-async fn bind(execution: &Execution<'_>, text: String, arguments: Vec<Argument>) -> Result<Bound> {
-    Script::check_length(&text)?;
-    let names = execution.names();
-    let account = execution.account.clone();
-    let binding = execution.on_worker(move |scope, budget| {
-        let memory = account.reservation();
-        memory.set(2 * text.len());
-        let script = Arc::new(Script { text, _memory: memory });
-        budget.charge(script.syntax_bytes())?;
-        let Ok([statement]) = <[Statement; 1]>::try_from(parse(&script.text)?) else {
-            let message = "a request must have exactly one statement";
-            return Err(Error::new(SqlState::SYNTAX_ERROR, message));
-        };
-        let declared: Vec<_> = arguments.iter().map(|argument| argument.ty).collect();
-        let mut prepared = Prepared {
-            script,
-            index: 0,
-            command: None,
-            plan: None,
-            write: None,
-            parameter_types: Vec::new(),
-        };
-        match statement {
-            Statement::Write {
-                command: command @ (None | Some(Command::Explain { .. })),
-                syntax,
-            } => {
-                let analyzed = write::analyze(&syntax, &declared, scope)?;
-                prepared.parameter_types.clone_from(&analyzed.parameters);
-                prepared.write =
-                    Some(WritePlan::new(analyzed, names, account.reservation(), budget)?);
-                prepared.command = command;
-            }
-            Statement::Command { command: Command::Define(syntax), .. } => {
-                prepared.parameter_types = ddl::parameters(&syntax, &declared, scope)?;
-                prepared.command = Some(Command::Define(syntax));
-            }
-            Statement::Rejected(error) => return Err(error),
-            _ => return Err(not_a_write()),
-        }
-        let parameters = decode(&arguments, &prepared.parameter_types, scope)?;
-        Ok(Bound { prepared, parameters })
-    });
-    binding.await
-}
-
-fn not_a_write() -> Error {
-    let message = "this interface runs only INSERT, UPDATE, DELETE and changes to tables";
-    Error::new(SqlState::FEATURE_NOT_SUPPORTED, message).with_hint(
-        "Run queries without --write, or with /v1/sql or Sql.Query. COPY and SET need the \
-         PostgreSQL port.",
-    )
-}
-
-fn decode(arguments: &[Argument], types: &[Type], scope: &Scope<'_>) -> Result<Arc<[Value]>> {
-    if arguments.len() != types.len() {
-        let message =
-            format!("the statement has {} parameters, not {}", types.len(), arguments.len());
-        return Err(Error::new(SqlState::UNDEFINED_PARAMETER, message));
-    }
-    let values = arguments.iter().zip(types).enumerate().map(|(index, (argument, &ty))| {
-        let value = match &argument.text {
-            None => Ok(Value::Null),
-            Some(_) if argument.is_array && !ty.is_array => {
-                let message = format!("a list is not a value of type {ty}");
-                Err(Error::new(SqlState::DATATYPE_MISMATCH, message)
-                    .with_hint("Write = any($1) instead of in ($1), and pass JSON as text."))
-            }
-            Some(text) => parameters::decode(text.as_bytes(), ty, false, scope),
-        };
-        retained(value).map_err(|error| error.with_context(format!("parameter ${}", index + 1)))
-    });
-    values.collect()
 }
 
 async fn encode(

@@ -1,5 +1,6 @@
 //! The state of a connection's transaction and its savepoints.
 
+use breccia_postgres_dialect::write::Isolation;
 use breccia_postgres_values::{Error, Result, SqlState, Timestamp};
 use breccia_resources::memory::Reservation;
 
@@ -10,7 +11,13 @@ pub(crate) struct Transaction {
     pub(crate) block: Block,
     pub(crate) started_at: Timestamp,
     pub(crate) start: Checkpoint,
-    /// The number of writes, each of which has committed by itself.
+    /// The level, once a query, a write or a savepoint has fixed it.
+    pub(crate) isolation: Option<Isolation>,
+    /// Whether the database has a buffer for this transaction.
+    pub(crate) is_buffered: bool,
+    /// Whether the current statement is known to be the last of its message, or before a Sync.
+    pub(crate) is_at_last_statement: bool,
+    /// The number of writes that have committed without a buffer.
     pub(crate) committed_writes: u64,
     savepoints: Vec<Savepoint>,
 }
@@ -33,6 +40,8 @@ pub(crate) struct Checkpoint {
     pub(crate) settings: Settings,
     /// The number of the next portal.
     pub(crate) portal_number: u64,
+    /// The position in the buffer.
+    pub(crate) mark: u64,
 }
 
 pub(crate) struct Savepoint {
@@ -47,6 +56,9 @@ impl Transaction {
             block: Block::Single,
             started_at,
             start,
+            isolation: None,
+            is_buffered: false,
+            is_at_last_statement: false,
             committed_writes: 0,
             savepoints: Vec::new(),
         }
@@ -54,6 +66,11 @@ impl Transaction {
 
     pub(crate) fn is_explicit(&self) -> bool {
         matches!(self.block, Block::Explicit | Block::Failed)
+    }
+
+    /// Whether the commit directly follows the current statement.
+    pub(crate) fn is_ending(&self) -> bool {
+        self.is_at_last_statement && !self.is_explicit()
     }
 
     pub(crate) fn save(&mut self, savepoint: Savepoint) {

@@ -11,6 +11,7 @@ mod request;
 mod copy;
 mod ddl;
 mod load;
+mod transaction;
 mod write;
 
 mod errors;
@@ -23,6 +24,7 @@ use breccia_sql::Sql;
 pub use errors::error_of;
 pub use request::Request;
 pub use rows::{Identities, NewRow, RowBuilder};
+pub use transaction::Transaction;
 pub use write::PassEvaluator;
 
 /// Runs statements with the permissions of a node handle.

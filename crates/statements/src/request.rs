@@ -11,6 +11,8 @@ use breccia_resources::memory::{Account, Reservation};
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 
+use crate::Transaction;
+
 /// One execution of a statement.
 #[derive(Clone, Copy)]
 pub struct Request<'a> {
@@ -26,6 +28,8 @@ pub struct Request<'a> {
     pub id: Option<StatementId>,
     /// The same id, under which a retry finds the pass that the statement has started.
     pub pass: Option<PassRequest>,
+    /// The transaction that buffers the statement, or `None` if it commits by itself.
+    pub transaction: Option<&'a Arc<Transaction>>,
     /// Stops the statement, unless it is committing. The caller must still await the result.
     pub cancel: &'a CancellationToken,
 }

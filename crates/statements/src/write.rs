@@ -4,6 +4,8 @@ mod edits;
 mod insert;
 mod modify;
 
+mod arbiters;
+mod buffered;
 mod guarded;
 mod results;
 
@@ -102,7 +104,10 @@ impl Statements {
 /// The non-atomic mode is a permission. A statement that cannot use it, or has no use for it,
 /// stays atomic.
 fn is_non_atomic(write: &Write, request: Request<'_>) -> bool {
-    request.options.is_non_atomic && write.needs_transaction.is_none() && !write.is_by_key()
+    request.options.is_non_atomic
+        && request.transaction.is_none()
+        && write.needs_transaction.is_none()
+        && !write.is_by_key()
 }
 
 fn allows_short_path(write: &Write, request: Request<'_>) -> bool {
@@ -185,6 +190,9 @@ impl Execution<'_> {
     async fn commit(&self, mut list: EditList) -> Result<Option<Outcome>> {
         if self.request.cancel.is_cancelled() {
             return Err(canceled());
+        }
+        if let Some(transaction) = self.request.transaction {
+            return self.buffer(list, transaction).boxed().await;
         }
         let steps = list.take_steps(&self.table);
         if steps.is_empty() {

@@ -8,7 +8,8 @@ use breccia_service::transactions::{
     Attempt, Decision, Finish, Intent, Participant, PlacedStep, Prepare, Reply, Request, Verdict,
     with_lock_timeout,
 };
-use breccia_types::edit::Changed;
+use breccia_types::edit::{Changed, Report};
+use breccia_types::transaction::Step;
 use breccia_types::{Rejected, RequestError, ShardId, Timestamp};
 use futures::future::join_all;
 
@@ -75,8 +76,13 @@ impl<'a, 'c, C: Cluster> Phases<'a, 'c, C> {
         let home = home.ok_or_else(|| RequestError::internal("a transaction has no home"))?;
         let shard = home.shard;
         // A decision does not keep reports, so the coordinator must have all of them before it.
-        let has_edits = self.coordinator.transaction.steps.iter().any(PlacedStep::is_edit);
-        let home_prepares = has_edits || self.coordinator.waits;
+        let transaction = &self.coordinator.transaction;
+        let has_id = transaction.request_id.is_some();
+        let has_reports = transaction.steps.iter().any(|placed| match &placed.step {
+            Step::Edit(edit) => has_id || edit.action.report != Report::Nothing,
+            _ => false,
+        });
+        let home_prepares = has_reports || self.coordinator.waits;
         let steps = if home_prepares { Vec::new() } else { std::mem::take(&mut home.steps) };
         groups.retain(|group| !group.steps.is_empty());
         if self.coordinator.waits {
@@ -92,7 +98,7 @@ impl<'a, 'c, C: Cluster> Phases<'a, 'c, C> {
         }
         let participants = std::mem::take(&mut self.participants);
         self.changed.sort_by_key(|changed| changed.index);
-        let intent = if has_edits && self.coordinator.transaction.request_id.is_some() {
+        let intent = if has_reports && has_id {
             Intent::CommitEdits { participants, changed: self.changed.clone() }
         } else {
             Intent::Commit { steps, participants }

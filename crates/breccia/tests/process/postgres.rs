@@ -9,6 +9,12 @@ use breccia_testkit::waiting::PATIENCE;
 
 /// Runs a query on a new connection, and returns all bytes that the node has sent, as text.
 pub(crate) fn response_to(node: &Node, query: &str) -> String {
+    let mut response = Vec::new();
+    send(node, query).read_to_end(&mut response).expect("reads");
+    String::from_utf8_lossy(&response).into_owned()
+}
+
+fn send(node: &Node, query: &str) -> TcpStream {
     let address = node.postgres.as_ref().expect("an address");
     let mut client = TcpStream::connect(address).expect("connects");
     client.set_read_timeout(Some(PATIENCE)).expect("sets the timeout");
@@ -18,9 +24,27 @@ pub(crate) fn response_to(node: &Node, query: &str) -> String {
         let message = [tag.as_bytes(), length.as_slice(), body.as_bytes()].concat();
         client.write_all(&message).expect("writes");
     }
-    let mut response = Vec::new();
-    client.read_to_end(&mut response).expect("reads");
-    String::from_utf8_lossy(&response).into_owned()
+    client
+}
+
+#[test]
+fn a_transaction_is_whole_or_absent_if_its_client_fails_or_leaves() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let node = Node::start_with(folder.path(), &["--postgres", "127.0.0.1:0"]);
+    response_to(&node, "create table t (id int primary key)");
+    let batch = String::from_iter((0..500).map(|id| format!("insert into t values ({id});")));
+    let query = "set breccia.consistency = snapshot; select '<' || count(*) || '>' from t";
+    let count = || response_to(&node, query);
+    assert!(response_to(&node, &format!("{batch} insert into t values (0)")).contains("C23505"));
+    assert!(response_to(&node, &format!("begin; {batch}")).contains("INSERT 0 1"));
+    assert!(count().contains("<0>"));
+
+    // The client leaves without the response to its commit, and then tries again.
+    let mut client = send(&node, &format!("begin; {batch} commit"));
+    client.read_exact(&mut [0]).expect("reads");
+    drop(client);
+    response_to(&node, &batch);
+    assert!(count().contains("<500>"));
 }
 
 #[test]

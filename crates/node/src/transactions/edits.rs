@@ -5,7 +5,7 @@ use breccia_ring::slot_of;
 use breccia_service::edits::LastAction;
 use breccia_service::transactions::Identity;
 use breccia_transactions::{Transaction, recall};
-use breccia_types::edit::{Edited, RETURNED_BYTES_MAX, Report};
+use breccia_types::edit::{Edit, Edited, RETURNED_BYTES_MAX, Report};
 use breccia_types::transaction::Step;
 use breccia_types::{Level, Partition, RequestError, RequestId, Slot, Table};
 use bytes::Bytes;
@@ -64,6 +64,20 @@ impl<'a> Transactions<'a> {
             let mut outcome = self.handle.coordinators.outcomes.begin();
             outcome.end(self.edit_once(steps, id).await)
         })
+    }
+
+    /// Checks the permissions, the table and the keys of edits that will be committed later.
+    ///
+    /// # Errors
+    /// What [`Transactions::edit`] would report before it sends them.
+    pub async fn admit(self, table: &Table, edits: &[Edit]) -> Result<(), RequestError> {
+        for edit in edits {
+            let step = Step::Edit(edit.clone());
+            self.caller.check_permission(table, &step)?;
+            self.caller.check_row(table, &step)?;
+        }
+        validation::check_table(&self.handle.cluster.view, table)?;
+        self.check_edit_level().await
     }
 
     /// Returns the result of a statement that has committed, once all its rows are readable. This

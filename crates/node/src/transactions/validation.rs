@@ -70,7 +70,7 @@ fn check_operation(table: &Table, step: &Step) -> Result<(), RequestError> {
     Ok(())
 }
 
-fn check_table(view: &ClusterView, table: &Table) -> Result<(), RequestError> {
+pub(super) fn check_table(view: &ClusterView, table: &Table) -> Result<(), RequestError> {
     let name = &table.name;
     check_name(name)?;
     let reason = if table.id < FIRST_USER_TABLE_ID {

@@ -40,10 +40,29 @@ pub struct WriteOptions {
     pub lock_timeout: Option<Duration>,
 }
 
+/// The isolation level of a transaction.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Isolation {
+    /// `read committed` or `read uncommitted`.
+    #[default]
+    ReadCommitted,
+    /// `repeatable read`, which works like `serializable`.
+    RepeatableRead,
+    /// `serializable`.
+    Serializable,
+}
+
+impl Isolation {
+    /// Whether the commit validates every row that was read.
+    pub fn guards_reads(self) -> bool {
+        self != Self::ReadCommitted
+    }
+}
+
 /// The ways in which a write ends without an error.
 #[derive(Debug)]
 pub enum Outcome {
-    /// The write has committed.
+    /// The write has committed, or is buffered in its transaction.
     Done(Written),
     /// The table has changed, and nothing was written. The node has refreshed its tables, and the
     /// statement must be analyzed again.

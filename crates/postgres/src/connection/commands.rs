@@ -148,7 +148,7 @@ impl Connection<'_> {
         for Assignment { name, value } in assignments {
             self.settings.set(name, value.as_deref(), is_local)?;
         }
-        Ok(())
+        self.check_isolation()
     }
 
     fn deallocate_all(&mut self) {
@@ -165,7 +165,7 @@ impl Connection<'_> {
         self.portals.clear();
         self.deallocate_all();
         self.settings.reset_all()?;
-        self.commit_implicit();
+        self.finish();
         Ok(())
     }
 }

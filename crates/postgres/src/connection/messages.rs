@@ -18,6 +18,7 @@ use crate::parameters;
 use crate::prepared::{LIGHT_VALUES_BYTES_MAX, Prepared, can_expand};
 use crate::request::{Frame, Request, Target, violation};
 use crate::response::Formats;
+use crate::transaction::Block;
 
 impl Connection<'_> {
     pub(super) async fn handle(&mut self, frame: Frame) -> Result<()> {
@@ -45,10 +46,7 @@ impl Connection<'_> {
                 self.socket.responses.push(&CloseComplete::new())
             }
             Request::Flush => self.socket.flush().await,
-            Request::Sync => {
-                self.commit_implicit();
-                Ok(())
-            }
+            Request::Sync => self.commit_implicit().await,
             Request::CopyInput => Ok(()),
         }
     }
@@ -60,7 +58,7 @@ impl Connection<'_> {
         let parsed = self.parse(&script).await?;
         let count = parsed.statements.len();
         if count == 0 {
-            self.commit_implicit();
+            self.commit_implicit().await?;
             return self.conclude(Outcome::Empty);
         }
         for (index, statement) in parsed.statements.into_iter().enumerate() {
@@ -70,10 +68,11 @@ impl Connection<'_> {
             }
             let prepared =
                 Box::pin(self.prepare(&script, index, Some(statement), Vec::new())).await?;
+            self.transaction().is_at_last_statement = index + 1 == count;
             let outcome = self.run_simple(prepared).await?;
             // The last statement must not be reported as complete before its commit.
             if index + 1 == count {
-                self.commit_implicit();
+                self.commit_implicit().await?;
             }
             self.conclude(outcome)?;
             if self.socket.is_full() {
@@ -210,6 +209,12 @@ impl Connection<'_> {
         let mut portal =
             self.portals.remove(&name).ok_or_else(|| unknown_portal("portal", &name))?;
         let limit = u64::try_from(message.max_rows).ok().filter(|&limit| limit > 0);
+        let may_write = portal.prepared.write.is_some()
+            || matches!(portal.prepared.command, Some(Command::Define(_) | Command::CopyFrom(_)));
+        if may_write && !self.socket.has_input() && self.transaction().block == Block::Single {
+            Box::pin(self.socket.look_ahead()).await?;
+        }
+        self.transaction().is_at_last_statement = self.socket.is_sync_next();
         let outcome = self.run_portal(&mut portal, limit).await;
         // A portal that has ended its transaction ends with it.
         if self.transaction.is_some() {

@@ -68,7 +68,9 @@ impl Connection<'_> {
                 self.analyze(&mut prepared, statement, types).await?;
             }
             // Only a placeholder makes it necessary to resolve names before the execution.
-            Some(Command::Define(syntax)) if script.text.contains('$') => {
+            Some(Command::Define(syntax))
+                if syntax.returned_value().is_none() && script.text.contains('$') =>
+            {
                 let syntax = Arc::clone(syntax);
                 prepared.parameter_types = self
                     .compute(false, move |scope, _| ddl::parameters(&syntax, &declared, scope))
@@ -134,7 +136,7 @@ impl Connection<'_> {
     }
 
     /// Returns the catalog in which a statement runs. A prepared write by key saves the round trip
-    /// that confirms it.
+    /// that confirms it, and so does a prepared query of tables that the transaction has written.
     pub(super) async fn catalog_for(&mut self, prepared: &Prepared) -> Result<Arc<Catalog>> {
         if let Some(write) = &prepared.write
             && prepared.command.is_none()
@@ -144,6 +146,17 @@ impl Connection<'_> {
             let known = self.client.database.known_catalog()?;
             if write.names.is_current(&known, &self.settings) {
                 return Ok(known);
+            }
+        }
+        if let Some(plan) = &prepared.plan
+            && !plan.is_local
+            && self.catalog.is_none()
+            && self.transaction().is_buffered
+            && plan.analyzed.tables.iter().all(|table| self.client.database.has_written(table.id))
+        {
+            let known = self.client.database.known_catalog()?;
+            if plan.names.is_current(&known, &self.settings) {
+                self.catalog = Some(known);
             }
         }
         self.catalog().await

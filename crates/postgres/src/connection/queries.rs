@@ -27,6 +27,7 @@ impl Connection<'_> {
     ) -> Result<Rows> {
         let columns = Arc::clone(&plan.columns);
         let account = self.socket.account().clone();
+        self.fix_isolation()?;
         if !plan.is_local {
             let results = self.submit(plan, parameters, QueryMode::Rows).await?;
             return Ok(Rows::streamed(columns, results, account.reservation()));
@@ -68,6 +69,9 @@ impl Connection<'_> {
         parameters: &Arc<[Value]>,
         mode: QueryMode,
     ) -> Result<Results> {
+        if mode != QueryMode::Explain {
+            self.admit_query(plan)?;
+        }
         let plan = Arc::clone(plan);
         let parameters = Arc::clone(parameters);
         let is_light = is_light(&plan, &parameters);
@@ -81,6 +85,19 @@ impl Connection<'_> {
             Some(projection) => self.project_on_workers(results, projection),
             None => results,
         })
+    }
+
+    /// Opens the buffer if the commit must validate what a query reads.
+    fn admit_query(&mut self, plan: &Plan) -> Result<()> {
+        let locking = plan.analyzed.locking();
+        if let Some(verb) = locking {
+            self.check_writable(verb)?;
+        }
+        let isolation = self.fix_isolation()?;
+        if isolation.guards_reads() || (locking.is_some() && !self.transaction().is_ending()) {
+            self.open_buffer(isolation);
+        }
+        Ok(())
     }
 
     /// The outputs of a lookup can take any time, and the engine would compute them on this task.

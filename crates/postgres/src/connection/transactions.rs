@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use breccia_postgres_dialect::statement::{Command, TransactionCommand};
+use breccia_postgres_dialect::write::Isolation;
 use breccia_postgres_values::{Error, Result, SqlState};
 use tokio::time::Instant;
 
@@ -20,6 +21,7 @@ impl Connection<'_> {
             let start = Checkpoint {
                 settings: self.settings.clone(),
                 portal_number: self.next_portal_number,
+                mark: 0,
             };
             Transaction::new(self.statement_time, start)
         })
@@ -29,6 +31,36 @@ impl Connection<'_> {
         let transaction = self.transaction();
         if transaction.block == Block::Single {
             transaction.block = Block::Implicit;
+        }
+    }
+
+    /// Returns the transaction's isolation level, which can no longer change.
+    pub(super) fn fix_isolation(&mut self) -> Result<Isolation> {
+        self.check_isolation()?;
+        let isolation = self.settings.values().isolation();
+        Ok(*self.transaction().isolation.insert(isolation))
+    }
+
+    pub(super) fn check_isolation(&mut self) -> Result<()> {
+        let isolation = self.settings.values().isolation();
+        if self.transaction().isolation.is_none_or(|fixed| fixed == isolation) {
+            return Ok(());
+        }
+        let message = "the isolation level must be set before any query or savepoint";
+        Err(Error::new(SqlState::ACTIVE_SQL_TRANSACTION, message))
+    }
+
+    pub(super) fn check_writable(&self, verb: &str) -> Result<()> {
+        if !self.settings.values().is_read_only() {
+            return Ok(());
+        }
+        let message = format!("cannot execute {verb} in a read-only transaction");
+        Err(Error::new(SqlState::READ_ONLY_SQL_TRANSACTION, message))
+    }
+
+    pub(super) fn open_buffer(&mut self, isolation: Isolation) {
+        if !std::mem::replace(&mut self.transaction().is_buffered, true) {
+            self.client.database.begin(isolation, self.socket.account());
         }
     }
 
@@ -54,7 +86,7 @@ impl Connection<'_> {
         let commits = matches!(command, TransactionCommand::End { commits: true, .. });
         if !commits && self.transaction().committed_writes > 0 {
             return Err(Error::unsupported(
-                "a transaction block or a rollback that includes writes",
+                "a transaction block or a rollback that includes non-atomic writes",
             ));
         }
         match command {
@@ -69,7 +101,7 @@ impl Connection<'_> {
                 self.transaction().block = Block::Explicit;
                 Ok(tag)
             }
-            TransactionCommand::End { commits, chains } => self.end_block(*commits, *chains),
+            TransactionCommand::End { commits, chains } => self.end_block(*commits, *chains).await,
             TransactionCommand::Savepoint(name) => {
                 let bytes =
                     2 * (size_of::<Savepoint>() + self.settings.values().size_bytes) + name.len();
@@ -77,7 +109,9 @@ impl Connection<'_> {
                 let checkpoint = Checkpoint {
                     settings: self.settings.clone(),
                     portal_number: self.next_portal_number,
+                    mark: self.client.database.mark(),
                 };
+                self.fix_isolation()?;
                 self.explicit_block("SAVEPOINT")?.save(Savepoint {
                     name: name.clone(),
                     checkpoint,
@@ -92,7 +126,9 @@ impl Connection<'_> {
             TransactionCommand::RollBackTo(name) => {
                 let checkpoint =
                     self.explicit_block("ROLLBACK TO SAVEPOINT")?.roll_back_to(name)?;
+                let warnings = self.client.database.roll_back_to(checkpoint.mark)?;
                 self.restore(checkpoint);
+                warnings.iter().try_for_each(|warning| self.warn(warning))?;
                 Ok("ROLLBACK")
             }
         }
@@ -105,7 +141,7 @@ impl Connection<'_> {
             .ok_or_else(|| outside_block(statement))
     }
 
-    fn end_block(&mut self, commits: bool, chains: bool) -> Result<&'static str> {
+    async fn end_block(&mut self, commits: bool, chains: bool) -> Result<&'static str> {
         if chains {
             self.explicit_block("AND CHAIN")?;
         } else if !self.transaction().is_explicit() {
@@ -116,10 +152,10 @@ impl Connection<'_> {
         }
         let previous = Arc::clone(self.settings.values());
         let tag = if commits && self.transaction().block != Block::Failed {
-            self.commit();
+            self.commit().await?;
             "COMMIT"
         } else {
-            self.roll_back();
+            self.roll_back()?;
             "ROLLBACK"
         };
         if chains {
@@ -130,14 +166,15 @@ impl Connection<'_> {
     }
 
     /// Commits the transaction unless `begin` has started it.
-    pub(super) fn commit_implicit(&mut self) {
+    pub(super) async fn commit_implicit(&mut self) -> Result<()> {
         if self.transaction.as_ref().is_some_and(|transaction| !transaction.is_explicit()) {
-            self.commit();
+            self.commit().await?;
         }
+        Ok(())
     }
 
     /// Undoes the work since the latest savepoint, after an error.
-    pub(super) fn abort(&mut self) {
+    pub(super) fn abort(&mut self) -> Result<()> {
         let Some(transaction) =
             self.transaction.as_mut().filter(|transaction| transaction.is_explicit())
         else {
@@ -145,16 +182,33 @@ impl Connection<'_> {
         };
         transaction.block = Block::Failed;
         let checkpoint = transaction.latest();
-        self.settings = checkpoint.settings.clone();
+        let previous = std::mem::replace(&mut self.settings, checkpoint.settings.clone());
         // The queries stop now, but the names of their portals exist until the rollback.
         for portal in
             self.portals.values_mut().filter(|portal| portal.number >= checkpoint.portal_number)
         {
             portal.state = PortalState::Spent;
         }
+        // `rollback and chain` must not lower the isolation level.
+        if previous.values().isolation().guards_reads() {
+            self.settings.inherit_modes(previous.values())?;
+        }
+        Ok(())
     }
 
-    fn commit(&mut self) {
+    async fn commit(&mut self) -> Result<()> {
+        let transaction = self.transaction();
+        if transaction.is_buffered {
+            // An error now ends the transaction, instead of leaving a failed block.
+            transaction.block = Block::Implicit;
+            Box::pin(self.commit_buffer()).await?;
+        }
+        self.finish();
+        Ok(())
+    }
+
+    /// Ends a transaction that has nothing left to commit.
+    pub(super) fn finish(&mut self) {
         self.transaction = None;
         self.settings.commit();
         self.portals.retain(|_, portal| {
@@ -163,10 +217,14 @@ impl Connection<'_> {
         self.apply_settings();
     }
 
-    fn roll_back(&mut self) {
-        if let Some(transaction) = self.transaction.take() {
-            self.restore(transaction.start);
+    pub(super) fn roll_back(&mut self) -> Result<()> {
+        let Some(transaction) = self.transaction.take() else { return Ok(()) };
+        self.restore(transaction.start);
+        if !transaction.is_buffered {
+            return Ok(());
         }
+        let warnings = self.client.database.roll_back();
+        warnings.iter().try_for_each(|warning| self.warn(warning))
     }
 
     fn restore(&mut self, checkpoint: Checkpoint) {

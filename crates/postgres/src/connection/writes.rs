@@ -1,7 +1,7 @@
 //! Runs the writes of a connection, and feeds the data of `copy … from stdin` to them.
 //!
-//! Each write commits by itself, also within an implicit transaction. The client is warned at the
-//! second one, and any later error in that transaction becomes 40003.
+//! A write is buffered, unless it is all that its transaction has to commit. In the non-atomic mode,
+//! the writes of an implicit transaction commit one by one, and a later error becomes 40003.
 
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -39,6 +39,12 @@ struct CopyFeed {
     chunks: mpsc::Sender<Bytes>,
 }
 
+/// The work that may change rows or tables.
+enum Job<'a> {
+    Statement { prepared: &'a Prepared, parameters: &'a Arc<[Value]> },
+    Commit,
+}
+
 impl Connection<'_> {
     pub(super) async fn start_write(
         &mut self,
@@ -63,7 +69,6 @@ impl Connection<'_> {
         Ok(Started::Complete(completed.tag))
     }
 
-    /// Runs a write to its end. An interruption only asks it to stop, so the result is truthful.
     pub(super) async fn write(
         &mut self,
         prepared: &Prepared,
@@ -71,12 +76,34 @@ impl Connection<'_> {
         target: Option<Arc<CopyTarget>>,
     ) -> Result<Completed> {
         let commits = self.admit_write(prepared)?;
+        let completed = self.run_job(Job::Statement { prepared, parameters }, target).await?;
+        self.transaction().committed_writes += u64::from(commits);
+        Ok(completed)
+    }
+
+    pub(super) async fn commit_buffer(&mut self) -> Result<()> {
+        self.check_isolation()?;
+        // A Sync is not a statement, but its commit can be canceled like one.
+        self.start_work()?;
+        self.run_job(Job::Commit, None).await.map(drop)
+    }
+
+    /// Runs a job to its end. An interruption only asks it to stop, so the result is truthful.
+    async fn run_job(
+        &mut self,
+        job: Job<'_>,
+        target: Option<Arc<CopyTarget>>,
+    ) -> Result<Completed> {
+        let catalog = match job {
+            Job::Statement { prepared, .. } => self.catalog_for(prepared).await?,
+            Job::Commit => self.client.database.known_catalog()?,
+        };
         let cancel = CancellationToken::new();
         let notices = Mutex::new(Vec::new());
         let notify = |notice: Error| notices.lock().push(notice);
         let shared = self.shared;
         let mut execution = Execution {
-            catalog: self.catalog_for(prepared).await?,
+            catalog,
             context: self.context(),
             session: self.session(),
             workers: &shared.workers,
@@ -87,7 +114,12 @@ impl Connection<'_> {
         // The feed must outlive an interrupted `copy`, to which its end would mean "complete".
         let (mut feed, copy) = target.map(CopyFeed::open).unzip();
         let result = {
-            let mut running = execution.run(prepared, parameters, copy).boxed();
+            let mut running = match job {
+                Job::Statement { prepared, parameters } => {
+                    execution.run(prepared, parameters, copy).boxed()
+                }
+                Job::Commit => execution.commit(),
+            };
             match self.supervise(&mut running, &mut feed, &notices).await {
                 Ok(result) => result,
                 Err(cause) => {
@@ -101,7 +133,6 @@ impl Connection<'_> {
             }
         };
         if result.is_ok() {
-            self.transaction().committed_writes += u64::from(commits);
             self.settings = execution.session.settings.into_inner();
             // Neither a timeout nor a cancellation may withhold the result of a committed write.
             self.socket.interrupts.enter(Activity::BetweenStatements, None);
@@ -110,7 +141,7 @@ impl Connection<'_> {
         result
     }
 
-    /// Fails if the transaction does not allow a statement. Returns whether it changes anything.
+    /// Fails if the transaction does not allow a statement. Returns whether it commits by itself.
     fn admit_write(&mut self, prepared: &Prepared) -> Result<bool> {
         let verb = match (&prepared.command, &prepared.write) {
             (Some(Command::Explain { analyzes: false }), _) => return Ok(false),
@@ -125,21 +156,16 @@ impl Connection<'_> {
             (_, Some(write)) => write.analyzed.verb(),
             _ => "COPY FROM",
         };
-        if self.settings.values().is_read_only() {
-            let message = format!("cannot execute {verb} in a read-only transaction");
-            return Err(Error::new(SqlState::READ_ONLY_SQL_TRANSACTION, message));
+        self.check_writable(verb)?;
+        let isolation = self.fix_isolation()?;
+        let has_query = prepared.write.as_ref().is_some_and(|write| !write.analyzed.is_by_key());
+        let is_non_atomic = self.settings.values().write.is_non_atomic;
+        let transaction = self.transaction();
+        let stands_alone = transaction.is_ending() || (is_non_atomic && !transaction.is_explicit());
+        if !stands_alone || (has_query && isolation.guards_reads()) {
+            self.open_buffer(isolation);
         }
-        if self.transaction().is_explicit() {
-            return Err(Error::unsupported(format_args!("{verb} inside a transaction block"))
-                .with_hint(
-                    "Omit BEGIN, or turn on autocommit in the driver. Each statement is atomic.",
-                ));
-        }
-        if self.transaction().committed_writes == 1 && !self.settings.values().write.is_non_atomic {
-            let message = "writes that are sent together commit one by one, not as a transaction";
-            self.warn(&Error::new(SqlState::WARNING, message))?;
-        }
-        Ok(true)
+        Ok(!self.transaction().is_buffered)
     }
 
     /// Returns the result of a write, or fails with the reason why the write must stop.

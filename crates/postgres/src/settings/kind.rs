@@ -32,7 +32,6 @@ pub(super) enum Kind {
     Zone,
     Encoding,
     DateStyle,
-    Isolation,
     /// PostgreSQL has other values of this kind, but only the initial one is supported.
     Fixed(&'static Kind),
     /// PostgreSQL does not let a connection change the setting either.
@@ -77,16 +76,6 @@ impl Kind {
                 }
                 Some(initial.to_owned())
             }
-            Self::Isolation => match lower.as_str() {
-                "read committed" | "read uncommitted" => Some(lower),
-                "repeatable read" | "serializable" => {
-                    return Err(Error::unsupported(format_args!(
-                        "the isolation level \"{lower}\""
-                    ))
-                    .with_hint("Use read committed. Statements do not share a snapshot."));
-                }
-                _ => None,
-            },
             Self::Fixed(kind) => {
                 if kind.parse(name, value, initial)? != initial {
                     return Err(unsupported().with_hint(format!("Use \"{initial}\".")));
@@ -125,7 +114,7 @@ impl Kind {
         match self {
             Self::Bool => "bool",
             Self::Integer { .. } => "integer",
-            Self::Choice(_) | Self::Isolation => "enum",
+            Self::Choice(_) => "enum",
             Self::Text | Self::Label | Self::Zone | Self::Encoding | Self::DateStyle => "string",
             Self::Fixed(kind) | Self::ReadOnly(kind) => kind.type_name(),
         }

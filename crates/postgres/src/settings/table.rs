@@ -1,7 +1,7 @@
 //! The one table of settings behind `set`, `show`, `set_config` and `pg_settings`.
 
 use super::kind::Kind::{
-    self, Bool, Choice, DateStyle, Encoding, Fixed, Integer, Isolation, Label, ReadOnly, Text, Zone,
+    self, Bool, Choice, DateStyle, Encoding, Fixed, Integer, Label, ReadOnly, Text, Zone,
 };
 use super::kind::{MEMORY, TIME};
 
@@ -18,6 +18,8 @@ const BYTEA_STYLES: Kind = Choice(&["hex", "escape"]);
 const COMMIT_LEVELS: Kind = Choice(&["on", "off", "local", "remote_write", "remote_apply"]);
 const CONSISTENCY: Kind = Choice(&["linearizable", "snapshot"]);
 const INTERVAL_STYLES: Kind = Choice(&["postgres", "postgres_verbose", "sql_standard", "iso_8601"]);
+const ISOLATION: Kind =
+    Choice(&["serializable", "repeatable read", "read committed", "read uncommitted"]);
 const PLAN_MODES: Kind = Choice(&["auto", "force_generic_plan", "force_custom_plan"]);
 const SEVERITIES: Kind = Choice(&[
     "debug5", "debug4", "debug3", "debug2", "debug1", "log", "info", "notice", "warning", "error",
@@ -43,7 +45,7 @@ pub(super) const DEFINITIONS: &[Definition] = &[
     define("default_table_access_method", "heap", Fixed(&Text), IGNORED),
     define("default_tablespace", "", Fixed(&Text), IGNORED),
     define("default_transaction_deferrable", "off", Bool, IGNORED),
-    define("default_transaction_isolation", "read committed", Isolation, "The initial isolation."),
+    define("default_transaction_isolation", "read committed", ISOLATION, "The initial isolation."),
     define("default_transaction_read_only", "off", Bool, "New transactions are read-only."),
     define("enable_seqscan", "on", Bool, IGNORED),
     define("escape_string_warning", "on", Bool, IGNORED),
@@ -77,10 +79,11 @@ pub(super) const DEFINITIONS: &[Definition] = &[
     define("synchronous_commit", "on", COMMIT_LEVELS, IGNORED),
     define("TimeZone", "UTC", Zone, "The zone in which timestamps are read and written."),
     define("transaction_deferrable", "off", Bool, IGNORED),
-    define("transaction_isolation", "read committed", Isolation, "This transaction's isolation."),
+    define("transaction_isolation", "read committed", ISOLATION, "This transaction's isolation."),
     define("transaction_read_only", "off", Bool, "This transaction is read-only."),
     define("transaction_timeout", "0", TIME, "Limits the duration of a transaction."),
     define("work_mem", "4096", MEMORY, IGNORED),
+    define("xmloption", "content", Choice(&["content", "document"]), IGNORED),
 ];
 
 /// The settings that a client receives at the start, and whenever they change.

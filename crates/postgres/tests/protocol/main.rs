@@ -10,5 +10,6 @@ mod interruptions;
 mod resources;
 mod startup;
 mod tables;
+mod transactions;
 mod transcript;
 mod writes;

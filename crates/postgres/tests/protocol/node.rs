@@ -10,9 +10,10 @@ use breccia_postgres::{
     StatementRecord, Stream, WriteRequest,
 };
 use breccia_postgres_dialect::ddl::{DdlSyntax, Defined};
-use breccia_postgres_dialect::write::{Outcome, Written};
+use breccia_postgres_dialect::write::{Isolation, Outcome, Written};
 use breccia_postgres_dialect::{Catalog, TableColumn, Translation, UserTable};
 use breccia_postgres_values::{Error, Modifier, Result, SqlState, Type, Value, text};
+use breccia_resources::memory::Account;
 use breccia_schema::{Column, ColumnId, Key, Schema};
 use futures::future::{BoxFuture, ready};
 use futures::stream::{self, StreamExt};
@@ -34,9 +35,15 @@ pub(crate) struct State {
     pub(crate) options: QueryOptions,
     /// The tables that the next write reveals by being outdated.
     pub(crate) newer_catalog: Option<Arc<Catalog>>,
-    /// How the next write ends once it is canceled. With `None`, it commits at once.
+    /// How the next write or commit ends once it is canceled. With `None`, it succeeds at once.
     pub(crate) on_cancel: Option<BoxFuture<'static, Result<()>>>,
-    pub(crate) commits: usize,
+    /// The number of statements that have committed.
+    pub(crate) commits: u64,
+    /// The number of statements in the buffer, if one is open.
+    pub(crate) buffered: Option<u64>,
+    /// The level of the latest buffer.
+    pub(crate) isolation: Option<Isolation>,
+    pub(crate) commit_error: Option<SqlState>,
     /// Each running query holds a clone.
     pub(crate) running: Arc<()>,
     /// The calls to the node and to the sockets.
@@ -80,6 +87,19 @@ pub(crate) fn canceled() -> Error {
 impl MockNode {
     pub(crate) fn state(&self) -> MutexGuard<'_, State> {
         self.0.lock()
+    }
+
+    fn count_write(&self) {
+        let state = &mut *self.state();
+        *state.buffered.as_mut().unwrap_or(&mut state.commits) += 1;
+    }
+
+    async fn stall(&self, request: WriteRequest<'_>) -> Result<()> {
+        let on_cancel = self.state().on_cancel.take();
+        let Some(end) = on_cancel else { return Ok(()) };
+        request.host.notice(Error::new(SqlState::SUCCESSFUL_COMPLETION, "working"));
+        request.cancel.cancelled().await;
+        end.await
     }
 }
 
@@ -156,13 +176,8 @@ impl Database for MockNode {
             self.state().catalog = catalog;
             return Box::pin(ready(Ok(Outcome::Outdated)));
         }
-        let on_cancel = self.state().on_cancel.take();
         Box::pin(async move {
-            if let Some(end) = on_cancel {
-                request.host.notice(Error::new(SqlState::SUCCESSFUL_COMPLETION, "working"));
-                request.cancel.cancelled().await;
-                end.await?;
-            }
+            self.stall(request).await?;
             let mut written = Written::default();
             if let Change::Copy { mut data, .. } = change {
                 while let Some(chunk) = tokio::select! {
@@ -176,7 +191,7 @@ impl Database for MockNode {
                 written =
                     Written { count: 3, rows: (1..=3).map(|n| vec![Value::Int(n)]).collect() };
             }
-            self.state().commits += 1;
+            self.count_write();
             Ok(Outcome::Done(written))
         })
     }
@@ -187,8 +202,44 @@ impl Database for MockNode {
         _: &'a [Option<Type>],
         _: WriteRequest<'a>,
     ) -> BoxFuture<'a, Result<Defined>> {
-        self.state().commits += 1;
+        self.count_write();
         Box::pin(ready(Ok(Defined::Done { tag: syntax.tag().into(), count: 0 })))
+    }
+
+    fn begin(&self, isolation: Isolation, _: &Account) {
+        self.state().isolation = Some(isolation);
+        self.state().buffered = Some(0);
+    }
+
+    fn has_written(&self, _: u32) -> bool {
+        self.mark() > 0
+    }
+
+    fn mark(&self) -> u64 {
+        self.state().buffered.unwrap_or(0)
+    }
+
+    fn roll_back_to(&self, mark: u64) -> Result<Vec<Error>> {
+        let mut state = self.state();
+        state.buffered = state.buffered.and(Some(mark));
+        Ok(Vec::new())
+    }
+
+    fn roll_back(&self) -> Vec<Error> {
+        self.state().buffered = None;
+        Vec::new()
+    }
+
+    fn commit<'a>(&'a self, request: WriteRequest<'a>) -> BoxFuture<'a, Result<()>> {
+        Box::pin(async move {
+            self.stall(request).await?;
+            let state = &mut *self.state();
+            if let Some(failure) = state.commit_error.take() {
+                return Err(Error::new(failure, "the commit has failed"));
+            }
+            state.commits += state.buffered.take().unwrap_or(0);
+            Ok(())
+        })
     }
 
     fn record(&self, _: &StatementRecord<'_>) {

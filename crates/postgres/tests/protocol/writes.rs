@@ -23,16 +23,27 @@ async fn responses_agree_with_the_number_of_commits() {
             1,
         ),
         ("Q prepare a as WRITE; execute a", "C(PREPARE) C(DELETE 3) Z(I)", 1),
-        ("Q begin; WRITE", "C(BEGIN) E(0A000) Z(E)", 0),
-        ("Q begin; drop table stock", "C(BEGIN) E(0A000) Z(E)", 0),
         ("Q begin read only; copy stock from stdin", "C(BEGIN) E(25006) Z(E)", 0),
         ("Q set transaction read only; WRITE", "C(SET) E(25006) Z(I)", 0),
         ("Q set lock_timeout = '1s'; WRITE", "C(SET) C(DELETE 3) Z(I)", 1),
-        ("Q WRITE; WRITE", "C(DELETE 3) N(01000) C(DELETE 3) Z(I)", 2),
-        ("Q WRITE; table none | Q table none", "C(DELETE 3) E(40003) Z(I) E(42P01) Z(I)", 1),
-        ("Q WRITE; rollback", "C(DELETE 3) E(40003) Z(I)", 1),
-        ("Q WRITE; begin", "C(DELETE 3) E(40003) Z(I)", 1),
-        ("P - WRITE | B - - | E - | E - | S", "1 2 C(DELETE 3) E(40003) Z(I)", 1),
+        ("Q WRITE; WRITE", "C(DELETE 3) C(DELETE 3) Z(I)", 2),
+        ("Q begin; WRITE | Q commit", "C(BEGIN) C(DELETE 3) Z(T) C(COMMIT) Z(I)", 1),
+        ("Q WRITE; begin; rollback", "C(DELETE 3) C(BEGIN) C(ROLLBACK) Z(I)", 0),
+        ("Q WRITE; commit; table none", "C(DELETE 3) N(25P01) C(COMMIT) E(42P01) Z(I)", 1),
+        (
+            "Q begin; WRITE; savepoint a; WRITE; rollback to a; end",
+            "C(BEGIN) C(DELETE 3) C(SAVEPOINT) C(DELETE 3) C(ROLLBACK) C(COMMIT) Z(I)",
+            1,
+        ),
+        (
+            "Q begin; WRITE; table none | Q end",
+            "C(BEGIN) C(DELETE 3) E(42P01) Z(E) C(ROLLBACK) Z(I)",
+            0,
+        ),
+        // materialize#37932 and cockroach#44803: an error undoes its pipeline or its message.
+        ("P - WRITE | B - - | E - | P - table none | S", "1 2 C(DELETE 3) E(42P01) Z(I)", 0),
+        ("Q WRITE; table none", "C(DELETE 3) E(42P01) Z(I)", 0),
+        ("Q set breccia.non_atomic = on; WRITE; table none", "C(SET) C(DELETE 3) E(40003) Z(I)", 1),
         ("Q copy stock from stdin | d 0x01 | H | d 0x0203 | c", "G C(COPY 3) Z(I)", 1),
         ("Q copy stock from stdin | d 0x01 | f 0x00", "G E(57014) Z(I)", 0),
     ] {
@@ -96,14 +107,4 @@ async fn a_copy_takes_messages_of_any_size_and_needs_its_end() {
     drop(client.pipe);
     client.task.await.unwrap();
     assert_eq!(server.node.state().commits, 1);
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_fatal_error_before_the_sync_does_not_deny_a_commit() {
-    let server = Server::new();
-    let mut client = server.connect().await;
-    client.exchange(&format!("P a {DELETE} | S | Q set transaction_timeout = '2s'")).await;
-    client.send("B - a | E -").await;
-    let responses = client.receive(1).await;
-    assert!(responses.contains("C(DELETE 3)") && responses.contains("40003"), "{responses}");
 }

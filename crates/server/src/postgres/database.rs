@@ -14,14 +14,15 @@ use breccia_postgres::{
     WriteRequest,
 };
 use breccia_postgres_dialect::ddl::{DdlSyntax, Defined};
-use breccia_postgres_dialect::write::{Outcome, Written};
+use breccia_postgres_dialect::write::{Isolation, Outcome, Written};
 use breccia_postgres_dialect::{Catalog, Translation};
 use breccia_postgres_values::{Error, Result, SqlState, Type};
+use breccia_resources::memory::Account;
 use breccia_sql::postgres::{Event, Mode, error_of};
 use breccia_sql::{Asked, Sql};
-use breccia_statements::{Request, Statements};
+use breccia_statements::{Request, Statements, Transaction};
 use breccia_types::reduce::{Gaps, Misfits};
-use breccia_types::{RequestId, Right, User};
+use breccia_types::{RequestId, Right, TableId, User};
 use futures::future::{BoxFuture, TryFutureExt};
 use futures::stream::{self, StreamExt};
 use parking_lot::Mutex;
@@ -34,6 +35,7 @@ pub(crate) struct NodeDatabase {
     node: Node,
     sql: Sql,
     statements: Statements,
+    transaction: Mutex<Option<Arc<Transaction>>>,
     id: Option<StatementId>,
     pass: Option<PassRequest>,
     user: String,
@@ -56,6 +58,7 @@ impl NodeDatabase {
             // The connection enforces `statement_timeout` by dropping the query.
             sql: sql.at(node.clone()).without_deadline(),
             statements: Statements::new(node.clone(), sql),
+            transaction: Mutex::default(),
             id: None,
             pass: None,
             node,
@@ -73,9 +76,50 @@ impl NodeDatabase {
         self.pass = Some(PassRequest::new(request_id, statement));
     }
 
+    fn transaction(&self) -> Option<Arc<Transaction>> {
+        self.transaction.lock().clone()
+    }
+
     fn request<'a>(&self, request: WriteRequest<'a>) -> Request<'a> {
         let WriteRequest { host, parameters, account, options, cancel } = request;
-        Request { host, parameters, account, options, cancel, id: self.id, pass: self.pass }
+        Request {
+            host,
+            parameters,
+            account,
+            options,
+            cancel,
+            id: self.id,
+            pass: self.pass,
+            transaction: None,
+        }
+    }
+
+    fn request_in<'a>(
+        &self,
+        transaction: Option<&'a Arc<Transaction>>,
+        request: WriteRequest<'a>,
+    ) -> Result<Request<'a>> {
+        if transaction.is_some() && self.id.is_some() {
+            return Err(Error::unsupported("a request id for several statements"));
+        }
+        Ok(Request { transaction, ..self.request(request) })
+    }
+
+    fn change<'a>(
+        &'a self,
+        change: Change<'a>,
+        request: Request<'a>,
+    ) -> BoxFuture<'a, Result<Outcome>> {
+        match change {
+            Change::Rows { write, mode: QueryMode::Rows } => self.statements.write(write, request),
+            Change::Rows { write, mode } => {
+                self.statements.explain(write, mode == QueryMode::ExplainAnalyze, request)
+            }
+            Change::Copy { target, data } => {
+                let copying = self.statements.copy(target, data, request);
+                Box::pin(copying.map_ok(|count| Outcome::Done(Written { count, rows: Vec::new() })))
+            }
+        }
     }
 
     fn visible_tables(&self) -> Arc<Catalog> {
@@ -148,6 +192,8 @@ impl Database for NodeDatabase {
         let reading_stale = |max| self.sql.at(self.node.reading(Consistency::Stale { max }));
         let stale = options.staleness_max.map(reading_stale);
         let sql = stale.as_ref().unwrap_or(&self.sql);
+        let overlaid = self.transaction().map(|it| sql.clone().with_overlay(it.overlay()));
+        let sql = overlaid.as_ref().unwrap_or(sql);
         let consistent = options.is_consistent.then(|| sql.clone().consistent());
         let mut events =
             consistent.as_ref().unwrap_or(sql).query_postgres(translation, asked, mode);
@@ -174,17 +220,12 @@ impl Database for NodeDatabase {
         change: Change<'a>,
         request: WriteRequest<'a>,
     ) -> BoxFuture<'a, Result<Outcome>> {
-        let request = self.request(request);
-        match change {
-            Change::Rows { write, mode: QueryMode::Rows } => self.statements.write(write, request),
-            Change::Rows { write, mode } => {
-                self.statements.explain(write, mode == QueryMode::ExplainAnalyze, request)
-            }
-            Change::Copy { target, data } => {
-                let copying = self.statements.copy(target, data, request);
-                Box::pin(copying.map_ok(|count| Outcome::Done(Written { count, rows: Vec::new() })))
-            }
-        }
+        let Some(transaction) = self.transaction() else {
+            return self.change(change, self.request(request));
+        };
+        Box::pin(
+            async move { self.change(change, self.request_in(Some(&transaction), request)?).await },
+        )
     }
 
     fn define<'a>(
@@ -204,7 +245,40 @@ impl Database for NodeDatabase {
                     return Ok(Defined::Outdated);
                 }
             }
-            self.statements.define(syntax, types, self.request(request)).await
+            let transaction = self.transaction();
+            let request = self.request_in(transaction.as_ref(), request)?;
+            self.statements.define(syntax, types, request).await
+        })
+    }
+
+    fn begin(&self, isolation: Isolation, account: &Account) {
+        *self.transaction.lock() = Some(self.statements.begin(isolation, account));
+    }
+
+    fn has_written(&self, table: u32) -> bool {
+        self.transaction().is_some_and(|it| it.has_written(TableId::new(table)))
+    }
+
+    fn mark(&self) -> u64 {
+        self.transaction().map_or(0, |it| it.mark())
+    }
+
+    fn roll_back_to(&self, mark: u64) -> Result<Vec<Error>> {
+        self.transaction().map_or(Ok(Vec::new()), |it| it.roll_back_to(mark))
+    }
+
+    fn roll_back(&self) -> Vec<Error> {
+        let warnings = self.roll_back_to(0).unwrap_or_else(|error| vec![error]);
+        *self.transaction.lock() = None;
+        warnings
+    }
+
+    fn commit<'a>(&'a self, request: WriteRequest<'a>) -> BoxFuture<'a, Result<()>> {
+        Box::pin(async move {
+            let Some(transaction) = self.transaction() else { return Ok(()) };
+            self.statements.commit(&transaction, self.request(request)).await?;
+            *self.transaction.lock() = None;
+            Ok(())
         })
     }
 

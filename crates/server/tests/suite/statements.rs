@@ -28,7 +28,7 @@ async fn rest_returns_exact_rows_or_a_sqlstate() {
     assert_eq!(truncate.json()["sqlstate"], "0A000");
     for (body, status, state) in [
         (json!({ "sql": "update t set n = -1" }), 422, "23514"),
-        (json!({ "sql": "delete from t; select 1" }), 422, "42601"),
+        (json!({ "sql": "delete from t; select 1" }), 422, "0A000"),
         (json!({ "sql": "delete from t where id = $1" }), 422, "42P02"),
         (json!({ "sql": "delete from t where id in ($1)", "parameters": [[1]] }), 422, "42804"),
         (json!({ "sql": "begin" }), 422, "0A000"),
@@ -48,7 +48,12 @@ async fn rest_returns_exact_rows_or_a_sqlstate() {
     let token = server.node.create_token("writer", None).await.expect("a token");
     server.node.set_access_mode(AccessMode::Required).await.expect("secured");
     let bearer = format!("Bearer {}", token.secret);
-    for (sql, status) in [("insert into t values (2)", 200), ("drop table t", 403)] {
+    for (sql, status) in [
+        ("insert into t values (2)", 200),
+        ("drop table t", 403),
+        ("insert into t values (3); delete from t where id = 2", 200),
+        ("insert into t values (4); delete from t where id = 1 returning n", 403),
+    ] {
         let body = json!({ "sql": sql }).to_string();
         let headers = [JSON, ("authorization", bearer.as_str())];
         assert_eq!(server.send("POST", PATH, &headers, body.as_bytes()).await.status, status);
@@ -87,4 +92,24 @@ async fn a_rest_import_does_not_turn_a_json_string_into_a_number() {
     server.send("POST", "/v1/tables/t/import", &ndjson, lines.as_bytes()).await.ok();
     let delete = json!({ "sql": r#"delete from t where j = '"1"'"# });
     assert_eq!(server.post(PATH, &delete).await.ok()["count"], 2);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_statements_of_a_request_are_one_transaction() -> anyhow::Result<()> {
+    let server = Running::start().await;
+    let client = Client::connect([server.address.to_string()]).await?;
+    client.execute(CREATE).await?;
+    let sql = "insert into t values ($1, 5); update t set n = n - $2 returning n;";
+    let request = |amount: i32| client.execute(sql).param(1).param(amount);
+    for (failing, state) in [
+        (request(6), "23514"),
+        (request(1).param(3), "42P02"),
+        (request(1).non_atomic(), "0A000"),
+        (request(1).request_id(RequestId::named(b"once")), "0A000"),
+    ] {
+        assert_eq!(failing.await.expect_err("fails").sqlstate(), Some(state));
+    }
+    assert_eq!(request(2).await?.rows::<Value>()?, [json!({ "n": 3 })]);
+    assert_eq!(client.execute("delete from t where n = 3").await?.count, 1);
+    Ok(())
 }

@@ -2,7 +2,7 @@
 
 mod codec;
 
-use breccia_schema::{Error, SqlState, Value, violation};
+use breccia_schema::{Error, Schema, SqlState, Value, violation};
 use breccia_types::Violation;
 use breccia_types::edit::{Action, Edit, IfAbsent, IfPresent, RETURNED_BYTES_MAX};
 use breccia_types::wire::DecodeError;
@@ -17,7 +17,7 @@ use crate::typed::{Checked, RowCodec};
 
 /// A decoded [`Action`], which can be applied to many rows. The caller checks the schema's revision.
 #[derive(Debug, Default)]
-pub(crate) struct Editor {
+pub struct Editor {
     programs: Programs,
     /// The action's arguments, followed by those of the current edit.
     arguments: Vec<Value>,
@@ -26,7 +26,7 @@ pub(crate) struct Editor {
 
 /// What becomes of a row.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Effect {
+pub enum Effect {
     /// The row stays as it is.
     Unchanged,
     /// The row gets this value, which satisfies the schema.
@@ -40,15 +40,20 @@ impl Editor {
     ///
     /// # Errors
     /// An internal error if they are malformed.
-    pub(crate) fn new(action: &Action) -> Checked<Self> {
+    pub fn new(action: &Action) -> Checked<Self> {
         let programs = Programs::decode(&action.programs).map_err(malformed)?;
         let arguments = decode_arguments(&action.arguments).map_err(malformed)?;
         let shared_arguments = arguments.len();
         Ok(Self { programs, arguments, shared_arguments })
     }
 
+    /// Whether the action assigns a column of a unique constraint.
+    pub(crate) fn assigns_unique(&self, schema: &Schema) -> bool {
+        self.programs.assignments.iter().any(|it| schema.is_in_unique(it.column))
+    }
+
     /// Applies an edit that has this editor's action. An untyped table has no `codec`.
-    pub(crate) fn edit(
+    pub fn edit(
         &mut self,
         mut codec: Option<&mut RowCodec>,
         edit: &Edit,

@@ -1,11 +1,12 @@
 //! The edits of one statement, within the limits of a transaction.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use breccia_node::TableStep;
 use breccia_postgres_dialect::write::{Operation, Write};
 use breccia_postgres_values::{Error, Result, SqlState, Value};
 use breccia_resources::memory::{REQUEST_COPIES, Reservation};
+use breccia_schema::KeyCodec;
 use breccia_service::edits::Programs;
 use breccia_types::Table;
 use breccia_types::edit::{Action, Edit, IfAbsent, IfPresent, Report};
@@ -22,8 +23,9 @@ use crate::request::grow;
 pub(super) struct Prepared {
     /// The encoded programs of the short path.
     pub(super) programs: Bytes,
-    /// Present if the statement returns rows.
-    pub(super) decoder: Option<RowDecoder>,
+    pub(super) decoder: OnceLock<RowDecoder>,
+    /// Whether `returning` shows more of a row than its key.
+    pub(super) reveals_rows: bool,
 }
 
 /// A planned statement, of which nothing has been written yet.
@@ -51,7 +53,11 @@ impl Prepared {
             .map(|it| Programs { filter: it.filter.clone(), assignments: it.assignments.clone() });
         Self {
             programs: programs.unwrap_or_default().encode(),
-            decoder: write.returning.is_some().then(|| RowDecoder::new(&write.table)),
+            decoder: OnceLock::new(),
+            reveals_rows: write.returning.is_some()
+                && write.table.schema.as_ref().is_some_and(|schema| {
+                    write.returns_more_than(KeyCodec::new(schema).positions())
+                }),
         }
     }
 }

@@ -168,9 +168,13 @@ impl Execution<'_> {
 
     pub(super) async fn stored_rows(&self, keys: &[Bytes]) -> Result<Vec<Option<Row>>> {
         let reading = self.statements.node.multi_get_all(&self.table, keys, TRANSACTION_BYTES_MAX);
-        reading.await.map_err(|error| match error {
+        let mut rows = reading.await.map_err(|error| match error {
             RequestError::InvalidArgument { argument: "keys", .. } => too_large(self.write),
             error => definite(error),
-        })
+        })?;
+        if let Some(transaction) = self.request.transaction {
+            transaction.substitute(&self.table, keys, &mut rows)?;
+        }
+        Ok(rows)
     }
 }

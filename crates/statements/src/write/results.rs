@@ -30,6 +30,10 @@ impl RowDecoder {
         Self(table.schema.clone().map(|schema| RowCodec::named(&table.name, schema)))
     }
 
+    pub(super) fn into_codec(self) -> Option<RowCodec> {
+        self.0
+    }
+
     /// Returns the values of the schema's columns, followed by the key.
     pub(super) fn row(&mut self, key: &[u8], value: &[u8]) -> Result<Vec<Value>> {
         let mut row = match &mut self.0 {
@@ -53,7 +57,7 @@ impl RowDecoder {
 
 impl Execution<'_> {
     pub(super) fn decoder(&self) -> RowDecoder {
-        self.prepared.decoder.clone().unwrap_or_else(|| RowDecoder::new(&self.write.table))
+        self.prepared.decoder.get_or_init(|| RowDecoder::new(&self.write.table)).clone()
     }
 
     /// Under a request id, the rows that have committed may be those of an earlier call.
@@ -67,6 +71,20 @@ impl Execution<'_> {
     pub(super) async fn outcome(
         &self,
         Edited { changed, .. }: Edited,
+        computed: Option<Vec<Vec<Value>>>,
+    ) -> Result<Outcome> {
+        let count = changed.len() as u64;
+        // Any other SQLSTATE would say that nothing has changed.
+        self.result(changed, computed).await.map_err(|error| {
+            let tag = self.write.tag(count);
+            let message = format!("{tag} has committed, but its rows cannot be returned: {error}");
+            Error::new(SqlState::STATEMENT_COMPLETION_UNKNOWN, message)
+        })
+    }
+
+    pub(super) async fn result(
+        &self,
+        changed: Vec<Changed>,
         computed: Option<Vec<Vec<Value>>>,
     ) -> Result<Outcome> {
         let count = changed.len() as u64;
@@ -92,13 +110,7 @@ impl Execution<'_> {
                 })
             }
             _ => Ok(Vec::new()),
-        };
-        // Any other SQLSTATE would say that nothing has changed.
-        let rows = rows.map_err(|error| {
-            let tag = self.write.tag(count);
-            let message = format!("{tag} has committed, but its rows cannot be returned: {error}");
-            Error::new(SqlState::STATEMENT_COMPLETION_UNKNOWN, message)
-        })?;
+        }?;
         Ok(Outcome::Done(Written { count, rows }))
     }
 

@@ -11,7 +11,7 @@ use breccia_postgres_dialect::ddl::{DdlSyntax, Defined};
 use breccia_postgres_dialect::syntax::tokenize;
 use breccia_postgres_dialect::tree::Output;
 use breccia_postgres_dialect::write::{
-    self, Host, Outcome, Pending, REPLANS_MAX, Work, Write, WriteOptions, WriteSyntax,
+    self, Host, Isolation, Outcome, Pending, REPLANS_MAX, Work, Write, WriteOptions, WriteSyntax,
 };
 use breccia_postgres_dialect::{Budget, Catalog, QuerySyntax, Scope, Session, analyze, translate};
 use breccia_postgres_values::{Context, Error, Result, Value, text};
@@ -19,7 +19,7 @@ use breccia_resources::memory::Account;
 use breccia_service::reduce::Reductions;
 use breccia_sql::postgres::{Event, Mode, user_table};
 use breccia_sql::{Asked, Limits, Sql, with_stages};
-use breccia_statements::{PassEvaluator, Request, Statements};
+use breccia_statements::{PassEvaluator, Request, Statements, Transaction};
 use breccia_testkit::cluster::{Cluster, SHARDS};
 use breccia_types::RequestId;
 use futures::TryStreamExt;
@@ -56,6 +56,7 @@ pub(crate) struct Client {
     pub(crate) cancel: CancellationToken,
     pub(crate) notices: Arc<Mutex<Vec<Error>>>,
     pub(crate) sql: Sql,
+    pub(crate) transaction: Option<Arc<Transaction>>,
     account: Account,
 }
 
@@ -80,8 +81,14 @@ impl Client {
             cancel: CancellationToken::new(),
             notices: Arc::default(),
             sql,
+            transaction: None,
             account: Account::new(node.request_memory(), 0),
         }
+    }
+
+    /// Returns a client whose statements form a transaction, which `commit` ends.
+    pub(crate) fn begin(&self, isolation: Isolation) -> Self {
+        Self { transaction: Some(self.statements.begin(isolation, &self.account)), ..self.clone() }
     }
 
     /// Like [`Client::run`], but shows a failure as `error 23505`.
@@ -102,6 +109,10 @@ impl Client {
     async fn attempt(&self, sql: &str) -> Result<Option<Vec<String>>> {
         let host = self.host().await;
         let request = self.request(&host, sql);
+        if sql == "commit" {
+            self.statements.commit(self.transaction.as_ref().unwrap(), request).await?;
+            return Ok(Some(vec!["COMMIT".to_owned()]));
+        }
         let tokens = tokenize(sql)?;
         if sql.starts_with("select") {
             return self.select(sql, &host).await.map(Some);
@@ -127,7 +138,10 @@ impl Client {
     async fn select(&self, sql: &str, host: &TestHost) -> Result<Vec<String>> {
         let analyzed = analyze(&QuerySyntax::parse(sql)?, &[], &host.scope())?;
         let translation = translate(&analyzed, &self.parameters, &host.scope())?;
-        let mut events = self.sql.query_postgres(translation, Asked::default(), Mode::Rows);
+        let overlaid =
+            self.transaction.as_ref().map(|it| self.sql.clone().with_overlay(it.overlay()));
+        let sql = overlaid.as_ref().unwrap_or(&self.sql);
+        let mut events = sql.query_postgres(translation, Asked::default(), Mode::Rows);
         let mut lines = Vec::new();
         while let Some(event) = events.try_next().await? {
             match event {
@@ -153,6 +167,7 @@ impl Client {
             options: self.options,
             id: self.request_id.map(|id| StatementId::new(id, sql.as_bytes())),
             pass: self.request_id.map(|id| PassRequest::new(id, sql.as_bytes())),
+            transaction: self.transaction.as_ref(),
             cancel: &self.cancel,
         }
     }

@@ -8,4 +8,5 @@ mod interactions;
 mod overlay;
 mod reads;
 mod seeded;
+mod transactions;
 mod writes;

@@ -1,0 +1,102 @@
+//! When a connection buffers its writes, and how it reports their commit.
+
+use breccia_postgres_dialect::write::Isolation::{ReadCommitted, RepeatableRead, Serializable};
+use breccia_postgres_values::SqlState;
+use futures::future::{FutureExt, pending, ready};
+
+use crate::client::Server;
+
+const DELETE: &str = "delete from stock where id = 1";
+
+#[tokio::test]
+async fn a_buffer_is_opened_only_where_it_is_needed_and_has_the_chosen_level() {
+    for (messages, isolation) in [
+        ("Q WRITE", None),
+        ("P - WRITE | B - - | E - | H | S", None),
+        ("Q begin; table three", None),
+        ("Q begin; select n from stock for update", Some(ReadCommitted)),
+        ("Q begin isolation level repeatable read; WRITE", Some(RepeatableRead)),
+        ("Q set default_transaction_isolation = serializable | Q table three", Some(Serializable)),
+        (
+            "Q begin isolation level serializable; table none | Q abort and chain; WRITE",
+            Some(Serializable),
+        ),
+    ] {
+        let server = Server::new();
+        server.connect().await.exchange(&messages.replace("WRITE", DELETE)).await;
+        assert_eq!(server.node.state().isolation, isolation, "{messages}");
+    }
+    let server = Server::new();
+    let late = "Q begin; table three; set transaction isolation level serializable";
+    assert!(server.connect().await.exchange(late).await.ends_with("E(25001) Z(E)"));
+}
+
+/// cockroach#74283
+#[tokio::test(start_paused = true)]
+async fn nothing_commits_before_the_sync() {
+    for end in ["", " | H"] {
+        let server = Server::new();
+        let mut client = server.connect().await;
+        client.send(&format!("P - {DELETE} | B - - | E -{end}")).await;
+        while client.next().await.unwrap() != "C(DELETE 3)" {}
+        assert_eq!(server.node.state().commits, 0);
+        assert_eq!(client.exchange("S").await, "Z(I)");
+        assert_eq!(server.node.state().commits, 1);
+    }
+}
+
+#[tokio::test]
+async fn a_failed_commit_ends_the_transaction() {
+    let server = Server::new();
+    let mut client = server.connect().await;
+    for (messages, expected) in [
+        ("Q begin; WRITE; commit and chain", "C(BEGIN) C(DELETE 3)"),
+        ("Q WRITE; WRITE", "C(DELETE 3)"),
+        ("P - WRITE | B - - | E - | B - - | E - | S", "1 2 C(DELETE 3) 2 C(DELETE 3)"),
+    ] {
+        server.node.state().commit_error = Some(SqlState::SERIALIZATION_FAILURE);
+        let responses = client.exchange(&messages.replace("WRITE", DELETE)).await;
+        assert_eq!(responses, format!("{expected} E(40001) Z(I)"));
+        assert_eq!(server.node.state().buffered, None);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_timeout_discards_the_buffer_but_never_denies_a_commit() {
+    let server = Server::new();
+    let mut client = server.connect().await;
+    client.exchange("Q set transaction_timeout = '2s'").await;
+    for (end, expected) in [(ready(Ok(())).boxed(), "C(COMMIT)"), (pending().boxed(), "E(40003)")] {
+        client.exchange(&format!("Q begin; {DELETE}")).await;
+        server.node.state().on_cancel = Some(end);
+        assert_eq!(client.exchange("Q commit").await, format!("N(00000) {expected} Z(I)"));
+    }
+    client.exchange(&format!("Q begin; {DELETE}")).await;
+    assert!(client.receive(1).await.contains("25P04"));
+    assert_eq!(server.node.state().buffered, None);
+    assert_eq!(server.node.state().commits, 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_commit_runs_to_its_end_after_the_connection_dies() {
+    let server = Server::new();
+    let mut client = server.connect().await;
+    client.exchange(&format!("Q begin; {DELETE}; {DELETE}")).await;
+    server.node.state().on_cancel = Some(ready(Ok(())).boxed());
+    client.send("Q commit").await;
+    assert_eq!(client.next().await.unwrap(), "N(00000)");
+    drop(client.pipe);
+    client.task.await.unwrap();
+    assert_eq!(server.node.state().commits, 2);
+}
+
+#[tokio::test]
+async fn prepared_statements_on_written_tables_do_not_confirm_the_catalog() {
+    let server = Server::new();
+    let mut client = server.connect().await;
+    client.exchange(&format!("P a {DELETE} | P b select n from stock where id = 1 | S")).await;
+    server.node.state().calls.clear();
+    client.exchange(&format!("{}B - b | E - | S", "B - a | E - | ".repeat(1_000))).await;
+    assert_eq!(server.node.state().commits, 1_000);
+    assert!(!server.node.state().calls.contains(&"catalog"));
+}

@@ -1,0 +1,162 @@
+//! A transaction of several statements, which buffers their edits and holds no lock.
+
+mod statement;
+mod trial;
+
+mod commit;
+mod log;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use breccia_node::Node;
+use breccia_postgres_dialect::write::Isolation;
+use breccia_postgres_values::{Error, Result, SqlState};
+use breccia_resources::memory::{Account, Reservation};
+use breccia_sql::overlay::Overlay;
+use breccia_types::TableId;
+use breccia_types::limits::{TRANSACTION_BYTES_MAX, TRANSACTION_COMMANDS_MAX};
+use parking_lot::Mutex;
+
+use self::log::{ENTRY_BYTES, Log};
+use crate::Statements;
+use crate::request::grow;
+
+/// The uncommitted work of one client, which runs one statement at a time. After an error, the
+/// client must roll back to a mark that precedes the statement, or drop the transaction.
+pub struct Transaction {
+    node: Node,
+    isolation: Isolation,
+    buffer: Mutex<Buffer>,
+    memory: Reservation,
+}
+
+#[derive(Default)]
+struct Buffer {
+    logs: BTreeMap<TableId, Log>,
+    /// The latest rows of the logs, and the committed values that the client has seen.
+    overlay: Overlay,
+    clock: u64,
+    /// Whether `on conflict` has relied on a unique value being free.
+    has_arbitrated: bool,
+}
+
+/// What edits count toward the limits of a transaction.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Size {
+    pub(crate) steps: usize,
+    pub(crate) bytes: usize,
+}
+
+impl Statements {
+    /// Starts a transaction whose memory is charged to `account`.
+    #[must_use]
+    pub fn begin(&self, isolation: Isolation, account: &Account) -> Arc<Transaction> {
+        let mut buffer = Buffer::default();
+        buffer.overlay.set_repeatable(isolation.guards_reads());
+        Arc::new(Transaction {
+            node: self.node.clone(),
+            isolation,
+            buffer: Mutex::new(buffer),
+            memory: account.reservation(),
+        })
+    }
+}
+
+impl Transaction {
+    /// Returns the present rows, for a query. Later statements do not change the result.
+    #[must_use]
+    pub fn overlay(&self) -> Overlay {
+        let buffer = self.buffer.lock();
+        self.memory.set(buffer.memory_bytes());
+        buffer.overlay.clone()
+    }
+
+    /// Whether any edit of a table is buffered.
+    #[must_use]
+    pub fn has_written(&self, table: TableId) -> bool {
+        self.buffer.lock().logs.contains_key(&table)
+    }
+
+    pub(crate) fn has_deleted(&self, table: TableId) -> bool {
+        self.buffer.lock().logs.get(&table).is_some_and(Log::has_deleted)
+    }
+
+    pub(crate) fn size(&self) -> Size {
+        self.buffer.lock().size()
+    }
+
+    /// Returns the stamp of the latest change, or zero.
+    #[must_use]
+    pub fn mark(&self) -> u64 {
+        self.buffer.lock().clock
+    }
+
+    /// Returns the stamp for a new change.
+    pub(crate) fn tick(&self) -> u64 {
+        let mut buffer = self.buffer.lock();
+        buffer.clock += 1;
+        buffer.clock
+    }
+
+    /// Undoes the changes after a mark, and returns warnings for the client. Whatever the client has
+    /// read stays guarded, because it can still act on it.
+    pub fn roll_back_to(&self, mark: u64) -> Result<Vec<Error>> {
+        self.undo_edits(mark);
+        Ok(Vec::new())
+    }
+
+    fn undo_edits(&self, mark: u64) {
+        let buffer = &mut *self.buffer.lock();
+        buffer.logs.retain(|_, log| {
+            log.truncate(mark, &mut buffer.overlay);
+            !log.is_empty()
+        });
+        self.memory.set(buffer.memory_bytes());
+    }
+
+    /// Forgets the edits and the guards of a table.
+    pub(crate) fn discard(&self, table: TableId) {
+        let buffer = &mut *self.buffer.lock();
+        if let Some(mut log) = buffer.logs.remove(&table) {
+            log.truncate(0, &mut buffer.overlay);
+        }
+        buffer.overlay.reads().forget(table);
+        self.memory.set(buffer.memory_bytes());
+    }
+
+    /// Waits for the memory of the buffer, and for `extra_bytes`.
+    async fn reserve(&self, extra_bytes: usize) -> Result<()> {
+        let bytes = self.buffer.lock().memory_bytes() + extra_bytes;
+        grow(&self.memory, bytes.saturating_sub(self.memory.bytes())).await
+    }
+}
+
+impl Buffer {
+    fn size(&self) -> Size {
+        self.logs.values().map(Log::size).fold(Size::default(), Size::plus)
+    }
+
+    /// An entry can hold both an old and a new row.
+    fn memory_bytes(&self) -> usize {
+        let Size { steps, bytes } = self.size();
+        steps * ENTRY_BYTES + 2 * bytes + self.overlay.reads().bytes()
+    }
+}
+
+impl Size {
+    const fn plus(self, other: Self) -> Self {
+        Self { steps: self.steps + other.steps, bytes: self.bytes + other.bytes }
+    }
+}
+
+pub(crate) fn outgrown() -> Error {
+    let message = format!(
+        "the transaction exceeds its limits of {TRANSACTION_COMMANDS_MAX} rows and {} MiB",
+        TRANSACTION_BYTES_MAX >> 20
+    );
+    Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message).with_hint(
+        "Commit more often, or make the change outside a transaction block, after `set \
+         breccia.non_atomic = on`.",
+    )
+}

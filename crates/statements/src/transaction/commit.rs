@@ -1,0 +1,107 @@
+//! Commits buffered edits, with checks of the rows that the client has seen.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use breccia_node::TableStep;
+use breccia_postgres_values::{Error, Result, SqlState};
+use breccia_resources::memory::REQUEST_COPIES;
+use breccia_sql::overlay::Seen;
+use breccia_types::transaction::Step;
+use breccia_types::{RequestError, TableId};
+use futures::future::BoxFuture;
+use tokio::time::timeout;
+
+use super::{Buffer, Transaction, outgrown};
+use crate::{Request, Statements, error_of};
+
+/// How long a failed commit waits for the current tables, which its retry needs.
+const REFRESH_TIMEOUT: Duration = Duration::from_secs(1);
+
+impl Statements {
+    /// Commits a transaction, which must not be used again.
+    ///
+    /// # Errors
+    /// After 40003, the transaction may have committed. After any other error, it has not.
+    pub fn commit<'a>(
+        &'a self,
+        transaction: &'a Transaction,
+        request: Request<'a>,
+    ) -> BoxFuture<'a, Result<()>> {
+        Box::pin(request.context().scope(async move {
+            let steps = request.interruptible(transaction.steps(None)).await?;
+            transaction.send(steps).await
+        }))
+    }
+}
+
+impl Transaction {
+    /// Commits the edits of one table now, so that no rollback undoes them.
+    pub(crate) async fn flush(&self, table: TableId) -> Result<()> {
+        self.send(self.steps(Some(table)).await?).await?;
+        self.discard(table);
+        Ok(())
+    }
+
+    /// Returns the steps for one table or for all, once there is memory to send them.
+    async fn steps(&self, only: Option<TableId>) -> Result<Vec<TableStep>> {
+        let mut steps = self.buffer.lock().steps(only);
+        // A transaction that has only read one row is serializable at the time of that read.
+        if only.is_none()
+            && self.isolation.guards_reads()
+            && matches!(steps.as_slice(), [TableStep { step: Step::Check { .. }, .. }])
+        {
+            steps.clear();
+        }
+        let bytes: usize = steps.iter().map(|it| it.step.bytes()).sum();
+        self.reserve((REQUEST_COPIES - 1) * bytes).await?;
+        Ok(steps)
+    }
+
+    async fn send(&self, steps: Vec<TableStep>) -> Result<()> {
+        let Err(error) = self.node.transactions().edit(steps, None).await else { return Ok(()) };
+        Err(match error {
+            RequestError::GuardFailed { .. } => conflict("a concurrent update"),
+            RequestError::TableDropped { .. } | RequestError::SchemaChanged { .. } => {
+                let _best_effort =
+                    timeout(REFRESH_TIMEOUT, Box::pin(self.node.refresh_tables())).await;
+                conflict("a concurrent change to a table")
+            }
+            RequestError::TransactionTooLarge { .. } => outgrown(),
+            error => self.interpret(error_of(error)),
+        })
+    }
+
+    /// A duplicate is a conflict if the transaction has acted on the absence of the other row.
+    fn interpret(&self, error: Error) -> Error {
+        let has_looked = self.isolation.guards_reads() || self.buffer.lock().has_arbitrated;
+        if has_looked && error.state() == SqlState::UNIQUE_VIOLATION {
+            return conflict("a concurrent insert").with_detail(error.message());
+        }
+        error
+    }
+}
+
+impl Buffer {
+    fn steps(&self, only: Option<TableId>) -> Vec<TableStep> {
+        let is_wanted = |table: TableId| only.is_none_or(|only| only == table);
+        let mut steps = Vec::new();
+        for Seen { table, key, value } in self.overlay.reads().all() {
+            let log = self.logs.get(&table.id);
+            if is_wanted(table.id) && !log.is_some_and(|log| log.guards(&key, value.as_ref())) {
+                let step = Step::Check { table: table.to_ref(), key, expected: value };
+                steps.push(TableStep { table, step });
+            }
+        }
+        for log in self.logs.values().filter(|log| is_wanted(log.table.id)) {
+            let edits = log.edits().cloned().map(Step::Edit);
+            steps.extend(edits.map(|step| TableStep { table: Arc::clone(&log.table), step }));
+        }
+        steps
+    }
+}
+
+fn conflict(cause: &str) -> Error {
+    let message = format!("could not serialize access due to {cause}");
+    Error::new(SqlState::SERIALIZATION_FAILURE, message).with_hint("Run the transaction again.")
+}

@@ -1,0 +1,42 @@
+//! Hands a planned write to its transaction instead of committing it.
+
+use breccia_postgres_dialect::write::Outcome;
+use breccia_postgres_values::{Error, Result};
+use breccia_types::RequestError;
+use futures::FutureExt;
+
+use super::Execution;
+use super::edits::EditList;
+use crate::errors::definite;
+use crate::transaction::{Transaction, outgrown};
+
+impl Execution<'_> {
+    /// Returns `None` if a row has changed since the planning.
+    pub(super) async fn buffer(
+        &self,
+        mut list: EditList,
+        transaction: &Transaction,
+    ) -> Result<Option<Outcome>> {
+        let edits = std::mem::take(&mut list.edits);
+        if edits.is_empty() {
+            self.statements.check_may_write(self.write)?;
+        }
+        list.release_copies();
+        let codec = self.decoder().into_codec();
+        let applying =
+            transaction.apply_with(&self.table, edits, codec, self.prepared.reveals_rows);
+        let error = match self.request.interruptible(applying.map(Ok::<_, Error>)).await? {
+            // Without an edit, no shard would notice that the plan is outdated.
+            Ok(_)
+                if !transaction.has_written(self.table.id) && self.has_changed().boxed().await =>
+            {
+                return Ok(Some(Outcome::Outdated));
+            }
+            Ok(changed) => return self.result(changed, Some(list.returned)).await.map(Some),
+            Err(RequestError::GuardFailed { .. }) => return Ok(None),
+            Err(RequestError::TransactionTooLarge { .. }) => outgrown(),
+            Err(error) => definite(error),
+        };
+        self.confirm(error).boxed().await.map(Some)
+    }
+}

@@ -1,0 +1,117 @@
+//! Transactions of several statements.
+
+use std::collections::BTreeMap;
+
+use breccia_postgres_dialect::write::Isolation::{
+    self, ReadCommitted, RepeatableRead, Serializable,
+};
+use futures::future::join_all;
+
+use crate::cluster::{Client, cluster, node};
+
+const CREATE: &str =
+    "create table t (id int primary key, n int not null check (n >= 0), code text unique)";
+const FILL: &str = "insert into t values (1, 100, 'a'), (2, 200, 'b')";
+
+struct Session {
+    client: Client,
+    savepoint: Option<u64>,
+    has_ended: bool,
+}
+
+impl Session {
+    async fn answer(&mut self, sql: &str) -> String {
+        let transaction = self.client.transaction.as_ref().unwrap();
+        let answer = match sql {
+            "savepoint" => {
+                self.savepoint = Some(transaction.mark());
+                "SAVEPOINT".to_owned()
+            }
+            "rollback" | "rollback to" => "ROLLBACK".to_owned(),
+            sql => self.client.answer(sql).await,
+        };
+        if answer == "ROLLBACK" || answer.starts_with("error") {
+            transaction.roll_back_to(self.savepoint.unwrap_or(0)).unwrap();
+            self.has_ended = self.savepoint.is_none();
+        }
+        answer
+    }
+}
+
+async fn play(schedules: &str) {
+    let client = Client::new(&node().await);
+    client.run(CREATE).await.unwrap();
+    for schedule in schedules.split("\n\n").skip(1) {
+        for isolation in [ReadCommitted, RepeatableRead, Serializable] {
+            client.run("delete from t").await.unwrap();
+            client.run(FILL).await.unwrap();
+            play_at(&client, schedule, isolation).await;
+        }
+    }
+}
+
+async fn play_at(client: &Client, schedule: &str, isolation: Isolation) {
+    let mut sessions = BTreeMap::new();
+    for line in schedule.lines().skip(1) {
+        let (name, rest) = line.split_once(' ').unwrap();
+        let (sql, results) = rest.split_once(" => ").unwrap();
+        let (lower, higher) = results.split_once(" / ").unwrap_or((results, results));
+        let begin =
+            || Session { client: client.begin(isolation), savepoint: None, has_ended: false };
+        let session = sessions.entry(name).or_insert_with(begin);
+        if session.has_ended {
+            continue;
+        }
+        let answer = if name == "-" { client.answer(sql).await } else { session.answer(sql).await };
+        let expected = if isolation.guards_reads() { higher } else { lower };
+        assert_eq!(answer, expected, "{isolation:?}: {line}\n{schedule}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_isolation_level_prevents_its_anomalies() {
+    play(include_str!("anomalies.txt")).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_commit_guards_what_its_client_has_seen() {
+    play(include_str!("transactions.txt")).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn concurrent_increments_through_all_nodes_commit_without_retries() {
+    let cluster = cluster().await;
+    let clients = Vec::from_iter(cluster.nodes.iter().map(Client::new));
+    clients[0].run(CREATE).await.unwrap();
+    clients[0].run("insert into t select g, 0 from generate_series(0, 5) g").await.unwrap();
+    let work = clients.iter().enumerate().map(|(number, client)| async move {
+        for _ in 0..10 {
+            let open = client.begin(ReadCommitted);
+            for id in (0..6).map(|step| (number + step) % 6) {
+                open.run(&format!("update t set n = n + 1 where id = {id}")).await.unwrap();
+            }
+            open.run("commit").await.unwrap();
+        }
+    });
+    join_all(work).await;
+    assert_eq!(clients[1].answer("select min(n), max(n) from t").await, "30|30");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_statement_that_outgrows_a_transaction_fails_and_leaves_no_rows() {
+    let client = Client::new(&node().await);
+    client.run("create table wide (body text)").await.unwrap();
+    let open = client.begin(ReadCommitted);
+    let transaction = open.transaction.as_ref().unwrap();
+    open.run("insert into wide values ('small')").await.unwrap();
+    let mark = transaction.mark();
+    let large = "insert into wide select repeat('x', 500000) from generate_series(1, 17)";
+    assert_eq!(open.answer(large).await, "INSERT 0 17");
+    assert_eq!(open.answer(large).await, "error 54000");
+    let reserved = || client.node.request_memory().usage().reserved_bytes;
+    assert!(reserved() > 8 << 20);
+    transaction.roll_back_to(mark).unwrap();
+    assert!(reserved() < 8 << 20);
+    open.run("commit").await.unwrap();
+    assert_eq!(client.answer("select body from wide").await, "small");
+}
