@@ -24,6 +24,8 @@ use std::collections::{BTreeMap, HashMap};
 use std::fmt;
 use std::sync::Arc;
 
+pub(crate) use names::relation as relation_named;
+pub(crate) use relation::IndexKind;
 pub use relation::{IndexRelation, Relation, Schema};
 pub use rows::SystemRow;
 pub use scope::Scope;

@@ -50,13 +50,22 @@ impl DdlSyntax {
             Statement::CreateTable(CreateTable { source: Some(_), .. }) => "CREATE TABLE AS",
             Statement::CreateTable(_) => "CREATE TABLE",
             Statement::AlterTable { .. } => "ALTER TABLE",
-            Statement::RestartSequence { .. } => "ALTER SEQUENCE",
+            Statement::CreateSequence { .. } => "CREATE SEQUENCE",
+            Statement::RenameIndex { .. } => "ALTER INDEX",
+            Statement::SetValue { .. }
+            | Statement::OwnSequence { .. }
+            | Statement::RestartSequence { .. } => "ALTER SEQUENCE",
             Statement::DropTables { .. } => "DROP TABLE",
             Statement::Truncate { .. } => "TRUNCATE TABLE",
             Statement::CreateIndex(_) => "CREATE INDEX",
             Statement::DropIndexes { .. } => "DROP INDEX",
             Statement::Hint { tag, .. } => tag,
         }
+    }
+
+    /// The number that the statement returns, if it is `select setval(…)`.
+    pub fn returned_value(&self) -> Option<i64> {
+        if let Statement::SetValue { value, .. } = *self.0 { Some(value) } else { None }
     }
 
     /// Whether the statement is `vacuum` or `analyze`, which change nothing.
@@ -174,8 +183,17 @@ pub fn analyze(syntax: &DdlSyntax, parameters: &[Option<Type>], scope: &Scope<'_
                 None => Action::Nothing,
             }
         }
+        Statement::CreateSequence { name, if_not_exists, ty, start } => {
+            planner.create_sequence(name, *if_not_exists, *ty, *start)?
+        }
+        Statement::OwnSequence { name, if_exists, column } => {
+            planner.own_sequence(name, *if_exists, column)?
+        }
         Statement::RestartSequence { name, if_exists, next } => {
             planner.restart_sequence(name, *if_exists, *next)?
+        }
+        Statement::SetValue { name, value, is_called } => {
+            planner.set_value(name, *value, *is_called)?
         }
         Statement::DropTables { names, if_exists } => {
             let tables = planner.table_names(names, *if_exists)?;
@@ -186,6 +204,9 @@ pub fn analyze(syntax: &DdlSyntax, parameters: &[Option<Type>], scope: &Scope<'_
             restarts_identities: *restarts_identities,
         },
         Statement::CreateIndex(create) => planner.create_index(create)?,
+        Statement::RenameIndex { name, if_exists, to } => {
+            planner.rename_index(name, *if_exists, to)?
+        }
         Statement::DropIndexes { names, if_exists } => planner.drop_indexes(names, *if_exists)?,
         Statement::Hint { targets, .. } => {
             for target in targets {

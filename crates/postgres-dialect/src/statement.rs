@@ -166,6 +166,11 @@ fn statement(tokens: &[Token]) -> Result<Statement> {
             }
             Command::NoOp("UNLISTEN")
         }
+        "select" if parser.eat("setval (") || parser.eat("pg_catalog . setval (") => {
+            // The query only describes the result's column.
+            let query = QuerySyntax::parse("select 0::bigint as setval")?;
+            return Ok(Command::Define(Arc::new(DdlSyntax::from_tokens(tokens)?)).with(query));
+        }
         word if ddl::FIRST_WORDS.contains(&word) => {
             let command = Command::Define(Arc::new(DdlSyntax::from_tokens(tokens)?));
             return Ok(Statement::Command { command, query: None });

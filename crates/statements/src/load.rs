@@ -4,6 +4,7 @@
 //! empty table and publishes it, or else must be non-atomic. Every row is an edit that fails if its
 //! key exists, so the shards find all duplicates.
 
+mod block;
 mod rounds;
 mod source;
 
@@ -116,6 +117,9 @@ impl Destination {
     ) -> BoxFuture<'a, Result<u64>> {
         let mut source = Source::new(self.clone(), batches, request);
         Box::pin(async move {
+            if let Some(transaction) = request.transaction {
+                return Box::pin(self.load_in(transaction, source, request)).await;
+            }
             let first = source.round(TRANSACTION_COMMANDS_MAX, TRANSACTION_BYTES_MAX).await?;
             if source.has_ended() {
                 let edited = self.insert(&first.rows, Report::Position, request.id).await;
@@ -162,7 +166,7 @@ impl Destination {
     fn too_large(&self) -> Error {
         let message = format!(
             "table \"{}\" is not empty, so an atomic load is limited to {TRANSACTION_COMMANDS_MAX} \
-             rows and {} MiB",
+             rows and {} MiB, including the entries of unique constraints",
             self.name,
             TRANSACTION_BYTES_MAX >> 20
         );
@@ -177,7 +181,7 @@ fn staged_result(progress: Progress) -> Result<u64> {
 }
 
 /// An unknown outcome within a copy that is never published has certainly changed nothing.
-fn unpublished(error: Error) -> Error {
+pub(crate) fn unpublished(error: Error) -> Error {
     if error.state() != SqlState::STATEMENT_COMPLETION_UNKNOWN {
         return error;
     }

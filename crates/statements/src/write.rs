@@ -19,7 +19,7 @@ use std::time::Duration;
 use breccia_postgres_dialect::Scope;
 use breccia_postgres_dialect::write::{LIGHT_BYTES_MAX, Operation, Outcome, Write};
 use breccia_postgres_values::{Error, Result, SqlState, Value};
-use breccia_types::{Actor, RequestError, Right, Table};
+use breccia_types::{Actor, RequestError, Right, Table, TableId};
 use futures::future::{BoxFuture, FutureExt};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -61,6 +61,20 @@ impl Statements {
         write: &'a Arc<Write>,
         request: Request<'a>,
     ) -> BoxFuture<'a, Result<Outcome>> {
+        let Some((own, transaction)) = self.within(request).zip(request.transaction) else {
+            return self.run_write(write, request);
+        };
+        Box::pin(async move {
+            transaction.spill().await?;
+            own.run_write(write, request).await
+        })
+    }
+
+    fn run_write<'a>(
+        &'a self,
+        write: &'a Arc<Write>,
+        request: Request<'a>,
+    ) -> BoxFuture<'a, Result<Outcome>> {
         Box::pin(request.context().scope(async move {
             let table = match self.node.table(&write.table.name).await {
                 Ok(table) if self.is_described(write, &table) => table,
@@ -72,7 +86,7 @@ impl Statements {
             if !write.is_by_key() {
                 self.check_may_write(write)?;
             }
-            if is_non_atomic(write, request) {
+            if is_non_atomic(write, request) || loads_private_copy(write, request) {
                 return execution.non_atomic().boxed().await;
             }
             if request.id.is_some()
@@ -108,6 +122,13 @@ fn is_non_atomic(write: &Write, request: Request<'_>) -> bool {
         && request.transaction.is_none()
         && write.needs_transaction.is_none()
         && !write.is_by_key()
+}
+
+/// An `insert … select` into a private copy is atomic at any size.
+fn loads_private_copy(write: &Write, request: Request<'_>) -> bool {
+    matches!(write.operation, Operation::Insert(_))
+        && write.needs_transaction.is_none()
+        && request.transaction.is_some_and(|it| it.is_private(TableId::new(write.table.id)))
 }
 
 fn allows_short_path(write: &Write, request: Request<'_>) -> bool {
@@ -198,7 +219,8 @@ impl Execution<'_> {
         if steps.is_empty() {
             self.statements.check_may_write(self.write)?;
         }
-        let result = self.statements.node.transactions().edit(steps, self.request.id).await;
+        let transactions = self.statements.node.transactions();
+        let result = transactions.edit_with_arbiters(steps, self.request.id, self.arbiters()).await;
         list.release_copies();
         match result {
             Ok(edited) => self.outcome(edited, Some(list.returned)).await.map(Some),

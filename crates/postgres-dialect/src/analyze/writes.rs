@@ -134,7 +134,7 @@ impl<'a> Analyzer<'a> {
         self.check_aliases(0)?;
         let filter = self.condition_in(Clause::Scalar("WHERE"), syntax.filter.as_ref())?;
         let mut returning = self.returning(to, returning, is_deletion)?;
-        let change = Change { filter, ..self.assignments(to, &syntax.assignments)? };
+        let change = Change { filter, ..self.assignments(to, &syntax.assignments, false)? };
         if is_deletion {
             returning.queried.extend(to.columns.iter().skip(row_width(&to.table)));
         }

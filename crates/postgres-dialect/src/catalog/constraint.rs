@@ -18,6 +18,7 @@ pub(super) struct Constraint<'a> {
 #[derive(Clone, Copy)]
 pub(super) enum ConstraintKind<'a> {
     PrimaryKey { index_oid: u32 },
+    Unique { index_oid: u32 },
     NotNull,
     Check(&'a Check),
 }
@@ -31,7 +32,11 @@ impl<'a> Constraint<'a> {
             all.push(Self { oid: oids::part(table.id, ordinal), name, kind, table, positions });
             ordinal += 1;
         };
-        // Checks come first, because OIDs can run out, and `attnotnull` also shows the others.
+        for (at, unique) in table.uniques().iter().enumerate().filter(|(_, it)| it.is_constraint) {
+            let kind = ConstraintKind::Unique { index_oid: table.unique_oid(at) };
+            add(unique.name.clone(), kind, table.unique_positions(unique));
+        }
+        // Checks come next, because OIDs can run out, and `attnotnull` also shows the others.
         for check in table.checks() {
             add(check.name.clone(), ConstraintKind::Check(check), check.program.columns());
         }
@@ -69,6 +74,7 @@ impl<'a> Constraint<'a> {
         let columns: Vec<_> = self.column_names().into_iter().map(quote_identifier).collect();
         Ok(match self.kind {
             ConstraintKind::PrimaryKey { .. } => format!("PRIMARY KEY ({})", columns.join(", ")),
+            ConstraintKind::Unique { .. } => format!("UNIQUE ({})", columns.join(", ")),
             ConstraintKind::NotNull => format!("NOT NULL {}", columns.join(", ")),
             ConstraintKind::Check(check) if is_pretty => {
                 format!("CHECK ({})", ddl::prettify(&check.sql, self.table, scope)?)

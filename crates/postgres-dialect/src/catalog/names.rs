@@ -82,7 +82,7 @@ pub(super) fn resolve(scope: &Scope<'_>, name: &str, ty: Type) -> Result<u32> {
 }
 
 /// Finds a relation by a name that may be quoted or qualified.
-pub(super) fn relation<'a>(scope: &Scope<'a>, text: &str) -> Result<Relation<'a>> {
+pub(crate) fn relation<'a>(scope: &Scope<'a>, text: &str) -> Result<Relation<'a>> {
     let parts = split(text, '.').ok_or_else(invalid_name)?;
     let relation = match parts.as_slice() {
         [name] => scope.find_relation(None, name),

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use breccia_postgres_values::{Result, SqlState, quote_identifier};
-use breccia_schema::Column;
+use breccia_schema::{Column, Unique};
 
 use super::{Sequence, SystemTable, TableColumn, UserTable, names, oids, types};
 
@@ -147,7 +147,7 @@ impl<'a> Relation<'a> {
 
     pub(super) fn has_indexes(self) -> bool {
         let Self::Table(table) = self else { return false };
-        !table.indexes.is_empty() || !table.primary_key().is_empty()
+        !table.indexes.is_empty() || !table.uniques().is_empty() || !table.primary_key().is_empty()
     }
 
     pub(super) fn is_view(self) -> bool {
@@ -161,10 +161,17 @@ pub struct IndexRelation {
     pub(super) oid: u32,
     pub(super) name: String,
     pub(crate) table: Arc<UserTable>,
-    pub(super) is_primary: bool,
+    pub(crate) kind: IndexKind,
     pub(super) columns: Vec<TableColumn>,
     /// The attribute numbers that `columns` have in the table.
     pub(super) numbers: Vec<i32>,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum IndexKind {
+    Primary,
+    Unique(Unique),
+    Plain,
 }
 
 impl IndexRelation {
@@ -176,9 +183,16 @@ impl IndexRelation {
         if !key.is_empty() {
             let oid = oids::primary_index(table.id);
             let primary = Self::new(table, oid, table.primary_key_name(), &key);
-            all.extend(primary.map(|index| Self { is_primary: true, ..index }));
+            all.extend(primary.map(|index| Self { kind: IndexKind::Primary, ..index }));
         }
-        for index in &table.indexes {
+        for (ordinal, unique) in table.uniques().iter().enumerate() {
+            let columns =
+                table.unique_positions(unique).into_iter().filter_map(|at| table.columns.get(at));
+            let names: Vec<_> = columns.map(|column| column.name.clone()).collect();
+            let index = Self::new(table, table.unique_oid(ordinal), unique.name.clone(), &names);
+            all.extend(index.map(|it| Self { kind: IndexKind::Unique(unique.clone()), ..it }));
+        }
+        for index in table.declared_indexes() {
             let name = if index.name == index.columns.join(",") {
                 format!("{}_{}_idx", table.name, index.columns.join("_"))
             } else {
@@ -189,11 +203,20 @@ impl IndexRelation {
         all
     }
 
-    /// Returns Breccia's name of a secondary index, or `None` for the primary key.
+    /// Returns the name under which the table's schema has this index, if it does.
+    pub(crate) fn name_in_schema(&self) -> Option<&str> {
+        match &self.kind {
+            IndexKind::Primary => self.table.schema.as_ref()?.key.name(),
+            IndexKind::Unique(unique) => Some(&unique.name),
+            IndexKind::Plain => None,
+        }
+    }
+
+    /// Returns Breccia's name of a secondary index, or `None` if the index is unique.
     pub(crate) fn stored_name(&self) -> Option<&str> {
         let names = || self.columns.iter().map(|column| &column.name);
-        let index = self.table.indexes.iter().find(|index| names().eq(&index.columns))?;
-        (!self.is_primary).then_some(index.name.as_str())
+        let index = self.table.declared_indexes().find(|index| names().eq(&index.columns))?;
+        (self.kind == IndexKind::Plain).then_some(index.name.as_str())
     }
 
     fn new(table: &Arc<UserTable>, oid: u32, name: String, names: &[String]) -> Option<Self> {
@@ -205,12 +228,12 @@ impl IndexRelation {
             columns.push(TableColumn { is_nullable: true, ..column.clone() });
             numbers.push(number);
         }
-        Some(Self { oid, name, table: Arc::clone(table), is_primary: false, columns, numbers })
+        Some(Self { oid, name, table: Arc::clone(table), kind: IndexKind::Plain, columns, numbers })
     }
 
     /// Returns the statement that would create the index; `table` is the table's quoted name.
     pub(super) fn definition(&self, table: &str) -> String {
-        let unique = if self.is_primary { "UNIQUE " } else { "" };
+        let unique = if self.kind == IndexKind::Plain { "" } else { "UNIQUE " };
         let name = quote_identifier(&self.name);
         let columns: Vec<_> = self.columns.iter().map(|key| quote_identifier(&key.name)).collect();
         format!("CREATE {unique}INDEX {name} ON {table} USING btree ({})", columns.join(", "))

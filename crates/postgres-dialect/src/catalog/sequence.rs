@@ -17,7 +17,7 @@ pub struct Sequence {
     pub(crate) column: String,
     pub(crate) ty: Type,
     pub(super) start: i64,
-    pub(super) is_serial: bool,
+    pub(crate) is_serial: bool,
 }
 
 impl Sequence {

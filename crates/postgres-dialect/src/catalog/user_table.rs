@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use breccia_postgres_values::{Modifier, Type};
-use breccia_schema::{Check, Column, Key, Schema};
+use breccia_schema::{Check, Column, Key, Schema, Unique};
+use breccia_types::index::Index;
 
 use super::oids;
 
@@ -60,6 +61,25 @@ impl UserTable {
 
     pub(crate) fn typed_columns(&self) -> &[Column] {
         self.schema.as_ref().map(|schema| schema.columns.as_slice()).unwrap_or_default()
+    }
+
+    pub(crate) fn uniques(&self) -> &[Unique] {
+        self.schema.as_ref().map(|schema| schema.uniques.as_slice()).unwrap_or_default()
+    }
+
+    pub(crate) fn unique_positions(&self, unique: &Unique) -> Vec<usize> {
+        unique.columns.iter().filter_map(|id| self.schema.as_ref()?.position_of(*id)).collect()
+    }
+
+    /// Returns the OID of the index of a unique constraint. These follow the table's sequences.
+    pub(super) fn unique_oid(&self, ordinal: usize) -> u32 {
+        let sequences = self.typed_columns().iter().filter(|it| it.identity.is_some()).count();
+        oids::part(self.id, sequences + ordinal)
+    }
+
+    /// Returns the secondary indexes, except those that serve the lookups of unique constraints.
+    pub(crate) fn declared_indexes(&self) -> impl Iterator<Item = &TableIndex> {
+        self.indexes.iter().filter(|index| !index.name.starts_with(Index::IMPLIED_PREFIX))
     }
 
     pub(super) fn checks(&self) -> &[Check] {

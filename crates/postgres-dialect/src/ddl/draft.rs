@@ -2,6 +2,7 @@
 
 mod columns;
 mod constraints;
+mod identities;
 mod retyping;
 
 use breccia_postgres_values::{Error, Result, SqlState, meter};
@@ -61,6 +62,7 @@ impl<'d, 'a> Draft<'d, 'a> {
             Clause::DropConstraint { name, if_exists } => {
                 self.drop_constraint(name).or_else(|error| self.planner.skip(error, *if_exists))
             }
+            Clause::DropIdentity { column, if_exists } => self.drop_identity(column, *if_exists),
             Clause::DropNotNull { column } => self.drop_not_null(column, SqlState::SYNTAX_ERROR),
             Clause::SetDefault { column, default: None } => self.set_default(column, None),
             Clause::RenameColumn { from, to } => self.rename_column(from, to),
@@ -98,7 +100,8 @@ impl<'d, 'a> Draft<'d, 'a> {
                 self.set_default(column, Some(default))?;
             }
         }
-        constraints.into_iter().try_for_each(|constraint| self.add_constraint(constraint))
+        self.add_constraints(&constraints)?;
+        clauses.iter().try_for_each(|clause| self.change_identity(clause))
     }
 
     fn row_scope(&self) -> RowScope<'_> {

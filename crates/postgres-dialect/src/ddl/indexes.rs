@@ -1,12 +1,14 @@
-//! `create index` and `drop index`.
+//! `create index`, `alter index` and `drop index`.
 
 use std::collections::BTreeSet;
 
 use breccia_postgres_values::{Error, Result, SqlState, Type};
+use breccia_schema::Alteration;
 
 use super::names::{duplicate_relation, unused_name, user_table};
+use super::tables::alter;
 use super::{Action, IndexName, Planner};
-use crate::catalog::Relation;
+use crate::catalog::{IndexKind, Relation};
 use crate::syntax::ast::Name;
 use crate::syntax::ddl::tree::CreateIndex;
 
@@ -20,7 +22,7 @@ impl Planner<'_> {
                 return Ok(Action::Nothing);
             }
             // The catalog would take this for Breccia's default name, and show another one.
-            Some(name) if *name == columns.join(",") => {
+            Some(name) if !create.is_unique && *name == columns.join(",") => {
                 return Err(Error::unsupported("an index with the name of its column"));
             }
             Some(name) => name.clone(),
@@ -28,7 +30,10 @@ impl Planner<'_> {
                 unused_name(&table.name, &columns.join("_"), "idx", &|it| self.has_relation(it))
             }
         };
-        if table.indexes.iter().any(|index| index.columns == columns) {
+        if create.is_unique {
+            return alter(table, Alteration::AddUnique { name, columns, is_constraint: false });
+        }
+        if table.declared_indexes().any(|index| index.columns == columns) {
             return Err(Error::unsupported("a second index on the same columns"));
         }
         for column in table.columns.iter().filter(|column| columns.contains(&column.name)) {
@@ -39,10 +44,40 @@ impl Planner<'_> {
         Ok(Action::CreateIndex { index: IndexName { table: table.name.clone(), name }, columns })
     }
 
+    pub(super) fn rename_index(
+        &mut self,
+        name: &Name,
+        if_exists: bool,
+        to: &str,
+    ) -> Result<Action> {
+        let relation = match self.relation(name, "relation", SqlState::UNDEFINED_TABLE) {
+            Ok(relation) => relation,
+            Err(error) => return self.skip(error, if_exists).map(|()| Action::Nothing),
+        };
+        if self.has_relation(to) {
+            return Err(duplicate_relation(to));
+        }
+        if let Relation::Index(index) = relation
+            && let Some(from) = index.name_in_schema()
+        {
+            let renaming = Alteration::RenameConstraint { from: from.into(), to: to.into() };
+            return alter(&index.table, renaming);
+        }
+        Err(Error::unsupported("renaming a relation other than a unique index of a typed table"))
+    }
+
     pub(super) fn drop_indexes(&mut self, names: &[Name], if_exists: bool) -> Result<Action> {
         let mut indexes = BTreeSet::new();
         for name in names {
             match self.relation(name, "index", SqlState::UNDEFINED_OBJECT) {
+                Ok(Relation::Index(index)) if matches!(&index.kind, IndexKind::Unique(it) if !it.is_constraint) =>
+                {
+                    if names.len() > 1 {
+                        return Err(Error::unsupported("dropping a unique index among others"));
+                    }
+                    let name = index.name_in_schema().unwrap_or_default().to_owned();
+                    return alter(&index.table, Alteration::DropConstraint { name });
+                }
                 Ok(relation) => {
                     indexes.insert(secondary_index(relation)?);
                 }
@@ -62,7 +97,7 @@ fn secondary_index(relation: Relation<'_>) -> Result<IndexName> {
         ));
     };
     let name = index.stored_name().ok_or_else(|| {
-        let message = format!("cannot drop index \"{shown}\", because it is a primary key");
+        let message = format!("cannot drop index \"{shown}\", because a constraint needs it");
         Error::new(SqlState::DEPENDENT_OBJECTS_STILL_EXIST, message)
     })?;
     Ok(IndexName { table: index.table.name.clone(), name: name.to_owned() })

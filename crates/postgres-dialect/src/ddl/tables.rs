@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use breccia_postgres_values::{Error, Result, SqlState, Type, quote_identifier};
-use breccia_schema::{Column, ColumnId, Key, Schema};
+use breccia_schema::{Alteration, Column, ColumnId, Key, Schema};
 use breccia_types::table::check_name;
 
 use super::draft::Draft;
@@ -37,9 +37,12 @@ impl Planner<'_> {
         let schema = match source.zip(query.as_ref()) {
             Some((source, query)) => schema_of(query, &source.names)?,
             None => {
-                let Schema { columns, checks, key, .. } =
+                let Schema { columns, checks, key, uniques, last_unique_id, .. } =
                     Draft::of(self, &name, None, &create.clauses)?.schema;
-                Schema::new(columns, checks, key)?
+                let schema =
+                    Schema { uniques, last_unique_id, ..Schema::new(columns, checks, key)? };
+                schema.validate()?;
+                schema
             }
         };
         if schema.columns.is_empty() {
@@ -60,11 +63,7 @@ impl Planner<'_> {
         if let [Clause::Restart { column, next }] = clauses {
             return restart_column(table, column, *next);
         }
-        let Some(before) = table.schema.as_deref() else {
-            let name = quote_identifier(&table.name);
-            let hint = format!("Convert it first: ALTER TABLE {name} SET (typed = true).");
-            return Err(Error::unsupported("altering a table without a schema").with_hint(hint));
-        };
+        let before = schema_to_alter(table)?;
         let draft = Draft::of(self, &table.name, Some(before), clauses)?;
         if draft.schema.columns.is_empty() {
             return Err(Error::unsupported("a table without columns"));
@@ -76,6 +75,20 @@ impl Planner<'_> {
         let table = Arc::clone(table);
         Ok(Action::Alter(Box::new(SchemaChange { table, schema, truncates: draft.truncates })))
     }
+}
+
+/// Plans a change of a table's schema that another statement than `alter table` makes.
+pub(super) fn alter(table: &Arc<UserTable>, alteration: Alteration) -> Result<Action> {
+    let schema = schema_to_alter(table)?.alter(&[alteration])?;
+    Ok(Action::Alter(Box::new(SchemaChange { table: Arc::clone(table), schema, truncates: false })))
+}
+
+fn schema_to_alter(table: &UserTable) -> Result<&Schema> {
+    table.schema.as_deref().ok_or_else(|| {
+        let name = quote_identifier(&table.name);
+        let hint = format!("Convert it first: ALTER TABLE {name} SET (typed = true).");
+        Error::unsupported("altering a table without a schema").with_hint(hint)
+    })
 }
 
 fn schema_of(query: &Analyzed, names: &[String]) -> Result<Schema> {

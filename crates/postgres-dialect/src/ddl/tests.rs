@@ -75,8 +75,18 @@ fn new_table(sql: &str) -> NewTable {
 /// Each paragraph of the file has a statement, and the response of PostgreSQL 18.
 #[test]
 fn errors_notices_and_the_catalog_are_those_of_postgresql() {
+    check_answers(include_str!("answers.txt"));
+}
+
+#[test]
+fn unique_constraints_and_dumped_identities_are_those_of_postgresql() {
+    // Only Breccia warns that the new sequence has become a default.
+    check_answers(&include_str!("constraints.txt").replace("cache 1\n", "cache 1\nnotice 01000\n"));
+}
+
+fn check_answers(answers: &str) {
     let mut tables = Tables::default();
-    for paragraph in include_str!("answers.txt").split("\n\n") {
+    for paragraph in answers.split("\n\n") {
         let lines: Vec<_> = paragraph.lines().collect();
         let answer =
             tables.run(lines[0]).unwrap_or_else(|it| vec![format!("error {}", it.state())]);
@@ -91,7 +101,10 @@ fn unsupported_features_are_rejected_by_name() {
     tables.run("create table t (id int primary key, n int, w timestamp)").unwrap();
     for (sql, feature) in [
         ("create table u (a int references t)", "foreign key"),
-        ("create table u (a int, unique (a))", "unique"),
+        ("create table u (a int, unique nulls not distinct (a))", "NULLS NOT DISTINCT"),
+        ("create table u (a int unique deferrable)", "DEFERRABLE"),
+        ("create sequence t_n_seq as integer", "CREATE SEQUENCE"),
+        ("alter table t owner to ann", "OWNER TO"),
         ("create table u (a int generated always as (1) stored)", "generated column"),
         ("create table u (a int generated always as identity (increment by 2))", "increment"),
         ("create table u (a int primary key deferrable)", "DEFERRABLE"),
@@ -103,7 +116,7 @@ fn unsupported_features_are_rejected_by_name() {
         ("create temporary table u (a int)", "TEMPORARY TABLE"),
         ("create or replace view v as select 1", "CREATE VIEW"),
         ("create trigger g after insert on t execute function f()", "TRIGGER"),
-        ("create unique index on t (n)", "UNIQUE INDEX"),
+        ("create unique index on t (n) where n > 0", "WHERE"),
         ("create index on t (n) where n > 0", "WHERE"),
         ("create index on t (abs(n))", "expression"),
         ("alter table t add check (n > 0) not valid", "NOT VALID"),
@@ -121,6 +134,28 @@ fn unsupported_features_are_rejected_by_name() {
         let error = tables.plan(sql).unwrap_err();
         assert_eq!(error.state(), SqlState::FEATURE_NOT_SUPPORTED, "{sql}: {error}");
         assert!(error.message().contains(feature), "{sql}: {error}");
+    }
+}
+
+#[test]
+fn setval_with_literals_restarts_a_counter() {
+    let mut tables = Tables::default();
+    tables.run("create table \"T\" (id smallserial)").unwrap();
+    for (arguments, expected) in [
+        ("7", "8"),
+        ("7, true", "8"),
+        ("7, false", "7"),
+        ("0", "22003"),
+        ("32768", "22003"),
+        ("32767", "0A000"),
+        ("7 + 1", "0A000"),
+    ] {
+        let sql = format!("select pg_catalog.setval('public.\"T_id_seq\"', {arguments})");
+        let found = match tables.plan(&sql).map(|ddl| ddl.action) {
+            Ok(Action::RestartIdentity { next, .. }) => next.unwrap().to_string(),
+            other => other.unwrap_err().state().to_string(),
+        };
+        assert_eq!(found, expected, "{sql}");
     }
 }
 

@@ -16,7 +16,7 @@ const OTHER_OBJECTS: &str = "access method,aggregate,cast,collation,constraint t
     foreign data wrapper,foreign table,function,global temporary,group,index,language,large object,\
     local temporary,materialized view,operator,owned,policy,procedure,publication,recursive view,\
     role,routine,rule,schema,sequence,server,statistics,subscription,system,tablespace,temp table,\
-    temp,temporary table,temporary,text search,transform,trigger,type,unique index,unlogged table,\
+    temp,temporary table,temporary,text search,transform,trigger,type,unlogged table,\
     unlogged,user,view";
 
 const HINT_OPTIONS: &str = "analyse,analyze,buffer_usage_limit,disable_page_skipping,freeze,full,\
@@ -27,7 +27,11 @@ pub(crate) fn statement(tokens: &[Token]) -> Result<Statement> {
     let parser = &mut Parser::new(tokens)?;
     let statement = match parser.advance() {
         "create" if parser.eat("table") => Statement::CreateTable(create_table(parser)?),
-        "create" if parser.eat("index") => Statement::CreateIndex(create_index(parser)?),
+        "create" if matches!(parser.peek(), "index" | "unique") => {
+            Statement::CreateIndex(create_index(parser)?)
+        }
+        "create" if parser.eat("sequence") => create_sequence(parser)?,
+        "alter" if parser.eat("index") => alter_index(parser)?,
         "alter" if parser.eat("table") => Statement::AlterTable {
             if_exists: parser.eat("if exists"),
             name: table_name(parser)?,
@@ -40,6 +44,10 @@ pub(crate) fn statement(tokens: &[Token]) -> Result<Statement> {
             reject(parser, verb, OTHER_OBJECTS)?;
             return Err(parser.unexpected());
         }
+        "select" => set_value(parser).ok_or_else(|| {
+            Error::unsupported("setval with other clauses or arguments than literals")
+                .with_hint("Compute the number first, or use ALTER SEQUENCE … RESTART WITH.")
+        })?,
         "truncate" => truncate(parser)?,
         "vacuum" => hint(parser, "VACUUM", &["full", "freeze", "verbose", "analyze", "analyse"])?,
         "analyze" | "analyse" => hint(parser, "ANALYZE", &["verbose"])?,
@@ -109,16 +117,60 @@ fn option_value(parser: &mut Parser<'_>) -> Result<String> {
     }
 }
 
+fn create_sequence(parser: &mut Parser<'_>) -> Result<Statement> {
+    let if_not_exists = parser.eat("if not exists");
+    let name = relation_name(parser)?;
+    let ty = if parser.eat("as smallint") {
+        Type::INT2
+    } else if parser.eat("as integer") {
+        Type::INT4
+    } else {
+        parser.eat("as bigint");
+        Type::INT8
+    };
+    Ok(Statement::CreateSequence {
+        name,
+        if_not_exists,
+        ty,
+        start: columns::identity_start(parser)?,
+    })
+}
+
 fn alter_sequence(parser: &mut Parser<'_>) -> Result<Statement> {
     let if_exists = parser.eat("if exists");
     let name = relation_name(parser)?;
+    reject_owner(parser)?;
+    if parser.eat("owned by") {
+        return Ok(Statement::OwnSequence { name, if_exists, column: parser.name()? });
+    }
     if parser.eat("restart") {
         let next = restart_value(parser)?;
         if parser.token().is_none() {
             return Ok(Statement::RestartSequence { name, if_exists, next });
         }
     }
-    Err(parser.unsupported("ALTER SEQUENCE with an action other than RESTART"))
+    Err(parser.unsupported("ALTER SEQUENCE with an action other than RESTART or OWNED BY"))
+}
+
+/// Reads the only form of `setval` that is supported, which is the one in dumps.
+fn set_value(parser: &mut Parser<'_>) -> Option<Statement> {
+    parser.eat("pg_catalog .");
+    parser.expect("setval (").ok()?;
+    let tokens = tokenize(parser.take(TokenKind::String)?).ok()?;
+    let mut quoted = Parser::new(&tokens).ok()?;
+    let name = relation_name(&mut quoted).ok()?;
+    quoted.finish().ok()?;
+    parser.expect(",").ok()?;
+    let value = parser.take(TokenKind::Number)?.parse().ok()?;
+    let is_called = parser.eat(", true") || !parser.eat(", false");
+    parser.expect(")").ok()?;
+    parser.token().is_none().then_some(Statement::SetValue { name, value, is_called })
+}
+
+fn reject_owner(parser: &mut Parser<'_>) -> Result<()> {
+    reject(parser, "", "owner to").map_err(|error| {
+        error.with_hint("Tables have no owners. Run pg_dump with --no-owner --no-privileges.")
+    })
 }
 
 fn restart_value(parser: &mut Parser<'_>) -> Result<Option<i64>> {
@@ -132,6 +184,8 @@ fn restart_value(parser: &mut Parser<'_>) -> Result<Option<i64>> {
 }
 
 fn create_index(parser: &mut Parser<'_>) -> Result<CreateIndex> {
+    let is_unique = parser.eat("unique");
+    parser.expect("index")?;
     // No build blocks writers.
     parser.eat("concurrently");
     let if_not_exists = parser.eat("if not exists");
@@ -144,8 +198,9 @@ fn create_index(parser: &mut Parser<'_>) -> Result<CreateIndex> {
         return Err(Error::unsupported(format_args!("the index method {method}")));
     }
     let columns = parser.enclosed_list(index_column)?;
-    reject(parser, "create index", "include,nulls,with,tablespace,where")?;
-    Ok(CreateIndex { name, if_not_exists, target: Target { table, columns } })
+    parser.eat("nulls distinct");
+    reject(parser, "create index", "include,nulls not distinct,with,tablespace,where")?;
+    Ok(CreateIndex { name, if_not_exists, is_unique, target: Target { table, columns } })
 }
 
 fn index_column(parser: &mut Parser<'_>) -> Result<String> {
@@ -161,6 +216,17 @@ fn index_column(parser: &mut Parser<'_>) -> Result<String> {
         return Err(parser.unsupported("a collation or an operator class in an index"));
     }
     Ok(column)
+}
+
+fn alter_index(parser: &mut Parser<'_>) -> Result<Statement> {
+    let if_exists = parser.eat("if exists");
+    if parser.peek() != "all" {
+        let name = relation_name(parser)?;
+        if parser.eat("rename to") {
+            return Ok(Statement::RenameIndex { name, if_exists, to: parser.identifier()? });
+        }
+    }
+    Err(parser.unsupported("ALTER INDEX with an action other than RENAME"))
 }
 
 fn drop_relations(parser: &mut Parser<'_>) -> Result<Statement> {

@@ -38,6 +38,17 @@ impl Change {
         values: &mut dyn Iterator<Item = Value>,
         identities: &mut Identities,
     ) -> Result<()> {
+        self.assign_values(layout, row, values)?;
+        self.identities.iter().try_for_each(|it| layout.set(row, *it, identities.take(*it)?))
+    }
+
+    /// Like [`Change::assign`], but the columns that get new identities become null.
+    pub fn assign_values(
+        &self,
+        layout: &Layout,
+        row: &mut [Value],
+        values: &mut dyn Iterator<Item = Value>,
+    ) -> Result<()> {
         for (Assignment { columns, .. }, value) in self.assignments.iter().zip(values) {
             if let [column] = columns.as_slice() {
                 layout.set(row, *column, value)?;
@@ -48,7 +59,7 @@ impl Change {
                 layout.set(row, *column, fields.get(index).map(|it| it.value.clone()).into())?;
             }
         }
-        self.identities.iter().try_for_each(|it| layout.set(row, *it, identities.take(*it)?))
+        self.identities.iter().try_for_each(|it| layout.set(row, *it, Value::Null))
     }
 
     /// Evaluates all that is the same for every row. As in PostgreSQL, a constant that fails or does

@@ -18,8 +18,19 @@ pub struct Insert {
     pub query: Option<Arc<Analyzed>>,
     /// For each given column, an expression over the query's outputs, or `None` for a new identity.
     pub rows: Vec<Vec<Option<Expr>>>,
-    /// What happens if a key exists.
+    /// What happens to a row that violates one of the `arbiters`.
     pub conflict: Conflict,
+    /// The constraints to which `conflict` applies. A violation of any other is an error.
+    pub arbiters: Arbiters,
+}
+
+/// The constraints that `on conflict` names.
+#[derive(Debug)]
+pub struct Arbiters {
+    /// Whether the primary key is among them.
+    pub has_key: bool,
+    /// The ids of the unique constraints.
+    pub uniques: Vec<u32>,
 }
 
 /// The forms of `on conflict`.
@@ -44,10 +55,15 @@ pub struct Upsert {
     pub compiled: Option<Compiled>,
 }
 
+impl Arbiters {
+    pub(crate) const KEY: Self = Self { has_key: true, uniques: Vec::new() };
+}
+
 impl Insert {
     /// Whether the shards can resolve conflicts by themselves.
     pub fn has_short_path(&self) -> bool {
-        !matches!(&self.conflict, Conflict::Update(upsert) if upsert.compiled.is_none())
+        self.arbiters.uniques.is_empty()
+            && !matches!(&self.conflict, Conflict::Update(upsert) if upsert.compiled.is_none())
     }
 
     /// The programs that update a conflicting row.

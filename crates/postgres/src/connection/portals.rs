@@ -84,7 +84,7 @@ impl Connection<'_> {
     /// Returns the columns of a statement's result, or `None` if it returns no rows.
     pub(super) fn columns_of(&self, prepared: &Prepared) -> Result<Option<Arc<[Output]>>> {
         Ok(match &prepared.command {
-            None => prepared.columns(),
+            None | Some(Command::Define(_)) => prepared.columns(),
             Some(Command::Execute(name)) => {
                 self.statement(name).ok().and_then(|query| query.columns())
             }

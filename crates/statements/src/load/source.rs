@@ -15,6 +15,9 @@ use crate::{Identities, NewRow, Request, RowBuilder};
 const STEP_BYTES: usize = 1 << 20;
 /// The memory that a row takes on its way to its shard, besides two copies of its key and value.
 const ROW_OVERHEAD_BYTES: usize = 256;
+/// The most that one unique value adds to a transaction, besides two copies of its row's key.
+const ENTRY_STEPS: usize = 3;
+const ENTRY_BYTES: usize = 128;
 
 /// The rows that a load has yet to write.
 pub(super) struct Source<'a> {
@@ -35,6 +38,8 @@ pub(super) struct Round {
 pub(super) struct LoadRow {
     pub(super) line: u64,
     pub(super) row: NewRow,
+    /// The number of unique constraints.
+    uniques: usize,
 }
 
 /// The rest of a batch.
@@ -62,6 +67,8 @@ impl<'a> Source<'a> {
     /// Reads until a limit is exceeded or the source has ended, but never both.
     pub(super) async fn round(&mut self, rows_max: usize, bytes_max: usize) -> Result<Round> {
         let request = self.request;
+        let uniques = self.destination.schema.enforced_uniques().count();
+        let rows_max = rows_max / (1 + ENTRY_STEPS * uniques);
         let mut round = Round { rows: Vec::new(), memory: request.account.reservation() };
         let mut bytes = 0;
         while !self.has_ended && round.rows.len() <= rows_max && bytes <= bytes_max {
@@ -71,8 +78,9 @@ impl<'a> Source<'a> {
                 continue;
             };
             let name = Arc::clone(&self.destination.name);
-            let (rows, encoder) =
-                request.compute(move |scope, _| Ok((encoder.step(&name, scope)?, encoder))).await?;
+            let (rows, encoder) = request
+                .compute(move |scope, _| Ok((encoder.step(&name, uniques, scope)?, encoder)))
+                .await?;
             self.current = Some(encoder);
             let added: usize = rows.iter().map(LoadRow::bytes).sum();
             let charged = 2 * added + rows.len() * ROW_OVERHEAD_BYTES;
@@ -111,14 +119,15 @@ impl<'a> Source<'a> {
 }
 
 impl Encoder {
-    fn step(&mut self, table: &str, scope: &Scope<'_>) -> Result<Vec<LoadRow>> {
+    fn step(&mut self, table: &str, uniques: usize, scope: &Scope<'_>) -> Result<Vec<LoadRow>> {
         let mut encoded = Vec::with_capacity(self.rows.len());
         let mut bytes = 0;
         while bytes < STEP_BYTES
             && let Some(InputRow { line, values }) = self.rows.next()
         {
             let built = self.builder.build(values, &mut self.identities, scope);
-            let row = LoadRow { line, row: built.map_err(|error| at_line(error, table, line))? };
+            let row =
+                LoadRow { line, uniques, row: built.map_err(|error| at_line(error, table, line))? };
             bytes += row.bytes();
             encoded.push(row);
         }
@@ -128,6 +137,7 @@ impl Encoder {
 
 impl LoadRow {
     pub(super) fn bytes(&self) -> usize {
-        self.row.key.len() + self.row.value.len()
+        let key = self.row.key.len();
+        key + self.row.value.len() + self.uniques * (ENTRY_BYTES + 2 * key)
     }
 }

@@ -34,6 +34,7 @@ impl Execution<'_> {
             }
             Ok(changed) => return self.result(changed, Some(list.returned)).await.map(Some),
             Err(RequestError::GuardFailed { .. }) => return Ok(None),
+            Err(RequestError::Violation(found)) if self.has_lost_race(&found) => return Ok(None),
             Err(RequestError::TransactionTooLarge { .. }) => outgrown(),
             Err(error) => definite(error),
         };

@@ -19,7 +19,7 @@ use crate::load::Batches;
 use crate::rows::draw;
 
 /// The number of keys that the general form reads at a time.
-const BATCH_ROWS: usize = 1_024;
+pub(super) const BATCH_ROWS: usize = 1_024;
 
 /// Whether the edits for the proposed rows can be sent as they are.
 enum Verdict {
@@ -63,7 +63,7 @@ impl Execution<'_> {
     /// Returns `None` if the statement needs its general form.
     async fn insert_action(&self, insert: &Arc<Insert>) -> Result<Option<Arc<Action>>> {
         let action = match &insert.conflict {
-            _ if !allows_short_path(self.write, self.request) => None,
+            _ if !allows_short_path(self.write, self.request) || !insert.has_short_path() => None,
             Conflict::Fail => Some(self.action(IfAbsent::Insert, IfPresent::Fail)),
             Conflict::Skip => Some(self.action(IfAbsent::Insert, IfPresent::Skip)),
             Conflict::Update(_) => {
@@ -134,7 +134,10 @@ impl Execution<'_> {
     }
 
     /// The general form, which reads the existing rows and resolves each conflict on this node.
-    async fn resolve(&self, insert: &Insert, proposed: &[Edit]) -> Result<EditList> {
+    async fn resolve(&self, insert: &Arc<Insert>, proposed: &[Edit]) -> Result<EditList> {
+        if !insert.arbiters.uniques.is_empty() {
+            return self.arbitrate(insert, proposed).boxed().await;
+        }
         let mut guarded = Guarded::start(self).await?;
         let mut written = HashSet::new();
         for batch in proposed.chunks(BATCH_ROWS) {
@@ -162,14 +165,12 @@ impl Execution<'_> {
             }
             guarded.add(matches).await?;
         }
-        if guarded.has_moved && proposed.len() > 1 {
-            return Err(Error::unsupported("changing a primary key in an upsert of several rows"));
-        }
+        check_moves(&guarded, proposed)?;
         Ok(guarded.finish())
     }
 
     /// Returns the assigned values for each row that exists, unless the filter rejects it.
-    async fn updates(
+    pub(super) async fn updates(
         &self,
         upsert: &Upsert,
         proposed: &[Edit],
@@ -221,7 +222,14 @@ impl Proposal {
     }
 }
 
-fn proposed_row(edit: &Edit) -> NewRow {
+pub(super) fn check_moves(guarded: &Guarded<'_>, proposed: &[Edit]) -> Result<()> {
+    if guarded.has_moved && proposed.len() > 1 {
+        return Err(Error::unsupported("changing a primary key in an upsert of several rows"));
+    }
+    Ok(())
+}
+
+pub(super) fn proposed_row(edit: &Edit) -> NewRow {
     NewRow { key: edit.key.clone(), value: edit.row.clone() }
 }
 
@@ -231,7 +239,7 @@ fn repeats(edits: &[Edit]) -> bool {
 }
 
 /// `is_repeated` says whether the statement has already written the key.
-fn conflict_error(insert: &Insert, exists: bool, is_repeated: bool) -> Option<Error> {
+pub(super) fn conflict_error(insert: &Insert, exists: bool, is_repeated: bool) -> Option<Error> {
     match insert.conflict {
         Conflict::Fail if exists || is_repeated => Some(insert.layout.schema.duplicate_key()),
         Conflict::Update(_) if is_repeated => {

@@ -29,11 +29,13 @@ pub(crate) fn default_of(column: &Column, scope: &Scope<'_>) -> Result<Option<Ex
 }
 
 impl<'a> Analyzer<'a> {
-    /// Analyzes `set`, and returns a change without a filter.
+    /// Analyzes `set`, and returns a change without a filter. `excluded_has_key` says whether
+    /// `excluded` is certain to have the key of the existing row.
     pub(super) fn assignments(
         &mut self,
         to: &Destination,
         list: &'a [syntax::Assignment],
+        excluded_has_key: bool,
     ) -> Result<Change> {
         self.level.clause = Clause::Scalar("UPDATE");
         let mut change = Change::default();
@@ -61,7 +63,7 @@ impl<'a> Analyzer<'a> {
         change.moves_rows = change.identities.iter().any(|column| key.contains(column));
         for assignment in &mut change.assignments {
             if assignment.columns.iter().any(|column| key.contains(column)) {
-                match to.unchanged_key(assignment) {
+                match to.unchanged_key(assignment, excluded_has_key) {
                     Some(own) => assignment.value = own,
                     None => change.moves_rows = true,
                 }
@@ -206,11 +208,16 @@ impl Destination {
     }
 
     /// Returns the column itself for `id = id` and for `id = excluded.id`, which libraries generate.
-    fn unchanged_key(&self, Assignment { columns, value }: &Assignment) -> Option<Expr> {
+    fn unchanged_key(
+        &self,
+        Assignment { columns, value }: &Assignment,
+        excluded_has_key: bool,
+    ) -> Option<Expr> {
         let [column] = *columns.as_slice() else { return None };
         let own = *self.columns.get(column)?;
         let ExprKind::Column(id) = value.kind else { return None };
-        (id == own.id || id == self.others.get(column)?.id).then(|| own.into())
+        (id == own.id || (excluded_has_key && id == self.others.get(column)?.id))
+            .then(|| own.into())
     }
 }
 

@@ -14,7 +14,7 @@ use crate::syntax::ast::{self, Item};
 use crate::syntax::syntax_error;
 use crate::syntax::writes::{self as syntax, Arbiter, Overriding, Rows};
 use crate::tree::{Body, ColumnId, Expr, ExprKind, Query, Select};
-use crate::write::{Compiled, Conflict, Insert, Layout, Operation, Upsert};
+use crate::write::{Arbiters, Compiled, Conflict, Insert, Layout, Operation, Upsert};
 
 /// The values for the given columns, as in [`Insert::rows`].
 type Cells = Vec<Option<Expr>>;
@@ -67,13 +67,18 @@ impl<'a> Analyzer<'a> {
             is_read.then_some("reading the table that receives the rows")
         };
         self.level.ranges.push(to.own_range());
+        let mut arbiters = Arbiters::KEY;
         let conflict = match &syntax.conflict {
-            Some(conflict) => self.conflict(to, conflict)?,
+            Some(conflict) => {
+                arbiters = self.arbiters(to, &conflict.arbiter)?;
+                self.conflict(to, conflict, arbiters.has_key)?
+            }
             None => Conflict::Fail,
         };
         let returning = self.returning(to, returning, false)?;
         let layout = Layout::new(&to.table.name, Arc::clone(to.schema()?), &columns, &self.scope)?;
-        let operation = Operation::Insert(Arc::new(Insert { layout, query, rows, conflict }));
+        let operation =
+            Operation::Insert(Arc::new(Insert { layout, query, rows, conflict, arbiters }));
         Ok(Clauses { operation, returning, needs_transaction })
     }
 
@@ -122,12 +127,16 @@ impl<'a> Analyzer<'a> {
         Ok(cells)
     }
 
-    fn conflict(&mut self, to: &Destination, syntax: &'a syntax::Conflict) -> Result<Conflict> {
-        self.check_arbiter(to, &syntax.arbiter)?;
+    fn conflict(
+        &mut self,
+        to: &Destination,
+        syntax: &'a syntax::Conflict,
+        is_by_key: bool,
+    ) -> Result<Conflict> {
         let Some(syntax) = &syntax.change else { return Ok(Conflict::Skip) };
         self.level.ranges.push(to.range("excluded", &to.others));
         self.check_aliases(0)?;
-        let mut change = self.assignments(to, &syntax.assignments)?;
+        let mut change = self.assignments(to, &syntax.assignments, is_by_key)?;
         change.filter = self.condition_in(Clause::Scalar("WHERE"), syntax.filter.as_ref())?;
         self.level.ranges.pop();
         let inputs = [to.row(&to.others), to.row(&to.columns)].concat();
@@ -136,11 +145,15 @@ impl<'a> Analyzer<'a> {
         Ok(Conflict::Update(Box::new(Upsert { change, formula, compiled })))
     }
 
-    /// Checks that `on conflict` names the primary key, which is a table's only unique constraint.
-    fn check_arbiter(&mut self, to: &Destination, arbiter: &'a Arbiter) -> Result<()> {
+    /// Finds the constraints that `on conflict` names. Of several on the same columns, one suffices
+    /// to find a conflicting row, but a concurrent insert can violate any.
+    fn arbiters(&mut self, to: &Destination, arbiter: &'a Arbiter) -> Result<Arbiters> {
+        let uniques = to.table.uniques().iter();
         match arbiter {
-            Arbiter::Any => Ok(()),
-            Arbiter::Constraint(name) => check_constraint(to, name),
+            Arbiter::Any => {
+                Ok(Arbiters { has_key: true, uniques: uniques.map(|it| it.id).collect() })
+            }
+            Arbiter::Constraint(name) => named_arbiter(to, name),
             Arbiter::Columns { columns, predicate } => {
                 let clause = Clause::Scalar("ON CONFLICT");
                 let mut named = BTreeSet::new();
@@ -152,10 +165,18 @@ impl<'a> Analyzer<'a> {
                 }
                 // An index of all rows satisfies any predicate.
                 self.condition_in(clause, predicate.as_ref())?;
-                if named == BTreeSet::from_iter(to.table.primary_key().into_iter().map(Some)) {
-                    return Ok(());
+                let are_named = |positions: Vec<usize>| {
+                    named == BTreeSet::from_iter(positions.into_iter().map(Some))
+                };
+                if are_named(to.table.primary_key()) {
+                    return Ok(Arbiters::KEY);
                 }
-                let message = "the columns of ON CONFLICT are not those of the primary key";
+                let matching = uniques.filter(|it| are_named(to.table.unique_positions(it)));
+                let uniques = Vec::from_iter(matching.map(|it| it.id));
+                if !uniques.is_empty() {
+                    return Ok(Arbiters { has_key: false, uniques });
+                }
+                let message = "no primary key or unique constraint has the columns of ON CONFLICT";
                 fail(SqlState::INVALID_COLUMN_REFERENCE, message)
             }
         }
@@ -197,13 +218,15 @@ fn output(position: u32, ty: Type) -> Expr {
     Expr::new(ExprKind::Column(ColumnId(position)), ty)
 }
 
-fn check_constraint(to: &Destination, name: &str) -> Result<()> {
+fn named_arbiter(to: &Destination, name: &str) -> Result<Arbiters> {
     let schema = to.schema()?;
     let table = &to.table.name;
     if !to.table.primary_key().is_empty() && name == to.table.primary_key_name() {
-        Ok(())
+        Ok(Arbiters::KEY)
+    } else if let Some(it) = schema.uniques.iter().find(|it| it.is_constraint && it.name == name) {
+        Ok(Arbiters { has_key: false, uniques: vec![it.id] })
     } else if schema.checks.iter().any(|check| check.name == name) {
-        fail(SqlState::WRONG_OBJECT_TYPE, format!("constraint \"{name}\" is not a primary key"))
+        fail(SqlState::WRONG_OBJECT_TYPE, format!("constraint \"{name}\" is not unique"))
     } else {
         fail(SqlState::UNDEFINED_OBJECT, format!("table \"{table}\" has no constraint \"{name}\""))
     }

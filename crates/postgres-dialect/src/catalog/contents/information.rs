@@ -128,7 +128,7 @@ pub(super) fn constraints(scope: &Scope<'_>, relation: Relation<'_>, rows: &mut 
     for constraint in Constraint::all_of(relation, scope.catalog) {
         let columns = constraint.column_names();
         let clause = match constraint.kind {
-            ConstraintKind::PrimaryKey { .. } => None,
+            ConstraintKind::PrimaryKey { .. } | ConstraintKind::Unique { .. } => None,
             ConstraintKind::NotNull => Some(format!("{} IS NOT NULL", columns.concat())),
             ConstraintKind::Check(check) => Some(check.sql.clone()),
         };
@@ -144,7 +144,11 @@ pub(super) fn constraints(scope: &Scope<'_>, relation: Relation<'_>, rows: &mut 
             rows.set("constraint_catalog", scope.session.database());
             rows.set("constraint_schema", Schema::Public.name());
             rows.set("constraint_name", constraint.name.as_str());
-            rows.set("constraint_type", if is_key { "PRIMARY KEY" } else { "CHECK" });
+            if matches!(constraint.kind, ConstraintKind::Unique { .. }) {
+                rows.set("constraint_type", "UNIQUE").set("nulls_distinct", "YES");
+            } else {
+                rows.set("constraint_type", if is_key { "PRIMARY KEY" } else { "CHECK" });
+            }
             rows.set_all(&["is_deferrable", "initially_deferred"], "NO").set("enforced", "YES");
             rows.set("column_name", columns.get(position).copied());
             rows.set("ordinal_position", count(position + 1))

@@ -7,7 +7,7 @@ use crate::catalog::constraint::{Constraint, ConstraintKind};
 use crate::catalog::role::OWNER;
 use crate::catalog::rows::{Builder, array, count};
 use crate::catalog::sequence::{identity_max, shown_default};
-use crate::catalog::{Relation, Schema, Scope, names, oids, types};
+use crate::catalog::{IndexKind, Relation, Schema, Scope, names, oids, types};
 
 /// The `reltuples` of a relation whose size is not known.
 const UNKNOWN_ROW_COUNT: f64 = -1.0;
@@ -79,7 +79,8 @@ pub(super) fn index(_: &Scope<'_>, relation: Relation<'_>, rows: &mut Builder<'_
     let key_types = || index.columns.iter().map(|column| column.ty);
     rows.row().set("indexrelid", index.oid).set("indrelid", index.table.oid());
     rows.set_all(&["indnatts", "indnkeyatts"], count(index.columns.len()));
-    rows.set_all(&["indisunique", "indisprimary"], index.is_primary);
+    rows.set("indisunique", index.kind != IndexKind::Plain);
+    rows.set("indisprimary", index.kind == IndexKind::Primary);
     rows.set_all(&["indimmediate", "indisvalid", "indisready", "indislive"], true);
     rows.set("indkey", array(index.numbers.iter().copied()));
     rows.set("indcollation", array(key_types().map(types::collation)));
@@ -97,6 +98,9 @@ pub(super) fn constraints(scope: &Scope<'_>, relation: Relation<'_>, rows: &mut 
         match constraint.kind {
             ConstraintKind::PrimaryKey { index_oid } => {
                 rows.set("contype", "p").set("conindid", index_oid).set("connoinherit", true)
+            }
+            ConstraintKind::Unique { index_oid } => {
+                rows.set("contype", "u").set("conindid", index_oid).set("connoinherit", true)
             }
             ConstraintKind::NotNull => rows.set("contype", "n"),
             ConstraintKind::Check(check) => {

@@ -5,8 +5,8 @@ use breccia_schema::{Alteration, Check, Column, ColumnId, Identity, IdentityKind
 
 use super::Draft;
 use crate::analyze::stored;
-use crate::catalog::identity_max;
 use crate::ddl::expressions::{fill, stored_default, stored_text};
+use crate::ddl::identities::check_start;
 use crate::syntax::ast::Node;
 use crate::syntax::ddl::expression;
 use crate::syntax::ddl::tree::{Filler, NewColumn};
@@ -35,12 +35,7 @@ impl Draft<'_, '_> {
                 return Err(Error::unsupported("adding a serial or identity column"));
             }
             Some(Filler::Identity(identity)) => {
-                let max = identity_max(column.ty);
-                if !(1..=max).contains(&identity.start) {
-                    return Err(Error::invalid_parameter(format!(
-                        "the identity must start between 1 and {max}"
-                    )));
-                }
+                check_start(column.ty, identity.start)?;
                 column.identity = Some(identity);
             }
         }
@@ -79,6 +74,7 @@ impl Draft<'_, '_> {
     pub(super) fn drop_column(&mut self, name: &str) -> Result<()> {
         let id = self.column(name)?.id;
         self.take_checks(id);
+        self.schema.uniques.retain(|unique| !unique.columns.contains(&id));
         self.schema.columns.retain(|column| column.id != id);
         self.alterations.push(Alteration::DropColumn { name: name.to_owned() });
         Ok(())

@@ -1,8 +1,10 @@
 //! Adds, renames and drops constraints.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use breccia_postgres_values::{Error, Result, SqlState};
-use breccia_schema::limits::CHECKS_MAX;
-use breccia_schema::{Alteration, Check, Key};
+use breccia_schema::limits::{CHECKS_MAX, UNIQUES_MAX};
+use breccia_schema::{Alteration, Check, Key, Schema};
 
 use super::Draft;
 use super::columns::check_not_identity;
@@ -13,9 +15,35 @@ use crate::syntax::ddl::tree::{Constraint, Rule};
 use crate::write;
 
 impl Draft<'_, '_> {
-    pub(super) fn add_constraint(&mut self, constraint: &Constraint) -> Result<()> {
-        let name = constraint.name.as_deref();
-        match &constraint.rule {
+    /// As in PostgreSQL, `create table` merges unique constraints on the same columns with each
+    /// other and with the primary key. The result takes the first name that one of them has.
+    pub(super) fn add_constraints(&mut self, constraints: &[&Constraint]) -> Result<()> {
+        let merges = self.before.is_none();
+        let mut ordered = constraints.to_vec();
+        ordered.sort_by_key(|constraint| matches!(constraint.rule, Rule::Unique(_)));
+        let mut names = BTreeMap::new();
+        for Constraint { name, rule } in ordered.iter().copied() {
+            if let (Some(name), Rule::PrimaryKey(columns) | Rule::Unique(columns)) = (name, rule) {
+                names.entry(columns).or_insert(name.as_str());
+            }
+        }
+        let mut added: BTreeSet<&Vec<String>> = BTreeSet::new();
+        for Constraint { name, rule } in ordered {
+            match rule {
+                Rule::Unique(columns) if added.contains(&columns) => {}
+                Rule::PrimaryKey(columns) | Rule::Unique(columns) if merges => {
+                    added.insert(columns);
+                    self.add_constraint(names.get(&columns).copied(), rule)?;
+                }
+                _ => self.add_constraint(name.as_deref(), rule)?,
+            }
+        }
+        Ok(())
+    }
+
+    fn add_constraint(&mut self, name: Option<&str>, rule: &Rule) -> Result<()> {
+        match rule {
+            Rule::Unique(columns) => self.add_unique(name, columns),
             Rule::Check(condition) => self.add_check(name, condition),
             Rule::PrimaryKey(columns) => self.add_primary_key(name, columns),
             Rule::NotNull(column)
@@ -69,10 +97,31 @@ impl Draft<'_, '_> {
         Ok(())
     }
 
+    fn add_unique(&mut self, name: Option<&str>, columns: &[String]) -> Result<()> {
+        if self.schema.uniques.len() >= UNIQUES_MAX {
+            let message = format!("a table can have at most {UNIQUES_MAX} unique constraints");
+            return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
+        }
+        let ids = columns.iter().map(|name| self.column(name).map(|column| column.id));
+        let ids = ids.collect::<Result<_>>()?;
+        let name = if let Some(name) = name {
+            self.check_key_name(name)?;
+            name.to_owned()
+        } else {
+            unused_name(self.table, &columns.join("_"), "key", &|it| {
+                self.check_key_name(it).is_err()
+            })
+        };
+        self.schema.add_unique(name.clone(), ids, true);
+        let columns = columns.to_vec();
+        self.alterations.push(Alteration::AddUnique { name, columns, is_constraint: true });
+        Ok(())
+    }
+
     pub(super) fn rename_constraint(&mut self, from: &str, to: &str) -> Result<()> {
         if self.not_null_column(from).is_some() || self.is_implied_key(from) {
             return Err(Error::unsupported(format_args!("renaming the constraint \"{from}\"")));
-        } else if self.schema.key.name() == Some(from) {
+        } else if self.schema.key.name() == Some(from) || self.has_unique(from) {
             self.check_key_name(to)?;
         } else if self.has_constraint(from) {
             self.check_constraint_name(to)?;
@@ -86,6 +135,11 @@ impl Draft<'_, '_> {
     pub(super) fn drop_constraint(&mut self, name: &str) -> Result<()> {
         if self.schema.key.name() == Some(name) || self.is_implied_key(name) {
             return Err(Error::unsupported("dropping a primary key"));
+        }
+        if self.has_unique(name) {
+            self.schema.uniques.retain(|unique| unique.name != name);
+            self.alterations.push(Alteration::DropConstraint { name: name.to_owned() });
+            return Ok(());
         }
         if let Some(position) = self.schema.checks.iter().position(|check| check.name == name) {
             self.schema.checks.remove(position);
@@ -110,9 +164,14 @@ impl Draft<'_, '_> {
         Ok(())
     }
 
-    /// A primary key shares its name with its index.
+    /// A primary key or a unique constraint shares its name with its index.
     fn check_key_name(&self, name: &str) -> Result<()> {
-        if name == self.table || self.planner.has_relation(name) {
+        let has_index = |schema: &Schema| {
+            schema.key.name() == Some(name) || schema.uniques.iter().any(|it| it.name == name)
+        };
+        // The catalog still has the indexes that this statement has dropped.
+        let is_elsewhere = self.planner.has_relation(name) && !self.before.is_some_and(has_index);
+        if name == self.table || is_elsewhere || has_index(&self.schema) {
             return Err(duplicate_relation(name));
         }
         self.check_constraint_name(name)
@@ -129,7 +188,12 @@ impl Draft<'_, '_> {
         self.schema.key.name() == Some(name)
             || self.is_implied_key(name)
             || self.schema.checks.iter().any(|check| check.name == name)
+            || self.has_unique(name)
             || self.not_null_column(name).is_some()
+    }
+
+    fn has_unique(&self, name: &str) -> bool {
+        self.schema.uniques.iter().any(|unique| unique.is_constraint && unique.name == name)
     }
 
     /// Whether `_key` is the primary key, and the catalog shows it under this name.

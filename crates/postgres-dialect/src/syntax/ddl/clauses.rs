@@ -1,18 +1,19 @@
 //! The elements of `create table`, and the actions of `alter table`.
 
 use breccia_postgres_values::{Error, Result};
+use breccia_schema::{Identity, IdentityKind};
 
 use super::tree::{Clause, Constraint, Rule, TableOption};
-use super::{columns, drop_behavior, option, reject, restart_value};
-use crate::syntax::Parser;
+use super::{columns, drop_behavior, option, reject, reject_owner, restart_value};
+use crate::syntax::{Parser, TokenKind};
 
 const OTHER_TABLE_ACTIONS: &str = "alter constraint,attach partition,cluster on,detach partition,\
     disable,enable,force row level security,inherit,no force row level security,no inherit,not of,\
-    of,owner to,replica identity,set access method,set logged,set schema,set tablespace,\
+    of,replica identity,set access method,set logged,set schema,set tablespace,\
     set unlogged,set without,validate constraint";
 
-const OTHER_COLUMN_ACTIONS: &str = "add generated,drop expression,drop identity,options,reset,\
-    set compression,set expression,set generated,set statistics,set storage,set";
+const OTHER_COLUMN_ACTIONS: &str = "drop expression,options,reset,\
+    set compression,set expression,set statistics,set storage,set";
 
 pub(super) fn element(parser: &mut Parser<'_>) -> Result<Clause> {
     reject(parser, "create table", "like")?;
@@ -41,6 +42,7 @@ pub(super) fn alterations(parser: &mut Parser<'_>) -> Result<Vec<Clause>> {
 }
 
 fn alteration(parser: &mut Parser<'_>) -> Result<Clause> {
+    reject_owner(parser)?;
     reject(parser, "alter table", OTHER_TABLE_ACTIONS)?;
     if parser.eat("add") {
         addition(parser)
@@ -86,6 +88,23 @@ fn column_change(parser: &mut Parser<'_>) -> Result<Clause> {
         let ty = parser.type_name()?;
         reject(parser, "alter column", "collate")?;
         Ok(Clause::Retype { column, ty, using: parser.expr_after("using")? })
+    } else if parser.eat("set default nextval (") {
+        let sequence = parser.take(TokenKind::String);
+        parser.eat(":: regclass");
+        match sequence {
+            Some(name) if parser.eat(")") && matches!(parser.peek(), "" | ",") => {
+                Ok(Clause::SetSequence { column, sequence: name.to_owned() })
+            }
+            _ => Err(parser.unsupported("nextval")),
+        }
+    } else if parser.eat("add generated") {
+        added_identity(parser, column)
+    } else if parser.eat("set generated") {
+        let kind = identity_kind(parser)?;
+        reject(parser, "set generated with", "restart,set")?;
+        Ok(Clause::SetGenerated { column, kind })
+    } else if parser.eat("drop identity") {
+        Ok(Clause::DropIdentity { column, if_exists: parser.eat("if exists") })
     } else if parser.eat("set default") {
         Ok(Clause::SetDefault { column, default: Some(parser.expr()?) })
     } else if parser.eat("drop default") {
@@ -102,4 +121,25 @@ fn column_change(parser: &mut Parser<'_>) -> Result<Clause> {
         reject(parser, "alter column", OTHER_COLUMN_ACTIONS)?;
         Err(parser.unexpected())
     }
+}
+
+fn added_identity(parser: &mut Parser<'_>, column: String) -> Result<Clause> {
+    let mut identity = Identity { kind: identity_kind(parser)?, start: 1 };
+    parser.expect("as identity")?;
+    let mut sequence = None;
+    if parser.eat("(") {
+        if parser.eat("sequence name") {
+            sequence = Some(parser.name()?);
+        }
+        identity.start = columns::identity_start(parser)?;
+        parser.expect(")")?;
+    }
+    Ok(Clause::AddIdentity { column, identity, sequence })
+}
+
+fn identity_kind(parser: &mut Parser<'_>) -> Result<IdentityKind> {
+    if parser.eat("always") {
+        return Ok(IdentityKind::Always);
+    }
+    parser.expect("by default").map(|()| IdentityKind::ByDefault)
 }

@@ -32,7 +32,9 @@ pub(super) fn column(parser: &mut Parser<'_>) -> Result<NewColumn> {
     if matches!(filler, Some(Filler::Identity(_))) {
         constraints.push(Constraint { name: None, rule: Rule::NotNull(name.clone()) });
     }
-    if allows_null && constraints.iter().any(|it| !matches!(it.rule, Rule::Check(_))) {
+    if allows_null
+        && constraints.iter().any(|it| !matches!(it.rule, Rule::Check(_) | Rule::Unique(_)))
+    {
         return Err(syntax_error(format!("column \"{name}\" is declared both NULL and NOT NULL")));
     }
     Ok(NewColumn { name, ty, filler, constraints })
@@ -68,14 +70,18 @@ fn default_or_identity(parser: &mut Parser<'_>) -> Result<Option<Filler>> {
         return Err(parser.unsupported("a generated column"));
     }
     parser.expect("identity")?;
-    let start = if parser.eat("(") { identity_start(parser)? } else { 1 };
+    let mut start = 1;
+    if parser.eat("(") {
+        start = identity_start(parser)?;
+        parser.expect(")")?;
+    }
     Ok(Some(Filler::Identity(Identity { kind, start })))
 }
 
 /// Reads the options of an identity. Only its start may differ from the default.
-fn identity_start(parser: &mut Parser<'_>) -> Result<i64> {
+pub(super) fn identity_start(parser: &mut Parser<'_>) -> Result<i64> {
     let mut start = 1;
-    while !parser.eat(")") {
+    while parser.token().is_some() && parser.peek() != ")" {
         reject(parser, "identity with", "as,cycle,maxvalue,owned by,restart,sequence name")?;
         let word = parser.peek();
         if parser.eat("start with") || parser.eat("start") {
@@ -129,9 +135,17 @@ fn rule(parser: &mut Parser<'_>, column: Option<&str>) -> Result<Rule> {
         };
         reject(parser, "primary key", "include,with,using index")?;
         Rule::PrimaryKey(columns)
+    } else if parser.eat("unique") {
+        parser.eat("nulls distinct");
+        reject(parser, "unique", "nulls not distinct,using index")?;
+        let columns = match column {
+            Some(column) => vec![column.to_owned()],
+            None => parser.enclosed_list(key_column)?,
+        };
+        reject(parser, "unique", "include,with,using index")?;
+        Rule::Unique(columns)
     } else {
         return Err(match parser.peek() {
-            "unique" => parser.unsupported("a unique constraint"),
             "foreign" | "references" => parser.unsupported("a foreign key"),
             "exclude" => parser.unsupported("an exclusion constraint"),
             _ => parser.unexpected(),
@@ -146,6 +160,6 @@ fn rule(parser: &mut Parser<'_>, column: Option<&str>) -> Result<Rule> {
 
 fn key_column(parser: &mut Parser<'_>) -> Result<String> {
     let column = parser.identifier()?;
-    reject(parser, "primary key", "without overlaps")?;
+    reject(parser, "", "without overlaps")?;
     Ok(column)
 }

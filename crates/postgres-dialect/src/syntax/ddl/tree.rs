@@ -1,6 +1,7 @@
 //! The syntax tree of a statement that defines tables or indexes.
 
-use breccia_schema::Identity;
+use breccia_postgres_values::Type;
+use breccia_schema::{Identity, IdentityKind};
 
 use crate::QuerySyntax;
 use crate::syntax::ast::{Name, Node, TypeName};
@@ -9,10 +10,14 @@ use crate::syntax::ast::{Name, Node, TypeName};
 pub(crate) enum Statement {
     CreateTable(CreateTable),
     AlterTable { name: Name, if_exists: bool, clauses: Vec<Clause> },
+    CreateSequence { name: Name, if_not_exists: bool, ty: Type, start: i64 },
+    OwnSequence { name: Name, if_exists: bool, column: Name },
     RestartSequence { name: Name, if_exists: bool, next: Option<i64> },
+    SetValue { name: Name, value: i64, is_called: bool },
     DropTables { names: Vec<Name>, if_exists: bool },
     Truncate { names: Vec<Name>, restarts_identities: bool },
     CreateIndex(CreateIndex),
+    RenameIndex { name: Name, if_exists: bool, to: String },
     DropIndexes { names: Vec<Name>, if_exists: bool },
     Hint { tag: &'static str, targets: Vec<Target> },
 }
@@ -40,6 +45,7 @@ pub(crate) struct Source {
 pub(crate) struct CreateIndex {
     pub name: Option<String>,
     pub if_not_exists: bool,
+    pub is_unique: bool,
     pub target: Target,
 }
 
@@ -66,6 +72,10 @@ pub(crate) enum Clause {
     Retype { column: String, ty: Box<TypeName>, using: Option<Node> },
     SetDefault { column: String, default: Option<Node> },
     DropNotNull { column: String },
+    SetSequence { column: String, sequence: String },
+    AddIdentity { column: String, identity: Identity, sequence: Option<Name> },
+    SetGenerated { column: String, kind: IdentityKind },
+    DropIdentity { column: String, if_exists: bool },
     Restart { column: String, next: Option<i64> },
     AddConstraint(Constraint),
     DropConstraint { name: String, if_exists: bool },
@@ -99,4 +109,5 @@ pub(crate) enum Rule {
     Check(Node),
     NotNull(String),
     PrimaryKey(Vec<String>),
+    Unique(Vec<String>),
 }

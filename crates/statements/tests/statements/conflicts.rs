@@ -1,0 +1,45 @@
+//! `on conflict` on unique constraints.
+
+use breccia_types::RequestId;
+use futures::future::join_all;
+
+use crate::cluster::{Client, node};
+
+const CREATE: &str = "create table t (id serial primary key, s text unique, n int default 1)";
+const UPSERT: &str =
+    "insert into t (s) values ('a') on conflict (s) do update set n = t.n + 1 returning n";
+
+/// The file has the answers of PostgreSQL 18.
+#[tokio::test]
+async fn conflicts_on_unique_columns_have_the_answers_of_postgresql() {
+    let client = Client::new(&node().await);
+    for case in include_str!("conflicts.txt").trim_end().split("\n\n") {
+        let (sql, expected) = case.split_once("\n=> ").unwrap();
+        assert_eq!(client.answer(sql).await, expected, "{sql}");
+    }
+}
+
+#[tokio::test]
+async fn concurrent_upserts_of_one_value_all_succeed_and_their_retries_change_nothing() {
+    let client = Client::new(&node().await);
+    client.run(CREATE).await.unwrap();
+    let mut clients = vec![client.clone(); 6];
+    for (id, client) in (1_u8..).zip(&mut clients) {
+        client.request_id = Some(RequestId::new([id; 16]));
+    }
+    let mut answers = join_all(clients.iter().map(|it| it.answer(UPSERT))).await;
+    assert_eq!(join_all(clients.iter().map(|it| it.answer(UPSERT))).await, answers);
+    answers.sort();
+    assert_eq!(answers, Vec::from_iter((1..=6).map(|n| format!("{n}; INSERT 0 1"))));
+    assert_eq!(client.answer("select s, n from t").await, "a|6");
+}
+
+#[tokio::test]
+async fn a_load_with_a_repeated_value_inserts_nothing() {
+    let mut client = Client::new(&node().await);
+    client.run(CREATE).await.unwrap();
+    client.options.is_non_atomic = true;
+    let load = "insert into t (s) select i % 50 from generate_series(0, 50) i";
+    assert_eq!(client.answer(load).await, "error 23505");
+    assert_eq!(client.answer(&load.replace("(0,", "(1,")).await, "INSERT 0 50");
+}
