@@ -11,6 +11,7 @@ use breccia_types::{Member, NodeClock, NodeId, RequestError, ShardId, Slot, Tabl
 use futures::future::{BoxFuture, join_all};
 
 use crate::access::identity::Identity;
+use crate::base::names::TableNames;
 use crate::shared::NodeShared;
 use crate::storage::local::LocalShard;
 use crate::{cluster, requests, storage};
@@ -37,6 +38,8 @@ pub struct Node {
     pub(crate) consistency: Consistency,
     /// The caller on whose behalf this handle makes requests.
     pub(crate) identity: Identity,
+    /// The names that the caller's transaction block has changed.
+    pub(crate) names: Option<Arc<TableNames>>,
 }
 
 /// A reference to a node that does not keep the node open.
@@ -80,7 +83,8 @@ pub(crate) struct NodeInner {
 impl Node {
     /// Creates a handle for the process itself, with full permissions and linearizable reads.
     pub(crate) const fn of(inner: Arc<NodeInner>) -> Self {
-        Self { inner, consistency: Consistency::Linearizable, identity: Identity::Internal }
+        let consistency = Consistency::Linearizable;
+        Self { inner, consistency, identity: Identity::Internal, names: None }
     }
 
     /// Shuts the node down. The node transfers leadership of its shards where that is possible at

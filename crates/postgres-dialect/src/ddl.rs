@@ -5,6 +5,7 @@ mod indexes;
 mod tables;
 
 mod draft;
+mod dropped;
 mod options;
 
 mod expressions;
@@ -133,6 +134,8 @@ pub struct SchemaChange {
     pub schema: Schema,
     /// Whether a `using` clause asks to truncate strings, which a rewrite cannot do.
     pub truncates: bool,
+    /// Whether the change only frees a name, after which the statement must be analyzed again.
+    pub is_preliminary: bool,
 }
 
 /// Identifies an index.

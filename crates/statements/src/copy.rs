@@ -47,13 +47,16 @@ impl Statements {
             {
                 self.node.check_right_on(Right::Write, name).map_err(definite)?;
             }
-            let table = self.node.table(name).await.map_err(definite)?;
+            target.table.check_insertable()?;
+            let own = self.within(request);
+            let node = &own.as_deref().unwrap_or(self).node;
+            let table = node.table(name).await.map_err(definite)?;
             if table.id.get() != target.table.id {
                 return Err(outdated());
             }
             let reader = Reader::new(Arc::clone(&target));
             let input = Input { data, reader, memory: request.account.reservation(), request };
-            let destination = Destination::new(&self.node, name, &table, &target.schema);
+            let destination = Destination::new(node, name, &table, &target.schema);
             request.context().scope(destination.load(input.into_batches(), request)).await
         })
     }

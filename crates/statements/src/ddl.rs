@@ -3,6 +3,7 @@
 //! The node checks the permission `manage`, and writes the audit log.
 
 mod alter;
+mod block;
 mod copies;
 mod indexes;
 
@@ -10,7 +11,9 @@ use breccia_node::typed::Definition;
 use breccia_postgres_dialect::ddl::{self, Action, Ddl, DdlSyntax, Defined, NewTable};
 use breccia_postgres_values::{Error, Result, Type};
 use breccia_types::RequestError;
+use futures::FutureExt;
 
+use self::block::Block;
 use crate::errors::{definite, unknown_outcome};
 use crate::{Request, Statements, error_of};
 
@@ -63,7 +66,15 @@ impl Statements {
         let types = types.to_vec();
         let Ddl { action, notices } =
             request.compute(move |scope, _| ddl::analyze(&syntax, &types, scope)).await?;
-        let result = match request.context().scope(Box::pin(self.perform(action, request))).await {
+        let own = self.within(request);
+        let statements = own.as_deref().unwrap_or(self);
+        let block =
+            request.transaction.map(|transaction| Block { statements, transaction, request });
+        let performing = match &block {
+            Some(block) => block.perform(action).boxed(),
+            None => self.perform(action, request).boxed(),
+        };
+        let result = match request.context().scope(performing).await {
             Ok(None) => Ok(done),
             Ok(Some(count)) => Ok(Defined::Done { tag: format!("SELECT {count}"), count }),
             Err(Failure::Error(error)) => Err(error),

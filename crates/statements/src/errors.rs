@@ -59,6 +59,13 @@ pub(crate) fn unknown_outcome(cause: impl Display) -> Error {
     Error::new(SqlState::STATEMENT_COMPLETION_UNKNOWN, message)
 }
 
+/// Keeps a client from repeating work of which a part is committed.
+pub(crate) fn partly_done(cause: &Error, done: &str) -> Error {
+    let message = format!("the transaction has partly taken effect: {}", cause.message());
+    let detail = format!("Committed: {done}. The next step failed with {}.", cause.state());
+    Error::new(SqlState::STATEMENT_COMPLETION_UNKNOWN, message).with_detail(detail)
+}
+
 #[cfg(test)]
 mod tests {
     use breccia_types::ShardId;

@@ -60,7 +60,7 @@ impl Statements {
             request.compute(move |scope, _| translate(&analyzed, &parameters, scope)).await?;
         let projection = translation.projection.take_if(|_| mode == Mode::Rows);
         let asked = Asked { misfits: Misfits::Refuse, gaps: Gaps::Refuse, ..Asked::default() };
-        let overlaid = request.transaction.map(|it| self.sql.clone().with_overlay(it.overlay()));
+        let overlaid = request.transaction.map(|it| it.reader(&self.sql));
         let sql = overlaid.as_ref().unwrap_or(&self.sql);
         let events = sql.query_postgres(translation, asked, mode).map_err(without_skipping);
         Ok(events.and_then(move |event| rows_of(event, projection.clone(), request)).boxed())

@@ -6,6 +6,9 @@ mod trial;
 mod commit;
 mod log;
 
+mod definitions;
+mod publish;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -18,7 +21,9 @@ use breccia_types::TableId;
 use breccia_types::limits::{TRANSACTION_BYTES_MAX, TRANSACTION_COMMANDS_MAX};
 use parking_lot::Mutex;
 
+use self::definitions::Definitions;
 use self::log::{ENTRY_BYTES, Log};
+pub(crate) use self::publish::{SPILL_SIZE, without_columns};
 use crate::Statements;
 use crate::request::grow;
 
@@ -28,6 +33,7 @@ pub struct Transaction {
     node: Node,
     isolation: Isolation,
     buffer: Mutex<Buffer>,
+    definitions: Mutex<Definitions>,
     memory: Reservation,
 }
 
@@ -58,6 +64,7 @@ impl Statements {
             node: self.node.clone(),
             isolation,
             buffer: Mutex::new(buffer),
+            definitions: Mutex::default(),
             memory: account.reservation(),
         })
     }
@@ -99,11 +106,12 @@ impl Transaction {
         buffer.clock
     }
 
-    /// Undoes the changes after a mark, and returns warnings for the client. Whatever the client has
-    /// read stays guarded, because it can still act on it.
+    /// Undoes the changes after a [savepoint](Transaction::savepoint), or all for zero, and returns
+    /// warnings. Whatever the client has read stays guarded, because it can still act on it.
     pub fn roll_back_to(&self, mark: u64) -> Result<Vec<Error>> {
+        let warnings = self.definitions.lock().roll_back_to(mark)?;
         self.undo_edits(mark);
-        Ok(Vec::new())
+        Ok(warnings)
     }
 
     fn undo_edits(&self, mark: u64) {

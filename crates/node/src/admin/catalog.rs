@@ -77,13 +77,7 @@ impl Catalog for NodeCatalog {
     }
 
     fn check_writer(&self, name: &str) -> Result<(), RequestError> {
-        let is_writer =
-            self.node.signed_in().is_some_and(|it| !it.prefixes(Right::Write, name).is_empty());
-        if is_writer {
-            self.node.check_right(Right::Write)
-        } else {
-            self.node.check_right_on(Right::Write, name)
-        }
+        crate::transactions::Caller::check_writer(&self.node, name)
     }
 
     fn check_level(&self, level: Level) -> Result<(), RequestError> {
@@ -146,7 +140,7 @@ impl Catalog for NodeCatalog {
     fn change_indexes<'a>(
         &'a self,
         name: &'a str,
-        change: RulesChange,
+        mut change: RulesChange,
     ) -> BoxFuture<'a, Result<MetaReply, RequestError>> {
         Box::pin(async move {
             self.node.check_right_on(Right::Manage, name)?;
@@ -168,6 +162,11 @@ impl Catalog for NodeCatalog {
                     return Err(IndexError::Name.into());
                 }
                 _ => {}
+            }
+            if let RulesChange::CreateIndex { name: stored, .. }
+            | RulesChange::DropIndex { name: stored, .. } = &mut change
+            {
+                *stored = self.node.stored_name(name).into_owned();
             }
             self.node.change_audited(&MetaWrite::Rules { change }).await
         })

@@ -7,6 +7,7 @@ pub(crate) mod digest;
 pub(crate) mod keys;
 pub(crate) mod member_page;
 pub(crate) mod meta;
+pub(crate) mod names;
 pub(crate) mod outcome;
 mod shared_cursor;
 pub(crate) mod view;

@@ -60,9 +60,10 @@ impl Node {
     /// until every shard rejects requests on its predecessors. Otherwise, such a node could
     /// acknowledge writes that are then lost, or return wrong rows.
     pub(crate) async fn fence_predecessors(&self, name: &str) -> Result<(), RequestError> {
-        match self.inner.shared.view.fence(name) {
+        let name = self.stored_name(name);
+        match self.inner.shared.view.fence(&name) {
             None => Ok(()),
-            Some(_) => self.finish_fences(name).await,
+            Some(_) => self.finish_fences(&name).await,
         }
     }
 
@@ -106,8 +107,9 @@ impl Node {
     ) -> BoxFuture<'a, Result<(), RequestError>> {
         Box::pin(async move {
             for table in tables {
-                if self.inner.shared.view.fence(&table.name).is_some() && is_used(&table.name) {
-                    self.finish_fences(&table.name).await?;
+                let name = self.stored_name(&table.name);
+                if self.inner.shared.view.fence(&name).is_some() && is_used(&table.name) {
+                    self.finish_fences(&name).await?;
                 }
             }
             Ok(())

@@ -1,10 +1,12 @@
 //! Looks up, creates and drops tables. Changes go through the log of the meta shard.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Duration;
 
 use breccia_router::{Consistency, LocalShards};
 use breccia_service::meta::inferred::{self, InferColumns};
+use breccia_service::meta::rules::typed::private_name;
 use breccia_service::meta::{MetaError, MetaReply, MetaWrite};
 use breccia_types::kv::KvWrite;
 use breccia_types::redis::Database;
@@ -15,6 +17,7 @@ use tokio::time::timeout;
 
 use crate::base::context;
 use crate::base::meta::{table_error, unexpected};
+use crate::base::names::TableNames;
 use crate::cluster::upgrade::upgrade_unfinished;
 use crate::node::Node;
 use crate::requests::check::check;
@@ -31,7 +34,7 @@ impl Node {
     pub fn table<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Arc<Table>, RequestError>> {
         Box::pin(async move {
             self.check_sees(name)?;
-            match self.inner.shared.view.table(name) {
+            match self.resolve_table(name) {
                 Err(RequestError::UnknownTable { .. }) => self.table_now(name).await,
                 Err(error) => Err(error),
                 // No shard would reject a write to a staged copy that has been published since.
@@ -60,10 +63,28 @@ impl Node {
             if let Some(database) = Database::named(name) {
                 return self.open_database(database).await;
             }
-            let table = self.inner.shared.view.table(name)?;
+            let table = self.resolve_table(name)?;
             self.fence_predecessors(name).await?;
             Ok(table)
         })
+    }
+
+    /// Returns a handle whose lookups find the tables of a transaction block.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_names(&self, names: Arc<TableNames>) -> Self {
+        Self { names: Some(names), ..self.clone() }
+    }
+
+    fn resolve_table(&self, name: &str) -> Result<Arc<Table>, RequestError> {
+        let view = &self.inner.shared.view;
+        self.names.as_ref().map_or_else(|| view.table(name), |names| names.table(view, name))
+    }
+
+    /// Returns the catalog's name for the table that this handle knows as `name`.
+    pub(crate) fn stored_name<'a>(&self, name: &'a str) -> Cow<'a, str> {
+        let copy = self.names.as_ref().and_then(|names| names.copy(name));
+        copy.map_or(Cow::Borrowed(name), |copy| private_name(name, copy).into())
     }
 
     /// Waits until this node has applied everything that the meta shard has committed. Even a
@@ -116,7 +137,8 @@ impl Node {
     /// be slightly out of date.
     #[must_use]
     pub fn known_tables(&self) -> Vec<Arc<Table>> {
-        let mut tables = self.inner.shared.view.tables();
+        let view = &self.inner.shared.view;
+        let mut tables = self.names.as_ref().map_or_else(|| view.tables(), |it| it.tables(view));
         tables.retain(|table| self.sees(&table.name));
         tables
     }
@@ -127,7 +149,8 @@ impl Node {
     #[must_use]
     pub fn settled_table(&self, name: &str) -> Option<Arc<Table>> {
         let view = &self.inner.shared.view;
-        view.table(name).ok().filter(|_| view.fence(name).is_none() && self.sees(name))
+        let table = self.resolve_table(name).ok();
+        table.filter(|_| view.fence(&self.stored_name(name)).is_none() && self.sees(name))
     }
 
     /// Whether [`Node::known_tables`] is certainly up to date, because this node holds the lease of

@@ -14,7 +14,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use super::{BUSY, Definition, TypedTables, check_schema, definite, table_of, write_of};
+use super::{BUSY, Definition, TypedTables, definite, table_of, write_of};
 use crate::base::context;
 
 /// How often a frozen table is checked for prepared transactions.
@@ -82,11 +82,11 @@ impl TypedTables {
     ) -> BoxFuture<'a, Result<PrivateCopy, RequestError>> {
         Box::pin(async move {
             self.catalog.check_rules_change(&live.name).await?;
-            check_schema(&live.options, &schema)?;
+            self.check_schema(&live.options, &schema)?;
             let schema = Some(Box::new(schema));
             let source = CopySource::Live { table: live.id, revision: Some(from), schema };
             let copy = self.stage(&live.name, source).await?;
-            if !copy.freeze().await? {
+            if !self.freeze(copy.table.id).await? {
                 return Err(BUSY);
             }
             let patience = context::time_left().min(REQUEST_DEADLINE_DEFAULT);
@@ -170,7 +170,7 @@ impl PrivateCopy {
 
     async fn try_publish(&self) -> Result<Option<Arc<Table>>, RequestError> {
         if let Some(live) = &self.must_be_empty {
-            match self.freeze_if_empty(live).await {
+            match self.tables.freeze_if_empty(live, self.table.id).await {
                 Ok(true) => {}
                 Ok(false) | Err(RequestError::TableDropped { .. }) => return Ok(None),
                 Err(error) => return Err(definite(error)),
@@ -180,22 +180,28 @@ impl PrivateCopy {
         let publish = TypedChange::Publish { name: name.clone(), copy: self.table.id };
         table_of(name, self.tables.switch(publish, vec![name.clone()]).await?)
     }
+}
 
+impl TypedTables {
     /// The first scan only avoids holding up writers in vain. The second must follow the probe,
     /// because a pending write becomes a row at any time.
-    async fn freeze_if_empty(&self, live: &Table) -> Result<bool, RequestError> {
-        let catalog = &self.tables.catalog;
+    pub(super) async fn freeze_if_empty(
+        &self,
+        live: &Table,
+        copy: TableId,
+    ) -> Result<bool, RequestError> {
+        let catalog = &self.catalog;
         Ok(catalog.stores_nothing(live).await?
-            && self.freeze().await?
+            && self.freeze(copy).await?
             && catalog.unsettled_shard(live.id).await?.is_none()
             && catalog.stores_nothing(live).await?)
     }
 
     /// Freezes the live table in every shard. Returns `false` if the copy has expired.
-    async fn freeze(&self) -> Result<bool, RequestError> {
-        let write = write_of(TypedChange::Freeze(self.table.id));
-        let reply = self.tables.meta.change(&write).await.map_err(definite)?;
-        self.tables.catalog.install_rules().await.map_err(definite)?;
+    async fn freeze(&self, copy: TableId) -> Result<bool, RequestError> {
+        let write = write_of(TypedChange::Freeze(copy));
+        let reply = self.meta.change(&write).await.map_err(definite)?;
+        self.catalog.install_rules().await.map_err(definite)?;
         Ok(reply == MetaReply::Done)
     }
 }

@@ -1,5 +1,6 @@
 //! Creates, truncates, drops and loads tables for SQL statements, and hands out identities.
 
+mod blocks;
 mod copies;
 mod identities;
 
@@ -18,11 +19,13 @@ use breccia_types::table::{RowKind, check_name, staged_name};
 use breccia_types::{Level, RequestError, ShardId, Table, TableId, TableOptions};
 use futures::future::BoxFuture;
 
+pub use self::blocks::{BlockTables, CopyPurpose};
 pub use self::copies::PrivateCopy;
 pub(crate) use self::identities::Reservations;
 use crate::base::catalog::Catalog;
 use crate::base::context;
 use crate::base::meta::{MetaLog, table_error, unexpected};
+pub use crate::base::names::TableNames;
 
 /// The maximum size of a schema as JSON, when it enters the catalog.
 const SCHEMA_BYTES_MAX: usize = 1 << 20;
@@ -124,7 +127,7 @@ impl TypedTables {
                         "the schema has more counters than columns",
                     ));
                 }
-                Some(it) => check_schema(&copy.options, &it.schema)?,
+                Some(it) => self.check_schema(&copy.options, &it.schema)?,
                 None if live.or(state.schema(staged)).is_none() => return Ok(()),
                 None => {}
             }
@@ -135,18 +138,35 @@ impl TypedTables {
     }
 
     async fn check_new(&self, name: &str, definition: &Definition) -> Result<(), RequestError> {
-        self.catalog.check_rules_change(name).await?;
-        check_name(name)?;
-        definition.options.check()?;
-        check_schema(&definition.options, &definition.schema)?;
-        if definition.feed.is_some_and(|it| !(FEED_RETENTION_MIN..=KEPT_FOR_MAX).contains(&it)) {
-            let reason = "it must be between one second and ten years".to_owned();
-            return Err(RequestError::InvalidArgument { argument: "changes", reason });
-        }
+        self.check_definition(name, definition).await?;
         if self.meta.cluster.table(name).is_ok() {
             return Err(RequestError::TableExists { name: name.to_owned() });
         }
         self.catalog.fence_predecessors(name).await
+    }
+
+    async fn check_definition(
+        &self,
+        name: &str,
+        definition: &Definition,
+    ) -> Result<(), RequestError> {
+        self.catalog.check_rules_change(name).await?;
+        check_name(name)?;
+        definition.options.check()?;
+        self.check_schema(&definition.options, &definition.schema)?;
+        if definition.feed.is_some_and(|it| !(FEED_RETENTION_MIN..=KEPT_FOR_MAX).contains(&it)) {
+            let reason = "it must be between one second and ten years".to_owned();
+            return Err(RequestError::InvalidArgument { argument: "changes", reason });
+        }
+        Ok(())
+    }
+
+    /// Checks a schema, and that every node understands it.
+    fn check_schema(&self, options: &TableOptions, schema: &Schema) -> Result<(), RequestError> {
+        if schema.last_unique_id.is_some() {
+            self.catalog.check_level(Level::SQL_TRANSACTIONS)?;
+        }
+        check_schema(options, schema)
     }
 
     /// Checks that the caller may empty or drop these tables, and returns each name once.
@@ -187,6 +207,15 @@ impl TypedTables {
         names: Vec<String>,
     ) -> Result<MetaReply, RequestError> {
         self.check_ready().await?;
+        self.switch_now(typed, names).await
+    }
+
+    /// Like [`TypedTables::switch`], for a caller that has checked that the shards are ready.
+    async fn switch_now(
+        &self,
+        typed: TypedChange,
+        names: Vec<String>,
+    ) -> Result<MetaReply, RequestError> {
         let catalog = Arc::clone(&self.catalog);
         // Use a separate task, so that a disconnecting client cannot interrupt the switch.
         let switching = tokio::spawn(context::detached(async move {
@@ -268,6 +297,7 @@ pub(crate) fn action(change: &TypedChange) -> String {
         TypedChange::Restore { name, .. } => format!("restore the schema of table {name}"),
         TypedChange::Stage { name, .. } => format!("stage a private copy of table {name}"),
         TypedChange::Publish { name, .. } => format!("publish a private copy of table {name}"),
+        TypedChange::Block(change) => blocks::action(change),
         TypedChange::Count { name, .. } => format!("set an identity of table {name}"),
         TypedChange::Renew(copy) | TypedChange::Freeze(copy) | TypedChange::Discard(copy) => {
             format!("update the private copy {copy}")

@@ -251,7 +251,7 @@ impl Destination {
     fn range(&self, name: &str, columns: &[Column]) -> Range {
         let columns = self.table.columns.iter().zip(columns).map(|(named, column)| Named {
             is_hidden: named.is_hidden,
-            ..Named::new(&named.name, (*column).into())
+            ..Named::new(named.name_in_scope(), (*column).into())
         });
         Range { name: Some(name.to_owned()), columns: columns.collect(), ..Range::default() }
     }
@@ -265,7 +265,7 @@ impl Destination {
     fn position(&self, column: &syntax::ColumnName) -> Result<usize> {
         let syntax::ColumnName { name, position } = column;
         let table = &self.table.name;
-        position.locate(match self.table.position(name) {
+        position.locate(match self.table.position(name).filter(|it| !self.table.is_dropped(*it)) {
             Some(found) if found < self.assignable()? => Ok(found),
             Some(_) => Err(Error::unsupported(format_args!("assigning to {name}"))),
             None => fail(

@@ -7,6 +7,7 @@ use breccia_schema::{Alteration, Column, ColumnId, Key, Schema};
 use breccia_types::table::check_name;
 
 use super::draft::Draft;
+use super::dropped::{check_alterations, preliminary_rename};
 use super::identities::restart_column;
 use super::names::{duplicate_relation, object_name};
 use super::options::Options;
@@ -64,7 +65,11 @@ impl Planner<'_> {
             return restart_column(table, column, *next);
         }
         let before = schema_to_alter(table)?;
+        let rename = preliminary_rename(table, clauses)?;
+        let is_preliminary = rename.is_some();
+        let clauses = if is_preliminary { rename.as_slice() } else { clauses };
         let draft = Draft::of(self, &table.name, Some(before), clauses)?;
+        check_alterations(table, &draft.alterations)?;
         if draft.schema.columns.is_empty() {
             return Err(Error::unsupported("a table without columns"));
         }
@@ -73,14 +78,20 @@ impl Planner<'_> {
             return Ok(Action::Nothing);
         }
         let table = Arc::clone(table);
-        Ok(Action::Alter(Box::new(SchemaChange { table, schema, truncates: draft.truncates })))
+        let truncates = draft.truncates;
+        Ok(Action::Alter(Box::new(SchemaChange { table, schema, truncates, is_preliminary })))
     }
 }
 
 /// Plans a change of a table's schema that another statement than `alter table` makes.
 pub(super) fn alter(table: &Arc<UserTable>, alteration: Alteration) -> Result<Action> {
     let schema = schema_to_alter(table)?.alter(&[alteration])?;
-    Ok(Action::Alter(Box::new(SchemaChange { table: Arc::clone(table), schema, truncates: false })))
+    Ok(Action::Alter(Box::new(SchemaChange {
+        table: Arc::clone(table),
+        schema,
+        truncates: false,
+        is_preliminary: false,
+    })))
 }
 
 fn schema_to_alter(table: &UserTable) -> Result<&Schema> {

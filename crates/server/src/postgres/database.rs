@@ -123,6 +123,14 @@ impl NodeDatabase {
     }
 
     fn visible_tables(&self) -> Arc<Catalog> {
+        let committed = self.committed_tables();
+        match self.transaction() {
+            Some(transaction) => transaction.catalog(committed),
+            None => committed,
+        }
+    }
+
+    fn committed_tables(&self) -> Arc<Catalog> {
         let revision = self.node.state_revision();
         let mut cached = self.cached.lock();
         if let Some(cached) = cached.as_ref().filter(|cached| cached.revision == revision) {
@@ -192,7 +200,7 @@ impl Database for NodeDatabase {
         let reading_stale = |max| self.sql.at(self.node.reading(Consistency::Stale { max }));
         let stale = options.staleness_max.map(reading_stale);
         let sql = stale.as_ref().unwrap_or(&self.sql);
-        let overlaid = self.transaction().map(|it| sql.clone().with_overlay(it.overlay()));
+        let overlaid = self.transaction().map(|it| it.reader(sql));
         let sql = overlaid.as_ref().unwrap_or(sql);
         let consistent = options.is_consistent.then(|| sql.clone().consistent());
         let mut events =
@@ -260,7 +268,7 @@ impl Database for NodeDatabase {
     }
 
     fn mark(&self) -> u64 {
-        self.transaction().map_or(0, |it| it.mark())
+        self.transaction().map_or(0, |it| it.savepoint())
     }
 
     fn roll_back_to(&self, mark: u64) -> Result<Vec<Error>> {

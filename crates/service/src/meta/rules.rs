@@ -126,6 +126,8 @@ impl RulesChange {
         match self {
             Self::PublishIfAbsent { .. } | Self::RecordLoad { .. } => Level::GUARDED_LOADS,
             Self::CreateIndex { .. } | Self::DropIndex { .. } => Level::TABLE_INDEXES,
+            Self::Pass { step: PassStep::Claim { .. } } => Level::SQL_TRANSACTIONS,
+            Self::Typed { typed: TypedChange::Block(_) } => Level::SQL_TRANSACTIONS,
             Self::Typed { .. } | Self::Pass { .. } => Level::TYPED_TABLES,
             _ => Level::TABLE_RULES,
         }

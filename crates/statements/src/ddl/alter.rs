@@ -19,7 +19,7 @@ impl Statements {
         change: SchemaChange,
         request: Request<'_>,
     ) -> Result<(), Failure> {
-        let SchemaChange { table: described, schema, truncates } = change;
+        let SchemaChange { table: described, schema, truncates, .. } = change;
         let table = self.table_to_alter(&described).await?;
         let from = described.schema.as_ref().map(|schema| schema.revision);
         if let (Some(Change::Rekey { .. }), Some(from)) = (&schema.change, from) {

@@ -48,18 +48,30 @@ impl Statements {
         to: Schema,
         request: Request<'_>,
     ) -> Result<(), Failure> {
+        let schema = Arc::new(to.clone());
+        let rows = self.rows_to_rekey(table, &schema, request)?;
+        let copy = self.node.typed_tables().stage_rebuild(table, from, to).await?;
+        self.load_and_publish(copy, &schema, rows, request).await?;
+        Ok(())
+    }
+
+    /// Returns the rows of a table, which must be final by the time that the stream is polled.
+    pub(super) fn rows_to_rekey<'a>(
+        &self,
+        table: &'a Table,
+        schema: &Arc<Schema>,
+        request: Request<'_>,
+    ) -> Result<Batches<'a>, Failure> {
         if table.options.kind == TableKind::Versioned {
             return Err(Error::unsupported("adding a primary key to a versioned table").into());
         }
         self.node.check_right_on(Right::Read, &table.name)?;
         self.node.check_right_on(Right::Write, &table.name)?;
-        let schema = Arc::new(to.clone());
-        let copy = self.node.typed_tables().stage_rebuild(table, from, to).await?;
         let reader = TableReader {
             // A stale read would lose rows.
             node: self.node.reading(Consistency::Linearizable),
             table,
-            codec: RowCodec::new(Arc::clone(&schema)),
+            codec: RowCodec::new(Arc::clone(schema)),
             next_scan: Some(Scan { limit: PAGE_ROWS, ..Scan::default() }),
             page: VecDeque::new(),
             memory: request.account.reservation(),
@@ -67,10 +79,21 @@ impl Statements {
         let rows = stream::try_unfold(reader, |mut reader| async move {
             let batch = reader.next_batch().await?;
             Ok::<_, Error>((!batch.is_empty()).then_some((batch, reader)))
-        })
-        .boxed();
-        self.load_and_publish(copy, &schema, rows, request).await?;
-        Ok(())
+        });
+        Ok(rows.boxed())
+    }
+
+    /// Stores whole rows in a private copy.
+    pub(super) async fn fill(
+        &self,
+        table: &Arc<Table>,
+        schema: &Arc<Schema>,
+        rows: Batches<'_>,
+        request: Request<'_>,
+    ) -> Result<u64> {
+        let columns = Vec::from_iter(0..schema.columns.len());
+        let load = Load { name: &table.name, table, schema, columns: &columns, rows };
+        self.load_staged(load, request).await
     }
 
     async fn load_and_publish(
@@ -81,9 +104,7 @@ impl Statements {
         request: Request<'_>,
     ) -> Result<u64, Failure> {
         let table = Arc::clone(copy.table());
-        let columns: Vec<_> = (0..schema.columns.len()).collect();
-        let load = Load { name: &table.name, table: &table, schema, columns: &columns, rows };
-        let loaded = self.load_staged(load, request).await;
+        let loaded = self.fill(&table, schema, rows, request).await;
         if loaded.is_err() {
             copy.discard().await;
         } else if copy.publish().await?.is_none() {

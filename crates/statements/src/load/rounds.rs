@@ -158,6 +158,12 @@ impl Destination {
         report: Report,
         id: Option<StatementId>,
     ) -> Result<Edited, RequestError> {
+        let step = |edit| TableStep { table: Arc::clone(&self.table), step: Step::Edit(edit) };
+        let steps = self.edits(rows, report).into_iter().map(step).collect();
+        self.node.transactions().edit(steps, id).await
+    }
+
+    pub(super) fn edits(&self, rows: &[LoadRow], report: Report) -> Vec<Edit> {
         let action = Arc::new(Action {
             revision: Some(self.schema.revision),
             if_absent: IfAbsent::Insert,
@@ -166,13 +172,13 @@ impl Destination {
             report,
             ..Action::default()
         });
-        let mut steps = Vec::with_capacity(rows.len());
+        let mut edits = Vec::with_capacity(rows.len());
         for LoadRow { row, .. } in rows {
             let mut edit = Edit::new(self.table.to_ref(), row.key.clone(), Arc::clone(&action));
             edit.row = row.value.clone();
-            steps.push(TableStep { table: Arc::clone(&self.table), step: Step::Edit(edit) });
+            edits.push(edit);
         }
-        self.node.transactions().edit(steps, id).await
+        edits
     }
 
     /// Converts the error of an insert, and adds the line of the row that has caused it.

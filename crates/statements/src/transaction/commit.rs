@@ -29,6 +29,9 @@ impl Statements {
         request: Request<'a>,
     ) -> BoxFuture<'a, Result<()>> {
         Box::pin(request.context().scope(async move {
+            if transaction.has_defined() {
+                return Box::pin(self.commit_definitions(transaction, request)).await;
+            }
             let steps = request.interruptible(transaction.steps(None)).await?;
             transaction.send(steps).await
         }))
@@ -44,11 +47,12 @@ impl Transaction {
     }
 
     /// Returns the steps for one table or for all, once there is memory to send them.
-    async fn steps(&self, only: Option<TableId>) -> Result<Vec<TableStep>> {
+    pub(super) async fn steps(&self, only: Option<TableId>) -> Result<Vec<TableStep>> {
         let mut steps = self.buffer.lock().steps(only);
         // A transaction that has only read one row is serializable at the time of that read.
         if only.is_none()
             && self.isolation.guards_reads()
+            && !self.has_defined()
             && matches!(steps.as_slice(), [TableStep { step: Step::Check { .. }, .. }])
         {
             steps.clear();
@@ -58,7 +62,7 @@ impl Transaction {
         Ok(steps)
     }
 
-    async fn send(&self, steps: Vec<TableStep>) -> Result<()> {
+    pub(super) async fn send(&self, steps: Vec<TableStep>) -> Result<()> {
         let Err(error) = self.node.transactions().edit(steps, None).await else { return Ok(()) };
         Err(match error {
             RequestError::GuardFailed { .. } => conflict("a concurrent update"),
@@ -101,7 +105,7 @@ impl Buffer {
     }
 }
 
-fn conflict(cause: &str) -> Error {
+pub(super) fn conflict(cause: &str) -> Error {
     let message = format!("could not serialize access due to {cause}");
     Error::new(SqlState::SERIALIZATION_FAILURE, message).with_hint("Run the transaction again.")
 }

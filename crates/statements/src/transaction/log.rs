@@ -67,6 +67,10 @@ impl Log {
         self.entries.iter().map(|entry| &entry.edit)
     }
 
+    pub(super) fn last_stamp(&self) -> u64 {
+        self.entries.last().map_or(0, |entry| entry.stamp)
+    }
+
     pub(super) fn has_deleted(&self) -> bool {
         self.entries.iter().any(|entry| entry.row.value.is_none())
     }

@@ -138,8 +138,7 @@ impl Client {
     async fn select(&self, sql: &str, host: &TestHost) -> Result<Vec<String>> {
         let analyzed = analyze(&QuerySyntax::parse(sql)?, &[], &host.scope())?;
         let translation = translate(&analyzed, &self.parameters, &host.scope())?;
-        let overlaid =
-            self.transaction.as_ref().map(|it| self.sql.clone().with_overlay(it.overlay()));
+        let overlaid = self.transaction.as_ref().map(|it| it.reader(&self.sql));
         let sql = overlaid.as_ref().unwrap_or(&self.sql);
         let mut events = sql.query_postgres(translation, Asked::default(), Mode::Rows);
         let mut lines = Vec::new();
@@ -155,7 +154,10 @@ impl Client {
     pub(crate) async fn host(&self) -> TestHost {
         let tables = self.node.tables().await.unwrap();
         let tables = tables.iter().map(|table| Arc::new(user_table(&self.node, table)));
-        let catalog = Arc::new(Catalog::new(tables.collect()));
+        let mut catalog = Arc::new(Catalog::new(tables.collect()));
+        if let Some(transaction) = &self.transaction {
+            catalog = transaction.catalog(catalog);
+        }
         TestHost { catalog, context: Context::default(), notices: Arc::clone(&self.notices) }
     }
 

@@ -11,6 +11,7 @@ use breccia_types::{Table, TableId, Timestamp};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use super::typed::table_or_copy;
 use super::{RulesRecord, set_schema};
 use crate::meta::records::Records;
 use crate::meta::{MetaError, MetaRefusal, MetaReply, base64_text, refused};
@@ -94,6 +95,11 @@ pub enum PassStep {
         /// The schema of the first phase.
         to: Box<Schema>,
     },
+    /// Starts to rebuild the entries of a table's unique constraints, if they may be incomplete.
+    Claim {
+        /// The request.
+        origin: PassOrigin,
+    },
     /// Has the shards stop a pass, unless it is a rewrite.
     Stop {
         /// The pass.
@@ -123,7 +129,10 @@ pub(super) fn apply(
     now: Timestamp,
 ) -> Result<MetaReply, MetaError> {
     let mut rules = records.rules()?.unwrap_or_default();
-    if let PassStep::Edit { origin, .. } | PassStep::Alter { origin, .. } = &step {
+    if let PassStep::Edit { origin, .. }
+    | PassStep::Alter { origin, .. }
+    | PassStep::Claim { origin } = &step
+    {
         if rules.pass(origin.id).is_some() {
             return Ok(MetaReply::Done);
         }
@@ -149,6 +158,14 @@ pub(super) fn apply(
             let MetaReply::Table { table } = reply else { return Ok(reply) };
             start(records, origin, work.map(|work| Definition::new(&table, revision, work)), now)
         }
+        PassStep::Claim { origin } => {
+            let table = live_table(records, &origin)?.filter(|it| rules.typed.lacks_entries(it.id));
+            let Some((table, rule)) = table.zip(records.schema_rule(origin.table)?) else {
+                return Ok(refused(MetaRefusal::Superseded));
+            };
+            let definition = Definition::new(&table, Some(rule.schema.revision), Work::Claim);
+            start(records, origin, Some(definition), now)
+        }
         PassStep::Stop { id, end } => {
             rules.stop_pass(id, end, now);
             records.put_rules(&rules);
@@ -156,7 +173,10 @@ pub(super) fn apply(
         }
         PassStep::Finish { phase, result } => {
             if let Some(pass) = rules.running_passes().find(|pass| pass.phase == phase) {
-                finish(records, pass.clone(), result, now)?;
+                let rule = rules.wanted.passes.get(&phase);
+                let definition = rule.and_then(|it| Definition::decode(it.definition.clone()).ok());
+                let is_claim = definition.is_some_and(|it| it.work == Work::Claim);
+                finish(records, pass.clone(), result, is_claim, now)?;
             }
             Ok(MetaReply::Done)
         }
@@ -208,6 +228,7 @@ fn finish(
     records: &mut Records<'_, '_>,
     mut pass: PassRecord,
     mut result: PassResult,
+    is_claim: bool,
     now: Timestamp,
 ) -> Result<(), MetaError> {
     let stop = pass.stop.take();
@@ -216,10 +237,16 @@ fn finish(
         if let Some(stop) = stop {
             result.end = stop;
         }
-        next = advance_schema(records, &pass.origin, &mut result.end, now)?;
+        if !is_claim {
+            next = advance_schema(records, &pass.origin, &mut result.end, now)?;
+        }
     }
     let mut rules = records.rules()?.unwrap_or_default();
-    if pass.kind == PassKind::Check && result.end == PassEnd::Done {
+    if is_claim && result.end == PassEnd::Done {
+        // A recovery during the pass may have lost entries behind its cursors.
+        let table = pass.origin.table;
+        rules.typed.unclaimed.retain(|id, since| *id != table || *since >= pass.phase.0);
+    } else if pass.kind == PassKind::Check && result.end == PassEnd::Done {
         rules.typed.unverified.remove(&pass.origin.table);
     }
     rules.wanted.passes.remove(&pass.phase);
@@ -278,7 +305,7 @@ const fn work_of(schema: &Schema) -> Option<Work> {
 }
 
 fn live_table(records: &Records<'_, '_>, origin: &PassOrigin) -> Result<Option<Table>, MetaError> {
-    Ok(records.table(&origin.name)?.filter(|table| table.id == origin.table))
+    table_or_copy(records, &origin.name, origin.table)
 }
 
 impl PassRecord {
@@ -300,6 +327,18 @@ impl RulesRecord {
     /// Returns the passes that have not ended.
     pub fn running_passes(&self) -> impl Iterator<Item = &PassRecord> {
         self.passes.iter().filter(|pass| pass.result.is_none())
+    }
+
+    /// Returns the last check of a table that lacks entries, if one has failed since they were lost.
+    #[must_use]
+    pub fn failed_claim(&self, table: TableId) -> Option<&PassRecord> {
+        let since = *self.typed.unclaimed.get(&table)?;
+        self.passes.iter().rfind(|pass| {
+            pass.origin.table == table
+                && pass.kind == PassKind::Check
+                && pass.phase.0 > since
+                && pass.result.as_ref().is_some_and(|result| result.end != PassEnd::Done)
+        })
     }
 
     /// Returns the reason why a table cannot start a pass now, if there is one.

@@ -18,7 +18,8 @@ use breccia_types::{RequestError, Table, TableId, TableOptions, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use self::copies::PrivateRecord;
-pub use self::copies::{COPY_LEASE, CopySource, is_private};
+pub(in crate::meta) use self::copies::table_or_copy;
+pub use self::copies::{BlockChange, COPY_LEASE, CopySource, Switch, is_private, private_name};
 use self::identities::{Counter, CounterChange};
 pub(in crate::meta) use self::schemas::{keep_columns, set_schema};
 pub use self::schemas::{mirrored, renamed_columns};
@@ -89,6 +90,8 @@ pub enum TypedChange {
     },
     /// Drops a private copy.
     Discard(TableId),
+    /// Stages, keeps or publishes the tables of a transaction block.
+    Block(BlockChange),
     /// Changes the counter of an identity column.
     Count {
         /// The table's name, for the audit log.
@@ -141,9 +144,18 @@ pub struct TypedRecord {
     /// The tables whose rows no shard has checked since a table restore or a recovery.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(super) unverified: BTreeSet<TableId>,
+    /// The tables whose unique values may lack entries, with the revision since which they may.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) unclaimed: BTreeMap<TableId, u64>,
 }
 
 impl TypedRecord {
+    /// Whether the entries of a table's unique constraints must be rebuilt before they are trusted.
+    #[must_use]
+    pub fn lacks_entries(&self, table: TableId) -> bool {
+        self.unclaimed.contains_key(&table)
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         *self == Self::default()
     }
@@ -165,6 +177,7 @@ impl Changing<'_, '_, '_> {
             TypedChange::Freeze(copy) => Ok(self.freeze(copy)),
             TypedChange::Publish { copy, .. } => self.publish_private(copy),
             TypedChange::Discard(copy) => self.discard(copy).map(|()| MetaReply::Done),
+            TypedChange::Block(change) => self.change_block(change),
             TypedChange::Count { table, column, step, .. } => self.count(table, column, step),
         }
     }
@@ -216,7 +229,9 @@ impl Changing<'_, '_, '_> {
             self.put_schema(name, &table, schema.into())?;
             self.restore_counters(id, &counters)?;
             self.rules.typed.unverified.insert(id);
+            self.distrust_entries(id)?;
         } else if self.rules.remove_schema(self.records, id)? {
+            self.imply_indexes(&table, None)?;
             self.rules.switch(&table.name, self.now);
         }
         self.rules.typed.restored.insert(id);
@@ -252,6 +267,7 @@ impl Changing<'_, '_, '_> {
         let is_same = self.records.schema_rule(staged.id)?.is_some_and(|own| {
             own.schema.columns == wanted.schema.columns
                 && own.schema.checks == wanted.schema.checks
+                && own.schema.uniques == wanted.schema.uniques
                 && own.schema.key == wanted.schema.key
         });
         Ok((!is_same).then(|| {
@@ -267,7 +283,17 @@ impl Changing<'_, '_, '_> {
     pub(super) fn recover_typed(&mut self) -> Result<(), MetaError> {
         self.discard_expired(Timestamp::MAX)?;
         self.rules.typed.unverified = self.rules.wanted.typed.keys().copied().collect();
+        for table in self.rules.typed.unverified.clone() {
+            self.distrust_entries(table)?;
+        }
         self.skip_identities()
+    }
+
+    fn distrust_entries(&mut self, table: TableId) -> Result<(), MetaError> {
+        if self.records.schema_rule(table)?.is_some_and(|rule| rule.schema.has_uniques()) {
+            self.rules.typed.unclaimed.insert(table, self.rules.wanted.revision);
+        }
+        Ok(())
     }
 }
 

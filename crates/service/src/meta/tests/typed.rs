@@ -154,3 +154,27 @@ fn the_first_rewrite_after_a_recovery_checks_the_rows_first() {
     }
     assert_eq!(phases, [PassKind::Check, PassKind::Rewrite, PassKind::Rewrite]);
 }
+
+#[test]
+fn the_commands_of_a_block_have_stable_formats_and_switch_all_names_or_none() {
+    let mut shard = Shard::founded();
+    create(&mut shard, "a");
+    create(&mut shard, "t");
+    let mut apply = |json: &str| {
+        let command = format!(r#"{{"block":{json}}}"#);
+        change(&mut shard, serde_json::from_str(&command).expect("decodes"))
+    };
+    let copy = r#"{"copy":{"name":"t","original":17,"schema":null,"restarts_identities":false}}"#;
+    assert_eq!(id_of(apply(copy)).get(), 18);
+    assert_eq!(id_of(apply(copy)).get(), 19);
+    apply(r#"{"keep":{"renewed":[19],"discarded":[18]}}"#);
+    let commit = r#"{"commit":{"a":{"live":16,"copy":null},"t":{"live":17,"copy":19}}}"#;
+    assert!(is_refused(&apply(&commit.replace("19", "18")), &MetaRefusal::Superseded));
+    assert_eq!(apply(&commit.replace("commit", "check")), MetaReply::Done);
+    assert_eq!(apply(commit), MetaReply::Done);
+    apply(r#"{"keep":{"renewed":[],"discarded":[19]}}"#);
+    let state = shard.state();
+    assert!(!state.tables.contains_key("a"));
+    assert_eq!(state.tables["t"].id.get(), 19);
+    assert!(state.rules.wanted.retired.contains(&TableId::new(17)));
+}

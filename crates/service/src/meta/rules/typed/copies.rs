@@ -4,15 +4,19 @@
 //! copy is dropped when that ends. The table that it replaces stays frozen for exactly as long as
 //! the copy's record exists, so a publish that comes too late fails instead of discarding writes.
 
+mod blocks;
+
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use breccia_schema::{Key, Schema};
 use breccia_types::table::PREVIOUS_SUFFIX;
-use breccia_types::{Table, TableId, Timestamp};
+use breccia_types::{IndexId, Table, TableId, Timestamp};
 use serde::{Deserialize, Serialize};
 
+pub use self::blocks::{BlockChange, Switch};
 use super::{Definition, TypedRecord, mirrored};
+use crate::meta::records::Records;
 use crate::meta::rules::{Changing, RulesRecord};
 use crate::meta::{MetaError, MetaRefusal, MetaReply, begin_drop, create, refused};
 
@@ -48,6 +52,9 @@ pub(super) struct PrivateRecord {
     feed: Option<Duration>,
     has_frozen: bool,
     kept_until: Timestamp,
+    /// The indexes that the replaced table had when a transaction block made the copy.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    indexes: Vec<IndexId>,
 }
 
 /// Whether a name in the catalog is that of a private copy.
@@ -56,11 +63,30 @@ pub fn is_private(name: &str) -> bool {
     name.ends_with(PRIVATE_SUFFIX)
 }
 
-fn private_name(name: &str, copy: TableId) -> String {
+/// Returns the name that a private copy has in the catalog.
+#[must_use]
+pub fn private_name(name: &str, copy: TableId) -> String {
     format!("{name}:{}{PRIVATE_SUFFIX}", copy.get())
 }
 
+/// Returns the table with this id, if it has this name or is a private copy that will get it.
+pub(in crate::meta) fn table_or_copy(
+    records: &Records<'_, '_>,
+    name: &str,
+    id: TableId,
+) -> Result<Option<Table>, MetaError> {
+    match records.table(name)? {
+        Some(table) if table.id == id => Ok(Some(table)),
+        _ => records.table(&private_name(name, id)),
+    }
+}
+
 impl TypedRecord {
+    /// Returns the name by which clients know a table or a private copy.
+    pub(super) fn public_name(&self, table: &Table) -> String {
+        self.private.get(&table.id).map_or(&table.name, |record| &record.name).clone()
+    }
+
     /// Returns the private copies whose leases have ended.
     pub fn expired(&self, now: Timestamp) -> impl Iterator<Item = TableId> {
         self.private.iter().filter(move |(_, it)| it.kept_until <= now).map(|(copy, _)| *copy)
@@ -103,6 +129,7 @@ impl Changing<'_, '_, '_> {
             if restarts_identities {
                 self.rules.typed.families.remove(&empty.id);
             }
+            self.match_indexes(&live, &empty)?;
             self.supersede(live, empty)?;
         }
         Ok(MetaReply::Done)
@@ -117,6 +144,9 @@ impl Changing<'_, '_, '_> {
             return Ok(refusal);
         }
         match source {
+            CopySource::New(_) if self.records.table(name)?.is_some() => {
+                Ok(refused(MetaRefusal::TableExists))
+            }
             CopySource::New(definition) => self.stage_new(name, *definition),
             CopySource::Live { table, revision, schema } => {
                 let live = match self.replaceable(name)? {
@@ -134,9 +164,6 @@ impl Changing<'_, '_, '_> {
 
     fn stage_new(&mut self, name: &str, definition: Definition) -> Result<MetaReply, MetaError> {
         let Definition { options, schema, feed } = definition;
-        if self.records.table(name)?.is_some() {
-            return Ok(refused(MetaRefusal::TableExists));
-        }
         let own_name = private_name(name, self.records.cluster()?.next_table);
         let reply = create(self.records, own_name, mirrored(options, &schema))?;
         if let MetaReply::Table { table } = &reply {
@@ -172,6 +199,7 @@ impl Changing<'_, '_, '_> {
             feed: None,
             has_frozen: false,
             kept_until: self.now.saturating_add(COPY_LEASE),
+            indexes: Vec::new(),
         }
     }
 
@@ -206,6 +234,20 @@ impl Changing<'_, '_, '_> {
         } else if live.is_some() {
             return Ok(refused(MetaRefusal::TableExists));
         }
+        if let Some(live) = &live {
+            self.match_indexes(live, &copy)?;
+        }
+        self.adopt(&record, copy, live)
+    }
+
+    /// Makes a private copy live, in place of the table that it was copied from, if any.
+    fn adopt(
+        &mut self,
+        record: &PrivateRecord,
+        copy: Table,
+        live: Option<Table>,
+    ) -> Result<MetaReply, MetaError> {
+        let id = copy.id;
         self.records.delete_table(&copy.name);
         // Shards thaw the table with the same revision that retires it.
         self.rules.end_private(id, self.now);
@@ -254,11 +296,10 @@ impl Changing<'_, '_, '_> {
         Ok(self.unfinished_change(Some(&live))?.map_or(Ok(live), Err))
     }
 
-    /// Gives a copy the name, the feed and the indexes of a table, and starts to drop that table.
+    /// Gives a copy the name and the feed of a table, and starts to drop that table.
     /// Its staged and previous copies remain.
     fn supersede(&mut self, live: Table, copy: Table) -> Result<Table, MetaError> {
         let table = self.make_live(&live.name, copy, Some(&live));
-        self.match_indexes(&live, &table)?;
         self.records.copy_inferred(live.id, table.id)?;
         self.records.delete_inferred(live.id);
         self.rules.wanted.retired.insert(live.id);

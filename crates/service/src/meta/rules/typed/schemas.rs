@@ -7,7 +7,7 @@ use breccia_types::limits::SCHEMAS_BYTES_MAX;
 use breccia_types::table::RowKind;
 use breccia_types::{Column, Index, Level, Table, TableId, TableOptions, Timestamp};
 
-use super::{history, rejected};
+use super::{history, rejected, table_or_copy};
 use crate::meta::records::Records;
 use crate::meta::rules::{Changing, RulesRecord};
 use crate::meta::{MetaError, MetaRefusal, MetaReply, refused};
@@ -23,7 +23,7 @@ pub(in crate::meta) fn set_schema(
     to: Option<Schema>,
     now: Timestamp,
 ) -> Result<MetaReply, MetaError> {
-    let Some(table) = records.table(name)?.filter(|table| table.id == id) else {
+    let Some(table) = table_or_copy(records, name, id)? else {
         return Ok(refused(MetaRefusal::UnknownTable));
     };
     let old = records.schema_rule(id)?.map(|rule| rule.schema);
@@ -113,7 +113,8 @@ impl Changing<'_, '_, '_> {
             self.rules.former_partitions.record(&table.name, table.options.partition, self.now);
         }
         self.prune_counters(table.id, &new)?;
-        self.put_schema(&table.name, &table, new.into())?;
+        let name = self.rules.typed.public_name(&table);
+        self.put_schema(&name, &table, new.into())?;
         Ok(table)
     }
 
@@ -140,6 +141,10 @@ impl Changing<'_, '_, '_> {
         table: &Table,
         schema: Arc<Schema>,
     ) -> Result<(), MetaError> {
+        self.imply_indexes(table, Some(&*schema))?;
+        if !schema.has_uniques() {
+            self.rules.typed.unclaimed.remove(&table.id);
+        }
         let rule = SchemaRule {
             name: live_name.to_owned(),
             partition: table.options.partition,
@@ -178,6 +183,7 @@ impl RulesRecord {
         }
         self.typed.bytes = self.typed.bytes.saturating_sub(records.schema_bytes(table)?);
         records.delete_schema_rule(table);
+        self.typed.unclaimed.remove(&table);
         self.release_counters(records, table);
         Ok(true)
     }

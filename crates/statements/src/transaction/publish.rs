@@ -1,0 +1,166 @@
+//! Moves buffered rows into private copies, and commits a transaction that has defined tables.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use breccia_node::passes::Started;
+use breccia_postgres_values::{Error, Result};
+use breccia_schema::{Alteration, ColumnId, Schema};
+use breccia_types::{Right, Table, TableId};
+
+use super::commit::conflict;
+use super::definitions::View;
+use super::log::Log;
+use super::{Size, Transaction};
+use crate::errors::{definite, partly_done};
+use crate::load::unpublished;
+use crate::{Request, Statements, error_of};
+
+/// The size at which the buffered rows of private copies move to their shards.
+pub(crate) const SPILL_SIZE: Size = Size { steps: 10_000, bytes: 2 << 20 };
+
+const CONFLICT: &str = "a concurrent change to a table, or the expiry of an uncommitted one";
+
+impl Transaction {
+    /// Makes room for the next statement, so that private copies can take any number of rows.
+    pub(crate) async fn spill(&self) -> Result<()> {
+        let Some(names) = self.names() else { return Ok(()) };
+        let mut copies = Vec::new();
+        let mut size = Size::default();
+        for log in self.buffer.lock().logs.values() {
+            if names.copy(&log.table.name) == Some(log.table.id) {
+                let schema = self.node.schema_of(log.table.id);
+                // Each unique value needs steps of its own.
+                let factor = 1 + schema.map_or(0, |schema| schema.uniques.len());
+                size = size.plus(Size { steps: factor * log.size().steps, ..log.size() });
+                copies.push(log.table.id);
+            }
+        }
+        if size.steps >= SPILL_SIZE.steps || size.bytes >= SPILL_SIZE.bytes {
+            for copy in copies {
+                self.store(copy).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Moves the buffered rows of a private copy to its shards.
+    pub(crate) async fn store(&self, copy: TableId) -> Result<()> {
+        // No other client can write to the copy, so its guards are needless.
+        self.buffer.lock().overlay.reads().forget(copy);
+        let stamp = self.buffer.lock().logs.get(&copy).map(Log::last_stamp);
+        let Some(stamp) = stamp else { return Ok(()) };
+        let earlier = self.definitions.lock().copies.get(&copy).copied().unwrap_or_default();
+        // The rows may be both stored and buffered after a failure, so no savepoint survives one.
+        self.note_stored(copy, u64::MAX);
+        self.flush(copy).await.map_err(unpublished)?;
+        self.note_stored(copy, stamp.max(earlier));
+        Ok(())
+    }
+
+    pub(super) fn has_defined(&self) -> bool {
+        let definitions = self.definitions.lock();
+        definitions.view.is_some()
+            || !definitions.copies.is_empty()
+            || !definitions.changed_at_once.is_empty()
+    }
+
+    /// Leaves only the edits of tables that stay live, and the guards of all live tables.
+    async fn settle(&self, view: &View) -> Result<()> {
+        for copy in view.names.copies() {
+            self.store(copy).await?;
+        }
+        let copies = Vec::from_iter(self.definitions.lock().copies.keys().copied());
+        for copy in copies {
+            self.discard(copy);
+        }
+        let buffer = &mut *self.buffer.lock();
+        for replaced in view.names.all().filter_map(|name| view.names.replaced(name)) {
+            if let Some(mut log) = buffer.logs.remove(&replaced) {
+                log.truncate(0, &mut buffer.overlay);
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Statements {
+    /// Commits in several steps. An error after any lasting one is 40003, and lists them.
+    pub(super) async fn commit_definitions(
+        &self,
+        transaction: &Transaction,
+        request: Request<'_>,
+    ) -> Result<()> {
+        let early = std::mem::take(&mut transaction.definitions.lock().changed_at_once);
+        let mut done =
+            Vec::from_iter(early.keys().map(|name| format!("the immediate changes to \"{name}\"")));
+        let result = self.commit_steps(transaction, &mut done, request).await;
+        result.map_err(|it| if done.is_empty() { it } else { partly_done(&it, &done.join("; ")) })
+    }
+
+    /// Whatever destroys data comes after the steps that may have stored it elsewhere.
+    async fn commit_steps(
+        &self,
+        transaction: &Transaction,
+        done: &mut Vec<String>,
+        request: Request<'_>,
+    ) -> Result<()> {
+        let view = transaction.view();
+        transaction.settle(&view).await?;
+        let node = self.node.with_names(Arc::clone(&view.names));
+        let mut narrowed = node.tables().await.map_err(definite)?;
+        narrowed.retain(|table| view.dropped_columns.contains_key(&table.id));
+        for table in &narrowed {
+            node.check_right_on(Right::Manage, &table.name).map_err(definite)?;
+        }
+        let tables = transaction.tables();
+        let has_names = view.names.all().next().is_some();
+        if narrowed.len() < view.dropped_columns.len()
+            || (has_names && !tables.prepare(&view.names).await.map_err(definite)?)
+        {
+            return Err(conflict(CONFLICT));
+        }
+        let steps = request.interruptible(transaction.steps(None)).await?;
+        transaction.send(steps).await?;
+        if transaction.size().steps > 0 {
+            done.push("the writes to existing tables".to_owned());
+        }
+        if has_names {
+            if !tables.publish(&view.names).await.map_err(error_of)? {
+                return Err(conflict(CONFLICT));
+            }
+            done.push("the creation, replacement and removal of tables".to_owned());
+        }
+        for table in &narrowed {
+            let Some(columns) = view.dropped_columns.get(&table.id) else { continue };
+            self.drop_columns(table, columns, request).await?;
+            done.push(format!("the removal of columns from \"{}\"", table.name));
+        }
+        Ok(())
+    }
+
+    async fn drop_columns(
+        &self,
+        table: &Table,
+        columns: &BTreeSet<ColumnId>,
+        request: Request<'_>,
+    ) -> Result<()> {
+        let schema = self.node.schema_of(table.id).ok_or_else(|| conflict(CONFLICT))?;
+        let to = without_columns(&schema, columns)?;
+        let passes = self.node.passes();
+        match passes.start_change(table, Some(schema.revision), to, None).await.map_err(error_of)? {
+            Started::Running(pass) => self.await_pass(pass, request).await.map(drop),
+            Started::Outdated => Err(conflict(CONFLICT)),
+        }
+    }
+}
+
+/// Returns the first phase of the schema change that drops these columns.
+pub(crate) fn without_columns(schema: &Schema, columns: &BTreeSet<ColumnId>) -> Result<Schema> {
+    let dropped = schema.columns.iter().filter(|column| columns.contains(&column.id));
+    let drops = Vec::from_iter(dropped.map(|it| Alteration::DropColumn { name: it.name.clone() }));
+    if drops.len() == schema.columns.len() {
+        return Err(Error::unsupported("a table without columns"));
+    }
+    schema.alter(&drops)
+}
