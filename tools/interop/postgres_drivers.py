@@ -137,8 +137,9 @@ def check_writes(cluster: Cluster) -> None:
             connection.execute("update stock set n = n - 1")
         with failing("42501"):
             connection.execute("delete from orders")
-        with failing("0A000"), connection.transaction():
-            column(connection, take, 1, 2)
+        with failing("23514"), connection.transaction():
+            assert column(connection, take, 1, 2) == [4]
+            column(connection, take, 5, 2)
         connection.execute("set default_transaction_read_only = on")
         with failing("25006"):
             column(connection, take, 1, 2)

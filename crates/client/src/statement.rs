@@ -196,8 +196,8 @@ impl Execute {
 
 /// Whether a semicolon precedes a comment or a statement. A literal can cause a false positive.
 fn may_be_several(sql: &str) -> bool {
-    const STARTS: &str = "-- /* alter analyse analyze comment create delete drop explain insert truncate \
-        update vacuum with";
+    const STARTS: &str = "-- /* alter analyse analyze comment create delete drop explain \
+        insert truncate update vacuum with";
     sql.split(';').skip(1).map(str::trim_start).any(|rest| {
         STARTS
             .split(' ')

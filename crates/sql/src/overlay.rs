@@ -29,7 +29,6 @@ pub struct Overlay {
     tables: Arc<BTreeMap<TableId, BTreeMap<Bytes, BufferedRow>>>,
     reads: Arc<Reads>,
     is_repeatable: bool,
-    skips_read_back: bool,
 }
 
 /// A row that a transaction has changed.
@@ -53,12 +52,6 @@ impl Overlay {
     #[must_use]
     pub const fn is_repeatable(&self) -> bool {
         self.is_repeatable
-    }
-
-    /// Returns a copy for a query whose use of buffered rows is checked again at the commit.
-    #[must_use]
-    pub fn without_read_back(self) -> Self {
-        Self { skips_read_back: true, ..self }
     }
 
     /// The stored values that the commit must guard.
@@ -150,9 +143,6 @@ impl Overlay {
         }
         if row.revision != schema.map(|schema| schema.revision) {
             return Err(table_changed());
-        }
-        if self.skips_read_back {
-            return Ok(());
         }
         self.reads.record(table, key, row.stored.as_ref())
     }

@@ -32,22 +32,6 @@ impl Statements {
         self.translated(analyzed, Mode::Rows, request).await
     }
 
-    /// Like [`Statements::rows`], for a query that selects rows for programs. If it yields only keys,
-    /// the guards of the edits cover its use of buffered rows.
-    pub(crate) async fn matches<'a>(
-        &self,
-        analyzed: &Arc<Analyzed>,
-        request: Request<'a>,
-    ) -> Result<Batches<'a>> {
-        let has_only_keys = analyzed.tables.len() == 1 && analyzed.query.outputs.len() == 1;
-        let Some(transaction) = request.transaction.filter(|_| has_only_keys) else {
-            return self.rows(analyzed, request).await;
-        };
-        let sql = self.sql.clone().with_overlay(transaction.overlay().without_read_back());
-        let statements = Self { sql, ..self.clone() };
-        statements.rows(analyzed, Request { transaction: None, ..request }).await
-    }
-
     pub(crate) async fn translated<'a>(
         &self,
         analyzed: &Arc<Analyzed>,

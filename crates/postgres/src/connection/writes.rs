@@ -1,6 +1,6 @@
 //! Runs the writes of a connection, and feeds the data of `copy … from stdin` to them.
 //!
-//! A write is buffered, unless it is all that its transaction has to commit. In the non-atomic mode,
+//! A write is buffered, unless it is all that its transaction commits. In the non-atomic mode,
 //! the writes of an implicit transaction commit one by one, and a later error becomes 40003.
 
 use std::future::poll_fn;

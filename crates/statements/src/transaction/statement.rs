@@ -115,7 +115,7 @@ impl Transaction {
         let overlay = self.overlay();
         let is_new = |key: &Bytes| overlay.get(table.id, key).is_none();
         let keys = Vec::from_iter(edits.iter().map(|edit| edit.key.clone()).filter(is_new));
-        // A repeatable read verifies all earlier reads, which would make a batch of writes quadratic.
+        // A repeatable read verifies all earlier reads, which would make a batch quadratic.
         let rows = if self.isolation.guards_reads() && trial.reveals_rows && !only_inserts {
             Box::pin(overlay.reads().read(&self.node, table, &keys)).await.map_err(rejection)?
         } else {

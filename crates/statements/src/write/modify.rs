@@ -51,7 +51,7 @@ impl Execution<'_> {
     async fn edit_matches(&self, query: &Arc<Analyzed>, action: Arc<Action>) -> Result<EditList> {
         let mut list = self.empty_list();
         let mut seen = HashSet::new();
-        let mut batches = self.statements.matches(query, self.request).await?;
+        let mut batches = self.statements.rows(query, self.request).await?;
         while let Some(rows) = batches.try_next().await? {
             let mut edits = Vec::with_capacity(rows.len());
             for row in rows {

@@ -108,8 +108,6 @@ async fn read_committed_guards_only_the_buffered_values_that_were_read() {
     assert_eq!(twins.read("select n from t where k in (1, 2) order by k").await, "101; 2");
     assert_eq!(twins.guarded().await, "t1");
     assert_eq!(twins.read("select sum(n) from t where k between 4 and 6").await, "115");
-    twins.overlay = twins.overlay.without_read_back();
-    assert_eq!(twins.read("select max(n) from t").await, "109");
     assert_eq!(twins.guarded().await, "t1 t5");
     twins.client.run("alter table t rename n to m").await.unwrap();
     assert_eq!(twins.read("select m from t where k = 1").await, "error 40001");
