@@ -50,6 +50,7 @@ pub fn key(value: &Value, ty: Type) -> Vec<u8> {
 ///
 /// No key is a prefix of another key of its type, so keys can be concatenated, or inverted for a
 /// descending order. All integer types have the same keys, and so have both types of floats.
+/// Unique constraints store digests of these bytes, so the keys of a column's type must not change.
 pub fn write_key(value: &Value, ty: Type, out: &mut Vec<u8>) {
     out.push(if value.is_null() { NULL } else { PRESENT });
     match value {

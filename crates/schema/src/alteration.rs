@@ -6,6 +6,7 @@ use breccia_postgres_values::cast::coercion;
 
 use crate::column::is_text;
 use crate::schema::duplicate_column;
+use crate::unique::take_id;
 use crate::{
     Change, Check, Column, ColumnDefault, ColumnId, Error, Identity, Key, Modifier, Result,
     Rewrite, Schema, SqlState, Type,
@@ -19,7 +20,7 @@ pub enum Alteration {
     AddColumn { column: Column, fill: Option<String> },
     /// Renames a column.
     RenameColumn { from: String, to: String },
-    /// Drops a column, and the checks that read it.
+    /// Drops a column, and the checks and unique constraints that use it.
     DropColumn { name: String },
     /// Casts a column, in UTC. Checks that read it must be dropped first, and added again.
     Retype { name: String, ty: Type, modifier: Modifier },
@@ -31,14 +32,16 @@ pub enum Alteration {
     SetIdentity { name: String, identity: Option<Identity> },
     /// Adds a check, whose program uses the positions after the preceding alterations.
     AddCheck(Check),
-    /// Drops a check.
+    /// Drops a check, a unique constraint or a unique index.
     DropConstraint { name: String },
-    /// Renames a check or the primary key.
+    /// Renames a check, a unique constraint or index, or the primary key.
     RenameConstraint { from: String, to: String },
     /// Replaces the text of a check, after one of its columns was renamed.
     RewordCheck { name: String, sql: String },
     /// Adds a primary key with this constraint name. No other action may rewrite rows.
     AddPrimaryKey { name: String, columns: Vec<String> },
+    /// Adds a unique constraint, or a unique index.
+    AddUnique { name: String, columns: Vec<String>, is_constraint: bool },
 }
 
 /// The new schema, while alterations are applied to it.
@@ -65,6 +68,7 @@ impl Schema {
         }
         let rewrites = draft.rewrites(self)?;
         let mut target = Box::new(draft.schema.completed()?);
+        let current = Self { last_unique_id: target.last_unique_id, ..current };
         target.change = (!rewrites.is_empty()).then_some(Change::Rewrite(rewrites));
         if target.key.columns() != self.key.columns() {
             if target.change.is_some() {
@@ -109,23 +113,24 @@ impl Draft {
                 self.schema.checks.push(check);
                 self.needs_check = true;
             }
-            Alteration::DropConstraint { name } => {
-                if self.schema.key.name() == Some(name.as_str()) {
-                    return Err(Error::unsupported("dropping a primary key"));
-                }
-                self.check(&name)?;
-                self.schema.checks.retain(|check| check.name != name);
+            Alteration::AddUnique { name, columns, is_constraint } => {
+                let columns = self.ids(&columns)?;
+                self.schema.add_unique(name, columns, is_constraint);
+                self.needs_check = true;
             }
+            Alteration::DropConstraint { name } => self.drop_constraint(&name)?,
             Alteration::RenameConstraint { from, to } => match &mut self.schema.key {
                 Key::Columns { name, .. } | Key::Template { name, .. } if *name == from => {
                     *name = to
                 }
-                _ => self.check(&from)?.name = to,
+                _ => match self.schema.uniques.iter_mut().find(|unique| unique.name == from) {
+                    Some(unique) => unique.name = to,
+                    None => self.check(&from)?.name = to,
+                },
             },
             Alteration::RewordCheck { name, sql } => self.check(&name)?.sql = sql,
             Alteration::AddPrimaryKey { name, columns } => {
-                let ids = columns.iter().map(|name| self.column(name).map(|column| column.id));
-                let columns = ids.collect::<Result<_>>()?;
+                let columns = self.ids(&columns)?;
                 if self.schema.key != Key::Generated {
                     let message = "the table already has a primary key";
                     return Err(Error::new(SqlState::INVALID_TABLE_DEFINITION, message));
@@ -136,12 +141,26 @@ impl Draft {
         Ok(())
     }
 
+    fn drop_constraint(&mut self, name: &str) -> Result<()> {
+        if self.schema.key.name() == Some(name) {
+            return Err(Error::unsupported("dropping a primary key"));
+        }
+        if let Some(position) = self.schema.uniques.iter().position(|it| it.name == name) {
+            self.schema.uniques.remove(position);
+        } else {
+            self.check(name)?;
+            self.schema.checks.retain(|check| check.name != name);
+        }
+        Ok(())
+    }
+
     fn drop_column(&mut self, name: &str) -> Result<()> {
         if self.is_in_key(name) {
             return Err(Error::unsupported("dropping a column of the primary key"));
         }
         let position = self.position(name)?;
-        self.schema.columns.remove(position);
+        let dropped = self.schema.columns.remove(position);
+        self.schema.uniques.retain(|unique| !unique.columns.contains(&dropped.id));
         self.schema.checks.retain(|check| !check.program.columns().contains(&position));
         for check in &mut self.schema.checks {
             check.program.close_gap(position);
@@ -198,6 +217,12 @@ impl Draft {
             if !keeps_members(old, new) {
                 self.needs_check = true;
                 rewrites.push(Rewrite::Cast { column, from: old.ty, modifier: old.modifier });
+                // Converted values have other digests, and may have become equal.
+                for unique in &mut self.schema.uniques {
+                    if unique.columns.contains(&column) {
+                        unique.id = take_id(&mut self.schema.last_unique_id);
+                    }
+                }
             }
         }
         Ok(rewrites)
@@ -209,6 +234,10 @@ impl Draft {
 
     fn check_unused(&self, name: &str) -> Result<()> {
         if self.schema.column(name).is_some() { Err(duplicate_column(name)) } else { Ok(()) }
+    }
+
+    fn ids(&mut self, names: &[String]) -> Result<Vec<ColumnId>> {
+        names.iter().map(|name| self.column(name).map(|column| column.id)).collect()
     }
 
     fn position(&self, name: &str) -> Result<usize> {

@@ -8,6 +8,7 @@
 
 mod column;
 mod schema;
+mod unique;
 
 mod alteration;
 mod change;
@@ -30,6 +31,7 @@ use std::sync::LazyLock;
 
 use breccia_postgres_values::Context;
 pub use breccia_postgres_values::{Error, Modifier, Result, SqlState, Type, Value};
+pub use breccia_types::edit::UniqueValue;
 
 pub use alteration::Alteration;
 pub use change::{Change, Retyping, Rewrite};
@@ -38,6 +40,7 @@ pub use key::{KeyCodec, KeyRange, generate_key};
 pub use program::{Assignment, Function, Inputs, Program, put_values, take_values};
 pub use row::RowEncoder;
 pub use schema::{Check, Key, Schema, TemplatePart};
+pub use unique::Unique;
 pub use violation::{error_of, violation};
 
 /// The settings of every computation, which must not depend on a session.

@@ -9,6 +9,9 @@ pub const KEY_COLUMNS_MAX: usize = 32;
 /// The check constraints of a table.
 pub const CHECKS_MAX: usize = 256;
 
+/// The unique constraints and unique indexes of a table.
+pub const UNIQUES_MAX: usize = 16;
+
 /// The length of a `character(n)` column, whose padding is added whenever a value is read.
 pub const PADDED_LENGTH_MAX: i32 = 10_000;
 

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::key::is_key_type;
 use crate::limits::{CHECKS_MAX, COLUMNS_MAX, KEY_COLUMNS_MAX};
-use crate::{Change, Column, ColumnId, Error, Inputs, Program, Result, SqlState, Value};
+use crate::{Change, Column, ColumnId, Error, Inputs, Program, Result, SqlState, Unique, Value};
 
 /// The names that queries and exports give to the parts of a stored row.
 const RESERVED_NAMES: [&str; 4] = ["_key", "_value", "_version", "_expires_at"];
@@ -27,6 +27,12 @@ pub struct Schema {
     pub last_column_id: ColumnId,
     /// The change in progress.
     pub change: Option<Change>,
+    /// The unique constraints, oldest first, which is the order in which PostgreSQL tests them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub uniques: Vec<Unique>,
+    /// The highest id that a unique constraint has ever had, even in a change that failed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_unique_id: Option<u32>,
 }
 
 /// A check constraint.
@@ -81,7 +87,17 @@ impl Schema {
     /// Creates the first revision of a schema. The key's columns become `not null`.
     pub fn new(columns: Vec<Column>, checks: Vec<Check>, key: Key) -> Result<Self> {
         let last_column_id = columns.last().map_or(ColumnId(0), |column| column.id);
-        Self { revision: 1, columns, checks, key, last_column_id, change: None }.completed()
+        Self {
+            revision: 1,
+            columns,
+            checks,
+            key,
+            last_column_id,
+            change: None,
+            uniques: Vec::new(),
+            last_unique_id: None,
+        }
+        .completed()
     }
 
     pub(crate) fn completed(mut self) -> Result<Self> {
@@ -99,6 +115,7 @@ impl Schema {
         self.validate_columns()?;
         self.validate_key()?;
         self.validate_checks()?;
+        self.validate_uniques()?;
         match &self.change {
             Some(Change::Check { target } | Change::Rekey { target }) => target.validate(),
             _ => Ok(()),
@@ -203,9 +220,7 @@ impl Schema {
 
     /// The error `23505`, for a row whose key exists.
     pub fn duplicate_key(&self) -> Error {
-        let name = self.key.name().unwrap_or("_key");
-        let message = format!("duplicate key value violates unique constraint \"{name}\"");
-        Error::new(SqlState::UNIQUE_VIOLATION, message).with_constraint(name)
+        duplicate_in(self.key.name().unwrap_or("_key"))
     }
 }
 
@@ -246,4 +261,9 @@ impl Key {
 
 pub(crate) fn duplicate_column(name: &str) -> Error {
     Error::new(SqlState::DUPLICATE_COLUMN, format!("column \"{name}\" occurs more than once"))
+}
+
+pub(crate) fn duplicate_in(constraint: &str) -> Error {
+    let message = format!("duplicate key value violates unique constraint \"{constraint}\"");
+    Error::new(SqlState::UNIQUE_VIOLATION, message).with_constraint(constraint)
 }

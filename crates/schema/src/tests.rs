@@ -2,6 +2,7 @@
 
 mod keys;
 mod programs;
+mod uniques;
 
 use super::*;
 

@@ -40,6 +40,7 @@ pub mod split;
 pub mod strings;
 pub mod transactions;
 pub mod typed;
+pub mod unique;
 pub mod upgrade;
 
 pub use machine::{Prepared, ShardMachine};

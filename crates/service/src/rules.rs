@@ -128,7 +128,9 @@ impl Service for RulesService {
     fn level(&self, command: &Bytes) -> Level {
         let rules = decode(command).unwrap_or_default();
         let is_older = rules.typed.is_empty() && rules.frozen.is_empty() && rules.passes.is_empty();
-        if !is_older || frozen::probed(command).is_some() {
+        if rules.schemas.values().any(|rule| rule.schema.last_unique_id.is_some()) {
+            Level::SQL_TRANSACTIONS
+        } else if !is_older || frozen::probed(command).is_some() {
             Level::TYPED_TABLES
         } else if rules.indexes.is_empty() {
             Level::TABLE_RULES

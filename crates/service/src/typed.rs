@@ -96,11 +96,24 @@ impl Enforcer {
         Some(self.codecs.entry(table).or_insert_with(|| installed.codec.clone()))
     }
 
+    /// Returns the codec of a table, if the table has unique constraints.
+    pub(crate) fn unique_codec(&mut self, table: TableId) -> Option<&mut RowCodec> {
+        self.codec(table).filter(|codec| codec.schema().has_uniques())
+    }
+
     /// Checks the rows of a write, regardless of its guards, and applies the rewrite in progress.
     ///
     /// # Errors
     /// The first violation.
     pub fn admit_write(&mut self, write: &mut KvWrite) -> Checked<()> {
+        // Such a version may or may not become the current one.
+        if let KvWrite::Put { table, key, version: Some(_), .. }
+        | KvWrite::Delete { table, key, version: Some(_), .. } = &*write
+            && let Some(codec) = self.unique_codec(table.id)
+        {
+            let what = "an explicit version in a table with a unique constraint";
+            return Err(codec.violation(&Error::unsupported(what), key));
+        }
         match write {
             KvWrite::Put { table, key, value, .. }
             | KvWrite::CompareAndSet { table, key, new: Some(value), .. } => {

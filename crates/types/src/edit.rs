@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use crate::condition::RowTag;
 use crate::kv::Expiry;
 use crate::table::TableRef;
 use crate::time::Timestamp;
@@ -98,6 +99,23 @@ pub enum Guard {
     Value(Option<Bytes>),
     /// Whether the edit must change its row, or must not.
     Changes(bool),
+    /// The row must have this value, whose entry the transaction points to it. Like the next guard,
+    /// it must follow all writes to the row.
+    Holds(UniqueValue),
+    /// The row must not have this value. With [`IfPresent::Fail`], a failure is final, and is
+    /// reported as a duplicate in the row whose key is in [`Edit::row`].
+    Lacks(UniqueValue),
+    /// The row must have had this tag before the transaction.
+    Tag(RowTag),
+}
+
+/// What a row has in the columns of one unique constraint.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct UniqueValue {
+    /// The id of the constraint within its table.
+    pub constraint: u32,
+    /// A digest that is the same for values that SQL considers equal.
+    pub digest: [u8; 16],
 }
 
 /// The report of an edit that has changed its row.
@@ -130,7 +148,11 @@ impl Edit {
     /// Returns the size of the edit without its action, for limits and flow control.
     #[must_use]
     pub const fn bytes(&self) -> usize {
-        let expected = if let Guard::Value(Some(value)) = &self.guard { value.len() } else { 0 };
+        let expected = match &self.guard {
+            Guard::Value(Some(value)) => value.len(),
+            Guard::Holds(_) | Guard::Lacks(_) => size_of::<UniqueValue>(),
+            _ => 0,
+        };
         self.key.len() + self.row.len() + self.arguments.len() + expected
     }
 

@@ -96,6 +96,17 @@ pub enum IndexError {
 }
 
 impl Index {
+    /// The start of the name of an index that only serves the lookups of a unique constraint.
+    #[doc(hidden)]
+    pub const IMPLIED_PREFIX: &str = "(unique) ";
+
+    /// Whether the index exists only because of a unique constraint.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_implied(&self) -> bool {
+        self.name.starts_with(Self::IMPLIED_PREFIX)
+    }
+
     /// Checks that a table can have an index with these columns and this name.
     ///
     /// # Errors

@@ -80,8 +80,10 @@ impl Level {
     pub const TRANSACTIONS: Self = Self(24);
     /// Level 25: tables can have schemas, and SQL can write rows and change schemas.
     pub const TYPED_TABLES: Self = Self(25);
+    /// Level 26: tables can have unique constraints, and transaction blocks can define tables.
+    pub const SQL_TRANSACTIONS: Self = Self(26);
     /// The highest level that this build supports.
-    pub const KNOWN: Self = Self::TYPED_TABLES;
+    pub const KNOWN: Self = Self::SQL_TRANSACTIONS;
 
     /// Creates a level from its number.
     #[must_use]

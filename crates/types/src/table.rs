@@ -31,6 +31,8 @@ pub const CHANGES_TABLE_ID: TableId = TableId::new(5);
 pub const INDEX_ENTRIES_TABLE_ID: TableId = TableId::new(6);
 /// The id of the unnamed table that stores the parts and the decisions of transactions.
 pub const TRANSACTIONS_TABLE_ID: TableId = TableId::new(7);
+/// The id of the unnamed table that maps the values of unique constraints to their rows.
+pub const UNIQUE_ENTRIES_TABLE_ID: TableId = TableId::new(8);
 /// The lowest id of a user-created table.
 pub const FIRST_USER_TABLE_ID: TableId = TableId::new(16);
 

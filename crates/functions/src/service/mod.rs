@@ -18,6 +18,7 @@ use breccia_service::machine::is_dropped;
 use breccia_service::requests::is_remembered;
 use breccia_service::transactions::Claim;
 use breccia_service::typed::{Enforcer, rejection};
+use breccia_service::unique::check_direct;
 use breccia_service::upgrade::level_in;
 use breccia_service::{ReadError, Service, ServiceContext, WriteError};
 use breccia_store::{Reader, StoreError};
@@ -93,6 +94,7 @@ impl FunctionService {
         };
         for write in &mut writes {
             typed.admit_write(write).map_err(|violation| rejection(&violation))?;
+            check_direct(context.transaction, typed, write)?;
         }
         for write in writes {
             kv::apply(context.transaction, context.dropped, &write)?;

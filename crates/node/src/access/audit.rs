@@ -325,6 +325,7 @@ fn of_pass(step: &PassStep) -> String {
             format!("change the rows of table {} in pass {}", origin.name, origin.id)
         }
         PassStep::Alter { origin, .. } => format!("alter table {}", origin.name),
+        PassStep::Claim { origin } => format!("verify the constraints of table {}", origin.name),
         PassStep::Stop { id, .. } => format!("cancel pass {id}"),
         PassStep::Finish { .. } => "end a phase of a pass".to_owned(),
     }

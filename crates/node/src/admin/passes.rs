@@ -35,6 +35,8 @@ impl Node {
             shards: Arc::clone(&self.inner.shared.shards),
             clock: Arc::clone(&self.inner.shared.clock),
             collector: self.collector(),
+            cluster: Arc::clone(&self.inner.transactions.cluster),
+            meta: self.inner.cluster.meta.clone(),
             memory: self.request_memory().clone(),
             monitor: Arc::clone(&self.inner.passes),
             pages: Semaphore::new(self.inner.storage.options.threads.max(4)),

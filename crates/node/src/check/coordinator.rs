@@ -7,7 +7,7 @@ use breccia_service::builds::Step;
 use breccia_service::meta::ClusterState;
 use breccia_types::table::{
     CALLS_TABLE_ID, CHANGES_TABLE_ID, EXPIRIES_TABLE_ID, INDEX_ENTRIES_TABLE_ID, MEMBERS_TABLE_ID,
-    TRANSACTIONS_TABLE_ID,
+    TRANSACTIONS_TABLE_ID, UNIQUE_ENTRIES_TABLE_ID,
 };
 use breccia_types::{Member, ReplicaId, RequestError, Right, ShardId, TableId};
 use futures::future::{BoxFuture, join_all};
@@ -22,13 +22,14 @@ use crate::cut::{Action, CutPlan, Target};
 use crate::node::Node;
 
 /// The tables that are not in the catalog, and the names under which a check lists them.
-const INTERNAL_TABLES: [(TableId, &str); 6] = [
+const INTERNAL_TABLES: [(TableId, &str); 7] = [
     (CALLS_TABLE_ID, "(service calls)"),
     (MEMBERS_TABLE_ID, "(members of Redis collections)"),
     (EXPIRIES_TABLE_ID, "(Redis expiry notifications)"),
     (CHANGES_TABLE_ID, "(change feeds)"),
     (INDEX_ENTRIES_TABLE_ID, "(index entries)"),
     (TRANSACTIONS_TABLE_ID, "(transactions)"),
+    (UNIQUE_ENTRIES_TABLE_ID, "(unique entries)"),
 ];
 /// How far a learner may be behind its leader and still be compared.
 const BEHIND_MILLIS_MAX: u64 = 2_000;

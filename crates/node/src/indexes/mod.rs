@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use breccia_service::meta::rules::RulesChange;
 use breccia_service::meta::{MetaRefusal, MetaReply};
-use breccia_types::{RequestError, Table};
+use breccia_types::{Index, RequestError, Table};
 use futures::future::BoxFuture;
 use tokio::time::{Instant, sleep};
 
@@ -59,6 +59,9 @@ impl TableIndexes {
         name: Option<&'a str>,
     ) -> BoxFuture<'a, Result<CreatedIndex, RequestError>> {
         Box::pin(async move {
+            if name.is_some_and(|name| name.starts_with(Index::IMPLIED_PREFIX)) {
+                return Err(RequestError::rejected("this name is reserved for unique constraints"));
+            }
             let change = RulesChange::CreateIndex {
                 name: table.to_owned(),
                 columns: columns.to_vec(),

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use breccia_types::table::live_name;
 use breccia_types::{Index, IndexId, RequestError, ShardId, Table};
 use futures::future::FutureExt;
 use futures::stream::{self, StreamExt};
@@ -88,6 +89,19 @@ impl TableIndexes {
         let reports: Vec<_> = stream::iter(asking).buffered(SHARDS_AT_ONCE).collect().await;
         for report in &reports {
             statuses.iter_mut().for_each(|status| status.add(report));
+        }
+        // A restore and a publish wait for the indexes, and so for the unique constraints too.
+        for table in tables.iter().filter(|table| state.rules.typed.lacks_entries(table.id)) {
+            let is_waiting =
+                |it: &IndexStatus| it.table == table.name && live_name(&it.table).is_some();
+            for status in statuses.iter_mut().filter(|it| is_waiting(it)) {
+                status.state = IndexState::Building;
+                if let Some(pass) = state.rules.failed_claim(table.id) {
+                    let id = pass.origin.id;
+                    status.problem =
+                        Some(format!("pass {id} could not verify a unique constraint"));
+                }
+            }
         }
         for table in tables.iter().filter(|table| !self.catalog.sees_size(&table.name)) {
             for status in statuses.iter_mut().filter(|status| status.table == table.name) {

@@ -22,7 +22,7 @@ use breccia_service::passes::{Definition, Work};
 use breccia_service::rules::TableRules;
 use breccia_types::access::Keys;
 use breccia_types::id::digest;
-use breccia_types::{NodeClock, RequestError, RequestId, Right, ShardId, Table};
+use breccia_types::{Level, NodeClock, RequestError, RequestId, Right, ShardId, Table};
 use futures::future::BoxFuture;
 
 pub(crate) use self::driver::Driver;
@@ -151,6 +151,9 @@ impl Passes {
             self.caller.check_rules_change(&table.name).await?;
             to.validate().map_err(|error| rejection(table, error.state(), error.to_string()))?;
             check_schema_size(&to)?;
+            if to.last_unique_id.is_some() {
+                self.caller.check_level(Level::SQL_TRANSACTIONS)?;
+            }
             if matches!(to.change, Some(Change::Rekey { .. })) {
                 return Err(RequestError::internal("a pass cannot change the keys of rows"));
             }
@@ -214,6 +217,11 @@ impl Passes {
         self.caller.check_keys(Right::Write, table, keys)?;
         if edit.needs_schema() || matches!(edit.work, Work::Edit(BulkEdit::Computed { .. })) {
             self.caller.check_keys(Right::Read, table, keys)?;
+        }
+        let schema = self.meta.cluster.schema(table.id);
+        if schema.is_some_and(|it| Some(it.revision) == edit.revision && edit.assigns_unique(&it)) {
+            let message = "a non-atomic update of a unique column is not supported".to_owned();
+            return Err(rejection(table, SqlState::FEATURE_NOT_SUPPORTED, message));
         }
         if edit.needs_schema() && edit.revision.is_none() {
             return Err(RequestError::rejected(format!("table {:?} is not typed", table.name)));

@@ -8,7 +8,12 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use breccia_resources::memory::{Account, MemoryPool};
-use breccia_service::passes::{Definition, PAGE_BYTES_MAX, PAGE_ROWS_MAX, Page, Progress};
+use breccia_service::meta::MetaWrite;
+use breccia_service::meta::rules::{PassStep, RulesChange};
+use breccia_service::passes::{
+    Definition, PAGE_BYTES_MAX, PAGE_ROWS_MAX, Page, PassEnd, PassKind, Progress,
+    REPORTED_CHARS_MAX,
+};
 use breccia_store::Transaction;
 use breccia_types::{LogIndex, NodeClock, NodeId, Table};
 use futures::future::FutureExt;
@@ -19,10 +24,13 @@ use tokio_util::sync::CancellationToken;
 
 use super::monitor::{JobId, PassMonitor};
 use super::status::WAITING_FOR_LOCK;
+use crate::base::meta::MetaLog;
 use crate::base::outcome::applied;
 use crate::inspect::Collector;
 use crate::storage::local::LocalShard;
 use crate::storage::replicas::ShardMap;
+use crate::transactions::NodeCluster;
+use crate::transactions::unique::claim_page;
 
 /// The bounds on the pause before a job that cannot continue tries again. While a pass runs, the
 /// upper one is also how often a node looks for shards that it has come to lead.
@@ -54,6 +62,8 @@ pub(crate) struct Worker {
     pub(crate) shards: ShardMap,
     pub(crate) clock: Arc<NodeClock>,
     pub(crate) collector: Collector,
+    pub(crate) cluster: Arc<NodeCluster>,
+    pub(crate) meta: MetaLog,
     pub(crate) memory: MemoryPool,
     pub(crate) monitor: Arc<PassMonitor>,
     /// One permit for each page in progress. Jobs take turns page by page, so that a small table
@@ -205,6 +215,9 @@ impl<'w> Job<'w> {
         if self.definition.needs_space() && page.to != self.definition.range.to {
             self.check_space().await?;
         }
+        if self.definition.kind() == PassKind::Check {
+            self.claim(shard, &page).await?;
+        }
         let deadline = Instant::now() + PAGE_TIMEOUT;
         let written =
             worker.collector.router.write(shard.id(), vec![page.command()], deadline).await;
@@ -273,6 +286,35 @@ impl<'w> Job<'w> {
         });
         let planned = planning.await.map_err(|error| error.to_string())?;
         planned.map_err(|error| format!("cannot evaluate the statement: {error}"))
+    }
+
+    /// Claims the unique values of a page's rows, and stops the pass at a duplicate.
+    async fn claim(&mut self, shard: &LocalShard, page: &Page) -> Result<(), String> {
+        let Worker { cluster, meta, .. } = self.worker;
+        let definition = Arc::clone(&self.definition);
+        let planned = page.clone();
+        let reading = shard.read_snapshot(move |reader| planned.claims(reader, &definition));
+        let Some(claims) = reading.await.map_err(|error| error.to_string())? else { return Ok(()) };
+        if page.to != self.definition.range.to {
+            self.check_space().await?;
+        }
+        let mut duplicate = match claim_page(cluster, claims).await {
+            Ok(Ok(())) => return Ok(()),
+            Ok(Err(duplicate)) => *duplicate,
+            Err(error) => {
+                self.rows = PAGE_ROWS_MIN.max(self.rows / 2);
+                return Err(format!("cannot record the unique values: {error}"));
+            }
+        };
+        duplicate.key = duplicate.key.chars().take(REPORTED_CHARS_MAX).collect();
+        let state = meta.cluster.known_state().map_err(|error| error.to_string())?;
+        let pass = state.rules.running_passes().find(|pass| pass.phase == self.id.phase);
+        if let Some(pass) = pass {
+            let step = PassStep::Stop { id: pass.origin.id, end: PassEnd::Failed(vec![duplicate]) };
+            let write = MetaWrite::Rules { change: RulesChange::Pass { step } };
+            meta.change(&write).await.map_err(|error| error.to_string())?;
+        }
+        Err("it has found a duplicate".to_owned())
     }
 
     async fn check_space(&mut self) -> Result<(), String> {

@@ -24,6 +24,7 @@ pub(crate) mod strings;
 pub(crate) mod tables;
 pub(crate) mod tenures;
 pub(crate) mod transactions;
+mod unique;
 pub(crate) mod workers;
 pub(crate) mod write;
 

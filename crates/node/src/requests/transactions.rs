@@ -15,6 +15,7 @@ use crate::cluster::control::{Answer, Ask, ask};
 use crate::node::Node;
 use crate::rpc::Rpc;
 use crate::shared::NodeShared;
+use crate::transactions::unique::Upkeep;
 use crate::transactions::{
     Caller, Coordinators, Handle, Liveness, NodeCluster, Resolver, Transactions,
 };
@@ -41,6 +42,7 @@ pub(crate) fn start(shared: &NodeShared, requests: &super::Handle) -> Handle {
     let resolver = Resolver::new(Arc::clone(&cluster));
     requests.local_reducer.resolver.get_or_init(|| resolver.clone());
     shared.tasks.spawn("transaction-resolver", resolver.clone().run(shared.tasks.stop.clone()));
+    shared.tasks.spawn("unique-upkeep", Upkeep::new(&cluster).run(shared.tasks.stop.clone()));
     let coordinators = Coordinators::new(
         Arc::clone(&cluster),
         Arc::clone(&shared.activity),
@@ -83,6 +85,16 @@ impl Caller for Node {
                 Ok(())
             }
             _ => Err(unknown_step()),
+        }
+    }
+
+    fn check_writer(&self, name: &str) -> Result<(), RequestError> {
+        let is_writer =
+            self.signed_in().is_some_and(|it| !it.prefixes(Right::Write, name).is_empty());
+        if is_writer {
+            self.check_right(Right::Write)
+        } else {
+            self.check_right_on(Right::Write, name)
         }
     }
 

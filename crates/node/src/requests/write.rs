@@ -20,6 +20,7 @@ use crate::base::outcome::{applied, no_reply};
 use crate::node::Node;
 use crate::requests::check::{check, slot_of_write};
 use crate::requests::conditions::check_level;
+use crate::requests::unique;
 
 /// The commands for one shard, and the slot of each, by which it follows a split. A command without
 /// a slot is for the whole shard.
@@ -58,11 +59,11 @@ impl Node {
             if let KvWrite::DeleteRange { .. } = write {
                 return self.write_everywhere(table, &write, request_id).await;
             }
-            let slot = slot_of_write(table, &write)?;
-            let shard = self.shard_of(slot);
-            let commands = (vec![command(&write, request_id)], vec![Some(slot)]);
-            let outcomes = self.write_shard(shard, commands).await?;
-            reply_of(shard, table.id, outcomes.into_iter().next())
+            let result = write_to_slot(self, table, &write, request_id).await;
+            if unique::is_unfinished(self, table, &result) {
+                return unique::finish(self, table, &write, request_id, result).await;
+            }
+            result
         })
     }
 
@@ -113,6 +114,9 @@ impl Node {
                     }
                     Err(error) => set(&mut results, at, Err(error)),
                 }
+            }
+            if self.inner.shared.view.schema(table.id).is_some_and(|it| it.has_uniques()) {
+                return claim_imported(self, table, &writes, results, lease).await;
             }
             let mut waiting = Vec::with_capacity(by_shard.len());
             for (shard, ShardWrites { positions, slots }) in by_shard {
@@ -193,6 +197,43 @@ impl Node {
             false => self.check_in_service(shard),
         }
     }
+}
+
+/// Sends a checked write to the shard of its rows.
+pub(super) async fn write_to_slot(
+    node: &Node,
+    table: &Table,
+    write: &KvWrite,
+    request_id: Option<RequestId>,
+) -> Result<KvReply, RequestError> {
+    let slot = slot_of_write(table, write)?;
+    let shard = node.shard_of(slot);
+    let commands = (vec![command(write, request_id)], vec![Some(slot)]);
+    let outcomes = node.write_shard(shard, commands).await?;
+    reply_of(shard, table.id, outcomes.into_iter().next())
+}
+
+/// Applies the writes that have no result yet to a table with unique constraints. A transaction
+/// could commit after a lease has ended, so the client must send such rows again without one.
+async fn claim_imported(
+    node: &Node,
+    table: &Table,
+    writes: &[&KvWrite],
+    results: Vec<Option<Result<KvReply, RequestError>>>,
+    lease: Option<Instant>,
+) -> Vec<Result<KvReply, RequestError>> {
+    let mut open = Vec::new();
+    for (write, result) in writes.iter().zip(&results) {
+        if result.is_none() && lease.is_none() {
+            open.push(*write);
+        }
+    }
+    let mut written = unique::import(node, table, &open).await.into_iter();
+    let busy = || Err(RequestError::Busy { shard: ShardId::META });
+    results
+        .into_iter()
+        .map(|result| result.or_else(|| written.next()).unwrap_or_else(busy))
+        .collect()
 }
 
 /// Encodes the writes at these positions into one allocation.

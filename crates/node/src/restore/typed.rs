@@ -112,7 +112,8 @@ impl TypedRows {
     /// Returns the indexes in `state` whose columns are restored, under their restored names.
     pub(super) fn indexes(&self, state: &ClusterState, table: &Table) -> Vec<Index> {
         let earlier = state.schema(table.id).map(Arc::as_ref);
-        let renamed = state.rules.indexes(table.id).iter().filter_map(|index| {
+        let declared = state.rules.indexes(table.id).iter().filter(|index| !index.is_implied());
+        let renamed = declared.filter_map(|index| {
             let names = renamed_columns(index, earlier, Some(&self.restored.schema))?;
             let columns = names.iter().map(|name| IndexColumn::of(name, &table.options.columns));
             Some(Index { columns: columns.collect(), ..index.clone() })

@@ -23,6 +23,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::status::Outcomes;
+use super::unique::BUSY;
 use super::{NodeCluster, TableStep};
 
 /// The most coordinators that continue without a client. Any others end with their request, and
@@ -37,7 +38,7 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The coordinators on one node.
 pub(crate) struct Coordinators {
-    cluster: Arc<NodeCluster>,
+    pub(super) cluster: Arc<NodeCluster>,
     activity: Arc<Activity>,
     memory: MemoryPool,
     stop: CancellationToken,
@@ -89,11 +90,15 @@ impl Coordinators {
             timeout: deadline.saturating_duration_since(Instant::now()),
             lock_timeout: None,
         };
-        self.coordinate(transaction, 0).await.map(|edited| Committed { at: edited.at })
+        match self.coordinate(transaction, 0, &[]).await {
+            // The client has no plan to change, and only needs to retry.
+            Err(RequestError::SchemaChanged { .. }) => Err(BUSY),
+            result => result.map(|edited| Committed { at: edited.at }),
+        }
     }
 
     /// Runs a coordinator that needs `extra_bytes` of memory in addition to its steps.
-    pub(super) async fn coordinate(
+    pub(super) async fn attach(
         &self,
         transaction: Transaction,
         extra_bytes: usize,
@@ -143,7 +148,7 @@ impl Coordinators {
     }
 
     /// Accounts for memory that is already in use, so that later requests wait for it.
-    fn charge(&self, bytes: usize) -> Reservation {
+    pub(super) fn charge(&self, bytes: usize) -> Reservation {
         let reservation = Account::new(&self.memory, 0).reservation();
         reservation.set(bytes);
         reservation

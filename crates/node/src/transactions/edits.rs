@@ -57,12 +57,27 @@ impl<'a> Transactions<'a> {
         steps: Vec<TableStep>,
         id: Option<StatementId>,
     ) -> BoxFuture<'a, Result<Edited, RequestError>> {
+        self.edit_with_arbiters(steps, id, &[])
+    }
+
+    /// Like [`Transactions::edit`], for a statement on one table that resolves conflicts in the
+    /// unique constraints with these ids.
+    ///
+    /// # Errors
+    /// [`RequestError::GuardFailed`] instead of a violation if another stored row has such a value,
+    /// or as [`Transactions::edit`].
+    pub fn edit_with_arbiters(
+        self,
+        steps: Vec<TableStep>,
+        id: Option<StatementId>,
+        arbiters: &'a [u32],
+    ) -> BoxFuture<'a, Result<Edited, RequestError>> {
         Box::pin(async move {
             if steps.is_empty() && id.is_none() {
                 return Ok(Edited { at: self.handle.cluster.clock.now(), changed: Vec::new() });
             }
             let mut outcome = self.handle.coordinators.outcomes.begin();
-            outcome.end(self.edit_once(steps, id).await)
+            outcome.end(self.edit_once(steps, id, arbiters).await)
         })
     }
 
@@ -116,6 +131,7 @@ impl<'a> Transactions<'a> {
         self,
         steps: Vec<TableStep>,
         id: Option<StatementId>,
+        arbiters: &[u32],
     ) -> Result<Edited, RequestError> {
         let view = &self.handle.cluster.view;
         let mut last_action = LastAction::default();
@@ -136,10 +152,10 @@ impl<'a> Transactions<'a> {
         let shards = view.placement().shards().take(steps.len()).count();
         let returned_bytes = (returned_rows * RETURNED_ROW_BYTES).min(RETURNED_BYTES_MAX);
         let extra_bytes = action_bytes * shards + returned_bytes;
-        self.handle.coordinators.coordinate(self.statement(steps, id), extra_bytes).await
+        self.handle.coordinators.coordinate(self.statement(steps, id), extra_bytes, arbiters).await
     }
 
-    fn statement(self, steps: Vec<TableStep>, id: Option<StatementId>) -> Transaction {
+    pub(super) fn statement(self, steps: Vec<TableStep>, id: Option<StatementId>) -> Transaction {
         // A stored result has rows, which another user must not get by repeating the request.
         let user = self.caller.user().unwrap_or_default().as_bytes();
         let timeout = context::write_deadline().saturating_duration_since(Instant::now());

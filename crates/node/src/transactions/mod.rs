@@ -13,6 +13,7 @@ mod schedule;
 pub(crate) mod status;
 #[cfg(test)]
 mod tests;
+pub(crate) mod unique;
 mod validation;
 
 use std::collections::BTreeMap;
@@ -72,6 +73,9 @@ pub(crate) trait Caller: Sync {
 
     /// Checks that the client has the permissions for a step.
     fn check_permission(&self, table: &Table, step: &Step) -> Result<(), RequestError>;
+
+    /// Checks that the client may write at least some keys of a table.
+    fn check_writer(&self, table: &str) -> Result<(), RequestError>;
 
     /// Checks a step against the limits of a row and the table's kind.
     fn check_row(&self, table: &Table, step: &Step) -> Result<(), RequestError>;

@@ -1,5 +1,6 @@
 //! Checks a whole transaction before any of it is sent.
 
+use breccia_types::edit::Guard;
 use breccia_types::kv::KvWrite;
 use breccia_types::limits::{TRANSACTION_BYTES_MAX, TRANSACTION_COMMANDS_MAX};
 use breccia_types::redis::Database;
@@ -49,6 +50,9 @@ pub(super) fn check_edits(
         // Edits would not see the effects of other writes.
         if matches!(step, Step::Write(_)) || step.table() != Some(table.to_ref()) {
             return Err(invalid("operation", "a statement can only edit and check its tables"));
+        }
+        if matches!(step, Step::Edit(edit) if matches!(edit.guard, Guard::Holds(_))) {
+            return Err(invalid("guard", "only the node can claim unique values"));
         }
         caller.check_permission(table, step)?;
         check_table(view, table)?;

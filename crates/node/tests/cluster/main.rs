@@ -42,6 +42,7 @@ mod tasks;
 mod transactions;
 mod traps;
 mod typed_catalog;
+mod unique;
 mod watching;
 
 use std::time::Duration;

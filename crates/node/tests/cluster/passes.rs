@@ -68,7 +68,7 @@ fn rename() -> Alteration {
 }
 
 #[track_caller]
-fn running(started: Result<Started, RequestError>) -> PassId {
+pub(crate) fn running(started: Result<Started, RequestError>) -> PassId {
     let Ok(Started::Running(id)) = started else { panic!("{started:?}") };
     id
 }

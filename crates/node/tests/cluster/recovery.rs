@@ -13,6 +13,7 @@ use tempfile::TempDir;
 
 use crate::backups::{back_up, listed, new_key, settings};
 use crate::support::{assert_rows, key, put};
+use crate::unique;
 
 /// A node that is stopped, with the directory that it left.
 struct Stopped {
@@ -296,4 +297,21 @@ async fn a_recovery_names_and_keeps_a_newer_backup_and_locks_the_lost_nodes_out_
     assert!(returned[0].pin_backup(newer, false).await.is_err());
     assert_eq!(listed(&returned[0]).await, [newer, last]);
     shut_down(&returned).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_recovery_verifies_unique_constraints_before_it_accepts_new_values() {
+    let mut cluster = Cluster::start(3).await;
+    let survivor = cluster.nodes[2].clone();
+    let table = unique::create(&survivor).await;
+    unique::put(&survivor, &table, 0, 0).await.expect("writes");
+    cluster.settled(3, 0).await;
+    let lost = stop(&mut cluster, &[1, 0]).await;
+    survivor.recover(confirmed(&lost)).await.expect("recovers");
+    let accepts = async || unique::put(&survivor, &table, 1, 1).await.is_ok();
+    wait_until("the table accepts a new value", accepts).await;
+    let passes = survivor.passes().list().await.expect("lists");
+    assert!(passes.iter().any(|pass| pass.end.is_some() && pass.rows_read == 1), "{passes:?}");
+    unique::assert_duplicate(unique::put(&survivor, &table, 2, 0).await, 2);
+    cluster.shut_down().await;
 }

@@ -13,6 +13,7 @@ use crate::machine::put_dropped;
 use crate::service::{DroppedTables, ReadError, Service, ServiceContext, WriteError};
 use crate::transactions::{Claim, claims_of_write};
 use crate::typed::{Enforcer, rejection};
+use crate::unique::check_direct;
 
 pub mod codec;
 pub mod condition;
@@ -53,6 +54,7 @@ impl Service for KvService {
         {
             return Err(rejection(&violation));
         }
+        check_direct(context.transaction, typed, &command)?;
         match apply(context.transaction, context.dropped, &command)? {
             // A new table may now have the same name, so a retry must not get this reply.
             reply @ KvReply::TableDropped => {

@@ -20,7 +20,7 @@ use crate::service::DroppedTables;
 use crate::typed::RowCodec;
 
 /// The longest key or message in a failure, which the catalog stores.
-const REPORTED_CHARS_MAX: usize = 300;
+pub const REPORTED_CHARS_MAX: usize = 300;
 
 /// A page that is being evaluated.
 struct Evaluation<'p> {
@@ -69,7 +69,9 @@ pub(super) fn apply(
     let schema = schema_rules::installed(transaction, definition.table.id)?.map(|it| it.schema);
     if dropped.contains(definition.table.id) {
         progress.end = Some(PassEnd::TableGone);
-    } else if schema.as_ref().map(|schema| schema.revision) != definition.revision {
+    } else if schema.as_ref().map(|schema| schema.revision) != definition.revision
+        || schema.as_ref().is_some_and(|schema| definition.assigns_unique(schema))
+    {
         progress.end = Some(PassEnd::Interrupted);
     } else {
         let codec = schema.map(RowCodec::new);
@@ -160,6 +162,7 @@ impl<'p> Evaluation<'p> {
                 Err(violation(&Error::internal("the pass needs a typed table"), key))
             }
             (_, None) => Ok(Effect::Delete),
+            (Work::Claim, Some(_)) => Ok(Effect::Keep),
             (Work::Check, Some(codec)) => codec.admit(key, value).map(|_| Effect::Keep),
             // A rewrite cannot be undone, so one unreadable row must not stop it halfway. A table
             // that may have such rows is checked first.

@@ -7,11 +7,12 @@
 //!              2, rewrite
 //!              3, programs | flag [filter] | count, assignment ... | values
 //!              4, computed | source bytes | count, input varint ... | count, target varint ...
+//!              5, claim
 //! ```
 
 use std::time::Duration;
 
-use breccia_schema::{Assignment, Program, Value, put_values, take_values};
+use breccia_schema::{Assignment, Program, Schema, Value, put_values, take_values};
 use breccia_store::StoreError;
 use breccia_types::table::RowKind;
 use breccia_types::wire::{DecodeError, Reader, Writer};
@@ -24,6 +25,7 @@ const CHECK: u8 = 1;
 const REWRITE: u8 = 2;
 const PROGRAMS: u8 = 3;
 const COMPUTED: u8 = 4;
+const CLAIM: u8 = 5;
 
 /// Everything that a shard needs to run a phase, apart from the table's schema.
 #[derive(Debug, Clone, PartialEq)]
@@ -58,6 +60,8 @@ pub enum Work {
     Rewrite,
     /// Updates or deletes the row.
     Edit(BulkEdit),
+    /// Changes no row. The leader claims the entries of a page's unique values before the page.
+    Claim,
 }
 
 /// A non-atomic update or deletion. An edit that assigns no column deletes its rows.
@@ -129,7 +133,7 @@ impl Definition {
     #[must_use]
     pub fn kind(&self) -> PassKind {
         let assigned = match &self.work {
-            Work::Check => return PassKind::Check,
+            Work::Check | Work::Claim => return PassKind::Check,
             Work::Rewrite => return PassKind::Rewrite,
             Work::Edit(BulkEdit::Programs { assignments, .. }) => assignments.len(),
             Work::Edit(BulkEdit::Computed { targets, .. }) => targets.len(),
@@ -142,6 +146,20 @@ impl Definition {
     pub fn needs_schema(&self) -> bool {
         self.kind() != PassKind::Delete
             || matches!(self.work, Work::Edit(BulkEdit::Programs { filter: Some(_), .. }))
+    }
+
+    /// Whether the phase assigns a column of a unique constraint, which only a transaction can do.
+    #[must_use]
+    pub fn assigns_unique(&self, schema: &Schema) -> bool {
+        match &self.work {
+            Work::Edit(BulkEdit::Programs { assignments, .. }) => {
+                assignments.iter().any(|it| schema.is_in_unique(it.column))
+            }
+            Work::Edit(BulkEdit::Computed { targets, .. }) => {
+                targets.iter().any(|column| schema.is_in_unique(*column))
+            }
+            _ => false,
+        }
     }
 
     /// Whether the phase stores rows or versions, so that it must pause while a disk is full.
@@ -166,6 +184,7 @@ impl Definition {
         to.put_option(self.range.to.as_deref(), Writer::put_bytes);
         match &self.work {
             Work::Check => to.put_u8(CHECK),
+            Work::Claim => to.put_u8(CLAIM),
             Work::Rewrite => to.put_u8(REWRITE),
             Work::Edit(BulkEdit::Programs { filter, assignments, arguments }) => {
                 to.put_u8(PROGRAMS);
@@ -196,6 +215,7 @@ impl Definition {
             PassRange { from: from.take_bytes()?, to: from.take_option(Reader::take_bytes)? };
         let work = match from.take_u8()? {
             CHECK => Work::Check,
+            CLAIM => Work::Claim,
             REWRITE => Work::Rewrite,
             PROGRAMS => Work::Edit(BulkEdit::Programs {
                 filter: from.take_option(Program::take)?,

@@ -12,6 +12,7 @@
 //! ```
 
 mod apply;
+mod claims;
 mod definition;
 mod page;
 mod plan;
@@ -26,6 +27,8 @@ use breccia_store::{StoreError, Transaction};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+pub use self::apply::REPORTED_CHARS_MAX;
+pub use self::claims::PageClaims;
 pub use self::definition::{BulkEdit, Definition, PassKind, PassRange, Work};
 pub use self::page::{Page, PassService, SERVICE_ID};
 pub use self::plan::{PassRow, RowEvaluator, RowPage};

@@ -127,8 +127,12 @@ impl Applier<'_, '_> {
         id: Option<RequestId>,
     ) -> Result<Outcome, StoreError> {
         let attempt = decide.attempt;
+        let can_be_declined = |placed: &PlacedStep| {
+            placed.is_edit()
+                || placed.step.table().is_some_and(|it| self.typed.unique_codec(it.id).is_some())
+        };
         let may_have_copies = match &decide.intent {
-            Intent::Commit { steps, .. } => id.is_some() && steps.iter().any(PlacedStep::is_edit),
+            Intent::Commit { steps, .. } => id.is_some() && steps.iter().any(can_be_declined),
             _ => false,
         };
         let ended = if may_have_copies { self.ended(&attempt)? } else { None };

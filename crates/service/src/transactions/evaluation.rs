@@ -1,6 +1,8 @@
 //! Turns the edits of a command into plain writes, and checks all its writes against their schemas.
 //! Nothing is stored here, so a failure leaves neither rows nor locks behind.
 
+mod unique;
+
 use std::collections::HashMap;
 
 use breccia_store::{StoreError, StoredRow, Transaction};
@@ -12,9 +14,11 @@ use breccia_types::transaction::Step;
 use breccia_types::{TableId, Violation};
 use bytes::Bytes;
 
+use self::unique::Values;
 use super::{PlacedStep, Reply};
 use crate::edits::{Editor, Effect, LastAction, check_returned};
 use crate::typed::{Checked, Enforcer};
+use crate::unique::UNCLAIMED;
 
 /// Each run of an action counts as this fraction of its size. Otherwise, a long list of arguments
 /// that is searched for each row could stall the shard.
@@ -41,6 +45,9 @@ pub(super) fn evaluate(
         };
         return Ok(Err(reply));
     }
+    if evaluation.unique.values().any(Values::lacks_claim) {
+        return Ok(Err(Reply::RowChanged { index: UNCLAIMED }));
+    }
     Ok(Ok(evaluation.changed))
 }
 
@@ -51,13 +58,15 @@ struct Evaluation {
     editor: Editor,
     /// The rows as earlier edits have left them.
     edited: HashMap<RowId, Option<StoredRow>>,
+    /// The rows whose unique values may have changed.
+    unique: HashMap<RowId, Values>,
     changed: Vec<Changed>,
     /// The size of the rows that were parsed or written, which the coordinator cannot know.
     bytes: usize,
     returned_bytes: usize,
 }
 
-#[derive(PartialEq, Eq, Hash)]
+#[derive(Clone, PartialEq, Eq, Hash)]
 struct RowId {
     table: TableId,
     key: Bytes,
@@ -89,6 +98,7 @@ impl Evaluation {
             // Writes to untyped tables do not count, because older replicas have no such limit.
             Step::Write(write) if write.table().is_some_and(|it| typed.codec(it.id).is_some()) => {
                 typed.admit_write(write)?;
+                self.track_write(transaction, typed, write)?;
                 self.bytes += write.bytes();
             }
             _ => {}
@@ -121,6 +131,11 @@ impl Evaluation {
         if matches!(&edit.guard, Guard::Value(expected) if *expected != old) {
             return Err(Stop::Guard);
         }
+        if matches!(edit.guard, Guard::Holds(_) | Guard::Lacks(_) | Guard::Tag(_)) {
+            self.guard_unique(transaction, typed, edit, old.as_deref())?;
+            return Ok(Step::Check { table, key: id.key, expected: None });
+        }
+        let has_uniques = codec.as_ref().is_some_and(|codec| codec.schema().has_uniques());
         let effect = self.editor.edit(codec, edit, old.as_deref())?;
         typed.charge(table.id, &edit.key)?;
         let changes = effect != Effect::Unchanged;
@@ -134,6 +149,9 @@ impl Evaluation {
             Effect::Put(value) => Some(value),
             Effect::Delete => None,
         };
+        if has_uniques {
+            self.track_edit(typed, edit, old.as_deref(), new.as_deref());
+        }
         self.report(typed, index, edit, old, new.as_ref())?;
         if self.has_several_steps {
             let expires_at = transaction.resolve(expiry);

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use breccia_schema::{
     Assignment, Change, Error, Inputs, KeyCodec, Program, Result, Retyping, Rewrite, RowEncoder,
-    Schema, SqlState, Value, violation,
+    Schema, SqlState, Unique, UniqueValue, Value, violation,
 };
 use breccia_types::Violation;
 use breccia_types::limits::VALUE_BYTES_MAX;
@@ -139,6 +139,25 @@ impl RowCodec {
         Ok(self.admit(key, updated.as_bytes())?.unwrap_or(updated.into_bytes()))
     }
 
+    /// Returns what a row has in each enforced unique constraint, unless that is null or invalid.
+    pub fn unique_values(&mut self, row: &[u8]) -> Vec<UniqueValue> {
+        let Self { plan, buffers, cost, .. } = self;
+        let mut values = plan.unique_values(&mut plan.schema.uniques.iter(), row, buffers);
+        if let Some(target) = &plan.target {
+            values.extend(target.unique_values(&mut plan.schema.pending_uniques(), row, buffers));
+        }
+        *cost = cost.saturating_add(row.len() * values.len());
+        values
+    }
+
+    /// Returns the unique values that a row has after a write, and did not have before.
+    pub fn gained_values(&mut self, old: Option<&[u8]>, new: &[u8]) -> Vec<UniqueValue> {
+        let had = old.map(|old| self.unique_values(old)).unwrap_or_default();
+        let mut values = self.unique_values(new);
+        values.retain(|value| !had.contains(value));
+        values
+    }
+
     /// Returns the cost of the work since the last call, which is the same on every replica.
     pub(crate) fn take_cost(&mut self) -> usize {
         std::mem::take(&mut self.cost)
@@ -261,6 +280,27 @@ impl Plan {
             Ok(())
         })?;
         Ok(Some(rewritten.into_bytes()))
+    }
+
+    fn unique_values(
+        &self,
+        uniques: &mut dyn Iterator<Item = &Unique>,
+        row: &[u8],
+        buffers: &mut Buffers,
+    ) -> Vec<UniqueValue> {
+        if self.schema.uniques.is_empty() {
+            return Vec::new();
+        }
+        let rewritten = self.rewrite(row, buffers).unwrap_or_default();
+        let Ok(members) = self.scan(rewritten.as_deref().unwrap_or(row), buffers) else {
+            return Vec::new();
+        };
+        let value_in = |unique: &Unique| {
+            unique
+                .value_with(&self.schema, &mut |at, column| column.decode(members.json(at)))
+                .ok()?
+        };
+        uniques.filter_map(value_in).collect()
     }
 
     fn scan<'r>(&'r self, row: &'r [u8], buffers: &'r mut Buffers) -> Result<Members<'r>> {

@@ -3,9 +3,9 @@
 //! They are part of the table rules and not of a table's options, so a client that rewrites the
 //! columns without knowing of indexes cannot drop one.
 
-use breccia_schema::{Change, Rewrite, Schema};
+use breccia_schema::{Change, Rewrite, Schema, Unique};
 use breccia_types::index::IndexError;
-use breccia_types::limits::{INDEXES_MAX, TABLE_INDEXES_MAX};
+use breccia_types::limits::{INDEX_COLUMNS_MAX, INDEXES_MAX, TABLE_INDEXES_MAX};
 use breccia_types::table::{RowKind, staged_name};
 use breccia_types::{ColumnType, Index, IndexColumn, IndexId, Table, TableId, Timestamp};
 
@@ -62,7 +62,7 @@ impl RulesRecord {
 
     /// Checks that a table has room for an index, and none with its name or its columns.
     fn check_room(&self, table: TableId, name: &str, columns: &[String]) -> Result<(), IndexError> {
-        let indexes = self.indexes(table);
+        let indexes = Vec::from_iter(self.indexes(table).iter().filter(|it| !it.is_implied()));
         match indexes.iter().find(|it| it.name == name || it.column_names() == columns) {
             Some(other) => Err(IndexError::Conflict {
                 name: other.name.clone(),
@@ -96,7 +96,7 @@ impl Changing<'_, '_, '_> {
         }
         let is_same =
             |it: &Index| it.column_names() == columns && name.is_none_or(|name| name == it.name);
-        if self.rules.indexes(table.id).iter().any(is_same) {
+        if self.rules.indexes(table.id).iter().filter(|it| !it.is_implied()).any(is_same) {
             return Ok(MetaReply::Done);
         }
         let name = name.map_or_else(|| columns.join(","), str::to_owned);
@@ -122,6 +122,10 @@ impl Changing<'_, '_, '_> {
         let named = indexes.iter().find(|it| it.name == name);
         let found = named.or_else(|| indexes.iter().find(|it| it.column_names().join(",") == name));
         let Some(dropped) = found.cloned() else { return Ok(MetaReply::Done) };
+        if dropped.is_implied() && self.rules.wanted.typed.contains_key(&table.id) {
+            let reason = "the index belongs to a unique constraint; drop that with SQL".to_owned();
+            return Ok(refused(MetaRefusal::Typed { reason }));
+        }
         let staged = self.records.table(&staged_name(&table.name))?;
         for copy in staged.iter().chain([&table]) {
             let mut indexes = self.rules.indexes(copy.id).to_vec();
@@ -129,6 +133,7 @@ impl Changing<'_, '_, '_> {
                 it.name != dropped.name || it.column_names() != dropped.column_names()
             });
             self.rules.set_indexes(copy, indexes, self.now);
+            self.imply_again(copy)?;
         }
         Ok(MetaReply::Table { table })
     }
@@ -151,10 +156,14 @@ impl Changing<'_, '_, '_> {
         let wanted = self.rules.indexes(live.id);
         let mut indexes = self.rules.indexes(copy.id).to_vec();
         indexes.retain(|own| {
-            wanted.iter().any(|it| it.name == own.name && it.column_names() == own.column_names())
+            own.is_implied()
+                || wanted
+                    .iter()
+                    .any(|it| it.name == own.name && it.column_names() == own.column_names())
         });
         self.rules.set_indexes(copy, indexes, self.now);
-        self.stage_indexes(live, copy)
+        self.stage_indexes(live, copy)?;
+        self.imply_again(copy)
     }
 
     /// Adapts the indexes of a table to its new schema. An index is disabled while one of its
@@ -182,6 +191,41 @@ impl Changing<'_, '_, '_> {
         Ok(())
     }
 
+    /// Gives each unique constraint an index for queries, unless one has its columns, and removes
+    /// the implied indexes of former constraints.
+    pub(super) fn imply_indexes(
+        &mut self,
+        table: &Table,
+        schema: Option<&Schema>,
+    ) -> Result<(), MetaError> {
+        let old = self.rules.indexes(table.id).to_vec();
+        let mut indexes = Vec::from_iter(old.iter().filter(|it| !it.is_implied()).cloned());
+        if let Some(schema) = schema {
+            for unique in &schema.uniques {
+                let names = indexed_columns(unique, schema);
+                if names.is_empty() || indexes.iter().any(|it| it.column_names() == names) {
+                    continue;
+                }
+                let mut columns = typed(table, &names);
+                columns.iter_mut().for_each(|column| follow_rewrites(column, schema));
+                let id = match old.iter().find(|index| index.columns == columns) {
+                    Some(index) => index.id,
+                    None => next_id(self.records)?,
+                };
+                let name = format!("{}{}", Index::IMPLIED_PREFIX, unique.name);
+                indexes.push(Index { id, name, columns });
+            }
+        }
+        self.rules.set_indexes(table, indexes, self.now);
+        Ok(())
+    }
+
+    /// Replaces any removed index that has served a unique constraint.
+    fn imply_again(&mut self, table: &Table) -> Result<(), MetaError> {
+        let Some(rule) = self.records.schema_rule(table.id)? else { return Ok(()) };
+        self.imply_indexes(table, Some(&*rule.schema))
+    }
+
     /// Adds an index, unless the table cannot have it.
     fn add_index(
         &mut self,
@@ -190,15 +234,32 @@ impl Changing<'_, '_, '_> {
         columns: &[String],
     ) -> Result<(), MetaError> {
         let is_monoid = table.to_ref().kind == RowKind::Monoid;
-        if is_monoid || self.rules.check_room(table.id, name, columns).is_err() {
+        let is_implied = name.starts_with(Index::IMPLIED_PREFIX);
+        if is_monoid || is_implied || self.rules.check_room(table.id, name, columns).is_err() {
             return Ok(());
         }
-        let id = next_id(self.records)?;
         let mut indexes = self.rules.indexes(table.id).to_vec();
-        indexes.push(Index { id, name: name.to_owned(), columns: typed(table, columns) });
+        if let Some(implied) = indexes.iter_mut().find(|it| it.column_names() == columns) {
+            name.clone_into(&mut implied.name);
+        } else {
+            let id = next_id(self.records)?;
+            indexes.push(Index { id, name: name.to_owned(), columns: typed(table, columns) });
+        }
         self.rules.set_indexes(table, indexes, self.now);
         Ok(())
     }
+}
+
+/// Returns as many columns of a unique constraint as an index can have.
+fn indexed_columns(unique: &Unique, schema: &Schema) -> Vec<String> {
+    let mut names = Vec::new();
+    for column in unique.columns.iter().filter_map(|id| schema.column_with_id(*id)) {
+        if column.mirror_type() != ColumnType::Json && !names.contains(&column.name) {
+            names.push(column.name.clone());
+        }
+    }
+    names.truncate(INDEX_COLUMNS_MAX);
+    names
 }
 
 fn follow_rewrites(indexed: &mut IndexColumn, schema: &Schema) {

@@ -1,0 +1,121 @@
+//! Unique constraints through schema changes, copies and restores, and the removal of entries.
+
+use breccia_node::passes::{BulkEdit, PassEnd, PassId, PassRange};
+use breccia_node::typed::RestoredSchema;
+use breccia_node::{Node, PublishOptions, TableStep};
+use breccia_schema::{Alteration, Modifier, Type};
+use breccia_testkit::phases::{Phased, keys_apart};
+use breccia_types::transaction::Step;
+use breccia_types::{RequestError, Table, TableKind};
+
+use super::{
+    assert_duplicate, create, create_with, fill, holder, in_memory, increment, json, put, schema,
+};
+use crate::passes::{ended, running};
+use crate::support::key;
+
+fn add() -> Alteration {
+    Alteration::AddUnique { name: "u".into(), columns: vec!["n".into()], is_constraint: true }
+}
+
+async fn start(node: &Node, table: &Table, alteration: Alteration) -> PassId {
+    let from = node.schema_of(table.id).expect("is typed");
+    let to = from.alter(&[alteration]).expect("alters");
+    running(node.passes().start_change(table, Some(from.revision), to, None).await)
+}
+
+async fn alter(node: &Node, table: &Table, alteration: Alteration) {
+    assert_eq!(ended(node, start(node, table, alteration).await).await.end, Some(PassEnd::Done));
+}
+
+async fn assert_finds_duplicate(node: &Node, pass: PassId) {
+    assert_eq!(ended(node, pass).await.error().expect("fails").state().to_string(), "23505");
+}
+
+#[tokio::test]
+async fn a_build_finds_a_duplicate_that_was_prepared_earlier_and_covers_concurrent_writes() {
+    let node = in_memory().await;
+    let table = create_with(&node, schema(false), TableKind::Plain).await;
+    fill(&node, &table, 600).await;
+    let [one, other] = keys_apart(&node, &table, "late");
+    let puts = [table.put(one, json(700)), table.put(other.clone(), json(7))];
+    let steps = puts.map(|put| TableStep { table: table.clone(), step: Step::Write(put) });
+    let held = Phased::prepare(&node, steps).await;
+    let decision = held.decide().await;
+    let pass = start(&node, &table, add()).await;
+    held.finish(&decision).await;
+    assert_finds_duplicate(&node, pass).await;
+    node.write(&table, table.put(other.clone(), json(8)), None).await.expect("is allowed again");
+    node.write(&table, table.delete(other), None).await.expect("deletes");
+
+    let moving = async {
+        for row in 0..40 {
+            put(&node, &table, row, 1_000 + row).await.expect("gives its value up");
+            put(&node, &table, 1_000 + row, row).await.expect("takes the value");
+        }
+    };
+    tokio::join!(alter(&node, &table, add()), moving);
+    for n in (0..600).chain(1_000..1_040) {
+        assert!(holder(&node, &table, n).await.is_some(), "{n}");
+    }
+}
+
+#[tokio::test]
+async fn a_constraint_survives_a_conversion_and_no_pass_updates_its_column() {
+    let node = in_memory().await;
+    let table = create(&node).await;
+    fill(&node, &table, 5).await;
+    let edit = BulkEdit::Programs { filter: None, assignments: increment(), arguments: Vec::new() };
+    let started = node.passes().start_edit(&table, Some(1), PassRange::default(), edit, None).await;
+    assert!(matches!(started, Err(RequestError::Violation(it)) if it.state == "0A000"));
+    let retype = Alteration::Retype { name: "n".into(), ty: Type::TEXT, modifier: Modifier::NONE };
+    alter(&node, &table, retype).await;
+    alter(&node, &table, Alteration::RenameColumn { from: "n".into(), to: "m".into() }).await;
+    assert_duplicate(node.write(&table, table.put(key(9), r#"{"m":"3"}"#.into()), None).await, 9);
+    assert!(node.indexes_of(table.id)[0].is_enabled());
+}
+
+#[tokio::test]
+async fn a_constraint_has_exactly_one_index_and_leaves_no_entries_behind() {
+    let node = in_memory().await;
+    let table = create(&node).await;
+    let names = || Vec::from_iter(node.indexes_of(table.id).into_iter().map(|index| index.name));
+    node.indexes().drop("numbers", "n").await.expect_err("belongs to the constraint");
+    node.indexes().create("numbers", &["n".to_owned()], Some("mine")).await.expect("creates");
+    assert_eq!(names(), ["mine"]);
+    node.indexes().drop("numbers", "mine").await.expect("drops");
+    assert_eq!(names(), ["(unique) u"]);
+
+    fill(&node, &table, 20).await;
+    node.write(&table, table.delete(key(0)), None).await.expect("deletes");
+    put(&node, &table, 1, 99).await.expect("writes");
+    assert_eq!(node.transactions().sweep_entries().await, 2);
+    alter(&node, &table, Alteration::DropConstraint { name: "u".into() }).await;
+    assert_eq!(node.transactions().sweep_entries().await, 19);
+    assert_eq!(node.transactions().sweep_entries().await, 0);
+    assert!(names().is_empty());
+}
+
+#[tokio::test]
+async fn a_restored_copy_gets_its_own_entries_and_a_rollback_finds_the_old_ones() {
+    let node = in_memory().await;
+    let live = create(&node).await;
+    put(&node, &live, 0, 50).await.expect("writes");
+    let staged = node.stage_table("numbers", None, false).await.expect("stages");
+    let tables = node.typed_tables();
+    tables.restore_schema("numbers", staged.id, None).await.expect("removes");
+    fill(&node, &staged, 10).await;
+    let restored = RestoredSchema { schema: schema(true), counters: Vec::new() };
+    tables.restore_schema("numbers", staged.id, Some(restored)).await.expect("restores");
+    put(&node, &staged, 20, 3).await.expect_err("is rejected during and after the rebuild");
+    node.publish_table("numbers", PublishOptions::default()).await.expect("publishes");
+    let table = node.table("numbers").await.expect("exists");
+    assert_duplicate(put(&node, &table, 20, 3).await, 20);
+    put(&node, &table, 20, 50).await.expect("writes");
+
+    assert_eq!(node.transactions().sweep_entries().await, 0);
+    node.roll_back_table("numbers", None).await.expect("rolls back");
+    let table = node.table("numbers").await.expect("exists");
+    assert_duplicate(put(&node, &table, 20, 50).await, 20);
+    put(&node, &table, 20, 3).await.expect("writes");
+}
