@@ -2,6 +2,7 @@
 
 mod binary;
 mod fields;
+mod hints;
 mod lines;
 mod reader;
 #[cfg(test)]

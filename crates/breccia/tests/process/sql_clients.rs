@@ -56,6 +56,8 @@ fn the_command_line_writes_only_when_asked_to() {
         assert_eq!(result["rows"], json!([{ "n": 5 }]));
     }
     assert!(write(&[insert, "--params", "[1]"]).err.contains("SQLSTATE 23505"));
+    let keyless = node.run_with(&["import", "t", "-", "--format", "ndjson"], br#"{"zz":1}"#);
+    assert!(keyless.err.contains("line 1: table"), "{keyless:?}");
     assert_eq!(write(&["--non-atomic", "delete from t where n = 5"]).ok(), "DELETE 1\n");
     assert!(node.run(&["sql", "--passes"]).ok().contains("delete"));
 }

@@ -215,7 +215,9 @@ impl GivenOptions {
             .encoding
             .is_some_and(|name| !name.replace(['-', '_'], "").eq_ignore_ascii_case("utf8"))
         {
-            return Err(Error::unsupported("an encoding other than UTF8"));
+            return Err(Error::unsupported("an encoding other than UTF8").with_hint(
+                "To load a file in another encoding, use `breccia import --encoding`.",
+            ));
         }
         let quote = character(self.quote, b'"')?;
         let options = CopyOptions {

@@ -69,6 +69,10 @@ impl Fields {
         Err(malformed(format!("the row has more than {} fields", target.columns.len())))
     }
 
+    pub(super) fn count(&self) -> usize {
+        self.spans.len()
+    }
+
     pub(super) fn get(&self, index: usize) -> Result<Field<'_>> {
         match self.spans.get(index) {
             None => Err(malformed(format!("the row ends after field {index}"))),

@@ -9,7 +9,7 @@ use breccia_types::limits::TRANSACTION_BYTES_MAX;
 
 use super::fields::{Field, Fields};
 use super::lines::LineScanner;
-use super::{binary, malformed};
+use super::{binary, hints, malformed};
 use crate::load::{Batch, InputRow};
 
 const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
@@ -192,7 +192,10 @@ impl Reader {
                 split.map_err(|error| self.at(self.line, None, error))?;
                 if is_header {
                     self.check_header().map_err(|error| self.at(self.line, None, error))?;
-                } else if let Some(values) = self.parse_fields(context)? {
+                } else if let Some(values) = self
+                    .parse_fields(context)
+                    .map_err(|error| hints::explain(error, &self.fields, &self.target))?
+                {
                     return Ok(Some(values));
                 }
             }

@@ -142,6 +142,31 @@ fn text_and_csv_may_be_split_anywhere() {
 }
 
 #[test]
+fn common_mistakes_get_a_hint() {
+    let hint = |options: &str, data: &[u8]| {
+        let mut reader = Reader::new(target(options).unwrap());
+        reader.push(Some(data));
+        reader.push(None);
+        let Err(error) = reader.read(&Context::default()) else { panic!("the data is valid") };
+        error.hint().unwrap_or_default().to_owned()
+    };
+    for [options, data, expected] in [
+        ["", "1,x\n", "(FORMAT csv)"],
+        ["csv", "1;x\n", "DELIMITER ';'"],
+        ["csv", "1\tx\n", "tabs"],
+        ["csv", "A,B\n", "HEADER"],
+        ["csv header", "Title\na,b\n", "lines above"],
+        ["csv", "1,x\n\n", "empty line"],
+    ] {
+        assert!(hint(options, data.as_bytes()).contains(expected), "{data:?}");
+    }
+    assert!(hint("csv", b"1,\xf4\n").contains("--encoding"));
+    assert!(target("(encoding 'latin1')").unwrap_err().hint().unwrap().contains("--encoding"));
+    assert_eq!(hint("csv", b"x,y\n"), "");
+    assert_eq!(hint("csv", b"\"1,x\"\n"), "");
+}
+
+#[test]
 fn binary_data_may_be_split_anywhere() {
     let rows = |rows: &[u8], expected| check("binary", &[HEADER, rows].concat(), expected);
     rows(b"\0\x02\0\0\0\x04\0\0\0\x07\xff\xff\xff\xff\xff\xff", "7:Null");

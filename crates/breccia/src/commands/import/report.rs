@@ -84,7 +84,12 @@ impl Report {
         say_more(self.bad_lines, self.first_bad_lines.len(), "invalid lines");
         for ImportFailure { line, key, code, message: reason, .. } in summary.failures {
             if self.first_refused_rows.len() < SHOWN_MAX {
-                eprintln!("{}: key {}: {reason}", self.names.show(line), payload::show(&key));
+                // A typed table can reject a row before it has a key.
+                if key.is_empty() {
+                    eprintln!("{}: {reason}", self.names.show(line));
+                } else {
+                    eprintln!("{}: key {}: {reason}", self.names.show(line), payload::show(&key));
+                }
             }
             let (key, code) = (Key::of(&key), code.as_str().to_owned());
             let (file, line) = self.names.locate(line);
