@@ -26,6 +26,7 @@ mod etcd;
 mod grpc;
 mod in_process;
 mod keys;
+mod mongodb;
 mod report;
 mod resp;
 mod resp_cluster;

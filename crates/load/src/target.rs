@@ -1,5 +1,5 @@
-//! The target of a benchmark: a Redis protocol server, a node over gRPC, etcd, or a node inside
-//! this process.
+//! The target of a benchmark: a Redis protocol server, a node over gRPC, etcd, MongoDB, or a node
+//! inside this process.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -14,6 +14,7 @@ use crate::etcd::EtcdConnection;
 use crate::exit::{Exit, Failure};
 use crate::grpc::GrpcConnection;
 use crate::in_process::{InProcess, InProcessConnection};
+use crate::mongodb::MongoConnection;
 use crate::resp::RespConnection;
 use crate::resp_cluster::RespClusterConnection;
 use crate::workload::{Operation, OperationKind};
@@ -104,6 +105,8 @@ pub(crate) enum Connection {
     Grpc(GrpcConnection),
     /// To etcd.
     Etcd(EtcdConnection),
+    /// To MongoDB.
+    Mongo(MongoConnection),
     /// To the node in this process.
     InProcess(InProcessConnection),
 }
@@ -147,6 +150,10 @@ impl Connection {
                 let connection = EtcdConnection::connect(addresses.of(number)).await;
                 Ok(Self::Etcd(connection.with_context(unreachable)?))
             }
+            Target::Mongo(addresses) => {
+                let connection = MongoConnection::connect(addresses.of(number)).await;
+                Ok(Self::Mongo(connection.with_context(unreachable)?))
+            }
             Target::InProcess => {
                 let node = node.context("no node was opened in this process")?;
                 Ok(Self::InProcess(node.connect().await?))
@@ -173,6 +180,7 @@ impl Connection {
             }
             Self::Grpc(server) => call(server, batch, done).await,
             Self::Etcd(server) => call(server, batch, done).await,
+            Self::Mongo(connection) => connection.execute(batch, done).await,
             Self::InProcess(server) => call(server, batch, done).await,
         }
     }
@@ -183,6 +191,7 @@ impl Connection {
             Self::Resp(connection) => connection.describe().await.unwrap_or_default(),
             Self::RespCluster(connection) => connection.describe().await.unwrap_or_default(),
             Self::Etcd(_) => "etcd".to_owned(),
+            Self::Mongo(_) => "MongoDB".to_owned(),
             Self::Client(_) | Self::Accounts(_) | Self::Grpc(_) | Self::InProcess(_) => {
                 format!("breccia_version:{}", env!("CARGO_PKG_VERSION"))
             }

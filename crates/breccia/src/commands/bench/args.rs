@@ -24,9 +24,9 @@ pub(crate) struct BenchArgs {
     /// The server to measure: resp://HOST:PORT (Breccia or Redis), grpc://HOST:PORT (one Rust
     /// client that all callers share), grpc+cluster://HOST:PORT (one that sends each request to its
     /// leader), grpc+unary://HOST:PORT (unary calls, as from other languages),
-    /// etcd://HOST:PORT, or inproc for a node in this process. To spread the connections over
-    /// several addresses, separate them with commas. Repeat the option to compare two servers in
-    /// alternating rounds
+    /// etcd://HOST:PORT, mongodb://HOST:PORT (a primary), or inproc for a node in this process. To
+    /// spread the connections over several addresses, separate them with commas. Repeat the option
+    /// to compare two servers in alternating rounds
     #[arg(long, value_name = "TARGET", default_value = "inproc")]
     pub(crate) target: Vec<Target>,
     /// The workload; a to f are those of YCSB
@@ -174,6 +174,8 @@ pub(crate) enum Target {
     GrpcCluster(Addresses),
     /// `etcd://HOST:PORT,...`: etcd's v3 API.
     Etcd(Addresses),
+    /// `mongodb://HOST:PORT`: the primary of a MongoDB replica set.
+    Mongo(Addresses),
     /// `inproc`: a node in this process, without any network.
     InProcess,
 }
@@ -205,6 +207,7 @@ impl fmt::Display for Target {
             Self::GrpcUnary(address) => write!(f, "grpc+unary://{address}"),
             Self::GrpcCluster(address) => write!(f, "grpc+cluster://{address}"),
             Self::Etcd(address) => write!(f, "etcd://{address}"),
+            Self::Mongo(address) => write!(f, "mongodb://{address}"),
             Self::InProcess => f.write_str("inproc"),
         }
     }
@@ -220,7 +223,8 @@ impl FromStr for Target {
         let wrong = || {
             "use resp://HOST:PORT, resp+cluster://HOST:PORT, resp+wait://HOST:PORT, \
              grpc://HOST:PORT, grpc+cluster://HOST:PORT, grpc+unary://HOST:PORT, \
-             etcd://HOST:PORT or inproc; several addresses are separated by commas"
+             etcd://HOST:PORT, mongodb://HOST:PORT or inproc; \
+             several addresses are separated by commas"
                 .to_owned()
         };
         let (protocol, addresses) = text.split_once("://").ok_or_else(wrong)?;
@@ -237,6 +241,7 @@ impl FromStr for Target {
             "grpc+unary" => Ok(Self::GrpcUnary(addresses)),
             "grpc+cluster" => Ok(Self::GrpcCluster(addresses)),
             "etcd" => Ok(Self::Etcd(addresses)),
+            "mongodb" => Ok(Self::Mongo(addresses)),
             _ => Err(wrong()),
         }
     }
@@ -256,6 +261,7 @@ mod tests {
             "grpc+unary://h:1",
             "grpc+cluster://h:1",
             "etcd://h:2",
+            "mongodb://h:3",
             "inproc",
         ] {
             assert_eq!(text.parse::<Target>().expect(text).to_string(), text);
