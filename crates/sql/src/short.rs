@@ -134,8 +134,13 @@ impl ShortPath {
         within: Duration,
     ) -> Option<ShortAnswer> {
         let table = Arc::clone(&statement.table);
+        // The commit checks the schema of buffered rows.
+        let is_buffered = overlay.is_some_and(|overlay| match &route {
+            Route::Keys { keys, .. } => keys.iter().all(|key| overlay.get(table.id, key).is_some()),
+            Route::Index { .. } => false,
+        });
         // Like any query, this one sees all earlier changes of columns, made through any node.
-        if !node.knows_current_tables() {
+        if !is_buffered && !node.knows_current_tables() {
             node.tables().await.ok()?;
         }
         let current = node.settled_table(&table.name)?;

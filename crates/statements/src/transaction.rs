@@ -6,6 +6,7 @@ mod trial;
 mod commit;
 mod log;
 
+mod backfill;
 mod definitions;
 mod publish;
 
@@ -85,8 +86,8 @@ impl Transaction {
         self.buffer.lock().logs.contains_key(&table)
     }
 
-    pub(crate) fn has_deleted(&self, table: TableId) -> bool {
-        self.buffer.lock().logs.get(&table).is_some_and(Log::has_deleted)
+    fn has_deleted(&self) -> bool {
+        self.buffer.lock().logs.values().any(Log::has_deleted)
     }
 
     pub(crate) fn size(&self) -> Size {

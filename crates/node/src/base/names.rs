@@ -52,6 +52,15 @@ impl TableNames {
         self.0.get(name)?.live
     }
 
+    /// Removes and returns the names whose publication discards no rows.
+    #[must_use]
+    pub fn take_additions(&mut self) -> Self {
+        let mut added = self.clone();
+        added.0.retain(|_, binding| binding.live.is_none() || binding.must_be_empty);
+        self.0.retain(|name, _| !added.contains(name));
+        added
+    }
+
     /// Returns the table with this name. A private copy is described under that name, so that
     /// permissions and errors refer to it.
     pub(crate) fn table(&self, view: &ClusterView, name: &str) -> Result<Arc<Table>, RequestError> {

@@ -78,11 +78,38 @@ impl Connection<'_> {
             }
             _ if matches!(statement, Statement::Command { query: None, .. }) => {}
             _ => {
-                self.analyze(&mut prepared, statement, declared).await?;
+                if script.is_light() && self.catalog.is_none() && self.transaction().is_buffered {
+                    Box::pin(self.analyze_unconfirmed(&mut prepared, statement, declared)).await?;
+                } else {
+                    self.analyze(&mut prepared, statement, declared).await?;
+                }
                 prepared.parameter_types = prepared.inner_types()?.to_vec();
             }
         }
         Ok(Arc::new(prepared))
+    }
+
+    /// Plans with the tables that the node knows, and then confirms them only if a prepared
+    /// statement would. Most statements of a transaction thus save a round trip.
+    async fn analyze_unconfirmed(
+        &mut self,
+        prepared: &mut Prepared,
+        statement: Statement,
+        declared: Vec<Option<Type>>,
+    ) -> Result<()> {
+        let known = self.client.database.known_catalog()?;
+        self.catalog = Some(Arc::clone(&known));
+        let result = self.analyze(prepared, statement, declared.clone()).await;
+        self.catalog = None;
+        if result.as_ref().is_err_and(|error| error.state() == SqlState::QUERY_CANCELED)
+            || Arc::ptr_eq(&known, &self.catalog_for(prepared).await?)
+        {
+            return result;
+        }
+        let statement = parse(&prepared.script.text)?.into_iter().nth(prepared.index);
+        let statement =
+            statement.ok_or_else(|| Error::internal("the script lacks the statement"))?;
+        self.analyze(prepared, statement, declared).await
     }
 
     /// Plans the query or the write of a statement, and stores the plan in `prepared`.

@@ -158,7 +158,8 @@ impl Connection<'_> {
         };
         self.check_writable(verb)?;
         let isolation = self.fix_isolation()?;
-        let has_query = prepared.write.as_ref().is_some_and(|write| !write.analyzed.is_by_key());
+        let has_query = verb == "CREATE TABLE AS"
+            || prepared.write.as_ref().is_some_and(|write| !write.analyzed.is_by_key());
         let is_non_atomic = self.settings.values().write.is_non_atomic;
         let transaction = self.transaction();
         let stands_alone = transaction.is_ending() || (is_non_atomic && !transaction.is_explicit());

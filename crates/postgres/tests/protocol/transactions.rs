@@ -14,6 +14,11 @@ async fn a_buffer_is_opened_only_where_it_is_needed_and_has_the_chosen_level() {
         ("Q WRITE", None),
         ("P - WRITE | B - - | E - | H | S", None),
         ("Q begin; table three", None),
+        ("Q create table u as select 1", None),
+        (
+            "Q set default_transaction_isolation = serializable | Q create table u as select 1",
+            Some(Serializable),
+        ),
         ("Q begin; select n from stock for update", Some(ReadCommitted)),
         ("Q begin isolation level repeatable read; WRITE", Some(RepeatableRead)),
         ("Q set default_transaction_isolation = serializable | Q table three", Some(Serializable)),
@@ -99,4 +104,21 @@ async fn prepared_statements_on_written_tables_do_not_confirm_the_catalog() {
     client.exchange(&format!("{}B - b | E - | S", "B - a | E - | ".repeat(1_000))).await;
     assert_eq!(server.node.state().commits, 1_000);
     assert!(!server.node.state().calls.contains(&"catalog"));
+}
+
+#[tokio::test]
+async fn simple_statements_confirm_the_catalog_only_if_the_commit_would_not() {
+    let server = Server::new();
+    let mut client = server.connect().await;
+    client.exchange(&format!("Q begin; {DELETE}")).await;
+    for (sql, confirms) in [
+        (DELETE, false),
+        ("select n from stock where id = 1", false),
+        ("delete from stock", true),
+        ("select missing from stock", true),
+    ] {
+        server.node.state().calls.clear();
+        client.exchange(&format!("Q {sql}")).await;
+        assert_eq!(server.node.state().calls.contains(&"catalog"), confirms, "{sql}");
+    }
 }

@@ -185,11 +185,12 @@ impl Block<'_> {
             transaction.store(table.id).await?;
             return Ok(false);
         }
+        // A rollback could not bring back the old values, and a retry would change them twice.
+        if !transaction.only_fills(table.id, self.request).await? {
+            return Err(needs_commit("altering a table after deleting or overwriting its data"));
+        }
         if !transaction.has_written(table.id) {
             return Ok(false);
-        }
-        if transaction.has_deleted(table.id) {
-            return Err(needs_commit("altering a table after deleting rows from it"));
         }
         if transaction.overlay().is_repeatable() {
             return Err(needs_commit("altering a table after writing it above READ COMMITTED"));

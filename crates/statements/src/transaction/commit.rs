@@ -3,16 +3,18 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use breccia_node::TableStep;
+use breccia_node::route::slot_of;
+use breccia_node::{StatementId, TableStep};
 use breccia_postgres_values::{Error, Result, SqlState};
 use breccia_resources::memory::REQUEST_COPIES;
 use breccia_sql::overlay::Seen;
 use breccia_types::transaction::Step;
-use breccia_types::{RequestError, TableId};
+use breccia_types::{RequestError, RequestId, TableId};
 use futures::future::BoxFuture;
 use tokio::time::timeout;
 
 use super::{Buffer, Transaction, outgrown};
+use crate::errors::definite;
 use crate::{Request, Statements, error_of};
 
 /// How long a failed commit waits for the current tables, which its retry needs.
@@ -63,7 +65,9 @@ impl Transaction {
     }
 
     pub(super) async fn send(&self, steps: Vec<TableStep>) -> Result<()> {
-        let Err(error) = self.node.transactions().edit(steps, None).await else { return Ok(()) };
+        let writes = steps.iter().any(|it| matches!(it.step, Step::Edit(_)));
+        let id = if writes { self.id_for(&steps) } else { None };
+        let Err(error) = self.node.transactions().edit(steps, id).await else { return Ok(()) };
         Err(match error {
             RequestError::GuardFailed { .. } => conflict("a concurrent update"),
             RequestError::TableDropped { .. } | RequestError::SchemaChanged { .. } => {
@@ -72,8 +76,25 @@ impl Transaction {
                 conflict("a concurrent change to a table")
             }
             RequestError::TransactionTooLarge { .. } => outgrown(),
-            error => self.interpret(error_of(error)),
+            error if writes => self.interpret(error_of(error)),
+            error => definite(error),
         })
+    }
+
+    /// Lets a commit within one shard be repeated after a failover. Across shards, the coordinator
+    /// asks the home for its decision, and an id would only cost a prepare.
+    fn id_for(&self, steps: &[TableStep]) -> Option<StatementId> {
+        let placement = self.node.placement();
+        let shard_of = |it: &TableStep| {
+            it.step.key().map(|key| placement.shard_of(slot_of(it.table.options.partition, key)))
+        };
+        let first = steps.first()?;
+        let home = shard_of(first);
+        if steps.iter().any(|it| shard_of(it) != home) {
+            return None;
+        }
+        let id = StatementId::new(RequestId::new(rand::random()), &[]);
+        Some(id.beside(&first.table, first.step.key()?))
     }
 
     /// A duplicate is a conflict if the transaction has acted on the absence of the other row.

@@ -6,7 +6,8 @@ use std::sync::Arc;
 use breccia_node::typed::{BlockTables, CopyPurpose, TableNames};
 use breccia_postgres_dialect::{Catalog, UserTable};
 use breccia_postgres_values::{Error, Result, SqlState};
-use breccia_schema::ColumnId;
+use breccia_resources::memory::Reservation;
+use breccia_schema::{ColumnId, Schema};
 use breccia_sql::Sql;
 use breccia_sql::postgres::user_table;
 use breccia_types::{RequestError, Table, TableId};
@@ -16,6 +17,8 @@ use crate::{Request, Statements};
 
 /// The most names that the views of all savepoints may have together.
 const SAVED_NAMES_MAX: usize = 32_768;
+/// The estimated memory of a name, a relation or a column in a view or a catalog.
+const ITEM_BYTES: usize = 256;
 
 #[derive(Default)]
 pub(super) struct Definitions {
@@ -28,6 +31,8 @@ pub(super) struct Definitions {
     pub(super) copies: BTreeMap<TableId, u64>,
     /// The live tables that were changed at once, with the stamp of the last such change.
     pub(super) changed_at_once: BTreeMap<String, u64>,
+    /// The schemas of live tables before the transaction altered them.
+    pub(super) first_schemas: BTreeMap<TableId, Arc<Schema>>,
     /// The error of an early commit of rows whose outcome is unknown.
     doubt: Option<Error>,
     catalog: Option<CachedCatalog>,
@@ -46,6 +51,8 @@ struct CachedCatalog {
     /// The revision of the cluster state, because `shared` does not change with private copies.
     revision: u64,
     own: Arc<Catalog>,
+    /// Also covers the saved views, which grow only when the catalog changes.
+    _memory: Reservation,
 }
 
 impl Statements {
@@ -81,7 +88,10 @@ impl Transaction {
         let earlier = definitions.catalog.take().map(|cached| cached.own).unwrap_or_default();
         let tables = self.describe(&view, &shared, &earlier);
         let own = if tables == earlier.tables() { earlier } else { Arc::new(Catalog::new(tables)) };
-        definitions.catalog = Some(CachedCatalog { shared, view, revision, own: Arc::clone(&own) });
+        let memory = self.memory.account().reservation();
+        memory.set(ITEM_BYTES * (definitions.saved_weight() + view.catalog_weight(&own)));
+        definitions.catalog =
+            Some(CachedCatalog { shared, view, revision, own: Arc::clone(&own), _memory: memory });
         own
     }
 
@@ -140,7 +150,7 @@ impl Transaction {
     pub(crate) fn set_view(&self, view: View) -> Result<()> {
         self.tick();
         let mut definitions = self.definitions.lock();
-        if definitions.saved.values().map(|it| it.weight()).sum::<usize>() > SAVED_NAMES_MAX {
+        if definitions.saved_weight() > SAVED_NAMES_MAX {
             let message = "the transaction has too many savepoints between definitions of tables";
             return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
         }
@@ -169,6 +179,10 @@ impl Transaction {
 }
 
 impl Definitions {
+    fn saved_weight(&self) -> usize {
+        self.saved.values().map(|view| view.weight()).sum()
+    }
+
     /// Returns a warning for each table that keeps a later change. An error changes nothing.
     pub(super) fn roll_back_to(&mut self, mark: u64) -> Result<Vec<Error>> {
         if let Some(error) = &self.doubt {
@@ -207,6 +221,16 @@ impl View {
             self.dropped_columns.insert(copy.id, columns);
         }
         Ok(copy)
+    }
+
+    /// Each table has a key and often a sequence. The columns of unchanged tables are shared.
+    fn catalog_weight(&self, catalog: &Catalog) -> usize {
+        let weights = catalog.tables().iter().map(|table| {
+            let is_own = self.names.contains(&table.name)
+                || self.dropped_columns.contains_key(&TableId::new(table.id));
+            3 + table.indexes.len() + if is_own { table.columns.len() } else { 0 }
+        });
+        weights.sum()
     }
 
     fn weight(&self) -> usize {

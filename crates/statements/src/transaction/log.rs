@@ -72,7 +72,12 @@ impl Log {
     }
 
     pub(super) fn has_deleted(&self) -> bool {
-        self.entries.iter().any(|entry| entry.row.value.is_none())
+        self.rows().any(|entry| entry.row.stored.is_some() && entry.row.value.is_none())
+    }
+
+    /// Returns the latest entry of each row.
+    pub(super) fn rows(&self) -> impl Iterator<Item = &Entry> {
+        self.positions.values().filter_map(|it| self.entries.get(it.latest))
     }
 
     pub(super) fn latest(&self, key: &[u8]) -> Option<&Entry> {

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use breccia_node::passes::Started;
+use breccia_node::typed::{BlockTables, TableNames};
 use breccia_postgres_values::{Error, Result};
 use breccia_schema::{Alteration, ColumnId, Schema};
 use breccia_types::{Right, Table, TableId};
@@ -121,14 +122,16 @@ impl Statements {
             return Err(conflict(CONFLICT));
         }
         let steps = request.interruptible(transaction.steps(None)).await?;
+        let mut names = TableNames::clone(&view.names);
+        // The deleted rows may have moved into a new table, which a failure would discard.
+        if transaction.has_deleted() && publish(&tables, &names.take_additions()).await? {
+            done.push("the new tables".to_owned());
+        }
         transaction.send(steps).await?;
         if transaction.size().steps > 0 {
             done.push("the writes to existing tables".to_owned());
         }
-        if has_names {
-            if !tables.publish(&view.names).await.map_err(error_of)? {
-                return Err(conflict(CONFLICT));
-            }
+        if publish(&tables, &names).await? {
             done.push("the creation, replacement and removal of tables".to_owned());
         }
         for table in &narrowed {
@@ -153,6 +156,15 @@ impl Statements {
             Started::Outdated => Err(conflict(CONFLICT)),
         }
     }
+}
+
+/// Returns whether there was anything to publish.
+async fn publish(tables: &BlockTables, names: &TableNames) -> Result<bool> {
+    let has_names = names.all().next().is_some();
+    if has_names && !tables.publish(names).await.map_err(error_of)? {
+        return Err(conflict(CONFLICT));
+    }
+    Ok(has_names)
 }
 
 /// Returns the first phase of the schema change that drops these columns.

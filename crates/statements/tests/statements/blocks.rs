@@ -205,8 +205,31 @@ async fn alembic_alters_a_live_table_at_once_but_a_rollback_loses_nothing() {
 #[tokio::test]
 async fn an_error_after_a_lasting_change_is_not_reported_as_definite() {
     let client = client().await;
-    begin(&client, "update t set n = 0\nalter table t add check (n > 0) => error 40003").await;
+    let lines = "insert into t values (3, 0)\nalter table t add check (n > 0) => error 40003";
+    begin(&client, lines).await;
     let block = begin(&client, "alter table t add m int\ncreate table u (n int)").await;
     script(&client, "create table u (n int)").await;
     script(&block, "commit => error 40003").await;
+}
+
+#[tokio::test]
+async fn an_alter_commits_a_backfill_but_never_an_overwritten_value() {
+    let client = client().await;
+    script(&client, "insert into t values (3, null)").await;
+    let lines = "alter table t add m int default 0
+        update t set m = id, n = coalesce(n, 30)
+        alter table t alter n set not null
+        update t set n = 100 * n
+        alter table t rename n to cents => error 0A000";
+    begin(&client, lines).await;
+    script(&client, "select n, m from t order by id => 10|1; 20|2; 30|3").await;
+}
+
+#[tokio::test]
+async fn a_new_table_is_published_before_its_rows_leave_the_old_one() {
+    let client = client().await;
+    let block = begin(&client, "create table archive as select * from t\ndelete from t").await;
+    script(&client, "delete from t where id = 1").await;
+    script(&block, "commit => error 40003").await;
+    script(&client, "select sum(n) from archive => 30\nselect n from t => 20").await;
 }

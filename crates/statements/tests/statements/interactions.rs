@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use breccia_node::Credentials;
+use breccia_postgres_dialect::write::Isolation::ReadCommitted;
 use breccia_postgres_values::Error;
 use breccia_testkit::phases::{Phased, keys_apart, transfer};
 use breccia_testkit::waiting::wait_until;
@@ -179,6 +180,9 @@ async fn definitions_need_manage_and_those_that_copy_rows_need_access_to_them() 
             ["error 42501"; 2],
             "{sql}"
         );
+        for user in [writer, manager] {
+            assert_eq!(user.begin(ReadCommitted).answer(sql).await, "error 42501", "{sql}");
+        }
         script(admin, sql).await;
     }
     for sql in [
@@ -193,6 +197,23 @@ async fn definitions_need_manage_and_those_that_copy_rows_need_access_to_them() 
         "drop table t",
     ] {
         assert_eq!(writer.answer(sql).await, "error 42501", "{sql}");
+        assert_eq!(writer.begin(ReadCommitted).answer(sql).await, "error 42501", "{sql}");
         script(manager, sql).await;
     }
+    script(&owner, "create table t as select 1 as id, 2 as n").await;
+    script(&writer.begin(ReadCommitted), "alter table t drop n => error 42501").await;
+    let manage = Grant::everywhere(Right::Manage);
+    for lines in [
+        "create table v (n int)\ninsert into v values (1) => error 42501",
+        "truncate t",
+        "alter table t drop n",
+        "drop table t",
+    ] {
+        let block = manager.begin(ReadCommitted);
+        script(&block, lines).await;
+        node.set_grant("manager", manage.clone(), false).await.unwrap();
+        assert!(block.run("commit").await.is_err(), "{lines}");
+        node.set_grant("manager", manage.clone(), true).await.unwrap();
+    }
+    script(&owner, "select * from t => 1|2\nselect * from v => error 42P01").await;
 }

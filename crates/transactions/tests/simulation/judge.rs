@@ -12,6 +12,7 @@ use breccia_types::transaction::Committed;
 use breccia_types::{RequestError, Timestamp};
 
 use crate::rows::{Action, Operation, Row, Table};
+use crate::statements::is_unreported;
 
 pub(crate) type Values = BTreeMap<Row, i64>;
 pub(crate) type Report = Result<Committed, RequestError>;
@@ -90,7 +91,11 @@ impl Judge {
         if self.commit_of(order).is_some() {
             self.fail(Property::ExactlyOnce, format!("order {order} committed twice"));
         }
-        let changed = changed_rows(self.values.clone(), &self.orders[order].operations);
+        let changed = if is_unreported(order) {
+            Vec::new()
+        } else {
+            changed_rows(self.values.clone(), &self.orders[order].operations)
+        };
         if !execute(&mut self.values, &self.orders[order].operations) {
             self.fail(Property::Serializability, format!("order {order} has a false guard"));
         }

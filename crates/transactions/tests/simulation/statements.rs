@@ -8,6 +8,7 @@ use breccia_service::schema_rules::SchemaRule;
 use breccia_service::transactions::{Identity, Intent, Request};
 use breccia_transactions::{Transaction, is_unknown};
 use breccia_types::edit::{self, Edit, IfAbsent, IfPresent, Report};
+use breccia_types::transaction::Step;
 use breccia_types::{Partition, RequestError};
 use rand::RngExt;
 use rand::rngs::StdRng;
@@ -48,9 +49,21 @@ pub(crate) fn edit_of(Operation { row, action }: Operation) -> Edit {
     Edit { row: format!(r#"{{"n":{amount}}}"#).into(), ..edit }
 }
 
+/// Whether an order is like the commit of a SQL transaction, whose edits ask for no reports.
+pub(crate) const fn is_unreported(order: usize) -> bool {
+    order % 3 == 2
+}
+
 /// Lets the request id select the home. Some retries of a commit find no rows to change.
 pub(crate) fn plan(world: &World, call: usize, transaction: &mut Transaction) {
     let order = world.judge.calls[call].order;
+    for placed in &mut transaction.steps {
+        if is_unreported(order)
+            && let Step::Edit(edit) = &mut placed.step
+        {
+            Arc::make_mut(&mut edit.action).report = Report::Nothing;
+        }
+    }
     if transaction.request_id.is_some() && transaction.steps[0].is_edit() {
         transaction.home = Some(Stock.row(order % KEYS).slot());
         transaction.identity = Identity::default();
