@@ -170,13 +170,14 @@ impl Execution<'_> {
             return Ok(outcome);
         }
         let mut first_conflict = None;
+        let mut had_duplicate = false;
         let mut backoff = BACKOFF_MIN;
         loop {
             let list = match self.plan().await {
                 Ok(list) => list,
                 Err(error) => return self.confirm(error).boxed().await,
             };
-            if let Some(outcome) = self.commit(list).await? {
+            if let Some(outcome) = self.commit(list, &mut had_duplicate).await? {
                 return Ok(outcome);
             }
             if first_conflict.get_or_insert_with(Instant::now).elapsed() > CONTENTION_TIMEOUT {
@@ -208,12 +209,16 @@ impl Execution<'_> {
     }
 
     /// Returns `None` if a guard has failed.
-    async fn commit(&self, mut list: EditList) -> Result<Option<Outcome>> {
+    async fn commit(
+        &self,
+        mut list: EditList,
+        had_duplicate: &mut bool,
+    ) -> Result<Option<Outcome>> {
         if self.request.cancel.is_cancelled() {
             return Err(canceled());
         }
         if let Some(transaction) = self.request.transaction {
-            return self.buffer(list, transaction).boxed().await;
+            return self.buffer(list, transaction, had_duplicate).boxed().await;
         }
         let steps = list.take_steps(&self.table);
         if steps.is_empty() {

@@ -8,7 +8,7 @@ use breccia_service::transactions::{
     Attempt, Decision, Finish, Intent, Participant, PlacedStep, Prepare, Reply, Request, Verdict,
     with_lock_timeout,
 };
-use breccia_types::edit::{Changed, Report};
+use breccia_types::edit::{Changed, Guard, IfPresent, Report};
 use breccia_types::transaction::Step;
 use breccia_types::{Rejected, RequestError, ShardId, Timestamp};
 use futures::future::join_all;
@@ -82,20 +82,27 @@ impl<'a, 'c, C: Cluster> Phases<'a, 'c, C> {
             Step::Edit(edit) => has_id || edit.action.report != Report::Nothing,
             _ => false,
         });
-        let home_prepares = has_reports || self.coordinator.waits;
+        let home_prepares = has_reports
+            || self.coordinator.waits
+            || transaction.steps.iter().any(rejects_duplicate);
         let steps = if home_prepares { Vec::new() } else { std::mem::take(&mut home.steps) };
         groups.retain(|group| !group.steps.is_empty());
+        let mut failures = Vec::new();
         if self.coordinator.waits {
             // An attempt waits only for slots above those that it holds, so no cycle can form.
             for group in groups {
                 let vote = self.prepare(group).await;
-                self.count(vote)?;
+                match self.count(vote) {
+                    Err(failure) if self.is_duplicate(&failure) => failures.push(failure),
+                    counted => counted?,
+                }
             }
         } else {
             let votes = join_all(groups.into_iter().map(|group| self.prepare(group))).await;
-            let failures = votes.into_iter().filter_map(|vote| self.count(vote).err());
-            failures.min_by_key(precedence).map_or(Ok(()), Err)?;
+            failures.extend(votes.into_iter().filter_map(|vote| self.count(vote).err()));
         }
+        let rank = |failure: &Failure| (self.is_duplicate(failure), precedence(failure));
+        failures.into_iter().min_by_key(rank).map_or(Ok(()), Err)?;
         let participants = std::mem::take(&mut self.participants);
         self.changed.sort_by_key(|changed| changed.index);
         let intent = if has_reports && has_id {
@@ -104,6 +111,13 @@ impl<'a, 'c, C: Cluster> Phases<'a, 'c, C> {
             Intent::Commit { steps, participants }
         };
         self.decide(shard, intent).await
+    }
+
+    /// Whether a row has a unique value that another is forecast to gain. That is an error only if
+    /// no shard reports anything else, because the other row's shard verifies the forecast.
+    fn is_duplicate(&self, failure: &Failure) -> bool {
+        let Failure::Violated { index, .. } = failure else { return false };
+        self.coordinator.transaction.steps.get(*index as usize).is_some_and(rejects_duplicate)
     }
 
     async fn prepare(&self, group: Group) -> Vote {
@@ -206,6 +220,11 @@ impl<C: Cluster> Drop for Phases<'_, '_, C> {
     fn drop(&mut self) {
         self.coordinator.cluster.end(&self.attempt);
     }
+}
+
+fn rejects_duplicate(placed: &PlacedStep) -> bool {
+    let Step::Edit(edit) = &placed.step else { return false };
+    matches!(edit.guard, Guard::Lacks(_)) && edit.action.if_present == IfPresent::Fail
 }
 
 /// Orders the failures of parallel prepares, so that no attempt follows one that cannot succeed.

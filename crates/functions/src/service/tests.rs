@@ -44,18 +44,30 @@ fn a_call_waits_for_the_locks_in_its_table_and_slot() {
 
 #[test]
 fn a_call_that_violates_a_schema_writes_none_of_its_rows() {
-    let module = Bytes::from_static(
-        br#"(module (import "breccia" "put" (func $put (param i32 i32 i32 i32)))
-        (memory (export "memory") 1) (data (i32.const 0) "a/1a/2{}[]")
+    assert_second_row_is_rejected("[     ]");
+}
+
+#[test]
+fn a_call_that_sets_a_unique_value_writes_none_of_its_rows() {
+    assert_second_row_is_rejected(r#"{\"n\":1}"#);
+}
+
+/// `row` is seven bytes, escaped as in a WebAssembly string.
+fn assert_second_row_is_rejected(row: &str) {
+    let module = Bytes::from(format!(
+        r#"(module (import "breccia" "put" (func $put (param i32 i32 i32 i32)))
+        (memory (export "memory") 1) (data (i32.const 0) "a/1a/2{{}}{row}")
         (func (export "breccia_alloc") (param i32) (result i32) (i32.const 64))
         (func (export "breccia_write") (param i32 i32) (result i64)
           (call $put (i32.const 0) (i32.const 3) (i32.const 6) (i32.const 2))
-          (call $put (i32.const 3) (i32.const 3) (i32.const 8) (i32.const 2))
+          (call $put (i32.const 3) (i32.const 3) (i32.const 8) (i32.const 7))
           (i64.const 0)))"#,
-    );
+    ));
     let rules = r#"{"revision":1,"retired":[],"feeds":{},"typed":{"16":1},"schemas":{"16":{
         "name":"t","partition":"before:/","is_versioned":false,
-        "schema":{"revision":1,"columns":[],"checks":[],"key":"generated","last_column_id":0}}}}"#;
+        "schema":{"revision":1,"checks":[],"key":"generated","last_column_id":1,"last_unique_id":1,
+        "columns":[{"id":1,"name":"n","ty":"int8","modifier":-1,"is_not_null":false}],
+        "uniques":[{"id":1,"name":"u","columns":[1],"is_constraint":true}]}}}}"#;
     let rules: TableRules = serde_json::from_str(rules).unwrap();
     let id = TableId::new(16);
     let options = TableOptions { partition: rules.schemas[&id].partition, ..Default::default() };
@@ -64,7 +76,7 @@ fn a_call_that_violates_a_schema_writes_none_of_its_rows() {
     let function = FunctionVersion { name: "f".to_owned(), version: 1, digest, limits };
     let table = Table { id, name: "t".into(), options };
     let call = Call { function, table, keys: vec!["a/1".into()], args: Vec::new() };
-    let mut commands = vec![upgrade::raise_to(Level::TYPED_TABLES), rules.command()];
+    let mut commands = vec![upgrade::raise_to(Level::SQL_TRANSACTIONS), rules.command()];
     for write in [Write::Install { digest, module }, Write::Call(Box::new(call))] {
         commands.push(Command { service: SERVICE_ID, request_id: None, payload: write.encode() });
     }

@@ -116,6 +116,26 @@ pub(super) fn import<'a>(
     })
 }
 
+/// Lets the caller retry the imported rows that a new constraint has rejected on their way, unless a
+/// later write to the same row has been applied.
+pub(super) fn defer_unclaimed(writes: &[&KvWrite], results: &mut [Option<Written>]) {
+    let is_unclaimed = |result: &Option<Written>| match result {
+        Some(Err(RequestError::Violation(violation))) => needs_transaction(violation),
+        _ => false,
+    };
+    if !results.iter().any(is_unclaimed) {
+        return;
+    }
+    let mut overtaken = BTreeSet::new();
+    for (write, result) in writes.iter().zip(results).rev() {
+        if matches!(result, Some(Ok(_))) {
+            overtaken.insert(write.key());
+        } else if is_unclaimed(&*result) && !overtaken.contains(&write.key()) {
+            *result = Some(Err(RequestError::Busy { shard: ShardId::META }));
+        }
+    }
+}
+
 /// Returns the first writes that each have a row of their own, so that no guard depends on another.
 fn next_group<'w>(writes: &'w [&'w KvWrite], limit: usize) -> &'w [&'w KvWrite] {
     let mut keys = BTreeSet::new();

@@ -137,6 +137,7 @@ impl Node {
                     set(&mut results, at, result);
                 }
             }
+            unique::defer_unclaimed(&writes, &mut results);
             let unanswered = || Err(RequestError::Internal { reason: "no reply".into() });
             results.into_iter().map(|result| result.unwrap_or_else(unanswered)).collect()
         })

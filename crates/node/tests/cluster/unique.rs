@@ -16,6 +16,7 @@ use breccia_service::kv::condition::tag_of;
 use breccia_service::transactions::{Attempt, PlacedStep, Prepare, Reply, Request};
 use breccia_service::unique::UNCLAIMED;
 use breccia_testkit::cluster::{Cluster, split_all};
+use breccia_testkit::phases::{Phased, blocked, keys_apart};
 use breccia_types::condition::{Condition, RowPattern};
 use breccia_types::edit::{Action, Edit, IfAbsent, IfPresent};
 use breccia_types::kv::{Expiry, KvReply, KvWrite, Row};
@@ -214,6 +215,33 @@ async fn programs_claim_their_results_and_a_conflict_with_an_arbiter_keeps_the_r
     let first = transactions.edit(steps(2, 6), id).await.expect("commits");
     // A retry with another generated key must not take its first row for a duplicate.
     assert_eq!(transactions.edit(steps(3, 6), id).await, Ok(first));
+}
+
+#[tokio::test]
+async fn a_value_that_a_row_was_only_forecast_to_gain_is_no_duplicate() {
+    let node = in_memory().await;
+    let table = create(&node).await;
+    node.transactions().pause_resolver(true);
+    let step = |step| TableStep { table: Arc::clone(&table), step };
+    let [one, other] = keys_apart(&node, &table, "row");
+    // An attempt that waits visits the shards in a fixed order.
+    for [own, rival] in [[&one, &other], [&other, &one]] {
+        node.write(&table, table.put(rival.clone(), json(1)), None).await.expect("writes");
+        let swap = table.compare_and_set(own.clone(), Some(json(0)), Some(json(1)));
+        let steps = vec![step(Step::Write(swap))];
+        let result = node.transactions().commit(steps.clone(), None).await;
+        assert_eq!(result.err(), Some(RequestError::GuardFailed { index: 0 }));
+
+        let check =
+            Step::Check { table: table.to_ref(), key: rival.clone(), expected: Some(json(1)) };
+        let held =
+            Phased::prepare(&node, [step(check), step(Step::Write(table.delete(own.clone())))])
+                .await;
+        let waiting = blocked([&node], node.transactions().commit(steps, None)).await;
+        held.commit().await;
+        assert_eq!(waiting.await.err(), Some(RequestError::GuardFailed { index: 0 }));
+        node.write(&table, table.delete(rival.clone()), None).await.expect("deletes");
+    }
 }
 
 #[tokio::test]

@@ -1,7 +1,9 @@
 //! Unique constraints: their values, and how they follow schema changes.
 
+use breccia_postgres_values::text;
+
 use super::{phases, schema};
-use crate::{Alteration, Modifier, Schema, Type, UniqueValue};
+use crate::{Alteration, CONTEXT, Modifier, Schema, Type, UniqueValue};
 
 fn add(name: &str, columns: &[&str]) -> Alteration {
     let columns = columns.iter().map(|name| (*name).to_owned()).collect();
@@ -30,6 +32,30 @@ fn constraints_and_their_digests_have_a_stable_format() {
     let digest = 0x6464_a70d_b8fc_cf43_1675_7172_e69a_915a_u128.to_be_bytes();
     assert_eq!(value(&schema, &["7", r#""ab""#]), Some(UniqueValue { constraint: 1, digest }));
     assert_eq!(value(&schema, &["7", "null"]), None);
+}
+
+#[test]
+fn every_kind_of_value_has_a_stable_digest() {
+    for (ty, spelled, start) in [
+        (Type::BOOL, "true", 0x9dcf_97a1),
+        (Type::FLOAT8, "1.5", 0xc90c_49a9),
+        (Type::NUMERIC, "1.50", 0x9b8c_30db),
+        (Type::BPCHAR, "a ", 0xf6e7_c0ad),
+        (Type::BYTEA, "\\x0061", 0x0b74_7ddf),
+        (Type::DATE, "2000-01-03", 0xb01e_0b79),
+        (Type::TIME, "00:00:01", 0x8228_c2a6),
+        (Type::TIMESTAMPTZ, "2000-01-01 00:00:02+00", 0xa8d5_405c),
+        (Type::INTERVAL, "1 mon", 0xa865_ec8b),
+        (Type::UUID, "00000000-0000-0000-0000-000000000007", 0xf96b_e543),
+        (Type::JSONB, "{\"a\":[1.5,true,null]}", 0x3f17_b6ab),
+        (Type::INT4.array(), "{7,NULL}", 0x8353_a5d7),
+    ] {
+        let mut schema = unique(&[Type::INT4]);
+        schema.columns[0].ty = ty;
+        let row = [text::parse(spelled, ty, &CONTEXT).unwrap()];
+        let value = schema.uniques[0].value_of(&schema, &row).unwrap().unwrap();
+        assert_eq!(value.digest[..4], u32::to_be_bytes(start), "{ty}");
+    }
 }
 
 #[test]

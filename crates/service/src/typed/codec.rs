@@ -146,7 +146,7 @@ impl RowCodec {
         if let Some(target) = &plan.target {
             values.extend(target.unique_values(&mut plan.schema.pending_uniques(), row, buffers));
         }
-        *cost = cost.saturating_add(row.len() * values.len());
+        *cost = cost.saturating_add(row.len() * values.len().max(1));
         values
     }
 

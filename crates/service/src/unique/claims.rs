@@ -42,6 +42,15 @@ pub enum Purpose<'a> {
     Build,
 }
 
+/// Two rows that compete for a value.
+#[derive(Debug)]
+pub struct Conflict {
+    /// The claim that cannot be granted.
+    pub claim: Claim,
+    /// The key of the other row that has the value.
+    rival: Bytes,
+}
+
 /// A row that must not have the value of a claim.
 struct Rival<'c> {
     claim: &'c Claim,
@@ -51,14 +60,14 @@ struct Rival<'c> {
 }
 
 /// Appends the steps for claims. `named` has the row that each of their entries names now. Returns
-/// the claims that have a conflict if the guard at a position fails.
+/// the conflicts that only fail a guard, by the position of that guard.
 pub fn append_claims(
     steps: &mut Vec<PlacedStep>,
     tables: &UniqueTables,
     claims: &[Claim],
     named: &[Option<Bytes>],
     purpose: Purpose<'_>,
-) -> BTreeMap<usize, Claim> {
+) -> BTreeMap<usize, Conflict> {
     let is_write = matches!(purpose, Purpose::Write { .. });
     let mut claimants: BTreeMap<EntryId, &Bytes> = BTreeMap::new();
     let mut stores = Vec::with_capacity(claims.len());
@@ -104,7 +113,7 @@ pub fn append_claims(
             edit.action = Arc::clone(&table.rejecting);
             edit.row = claim.key.clone();
         } else {
-            conflicts.insert(steps.len(), claim.clone());
+            conflicts.insert(steps.len(), Conflict { claim: claim.clone(), rival: key.clone() });
         }
         push(steps, table.rows, edit);
     }
@@ -117,6 +126,18 @@ pub fn append_removal(steps: &mut Vec<PlacedStep>, table: &UniqueTable, stale: &
     let delete = Edit::new(ENTRIES.table, stale.entry.key(), Arc::clone(&DELETE));
     push(steps, ENTRIES, Edit { guard: Guard::Value(Some(stale.key.clone())), ..delete });
     push(steps, table.rows, table.guard(&stale.key, Guard::Lacks(stale.entry.value)));
+}
+
+impl Conflict {
+    /// Returns steps that commit only if both rows have the value at the same instant.
+    #[must_use]
+    pub fn proof(&self, table: &UniqueTable) -> Vec<PlacedStep> {
+        let mut steps = Vec::new();
+        for key in [&self.claim.key, &self.rival] {
+            push(&mut steps, table.rows, table.guard(key, Guard::Holds(self.claim.entry.value)));
+        }
+        steps
+    }
 }
 
 impl UniqueTable {

@@ -23,7 +23,7 @@ use breccia_types::table::{RowKind, TableRef, UNIQUE_ENTRIES_TABLE_ID};
 use breccia_types::{Partition, TableId};
 use bytes::Bytes;
 
-pub use self::claims::{Claim, Purpose, append_claims, append_removal};
+pub use self::claims::{Claim, Conflict, Purpose, append_claims, append_removal};
 pub use self::direct::{check_direct, needs_transaction};
 pub use self::forecast::Forecast;
 pub use self::samples::{Sample, next_sample};

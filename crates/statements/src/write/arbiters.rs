@@ -83,11 +83,13 @@ impl Execution<'_> {
         }
     }
 
-    /// Whether another write has taken a value of an arbiter since the planning.
-    pub(super) fn has_lost_race(&self, violation: &Violation) -> bool {
+    /// Whether another write may have taken a value of an arbiter since the planning. Its row can
+    /// show up in another constraint first, so the statement's first duplicate is never final.
+    pub(super) fn has_lost_race(&self, violation: &Violation, had_duplicate: bool) -> bool {
+        let is_tentative = !had_duplicate && !self.arbiters().is_empty();
         let uniques = self.write.table.schema.iter().flat_map(|schema| &schema.uniques);
         uniques
-            .filter(|it| self.arbiters().contains(&it.id))
+            .filter(|it| is_tentative || self.arbiters().contains(&it.id))
             .any(|it| violation.constraint.as_ref() == Some(&it.name))
     }
 

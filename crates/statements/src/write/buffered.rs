@@ -16,6 +16,7 @@ impl Execution<'_> {
         &self,
         mut list: EditList,
         transaction: &Transaction,
+        had_duplicate: &mut bool,
     ) -> Result<Option<Outcome>> {
         let edits = std::mem::take(&mut list.edits);
         if edits.is_empty() {
@@ -34,7 +35,10 @@ impl Execution<'_> {
             }
             Ok(changed) => return self.result(changed, Some(list.returned)).await.map(Some),
             Err(RequestError::GuardFailed { .. }) => return Ok(None),
-            Err(RequestError::Violation(found)) if self.has_lost_race(&found) => return Ok(None),
+            Err(RequestError::Violation(found)) if self.has_lost_race(&found, *had_duplicate) => {
+                *had_duplicate = true;
+                return Ok(None);
+            }
             Err(RequestError::TransactionTooLarge { .. }) => outgrown(),
             Err(error) => definite(error),
         };

@@ -1,5 +1,6 @@
 //! `on conflict` on unique constraints.
 
+use breccia_postgres_dialect::write::Isolation;
 use breccia_types::RequestId;
 use futures::future::join_all;
 
@@ -42,4 +43,30 @@ async fn a_load_with_a_repeated_value_inserts_nothing() {
     let load = "insert into t (s) select i % 50 from generate_series(0, 50) i";
     assert_eq!(client.answer(load).await, "error 23505");
     assert_eq!(client.answer(&load.replace("(0,", "(1,")).await, "INSERT 0 50");
+}
+
+#[tokio::test]
+async fn an_upsert_in_a_block_reports_another_constraint_only_if_its_arbiter_is_free() {
+    let client = Client::new(&node().await);
+    client.run("create table t (a int unique, b int unique)").await.unwrap();
+    for n in 0..10 {
+        let sql = format!("insert into t values ({n}, {n}) on conflict (b) do nothing");
+        let racing = async {
+            while client.begin(Isolation::ReadCommitted).run(&sql).await.unwrap() != "INSERT 0 0" {}
+        };
+        tokio::join!(async { client.run(&sql).await.unwrap() }, racing);
+    }
+    let sql = "insert into t values (0, 10) on conflict (b) do nothing";
+    assert_eq!(client.begin(Isolation::ReadCommitted).answer(sql).await, "error 23505");
+}
+
+#[tokio::test]
+async fn a_row_is_found_by_its_unique_column_through_an_index() {
+    let client = Client::new(&node().await);
+    client.run(CREATE).await.unwrap();
+    let host = client.host().await;
+    let sql = "delete from t where s = 'a'";
+    let write = host.analyze(sql).unwrap();
+    let plan = client.statements.explain(&write, false, client.request(&host, sql)).await.unwrap();
+    assert!(format!("{plan:?}").contains("the index"), "{plan:?}");
 }

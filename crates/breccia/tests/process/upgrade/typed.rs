@@ -2,11 +2,12 @@
 
 use breccia_testkit::process::Node;
 
-/// One statement for each new kind of command: a definition, an edit and a pass.
-const STATEMENTS: [&str; 3] = [
+/// One statement for each new kind of command: a definition, an edit, a pass and a claim.
+const STATEMENTS: [&str; 4] = [
     "create table orders (id serial primary key)",
     "delete from shops where _key = '1'",
     "alter table shops set (typed = true)",
+    "create table members (email text unique)",
 ];
 
 /// Creates the untyped table that the assertions use.
@@ -32,6 +33,9 @@ pub(super) fn assert_accepted(node: &Node, other: &Node) {
     let write = |sql: &str| other.run(&["sql", "--write", sql]).ok();
     assert_eq!(write("insert into orders default values").trim(), "INSERT 0 1");
     assert_eq!(write("update shops set n = n + 1").trim(), "UPDATE 2");
+    let insert = "insert into members values ('a') on conflict do nothing";
+    assert_eq!(write(insert).trim(), "INSERT 0 1");
+    assert_eq!(write(insert).trim(), "INSERT 0 0");
     let said = other.run(&["put", "shops", "2", r#"{"id":2,"n":"high"}"#]);
     assert!(said.err.contains("22P02"), "{said:?}");
 }

@@ -29,21 +29,19 @@ pub(crate) async fn claim_page(
     let by_constraint: Vec<&[Claim]> =
         claims.chunk_by(|a, b| a.entry.value.constraint == b.entry.value.constraint).collect();
     for claims in by_constraint {
-        let reads = Reads { cluster, deadline: Instant::now() + TIMEOUT };
+        let reads = Reads { cluster, deadline: Instant::now() + TIMEOUT, memory: None };
         let named = reads.named(claims).await?;
         let mut steps = Vec::new();
         let conflicts = append_claims(&mut steps, &tables, claims, &named, Purpose::Build);
-        let Claim { entry, key } = match commit_steps(cluster, steps).await {
+        let conflict = match commit_steps(cluster, steps).await {
             Ok(()) => continue,
             Err(RequestError::GuardFailed { index }) => conflicts.get(&index).ok_or(BUSY)?,
             Err(error) => return Err(error),
         };
         // Since the snapshot, the row may have given its value up to the other one.
-        let row = reads.values(table.rows, std::slice::from_ref(key)).await?.pop().flatten();
-        let mut codec = RowCodec::new(Arc::clone(&table.schema));
-        if !row.is_some_and(|row| codec.unique_values(&row).contains(&entry.value)) {
-            return Err(BUSY);
-        }
+        commit_steps(cluster, conflict.proof(&table)).await?;
+        let Claim { entry, key } = &conflict.claim;
+        let codec = RowCodec::new(Arc::clone(&table.schema));
         return Ok(Err(codec.violation(&table.schema.duplicate_value(entry.value), key)));
     }
     Ok(Ok(()))

@@ -12,7 +12,8 @@ use std::time::Duration;
 use breccia_service::transactions::PlacedStep;
 use breccia_service::typed::RowCodec;
 use breccia_service::unique::{
-    Claim, ENTRIES, EntryId, Forecast, Purpose, UNCLAIMED, UniqueTable, UniqueTables, append_claims,
+    Conflict, ENTRIES, EntryId, Forecast, Purpose, UNCLAIMED, UniqueTable, UniqueTables,
+    append_claims,
 };
 use breccia_transactions::Transaction;
 use breccia_types::edit::{Edited, UniqueValue};
@@ -97,7 +98,7 @@ impl Coordinators {
             match self.attach(attempt, extra_bytes + size_of_val(given.as_slice())).await {
                 Err(RequestError::GuardFailed { index }) if index >= given.len() => {
                     is_tentative &= !conflicts.contains_key(&index);
-                    if let Some(claim) = conflicts.get(&index)
+                    if let Some(Conflict { claim, .. }) = conflicts.get(&index)
                         && arbiters.contains(&claim.entry.value.constraint)
                     {
                         let own = given.iter().position(|it| it.step.key() == Some(&claim.key));
@@ -113,22 +114,24 @@ impl Coordinators {
         }
     }
 
-    /// Appends the claims, and returns those whose conflicts the caller handles, by position.
+    /// Appends the claims, and returns the conflicts that the caller handles, by position.
     async fn plan(
         &self,
         steps: &mut Vec<PlacedStep>,
         forecasts: BTreeMap<TableId, Forecast>,
         purpose: Purpose<'_>,
         deadline: Instant,
-    ) -> Result<BTreeMap<usize, Claim>, RequestError> {
-        let reads = Reads { cluster: &self.cluster, deadline };
+    ) -> Result<BTreeMap<usize, Conflict>, RequestError> {
+        let memory = self.charge(0);
+        let reads = Reads { cluster: &self.cluster, deadline, memory: Some(&memory) };
         let mut tables = UniqueTables::new();
         let mut claims = Vec::new();
         for (id, forecast) in forecasts {
             tables.insert(id, forecast.table.clone());
             let stored = reads.values(forecast.table.rows, &forecast.unread).await?;
             let read_bytes: usize = stored.iter().flatten().map(Bytes::len).sum();
-            let _memory = (read_bytes > INLINE_BYTES_MAX).then(|| self.charge(2 * read_bytes));
+            // The forecast also holds the new form of each row.
+            memory.set(memory.bytes() + read_bytes);
             let bytes = forecast.bytes() + read_bytes;
             let found = compute(bytes, move || forecast.claims(stored)).await??;
             if !found.is_empty() {
@@ -168,7 +171,8 @@ impl<'a> Transactions<'a> {
             }
             let cluster = self.handle.cluster.as_ref();
             check_entries(&cluster.view, table.id)?;
-            let reads = Reads { cluster, deadline: context::deadline() };
+            let memory = self.handle.coordinators.charge(0);
+            let reads = Reads { cluster, deadline: context::deadline(), memory: Some(&memory) };
             let entries: Vec<_> =
                 values.iter().map(|&value| EntryId { table: table.id, value }.key()).collect();
             let named = reads.values(ENTRIES, &entries).await?;
@@ -240,7 +244,7 @@ async fn compute<T: Send + 'static>(
 
 fn check_size(steps: &[PlacedStep], more: usize) -> Result<(), RequestError> {
     let commands = steps.len() + more;
-    let bytes = steps.iter().map(|placed| placed.step.bytes()).sum();
+    let bytes: usize = steps.iter().map(|placed| placed.step.bytes()).sum();
     if commands > TRANSACTION_COMMANDS_MAX || bytes > TRANSACTION_BYTES_MAX {
         return Err(RequestError::TransactionTooLarge { commands, bytes });
     }

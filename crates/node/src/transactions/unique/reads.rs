@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use breccia_resources::memory::Reservation;
 use breccia_ring::slot_of;
 use breccia_router::{Consistency, ShardRead};
 use breccia_service::kv;
@@ -35,6 +36,8 @@ type OnRow<'a> = dyn FnMut(usize, Row) -> Result<(), RequestError> + Send + 'a;
 pub(super) struct Reads<'c> {
     pub(super) cluster: &'c NodeCluster,
     pub(super) deadline: Instant,
+    /// Grows with the collected rows. Background work reads a bounded page, and needs none.
+    pub(super) memory: Option<&'c Reservation>,
 }
 
 /// The keys of one request.
@@ -72,6 +75,9 @@ impl Reads<'_> {
             bytes += row.value.len();
             if bytes > RESULT_BYTES_MAX {
                 return Err(RequestError::TransactionTooLarge { commands: keys.len(), bytes });
+            }
+            if let Some(memory) = self.memory {
+                memory.set(memory.bytes() + size_of::<Row>() + row.key.len() + row.value.len());
             }
             if let Some(place) = rows.get_mut(position) {
                 *place = Some(row);

@@ -37,7 +37,9 @@ impl Transactions<'_> {
                 keys.push(write.key().cloned().unwrap_or_default());
             }
         }
-        let reads = Reads { cluster: &self.handle.cluster, deadline: context::write_deadline() };
+        let memory = self.handle.coordinators.charge(0);
+        let deadline = context::write_deadline();
+        let reads = Reads { cluster: &self.handle.cluster, deadline, memory: Some(&memory) };
         let location = self.unique_table(table)?.rows;
         let mut rows = reads.rows(location, &keys).await?.into_iter();
         let mut guarded = Vec::with_capacity(writes.len());

@@ -14,6 +14,7 @@ use bytes::Bytes;
 use super::{Store, temporary};
 use crate::passes::ended;
 use crate::typed_catalog::{definition, next_id, put, rename};
+use crate::unique;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_restore_has_the_schema_of_its_moment_and_continues_with_a_fresh_identity() {
@@ -24,6 +25,8 @@ async fn a_restore_has_the_schema_of_its_moment_and_continues_with_a_fresh_ident
     let table = node.typed_tables().create("t", definition()).await.expect("creates");
     node.indexes().create("t", &["n".to_owned()], None).await.expect("creates");
     put(&node, &table, r#"{"id":5000,"n":7}"#).await.expect("writes");
+    let numbers = unique::create(&node).await;
+    unique::put(&node, &numbers, 0, 7).await.expect("writes");
     store.back_up(std::slice::from_ref(&node)).await;
     assert_eq!(next_id(&node, "t").await, 1);
     let before_rename = node.clock().now();
@@ -57,6 +60,8 @@ async fn a_restore_has_the_schema_of_its_moment_and_continues_with_a_fresh_ident
     store.restore(data.path()).await.expect("restores");
     let node = Node::open(single(data.path())).await.expect("opens");
     assert_eq!(next_id(&node, "t").await, 1_001);
+    unique::assert_duplicate(unique::put(&node, &numbers, 1, 7).await, 1);
+    unique::put(&node, &numbers, 1, 8).await.expect("writes");
     assert!(matches!(put(&node, &table, r#"{"n":1}"#).await, Err(RequestError::Violation(_))));
     node.shutdown().await;
 }

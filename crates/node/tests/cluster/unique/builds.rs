@@ -4,7 +4,7 @@ use breccia_node::passes::{BulkEdit, PassEnd, PassId, PassRange};
 use breccia_node::typed::RestoredSchema;
 use breccia_node::{Node, PublishOptions, TableStep};
 use breccia_schema::{Alteration, Modifier, Type};
-use breccia_testkit::phases::{Phased, keys_apart};
+use breccia_testkit::phases::{Phased, blocked, keys_apart};
 use breccia_types::transaction::Step;
 use breccia_types::{RequestError, Table, TableKind};
 
@@ -58,6 +58,24 @@ async fn a_build_finds_a_duplicate_that_was_prepared_earlier_and_covers_concurre
     for n in (0..600).chain(1_000..1_040) {
         assert!(holder(&node, &table, n).await.is_some(), "{n}");
     }
+}
+
+#[tokio::test]
+async fn an_import_loses_no_row_to_a_constraint_that_is_added_meanwhile() {
+    let node = in_memory().await;
+    let table = create_with(&node, schema(false), TableKind::Plain).await;
+    let [one, other] = keys_apart(&node, &table, "row");
+    node.transactions().pause_resolver(true);
+    let deletes = [one, other.clone()].map(|key| Step::Write(table.delete(key)));
+    let held =
+        Phased::prepare(&node, deletes.map(|step| TableStep { table: table.clone(), step })).await;
+    let importing =
+        blocked([&node], node.write_many(&table, vec![table.put(other, json(1))])).await;
+    start(&node, &table, add()).await;
+    node.table_now("numbers").await.expect("has its new schema in every shard");
+    held.commit().await;
+    let results = importing.await;
+    assert!(matches!(results[..], [Ok(_) | Err(RequestError::Busy { .. })]), "{results:?}");
 }
 
 #[tokio::test]
