@@ -13,7 +13,7 @@ use rand::{RngExt, SeedableRng};
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
-use super::session::{Failure, Interface, Session};
+use super::session::{Failure, IMPATIENCE, Interface, Session, UNIQUE_VIOLATION};
 use super::shared::{Check, DEADLINE, Shared, integer, key};
 use crate::transactions::judge::{self, ABSENT, Access, Event, Outcome, Values};
 
@@ -31,11 +31,7 @@ pub(super) const CHECKS: [Check; 9] =
 
 const CLIENTS: usize = 3;
 const REQUESTS_PER_CLIENT: usize = 8;
-/// The longest time that the first client waits for a write. Its outcomes are therefore often
-/// unknown, even without a fault.
-const IMPATIENCE: Duration = Duration::from_millis(20);
 const CHECK_WITHIN: Duration = Duration::from_secs(60);
-const UNIQUE_VIOLATION: &str = "23505";
 
 /// The table `registers`.
 pub(super) struct Registers {

@@ -1,11 +1,15 @@
-//! Workloads that test SQL writes, passes and schema changes on typed tables.
+//! Workloads that test SQL writes and transactions, unique constraints, passes and schema changes.
 
 mod bulk;
 mod columns;
 mod histories;
+mod journal;
 mod postgres;
 mod session;
 mod shared;
+mod transfers;
+mod unique;
+mod unique_model;
 mod writers;
 
 use std::sync::Arc;
@@ -18,6 +22,7 @@ use tokio::task::JoinSet;
 use self::bulk::Bulk;
 use self::columns::Columns;
 use self::shared::{Check, Shared};
+use self::transfers::Transfers;
 use self::writers::WRITERS;
 use crate::cluster::Cluster;
 use crate::nemesis::Fault;
@@ -32,6 +37,7 @@ pub(crate) struct Statements {
     shared: Arc<Shared>,
     columns: Arc<Columns>,
     bulk: Arc<Bulk>,
+    transfers: Arc<Transfers>,
     running: JoinSet<()>,
 }
 
@@ -42,9 +48,11 @@ impl Statements {
         let columns = Arc::new(Columns::create(Arc::clone(&shared)).await?);
         let bulk = Arc::new(Bulk::create(Arc::clone(&shared)).await?);
         let registers = histories::Registers::create(Arc::clone(&shared)).await?;
+        let transfers = Arc::new(Transfers::create(Arc::clone(&shared)).await?);
+        let handles = unique::Handles::create(Arc::clone(&shared)).await?;
         let mut seeds = StdRng::seed_from_u64(config.workload.seed ^ 50);
         let mut random = || StdRng::seed_from_u64(seeds.random());
-        let mut started = Self { shared, columns, bulk, running: JoinSet::new() };
+        let mut started = Self { shared, columns, bulk, transfers, running: JoinSet::new() };
         for (number, writer) in (0..).zip(WRITERS) {
             started.spawn(writer.run(number, Arc::clone(&started.columns), random()));
         }
@@ -53,6 +61,11 @@ impl Statements {
         started.spawn(Arc::clone(&started.bulk).run_updates(random()));
         started.spawn(Arc::clone(&started.bulk).run_queries(random()));
         started.spawn(registers.run(random()));
+        for style in transfers::STYLES {
+            started.spawn(Arc::clone(&started.transfers).run(style, random()));
+        }
+        started.spawn(Arc::clone(&started.transfers).run_audits(random()));
+        started.spawn(handles.run(random()));
         Ok(started)
     }
 
@@ -95,6 +108,7 @@ impl Statements {
             ended.context("a client of statements failed")?;
         }
         self.columns.audit().await?;
+        self.transfers.audit().await?;
         self.bulk.audit_group().await
     }
 
@@ -122,11 +136,23 @@ impl Statements {
 fn recurring() -> impl Iterator<Item = Check> {
     let others =
         [columns::CHANGES, bulk::PASSES, bulk::UPDATES, bulk::QUERIES, histories::ACCEPTED];
-    WRITERS.into_iter().map(|writer| writer.accepted).chain(others)
+    WRITERS
+        .into_iter()
+        .map(|writer| writer.accepted)
+        .chain(others)
+        .chain(transfers::RECURRING)
+        .chain(unique::RECURRING)
 }
 
 /// The counts that must rise in every run, whatever its faults.
 fn required() -> impl Iterator<Item = Check> {
     let writes = WRITERS.into_iter().flat_map(|writer| [writer.accepted, writer.rejected]);
-    writes.chain(columns::CHECKS).chain(bulk::CHECKS).chain(histories::CHECKS)
+    writes
+        .chain(columns::CHECKS)
+        .chain(bulk::CHECKS)
+        .chain(histories::CHECKS)
+        .chain(transfers::RECURRING)
+        .chain(transfers::OCCASIONAL)
+        .chain(unique::RECURRING)
+        .chain(unique::OCCASIONAL)
 }

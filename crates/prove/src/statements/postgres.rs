@@ -36,10 +36,16 @@ impl Connection {
         connection.add(b"", STARTUP).await?;
         connection.exchange().await?;
         if is_non_atomic {
-            connection.add(b"Q", b"set breccia.non_atomic = on\0").await?;
-            connection.exchange().await?;
+            connection.run_simple("set breccia.non_atomic = on").await?;
         }
         Ok(connection)
+    }
+
+    /// Runs a statement in one round trip, without preparing it.
+    pub(super) async fn run_simple(&mut self, sql: &str) -> Result<Completion, Failure> {
+        let text = format!("{sql}\0");
+        self.add(b"Q", text.as_bytes()).await?;
+        self.exchange().await
     }
 
     pub(super) async fn run(

@@ -9,6 +9,7 @@ use breccia_testkit::faults::POSTGRES_PORT;
 use http_body_util::Full;
 use hyper::Request;
 use rand::rngs::StdRng;
+use rand::seq::SliceRandom;
 use rand::{RngExt, SeedableRng};
 use serde_json::{Value, json};
 use tokio::time::timeout;
@@ -18,12 +19,19 @@ use super::shared::{Shared, integer};
 use crate::clients::HttpConnection;
 
 pub(super) const CHECK_VIOLATION: &str = "23514";
+pub(super) const UNIQUE_VIOLATION: &str = "23505";
 /// The code with which the key-value interfaces report any violation.
 pub(super) const SCHEMA_VIOLATION: &str = "schema-violation";
 const COMPLETION_UNKNOWN: &str = "40003";
 /// The average number of statements on a PostgreSQL connection. Its prepared statements must outlive
 /// schema changes.
 const STATEMENTS_PER_CONNECTION: u32 = 50;
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+/// The longest time that an impatient client waits for a write. Its outcomes are therefore often
+/// unknown, even without a fault.
+pub(super) const IMPATIENCE: Duration = Duration::from_millis(20);
+pub(super) const SERIALIZABLE: &str = "begin isolation level serializable";
+const NO_BLOCK: &str = "no transaction is open";
 
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Interface {
@@ -105,21 +113,89 @@ impl<'a> Session<'a> {
         sql: &str,
         parameters: &[i64],
     ) -> Result<Completion, Failure> {
-        let mut connection = match self.postgres.take() {
-            Some(connection) => connection,
-            None => {
-                let address = SocketAddr::new(self.node()?.ip(), POSTGRES_PORT);
-                let opening = timeout(self.deadline, Connection::open(address, self.is_non_atomic));
-                opening.await.map_err(Failure::rejected)?.map_err(Failure::rejected)?
-            }
-        };
+        let mut connection = self.connection().await?;
         let running = timeout(self.deadline, connection.run(sql, parameters));
         let result = running.await.map_err(Failure::unknown)?;
+        self.release(connection, &result);
+        result
+    }
+
+    /// Opens a transaction with this statement.
+    pub(super) async fn begin(&mut self, sql: &str) -> Result<(), Failure> {
+        let connection = self.connection().await?;
+        self.postgres = Some(connection);
+        self.in_block(sql, &[]).await.map(drop)
+    }
+
+    /// Runs a statement in the open transaction. A failure ends the transaction, and is always
+    /// definite, because no commit has been sent.
+    pub(super) async fn in_block(
+        &mut self,
+        sql: &str,
+        parameters: &[i64],
+    ) -> Result<Completion, Failure> {
+        let mut connection = self.postgres.take().ok_or_else(|| Failure::rejected(NO_BLOCK))?;
+        let running = timeout(self.deadline, connection.run(sql, parameters));
+        let result = running.await.map_err(Failure::rejected)?;
+        if let Err(Failure::Unknown(cause)) = &result {
+            return Err(Failure::rejected(cause));
+        }
+        self.postgres = Some(connection);
+        if result.is_err() {
+            self.roll_back().await;
+        }
+        result
+    }
+
+    pub(super) async fn commit(&mut self) -> Result<(), Failure> {
+        self.end("commit").await
+    }
+
+    pub(super) async fn roll_back(&mut self) {
+        if self.end("rollback").await.is_err() {
+            self.disconnect();
+        }
+    }
+
+    pub(super) fn disconnect(&mut self) {
+        self.postgres = None;
+    }
+
+    async fn end(&mut self, sql: &str) -> Result<(), Failure> {
+        let mut connection = self.postgres.take().ok_or_else(|| Failure::rejected(NO_BLOCK))?;
+        let running = timeout(self.deadline, connection.run_simple(sql));
+        let result = running.await.map_err(Failure::unknown)?;
+        self.release(connection, &result);
+        result.map(drop)
+    }
+
+    /// Takes the open connection, or tries all nodes in random order, as libpq does with several
+    /// hosts and `load_balance_hosts=random`.
+    async fn connection(&mut self) -> Result<Connection, Failure> {
+        if let Some(connection) = self.postgres.take() {
+            return Ok(connection);
+        }
+        let mut hosts: Vec<_> = self.shared.nodes.iter().map(|node| node.http.ip()).collect();
+        hosts.shuffle(&mut self.random);
+        let mut failure = Failure::rejected("there is no node");
+        for host in hosts {
+            let opening =
+                Connection::open(SocketAddr::new(host, POSTGRES_PORT), self.is_non_atomic);
+            failure = match timeout(CONNECT_TIMEOUT, opening).await {
+                Ok(Ok(connection)) => return Ok(connection),
+                Ok(Err(cause)) => Failure::rejected(cause),
+                Err(elapsed) => Failure::rejected(elapsed),
+            };
+        }
+        Err(failure)
+    }
+
+    /// Usually keeps an intact connection for the next request.
+    fn release(&mut self, connection: Connection, result: &Result<Completion, Failure>) {
         let is_intact = !matches!(result, Err(Failure::Unknown(_)));
         if is_intact && !self.random.random_ratio(1, STATEMENTS_PER_CONNECTION) {
             self.postgres = Some(connection);
         }
-        result
     }
 
     pub(super) async fn rest(
@@ -152,6 +228,15 @@ impl<'a> Session<'a> {
         let node = nodes.get(self.random.random_range(0..nodes.len().max(1)));
         node.map(|node| node.http).ok_or_else(|| Failure::rejected("there is no node"))
     }
+}
+
+/// Abandons a request after a random time. Short times are likelier, to interrupt fast builds too.
+pub(super) async fn impatiently<T>(
+    request: impl Future<Output = Result<T, Failure>>,
+    random: &mut StdRng,
+) -> Result<T, Failure> {
+    let wait = IMPATIENCE.mul_f64(random.random::<f64>().powi(3));
+    timeout(wait, request).await.map_err(Failure::unknown)?
 }
 
 impl Failure {

@@ -36,8 +36,10 @@ pub(crate) enum Family {
     Postgres,
     Commits,
     Statements,
+    Blocks,
     Queue,
     Aging,
+    Unique,
     Splits,
 }
 
@@ -57,7 +59,9 @@ impl Family {
             | Self::Feeds
             | Self::Indexes
             | Self::Postgres
-            | Self::Statements => 3,
+            | Self::Statements
+            | Self::Blocks
+            | Self::Unique => 3,
             _ => 12,
         }
     }
@@ -67,12 +71,13 @@ impl Family {
         match self {
             Self::Splits => period / SPLITS_PER_PERIOD,
             // A closed connection keeps its port for a minute, and there are only 28,000.
-            Self::Connections => Duration::from_millis(20),
+            Self::Connections | Self::Blocks => Duration::from_millis(20),
             _ => Duration::ZERO,
         }
     }
 
-    /// Whether writes carry request ids, which a shard stores for longer than a family runs.
+    /// Whether writes leave request ids or markers of transactions, which a shard stores for longer
+    /// than a family runs.
     pub(crate) const fn stores_request_ids(self) -> bool {
         matches!(
             self,
@@ -82,6 +87,8 @@ impl Family {
                 | Self::Publishes
                 | Self::Commits
                 | Self::Statements
+                | Self::Blocks
+                | Self::Unique
         )
     }
 }

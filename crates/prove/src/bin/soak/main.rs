@@ -1,6 +1,7 @@
 //! `breccia-soak`, which finds leaks: resources that keep growing although the data does not.
 
 mod aging;
+mod blocks;
 mod cluster;
 mod commits;
 mod family;
@@ -10,6 +11,7 @@ mod queue;
 mod redis;
 mod session;
 mod statements;
+mod unique;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -27,6 +29,7 @@ use self::aging::Effort;
 use self::cluster::Cluster;
 use self::family::Family;
 use self::growth::{Allowance, Sample, Trend};
+use self::postgres::Postgres;
 use self::session::Session;
 
 const SAMPLES_PER_PERIOD: u32 = 60;
@@ -112,6 +115,11 @@ async fn soak(arguments: &Arguments) -> Result<ExitCode> {
             aging::check(&cluster, AGING).await
         } else if family == Family::Queue {
             queue::check(&cluster, AGING).await
+        } else if family == Family::Unique {
+            // Rows of other families that expire meanwhile would hide leaked entries.
+            drop(cluster);
+            cluster = Cluster::start(&arguments.binary)?;
+            soak_unique(&cluster, period).await
         } else if family == Family::Splits {
             // Both children of a split keep all of their parent's request ids, so the ids that
             // earlier families have left would make the data set grow with every split.
@@ -151,6 +159,7 @@ async fn smoke_test(cluster: &Cluster, families: &[Family]) -> Result<()> {
             queue::check(cluster, Effort { members: 0, measuring: Duration::ZERO }).await?;
             continue;
         }
+        create_tables(cluster, family).await?;
         let mut session = Session::open(cluster, 0).await?;
         let requests = session.step(family, 0).await.context(family)?;
         let problems = cluster.sample(requests)?.exceeded_bounds();
@@ -161,9 +170,32 @@ async fn smoke_test(cluster: &Cluster, families: &[Family]) -> Result<()> {
         if family == Family::Statements {
             statements::check_ended(cluster).await?;
         }
+        drop(session);
+        if family == Family::Blocks {
+            blocks::check_released(cluster).await?;
+        }
         println!("{family}: {requests} requests succeeded");
     }
     Ok(())
+}
+
+async fn create_tables(cluster: &Cluster, family: Family) -> Result<()> {
+    let script = match family {
+        Family::Blocks => blocks::SETUP,
+        Family::Unique => unique::SETUP,
+        _ => return Ok(()),
+    };
+    let mut postgres = Postgres::open_node(cluster, 0).await?;
+    statements::run_script(&mut postgres, script, "").await.map(drop)
+}
+
+async fn soak_unique(cluster: &Cluster, period: Duration) -> Result<Vec<String>> {
+    let before = unique::stored_rows(cluster).await?;
+    let mut problems = soak_family(cluster, Family::Unique, period, &mut Vec::new()).await?;
+    if let Err(error) = unique::check_swept(cluster, before).await {
+        problems.push(format!("{error:#}"));
+    }
+    Ok(problems)
 }
 
 /// Runs a family until its resources level off, and otherwise returns the problems. Appends the
@@ -174,6 +206,7 @@ async fn soak_family(
     period: Duration,
     history: &mut Vec<Sample>,
 ) -> Result<Vec<String>> {
+    create_tables(cluster, family).await?;
     let (load, mut clients) = (Arc::new(Load::default()), JoinSet::new());
     for client in 0..family.clients() {
         let session = Session::open(cluster, client).await?;
@@ -205,6 +238,11 @@ async fn soak_family(
     }
     if family == Family::Statements
         && let Err(error) = statements::check_ended(cluster).await
+    {
+        problems.push(format!("{error:#}"));
+    }
+    if family == Family::Blocks
+        && let Err(error) = blocks::check_released(cluster).await
     {
         problems.push(format!("{error:#}"));
     }

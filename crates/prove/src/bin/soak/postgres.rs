@@ -4,7 +4,7 @@ use anyhow::{Context, Result, ensure};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, BufStream};
 use tokio::net::TcpStream;
 
-use crate::cluster::row;
+use crate::cluster::{Cluster, row};
 
 /// The protocol version 3.0, and the parameters of the session.
 const STARTUP: &str = "\0\x03\0\0user\0soak\0database\0breccia\0\0";
@@ -18,7 +18,16 @@ pub(crate) struct Postgres {
 }
 
 impl Postgres {
-    pub(crate) async fn open(address: &str) -> Result<Self> {
+    pub(crate) async fn open_node(cluster: &Cluster, number: usize) -> Result<Self> {
+        Self::open(cluster.node(number)?.postgres.as_ref().context("no PostgreSQL port")?).await
+    }
+
+    /// Opens a second connection to the same node.
+    pub(crate) async fn open_another(&self) -> Result<Self> {
+        Self::open(&self.address).await
+    }
+
+    async fn open(address: &str) -> Result<Self> {
         let stream = BufStream::new(TcpStream::connect(address).await?);
         let mut connection = Self { address: address.to_owned(), stream };
         connection.add("", STARTUP).await?;
@@ -38,7 +47,7 @@ impl Postgres {
         self.exchange(b'3').await?;
         self.query("rollback", b'C').await?;
         if step.is_multiple_of(ABANDON_EVERY) {
-            Self::open(&self.address).await?.suspend_portal(step).await?;
+            self.open_another().await?.suspend_portal(step).await?;
         }
         Ok(5)
     }
@@ -65,6 +74,12 @@ impl Postgres {
     pub(crate) async fn query(&mut self, sql: &str, expected: u8) -> Result<()> {
         self.add("Q", &format!("{sql}\0")).await?;
         self.exchange(expected).await.with_context(|| sql.to_owned())
+    }
+
+    /// Sends a statement, and closes the connection without waiting for the response.
+    pub(crate) async fn close_during(mut self, sql: &str) -> Result<()> {
+        self.add("Q", &format!("{sql}\0")).await?;
+        Ok(self.stream.flush().await?)
     }
 
     async fn add(&mut self, tag: &str, body: &str) -> Result<()> {

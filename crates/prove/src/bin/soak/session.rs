@@ -20,7 +20,7 @@ use crate::commits;
 use crate::family::Family;
 use crate::postgres::Postgres;
 use crate::redis::{self, pipeline};
-use crate::statements;
+use crate::{blocks, statements, unique};
 
 #[allow(dead_code, unreachable_pub, clippy::all, clippy::restriction, reason = "generated code")]
 mod proto {
@@ -59,7 +59,7 @@ impl Session {
             redis: Connection::open(redis_address).await?,
             subscriber: Connection::open(&cluster.node(number + 1)?.resp).await?,
             http: HttpConnection::open(http_address, REQUEST_TIMEOUT).await?,
-            postgres: Postgres::open(node.postgres.as_ref().context("no PostgreSQL port")?).await?,
+            postgres: Postgres::open_node(cluster, number).await?,
             table: client.table("prices").await?,
             ledger: LedgerClient(client.clone()),
             client,
@@ -95,6 +95,8 @@ impl Session {
             Family::Postgres => self.postgres.step(step).await,
             Family::Commits => commits::step(&self.client, &self.table, step).await,
             Family::Statements => statements::step(&mut self.postgres, &self.client, step).await,
+            Family::Blocks => blocks::step(&mut self.postgres, step).await,
+            Family::Unique => unique::step(&mut self.postgres, step).await,
             Family::Splits => self.split(step).await,
         }
     }

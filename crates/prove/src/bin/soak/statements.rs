@@ -52,8 +52,9 @@ pub(crate) async fn step(postgres: &mut Postgres, client: &Client, step: u64) ->
     Ok(before + UPSERTS + run_script(postgres, AFTER_UPSERTS, &table).await?)
 }
 
-async fn run_script(postgres: &mut Postgres, script: &str, table: &str) -> Result<u64> {
-    let script = script.replace('#', table);
+/// Runs each line with `name` in place of `#`, and returns the number of lines.
+pub(crate) async fn run_script(postgres: &mut Postgres, script: &str, name: &str) -> Result<u64> {
+    let script = script.replace('#', name);
     for line in script.lines() {
         match line.split_once(" => ") {
             Some((sql, state)) => postgres.expect_error(sql, state).await?,
