@@ -263,6 +263,8 @@ async fn one_round(
     let label = format!("{target} round {} of {}", round + 1, args.rounds);
     let bar = progress::spinner(&label);
     let round = u64::try_from(round).unwrap_or(0);
+    // A later run must not repeat the writes of this one: MongoDB skips those that change nothing.
+    let process = u64::from(std::process::id()) << 42;
     let driven = std::mem::take(&mut bench.connections).into_iter().zip(0_u32..).enumerate();
     let driven = driven.map(|(position, (connection, seed))| {
         let generator = Generator {
@@ -270,7 +272,7 @@ async fn one_round(
             chooser: chooser.clone(),
             records: bench.records.clone(),
             values: values.clone(),
-            random: SmallRng::seed_from_u64((round << 32) | u64::from(seed)),
+            random: SmallRng::seed_from_u64(process ^ (round << 32) ^ u64::from(seed)),
             connection: position,
         };
         (connection, generator)
