@@ -27,7 +27,7 @@ from postgres_session import Answer, Error, Request, Result
 from postgres_verdict import Outcome, Verdict, judge_error
 from postgres_writes_blocks import CONTROL, Blocks
 from postgres_writes_statements import Statements
-from postgres_writes_tables import ROW_FAULTS, TABLE, Style, Tables
+from postgres_writes_tables import DATA_FAULT, ROW_FAULTS, TABLE, Style, Tables
 from scale_cluster import Failure
 from sql_tree import NOTHING, Tree, listed, shrink
 
@@ -102,6 +102,7 @@ class Comparison:
         is_rejected = all(it.verdict.outcome is Outcome.REJECTED for it in checks)
         has_failed = is_rejected or isinstance(expected, Error)
         if is_trial:
+            has_failed = has_failed or all(self.fails_early(statement, it) for it in checks)
             self.reference.end_trial(is_nested, keeps=not has_failed)
             checks = [self.tolerate(statement, it) for it in checks]
         if is_nested and has_failed:
@@ -117,7 +118,17 @@ class Comparison:
         faults = {it for it in states if it.startswith(ROW_FAULTS)}
         if len(faults) == 2 and states[0] in self.reference.faults(statement):
             return check._replace(verdict=Verdict(Outcome.TOLERATED, "several-faults"))
+        if self.fails_early(statement, check):
+            return check._replace(verdict=Verdict(Outcome.TOLERATED, "unreached-constant"))
         return check
+
+    def fails_early(self, statement: Tree, check: Check) -> bool:
+        return (
+            check.verdict.outcome is Outcome.DIFFERENT
+            and isinstance(check.found, Error)
+            and check.found.state.startswith(DATA_FAULT)
+            and check.found.state in self.reference.deferred_faults(statement)
+        )
 
     def check(self, statement: Tree) -> Check:
         """Runs a statement, and compares its tables afterward, even if it has failed."""

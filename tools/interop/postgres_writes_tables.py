@@ -15,10 +15,12 @@ from sql_tree import Tree
 
 # This also matches the start of the names of indexes and constraints.
 TABLE = re.compile(r"\bt[123]")
+COLUMN = re.compile(r"\bc\d+")
 BINARY_HEADER = b"PGCOPY\n\xff\r\n\0" + bytes(8)
 BINARY_TRAILER = b"\xff\xff"
 # The classes of the errors that rows cause: cardinality, data and constraints.
 ROW_FAULTS = ("21", "22", "23")
+DATA_FAULT = "22"
 
 
 class Style(NamedTuple):
@@ -92,10 +94,36 @@ class Tables(Session):
         rows = [] if statement.kind == "create" else self.texts("select ctid from t1")
         for setup in ["", *(f"delete from t1 where ctid <> '{row}'" for [row] in rows)]:
             for variant in variants:
-                is_nested = self.begin_trial()
-                if setup:
-                    self.texts(setup)
-                answer = self.run(variant)
-                self.end_trial(is_nested, keeps=False)
-                if isinstance(answer, Error):
-                    yield answer.state
+                if state := self.fault(variant, setup):
+                    yield state
+
+    def deferred_faults(self, statement: Tree) -> Iterator[str]:
+        """Yields the SQLSTATEs of constants that fail in PostgreSQL only if a row reaches them."""
+        probes = [Tree("probe", "select {}", (it,)) for it in statement.walk() if it.children]
+        probes += [
+            Tree("probe", f"insert into t1 ({column}) select {{}}", (value,))
+            for column, value in assigned(statement)
+        ]
+        for probe in probes:
+            state = self.fault(probe)
+            if state and not self.fault(Tree("probe", "{} where false", (probe,))):
+                yield state
+
+    def fault(self, statement: Tree, setup: str = "") -> str | None:
+        """Returns the SQLSTATE of a statement that fails, and changes nothing."""
+        is_nested = self.begin_trial()
+        if setup:
+            self.texts(setup)
+        answer = self.run(statement)
+        self.end_trial(is_nested, keeps=False)
+        return answer.state if isinstance(answer, Error) else None
+
+
+def assigned(statement: Tree) -> Iterator[tuple[str, Tree]]:
+    """Yields each column of a `set` or an `insert … select`, with its value."""
+    for part in statement.walk():
+        if part.kind == "assignment":
+            yield COLUMN.findall(part.text)[0], part.children[0]
+        elif part.form in ("row", "select") and part.children:
+            columns = COLUMN.findall(part.text if part.form == "row" else statement.text)
+            yield from zip(columns, part.children[0].children, strict=False)
