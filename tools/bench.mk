@@ -68,9 +68,10 @@ bench-overhead: build ## Compare the processor time per request with and without
 bench-grpc: build ## Compare the Rust client and unary gRPC calls with the Redis protocol
 	@$(ENV) tools/bench-grpc.sh
 
-bench-cluster: build ## Compare three nodes with a three-node etcd cluster, and with Redis with replicas
-	@tools/setup.sh etcd-server:etcd redis-server:redis-server redis-tools:redis-cli
-	@$(ENV) tools/bench-cluster.sh
+bench-cluster: $(BUILD_UNLESS_GIVEN) ## Compare three nodes with replicated PostgreSQL, MongoDB, etcd and Redis; options: BINARY, ONLY, SMALL=1
+	@tools/setup.sh python3-venv
+	@tools/bench-cluster.sh $(or $(BINARY),$(TARGET)/release/breccia) \
+	  $(if $(ONLY),--only $(ONLY)) $(if $(SMALL),--small)
 
 bench-backup: build ## Compare a backup and a restore of three nodes with cp; option: GIGABYTES (10)
 	@$(ENV) tools/bench-backup.sh

@@ -14,7 +14,7 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from functools import partial
 from pathlib import Path
 from statistics import median
@@ -27,6 +27,7 @@ from indexes_measurements import Figures, expect, ratio
 from node import open_duckdb, timed
 from postgres_bench_clusters import Servers, url_of
 from postgres_bench_run import CONNECTIONS, SMALL, Run, Sizes
+from postgres_bench_tpcb import TPCB
 from postgres_bench_writes import WRITES
 from postgres_server import find_programs, output_of
 from scale import show
@@ -119,11 +120,11 @@ def describe(run: Run) -> Figures:
     }
 
 
-MEASUREMENTS = {"reads": reads, "sums": sums, "describe": describe} | WRITES
+MEASUREMENTS = {"reads": reads, "sums": sums, "describe": describe} | WRITES | TPCB
 
 
-def main() -> int:
-    arguments = parse_arguments()
+def main(about: str, measurements: Mapping[str, Callable[[Run], Figures]], defaults: Sizes) -> int:
+    arguments = parse_arguments(about, list(measurements), defaults)
     signal.signal(signal.SIGTERM, lambda *_: sys.exit("postgres: terminated"))
     # The caller's settings could direct psycopg to another server.
     for variable in [name for name in os.environ if name.startswith("PG")]:
@@ -140,7 +141,7 @@ def main() -> int:
         began = time.monotonic()
         try:
             with Run(arguments, programs) as run:
-                cells = {figure: show(it) for figure, it in MEASUREMENTS[name](run).items()}
+                cells = {figure: show(it) for figure, it in measurements[name](run).items()}
         except (Failure, OSError, psycopg.Error, subprocess.TimeoutExpired) as failure:
             print(f"  FAILED: {failure}")
             cells = {"result": "failed"}
@@ -150,34 +151,35 @@ def main() -> int:
             table.append(f"| {name} | {figure} | {cell} |")
         print(f"  took {time.monotonic() - began:.0f} s", flush=True)
     print("", *table, sep="\n")
-    print(f"\nThe next run reuses the tables in {arguments.data}. Delete it to free the space.")
+    if any(arguments.data.glob("*")):
+        print(f"\nLater runs reuse the tables in {arguments.data}. Delete it to free the space.")
     return int(has_failed)
 
 
-def parse_arguments() -> argparse.Namespace:
-    parser = argparse.ArgumentParser(description=__doc__)
+def parse_arguments(about: str, names: list[str], defaults: Sizes) -> argparse.Namespace:
+    parser = argparse.ArgumentParser(description=about)
     data = Path(tempfile.gettempdir()) / "breccia-bench-postgres"
     parser.add_argument("binary", type=Path)
-    parser.add_argument("--only", default=",".join(MEASUREMENTS), help="default: %(default)s")
+    parser.add_argument("--only", default=",".join(names), help="default: %(default)s")
     parser.add_argument("--data", type=Path, default=data, help="default: %(default)s")
-    parser.add_argument("--port", type=int, default=25_100, help="the first of 15")
+    parser.add_argument("--port", type=int, default=25_100, help="the first of 18")
     parser.add_argument("--small", action="store_true", help="use tiny sizes, to test this script")
-    for name, default in dataclasses.asdict(Sizes()).items():
+    for name, default in dataclasses.asdict(defaults).items():
         flag = f"--{name.replace('_', '-')}"
         parser.add_argument(flag, type=int, metavar="N", help=f"default: {default}")
     arguments = parser.parse_args()
     arguments.only = arguments.only.split(",")
-    for name in set(arguments.only).difference(MEASUREMENTS):
-        parser.error(f"{name} is not one of {', '.join(MEASUREMENTS)}")
+    for name in set(arguments.only).difference(names):
+        parser.error(f"{name} is not one of {', '.join(names)}")
     if not arguments.binary.is_file():
         parser.error(f"there is no binary at {arguments.binary}")
     sizes = {name: getattr(arguments, name) for name in dataclasses.asdict(SMALL)}
     given = {name: size for name, size in sizes.items() if size is not None}
     if any(size < 1 for size in given.values()):
         parser.error("sizes and durations must be positive")
-    arguments.sizes = dataclasses.replace(SMALL if arguments.small else Sizes(), **given)
+    arguments.sizes = dataclasses.replace(SMALL if arguments.small else defaults, **given)
     return arguments
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    sys.exit(main(__doc__, MEASUREMENTS, Sizes()))

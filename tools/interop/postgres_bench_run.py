@@ -22,6 +22,12 @@ class Sizes:
     write_rows: int = 1_000_000
     copy_rows: int = 1_000_000
     large_rows: int = 10_000_000
+    # The branches of TPC-B.
+    scale: int = 20
+    kills: int = 9
+    kill_clients: int = 20
+    # The rows of cluster_bench.py.
+    records: int = 100_000
     memory_mebibytes: int = 2048
     low_memory_mebibytes: int = 256
     # A round includes connecting, and PostgreSQL's new processes start with cold caches.
@@ -37,6 +43,10 @@ SMALL = Sizes(
     write_rows=1_000,
     copy_rows=110_000,
     large_rows=110_000,
+    scale=1,
+    kills=3,
+    kill_clients=4,
+    records=500,
     memory_mebibytes=256,
     seconds=3,
     rounds=1,
