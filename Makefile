@@ -16,7 +16,7 @@ BUILD_UNLESS_GIVEN = $(if $(BINARY),,build)
 # Builds two targets in parallel. make's job server limits their jobs to the number of processors.
 SIDE_BY_SIDE := $(MAKE) --no-print-directory -j$(shell nproc)
 
-.PHONY: help setup build run cluster install package image compose test-examples test-install test-deploy test-spark test format lint soak sanitize prove prove-scale prove-repetitions prove-splits simulate-placement bench example-wallet example-tickets redis-suite redis-py-suite redis-compare redis-libraries moments-compare round-trip sql-compare postgres-clients clean
+.PHONY: help setup build run cluster install package image compose test-examples test-install test-deploy test-spark test format lint soak sanitize prove prove-scale prove-repetitions prove-splits simulate-placement bench example-offers example-wallet example-tickets redis-suite redis-py-suite redis-compare redis-libraries moments-compare round-trip sql-compare postgres-clients sqlalchemy-suite clean
 
 help:
 	@sed -nE 's/^## (.*)/\n\1:/p; s/^([a-z%-]+):.*## /  \1\t/p' Makefile | sed 1d | expand -t 22
@@ -37,6 +37,10 @@ run: start ## Start three nodes in one process with the flights sample, until Ct
 
 cluster: start ## Start three nodes as three processes, until Ctrl-C
 	@exec tools/cluster.sh $(TARGET)/$(PROFILE)/breccia $(DATA)-cluster
+
+example-offers: ## Run a Python application with SQLAlchemy on the nodes of `make run`; option: OFFERS_URL
+	@tools/setup.sh python3-venv
+	@tools/example-offers.sh
 
 example-wallet: build ## Run the wallet of the tutorial on three nodes, with its mock bank
 example-tickets: build ## Run the workflow example on three nodes, with the same bank
@@ -197,9 +201,13 @@ moments-compare: $(BUILD_UNLESS_GIVEN) ## Compare restores to a moment with what
 sql-compare: $(BUILD_UNLESS_GIVEN) ## Compare the results of random statements with PostgreSQL's and DuckDB's; options: REFERENCE, POSTGRES_BIN, QUERIES, STATEMENTS, LOOKUPS, SEED, SKIP
 	@tools/sql-compare.sh
 
-postgres-clients: $(BUILD_UNLESS_GIVEN) ## Compare what psql, drivers and a notebook get from three secured nodes and from PostgreSQL; option: ONLY
+postgres-clients: $(BUILD_UNLESS_GIVEN) ## Compare what psql, drivers, ORMs and a notebook get from three secured nodes and from PostgreSQL; option: ONLY
 	@tools/setup.sh python3-venv nodejs:node npm:npm default-jdk-headless:javac libpostgresql-jdbc-java
 	@tools/postgres-clients.sh $(ONLY)
+
+sqlalchemy-suite: $(BUILD_UNLESS_GIVEN) ## Run SQLAlchemy's compliance suite for dialects, and classify its failures; option: ONLY
+	@tools/setup.sh python3-venv
+	@tools/sqlalchemy-suite.sh $(if $(ONLY),-k '$(ONLY)')
 
 test-spark: build ## Exchange Parquet files with PySpark in both directions
 	@tools/setup.sh python3-venv default-jre-headless:java

@@ -23,8 +23,9 @@ case ${1:-} in
   '') ;;
   lint)
     cd "$here/interop"
-    "$to/bin/ruff" check --quiet --no-cache --config pyproject.toml . ../../examples/{clients,kafka}
-    "$to/bin/ruff" format --quiet --no-cache --check --config pyproject.toml . ../../examples/{clients,kafka}
+    "$to/bin/ruff" check --quiet --no-cache --config pyproject.toml . ../sqlalchemy-suite ../../examples/{clients,kafka}
+    "$to/bin/ruff" format --quiet --no-cache --check --config pyproject.toml . ../sqlalchemy-suite \
+      ../../examples/{clients,kafka}
     "$to/bin/mypy" --no-error-summary --cache-dir "$to/mypy-cache" . ../../examples/{clients,kafka}
     ;;
   spark.py)

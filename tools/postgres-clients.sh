@@ -4,6 +4,7 @@
 #   tools/postgres-clients.sh [NAME...]     default: all, followed by the checks of postgres_drivers.py
 #
 #   psql psycopg asyncpg sqlalchemy pandas adbc node jdbc jupysql
+#   orm alembic to_sql batches knex         these write in transactions
 #
 #   BINARY=path     default: the release build
 #   JDBC_JAR=path   default: Debian's driver
@@ -24,7 +25,7 @@ mkdir -p "$to"
     cp "$from/requirements.txt" "$to/installed.txt"
   fi
   # Node.js looks for packages next to a program, so the programs are copied as well.
-  cp "$from"/{client.mjs,Client.java,package.json} "$to"
+  cp "$from"/{*.mjs,*.java,package.json} "$to"
   if ! cmp -s "$from/package.json" "$to/installed.json"; then
     npm install --prefix "$to" --ignore-scripts --no-audit --no-fund --loglevel=error
     cp "$from/package.json" "$to/installed.json"

@@ -64,7 +64,7 @@ summarize() {
   if has_failed; then exit 1; fi
 }
 
-install_clients() { tools/test-clients.sh && tools/moto.sh && tools/interop.sh; }
+install_clients() { tools/test-clients.sh && tools/moto.sh && tools/interop.sh && tools/example-offers.sh install; }
 install() { phase "install the clients, during the build" install_clients; }
 
 # Prints the package that CRATE names, as `store`, `breccia-store` or `crates/store`.
@@ -136,8 +136,9 @@ report_times() {
 
 lint_scripts() {
   shellcheck --external-sources .ci/run tools/{build,check-reuse,lint,moments-compare,round-trip,sanitize}.sh \
+    tools/{example-offers,sqlalchemy-suite}.sh \
     tools/{postgres-clients,setup,shared-target,test,test-{needs,package,rollouts,tiers,time}}.sh &&
-    tools/console.sh && tools/interop.sh lint && tools/redis-libraries.sh lint
+    tools/console.sh && tools/interop.sh lint && tools/redis-libraries.sh lint && tools/example-offers.sh lint
 }
 
 # These checks use the processor time that the tests leave, without delaying any test.

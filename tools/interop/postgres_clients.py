@@ -15,21 +15,24 @@ from psycopg.types.json import Jsonb
 from postgres_cluster import COLUMNS, NODES, ROWS, USER, secured_cluster
 from postgres_server import reference
 from postgres_transcripts import CLIENTS, Transcript
+from postgres_transcripts_orms import APPLICATIONS, WRITTEN_TABLES
 from postgres_transcripts_writes import WRITERS
 
+PROGRAMS = CLIENTS | APPLICATIONS
 POSTGRES_TYPES = {"integer": "bigint", "json": "jsonb"}
 
 
 def main() -> None:
-    names = sys.argv[1:] or list(CLIENTS)
-    if not set(names) <= set(CLIENTS):
-        sys.exit(f"the clients are: {' '.join(CLIENTS)}")
+    names = sys.argv[1:] or list(PROGRAMS)
+    if not set(names) <= set(PROGRAMS):
+        sys.exit(f"the clients are: {' '.join(PROGRAMS)}")
     # The caller's settings could direct the clients to another server.
     for variable in [it for it in os.environ if it.startswith("PG")]:
         del os.environ[variable]
     with reference() as superuser, secured_cluster() as cluster:
         postgres = load(superuser)
-        cluster.run("grant", USER, "read,write,manage", "stock")
+        for table in WRITTEN_TABLES:
+            cluster.run("grant", USER, "read,write,manage", table)
         results = [
             compare(name, postgres, cluster.url(turn % len(NODES)))
             for turn, name in enumerate(names)
@@ -58,12 +61,12 @@ def load(superuser: str) -> str:
 
 def transcript(name: str, url: str) -> Transcript:
     try:
-        yield from CLIENTS[name](url)
+        yield from PROGRAMS[name](url)
         if name in WRITERS:
             yield from WRITERS[name](url)
     finally:
         with psycopg.connect(url, autocommit=True) as connection:
-            connection.execute("drop table if exists stock")
+            connection.execute(f"drop table if exists {', '.join(WRITTEN_TABLES)}")
 
 
 def compare(name: str, postgres: str, breccia: str) -> bool:

@@ -56,6 +56,15 @@ fn python_drivers_query_three_secured_nodes_and_survive_the_loss_of_one() {
 }
 
 #[test]
+fn the_offers_example_counts_each_price_once_although_its_node_is_killed() {
+    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tools/example-offers.sh");
+    let mut command = Command::new(script);
+    command.arg("test").env("BRECCIA", env!("CARGO_BIN_EXE_breccia"));
+    let ended = command.output().expect("starts");
+    assert!(ended.status.success(), "{}", String::from_utf8_lossy(&ended.stderr));
+}
+
+#[test]
 fn a_node_without_a_certificate_declines_tls_and_stops_despite_a_silent_client() {
     const SSL_REQUEST: [u8; 8] = [0, 0, 0, 8, 4, 210, 22, 47];
     let folder = tempfile::tempdir().expect("a folder");
