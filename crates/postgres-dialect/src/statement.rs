@@ -12,7 +12,7 @@ use std::sync::Arc;
 use breccia_postgres_values::{Error, Result, SqlState, Type};
 
 pub use copy::{CopyFormat, CopyOptions, ForcedColumns};
-pub use copy_from::{CopyColumn, CopyFrom, CopyTarget, InputOptions};
+pub use copy_from::{CopyColumn, CopyEncoding, CopyFrom, CopyTarget, InputOptions};
 pub use cursors::{Declare, Direction, Fetch};
 pub use settings::Assignment;
 pub use transactions::TransactionCommand;

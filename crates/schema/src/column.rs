@@ -117,6 +117,17 @@ impl Column {
         Error::new(SqlState::NOT_NULL_VIOLATION, message).with_column(name)
     }
 
+    /// The error `23502`, for a row that has no member for this column.
+    #[cold]
+    pub fn omission(&self) -> Error {
+        let error = self.null_violation();
+        if self.default.is_none() && self.identity.is_none() {
+            return error;
+        }
+        let message = format!("{}; puts get no defaults, unlike SQL inserts", error.message());
+        Error::new(error.state(), message).with_column(&self.name)
+    }
+
     pub(crate) fn validate(&self) -> Result<()> {
         if !is_storable(self.ty) {
             return Err(Error::unsupported(format_args!("a column of type {}", self.ty)));

@@ -2,11 +2,14 @@
 
 use std::collections::BTreeSet;
 
+use breccia_postgres_values::{quote_identifier, text};
 use serde::{Deserialize, Serialize};
 
 use crate::key::is_key_type;
 use crate::limits::{CHECKS_MAX, COLUMNS_MAX, KEY_COLUMNS_MAX};
-use crate::{Change, Column, ColumnId, Error, Inputs, Program, Result, SqlState, Unique, Value};
+use crate::{
+    CONTEXT, Change, Column, ColumnId, Error, Inputs, Program, Result, SqlState, Unique, Value,
+};
 
 /// The names that queries and exports give to the parts of a stored row.
 const RESERVED_NAMES: [&str; 4] = ["_key", "_value", "_version", "_expires_at"];
@@ -218,9 +221,25 @@ impl Schema {
         self.checks.iter().try_for_each(|check| check.test(key, row, &mut spent))
     }
 
-    /// The error `23505`, for a row whose key exists.
-    pub fn duplicate_key(&self) -> Error {
-        duplicate_in(self.key.name().unwrap_or("_key"))
+    /// The error `23505`, for a row whose key exists. ORMs parse its detail.
+    pub fn duplicate_key(&self, row: &[Value]) -> Error {
+        let error = duplicate_in(self.key.name().unwrap_or("_key"));
+        match self.describe_key(row) {
+            Some(key) => error.with_detail(format!("Key {key} already exists.")),
+            None => error,
+        }
+    }
+
+    fn describe_key(&self, row: &[Value]) -> Option<String> {
+        let mut names = Vec::new();
+        let mut values = Vec::new();
+        for id in self.key.columns() {
+            let column = self.column_with_id(id)?;
+            let value = row.get(self.position_of(id)?)?;
+            names.push(quote_identifier(&column.name));
+            values.push(text::to_string(value, column.ty, &CONTEXT).ok()?);
+        }
+        (!names.is_empty()).then(|| format!("({})=({})", names.join(", "), values.join(", ")))
     }
 }
 

@@ -7,6 +7,8 @@ use crate::{Error, SqlState};
 /// Describes why the row with `key` was rejected.
 #[cold]
 pub fn violation(error: &Error, key: &[u8]) -> Box<Violation> {
+    // Other details can quote a library, whose wording may differ between replicas.
+    let detail = error.detail().filter(|_| error.state() == SqlState::UNIQUE_VIOLATION);
     Box::new(Violation {
         state: error.state().to_string(),
         table: error.table().unwrap_or_default().to_owned(),
@@ -14,14 +16,17 @@ pub fn violation(error: &Error, key: &[u8]) -> Box<Violation> {
         column: error.column().map(str::to_owned),
         constraint: error.constraint().map(str::to_owned),
         message: error.message().to_owned(),
+        detail: detail.map(str::to_owned),
     })
 }
 
 /// Returns the error that a SQL client receives for a violation.
 pub fn error_of(violation: &Violation) -> Error {
-    let Violation { state, table, key, column, constraint, message } = violation;
+    let Violation { state, table, key, column, constraint, message, detail } = violation;
     let mut error = Error::new(SqlState::parse(state).unwrap_or(SqlState::INTERNAL_ERROR), message);
-    if !key.is_empty() {
+    if let Some(detail) = detail {
+        error = error.with_detail(detail);
+    } else if !key.is_empty() {
         error = error.with_detail(format!("The error is in {}.", violation.place()));
     }
     if !table.is_empty() {

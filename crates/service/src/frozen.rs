@@ -21,8 +21,11 @@ const RECORD: &[u8] = b"rules/frozen";
 /// Distinguishes a probe from the other command of its service, which starts with its version.
 const PROBE: u8 = 2;
 
-/// Returns a command that writes nothing, and is rejected as locked unless the table is frozen and
-/// has no pending writes.
+/// The reply to a probe of a table whose rows can still change. A rejection would be retried.
+pub(crate) const UNSETTLED: &[u8] = &[1];
+
+/// Returns a command that writes nothing. Its reply is empty only if the table is frozen and has
+/// no pending writes.
 #[must_use]
 pub fn probe(table: TableId) -> Command {
     let payload = [&[PROBE][..], &table.get().to_be_bytes()].concat();

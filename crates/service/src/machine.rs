@@ -309,8 +309,8 @@ impl ShardMachine {
         if command.service == rules::SERVICE_ID
             && let Some(table) = frozen::probed(&command.payload)
         {
-            let locked = Rejected::Locked { service: command.service };
-            return Ok(locks.is_final(table).then(Bytes::new).ok_or(locked));
+            let reply = if locks.is_final(table) { Bytes::new() } else { frozen::UNSETTLED.into() };
+            return Ok(Ok(reply));
         }
         if command.service == upgrade::SERVICE_ID {
             return raise(transaction, level, command);

@@ -2,6 +2,7 @@
 
 mod found;
 mod hidden;
+mod page;
 mod prepared;
 mod query;
 
@@ -14,7 +15,7 @@ use breccia_node::Node;
 use breccia_service::reduce::{Pause, Reduce, ReduceError, Reductions, Rows, unversioned};
 use breccia_types::limits::REDUCE_STATE_BYTES_MAX;
 use breccia_types::reduce::Misfits;
-use breccia_types::wire::{DecodeError, Reader, Writer};
+use breccia_types::wire::DecodeError;
 use breccia_types::{Level, ReductionId, TableId};
 use bytes::Bytes;
 use datafusion::arrow::array::RecordBatch;
@@ -43,6 +44,7 @@ use crate::sieve::Sieve;
 use crate::{sizes, widths};
 use found::{Found, leading_keys};
 use hidden::HiddenKeys;
+pub(crate) use page::Page;
 use prepared::{Batches, Prepared, Wanted};
 pub(crate) use query::Query;
 
@@ -393,52 +395,6 @@ impl Reduce for Stage {
 
     fn decode_partial(&self, partial: Bytes) -> Result<Bytes, ReduceError> {
         Ok(partial)
-    }
-}
-
-/// Some of the rows of a shard.
-///
-/// ```text
-/// 0 | Arrow IPC stream                  the last ones
-/// 1 | key with its length | the same    those up to this key
-/// 2 | key | cursor | the same           those up to a member of this key's Redis collection
-/// ```
-pub(crate) struct Page {
-    /// An Arrow IPC stream.
-    pub(crate) part: Bytes,
-    /// The position after which the next page begins.
-    pub(crate) after: Option<Pause>,
-}
-
-impl Page {
-    /// The bytes that precede the Arrow IPC stream.
-    fn header(after: Option<&Pause>) -> Vec<u8> {
-        let mut out = Vec::new();
-        let mut to = Writer::new(&mut out);
-        match after {
-            None => to.put_u8(0),
-            Some(Pause { key, cursor }) => {
-                to.put_u8(if cursor.is_some() { 2 } else { 1 });
-                to.put_bytes(key);
-                cursor.iter().for_each(|cursor| to.put_bytes(cursor));
-            }
-        }
-        out
-    }
-
-    pub(crate) fn decode(bytes: Bytes) -> Result<Self, DecodeError> {
-        let mut from = Reader::new(bytes.clone());
-        let after = match from.take_u8()? {
-            0 => None,
-            1 => Some(Pause { key: from.take_bytes()?.into(), cursor: None }),
-            2 => {
-                let key = from.take_bytes()?.into();
-                Some(Pause { key, cursor: Some(from.take_bytes()?.into()) })
-            }
-            tag => return Err(from.unknown("page", tag)),
-        };
-        let part = bytes.slice(from.position()..);
-        Ok(Self { part, after })
     }
 }
 

@@ -22,6 +22,9 @@ pub struct Violation {
     pub constraint: Option<String>,
     /// The problem.
     pub message: String,
+    /// PostgreSQL's detail for a duplicate key. It reveals no more than `key` does.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub detail: Option<String>,
 }
 
 impl Violation {
@@ -44,6 +47,7 @@ impl Violation {
             to.put_option(name.as_deref().map(str::as_bytes), Writer::put_bytes);
         }
         to.put_bytes(self.message.as_bytes());
+        to.put_option(self.detail.as_deref().map(str::as_bytes), Writer::put_bytes);
     }
 
     /// Reads what [`Violation::put`] wrote.
@@ -58,6 +62,7 @@ impl Violation {
             column: from.take_option(Reader::take_text)?,
             constraint: from.take_option(Reader::take_text)?,
             message: from.take_text()?,
+            detail: from.take_option(Reader::take_text)?,
         })
     }
 }

@@ -217,7 +217,8 @@ fn markers_folders_jobs_and_lake_tables_in_s3_are_treated_as_on_a_disk() {
     for (key, rows) in [("o/day=1/part-0.csv", 1), ("o/", 2), ("o", 2), ("o/*/*.csv", 2)] {
         let said = replace(key);
         assert!(!said.err.contains("skipped"), "{said:?}");
-        assert!(said.ok().contains(&format!("imported {rows} rows")), "{key}");
+        let unit = if rows == 1 { "row" } else { "rows" };
+        assert!(said.ok().contains(&format!("imported {rows} {unit} ")), "{key}");
     }
     create("o/day=1/_temporary/0/part-1.csv", "id,n\n");
     for key in ["o", "o/*/*.csv", "o/day=1/part-0.csv"] {

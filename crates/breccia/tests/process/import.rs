@@ -583,7 +583,7 @@ fn a_total_without_a_gap_is_left_out_if_it_is_one_and_lines_can_be_skipped_by_nu
     assert!(said.contains("3 rows"), "a gap that all have tells no total: {said}");
     let text = "name,of,all\nname,price\nTea,2.5\n";
     let said = import(&node, "u", text, &["--key", "{name}", "--skip-lines", "1"]).ok();
-    assert!(said.contains("1 rows"), "{said}");
+    assert!(said.contains("imported 1 row into"), "{said}");
     let said = import(&node, "u", "Report, 2026\nno,name,price\n1,Tea,2\n", &["--key", "{id}"]);
     assert!(said.code == 4 && said.err.contains("use --skip-lines N"), "{said:?}");
 }

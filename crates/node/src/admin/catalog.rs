@@ -104,10 +104,8 @@ impl Catalog for NodeCatalog {
     ) -> BoxFuture<'_, Result<Option<ShardId>, RequestError>> {
         Box::pin(async move {
             for (shard, outcomes) in self.node.command_everywhere(&frozen::probe(table)).await {
-                match outcomes.and_then(|outcomes| applied(shard, outcomes.into_iter().next())) {
-                    Ok(_) => {}
-                    Err(RequestError::LockTimeout { .. }) => return Ok(Some(shard)),
-                    Err(error) => return Err(error),
+                if !applied(shard, outcomes?.into_iter().next())?.is_empty() {
+                    return Ok(Some(shard));
                 }
             }
             Ok(None)

@@ -172,6 +172,7 @@ impl Passes {
             violation.table.clone_from(&status.table);
             if !self.caller.sees_key(&status.table, violation.key.as_bytes()) {
                 violation.key.clear();
+                violation.detail = None;
                 violation.message =
                     "the statement failed on a row that you may not read".to_owned();
             }

@@ -1,6 +1,7 @@
 //! Request handling: reads, writes, scans, reductions, route methods, functions and tables.
 
 pub(crate) mod check;
+mod columns;
 pub(crate) mod conditions;
 mod disabled;
 mod feeds;

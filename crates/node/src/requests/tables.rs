@@ -5,13 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use breccia_router::{Consistency, LocalShards};
-use breccia_service::meta::inferred::{self, InferColumns};
 use breccia_service::meta::rules::typed::private_name;
-use breccia_service::meta::{MetaError, MetaReply, MetaWrite};
+use breccia_service::meta::{MetaReply, MetaWrite};
 use breccia_types::kv::KvWrite;
 use breccia_types::redis::Database;
 use breccia_types::table::{PREVIOUS_SUFFIX, STAGED_SUFFIX, check_name};
-use breccia_types::{Column, Level, Partition, RequestError, Right, ShardId, Table, TableOptions};
+use breccia_types::{Level, Partition, RequestError, Right, ShardId, Table, TableOptions};
 use futures::future::BoxFuture;
 use tokio::time::timeout;
 
@@ -303,105 +302,6 @@ impl Node {
     #[doc(hidden)]
     pub fn check_imported(&self, table: &Table, write: &KvWrite) -> Result<(), RequestError> {
         check(table, write, self.clock())
-    }
-
-    /// Records the columns of a table's JSON values, and the template that its keys were built
-    /// from. `None` keeps the table's template, and an empty template removes it.
-    ///
-    /// # Errors
-    /// [`RequestError::UnknownTable`], or any error of writing to the meta shard.
-    pub fn describe_columns<'a>(
-        &'a self,
-        name: &'a str,
-        columns: Vec<Column>,
-        key_template: Option<String>,
-    ) -> BoxFuture<'a, Result<Arc<Table>, RequestError>> {
-        Box::pin(async move {
-            self.check_right_on(Right::Manage, name)?;
-            self.check_open()?;
-            let key_template = if key_template.is_some() {
-                key_template.filter(|template| !template.is_empty())
-            } else {
-                self.check_not_recovering()?;
-                self.refresh().await?;
-                self.inner.shared.view.table(name)?.options.key_template.clone()
-            };
-            let write = MetaWrite::DescribeColumns { name: name.to_owned(), columns, key_template };
-            let table = self.change_table(name, &write).await?;
-            self.install_indexes(&table).await;
-            Ok(table)
-        })
-    }
-
-    /// Like [`Node::describe_columns`], and also records the names of the columns whose types an
-    /// import chose. The names are not recorded while an upgrade is unfinished. The key template is
-    /// always replaced.
-    ///
-    /// # Errors
-    /// As [`Node::describe_columns`].
-    pub fn describe_inferred_columns<'a>(
-        &'a self,
-        name: &'a str,
-        columns: Vec<Column>,
-        key_template: Option<String>,
-        inferred: Vec<String>,
-    ) -> BoxFuture<'a, Result<Arc<Table>, RequestError>> {
-        Box::pin(async move {
-            self.check_right_on(Right::Manage, name)?;
-            self.check_open()?;
-            self.check_not_recovering()?;
-            self.refresh().await?;
-            if self.cluster_level() < Level::SQL_PARAMETERS {
-                let key_template = Some(key_template.unwrap_or_default());
-                return self.describe_columns(name, columns, key_template).await;
-            }
-            let write = InferColumns { name: name.to_owned(), columns, key_template, inferred };
-            let meta = self.inner.cluster.meta.clone();
-            let writing: BoxFuture<'static, _> = Box::pin(async move {
-                match meta.submit(write.encode()).await? {
-                    MetaReply::Table { table } => Ok(Arc::new(table)),
-                    MetaReply::Refused { refusal } => Err(table_error(&write.name, refusal)),
-                    other => Err(unexpected(&other)),
-                }
-            });
-            let table = self.audited(format!("set the columns of table {name}"), writing).await?;
-            self.install_indexes(&table).await;
-            Ok(table)
-        })
-    }
-
-    /// Starts the builds that a change to the columns of a table requires.
-    async fn install_indexes(&self, table: &Table) {
-        if !self.indexes_of(table.id).is_empty() {
-            self.try_install_rules().await;
-        }
-    }
-
-    /// Returns the names of the columns whose types an import chose, or `None` if they were never
-    /// recorded for this table.
-    ///
-    /// # Errors
-    /// As [`Node::table`].
-    pub fn inferred_columns<'a>(
-        &'a self,
-        name: &'a str,
-    ) -> BoxFuture<'a, Result<Option<Vec<String>>, RequestError>> {
-        Box::pin(async move {
-            let table = self.table_now(name).await?;
-            let meta = self.inner.shared.shards.load().get(&ShardId::META).cloned();
-            let meta = meta.ok_or_else(|| RequestError::ShardUnavailable {
-                shard: ShardId::META,
-                reason: "this node has no replica of it".to_owned(),
-            })?;
-            let reading = tokio::task::spawn_blocking(move || {
-                let engine = meta.data.engine();
-                inferred::read(engine.as_ref(), &table).map_err(|error| match error {
-                    MetaError::Store(error) => meta.on_read_error(&error),
-                    other => unexpected(&other),
-                })
-            });
-            reading.await.map_err(|_| RequestError::ShuttingDown)?
-        })
     }
 
     /// Drops a table and its previous copy. When this returns, no request finds the table and its

@@ -141,7 +141,8 @@ impl TypedTables {
             if self.meta.change(&write).await.map_err(definite)? != MetaReply::Done {
                 return Err(outdated(table));
             }
-            let epoch = self.meta.cluster.known_state()?.rules.typed.epoch(sequence.id.family);
+            let CounterId { family, column } = sequence.id;
+            let epoch = self.meta.cluster.known_state()?.rules.typed.epoch(family, column);
             let leased_until = sequence.block.leased_until;
             *sequence.block = Block { epoch, leased_until, floor: Some(used), ..Block::default() };
             Ok(())
@@ -165,7 +166,7 @@ impl TypedTables {
             Box::pin(self.meta.refresh()).await.map_err(definite)?;
             block.leased_until = Some(asked_at + BLOCK_LEASE);
         }
-        let epoch = self.meta.cluster.known_state()?.rules.typed.epoch(id.family);
+        let epoch = self.meta.cluster.known_state()?.rules.typed.epoch(id.family, id.column);
         if block.epoch < epoch {
             *block = Block { epoch, leased_until: block.leased_until, ..Block::default() };
         }
@@ -228,6 +229,7 @@ impl Sequence<'_> {
             column: Some(column.to_owned()),
             constraint: None,
             message: format!("the identity {column:?} has reached its maximum, {}", self.value_max),
+            detail: None,
         }))
     }
 }

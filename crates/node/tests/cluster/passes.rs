@@ -149,7 +149,8 @@ async fn a_failed_check_lifts_its_restriction_and_names_rows_only_to_their_reade
     let writer = node.asked_by(identity.expect("signs in"));
     assert!(!names_rows(ended(&writer, id).await));
     let started = start(&writer, increment(), None).await;
-    assert!(matches!(started, Err(RequestError::NotPermitted { .. })), "{started:?}");
+    let Err(RequestError::KeysNotPermitted(denial)) = started else { panic!("{started:?}") };
+    assert_eq!(denial.missing, [Right::Read]);
     let canceled = writer.passes().cancel(start_paused(&node).await).await;
     assert!(matches!(canceled, Err(RequestError::NotPermitted { .. })), "{canceled:?}");
 }

@@ -59,7 +59,6 @@ struct GivenOptions {
     null: Option<String>,
     quote: Option<String>,
     escape: Option<String>,
-    encoding: Option<String>,
     forced_quotes: Option<ForcedColumns>,
     input: GivenInput,
 }
@@ -160,7 +159,7 @@ impl GivenOptions {
             "null" => &mut self.null,
             "quote" => &mut self.quote,
             "escape" => &mut self.escape,
-            "encoding" => &mut self.encoding,
+            "encoding" => &mut self.input.encoding,
             "default" => &mut self.input.default,
             "on_error" => &mut self.input.on_error,
             "reject_limit" => &mut self.input.reject_limit,
@@ -210,14 +209,6 @@ impl GivenOptions {
             && (self.quote.is_some() || self.escape.is_some() || self.forced_quotes.is_some())
         {
             return Err(Error::unsupported("QUOTE, ESCAPE or FORCE_QUOTE without the CSV format"));
-        }
-        if self
-            .encoding
-            .is_some_and(|name| !name.replace(['-', '_'], "").eq_ignore_ascii_case("utf8"))
-        {
-            return Err(Error::unsupported("an encoding other than UTF8").with_hint(
-                "To load a file in another encoding, use `breccia import --encoding`.",
-            ));
         }
         let quote = character(self.quote, b'"')?;
         let options = CopyOptions {

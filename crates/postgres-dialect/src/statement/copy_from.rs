@@ -35,6 +35,19 @@ pub struct InputOptions {
     pub reports_total: bool,
     /// Whether each skipped row is reported.
     pub reports_rows: bool,
+    /// The encoding of text and CSV.
+    pub encoding: CopyEncoding,
+}
+
+/// The encodings that `copy` can read.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum CopyEncoding {
+    /// UTF-8.
+    Utf8,
+    /// ISO 8859-1.
+    Latin1,
+    /// Windows code page 1252.
+    Win1252,
 }
 
 /// A `copy … from stdin` that is ready for its data.
@@ -77,6 +90,7 @@ pub(super) struct GivenInput {
     pub(super) on_error: Option<String>,
     pub(super) reject_limit: Option<String>,
     pub(super) verbosity: Option<String>,
+    pub(super) encoding: Option<String>,
 }
 
 impl GivenInput {
@@ -85,6 +99,9 @@ impl GivenInput {
         if self.matches_header || self.default.is_some() {
             return Err(Error::unsupported("HEADER MATCH or DEFAULT in COPY TO"));
         }
+        if self.encoding().ok() != Some(CopyEncoding::Utf8) {
+            return Err(Error::unsupported("an encoding other than UTF8 in COPY TO"));
+        }
         let handles_errors = self.on_error.is_some() || self.reject_limit.is_some();
         if self.freezes == Some(true) || self.forces_columns() || handles_errors {
             return Err(Error::invalid_parameter(
@@ -92,6 +109,17 @@ impl GivenInput {
             ));
         }
         Ok(())
+    }
+
+    fn encoding(&self) -> Result<CopyEncoding> {
+        let name = self.encoding.as_deref().unwrap_or("utf8");
+        match name.replace(['-', '_'], "").to_ascii_lowercase().as_str() {
+            "utf8" => Ok(CopyEncoding::Utf8),
+            "latin1" | "iso88591" => Ok(CopyEncoding::Latin1),
+            "win1252" | "windows1252" => Ok(CopyEncoding::Win1252),
+            _ => Err(Error::unsupported("an encoding other than UTF8, LATIN1 or WIN1252")
+                .with_hint("To load this file, use `breccia import --encoding`.")),
+        }
     }
 
     fn forces_columns(&self) -> bool {
@@ -145,6 +173,7 @@ impl CopyFrom {
         let verbosity =
             choice("LOG_VERBOSITY", given.verbosity.as_deref(), &["default", "verbose", "silent"])?;
         let input = InputOptions {
+            encoding: given.encoding()?,
             matches_header: given.matches_header,
             default: given.default,
             skipped_rows_max,

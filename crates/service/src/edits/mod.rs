@@ -80,7 +80,8 @@ impl Editor {
                 let codec = typed(codec, key)?;
                 // PostgreSQL checks a row's own constraints before its key.
                 codec.admit(key, &edit.row)?;
-                Err(codec.violation(&codec.schema().duplicate_key(), key))
+                let error = codec.duplicate_key(key, &edit.row);
+                Err(codec.violation(&error, key))
             }
             IfPresent::Update => {
                 let new = typed(codec, key)?.assign(key, old, assignments, &self.arguments)?;

@@ -72,6 +72,12 @@ impl RowCodec {
         violation
     }
 
+    /// The error `23505`, for a new row whose key exists.
+    pub fn duplicate_key(&mut self, key: &[u8], row: &[u8]) -> Error {
+        let values = self.decode(key, row).unwrap_or_default();
+        self.plan.schema.duplicate_key(&values)
+    }
+
     /// Checks that a row may be stored. Returns the row to store instead, if it needs a rewrite.
     pub fn admit(&mut self, key: &[u8], row: &[u8]) -> Checked<Option<Vec<u8>>> {
         let mut spent = 0;
@@ -229,12 +235,17 @@ impl Plan {
         let mut missing = None;
         for (position, column) in self.schema.columns.iter().enumerate() {
             match members.json(position) {
-                "null" => missing = missing.or(column.is_not_null.then_some(column)),
+                "null" if column.is_not_null && missing.is_none() => {
+                    let is_omitted = members.get(position).is_none();
+                    missing =
+                        Some(if is_omitted { column.omission() } else { column.null_violation() });
+                }
+                "null" => {}
                 json => column.verify(json)?,
             }
         }
-        if let Some(column) = missing {
-            return Err(column.null_violation());
+        if let Some(error) = missing {
+            return Err(error);
         }
         for check in &self.schema.checks {
             check.test(key, members.values_for(&check.program)?, spent)?;

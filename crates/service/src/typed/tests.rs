@@ -207,7 +207,7 @@ fn text_that_becomes_jsonb_is_stored_as_json() {
 
 #[test]
 fn a_rejection_has_a_stable_format() {
-    let bytes = Bytes::from_static(b"\0\x01\x0523502\x01t\x01k\x01\x01c\0\x03why");
+    let bytes = Bytes::from_static(b"\0\x01\x0523502\x01t\x01k\x01\x01c\0\x03why\0");
     let Err(RequestError::Violation(violation)) = accepted(bytes.clone()) else { panic!() };
     assert_eq!(violation.to_string(), r#"table "t", row "k", column "c": why (SQLSTATE 23502)"#);
     assert!(matches!(rejection(&violation), WriteError::Undone { reply } if reply == bytes));

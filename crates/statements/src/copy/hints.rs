@@ -47,7 +47,7 @@ fn for_layout(fields: &Fields, target: &CopyTarget) -> Option<&'static str> {
 
 fn for_value(state: SqlState) -> Option<&'static str> {
     if state == SqlState::CHARACTER_NOT_IN_REPERTOIRE {
-        Some("Save the file as UTF-8 without NUL bytes, or use `breccia import --encoding`.")
+        Some("Save the file as UTF-8 without NUL bytes, or add an option like ENCODING 'WIN1252'.")
     } else if state == SqlState::DATETIME_FIELD_OVERFLOW {
         Some("If dates have the day first, use `breccia import --date-format dmy`.")
     } else {

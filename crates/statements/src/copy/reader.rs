@@ -1,9 +1,10 @@
 //! Turns the data of a `copy` into batches of values. This module performs no I/O.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use breccia_postgres_dialect::TableColumn;
-use breccia_postgres_dialect::statement::{CopyFormat, CopyTarget};
+use breccia_postgres_dialect::statement::{CopyEncoding, CopyFormat, CopyTarget};
 use breccia_postgres_values::{Context, Error, Result, SqlState, Value, cast, meter, text};
 use breccia_types::limits::TRANSACTION_BYTES_MAX;
 
@@ -85,7 +86,9 @@ impl Reader {
 
     /// The memory of the input, and of the fields of its longest row.
     pub(super) fn size_bytes(&self) -> usize {
-        2 * self.buffer.capacity()
+        // A converted row and its fields can each take three bytes for one of the input.
+        let copies = if self.target.input.encoding == CopyEncoding::Utf8 { 2 } else { 7 };
+        copies * self.buffer.capacity()
     }
 
     pub(super) fn take_notices(&mut self) -> Vec<String> {
@@ -169,7 +172,8 @@ impl Reader {
 
     fn text_row(&mut self, context: &Context) -> Result<Option<Vec<Value>>> {
         if self.stage == Stage::Start {
-            if self.buffer.starts_with(BYTE_ORDER_MARK) {
+            let is_utf8 = self.target.input.encoding == CopyEncoding::Utf8;
+            if is_utf8 && self.buffer.starts_with(BYTE_ORDER_MARK) {
                 self.start = BYTE_ORDER_MARK.len();
             } else if BYTE_ORDER_MARK.starts_with(&self.buffer) && !self.has_all_data {
                 return Ok(None);
@@ -188,7 +192,8 @@ impl Reader {
             if options.format == CopyFormat::Text && line.text == b"\\." && line.length > 2 {
                 self.stage = Stage::End;
             } else if !is_header || self.target.input.matches_header {
-                let split = self.fields.split(line.text, &self.target);
+                let split = to_utf8(line.text, self.target.input.encoding)
+                    .and_then(|text| self.fields.split(&text, &self.target));
                 split.map_err(|error| self.at(self.line, None, error))?;
                 if is_header {
                     self.check_header().map_err(|error| self.at(self.line, None, error))?;
@@ -267,6 +272,22 @@ impl Reader {
         let column = column.map(|column| format!(", column {}", column.name)).unwrap_or_default();
         error.with_context(format!("COPY {}, line {line}{column}", self.target.table.name))
     }
+}
+
+fn to_utf8(line: &[u8], encoding: CopyEncoding) -> Result<Cow<'_, [u8]>> {
+    let text = match encoding {
+        CopyEncoding::Utf8 => return Ok(Cow::Borrowed(line)),
+        CopyEncoding::Latin1 => encoding_rs::mem::decode_latin1(line),
+        CopyEncoding::Win1252 => {
+            // The decoder would turn the unassigned bytes into control characters.
+            if let Some(byte) = line.iter().find(|byte| b"\x81\x8d\x8f\x90\x9d".contains(byte)) {
+                let message = format!("the byte {byte:#x} is not a character in WIN1252");
+                return Err(Error::new(SqlState::UNTRANSLATABLE_CHARACTER, message));
+            }
+            encoding_rs::WINDOWS_1252.decode_without_bom_handling(line).0
+        }
+    };
+    Ok(Cow::Owned(text.into_owned().into_bytes()))
 }
 
 /// Applies a column's modifier, and charges the value, which can be much longer than its input.

@@ -160,10 +160,17 @@ fn common_mistakes_get_a_hint() {
     ] {
         assert!(hint(options, data.as_bytes()).contains(expected), "{data:?}");
     }
-    assert!(hint("csv", b"1,\xf4\n").contains("--encoding"));
-    assert!(target("(encoding 'latin1')").unwrap_err().hint().unwrap().contains("--encoding"));
+    assert!(hint("csv", b"1,\xf4\n").contains("ENCODING 'WIN1252'"));
+    assert!(target("(encoding 'latin2')").unwrap_err().hint().unwrap().contains("--encoding"));
     assert_eq!(hint("csv", b"x,y\n"), "");
     assert_eq!(hint("csv", b"\"1,x\"\n"), "");
+}
+
+#[test]
+fn western_encodings_are_converted() {
+    check("(encoding 'WIN1252')", b"1\t\x80\xe9\\xc3\\xa9\n", "1:€éé");
+    check("csv encoding 'latin1'", b"1,\x80\xe9\n", "1:\u{80}é");
+    check("csv encoding 'windows-1252'", b"1,a\n2,\x81\n", "22P05 line 2");
 }
 
 #[test]

@@ -17,7 +17,7 @@ use bytes::Bytes;
 use super::Execution;
 use super::edits::EditList;
 use super::guarded::{Guarded, Match};
-use super::insert::{BATCH_ROWS, check_moves, conflict_error, proposed_row};
+use super::insert::{BATCH_ROWS, check_moves, conflict_error, duplicate_key, proposed_row};
 use crate::errors::definite;
 
 /// The rows that had some unique values before the statement.
@@ -196,7 +196,7 @@ impl Claims {
         if (repeats_key && insert.arbiters.has_key)
             || values.iter().any(|it| self.values.contains(it))
         {
-            return conflict_error(insert, true, true).map_or(Ok(None), Err);
+            return conflict_error(insert, edit, true, true).map_or(Ok(None), Err);
         }
         // If the rival has been updated without claiming the value, it has given that value up.
         if let Some(rival) = rival.filter(|row| !self.keys.contains(&row.key)) {
@@ -212,7 +212,7 @@ impl Claims {
             return Ok(Some(Match::of(rival, assigned)));
         }
         if is_key_taken || repeats_key {
-            return Err(insert.layout.schema.duplicate_key());
+            return Err(duplicate_key(insert, edit));
         }
         self.keys.insert(edit.key.clone());
         self.values.extend(values);

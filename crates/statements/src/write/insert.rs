@@ -7,6 +7,7 @@ use breccia_postgres_dialect::Scope;
 use breccia_postgres_dialect::write::{Conflict, Identities, Insert, NewRow, Upsert};
 use breccia_postgres_values::{Error, Result, SqlState, Value};
 use breccia_service::edits::encode_arguments;
+use breccia_service::typed::RowCodec;
 use breccia_types::edit::{Action, Edit, IfAbsent, IfPresent};
 use breccia_types::kv::Row;
 use bytes::Bytes;
@@ -151,7 +152,7 @@ impl Execution<'_> {
             let mut matches = Vec::new();
             for (edit, old) in batch.iter().zip(existing) {
                 let is_repeated = written.contains(&edit.key);
-                if let Some(error) = conflict_error(insert, old.is_some(), is_repeated) {
+                if let Some(error) = conflict_error(insert, edit, old.is_some(), is_repeated) {
                     guarded.add(matches).await?;
                     return Err(insert.layout.in_row(error, &edit.key));
                 }
@@ -239,15 +240,24 @@ fn repeats(edits: &[Edit]) -> bool {
 }
 
 /// `is_repeated` says whether the statement has already written the key.
-pub(super) fn conflict_error(insert: &Insert, exists: bool, is_repeated: bool) -> Option<Error> {
+pub(super) fn conflict_error(
+    insert: &Insert,
+    edit: &Edit,
+    exists: bool,
+    is_repeated: bool,
+) -> Option<Error> {
     match insert.conflict {
-        Conflict::Fail if exists || is_repeated => Some(insert.layout.schema.duplicate_key()),
+        Conflict::Fail if exists || is_repeated => Some(duplicate_key(insert, edit)),
         Conflict::Update(_) if is_repeated => {
             let message = "ON CONFLICT DO UPDATE cannot change the same row twice";
             Some(Error::new(SqlState::CARDINALITY_VIOLATION, message))
         }
         _ => None,
     }
+}
+
+pub(super) fn duplicate_key(insert: &Insert, edit: &Edit) -> Error {
+    RowCodec::new(Arc::clone(&insert.layout.schema)).duplicate_key(&edit.key, &edit.row)
 }
 
 fn is_about_a_row(error: &Error) -> bool {

@@ -111,6 +111,25 @@ async fn a_restart_moves_an_identity_past_explicit_values() {
 }
 
 #[tokio::test]
+async fn violations_show_the_duplicate_key_and_explain_an_unused_default() {
+    let client = Client::new(&node().await);
+    let lines = r#"create table t (a int, "B" text, n int not null default 0, primary key (a, "B"))
+        insert into t values (1, 'x/y')"#;
+    script(&client, lines).await;
+    // The shard finds the first duplicate, and the node finds the second.
+    for rows in ["(1, 'x/y')", "(1, 'x/y', 0), (2, 'z', null)"] {
+        let error = client.run(&format!("insert into t values {rows}")).await.unwrap_err();
+        assert_eq!(error.detail(), Some(r#"Key (a, "B")=(1, x/y) already exists."#));
+    }
+    let table = client.node.table("t").await.unwrap();
+    for row in [r#"{"a":2,"B":"z"}"#, r#"{"a":2,"B":"z","n":null}"#] {
+        let put = table.put("2/z".into(), row.into());
+        let error = client.node.write(&table, put, None).await.unwrap_err().to_string();
+        assert_eq!(error.contains("puts get no defaults"), !row.contains("null"), "{error}");
+    }
+}
+
+#[tokio::test]
 async fn a_table_is_converted_only_if_its_rows_fit() {
     let client = Client::new(&node().await);
     let column = Column { name: "n".to_owned(), column_type: ColumnType::Integer, nullable: true };

@@ -119,13 +119,17 @@ impl fmt::Display for Report {
         let files = Some(self.names.count()).filter(|files| *files > 1);
         let noun = self.names.noun();
         let from = files.map(|files| format!(" from {files} {noun}s")).unwrap_or_default();
+        let unit = if *rows == 1 { "row" } else { "rows" };
         write!(
             out,
-            "imported {rows} rows{from} into {table} in {seconds:.1} s ({rate:.0} rows/s)"
+            "imported {rows} {unit}{from} into {table} in {seconds:.1} s ({rate:.0} rows/s)"
         )?;
         let counts = [
-            (self.bad_lines, "invalid lines"),
-            (self.refused_rows, "rows rejected"),
+            (self.bad_lines, if self.bad_lines == 1 { "invalid line" } else { "invalid lines" }),
+            (
+                self.refused_rows,
+                if self.refused_rows == 1 { "row rejected" } else { "rows rejected" },
+            ),
             (self.repeated_keys, "replaced an earlier row with the same key"),
             (self.skipped_rows, "left alone because their keys exist"),
         ];

@@ -56,7 +56,7 @@ fn declaring_an_inferred_column_fixes_its_type_and_no_other() {
     import(&node, "t", "id,v,w\n1,1,1\n", &KEY).ok();
     node.run(&["table", "alter", "t", "--column", "v:integer"]).ok();
     let said = import(&node, "t", "id,v,w\n2,\"1,200\",2.5\n3,x,3\n", &KEY);
-    assert!(said.code == 4 && said.out.contains("1 invalid lines"), "{said:?}");
+    assert!(said.code == 4 && said.out.contains("; 1 invalid line"), "{said:?}");
     let export = "_key,id,v,w\n4,4,2.5,1\n";
     let said = import(&node, "t", export, &[]);
     assert!(said.code == 0 && said.err.contains("warning: 2.5 does not fit column v"), "{said:?}");

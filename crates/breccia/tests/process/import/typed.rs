@@ -62,7 +62,11 @@ fn an_export_in_each_format_restores_a_typed_table() {
            ('c', 3, null, null, null, null, null, null, null, '{"a": [1.0]}', '{"x,y"}')"#,
     );
     node.run(&["put", "t", "d/4", r#"{"key":"d","id":4}"#]).ok();
-    let rows = || node.run(&["sql", "select * from t order by _key", "--format", "json"]).ok();
+    let rows = || {
+        let answer = node.run(&["sql", "select * from t order by _key", "--format", "json"]).ok();
+        // The rest of the answer describes the execution, such as its duration.
+        answer.split_once(r#","bytes":"#).expect("has a coverage").0.to_owned()
+    };
     let expected = rows();
     for format in ["ndjson", "csv", "parquet"] {
         let place = folder.path().join(format).display().to_string();

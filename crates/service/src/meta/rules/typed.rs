@@ -136,8 +136,8 @@ pub struct TypedRecord {
     bytes: usize,
     /// The family of each table that shares the counters of an earlier one.
     families: BTreeMap<TableId, TableId>,
-    /// For each family, a number that changes when nodes must discard their reserved identities.
-    epochs: BTreeMap<TableId, i64>,
+    /// By family and column, a number that changes when nodes must discard their reserved values.
+    epochs: BTreeMap<TableId, BTreeMap<u16, i64>>,
     private: BTreeMap<TableId, PrivateRecord>,
     /// The staged copies that may replace a table with another schema.
     restored: BTreeSet<TableId>,

@@ -241,7 +241,7 @@ fn edits_and_their_replies_have_a_stable_format_and_need_their_feature_level() {
         ),
         (
             decide(1, Intent::Violated { index: 4, table: PLAIN.id, violation: violation() }),
-            "010602 A 01 0000000000000007 05 04 10 0132 0000000000",
+            "010602 A 01 0000000000000007 05 04 10 0132 000000000000",
         ),
     ] {
         let timeout = Some(std::time::Duration::from_millis(258));
@@ -260,7 +260,7 @@ fn edits_and_their_replies_have_a_stable_format_and_need_their_feature_level() {
     for (reply, fixture) in [
         (Reply::PreparedEdits { at: at(1), changed: changed() }, "010b T 01 04 0161 0172"),
         (Reply::CommittedEdits { decision, changed: changed() }, "010c A T 00 01 04 0161 0172"),
-        (Reply::Violated { index: 4, violation: violation() }, "010d 04 0132 0000000000"),
+        (Reply::Violated { index: 4, violation: violation() }, "010d 04 0132 000000000000"),
         (Reply::RowChanged { index: 4 }, "010e 04"),
         (Reply::SchemaChanged { table: PLAIN.id }, "010f 10"),
         (Reply::TooLarge { commands: 1, bytes: 2 }, "0110 01 02"),

@@ -84,7 +84,7 @@ fn after(error: &RequestError) -> Option<RequestError> {
 
 fn violation() -> Violation {
     let [state, table, key, column, message] = ["23502", "t", "k", "c", "why"].map(String::from);
-    Violation { state, table, key, column: Some(column), constraint: None, message }
+    Violation { state, table, key, column: Some(column), constraint: None, message, detail: None }
 }
 
 fn every_error() -> impl Iterator<Item = RequestError> {

@@ -3,6 +3,8 @@
 //! A table and its copies form a *family* with one set of counters, so that neither a publish nor a
 //! rollback repeats a value. The family has the id of its first table.
 
+use std::collections::BTreeMap;
+
 use breccia_schema::{Column, Schema, Type};
 use breccia_store::{Reader, key};
 use breccia_types::TableId;
@@ -79,10 +81,10 @@ impl TypedRecord {
         self.families.get(&table).copied().unwrap_or(table)
     }
 
-    /// Returns a number that changes when the reserved values of a family become invalid.
+    /// Returns a number that changes when the reserved values of a column become invalid.
     #[must_use]
-    pub fn epoch(&self, family: TableId) -> i64 {
-        self.epochs.get(&family).copied().unwrap_or_default()
+    pub fn epoch(&self, family: TableId, column: u16) -> i64 {
+        self.epochs.get(&family).and_then(|epochs| epochs.get(&column)).copied().unwrap_or_default()
     }
 
     pub(super) fn share_counters(&mut self, live: TableId, copy: TableId) {
@@ -126,12 +128,12 @@ impl Changing<'_, '_, '_> {
             CounterChange::Raise(used) => after.max(used),
         };
         counter.store_in(&mut counters);
+        self.records.put_counters(family, &counters);
         if matches!(step, CounterChange::Reserve(_)) {
-            self.records.put_counters(family, &counters);
-            let epoch = self.rules.typed.epoch(family);
+            let epoch = self.rules.typed.epoch(family, counter.column);
             return Ok(MetaReply::Reserved { after, last: counter.last, epoch });
         }
-        self.reset_counters(family, &counters);
+        self.invalidate_blocks(family, counter.column);
         Ok(MetaReply::Done)
     }
 
@@ -146,10 +148,15 @@ impl Changing<'_, '_, '_> {
         let count = counters.len();
         // A dropped column keeps its counter, because a rollback can bring it back.
         counters.retain(|counter| {
-            !schema.columns.iter().any(|it| it.id.0 == counter.column && it.identity.is_none())
+            let is_obsolete =
+                schema.columns.iter().any(|it| it.id.0 == counter.column && it.identity.is_none());
+            if is_obsolete {
+                self.invalidate_blocks(family, counter.column);
+            }
+            !is_obsolete
         });
         if counters.len() < count {
-            self.reset_counters(family, &counters);
+            self.records.put_counters(family, &counters);
         }
         Ok(())
     }
@@ -166,7 +173,9 @@ impl Changing<'_, '_, '_> {
 
     /// Advances all counters, because shards may have rows from reservations that are lost.
     pub(super) fn skip_identities(&mut self) -> Result<(), MetaError> {
-        for table in Vec::from_iter(self.rules.wanted.typed.keys().copied()) {
+        // Nothing is stored until all is computed, so that a family skips only once.
+        let mut raised = BTreeMap::new();
+        for &table in self.rules.wanted.typed.keys() {
             let Some(rule) = self.records.schema_rule(table)? else { continue };
             let stored = self.records.counters(self.rules.typed.family(table))?;
             let skipped = rule.schema.columns.iter().filter_map(|column| {
@@ -175,16 +184,16 @@ impl Changing<'_, '_, '_> {
                 let skipped = (left / SKIPPED_DIVISOR).clamp(0, SKIPPED_MAX);
                 Some(Counter { last: counter.last + skipped, ..counter })
             });
-            self.restore_counters(table, &Vec::from_iter(skipped))?;
+            raised.insert(table, Vec::from_iter(skipped));
         }
-        Ok(())
+        raised.iter().try_for_each(|(table, counters)| self.restore_counters(*table, counters))
     }
 
-    /// Stores counters, and invalidates the values that nodes have reserved. The epoch is at least
+    /// Invalidates the values that nodes have reserved for a column. The epoch is at least
     /// the current time, so that it also exceeds any that a recovery has lost.
-    fn reset_counters(&mut self, family: TableId, counters: &[Counter]) {
-        self.records.put_counters(family, counters);
-        let epoch = self.rules.typed.epoch(family).saturating_add(1).max(self.now.as_micros());
-        self.rules.typed.epochs.insert(family, epoch);
+    fn invalidate_blocks(&mut self, family: TableId, column: u16) {
+        let epoch =
+            self.rules.typed.epoch(family, column).saturating_add(1).max(self.now.as_micros());
+        self.rules.typed.epochs.entry(family).or_default().insert(column, epoch);
     }
 }
