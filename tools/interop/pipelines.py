@@ -5,6 +5,7 @@ import importlib
 import json
 import os
 import shutil
+import socket
 import sqlite3
 import subprocess
 import sys
@@ -100,6 +101,41 @@ def check_daily_loads() -> None:
         wait_for_copies()
 
 
+def check_refill() -> None:
+    """The SQLite copy skips a dead node, and its readers see only whole loads, across a kill."""
+    keys = range(24)
+    run("table", "create", "wide", "--changes", "1h")
+
+    def load(table: str, letter: str) -> None:
+        for key in keys:  # The rows are large, so that a copy takes several pages.
+            request("PUT", f"/v1/tables/{table}/rows/{letter}{key}", letter * 200_000)
+
+    def shows(*loads: str) -> bool:
+        """Asserts that readers see one of the loads, and returns whether it is the last."""
+        allowed = [{f"{letter}{key}" for key in keys if letter} for letter in loads]
+        seen = set(rows_in("wide.db"))
+        assert seen in allowed, seen
+        return seen == allowed[-1]
+
+    def is_refilling() -> bool:
+        with contextlib.closing(sqlite3.connect("wide.db", timeout=30)) as copy:
+            return bool(copy.execute("pragma table_info(refill)").fetchall())
+
+    load("wide", "a")
+    request("POST", "/v1/tables/wide/stage", {}, status=201)
+    load("wide:next", "b")
+    with socket.socket() as dead:
+        dead.bind(("127.0.0.1", 0))  # It does not listen, so it refuses connections.
+        nodes = [f"127.0.0.1:{dead.getsockname()[1]}", NODE]
+        urls = [f"http://{node}/v1/tables/wide/changes" for node in nodes]
+        with running("sqlite_copy.py", *urls, "wide.db"):
+            wait_until("the first load is copied", lambda: shows("", "a"))
+            request("POST", "/v1/tables/wide/publish", {})
+            wait_until("the refill has begun", lambda: shows("a", "b") or is_refilling())
+    with running("sqlite_copy.py", urls[1], "wide.db"):
+        wait_until("the second load is copied", lambda: shows("a", "b"))
+
+
 def check_grpc() -> None:
     sys.path.insert(0, ".")
     messages = importlib.import_module("breccia.v1.changes_pb2")
@@ -167,6 +203,7 @@ def check_queries_during_publishes() -> None:
 if __name__ == "__main__":
     prepare_consumers()
     check_daily_loads()
+    check_refill()
     check_grpc()
     check_stream()
     check_queries_during_publishes()
