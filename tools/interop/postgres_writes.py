@@ -109,6 +109,9 @@ class Comparison:
             # Undoing the trial has revived the block.
             self.reference.answer(Request("select 1 / 0"))
         for check in checks.copy():
+            if check.verdict.outcome is Outcome.REJECTED and not has_failed:
+                cause = f"rejected on only some routes: {check.verdict.cause}"
+                checks.append(check._replace(verdict=Verdict(Outcome.DIFFERENT, cause)))
             if self.routes[check.route].status() != self.reference.status():
                 checks.append(check._replace(verdict=Verdict(Outcome.DIFFERENT, "block status")))
         return max(checks, key=lambda it: list(Outcome).index(it.verdict.outcome))

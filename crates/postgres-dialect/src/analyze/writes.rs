@@ -212,12 +212,16 @@ impl<'a> Analyzer<'a> {
 /// Names what keeps the leaders from evaluating a change for each row by itself.
 fn needs_transaction(change: &Change, to: &Destination) -> Option<&'static str> {
     let exprs = || change.filter.iter().chain(change.assignments.iter().map(|it| &it.value));
+    let assigned = || change.assignments.iter().flat_map(|it| &it.columns);
+    let schema = to.table.schema.as_ref();
     let key = to.table.primary_key();
     let version = to.table.position("_version");
     if exprs().any(Expr::has_subquery) {
         Some("a subquery")
-    } else if change.assignments.iter().flat_map(|it| &it.columns).any(|it| key.contains(it)) {
+    } else if assigned().any(|it| key.contains(it)) {
         Some("assigning to the primary key")
+    } else if schema.is_some_and(|schema| assigned().any(|it| schema.is_in_unique(*it))) {
+        Some("assigning to a unique column")
     } else if !change.identities.is_empty() {
         Some("assigning new identities")
     } else {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use breccia_postgres_values::{Error, Result, Type, Value, meter};
 
 use crate::evaluate::{CurrentRow, Evaluator};
+use crate::translate::folded;
 use crate::tree::{Body, Column, ColumnId, Cte, Expr, ExprKind, Query, Select, Source};
 use crate::{Analyzed, Scope, UserTable};
 
@@ -103,6 +104,11 @@ impl Formula {
     /// Whether the formula needs [`Formula::query`] instead of [`Formula::apply`].
     pub fn has_subqueries(&self) -> bool {
         self.subqueries.is_some()
+    }
+
+    /// Fails if a part of the values that is the same for every row does.
+    pub fn check_constants(&self, parameters: &[Value], scope: &Scope<'_>) -> Result<()> {
+        self.values.iter().try_for_each(|value| folded(value, parameters, scope).map(drop))
     }
 
     /// Computes the values for one row, or returns `None` if the filter does not hold.

@@ -76,12 +76,14 @@ impl Match {
 }
 
 impl<'a> Guarded<'a> {
-    /// Fails if a constant of the change does, even though no row may match.
+    /// Fails if a constant of the change or of `returning` does, even though no row may match.
     pub(super) async fn start(execution: &'a Execution<'a>) -> Result<Self> {
         let write = Arc::clone(execution.write);
-        let folding = execution.compute(move |parameters, scope| match write.change() {
-            Some(change) => change.fold(write.layout(), parameters, scope).map(drop),
-            None => Ok(()),
+        let folding = execution.compute(move |parameters, scope| {
+            if let Some(change) = write.change() {
+                change.fold(write.layout(), parameters, scope)?;
+            }
+            write.returning.as_ref().map_or(Ok(()), |it| it.check_constants(parameters, scope))
         });
         folding.await?;
         let delete = execution.action(IfAbsent::Skip, IfPresent::Delete);

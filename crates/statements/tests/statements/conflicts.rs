@@ -46,6 +46,17 @@ async fn a_load_with_a_repeated_value_inserts_nothing() {
 }
 
 #[tokio::test]
+async fn an_update_of_a_unique_column_stays_atomic_in_the_non_atomic_mode() {
+    let mut client = Client::new(&node().await);
+    client.run(CREATE).await.unwrap();
+    client.run("insert into t (s) values ('a'), ('b')").await.unwrap();
+    client.options.is_non_atomic = true;
+    assert_eq!(client.answer("update t set s = 'c'").await, "error 23505");
+    assert_eq!(client.answer("update t set s = s || 'x'").await, "UPDATE 2");
+    assert_eq!(client.answer("select s from t order by s").await, "ax; bx");
+}
+
+#[tokio::test]
 async fn an_upsert_in_a_block_reports_another_constraint_only_if_its_arbiter_is_free() {
     let client = Client::new(&node().await);
     client.run("create table t (a int unique, b int unique)").await.unwrap();
