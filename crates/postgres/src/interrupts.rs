@@ -40,6 +40,8 @@ pub(crate) struct Interrupts {
 
 impl Interrupts {
     pub(crate) fn new(cancels: CancelListener, stop: CancellationToken) -> Self {
+        // Each check locks the token, so connections must not share one.
+        let stop = stop.child_token();
         Self {
             activity: Activity::Starting,
             activity_deadline: None,

@@ -5,6 +5,7 @@ mod trial;
 
 mod commit;
 mod log;
+mod neighbors;
 
 mod backfill;
 mod definitions;

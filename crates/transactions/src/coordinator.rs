@@ -29,7 +29,8 @@ const PREPARE_TIME_PER_UNIT: Duration = Duration::from_micros(100);
 pub struct Transaction {
     /// The steps in the client's order.
     pub steps: Vec<PlacedStep>,
-    /// The slot whose shard decides, or `None` for that of the first step.
+    /// The slot whose shard decides, or `None` for that of the first step. Without a request id, a
+    /// given home is taken to have a hot row.
     pub home: Option<Slot>,
     /// The id under which the home stores a commit, a failed guard or a violation.
     pub request_id: Option<RequestId>,
@@ -137,6 +138,9 @@ pub(crate) struct Coordinator<'c, C> {
     pub(crate) prepare_timeout: Duration,
     /// Whether attempts wait for locks, which they do after the first conflict.
     pub(crate) waits: bool,
+    /// Whether even a waiting attempt leaves the home's rows unlocked. A lock on a hot row would make
+    /// the next transactions fail and lock it too. This ends with the second conflict.
+    pub(crate) spares_home: bool,
     /// The latest time that the home has reported, in case this node's clock is behind.
     home_time: Timestamp,
     /// Whether an earlier attempt may have committed. Only the request id can tell.
@@ -155,6 +159,7 @@ impl<'c, C: Cluster> Coordinator<'c, C> {
         let units: usize = transaction.steps.iter().map(|it| 1 + it.step.bytes() / 100).sum();
         let units = u32::try_from(units).unwrap_or(u32::MAX);
         let lock_timeout = transaction.lock_timeout.unwrap_or_default();
+        let spares_home = transaction.home.is_some() && transaction.request_id.is_none();
         Ok(Self {
             cluster,
             transaction,
@@ -162,6 +167,7 @@ impl<'c, C: Cluster> Coordinator<'c, C> {
             deadline: cluster.elapsed() + timeout.saturating_sub(MARGIN_MAX.min(timeout / 5)),
             prepare_timeout: PREPARE_TIMEOUT + PREPARE_TIME_PER_UNIT * units + lock_timeout,
             waits: false,
+            spares_home,
             home_time: Timestamp::MIN,
             is_in_doubt: false,
             changed: Vec::new(),
@@ -182,7 +188,9 @@ impl<'c, C: Cluster> Coordinator<'c, C> {
                 Err(groups) => Phases::begin(self).run(groups).await,
             };
             let Err(Failure::Transient(error)) = &result else { return result };
-            let has_time = if matches!(error, RequestError::LockTimeout { .. }) && !self.waits {
+            let is_conflict = matches!(error, RequestError::LockTimeout { .. });
+            let has_time = if is_conflict && (!self.waits || self.spares_home) {
+                self.spares_home &= !self.waits;
                 self.waits = true;
                 self.cluster.elapsed() < self.deadline
             } else {

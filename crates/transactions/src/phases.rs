@@ -83,7 +83,7 @@ impl<'a, 'c, C: Cluster> Phases<'a, 'c, C> {
             _ => false,
         });
         let home_prepares = has_reports
-            || self.coordinator.waits
+            || (self.coordinator.waits && !self.coordinator.spares_home)
             || transaction.steps.iter().any(rejects_duplicate);
         let steps = if home_prepares { Vec::new() } else { std::mem::take(&mut home.steps) };
         groups.retain(|group| !group.steps.is_empty());

@@ -16,12 +16,14 @@ use breccia_types::transaction::Committed;
 use breccia_types::{RequestError, RequestId, Slot};
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use tokio::runtime;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use super::popularity::Popularity;
 use super::status::Outcomes;
 use super::unique::BUSY;
 use super::{NodeCluster, TableStep};
@@ -45,6 +47,7 @@ pub(crate) struct Coordinators {
     detached: Arc<Semaphore>,
     pub(super) running: TaskTracker,
     pub(super) outcomes: Outcomes,
+    pub(super) popularity: Mutex<Popularity>,
 }
 
 /// A coordinator that is detached if it is dropped before its end.
@@ -70,6 +73,7 @@ impl Coordinators {
             detached: Arc::new(Semaphore::new(DETACHED_MAX)),
             running: TaskTracker::new(),
             outcomes: Outcomes::default(),
+            popularity: Mutex::new(Popularity::new()),
         }
     }
 

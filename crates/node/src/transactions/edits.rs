@@ -17,6 +17,8 @@ use crate::base::context;
 
 /// The memory that is charged for a returned row, whose size is not known in advance.
 const RETURNED_ROW_BYTES: usize = 1 << 10;
+/// Larger transactions, such as loads, say little about which rows are hot.
+const COUNTED_STEPS_MAX: usize = 64;
 
 /// Identifies a statement across its retries, each of which may have other edits, or none.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -127,6 +129,12 @@ impl<'a> Transactions<'a> {
         ids
     }
 
+    /// Whether many of this node's recent SQL transactions have written a table's rows in a slot.
+    #[must_use]
+    pub fn is_hot(self, table: &Table, slot: Slot) -> bool {
+        self.handle.coordinators.popularity.lock().is_hot(table.id, slot)
+    }
+
     async fn edit_once(
         self,
         steps: Vec<TableStep>,
@@ -137,10 +145,12 @@ impl<'a> Transactions<'a> {
         let mut last_action = LastAction::default();
         let mut action_bytes = 0;
         let mut returned_rows = 0;
+        let mut has_reports = false;
         for TableStep { step, .. } in &steps {
             if let Step::Edit(edit) = step {
                 action_bytes += last_action.advance(edit).map_or(0, |action| action.bytes());
                 returned_rows += usize::from(edit.action.report == Report::Row);
+                has_reports |= edit.action.report != Report::Nothing;
             }
         }
         validation::check_edits(self.caller, view, &steps, action_bytes)?;
@@ -152,7 +162,13 @@ impl<'a> Transactions<'a> {
         let shards = view.placement().shards().take(steps.len()).count();
         let returned_bytes = (returned_rows * RETURNED_ROW_BYTES).min(RETURNED_BYTES_MAX);
         let extra_bytes = action_bytes * shards + returned_bytes;
-        self.handle.coordinators.coordinate(self.statement(steps, id), extra_bytes, arbiters).await
+        let mut transaction = self.statement(steps, id);
+        if !has_reports && (2..=COUNTED_STEPS_MAX).contains(&transaction.steps.len()) {
+            // The home writes its rows without locking them, so they cause no conflicts.
+            let hottest = self.handle.coordinators.popularity.lock().record(&transaction.steps);
+            transaction.home = transaction.home.or(hottest);
+        }
+        self.handle.coordinators.coordinate(transaction, extra_bytes, arbiters).await
     }
 
     pub(super) fn statement(self, steps: Vec<TableStep>, id: Option<StatementId>) -> Transaction {

@@ -8,6 +8,7 @@ mod cluster;
 mod coordinators;
 mod edits;
 mod liveness;
+mod popularity;
 mod resolver;
 mod schedule;
 pub(crate) mod status;

@@ -1,6 +1,9 @@
 //! Decides what an edit does to one row. The transaction service stores the result.
 
+mod cache;
 mod codec;
+
+use std::sync::Arc;
 
 use breccia_schema::{Error, Schema, SqlState, Value, violation};
 use breccia_types::Violation;
@@ -18,7 +21,7 @@ use crate::typed::{Checked, RowCodec};
 /// A decoded [`Action`], which can be applied to many rows. The caller checks the schema's revision.
 #[derive(Debug, Default)]
 pub struct Editor {
-    programs: Programs,
+    programs: Arc<Programs>,
     /// The action's arguments, followed by those of the current edit.
     arguments: Vec<Value>,
     shared_arguments: usize,
@@ -41,7 +44,7 @@ impl Editor {
     /// # Errors
     /// An internal error if they are malformed.
     pub fn new(action: &Action) -> Checked<Self> {
-        let programs = Programs::decode(&action.programs).map_err(malformed)?;
+        let programs = cache::decoded(&action.programs).map_err(malformed)?;
         let arguments = decode_arguments(&action.arguments).map_err(malformed)?;
         let shared_arguments = arguments.len();
         Ok(Self { programs, arguments, shared_arguments })
@@ -68,7 +71,7 @@ impl Editor {
         self.arguments.truncate(self.shared_arguments);
         self.arguments.extend(decode_arguments(&edit.arguments).map_err(malformed)?);
         let key = &edit.key;
-        let Programs { filter, assignments } = &self.programs;
+        let Programs { filter, assignments } = &*self.programs;
         if let Some(filter) = filter
             && !typed(codec.as_deref_mut(), key)?.matches(key, old, filter, &self.arguments)?
         {

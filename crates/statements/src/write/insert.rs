@@ -6,6 +6,7 @@ use std::sync::Arc;
 use breccia_postgres_dialect::Scope;
 use breccia_postgres_dialect::write::{Conflict, Identities, Insert, NewRow, Upsert};
 use breccia_postgres_values::{Error, Result, SqlState, Value};
+use breccia_schema::Key;
 use breccia_service::edits::encode_arguments;
 use breccia_service::typed::RowCodec;
 use breccia_types::edit::{Action, Edit, IfAbsent, IfPresent};
@@ -48,6 +49,13 @@ impl Execution<'_> {
         } else {
             self.propose(insert, vec![Vec::new()], blank, &mut list).await?
         };
+        if let Some(transaction) = self.request.transaction
+            && generates_keys(insert)
+            && let [edit] = list.edits.as_mut_slice()
+            && let Some(key) = transaction.neighboring_key(&self.table)
+        {
+            edit.key = key;
+        }
         // Whether an upsert may propose a key twice depends on what happens to the first row.
         let is_ambiguous = matches!(insert.conflict, Conflict::Update(_)) && repeats(&list.edits);
         match verdict {
@@ -232,6 +240,14 @@ pub(super) fn check_moves(guarded: &Guarded<'_>, proposed: &[Edit]) -> Result<()
 
 pub(super) fn proposed_row(edit: &Edit) -> NewRow {
     NewRow { key: edit.key.clone(), value: edit.row.clone() }
+}
+
+/// Whether the keys are random, and nothing has been computed from them.
+fn generates_keys(insert: &Insert) -> bool {
+    let layout = &insert.layout;
+    layout.schema.key == Key::Generated
+        && !layout.given.contains(&layout.schema.columns.len())
+        && matches!(insert.conflict, Conflict::Fail)
 }
 
 fn repeats(edits: &[Edit]) -> bool {

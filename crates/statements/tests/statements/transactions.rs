@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use breccia_node::route::slot_of;
 use breccia_postgres_dialect::write::Isolation::{
     self, ReadCommitted, RepeatableRead, Serializable,
 };
@@ -95,6 +96,28 @@ async fn concurrent_increments_through_all_nodes_commit_without_retries() {
     });
     join_all(work).await;
     assert_eq!(clients[1].answer("select min(n), max(n) from t").await, "30|30");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn generated_keys_follow_a_written_row_until_it_is_hot() {
+    let client = Client::new(&node().await);
+    for sql in [CREATE, FILL, "create table history (n int)"] {
+        client.run(sql).await.unwrap();
+    }
+    let partition = client.node.table("history").await.unwrap().options.partition;
+    let mut shards = Vec::new();
+    for _ in 0..30 {
+        let open = client.begin(ReadCommitted);
+        open.run("update t set n = n + 1 where id = 1").await.unwrap();
+        let row = open.run("insert into history values (1) returning _key").await.unwrap();
+        let key = row.strip_suffix("; INSERT 0 1").unwrap();
+        open.run("commit").await.unwrap();
+        shards.push(client.node.placement().shard_of(slot_of(partition, key.as_bytes())));
+    }
+    assert!(shards[..6].iter().all(|shard| *shard == shards[0]), "{shards:?}");
+    assert!(shards.iter().any(|shard| *shard != shards[0]), "{shards:?}");
+    assert_eq!(client.answer("select n from t where id = 1").await, "130");
+    assert_eq!(client.answer("select count(*) from history").await, "30");
 }
 
 #[tokio::test(flavor = "multi_thread")]

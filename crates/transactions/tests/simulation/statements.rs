@@ -70,6 +70,8 @@ pub(crate) fn plan(world: &World, call: usize, transaction: &mut Transaction) {
         if world.decisions.contains_key(&order) && call.is_multiple_of(2) {
             transaction.steps.clear();
         }
+    } else if world.has_statements && is_unreported(order) && transaction.steps[0].is_edit() {
+        transaction.home = Some(transaction.steps[0].slot);
     }
 }
 
