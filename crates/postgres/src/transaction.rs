@@ -77,10 +77,12 @@ impl Transaction {
         self.savepoints.push(savepoint);
     }
 
-    /// Forgets a savepoint and all later ones.
-    pub(crate) fn release(&mut self, name: &str) -> Result<()> {
-        self.savepoints.truncate(self.position(name)?);
-        Ok(())
+    /// Forgets a savepoint and all later ones. Returns whether writes were allowed at that point.
+    pub(crate) fn release(&mut self, name: &str) -> Result<bool> {
+        self.savepoints.truncate(self.position(name)? + 1);
+        let was_writable = !self.latest().settings.values().is_read_only();
+        self.savepoints.pop();
+        Ok(was_writable)
     }
 
     /// Forgets the savepoints after the named one, and returns the state to restore.

@@ -145,8 +145,14 @@ impl Connection<'_> {
         if is_local && self.transaction().block == Block::Single {
             self.warn(&outside_block("SET LOCAL and SET TRANSACTION"))?;
         }
+        let must_stay_read_only =
+            self.settings.values().is_read_only() && self.transaction().isolation.is_some();
         for Assignment { name, value } in assignments {
             self.settings.set(name, value.as_deref(), is_local)?;
+        }
+        if must_stay_read_only && !self.settings.values().is_read_only() {
+            let message = "the read-write mode must be set before any query or savepoint";
+            return Err(Error::new(SqlState::ACTIVE_SQL_TRANSACTION, message));
         }
         self.check_isolation()
     }

@@ -120,7 +120,11 @@ impl Connection<'_> {
                 Ok("SAVEPOINT")
             }
             TransactionCommand::Release(name) => {
-                self.explicit_block("RELEASE SAVEPOINT")?.release(name)?;
+                let was_writable = self.explicit_block("RELEASE SAVEPOINT")?.release(name)?;
+                // Unlike other settings, `read only` ends with its savepoint.
+                if was_writable && self.settings.values().is_read_only() {
+                    self.settings.set("transaction_read_only", Some("off"), true)?;
+                }
                 Ok("RELEASE")
             }
             TransactionCommand::RollBackTo(name) => {

@@ -49,6 +49,11 @@ pub fn error_of(error: SqlError) -> Error {
         SqlError::Request(RequestError::Violation(violation)) => {
             return breccia_schema::error_of(violation);
         }
+        // A client of SQL cannot resolve the table's id.
+        SqlError::Request(dropped @ RequestError::TableDropped { .. }) => {
+            let message = "a table was dropped, truncated or replaced during the transaction";
+            return Error::new(state_of(dropped), message).with_hint("Run the transaction again.");
+        }
         SqlError::TooLong { .. } => SqlState::PROGRAM_LIMIT_EXCEEDED,
         SqlError::OverLimit { .. } | SqlError::Cancelled => SqlState::OUT_OF_MEMORY,
         SqlError::Busy => SqlState::INSUFFICIENT_RESOURCES,
@@ -108,9 +113,17 @@ fn state_of(error: &RequestError) -> SqlState {
 
 #[cfg(test)]
 mod tests {
-    use breccia_types::ShardId;
+    use breccia_types::{ShardId, TableId};
 
     use super::*;
+
+    #[test]
+    fn a_dropped_table_is_reported_without_its_id() {
+        let dropped = RequestError::TableDropped { id: TableId::new(215) };
+        let error = error_of(SqlError::Request(dropped));
+        assert_eq!(error.state(), SqlState::SERIALIZATION_FAILURE);
+        assert!(!error.message().contains("215"));
+    }
 
     #[test]
     fn a_lock_timeout_has_a_state_that_clients_retry() {
