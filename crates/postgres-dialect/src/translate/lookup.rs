@@ -8,7 +8,7 @@ use super::block::direction;
 use super::form::{Form, padding};
 use super::literal::{Test, identifier, mirrored, spell, without_widening};
 use super::program::extract_inputs;
-use super::{Translation, VALUE};
+use super::{Translation, VALUE, folded};
 use crate::tree::{Body, Column, Distinct, Expr, ExprKind, Query, Source, TableView};
 use crate::{Analyzed, Scope, UserTable, evaluate};
 
@@ -45,6 +45,7 @@ struct Lookup {
     types: Arc<[Type]>,
     modifiers: Arc<[Option<Modifier>]>,
     outputs: Option<Arc<[Expr]>>,
+    needs_folding: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -77,6 +78,12 @@ impl LookupCache {
         if lookup.outputs.is_some() && analyzed.locking().is_some() {
             return None;
         }
+        let mut outputs = lookup.outputs.clone();
+        if lookup.needs_folding {
+            // The general translation reports a constant that fails, even if no row matches.
+            let all = lookup.outputs.as_deref()?.iter().map(|it| folded(it, parameters, scope));
+            outputs = Some(all.collect::<Result<Arc<[Expr]>>>().ok()?);
+        }
         let arguments = lookup.placeholders.iter().map(|it| it.bind(parameters, scope));
         let arguments: Vec<Argument> = arguments.collect::<Option<_>>()?;
         let bytes: usize = arguments.iter().flat_map(|it| &it.texts).map(String::len).sum();
@@ -88,7 +95,7 @@ impl LookupCache {
             locked_tables: analyzed.locked_tables(),
             types: Arc::clone(&lookup.types),
             modifiers: Arc::clone(&lookup.modifiers),
-            projection: lookup.outputs.clone().map(|outputs| Projection {
+            projection: outputs.map(|outputs| Projection {
                 outputs,
                 parameters: parameters.to_vec(),
                 context: scope.context.clone(),
@@ -193,9 +200,17 @@ impl Lookup {
             placeholders: compiler.placeholders,
             types: inputs.iter().map(|input| input.ty).collect(),
             modifiers,
+            needs_folding: outputs.iter().any(|output| output.contains(&has_constant_operands)),
             outputs: (!is_plain).then(|| outputs.into()),
         })
     }
+}
+
+fn has_constant_operands(expr: &Expr) -> bool {
+    let operands = expr.children();
+    let is_constant =
+        |it: &Expr| !matches!(it.kind, ExprKind::Column(_)) && it.children().is_empty();
+    !operands.is_empty() && operands.into_iter().all(is_constant)
 }
 
 fn needs_scope(expr: &Expr) -> bool {
