@@ -12,6 +12,7 @@
 use std::borrow::Cow;
 use std::fmt::Write;
 use std::ops::Bound;
+use std::time::UNIX_EPOCH;
 
 use breccia_postgres_values::cast::apply_modifier;
 use breccia_postgres_values::text;
@@ -24,6 +25,8 @@ use crate::row::value_at;
 use crate::{CONTEXT, Column, Error, Key, Result, Schema, SqlState, Type, Value};
 
 const INTEGER_DIGITS: usize = 19;
+/// The end of this text pads a shorter integer, which is much faster than a formatter's padding.
+const ZERO_INTEGER: &str = "0000000000000000000";
 /// The end of this text pads a shorter timestamp.
 const ZERO_TIMESTAMP: &str = "0000-00-00T00:00:00.000000";
 /// Enough for most keys, so that they need one allocation.
@@ -91,7 +94,7 @@ impl KeyCodec {
     /// call generates another one.
     pub fn of_row(&self, row: &[Value]) -> Result<String> {
         if self.is_generated {
-            return Ok(generate_key());
+            return Ok(ascending_key());
         }
         if self.parts.is_empty() {
             let message = "a row of this table needs a value for \"_key\"";
@@ -138,10 +141,16 @@ impl KeyCodec {
     ) -> Result<()> {
         scratch.clone_from(&self.prefix);
         for (part, &position) in self.parts.iter().zip(&self.positions) {
-            if part.column.ty.category() == 'S' {
-                part.write_text(&unquote(member(position))?, scratch)?;
+            let json = member(position);
+            let is_padded = part.column.ty.is_integer() && !part.is_template;
+            if is_padded && is_short_integer(json.as_bytes()) {
+                scratch.extend(ZERO_INTEGER.get(json.len()..));
+                scratch.push_str(json);
+                scratch.push_str(&part.suffix);
+            } else if part.column.ty.category() == 'S' {
+                part.write_text(&unquote(json)?, scratch)?;
             } else {
-                part.write(&part.column.decode(member(position))?, scratch)?;
+                part.write(&part.column.decode(json)?, scratch)?;
             }
         }
         if self.parts.is_empty() || key == scratch.as_bytes() {
@@ -236,7 +245,10 @@ impl Part {
             Value::Text(text) => return self.write_text(text, key),
             Value::Int(number) if !self.is_template => {
                 key.extend((*number < 0).then_some('-'));
-                write!(key, "{:0INTEGER_DIGITS$}", number & i64::MAX)?;
+                let unsigned: i64 = number & i64::MAX;
+                let digits = unsigned.max(1).ilog10() as usize + 1;
+                key.extend(ZERO_INTEGER.get(digits..));
+                write!(key, "{unsigned}")?;
             }
             Value::Timestamp(_) => {
                 write_plain(value, self.column.ty, key)?;
@@ -294,9 +306,22 @@ fn is_short_integer(field: &[u8]) -> bool {
 
 /// Returns a random UUID, for a row of a table without a primary key.
 pub fn generate_key() -> String {
-    let mut bytes = rand::random::<u128>().to_be_bytes();
+    uuid(4, rand::random())
+}
+
+/// Returns a UUID that starts with the time, because shards insert ascending keys faster.
+fn ascending_key() -> String {
+    const MILLI_NANOS: u128 = 1_000_000;
+    let now = UNIX_EPOCH.elapsed().unwrap_or_default();
+    // RFC 9562 allows 12 bits for the fraction of the millisecond.
+    let fraction = ((now.as_nanos() % MILLI_NANOS) << 12) / MILLI_NANOS;
+    uuid(7, (now.as_millis() << 80) | (fraction << 64) | u128::from(rand::random::<u64>()))
+}
+
+fn uuid(version: u8, bits: u128) -> String {
+    let mut bytes = bits.to_be_bytes();
     // RFC 9562 fixes the bits of the version and the variant.
-    bytes[6] = 0x40 | (bytes[6] & 0x0f);
+    bytes[6] = (version << 4) | (bytes[6] & 0x0f);
     bytes[8] = 0x80 | (bytes[8] & 0x3f);
     let mut key = String::with_capacity(USUAL_KEY_BYTES);
     // Only arrays and records can fail.

@@ -102,7 +102,14 @@ impl Form {
     }
 
     fn surely_fits(self, json: &str) -> bool {
+        let is_shorter_than = |limit: &str| {
+            json.len() < limit.len() && json.bytes().all(|byte| byte.is_ascii_digit())
+        };
         match self.ty {
+            _ if json.is_empty() => false,
+            Type::INT2 => is_shorter_than("32767"),
+            Type::INT4 => is_shorter_than("2147483647"),
+            Type::INT8 => is_shorter_than("9223372036854775807"),
             Type::TEXT | Type::VARCHAR | Type::BPCHAR => {
                 json.starts_with('"')
                     && self.has_room(json.len().saturating_sub(2))
@@ -122,6 +129,7 @@ impl Form {
         let is_string = !is_number && !self.ty.is_array && self.ty != Type::BOOL;
         match json.bytes().next().unwrap_or_default() {
             b'n' => Ok(Value::Null),
+            b'-' | b'0'..=b'9' if self.ty.is_integer() => self.decode_integer(json),
             b'-' | b'0'..=b'9' if is_number || self.ty == Type::NUMERIC => self.decode_cell(json),
             b'"' if self.is_json() => json::extract_string(&unquote(json)?, self.ty),
             b'"' if is_string => self.decode_cell(&unquote(json)?),

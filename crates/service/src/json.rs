@@ -220,6 +220,19 @@ impl<'j> Scanner<'j> {
         Ok(Some(found))
     }
 
+    /// Enters the member with the index `at`, if it is spelled as in `layout`. The caller must then
+    /// read its value. Otherwise reads nothing.
+    #[inline(always)]
+    pub(crate) fn enter_member(&mut self, rest: &mut Rest, at: usize, layout: &Layout<()>) -> bool {
+        let Some((lead, ())) = layout.members.get(at) else { return false };
+        let is_next = lead.begins(self.json.get(self.at..).unwrap_or_default());
+        if is_next {
+            self.at += lead.bytes;
+            rest.state = State::Later;
+        }
+        is_next
+    }
+
     /// Whether another value follows, which the caller must read next. If not, the array is closed.
     ///
     /// # Errors
@@ -483,7 +496,7 @@ impl<T> Default for Layout<T> {
 
 impl<T> Layout<T> {
     #[inline(never)]
-    fn learn(&mut self, at: usize, lead: &[u8], found: T) {
+    pub(crate) fn learn(&mut self, at: usize, lead: &[u8], found: T) {
         if at < self.members.len() {
             self.members.truncate(at);
         }

@@ -1,6 +1,7 @@
 //! Turns the edits of a command into plain writes, and checks all its writes against their schemas.
 //! Nothing is stored here, so a failure leaves neither rows nor locks behind.
 
+mod sorted;
 mod unique;
 
 use std::collections::HashMap;
@@ -14,6 +15,7 @@ use breccia_types::transaction::Step;
 use breccia_types::{TableId, Violation};
 use bytes::Bytes;
 
+use self::sorted::SortedEdits;
 use self::unique::Values;
 use super::{PlacedStep, Reply};
 use crate::edits::{Editor, Effect, LastAction, check_returned};
@@ -32,7 +34,11 @@ pub(super) fn evaluate(
     steps: &mut [PlacedStep],
 ) -> Result<Result<Vec<Changed>, Reply>, StoreError> {
     let commands = steps.len();
-    let mut evaluation = Evaluation { has_several_steps: commands > 1, ..Evaluation::default() };
+    let mut evaluation = Evaluation::default();
+    if let Some(sorted) = SortedEdits::of(steps) {
+        evaluation.rows_are_distinct = true;
+        evaluation.rows_are_absent = sorted.are_absent(transaction)?;
+    }
     for placed in steps {
         let index = placed.index;
         let reply = match evaluation.step(transaction, typed, placed) {
@@ -53,7 +59,8 @@ pub(super) fn evaluate(
 
 #[derive(Default)]
 struct Evaluation {
-    has_several_steps: bool,
+    rows_are_distinct: bool,
+    rows_are_absent: bool,
     last_action: LastAction,
     editor: Editor,
     /// The rows as earlier edits have left them.
@@ -124,6 +131,7 @@ impl Evaluation {
         let id = RowId { table: table.id, key: edit.key.clone() };
         let stored = match self.edited.get(&id) {
             Some(edited) => edited.clone(),
+            None if self.rows_are_absent => None,
             None => transaction.get(table, &edit.key).map_err(Stop::Store)?,
         };
         let expiry = expiry_of(edit, stored.as_ref());
@@ -143,7 +151,7 @@ impl Evaluation {
             return Err(Stop::Guard);
         }
         self.bytes += cost(edit, old.as_ref(), &effect);
-        let key = edit.key.clone();
+        let key = id.key;
         let new = match effect {
             Effect::Unchanged => return Ok(Step::Check { table, key, expected: None }),
             Effect::Put(value) => Some(value),
@@ -153,7 +161,8 @@ impl Evaluation {
             self.track_edit(typed, edit, old.as_deref(), new.as_deref());
         }
         self.report(typed, index, edit, old, new.as_ref())?;
-        if self.has_several_steps {
+        if !self.rows_are_distinct {
+            let id = RowId { table: table.id, key: key.clone() };
             let expires_at = transaction.resolve(expiry);
             self.edited.insert(id, new.clone().map(|value| StoredRow { value, expires_at }));
         }

@@ -1,6 +1,7 @@
 //! Checks, rewrites, reads and updates the JSON rows of one schema.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 
 use breccia_schema::{
@@ -25,6 +26,8 @@ pub struct RowCodec {
     plan: Arc<Plan>,
     buffers: Buffers,
     key_buffer: String,
+    /// The places of the members that [`RowCodec::assign`] writes.
+    spans: Vec<Range<usize>>,
     /// The cost of the rows and programs since [`RowCodec::take_cost`].
     cost: usize,
 }
@@ -55,7 +58,13 @@ impl RowCodec {
     #[must_use]
     pub fn named(table: &str, schema: Arc<Schema>) -> Self {
         let plan = Arc::new(Plan::new(table, schema));
-        Self { plan, buffers: Buffers::default(), key_buffer: String::new(), cost: 0 }
+        Self {
+            plan,
+            buffers: Buffers::default(),
+            key_buffer: String::new(),
+            spans: Vec::new(),
+            cost: 0,
+        }
     }
 
     /// The schema.
@@ -129,8 +138,11 @@ impl RowCodec {
         arguments: &[Value],
     ) -> Checked<Vec<u8>> {
         let mut updated = String::with_capacity(row.len() + GROWTH_BYTES);
+        let mut spans = std::mem::take(&mut self.spans);
+        spans.clear();
         self.read(key, row, |plan, members, spent| {
             plan.encoder.encode_with(&mut updated, |position, column, out| {
+                let start = out.len();
                 match assignments.iter().find(|it| it.column == position) {
                     Some(Assignment { program, .. }) => {
                         let inputs = Inputs { key, row: members.values_for(program)?, arguments };
@@ -139,10 +151,21 @@ impl RowCodec {
                     }
                     None => out.push_str(members.json(position)),
                 }
+                spans.push(start..out.len());
                 check_size(out.len() + "}".len())
             })
         })?;
-        Ok(self.admit(key, updated.as_bytes())?.unwrap_or(updated.into_bytes()))
+        self.spans = spans;
+        if self.plan.schema.change.is_some() {
+            return Ok(self.admit(key, updated.as_bytes())?.unwrap_or(updated.into_bytes()));
+        }
+        let mut spent = 0;
+        let members =
+            Members::with_spans(&self.plan.schema, &updated, &self.spans, &mut self.buffers);
+        let verified = self.plan.verify(key, members, &mut self.key_buffer, &mut spent);
+        self.cost = self.cost.saturating_add(updated.len() + spent);
+        verified.map_err(|error| self.violation(&error, key))?;
+        Ok(updated.into_bytes())
     }
 
     /// Returns what a row has in each enforced unique constraint, unless that is null or invalid.
@@ -230,7 +253,27 @@ impl Plan {
     ) -> Result<Option<Vec<u8>>> {
         let rewritten = self.rewrite(row, buffers)?;
         check_size(rewritten.as_ref().map_or(0, Vec::len))?;
-        let mut members = self.scan(rewritten.as_deref().unwrap_or(row), buffers)?;
+        let members = self.scan(rewritten.as_deref().unwrap_or(row), buffers)?;
+        self.verify(key, members, key_buffer, spent)?;
+        if let Some(target) = &self.target {
+            let members = target.scan(row, buffers)?;
+            for (position, retyping) in &target.retypings {
+                retyping.check(members.json(*position))?;
+            }
+            let converted = target.admit(key, row, buffers, key_buffer, spent)?;
+            *spent += converted.map_or(0, |row| row.len());
+        }
+        Ok(rewritten)
+    }
+
+    /// Tests the types, the constraints and the key.
+    fn verify(
+        &self,
+        key: &[u8],
+        mut members: Members<'_>,
+        key_buffer: &mut String,
+        spent: &mut usize,
+    ) -> Result<()> {
         // As in PostgreSQL, a wrong type is reported before a missing value.
         let mut missing = None;
         for (position, column) in self.schema.columns.iter().enumerate() {
@@ -250,16 +293,7 @@ impl Plan {
         for check in &self.schema.checks {
             check.test(key, members.values_for(&check.program)?, spent)?;
         }
-        self.keys.verify(key, &|position| members.json(position), key_buffer)?;
-        if let Some(target) = &self.target {
-            let members = target.scan(row, buffers)?;
-            for (position, retyping) in &target.retypings {
-                retyping.check(members.json(*position))?;
-            }
-            let converted = target.admit(key, row, buffers, key_buffer, spent)?;
-            *spent += converted.map_or(0, |row| row.len());
-        }
-        Ok(rewritten)
+        self.keys.verify(key, &|position| members.json(position), key_buffer)
     }
 
     /// A rewrite cannot be abandoned, so it may take a stored row beyond the limit on values.

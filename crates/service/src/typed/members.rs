@@ -5,17 +5,23 @@ use std::ops::Range;
 
 use breccia_schema::{Error, Program, Result, Rewrite, Schema, SqlState, Value};
 
-use crate::json::{Malformed, Scanner};
+use crate::json::{Layout, Malformed, Scanner};
 
-/// The position of the column for each name that a row may use, or `None` for a dropped column.
-pub(super) type Names = BTreeMap<String, Option<usize>>;
+/// The names that a row may use.
+#[derive(Debug, Clone)]
+pub(super) struct Names {
+    /// The position of each name's column, or `None` for a dropped column.
+    positions: BTreeMap<String, Option<usize>>,
+    /// The names as SQL writes them.
+    layout: Layout<()>,
+}
 
 /// Memory that is reused from row to row.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Buffers {
     /// The place of each column's JSON in the row, which is empty if the member is absent.
     spans: Vec<Range<usize>>,
-    /// The value of each column, which is null until it is decoded.
+    /// The value of each column, which is null or missing until it is decoded.
     values: Vec<Value>,
 }
 
@@ -36,7 +42,13 @@ pub(super) fn names(schema: &Schema) -> Names {
         Rewrite::Drop { name } => Some((name.clone(), None)),
         Rewrite::Fill { .. } | Rewrite::Cast { .. } => None,
     });
-    old.chain(current).collect()
+    let mut layout = Layout::default();
+    for (position, column) in schema.columns.iter().enumerate() {
+        let comma = if position == 0 { "" } else { "," };
+        let name = serde_json::Value::from(column.name.as_str());
+        layout.learn(position, format!("{comma}{name}:").as_bytes(), ());
+    }
+    Names { positions: old.chain(current).collect(), layout }
 }
 
 impl<'r> Members<'r> {
@@ -56,6 +68,12 @@ impl<'r> Members<'r> {
         let mut has_old_name = false;
         // Most rows have their members in the order of the columns.
         let mut position = 0;
+        while let Some(span) = buffers.spans.get_mut(position)
+            && json.enter_member(&mut rest, position, &names.layout)
+        {
+            *span = json.span()?;
+            position += 1;
+        }
         while let Some(name) = json.next_name(&mut rest)? {
             let span = json.span()?;
             let is_at = |position: usize| {
@@ -63,7 +81,7 @@ impl<'r> Members<'r> {
             };
             if !is_at(position) {
                 let name = name.unescaped()?;
-                let found = *names.get(&*name).ok_or_else(|| unknown(&name))?;
+                let found = *names.positions.get(&*name).ok_or_else(|| unknown(&name))?;
                 has_old_name |= !found.is_some_and(is_at);
                 let Some(found) = found else { continue };
                 position = found;
@@ -76,6 +94,19 @@ impl<'r> Members<'r> {
         }
         json.end()?;
         Ok(Self { schema, row, buffers, has_old_name })
+    }
+
+    /// Adopts the places of all members from the code that has written the row.
+    pub(super) fn with_spans(
+        schema: &'r Schema,
+        row: &'r str,
+        spans: &[Range<usize>],
+        buffers: &'r mut Buffers,
+    ) -> Self {
+        buffers.values.clear();
+        buffers.spans.clear();
+        buffers.spans.extend_from_slice(spans);
+        Self { schema, row, buffers, has_old_name: false }
     }
 
     /// The JSON of a column, unless its member is absent.
@@ -102,9 +133,11 @@ impl<'r> Members<'r> {
 
     fn load(&mut self, position: usize) -> Result<()> {
         let json = self.json(position);
-        self.buffers.values.resize(self.schema.columns.len(), Value::Null);
-        if let Some(column) = self.schema.columns.get(position)
-            && let Some(value) = self.buffers.values.get_mut(position)
+        let Some(column) = self.schema.columns.get(position) else { return Ok(()) };
+        if self.buffers.values.len() <= position {
+            self.buffers.values.resize_with(position + 1, || Value::Null);
+        }
+        if let Some(value) = self.buffers.values.get_mut(position)
             && value.is_null()
         {
             *value = column.decode(json)?;

@@ -5,6 +5,7 @@ use std::ops::Range;
 use breccia_postgres_dialect::statement::{CopyFormat, CopyOptions, CopyTarget};
 use breccia_postgres_values::{Result, text};
 
+use super::lines::length_before;
 use super::malformed;
 
 /// The fields of one row. The buffers are reused.
@@ -135,8 +136,7 @@ impl Fields {
     }
 
     fn copy_until<'a>(&mut self, input: &'a [u8], one: u8, other: u8) -> &'a [u8] {
-        let end = input.iter().position(|&byte| byte == one || byte == other);
-        let (plain, rest) = input.split_at(end.unwrap_or(input.len()));
+        let (plain, rest) = input.split_at(length_before(input, [one, other, other]));
         self.contents.extend_from_slice(plain);
         rest
     }

@@ -26,6 +26,23 @@ pub(super) struct Line<'a> {
     pub(super) quoted_breaks: u64,
 }
 
+/// Returns the number of bytes before the first of `stops`, or the length of the input.
+pub(super) fn length_before(input: &[u8], stops: [u8; 3]) -> usize {
+    const CHUNK_BYTES: usize = 16;
+    let [first, second, third] = stops;
+    let is_stop = |byte: u8| (byte == first) | (byte == second) | (byte == third);
+    let mut skipped = 0;
+    for chunk in input.as_chunks::<CHUNK_BYTES>().0 {
+        // Without a branch for each byte, the compiler can use vector instructions.
+        if chunk.iter().fold(0, |found: u8, byte| found | u8::from(is_stop(*byte))) != 0 {
+            break;
+        }
+        skipped += CHUNK_BYTES;
+    }
+    let rest = input.get(skipped..).unwrap_or_default();
+    skipped + rest.iter().position(|byte| is_stop(*byte)).unwrap_or(rest.len())
+}
+
 impl LineScanner {
     /// Returns the row at the start of `input`, if it is complete.
     pub(super) fn next<'a>(
@@ -57,6 +74,11 @@ impl LineScanner {
     /// Moves to the end of the row or of the input.
     fn advance(&mut self, input: &[u8], options: &CopyOptions) {
         let is_csv = options.format == CopyFormat::Csv;
+        if !self.is_quoted && !self.is_escaped {
+            let special = if is_csv { options.quote } else { b'\\' };
+            let rest = input.get(self.offset..).unwrap_or_default();
+            self.offset += length_before(rest, [special, b'\r', b'\n']);
+        }
         for &byte in input.get(self.offset..).unwrap_or_default() {
             if self.is_escaped {
                 self.is_escaped = false;

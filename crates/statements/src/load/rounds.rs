@@ -121,6 +121,10 @@ impl Destination {
             part.rows.push(row);
         }
         parts.extend(open.into_values());
+        // Shards insert sorted rows faster. Duplicates keep their order, for the line in the error.
+        for part in &mut parts {
+            part.rows.sort_by(|left, right| left.row.key.cmp(&right.row.key));
+        }
         parts
     }
 

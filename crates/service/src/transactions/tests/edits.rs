@@ -93,6 +93,27 @@ fn rows(reply: Reply) -> Vec<Bytes> {
     }
 }
 
+#[test]
+fn sorted_inserts_find_a_duplicate_at_any_place_in_their_range() {
+    let keys = |prefix: &str| Vec::from_iter((100..200).map(|n| format!("{prefix}{n}")));
+    let one = |key: &str| vec![key.to_owned()];
+    for table in [PLAIN, VERSIONED] {
+        let mut replica = typed();
+        let mut load = |lists: &[Vec<String>]| {
+            let step = |key: String| {
+                Step::Edit(Edit { table, key: key.into(), ..insert("", 1, IfPresent::Fail) })
+            };
+            let steps: Vec<Step> = lists.iter().flatten().cloned().map(step).collect();
+            replica.send(&commit_alone(1, &steps))
+        };
+        assert!(matches!(load(&[one("a"), keys("b")]), Reply::Violated { .. }));
+        assert!(matches!(load(&[keys("A"), one("a")]), Reply::Violated { .. }));
+        assert!(matches!(load(&[keys("A"), one("a"), keys("b")]), Reply::Violated { .. }));
+        assert!(matches!(load(&[keys("b"), one("b199")]), Reply::Violated { .. }));
+        assert_eq!(rows(load(&[keys("b")])).len(), 100);
+    }
+}
+
 /// yugabyte-db#4127: an update keeps the other columns.
 #[test]
 fn edits_see_each_other_and_are_not_evaluated_again_at_the_finish() {
