@@ -191,6 +191,10 @@ pub(super) fn is_operator(name: &str) -> bool {
 }
 
 pub(super) fn undefined(name: &str, types: &[Type]) -> Error {
+    if matches!(name, "nextval" | "currval" | "lastval") {
+        return Error::unsupported(name)
+            .with_hint("Use a serial or identity column, and read its value with RETURNING.");
+    }
     let hint = if RoutineRef::named(name).is_empty() {
         "Breccia has only some of PostgreSQL's functions and operators."
     } else {
