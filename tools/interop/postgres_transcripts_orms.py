@@ -2,6 +2,7 @@
 
 import contextlib
 import os
+import re
 from collections.abc import Callable, Iterator
 from decimal import Decimal
 from typing import Any
@@ -19,6 +20,8 @@ from postgres_transcripts import Transcript, output_of
 WRITTEN_TABLES = ["stock", "shops", "knex_migrations", "knex_migrations_lock"]
 # This is more than a transaction can buffer.
 LARGE_FRAME_ROWS = 110_000
+# Printed expressions can differ in redundant casts (docs/postgres-sql.md).
+STRING_CAST = re.compile(r"::(text|character varying)(\[\])?")
 MODELS = orm.registry()
 Base: Any = MODELS.generate_base()
 
@@ -158,7 +161,8 @@ def with_alembic(url: str) -> Transcript:
                 yield from inspector.get_columns("stock")
                 yield from inspector.get_indexes("stock")
                 yield from inspector.get_unique_constraints("stock")
-                yield from inspector.get_check_constraints("stock")
+                for check in inspector.get_check_constraints("stock"):
+                    yield check["name"], STRING_CAST.sub("", check["sqltext"])
                 yield from connection.exec_driver_sql("select * from stock order by id")
 
 
