@@ -10,7 +10,11 @@ from sqlalchemy.testing import exclusions
 from test.requirements import DefaultRequirements
 
 MISSING = {
-    "comments": ["comment_reflection", "constraint_comment_reflection"],
+    "comments": [
+        "comment_reflection",
+        "comment_reflection_full_unicode",
+        "constraint_comment_reflection",
+    ],
     "descending indexes": ["indexes_with_ascdesc"],
     "foreign keys": [
         "foreign_keys",
@@ -19,9 +23,14 @@ MISSING = {
         "cross_schema_fk_reflection",
         "self_referential_foreign_keys",
     ],
-    "other schemas": ["schemas"],
-    "temporary tables": ["temp_table_reflection", "temp_table_names", "has_temp_table"],
-    "views": ["views", "materialized_views", "temporary_views"],
+    "other schemas": ["schemas", "default_schema_name_switch"],
+    "temporary tables": [
+        "temp_table_reflection",
+        "temp_table_reflect_indexes",
+        "temp_table_names",
+        "has_temp_table",
+    ],
+    "views": ["views", "materialized_views", "temporary_views", "create_or_replace_view"],
 }
 
 
