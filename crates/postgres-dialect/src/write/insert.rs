@@ -5,7 +5,8 @@ use std::sync::Arc;
 use breccia_postgres_values::{Result, Value, meter};
 
 use super::{Change, Compiled, Formula, Identities, Layout};
-use crate::tree::Expr;
+use crate::translate::folded;
+use crate::tree::{Body, Distinct, Expr, ExprKind, Query};
 use crate::{Analyzed, Scope, evaluate};
 
 /// An `insert`, which proposes each of its `rows` once for each row of its query.
@@ -83,6 +84,24 @@ impl Insert {
         }
     }
 
+    /// Fails if a constant output of a simple query does not fit its column. As in PostgreSQL, that
+    /// is an error even if the query has no rows.
+    pub fn check_constants(&self, parameters: &[Value], scope: &Scope<'_>) -> Result<()> {
+        let targets = self.query.as_ref().and_then(|it| simple_targets(&it.query));
+        let cells = self.layout.given.iter().zip(self.rows.iter().flatten());
+        let mut input = Vec::new();
+        for (target, (column, cell)) in targets.unwrap_or_default().iter().zip(cells) {
+            let target = folded(target, parameters, scope)?;
+            if let (ExprKind::Constant(value), Some(cell)) = (&target.kind, cell) {
+                input.push(value.clone());
+                self.layout.fit(*column, evaluate(cell, &input, parameters, scope)?)?;
+            } else {
+                input.push(Value::Null);
+            }
+        }
+        Ok(())
+    }
+
     /// Computes the proposed rows for some rows of the query. No constraint is checked yet.
     pub fn propose(
         &self,
@@ -128,4 +147,20 @@ impl Upsert {
         let exprs = self.compiled.iter().flat_map(|compiled| &compiled.row_arguments);
         exprs.map(|expr| self.formula.value(expr, proposed, parameters, scope)).collect()
     }
+}
+
+/// Returns the targets of a query with `from` that PostgreSQL would merge into its `insert`.
+fn simple_targets(query: &Query) -> Option<&[Expr]> {
+    let Body::Select(select) = &query.body else { return None };
+    let is_simple = select.from.is_some()
+        && query.ctes.is_empty()
+        && query.order_by.is_empty()
+        && query.offset.is_none()
+        && query.limit.is_none()
+        && select.grouping.is_none()
+        && select.windows.is_empty()
+        && select.set_calls.is_empty()
+        && select.distinct == Distinct::No
+        && !select.targets.iter().any(Expr::is_volatile);
+    is_simple.then_some(select.targets.as_slice())
 }

@@ -109,8 +109,10 @@ impl Execution<'_> {
         Ok(verdict)
     }
 
-    pub(super) async fn inputs(&self, insert: &Insert) -> Result<Batches<'_>> {
+    pub(super) async fn inputs(&self, insert: &Arc<Insert>) -> Result<Batches<'_>> {
         let query = insert.query.as_ref().ok_or_else(|| Error::internal("there is no query"))?;
+        let checked = Arc::clone(insert);
+        self.compute(move |parameters, scope| checked.check_constants(parameters, scope)).await?;
         self.statements.rows(query, self.request).await
     }
 
