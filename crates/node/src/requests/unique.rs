@@ -94,8 +94,11 @@ pub(super) fn import<'a>(
     Box::pin(async move {
         let mut results: Vec<Written> = Vec::with_capacity(writes.len());
         let mut limit = GROUP_ROWS_MAX;
+        // No group reaches beyond a rejected one, because a later row could free the value.
+        let mut rejected_end = 0;
         while let Some(rest @ [first, ..]) = writes.get(results.len()..) {
-            let group = next_group(rest, limit);
+            let end = if results.len() < rejected_end { rejected_end } else { writes.len() };
+            let group = next_group(rest, limit.min(end - results.len()));
             limit = GROUP_ROWS_MAX.min(2 * limit);
             if group.len() <= 1 {
                 let result = write_to_slot(node, table, first, None).await;
@@ -103,7 +106,10 @@ pub(super) fn import<'a>(
             } else {
                 match commit_group(node, table, group).await {
                     Ok(written) => results.extend(written),
-                    Err(error) if depends_on_rows(&error) => limit = group.len() / 2,
+                    Err(error) if depends_on_rows(&error) => {
+                        rejected_end = results.len() + group.len();
+                        limit = group.len() / 2;
+                    }
                     Err(error) => results.extend(vec![Err(error); group.len()]),
                 }
             }
