@@ -58,13 +58,7 @@ impl<'a, 's> Columns<'a, 's> {
         sieves: &'s [Sieve],
     ) -> Self {
         let (scan, schema) = (&stage.scan, stage.scanned());
-        // A rewrite changes what a row means before it changes the row.
-        let revision = decoder.rewriter.as_ref().map(|codec| codec.schema().revision);
-        let name_of = |source: &Source| match revision {
-            Some(revision) => Arc::from(format!("{} at {revision}", cache_name(rows, source))),
-            None => cache_name(rows, source),
-        };
-        let names = scan.sources.iter().map(name_of).collect();
+        let names = scan.sources.iter().map(|source| cache_name(rows, source)).collect();
         Self { segments: rows.segments(), names, schema, scan, decoder, extras: None, sieves }
     }
 
@@ -122,10 +116,7 @@ impl<'a, 's> Columns<'a, 's> {
     fn read(&mut self, rows: &mut Rows<'a>) -> Result<Segment, ReduceError> {
         let Self { segments, scan, decoder, extras, .. } = self;
         let (requested, declared) = (scan.members().count(), scan.table.options.columns.len());
-        // Extras are cached as the rows store them.
-        if decoder.rewriter.is_some()
-            || !are_worthwhile(segments.earlier_reads(), requested, declared)
-        {
+        if !are_worthwhile(segments.earlier_reads(), requested, declared) {
             return rows.read_segment(segments, |row| decoder.push(row));
         }
         let others =

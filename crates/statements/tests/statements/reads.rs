@@ -146,7 +146,8 @@ async fn a_primary_key_changes_no_result() {
 
 /// Gives the shards a schema of which the node does not learn, and starts no pass.
 async fn install(node: &Node, table: &Table, schema: Schema) {
-    let revision = 1_000 + schema.revision;
+    // A shard ignores older rules than its own, whose revision is a timestamp.
+    let revision = (1 << 60) + schema.revision;
     let rule = SchemaRule {
         name: table.name.clone(),
         partition: table.options.partition,
