@@ -69,6 +69,15 @@ impl DdlSyntax {
         if let Statement::SetValue { value, .. } = *self.0 { Some(value) } else { None }
     }
 
+    /// Whether the statement has `concurrently`. No build blocks writers, even without it.
+    pub fn is_concurrent(&self) -> bool {
+        match &*self.0 {
+            Statement::CreateIndex(create) => create.is_concurrent,
+            Statement::DropIndexes { is_concurrent, .. } => *is_concurrent,
+            _ => false,
+        }
+    }
+
     /// Whether the statement is `vacuum` or `analyze`, which change nothing.
     pub fn is_hint(&self) -> bool {
         matches!(*self.0, Statement::Hint { .. })
@@ -210,7 +219,9 @@ pub fn analyze(syntax: &DdlSyntax, parameters: &[Option<Type>], scope: &Scope<'_
         Statement::RenameIndex { name, if_exists, to } => {
             planner.rename_index(name, *if_exists, to)?
         }
-        Statement::DropIndexes { names, if_exists } => planner.drop_indexes(names, *if_exists)?,
+        Statement::DropIndexes { names, if_exists, .. } => {
+            planner.drop_indexes(names, *if_exists)?
+        }
         Statement::Hint { targets, .. } => {
             for target in targets {
                 planner.target(target)?;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use breccia_postgres_dialect::catalog::{CursorEntry, PreparedEntry, Right, SettingEntry};
 use breccia_postgres_dialect::{Budget, Session};
-use breccia_postgres_values::{Error, Result, meter};
+use breccia_postgres_values::{Error, Result, SqlState, meter};
 use breccia_resources::memory::Reservation;
 use parking_lot::Mutex;
 
@@ -59,7 +59,15 @@ impl Session for SessionView {
     }
 
     fn set_setting(&self, name: &str, value: Option<&str>, is_local: bool) -> Result<()> {
-        self.settings.lock().set(name, value, is_local)
+        let mut settings = self.settings.lock();
+        let was_read_only = settings.values().is_read_only();
+        settings.set(name, value, is_local)?;
+        if was_read_only && !settings.values().is_read_only() {
+            settings.set("transaction_read_only", Some("on"), true)?;
+            let message = "the read-write mode must be set before any query or savepoint";
+            return Err(Error::new(SqlState::ACTIVE_SQL_TRANSACTION, message));
+        }
+        Ok(())
     }
 
     fn settings(&self) -> Vec<SettingEntry> {

@@ -186,8 +186,7 @@ fn restart_value(parser: &mut Parser<'_>) -> Result<Option<i64>> {
 fn create_index(parser: &mut Parser<'_>) -> Result<CreateIndex> {
     let is_unique = parser.eat("unique");
     parser.expect("index")?;
-    // No build blocks writers.
-    parser.eat("concurrently");
+    let is_concurrent = parser.eat("concurrently");
     let if_not_exists = parser.eat("if not exists");
     let has_name = if_not_exists || parser.peek() != "on";
     let name = if has_name { Some(parser.identifier()?) } else { None };
@@ -200,7 +199,8 @@ fn create_index(parser: &mut Parser<'_>) -> Result<CreateIndex> {
     let columns = parser.enclosed_list(index_column)?;
     parser.eat("nulls distinct");
     reject(parser, "create index", "include,nulls not distinct,with,tablespace,where")?;
-    Ok(CreateIndex { name, if_not_exists, is_unique, target: Target { table, columns } })
+    let target = Target { table, columns };
+    Ok(CreateIndex { name, if_not_exists, is_unique, is_concurrent, target })
 }
 
 fn index_column(parser: &mut Parser<'_>) -> Result<String> {
@@ -231,14 +231,12 @@ fn alter_index(parser: &mut Parser<'_>) -> Result<Statement> {
 
 fn drop_relations(parser: &mut Parser<'_>) -> Result<Statement> {
     let is_index = parser.advance() == "index";
-    if is_index {
-        parser.eat("concurrently");
-    }
+    let is_concurrent = is_index && parser.eat("concurrently");
     let if_exists = parser.eat("if exists");
     let names = parser.list(relation_name)?;
     drop_behavior(parser);
     Ok(if is_index {
-        Statement::DropIndexes { names, if_exists }
+        Statement::DropIndexes { names, if_exists, is_concurrent }
     } else {
         Statement::DropTables { names, if_exists }
     })

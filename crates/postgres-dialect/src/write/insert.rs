@@ -6,7 +6,7 @@ use breccia_postgres_values::{Result, Value, meter};
 
 use super::{Change, Compiled, Formula, Identities, Layout};
 use crate::translate::folded;
-use crate::tree::{Body, Distinct, Expr, ExprKind, Query};
+use crate::tree::{Body, Distinct, Expr, ExprKind, Query, Select};
 use crate::{Analyzed, Scope, evaluate};
 
 /// An `insert`, which proposes each of its `rows` once for each row of its query.
@@ -17,6 +17,8 @@ pub struct Insert {
     /// The query of `insert … select`, or one row with the values that contain subqueries. Without
     /// a query, the input is one empty row.
     pub query: Option<Arc<Analyzed>>,
+    /// Whether each output of `insert … select` is a literal or parameter without its own type.
+    pub untyped: Vec<bool>,
     /// For each given column, an expression over the query's outputs, or `None` for a new identity.
     pub rows: Vec<Vec<Option<Expr>>>,
     /// What happens to a row that violates one of the `arbiters`.
@@ -84,13 +86,20 @@ impl Insert {
         }
     }
 
-    /// Fails if a constant output of a simple query does not fit its column. As in PostgreSQL, that
-    /// is an error even if the query has no rows.
+    /// Fails if an untyped literal, or any constant output of a simple query, does not fit its
+    /// column. As in PostgreSQL, that is an error even if the query has no rows.
     pub fn check_constants(&self, parameters: &[Value], scope: &Scope<'_>) -> Result<()> {
-        let targets = self.query.as_ref().and_then(|it| simple_targets(&it.query));
+        let Some(analyzed) = &self.query else { return Ok(()) };
+        let Body::Select(select) = &analyzed.query.body else { return Ok(()) };
+        let is_merged = is_simple(&analyzed.query, select);
+        let targets = select.targets.iter().zip(&self.untyped);
         let cells = self.layout.given.iter().zip(self.rows.iter().flatten());
         let mut input = Vec::new();
-        for (target, (column, cell)) in targets.unwrap_or_default().iter().zip(cells) {
+        for ((target, &is_untyped), (column, cell)) in targets.zip(cells) {
+            if !is_merged && !is_untyped {
+                input.push(Value::Null);
+                continue;
+            }
             let target = folded(target, parameters, scope)?;
             if let (ExprKind::Constant(value), Some(cell)) = (&target.kind, cell) {
                 input.push(value.clone());
@@ -149,10 +158,9 @@ impl Upsert {
     }
 }
 
-/// Returns the targets of a query with `from` that PostgreSQL would merge into its `insert`.
-fn simple_targets(query: &Query) -> Option<&[Expr]> {
-    let Body::Select(select) = &query.body else { return None };
-    let is_simple = select.from.is_some()
+/// Whether a query has `from`, and PostgreSQL would merge it into its `insert`.
+fn is_simple(query: &Query, select: &Select) -> bool {
+    select.from.is_some()
         && query.ctes.is_empty()
         && query.order_by.is_empty()
         && query.offset.is_none()
@@ -161,6 +169,5 @@ fn simple_targets(query: &Query) -> Option<&[Expr]> {
         && select.windows.is_empty()
         && select.set_calls.is_empty()
         && select.distinct == Distinct::No
-        && !select.targets.iter().any(Expr::is_volatile);
-    is_simple.then_some(select.targets.as_slice())
+        && !select.targets.iter().any(Expr::is_volatile)
 }

@@ -157,6 +157,13 @@ impl Connection<'_> {
             _ => "COPY FROM",
         };
         self.check_writable(verb)?;
+        if let Some(Command::Define(syntax)) = &prepared.command
+            && syntax.is_concurrent()
+            && self.transaction().block != Block::Single
+        {
+            let message = format!("{verb} CONCURRENTLY cannot run inside a transaction block");
+            return Err(Error::new(SqlState::ACTIVE_SQL_TRANSACTION, message));
+        }
         let isolation = self.fix_isolation()?;
         let has_query = verb == "CREATE TABLE AS"
             || prepared.write.as_ref().is_some_and(|write| !write.analyzed.is_by_key());

@@ -10,7 +10,7 @@ use super::{Clauses, Destination};
 use crate::Analyzed;
 use crate::analyze::analyzer::{Analyzer, Clause, check_width};
 use crate::analyze::fail;
-use crate::syntax::ast::{self, Item};
+use crate::syntax::ast::Item;
 use crate::syntax::syntax_error;
 use crate::syntax::writes::{self as syntax, Arbiter, Overriding, Rows};
 use crate::tree::{Body, ColumnId, Expr, ExprKind, Query, Select};
@@ -28,6 +28,7 @@ impl<'a> Analyzer<'a> {
     ) -> Result<Clauses> {
         let mut columns = listed_columns(to, syntax)?;
         let mut rows: Vec<Cells> = Vec::new();
+        let mut untyped: Vec<bool> = Vec::new();
         let query = match &syntax.rows {
             Rows::Values(lists) => {
                 self.level.clause = Clause::Scalar("VALUES");
@@ -44,6 +45,8 @@ impl<'a> Analyzer<'a> {
                 extract_subqueries(&mut rows)?
             }
             Rows::Query(query) => {
+                let query = *self.open_query(query, None)?;
+                untyped.extend(query.outputs.iter().map(|it| it.ty == Type::UNKNOWN));
                 let query = self.inserted_query(to, &columns, query)?;
                 if syntax.columns.is_empty() {
                     columns.truncate(query.outputs.len());
@@ -77,19 +80,18 @@ impl<'a> Analyzer<'a> {
         };
         let returning = self.returning(to, returning, false)?;
         let layout = Layout::new(&to.table.name, Arc::clone(to.schema()?), &columns, &self.scope)?;
-        let operation =
-            Operation::Insert(Arc::new(Insert { layout, query, rows, conflict, arbiters }));
+        let insert = Insert { layout, query, untyped, rows, conflict, arbiters };
+        let operation = Operation::Insert(Arc::new(insert));
         Ok(Clauses { operation, returning, needs_transaction })
     }
 
-    /// Analyzes a query whose literals and parameters take the types of their columns.
+    /// Gives a query's literals and parameters the types of their columns.
     fn inserted_query(
         &mut self,
         to: &Destination,
         columns: &[usize],
-        syntax: &'a ast::Query,
+        mut query: Query,
     ) -> Result<Query> {
-        let mut query = *self.open_query(syntax, None)?;
         let wanted = columns.iter().filter_map(|column| to.columns.get(*column));
         let types =
             query.outputs.iter().zip(wanted).map(|(output, column)| {

@@ -18,7 +18,7 @@ pub(crate) enum Statement {
     Truncate { names: Vec<Name>, restarts_identities: bool },
     CreateIndex(CreateIndex),
     RenameIndex { name: Name, if_exists: bool, to: String },
-    DropIndexes { names: Vec<Name>, if_exists: bool },
+    DropIndexes { names: Vec<Name>, if_exists: bool, is_concurrent: bool },
     Hint { tag: &'static str, targets: Vec<Target> },
 }
 
@@ -46,6 +46,7 @@ pub(crate) struct CreateIndex {
     pub name: Option<String>,
     pub if_not_exists: bool,
     pub is_unique: bool,
+    pub is_concurrent: bool,
     pub target: Target,
 }
 
