@@ -37,7 +37,7 @@ pub(super) fn evaluate(
     let mut evaluation = Evaluation::default();
     if let Some(sorted) = SortedEdits::of(steps) {
         evaluation.rows_are_distinct = true;
-        evaluation.rows_are_absent = sorted.are_absent(transaction)?;
+        evaluation.rows_are_absent = sorted.are_absent(transaction);
     }
     for placed in steps {
         let index = placed.index;

@@ -47,6 +47,11 @@ pub trait Reader {
     /// state at the time of this call, regardless of later writes.
     fn cursor(&self, bounds: Bounds) -> Box<dyn Cursor + '_>;
 
+    /// Like [`Reader::cursor`], but the cursor may fail instead of skipping many tombstones.
+    fn impatient_cursor(&self, bounds: Bounds) -> Box<dyn Cursor + '_> {
+        self.cursor(bounds)
+    }
+
     /// Calls `on_entry` with the raw key of each index entry in a range that has not expired by
     /// `now`, until it breaks. The function may read rows. Unlike a cursor, a snapshot on disk jumps
     /// over the runs of deleted and expired entries that earlier calls have found.

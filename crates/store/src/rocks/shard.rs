@@ -273,6 +273,12 @@ impl Reader for RocksShard {
     fn cursor(&self, bounds: Bounds) -> Box<dyn Cursor + '_> {
         self.cursor_with(ReadOptions::default(), bounds)
     }
+
+    fn impatient_cursor(&self, bounds: Bounds) -> Box<dyn Cursor + '_> {
+        let mut options = ReadOptions::default();
+        options.set_max_skippable_internal_keys(SKIPPED_AT_ONCE_MAX);
+        self.cursor_with(options, bounds)
+    }
 }
 
 impl ShardEngine for RocksShard {

@@ -135,6 +135,17 @@ impl Transaction<'_> {
         }
     }
 
+    /// Whether a short seek proves that a range has no rows. Replicas may disagree.
+    #[must_use]
+    pub fn is_surely_empty(&self, bounds: Bounds) -> bool {
+        if bounds.lower >= bounds.upper || self.batch.rows_within(&bounds).next().is_some() {
+            return false;
+        }
+        let mut cursor = self.shard.impatient_cursor(bounds);
+        cursor.seek_to_first();
+        cursor.item().is_none() && cursor.status().is_ok()
+    }
+
     /// Lists the later writes to these tables for [`Transaction::take_captured`], or stops to.
     pub fn capture(&mut self, tables: Option<Arc<BTreeSet<TableId>>>) {
         self.batch.capture(tables);

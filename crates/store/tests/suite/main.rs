@@ -5,6 +5,7 @@
 mod bed;
 mod conformance;
 mod durability;
+mod emptiness;
 mod entries;
 mod foreign;
 mod generation_model;

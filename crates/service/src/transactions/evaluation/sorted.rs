@@ -1,10 +1,7 @@
 //! Recognizes the sorted edits of a load, whose rows need not be looked up one by one.
 
-use std::ops::ControlFlow;
-
-use breccia_store::{Bounds, StoreError, Transaction, key};
+use breccia_store::{Bounds, Transaction, key};
 use breccia_types::edit::{Edit, IfAbsent};
-use breccia_types::kv::Direction;
 use breccia_types::transaction::Step;
 
 use super::PlacedStep;
@@ -35,21 +32,16 @@ impl<'s> SortedEdits<'s> {
 
     /// Whether one seek proves that none of the rows exists. Replicas may disagree, because they
     /// drop expired rows at different times, but that affects only their speed.
-    pub(super) fn are_absent(&self, transaction: &Transaction<'_>) -> Result<bool, StoreError> {
+    pub(super) fn are_absent(&self, transaction: &Transaction<'_>) -> bool {
         if self.count < SEEK_ROWS_MIN || !matches!(self.first.action.if_absent, IfAbsent::Insert) {
-            return Ok(false);
+            return false;
         }
         let table = self.first.table;
         let bounds = Bounds {
             lower: key::position(table.id, table.kind, &self.first.key),
             upper: key::after(table.id, table.kind, &self.last.key),
         };
-        let mut is_empty = true;
-        transaction.scan_raw::<StoreError>(&bounds, Direction::Forward, |_, _| {
-            is_empty = false;
-            Ok(ControlFlow::Break(()))
-        })?;
-        Ok(is_empty)
+        transaction.is_surely_empty(bounds)
     }
 }
 
