@@ -57,6 +57,9 @@ async fn ranges_have_an_end_that_is_not_part_of_them() {
     delete("/v1/tables/t/rows").await.problem(400, "invalid-argument");
     assert_eq!(delete("/v1/tables/t/rows?from=k00003").await.ok(), json!({}));
     assert_eq!(server.get("/v1/tables/t/count").await.ok(), json!({ "rows": 3 }));
+    for range in ["prefix=k00001", "from=k00001", "to=k00001"] {
+        server.get(&format!("/v1/tables/t/count?{range}")).await.problem(400, "invalid-argument");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -209,10 +209,25 @@ pub(super) struct CountBody {
     rows: u64,
 }
 
+/// The parameters that limit a scan. A count that ignored them would look like that of the range.
+#[derive(Debug, Deserialize)]
+pub(super) struct CountParams {
+    prefix: Option<String>,
+    from: Option<String>,
+    to: Option<String>,
+}
+
 pub(super) async fn count(
     Reading(app): Reading,
     PathParts(name): PathParts<String>,
+    Params(range): Params<CountParams>,
 ) -> Result<Json<CountBody>, Problem> {
+    if [range.prefix, range.from, range.to].iter().flatten().any(|bound| !bound.is_empty()) {
+        let reason = "this route counts the whole table; to count a range of keys, send the \
+                      reduction \"count\" to POST /v1/tables/{table}/reduce"
+            .to_owned();
+        return Err(RequestError::InvalidArgument { argument: "query", reason }.into());
+    }
     let node = &app.node;
     let rows = node.on_table(&name, async |on: Named| node.count(&on.table).await).await?;
     Ok(Json(CountBody { rows }))
