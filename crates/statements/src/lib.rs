@@ -14,6 +14,7 @@ mod load;
 mod transaction;
 mod write;
 
+mod duplicates;
 mod errors;
 mod queries;
 mod rows;

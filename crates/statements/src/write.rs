@@ -26,6 +26,7 @@ use tokio::time::{Instant, sleep, timeout};
 pub use evaluator::PassEvaluator;
 
 use self::edits::{EditList, Prepared, too_large};
+use crate::duplicates::describe_edits;
 use crate::errors::{definite, error_of, unknown_outcome};
 use crate::queries::row_bytes;
 use crate::request::canceled;
@@ -220,12 +221,22 @@ impl Execution<'_> {
         if let Some(transaction) = self.request.transaction {
             return self.buffer(list, transaction, had_duplicate).boxed().await;
         }
+        let has_uniques = self.write.table.schema.as_ref().is_some_and(|it| it.has_uniques());
+        let sent = if has_uniques { list.edits.clone() } else { Vec::new() };
         let steps = list.take_steps(&self.table);
         if steps.is_empty() {
             self.statements.check_may_write(self.write)?;
         }
         let transactions = self.statements.node.transactions();
-        let result = transactions.edit_with_arbiters(steps, self.request.id, self.arbiters()).await;
+        let mut result =
+            transactions.edit_with_arbiters(steps, self.request.id, self.arbiters()).await;
+        if let Err(RequestError::Violation(found)) = &mut result
+            && found.detail.is_none()
+        {
+            let describing = describe_edits(&self.statements.node, &self.table, found, &sent);
+            found.detail = describing.boxed().await;
+        }
+        drop(sent);
         list.release_copies();
         match result {
             Ok(edited) => self.outcome(edited, Some(list.returned)).await.map(Some),

@@ -15,6 +15,7 @@ use bytes::Bytes;
 use super::log::Log;
 use super::trial::Trial;
 use super::{Size, Transaction};
+use crate::duplicates::describe_row;
 use crate::errors::definite;
 
 /// The edits that are evaluated before other tasks get the thread.
@@ -168,7 +169,10 @@ impl Transaction {
         for (&value, other) in values.iter().zip(committed) {
             if let Some(second) = log.holders(value).nth(usize::from(other.is_none())) {
                 let error = codec.schema().duplicate_value(value);
-                return Err(codec.violation(&error, &second.edit.key).into());
+                let mut found = codec.violation(&error, &second.edit.key);
+                let row = second.row.value.as_deref().unwrap_or_default();
+                found.detail = describe_row(&self.node, table, codec, &found, row);
+                return Err(found.into());
             }
         }
         Ok(())

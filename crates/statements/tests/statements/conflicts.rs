@@ -1,7 +1,8 @@
 //! `on conflict` on unique constraints.
 
+use breccia_node::Credentials;
 use breccia_postgres_dialect::write::Isolation;
-use breccia_types::RequestId;
+use breccia_types::{AccessMode, Grant, RequestId, Right};
 use futures::future::join_all;
 
 use crate::cluster::{Client, node};
@@ -33,6 +34,44 @@ async fn concurrent_upserts_of_one_value_all_succeed_and_their_retries_change_no
     answers.sort();
     assert_eq!(answers, Vec::from_iter((1..=6).map(|n| format!("{n}; INSERT 0 1"))));
     assert_eq!(client.answer("select s, n from t").await, "a|6");
+}
+
+#[tokio::test]
+async fn a_duplicate_value_is_shown_only_to_a_user_who_may_read_the_table() {
+    let node = node().await;
+    let owner = Client::new(&node);
+    let create = r#"create table t (id int primary key, a int, "B" text, unique ("B", a))"#;
+    owner.run(create).await.unwrap();
+    owner.run("insert into t values (1, 1, 'x'), (2, 2, 'x')").await.unwrap();
+    let insert = "insert into t values (3, 1, 'x'), (4, 4, 'y')";
+    let expected = Some(r#"Key ("B", a)=(x, 1) already exists."#);
+    for sql in [
+        insert,
+        "update t set a = a - 1 where id = 2",
+        "update t set id = 5, a = 1 where a = 2",
+        "insert into t values (2, 9, 'z') on conflict (id) do update set a = 1",
+    ] {
+        for client in [owner.clone(), owner.begin(Isolation::ReadCommitted)] {
+            assert_eq!(client.run(sql).await.unwrap_err().detail(), expected, "{sql}");
+        }
+    }
+
+    node.create_user("root").await.unwrap();
+    node.set_grant("root", Grant::everywhere(Right::Admin), true).await.unwrap();
+    node.create_token("root", None).await.unwrap();
+    node.set_access_mode(AccessMode::Required).await.unwrap();
+    node.create_user("ada").await.unwrap();
+    for right in [Right::Write, Right::Read] {
+        node.set_grant("ada", Grant::everywhere(right), true).await.unwrap();
+        let secret = node.create_token("ada", None).await.unwrap().secret;
+        let identity = node.sign_in(Credentials { user: None, secret, from: None }).await;
+        let user = Client::new(&node.asked_by(identity.unwrap()));
+        for client in [user.begin(Isolation::ReadCommitted), user] {
+            let error = client.run(insert).await.unwrap_err();
+            assert_eq!(error.state().as_str(), "23505");
+            assert_eq!(error.detail() == expected, right == Right::Read, "{error:?}");
+        }
+    }
 }
 
 #[tokio::test]

@@ -3,10 +3,14 @@
 use breccia_node::passes::{BulkEdit, PassEnd, PassId, PassRange};
 use breccia_node::typed::RestoredSchema;
 use breccia_node::{Node, PublishOptions, TableStep};
-use breccia_schema::{Alteration, Modifier, Type};
+use breccia_ring::slot_of;
+use breccia_schema::{Alteration, Modifier, Type, Value};
+use breccia_service::kv;
+use breccia_service::unique::{ENTRIES, EntryId};
 use breccia_testkit::phases::{Phased, blocked, keys_apart};
+use breccia_types::kv::{Expiry, KvWrite};
 use breccia_types::transaction::Step;
-use breccia_types::{RequestError, Table, TableKind};
+use breccia_types::{Command, RequestError, Table, TableKind};
 
 use super::{
     assert_duplicate, create, create_with, fill, holder, in_memory, increment, json, put, schema,
@@ -57,6 +61,46 @@ async fn a_build_finds_a_duplicate_that_was_prepared_earlier_and_covers_concurre
     tokio::join!(alter(&node, &table, add()), moving);
     for n in (0..600).chain(1_000..1_040) {
         assert!(holder(&node, &table, n).await.is_some(), "{n}");
+    }
+}
+
+async fn lose_entry(node: &Node, table: &Table, n: u32) {
+    let schema = node.schema_of(table.id).expect("is typed");
+    let value = schema.uniques[0].value_of(&schema, &[Value::Int(n.into())]).expect("is valid");
+    let key = EntryId { table: table.id, value: value.expect("is not null") }.key();
+    let shard = node.placement().shard_of(slot_of(ENTRIES.partition, &key));
+    let delete =
+        KvWrite::Delete { table: ENTRIES.table, key, expiry: Expiry::Never, version: None };
+    let payload = kv::codec::encode_write(&delete);
+    let command = Command { service: kv::SERVICE_ID, request_id: None, payload };
+    node.transactions().send_raw(shard, command).await.expect("sends").expect("applies");
+    assert!(holder(node, table, n).await.is_none());
+}
+
+/// The manual's recipe for verifying and rebuilding a constraint.
+#[tokio::test]
+async fn a_second_constraint_finds_duplicates_and_replaces_lost_entries() {
+    let node = in_memory().await;
+    let table = create(&node).await;
+    fill(&node, &table, 2).await;
+    lose_entry(&node, &table, 0).await;
+    lose_entry(&node, &table, 1).await;
+    put(&node, &table, 9, 0).await.expect("creates a duplicate");
+    let second = || Alteration::AddUnique {
+        name: "v".into(),
+        columns: vec!["n".into()],
+        is_constraint: true,
+    };
+    assert_finds_duplicate(&node, start(&node, &table, second()).await).await;
+
+    // One entry is still missing, and the other names the deleted row.
+    node.write(&table, table.delete(key(9)), None).await.expect("deletes");
+    alter(&node, &table, second()).await;
+    alter(&node, &table, Alteration::DropConstraint { name: "u".into() }).await;
+    alter(&node, &table, Alteration::RenameConstraint { from: "v".into(), to: "u".into() }).await;
+    node.transactions().sweep_entries().await;
+    for n in 0..2 {
+        assert_duplicate(put(&node, &table, 9, n).await, 9);
     }
 }
 
