@@ -78,6 +78,17 @@ impl DdlSyntax {
         }
     }
 
+    /// Whether the statement drops or truncates the user table with this name.
+    pub fn discards(&self, table: &str) -> bool {
+        let (Statement::DropTables { names, .. } | Statement::Truncate { names, .. }) = &*self.0
+        else {
+            return false;
+        };
+        names.iter().any(|name| {
+            name.last == table && name.qualifiers.last().is_none_or(|schema| schema == "public")
+        })
+    }
+
     /// Whether the statement is `vacuum` or `analyze`, which change nothing.
     pub fn is_hint(&self) -> bool {
         matches!(*self.0, Statement::Hint { .. })

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use breccia_postgres_dialect::ddl::DdlSyntax;
 use breccia_postgres_dialect::statement::{Declare, Direction, Fetch};
 use breccia_postgres_values::{Error, Result, SqlState};
 
@@ -47,6 +48,26 @@ impl Connection<'_> {
         }
         self.portals.insert(declare.name.clone(), cursor);
         Ok(())
+    }
+
+    /// Fails if a statement drops or truncates a table that a portal reads. As in PostgreSQL, a
+    /// cursor that has outlived its transaction does not count.
+    pub(super) fn check_not_in_use(&mut self, syntax: &DdlSyntax) -> Result<()> {
+        let first = self.transaction().start.portal_number;
+        let queries = self.portals.values().filter(|portal| {
+            portal.number >= first
+                && portal.prepared.command.is_none()
+                && !matches!(portal.state, PortalState::Spent)
+        });
+        let plans = queries.filter_map(|portal| portal.prepared.plan.as_ref());
+        let mut tables = plans.flat_map(|plan| &plan.analyzed.tables);
+        let Some(table) = tables.find(|table| syntax.discards(&table.name)) else { return Ok(()) };
+        let message = format!(
+            "cannot {} \"{}\" because it is being used by active queries in this session",
+            syntax.tag(),
+            table.name
+        );
+        Err(Error::new(SqlState::OBJECT_IN_USE, message))
     }
 
     pub(super) async fn fetch(

@@ -164,6 +164,9 @@ impl Connection<'_> {
             let message = format!("{verb} CONCURRENTLY cannot run inside a transaction block");
             return Err(Error::new(SqlState::ACTIVE_SQL_TRANSACTION, message));
         }
+        if let Some(Command::Define(syntax)) = &prepared.command {
+            self.check_not_in_use(syntax)?;
+        }
         let isolation = self.fix_isolation()?;
         let has_query = verb == "CREATE TABLE AS"
             || prepared.write.as_ref().is_some_and(|write| !write.analyzed.is_by_key());

@@ -109,3 +109,23 @@ async fn a_copy_takes_messages_of_any_size_and_needs_its_end() {
     client.task.await.unwrap();
     assert_eq!(server.node.state().commits, 1);
 }
+
+#[tokio::test]
+async fn a_table_cannot_be_dropped_or_truncated_under_a_portal_of_the_transaction() {
+    let server = Server::new();
+    for (messages, end) in [
+        ("Q DECLARE; truncate stock, three", "E(55006) Z(E)"),
+        ("Q DECLARE; move all c; drop table public.three", "E(55006) Z(E)"),
+        ("P - table three | B p - | E p 1 | S | Q truncate three", "E(55006) Z(E)"),
+        ("Q DECLARE; drop table if exists stock, other.three", "C(DROP TABLE) Z(T)"),
+        ("Q DECLARE; close c; drop table three", "C(DROP TABLE) Z(T)"),
+        ("Q DECLARE; commit; begin; drop table three", "C(DROP TABLE) Z(T)"),
+        ("P - table three | B - - | E - | S | Q drop table three", "C(DROP TABLE) Z(T)"),
+    ] {
+        let mut client = server.connect().await;
+        client.exchange("Q begin").await;
+        let messages = messages.replace("DECLARE", "declare c cursor with hold for table three");
+        let responses = client.exchange(&messages).await;
+        assert!(responses.ends_with(end), "{messages}: {responses}");
+    }
+}

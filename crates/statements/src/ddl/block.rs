@@ -72,6 +72,9 @@ impl Block<'_> {
             let rows = self.statements.rows(&query, self.request).await?;
             count = Some(self.statements.fill(&copy, &Arc::new(schema), rows, self.request).await?);
         }
+        if count.is_some_and(|count| count > 0) {
+            self.transaction.note_filled(copy.id);
+        }
         self.transaction.set_view(view)?;
         Ok(count)
     }
@@ -120,7 +123,9 @@ impl Block<'_> {
         let mut view = self.transaction.view();
         let purpose = CopyPurpose::Rekey(Box::new(change.schema.advanced()));
         let copy = view.replace(&self.transaction.tables(), table, purpose).await?;
-        self.statements.fill(&copy, &schema, rows, self.request).await?;
+        if self.statements.fill(&copy, &schema, rows, self.request).await? > 0 {
+            self.transaction.note_filled(copy.id);
+        }
         Ok(self.transaction.set_view(view)?)
     }
 

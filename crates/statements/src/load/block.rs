@@ -41,6 +41,7 @@ impl Destination {
         }
         transaction.store(self.table.id).await?;
         transaction.note_stored(self.table.id, transaction.tick());
+        transaction.note_filled(self.table.id);
         staged_result(self.write_all(Some(first), source, request).await)
     }
 

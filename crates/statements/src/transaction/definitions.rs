@@ -29,6 +29,8 @@ pub(super) struct Definitions {
     tables: Option<Arc<BlockTables>>,
     /// Every private copy so far, with the stamp of the last change that its shards have stored.
     pub(super) copies: BTreeMap<TableId, u64>,
+    /// The private copies whose shards have received rows.
+    pub(super) filled: BTreeSet<TableId>,
     /// The live tables that were changed at once, with the stamp of the last such change.
     pub(super) changed_at_once: BTreeMap<String, u64>,
     /// The schemas of live tables before the transaction altered them.
@@ -164,6 +166,10 @@ impl Transaction {
     /// Notes that the shards store a change to a private copy that the buffer cannot undo.
     pub(crate) fn note_stored(&self, copy: TableId, stamp: u64) {
         self.definitions.lock().copies.insert(copy, stamp);
+    }
+
+    pub(crate) fn note_filled(&self, copy: TableId) {
+        self.definitions.lock().filled.insert(copy);
     }
 
     /// Makes every later rollback report this error, so that the transaction cannot continue.

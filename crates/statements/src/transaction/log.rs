@@ -75,6 +75,12 @@ impl Log {
         self.rows().any(|entry| entry.row.stored.is_some() && entry.row.value.is_none())
     }
 
+    /// Whether a statement has only deleted rows, unlike an update that changes their keys.
+    pub(super) fn has_run_delete(&self) -> bool {
+        let mut statements = self.entries.chunk_by(|left, right| left.stamp == right.stamp);
+        statements.any(|entries| entries.iter().all(|entry| entry.row.value.is_none()))
+    }
+
     /// Returns the latest entry of each row.
     pub(super) fn rows(&self) -> impl Iterator<Item = &Entry> {
         self.positions.values().filter_map(|it| self.entries.get(it.latest))

@@ -56,6 +56,7 @@ impl Transaction {
         self.note_stored(copy, u64::MAX);
         self.flush(copy).await.map_err(unpublished)?;
         self.note_stored(copy, stamp.max(earlier));
+        self.note_filled(copy);
         Ok(())
     }
 
@@ -83,6 +84,23 @@ impl Transaction {
         }
         Ok(())
     }
+
+    /// Deleted rows may have moved into a copy that replaces a table. A failure between the two
+    /// steps would lose either them or, in the other order, the rows of that table.
+    fn check_moves(&self, replacements: &TableNames) -> Result<()> {
+        let is_filled = |copy: TableId| self.definitions.lock().filled.contains(&copy);
+        let target = replacements.all().find(|name| replacements.copy(name).is_some_and(is_filled));
+        let Some(target) = target else { return Ok(()) };
+        let buffer = self.buffer.lock();
+        let source = buffer.logs.values().find(|log| log.has_deleted() && log.has_run_delete());
+        let Some(source) = source else { return Ok(()) };
+        let what = format!(
+            "deleting from \"{}\" in a transaction that also replaces the rows of \"{target}\"",
+            source.table.name
+        );
+        let hint = "Delete in a later transaction, or use DELETE instead of TRUNCATE or DROP.";
+        Err(Error::unsupported(what).with_hint(hint))
+    }
 }
 
 impl Statements {
@@ -108,6 +126,11 @@ impl Statements {
     ) -> Result<()> {
         let view = transaction.view();
         transaction.settle(&view).await?;
+        let mut names = TableNames::clone(&view.names);
+        // The deleted rows may have moved into a new table, which a failure would discard.
+        let additions =
+            if transaction.has_deleted() { names.take_additions() } else { TableNames::default() };
+        transaction.check_moves(&names)?;
         let node = self.node.with_names(Arc::clone(&view.names));
         let mut narrowed = node.tables().await.map_err(definite)?;
         narrowed.retain(|table| view.dropped_columns.contains_key(&table.id));
@@ -122,9 +145,7 @@ impl Statements {
             return Err(conflict(CONFLICT));
         }
         let steps = request.interruptible(transaction.steps(None)).await?;
-        let mut names = TableNames::clone(&view.names);
-        // The deleted rows may have moved into a new table, which a failure would discard.
-        if transaction.has_deleted() && publish(&tables, &names.take_additions()).await? {
+        if publish(&tables, &additions).await? {
             done.push("the new tables".to_owned());
         }
         transaction.send(steps).await?;

@@ -233,3 +233,29 @@ async fn a_new_table_is_published_before_its_rows_leave_the_old_one() {
     script(&block, "commit => error 40003").await;
     script(&client, "select sum(n) from archive => 30\nselect n from t => 20").await;
 }
+
+#[tokio::test]
+async fn rows_cannot_move_into_a_replaced_table_by_a_delete() {
+    let client = client().await;
+    script(&client, "create table u as select 0 as id, 0 as n, 'old' as s").await;
+    for lines in [
+        "truncate u\ninsert into u select id, n, 'new' from t",
+        "truncate u\ninsert into u select g, 0, repeat('x', 500000) from generate_series(1, 8) g",
+        "drop table u\ncreate table u as select * from t",
+        "truncate u\ninsert into u values (1, 10, 'new')\nalter table u add primary key (id)",
+    ] {
+        let block = begin(&client, lines).await;
+        script(&block, "delete from t\ninsert into t values (3, 0), (4, 0)").await;
+        assert_eq!(block.answer("commit").await, "error 0A000", "{lines}");
+        script(&client, "select sum(n) from t => 30\nselect s from u => old").await;
+    }
+    for lines in [
+        "truncate u\ncreate index on u (n)\ndelete from t where id = 2",
+        // Alembic changes the key of its version row.
+        "truncate u\ninsert into u values (0, 0, '')\nupdate t set id = 5 where id = 1",
+        "truncate u\ninsert into u select id, n, 'new' from t\ntruncate t",
+    ] {
+        script(&begin(&client, lines).await, "commit").await;
+    }
+    script(&client, "select * from u => 5|10|new\nselect count(*) from t => 0").await;
+}

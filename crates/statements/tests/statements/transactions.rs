@@ -6,6 +6,7 @@ use breccia_node::route::slot_of;
 use breccia_postgres_dialect::write::Isolation::{
     self, ReadCommitted, RepeatableRead, Serializable,
 };
+use breccia_testkit::waiting::wait_until;
 use futures::future::join_all;
 
 use crate::cluster::{Client, cluster, node};
@@ -96,6 +97,62 @@ async fn concurrent_increments_through_all_nodes_commit_without_retries() {
     });
     join_all(work).await;
     assert_eq!(clients[1].answer("select min(n), max(n) from t").await, "30|30");
+}
+
+/// Commits increments of one row during `fault`, and returns how many have reported success.
+async fn increment_during(client: &Client, fault: impl Future<Output = ()>) -> usize {
+    let mut blocks = Vec::new();
+    for _ in 0..32 {
+        let open = client.begin(ReadCommitted);
+        open.run("update counter set n = n + 1 where id = 'k'").await.unwrap();
+        blocks.push(open);
+    }
+    let writers = blocks.chunks(8).map(|share| async move {
+        let mut commits = 0_usize;
+        for open in share {
+            match open.run("commit").await {
+                Ok(_) => commits += 1,
+                Err(error) => assert_eq!(error.state().as_str(), "40001", "{error}"),
+            }
+        }
+        commits
+    });
+    let (commits, ()) = tokio::join!(join_all(writers), fault);
+    commits.into_iter().sum()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn commits_in_one_shard_apply_once_while_it_is_split_and_its_leader_moves_or_stops() {
+    let mut cluster = cluster().await;
+    let owner = Client::new(&cluster.nodes[0]);
+    owner.run("create table counter (id text primary key, n int)").await.unwrap();
+    owner.run("insert into counter values ('k', 0)").await.unwrap();
+    let slot = slot_of(owner.node.table("counter").await.unwrap().options.partition, b"k");
+    let shard = || owner.node.placement().shard_of(slot);
+    let splitting = Box::pin(async {
+        owner.node.split(shard(), None).await.unwrap();
+    });
+    let mut total = increment_during(&owner, splitting).await;
+    for stops in [false, false, true] {
+        cluster.settled(3, 0).await;
+        let mut position = None;
+        wait_until("the shard has a leader", async || {
+            position = cluster.nodes.iter().position(|node| node.leads(shard()));
+            position.is_some()
+        })
+        .await;
+        let leader = cluster.nodes.remove(position.unwrap());
+        let client = Client::new(&cluster.nodes[0]);
+        let fault = if stops { leader.shutdown() } else { leader.hand_over() };
+        let commits = increment_during(&client, fault).await;
+        assert!(commits > 0);
+        total += commits;
+        assert_eq!(client.answer("select n from counter where id = 'k'").await, total.to_string());
+        if !stops {
+            cluster.nodes.push(leader);
+        }
+    }
+    cluster.shut_down().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
