@@ -1,16 +1,16 @@
 #!/usr/bin/env bash
 # Compares this build with an older binary, which take turns on one new node each: `redis-cli --pipe`
 # with values of 1 kB, and `breccia import` of short rows. Ten seconds after an import, it also
-# measures uniform point reads.
+# measures uniform point reads. If OLD is empty or omitted, only this build runs.
 #
-#   [ROUNDS=3] [ROWS=30000000] tools/bench-load.sh OLD [pipe | import]
+#   [ROUNDS=3] [ROWS=30000000] tools/bench-load.sh [OLD [pipe | import]]
 set -euo pipefail
 cd "$(dirname "$0")/.."
 . tools/env.sh
 . tools/bench-nodes.sh
 
 built=$(realpath "${CARGO_TARGET_DIR:-target}/release/breccia")
-declare -A binaries=([old]=$(realpath "${1:?the path of an older binary}") [new]=$built)
+declare -A binaries=([old]=${1:+$(realpath "$1")} [new]=$built)
 values=300000 rows=${ROWS:-30000000}
 
 # Runs a command, and prints how many of COUNT items it has handled per second.
@@ -46,6 +46,7 @@ tools/interop.sh load_inputs.py "$work" $values "$rows"
 for round in $(seq "${ROUNDS:-3}"); do
   builds=(old new)
   if ((round % 2 == 0)); then builds=(new old); fi
+  [ -n "${1:-}" ] || builds=(new)
   for test in ${2:-pipe import}; do
     for build in "${builds[@]}"; do "$test" "$build"; done
   done

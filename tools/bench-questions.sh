@@ -6,6 +6,8 @@
 # within a process. The iterator runs last, over the files of a stopped node.
 #
 #   tools/bench-questions.sh [rounds]      default: 5; DataFusion and DuckDB come from PyPI
+#
+# First, it compares repeated queries on one node and on three with DuckDB. With 0 rounds, that is all.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 . tools/env.sh
@@ -14,7 +16,7 @@ cd "$(dirname "$0")/.."
 rounds=${1:-5}
 target=${CARGO_TARGET_DIR:-target}
 binary=$(realpath "$target/release/breccia")
-tools/build.sh release rawscan
+[ "$rounds" = 0 ] || tools/build.sh release rawscan
 rawscan=$(realpath "$target/release/rawscan")
 python=$breccia_cache/datafusion/bin/python
 [ -x "$python" ] || python3 -m venv "$breccia_cache/datafusion"
@@ -28,10 +30,17 @@ with open(sys.argv[1], "w") as out:
         out.write(row + "abcdefghijklmnopqrstuvwxyz"[i % 7:].ljust(98 - len(row), "x")[:98 - len(row)] + '"}\n')
 PYTHON
 
-start_cluster "$binary" node "$base" --memory 1GiB
 export BRECCIA_SERVER=127.0.0.1:$((base + 1))
-"$binary" import rows "$work/rows.ndjson" --key '{id}' >/dev/null 2>&1
-"$python" tools/repeated-queries.py "$BRECCIA_SERVER" "$work/rows.ndjson"
+repeat_queries() { # node | cluster
+  echo "$1:"
+  "start_$1" "$binary" node "$base" --memory 1GiB
+  "$binary" import rows "$work/rows.ndjson" --key '{id}' >/dev/null
+  "$python" tools/repeated-queries.py "$BRECCIA_SERVER" "$work/rows.ndjson"
+}
+repeat_queries node
+stop_nodes
+repeat_queries cluster
+[ "$rounds" != 0 ] || exit 0
 
 datafusion() { # QUERY: the milliseconds of a warm run
   "$python" - "$work/rows.ndjson" "$1" <<'PYTHON'

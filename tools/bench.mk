@@ -18,7 +18,7 @@ bench-latency: build ## Measure how much the p99 latency of steady writes to thr
 	@tools/setup.sh jq:jq
 	@tools/bench-latency.sh
 
-bench-load: build ## Compare redis-cli --pipe, an import and the reads after it with the binary OLD
+bench-load: build ## Measure redis-cli --pipe, an import and the reads after it; option: OLD (a binary to compare with)
 	@tools/setup.sh python3-venv redis-tools:redis-cli
 	@tools/bench-load.sh $(OLD)
 

@@ -142,6 +142,7 @@ as_user BRECCIA_CACHE="$work/empty" "$work/deb/usr/bin/breccia" new "$work/shop"
 (cd "$work/shop" && as_user cargo build --quiet && as_user cargo test --quiet)
 first_call "$work/shop/target/debug/shop"
 end
+rm -rf "$work/shop" # Each project takes gigabytes.
 
 say "a service with SQL in a new project, from the archive"
 mkdir "$work/archive"
@@ -151,6 +152,7 @@ as_user BRECCIA_CACHE="$work/empty" "$work/archive/bin/breccia" new --sql "$work
 first_call "$work/with-sql/target/debug/with-sql"
 "$target/release/breccia" sql 'select count(*) from redis' --server "$http"
 end
+rm -rf "$work/with-sql"
 
 say "a service in a new project, from the quick build"
 as_user make --no-print-directory start PROFILE=quick
