@@ -24,6 +24,8 @@ class Sizes:
     large_rows: int = 10_000_000
     # The branches of TPC-B.
     scale: int = 20
+    # Breccia flushes the end of a load within a minute of its last write.
+    flush_seconds: int = 70
     kills: int = 9
     kill_clients: int = 20
     # The rows of cluster_bench.py.
@@ -44,6 +46,7 @@ SMALL = Sizes(
     copy_rows=110_000,
     large_rows=110_000,
     scale=1,
+    flush_seconds=1,
     kills=3,
     kill_clients=4,
     records=500,

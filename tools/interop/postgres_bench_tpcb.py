@@ -80,6 +80,7 @@ def tpcb(run: Run) -> Figures:
     breccia.settle()
     figures["pgbench -i on PostgreSQL, s"] = initialize(run, postgres)
     postgres.write("checkpoint")
+    time.sleep(run.sizes.flush_seconds)
     urls = {breccia: url_of(*breccia.ports), postgres: postgres.url()}
     reports: dict[Servers, list[str]] = {breccia: [], postgres: []}
     # All clients wait while pgbench prepares each statement on each connection.
