@@ -42,6 +42,15 @@ enum End {
     Unbounded,
 }
 
+impl Span {
+    /// Unlike a [`KeyRange`] without a lower bound, this also recognizes the empty key.
+    fn only_key(&self) -> Option<&Bytes> {
+        let End::Before(to) = &self.to else { return None };
+        let from = &self.from;
+        to.strip_suffix(&[0]).is_some_and(|last| last == from).then_some(from)
+    }
+}
+
 impl KeySet {
     /// The keys that can pass the filters of a stage. `rows` is its topmost row-by-row operator.
     pub(crate) fn of_stage(rows: &Arc<dyn ExecutionPlan>, scan: &Scan) -> Self {
@@ -100,12 +109,12 @@ impl KeySet {
 
     /// Whether each range is one key.
     pub(crate) fn are_single_keys(&self) -> bool {
-        self.0.iter().all(|span| range(&span.from, &span.to).only_key().is_some())
+        self.0.iter().all(|span| span.only_key().is_some())
     }
 
     /// The keys, if each range is one key.
     pub(crate) fn single_keys(&self) -> Option<Vec<Bytes>> {
-        self.0.iter().map(|span| range(&span.from, &span.to).only_key().cloned()).collect()
+        self.0.iter().map(|span| span.only_key().cloned()).collect()
     }
 
     /// A superset of the keys for which a condition is true, where the key is column `at`.

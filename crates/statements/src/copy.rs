@@ -11,7 +11,7 @@ mod tests;
 use std::sync::Arc;
 
 use breccia_postgres_dialect::statement::CopyTarget;
-use breccia_postgres_dialect::write::outdated;
+use breccia_postgres_dialect::write::{Layout, outdated};
 use breccia_postgres_values::{Error, Result, SqlState};
 use breccia_resources::memory::Reservation;
 use breccia_types::Right;
@@ -55,6 +55,7 @@ impl Statements {
             if table.id.get() != target.table.id {
                 return Err(outdated());
             }
+            check_defaults(Arc::clone(&target), request).await?;
             let reader = Reader::new(Arc::clone(&target));
             let input = Input { data, reader, memory: request.account.reservation(), request };
             let destination = Destination::new(node, name, &table, &target.schema);
@@ -85,6 +86,15 @@ impl<'a> Input<'a> {
         }
         Ok(Some((batch, Self { data, reader, memory, request })))
     }
+}
+
+async fn check_defaults(target: Arc<CopyTarget>, request: Request<'_>) -> Result<()> {
+    let checking = request.compute(move |scope, _| {
+        let given = Vec::from_iter(target.columns.iter().map(|column| column.position));
+        let layout = Layout::new(&target.table.name, Arc::clone(&target.schema), &given, scope)?;
+        layout.check_defaults(scope)
+    });
+    checking.await
 }
 
 fn malformed(message: impl Into<String>) -> Error {

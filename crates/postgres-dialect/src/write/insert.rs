@@ -86,9 +86,10 @@ impl Insert {
         }
     }
 
-    /// Fails if an untyped literal, or any constant output of a simple query, does not fit its
-    /// column. As in PostgreSQL, that is an error even if the query has no rows.
+    /// Fails if a default, an untyped literal, or any constant output of a simple query, does not
+    /// fit its column. As in PostgreSQL, that is an error even if the query has no rows.
     pub fn check_constants(&self, parameters: &[Value], scope: &Scope<'_>) -> Result<()> {
+        self.layout.check_defaults(scope)?;
         let Some(analyzed) = &self.query else { return Ok(()) };
         let Body::Select(select) = &analyzed.query.body else { return Ok(()) };
         let is_merged = is_simple(&analyzed.query, select);

@@ -7,7 +7,8 @@ use breccia_schema::{Key, KeyCodec, RowEncoder, Schema, violation};
 use bytes::Bytes;
 
 use crate::analyze::writes::default_of;
-use crate::tree::Expr;
+use crate::translate::folded;
+use crate::tree::{Expr, ExprKind};
 use crate::{Environment, Scope, evaluate};
 
 /// The room that is reserved for each member of a new row.
@@ -83,6 +84,18 @@ impl Layout {
 
     pub(super) fn defaults(&self) -> impl Iterator<Item = &Expr> {
         self.omitted.iter().filter_map(|it| it.default.as_ref())
+    }
+
+    /// Fails if a constant default does, which in PostgreSQL is an error even without any rows.
+    pub fn check_defaults(&self, scope: &Scope<'_>) -> Result<()> {
+        for Omitted { column, default } in &self.omitted {
+            let Some(default) = default else { continue };
+            let default = folded(default, &[], scope)?;
+            if let ExprKind::Constant(value) = &default.kind {
+                self.fit(*column, value.clone())?;
+            }
+        }
+        Ok(())
     }
 
     /// Returns a row of defaults, in which the given columns are null.

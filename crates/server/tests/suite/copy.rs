@@ -139,3 +139,12 @@ async fn a_large_copy_never_discards_a_concurrent_insert() {
     assert!(error.contains("C40001"), "{error}");
     loader.run("select v || count(*) over () from t", "kept1").await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_default_that_does_not_fit_fails_a_copy_without_rows() {
+    let mut connection = Connection::open(serve().await.address).await;
+    connection.run("create table d (a int, c varchar(3) default 'long')", "CREATE TABLE").await;
+    connection.run("copy d (a) from stdin", "C22001").await;
+    connection.run("copy d from stdin", "G ").await;
+    connection.finish_copy("COPY 0").await;
+}

@@ -168,6 +168,17 @@ async fn repeatable_reads_keep_their_values_and_never_show_skew() {
 }
 
 #[tokio::test]
+async fn an_empty_string_is_a_key_for_repeatable_reads() {
+    let mut twins = Twins::new().await;
+    twins.client.run("create table e (k text primary key, n int)").await.unwrap();
+    twins.client.run("insert into e values ('', 1), ('a', 2)").await.unwrap();
+    twins.overlay.set_repeatable(true);
+    assert_eq!(twins.read("select n from e where k = ''").await, "1");
+    twins.client.run("update e set n = 5 where k = ''").await.unwrap();
+    assert_eq!(twins.read("select sum(n) from e where k = ''").await, "1");
+}
+
+#[tokio::test]
 async fn buffered_rows_need_the_permission_to_read_their_keys() {
     let mut twins = Twins::new().await;
     twins.write("update u set n = n + 1 where k <= 2").await;
