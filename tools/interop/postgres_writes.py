@@ -32,6 +32,7 @@ from scale_cluster import Failure
 from sql_tree import NOTHING, Tree, listed, shrink
 
 ROUND_STATEMENTS = 100
+PROGRESS_STATEMENTS = 1_000
 RECORDED_ROUND_STATEMENTS = 50
 RECORDED_CONTENTS_INTERVAL = 10
 SHRINK_SECONDS_MAX = 20
@@ -206,6 +207,9 @@ class Round:
         counts = self.report.counts
         counts.update(["compared", f"on {self.server.name}", f"expecting {result}"])
         counts.update([f"of the kind {statement.kind}", *(f"with the {it}" for it in self.routes)])
+        if counts["compared"] % PROGRESS_STATEMENTS == 0:
+            progress = f"{counts['compared']:,} of {self.options.statements:,} statements"
+            print(f"sql-compare: {progress}, at seed {self.seed}", flush=True)
         match check.verdict:
             case Verdict(Outcome.TOLERATED, rule):
                 self.report.rules[rule] += 1

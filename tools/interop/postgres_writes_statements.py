@@ -22,6 +22,7 @@ UNSTORABLE = re.compile(r"NaN|nfinity| BC|^12345-|^0001-")
 INTEGERS = ("int2", "int4", "int8")
 STRINGS = ("text", "varchar")
 KEY_KINDS = (*INTEGERS, *STRINGS, "date", "timestamp", "timestamptz", "uuid")
+MODIFIED_KINDS = ("varchar", "bpchar", "numeric", "time", "timestamp", "timestamptz")
 # These have a meaning in keys or in the formats of `copy`, or sort next to the keys' separator.
 AWKWARD_STRINGS = ["a/b", "/", "a%2Fb", "a.", "a0", "42", "\\N", "\\.", "a\tb"]
 ROWS_MAX = 40
@@ -213,12 +214,19 @@ class Statements(Typed):
         if self.chance(0.4):
             return clause("returning *", " returning t1.*")
         parts = [
-            self.expression(it, "t1.", "old.", "new.")
+            self.output(it)
             if self.chance(0.3)
             else Tree("output", self.pick("`;;;old.;new.`") + it.name)
             for it in self.some(self.columns)
         ]
         return clause("returning", " returning {}", listed(parts))
+
+    def output(self, column: Column) -> Tree:
+        value = self.expression(column, "t1.", "old.", "new.")
+        if column.kind in MODIFIED_KINDS and re.search("case|coalesce", value.sql()):
+            # PostgreSQL's planner may reduce these to a column, and then reports its modifier.
+            return Tree("output", "greatest({}, null)", (value,))
+        return value
 
     def assignments(self, *scope: str) -> Tree:
         columns = self.some([it for it in self.columns if not it.is_key] or self.columns)

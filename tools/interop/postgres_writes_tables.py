@@ -81,7 +81,7 @@ class Tables(Session):
         return [[None if it is None else it.decode() for it in row] for row in answer.rows]
 
     def faults(self, statement: Tree) -> Iterator[str]:
-        """Yields PostgreSQL's SQLSTATEs for parts of a statement, on all rows and on each alone."""
+        """Yields PostgreSQL's SQLSTATEs for parts of a statement, on all rows or one or two."""
         variants = [statement]
         for part in statement.walk():
             items = part.fallback if part.form == "row" else part
@@ -95,6 +95,12 @@ class Tables(Session):
         for setup in ["", *(f"delete from t1 where ctid <> '{row}'" for [row] in rows)]:
             for variant in variants:
                 if state := self.fault(variant, setup):
+                    yield state
+        if statement.kind in ("insert", "update"):
+            # It takes two rows to collide.
+            for [one], [other] in itertools.combinations(rows, 2):
+                setup = f"delete from t1 where ctid not in ('{one}', '{other}')"
+                if state := self.fault(statement, setup):
                     yield state
 
     def deferred_faults(self, statement: Tree) -> Iterator[str]:
