@@ -122,6 +122,9 @@ class Comparison:
         faults = {it for it in states if it.startswith(ROW_FAULTS)}
         if len(faults) == 2 and states[0] in self.reference.faults(statement):
             return check._replace(verdict=Verdict(Outcome.TOLERATED, "several-faults"))
+        has_bad_value = len(states) == 2 and states[1].startswith(DATA_FAULT)
+        if has_bad_value and states[0] == self.reference.arbiter_fault(statement):
+            return check._replace(verdict=Verdict(Outcome.TOLERATED, "missing-arbiter"))
         if self.fails_early(statement, check):
             return check._replace(verdict=Verdict(Outcome.TOLERATED, "unreached-constant"))
         return check

@@ -16,6 +16,7 @@ from sql_tree import Tree
 # This also matches the start of the names of indexes and constraints.
 TABLE = re.compile(r"\bt[123]")
 COLUMN = re.compile(r"\bc\d+")
+CONFLICT_TARGET = re.compile(r"on conflict \(.*?\)")
 BINARY_HEADER = b"PGCOPY\n\xff\r\n\0" + bytes(8)
 BINARY_TRAILER = b"\xff\xff"
 # The classes of the errors that rows cause: cardinality, data and constraints.
@@ -114,6 +115,13 @@ class Tables(Session):
             state = self.fault(probe)
             if state and not self.fault(Tree("probe", "{} where false", (probe,))):
                 yield state
+
+    def arbiter_fault(self, statement: Tree) -> str | None:
+        """Returns the SQLSTATE that the columns of `on conflict` cause without any values."""
+        if not (target := CONFLICT_TARGET.search(statement.sql())):
+            return None
+        sql = f"insert into t1 select * from t1 where false {target[0]} do nothing"
+        return self.fault(Tree("probe", sql))
 
     def fault(self, statement: Tree, setup: str = "") -> str | None:
         """Returns the SQLSTATE of a statement that fails, and changes nothing."""
