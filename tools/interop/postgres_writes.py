@@ -27,7 +27,7 @@ from postgres_session import Answer, Error, Request, Result
 from postgres_verdict import Outcome, Verdict, judge_error
 from postgres_writes_blocks import CONTROL, Blocks
 from postgres_writes_statements import Statements
-from postgres_writes_tables import DATA_FAULT, ROW_FAULTS, TABLE, Style, Tables
+from postgres_writes_tables import ACTION_FAULTS, DATA_FAULT, ROW_FAULTS, TABLE, Style, Tables
 from scale_cluster import Failure
 from sql_tree import NOTHING, Tree, listed, shrink
 
@@ -119,7 +119,8 @@ class Comparison:
 
     def tolerate(self, statement: Tree, check: Check) -> Check:
         states = [it.state for it in (check.found, check.expected) if isinstance(it, Error)]
-        faults = {it for it in states if it.startswith(ROW_FAULTS)}
+        classes = ACTION_FAULTS if statement.kind == "alter" else ROW_FAULTS
+        faults = {it for it in states if it.startswith(classes)}
         if len(faults) == 2 and states[0] in self.reference.faults(statement):
             return check._replace(verdict=Verdict(Outcome.TOLERATED, "several-faults"))
         has_bad_value = len(states) == 2 and states[1].startswith(DATA_FAULT)

@@ -21,6 +21,8 @@ BINARY_HEADER = b"PGCOPY\n\xff\r\n\0" + bytes(8)
 BINARY_TRAILER = b"\xff\xff"
 # The classes of the errors that rows cause: cardinality, data and constraints.
 ROW_FAULTS = ("21", "22", "23")
+# An action of `alter table` can also be invalid by itself.
+ACTION_FAULTS = (*ROW_FAULTS, "42")
 DATA_FAULT = "22"
 
 
