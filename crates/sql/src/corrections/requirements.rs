@@ -13,8 +13,10 @@ use datafusion::physical_optimizer::PhysicalOptimizerRule;
 use datafusion::physical_plan::coalesce_partitions::CoalescePartitionsExec;
 use datafusion::physical_plan::sorts::sort::SortExec;
 use datafusion::physical_plan::sorts::sort_preserving_merge::SortPreservingMergeExec;
-use datafusion::physical_plan::windows::{BoundedWindowAggExec, WindowAggExec};
-use datafusion::physical_plan::{ExecutionPlan, ExecutionPlanProperties};
+use datafusion::physical_plan::windows::{
+    BoundedWindowAggExec, WindowAggExec, get_ordered_partition_by_indices,
+};
+use datafusion::physical_plan::{ExecutionPlan, ExecutionPlanProperties, InputOrderMode};
 
 type Plan = Arc<dyn ExecutionPlan>;
 
@@ -41,10 +43,31 @@ impl PhysicalOptimizerRule for RestoreRequirements {
                     Some(order) => input.transform_data(|it| sorted(it, order.into_single())),
                     None => Ok(input),
                 }
-            })
+            })?
+            .transform_data(with_known_order)
         })
         .data()
     }
+}
+
+/// Limits a window to the order that it can find in its input. The planner omits the sort by the
+/// columns that follow a unique one, but the window does not know that they are ordered.
+fn with_known_order(node: Plan) -> Result<Transformed<Plan>> {
+    let window = node.downcast_ref::<BoundedWindowAggExec>();
+    let Some(window) = window.filter(|window| window.partition_by_sort_keys().is_err()) else {
+        return Ok(Transformed::no(node));
+    };
+    let functions = window.window_expr().to_vec();
+    let partition_by = functions.first().map(|first| first.partition_by()).unwrap_or_default();
+    let input = Arc::clone(window.input());
+    let ordered = get_ordered_partition_by_indices(partition_by, &input)?;
+    let mode = if ordered.is_empty() {
+        InputOrderMode::Linear
+    } else {
+        InputOrderMode::PartiallySorted(ordered)
+    };
+    let window = BoundedWindowAggExec::try_new(functions, input, mode, false)?;
+    Ok(Transformed::yes(Arc::new(window)))
 }
 
 fn merged(input: Plan) -> Transformed<Plan> {
