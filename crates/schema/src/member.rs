@@ -42,12 +42,24 @@ impl Column {
         self.form().decode(json).map_err(|error| error.with_column(&self.name))
     }
 
+    /// Returns the integer that [`Column::decode`] would return, or `None` for any other outcome.
+    #[inline]
+    pub fn integer(&self, json: &str) -> Option<i64> {
+        match self.ty {
+            Type::INT2 => json.parse::<i16>().ok().map(i64::from),
+            Type::INT4 => json.parse::<i32>().ok().map(i64::from),
+            Type::INT8 => json.parse().ok(),
+            _ => None,
+        }
+    }
+
     /// Reads the text that a query finds in a column whose mirror type is `text` or `json`.
     pub fn decode_cell(&self, text: &str) -> Result<Value> {
         self.form().decode_cell(text).map_err(|error| error.with_column(&self.name))
     }
 
     /// Checks that [`Column::decode`] would succeed. The common types need no allocation.
+    #[inline]
     pub fn verify(&self, json: &str) -> Result<()> {
         if self.form().surely_fits(json) { Ok(()) } else { self.decode(json).map(drop) }
     }
@@ -101,6 +113,7 @@ impl Form {
         Ok(())
     }
 
+    #[inline]
     fn surely_fits(self, json: &str) -> bool {
         let is_shorter_than = |limit: &str| {
             json.len() < limit.len() && json.bytes().all(|byte| byte.is_ascii_digit())

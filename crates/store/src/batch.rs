@@ -114,16 +114,34 @@ impl ShardBatch {
 
     /// Sets the pending change to a raw key.
     pub fn set(&mut self, key: Vec<u8>, pending: Pending) {
-        if is_in(self.captured_tables.as_deref(), &key) {
-            self.captured.keys.push(key.clone());
-        }
-        if is_in(self.replaced_tables.as_deref(), &key) {
-            let row = ReplacedRow { raw: key.clone(), pending: self.pending(&key).cloned() };
-            self.replaced.rows.push(row);
-        }
+        self.list_write(&key);
         match &mut self.journal {
             Some(journal) => journal.push((key.clone(), self.rows.insert(key, pending))),
             None => drop(self.rows.insert(key, pending)),
+        }
+    }
+
+    /// Sets distinct raw keys. If they are sorted, the tree is built without a search for each.
+    pub(crate) fn put_distinct(&mut self, rows: Vec<(Vec<u8>, Vec<u8>)>) {
+        if self.journal.is_some() || rows.len() <= self.rows.len() {
+            rows.into_iter().for_each(|(key, value)| self.put(key, value));
+            return;
+        }
+        rows.iter().for_each(|(key, _)| self.list_write(key));
+        let built = rows.into_iter().map(|(key, value)| (key, Pending::Put(value))).collect();
+        for (key, earlier) in std::mem::replace(&mut self.rows, built) {
+            self.rows.entry(key).or_insert(earlier);
+        }
+    }
+
+    /// Lists a write that is about to be made, if its table is captured.
+    fn list_write(&mut self, key: &[u8]) {
+        if is_in(self.captured_tables.as_deref(), key) {
+            self.captured.keys.push(key.to_vec());
+        }
+        if is_in(self.replaced_tables.as_deref(), key) {
+            let row = ReplacedRow { raw: key.to_vec(), pending: self.pending(key).cloned() };
+            self.replaced.rows.push(row);
         }
     }
 
@@ -234,7 +252,7 @@ impl ShardBatch {
     }
 
     /// The rows to write, in key order.
-    pub fn rows(&self) -> impl Iterator<Item = (&[u8], &Pending)> {
+    pub fn rows(&self) -> impl DoubleEndedIterator<Item = (&[u8], &Pending)> {
         self.rows.iter().map(|(key, pending)| (key.as_slice(), pending))
     }
 
@@ -264,4 +282,31 @@ impl ShardBatch {
 /// Whether a raw key belongs to one of these tables.
 fn is_in(tables: Option<&BTreeSet<TableId>>, raw: &[u8]) -> bool {
     tables.is_some_and(|tables| key::table_of(raw).is_some_and(|table| tables.contains(&table)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn putting_rows_together_equals_putting_them_one_by_one() {
+        let table = TableId::new(16);
+        let rows = [4_u8, 1, 2, 3].map(|row| (key::row(table, &[row]), vec![row]));
+        for can_undo in [false, true] {
+            let mut together = ShardBatch::default();
+            together.capture(Some(Arc::new(BTreeSet::from([table]))));
+            together.capture_previous(Some(Arc::new(BTreeSet::from([table]))));
+            together.put(key::row(table, &[2]), vec![0]);
+            together.delete(key::row(table, &[9]));
+            if can_undo {
+                together.mark();
+            }
+            let mut singly = together.clone();
+            together.put_distinct(rows.to_vec());
+            for (raw, value) in rows.clone() {
+                singly.put(raw, value);
+            }
+            assert_eq!(together, singly);
+        }
+    }
 }

@@ -156,12 +156,7 @@ impl ShardSegments {
         state.begun += 1;
         state.under_way += 1;
         if !state.cuts.is_empty() {
-            let number = state.begun;
-            for (key, _) in batch.rows() {
-                let Some(cut) = state.around(key) else { continue };
-                cut.version.written = number;
-                cut.blocks.iter_mut().for_each(|blocks| blocks.on_written(key, number));
-            }
+            state.mark_rows(batch);
             batch.deleted_ranges().iter().for_each(|range| state.join(range, &self.cache));
         }
         SegmentWrite(self)
@@ -190,6 +185,21 @@ impl Drop for SegmentWrite<'_> {
 }
 
 impl SegmentMap {
+    /// Records the last write in the segments of its rows. In descending order, a segment's first
+    /// key shows which further rows it has, so each segment is searched for once.
+    fn mark_rows(&mut self, batch: &ShardBatch) {
+        let number = self.begun;
+        let mut keys = batch.rows().rev().map(|(key, _)| key).peekable();
+        while let Some(&last) = keys.peek() {
+            let mut before = self.cuts.range_mut::<[u8], _>((Unbounded, Included(last)));
+            let Some((first, cut)) = before.next_back() else { return };
+            cut.version.written = number;
+            while let Some(key) = keys.next_if(|key| *key >= first.as_slice()) {
+                cut.blocks.iter_mut().for_each(|blocks| blocks.on_written(key, number));
+            }
+        }
+    }
+
     fn around(&mut self, key: &[u8]) -> Option<&mut SegmentBoundary> {
         let mut before = self.cuts.range_mut::<[u8], _>((Unbounded, Included(key)));
         before.next_back().map(|(_, cut)| cut)
@@ -311,5 +321,26 @@ impl Segments<'_> {
         if let Some(version) = kept.segment.version {
             self.shard.cache.values.insert(version.id, name, kept);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_write_marks_exactly_the_segments_of_its_rows() {
+        let shard = ShardSegments::new(&Arc::new(SegmentCache::new(1 << 20)));
+        for first in [10, 20, 30, 40] {
+            shard.state.lock().cut(&[first], &shard.cache);
+        }
+        let mut batch = ShardBatch::default();
+        for key in [5, 29, 30, 31] {
+            batch.delete(vec![key]);
+        }
+        drop(shard.begin(&batch));
+        let state = shard.state.lock();
+        let written: Vec<u64> = state.cuts.values().map(|cut| cut.version.written).collect();
+        assert_eq!(written, [0, 1, 1, 0]);
     }
 }

@@ -41,6 +41,38 @@ impl Program {
     pub fn evaluate_counting(&self, inputs: &Inputs<'_>, spent: &mut usize) -> Result<Value> {
         Evaluation { inputs: *inputs, spent }.value(self)
     }
+
+    /// Computes one operation on two integers, such as `n + 1` or `n >= 0`, without a decoded row.
+    /// `column` returns the integer at a position. The value and the cost are those of
+    /// [`Program::evaluate_counting`]. Any other program, and any error, gives `None` at no cost.
+    #[inline]
+    pub fn evaluate_integers(
+        &self,
+        column: impl Fn(usize) -> Option<i64>,
+        arguments: &[Value],
+        spent: &mut usize,
+    ) -> Option<Value> {
+        let Self::Call { function, arguments: operands } = self else { return None };
+        let [left, right] = operands.as_slice() else { return None };
+        let integer = |operand: &Self| match operand {
+            Self::Column(position) => column(*position),
+            Self::Constant(Value::Int(number)) => Some(*number),
+            Self::Argument(index) => match arguments.get(*index) {
+                Some(Value::Int(number)) => Some(*number),
+                _ => None,
+            },
+            _ => None,
+        };
+        let left = integer(left)?;
+        let right = integer(right)?;
+        let value = function.call(&[Value::Int(left), Value::Int(right)]).ok()?;
+        let total = spent.saturating_add(2 * VALUE_COST).saturating_add(cost(&value));
+        if total > PROGRAM_COST_MAX {
+            return None;
+        }
+        *spent = total;
+        Some(value)
+    }
 }
 
 impl Evaluation<'_> {

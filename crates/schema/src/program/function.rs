@@ -85,6 +85,7 @@ impl Function {
         matches!(self.name(), "~~" | "!~~" | "@>" | "<@")
     }
 
+    #[inline]
     pub(super) fn call(&self, values: &[Value]) -> Result<Value> {
         if self.routine.is_strict && values.iter().any(Value::is_null) {
             return Ok(Value::Null);

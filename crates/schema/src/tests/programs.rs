@@ -3,7 +3,7 @@
 use breccia_postgres_values::text;
 use breccia_types::wire::{Reader, Writer};
 
-use crate::limits::{PROGRAM_DEPTH_MAX, PROGRAM_NODES_MAX};
+use crate::limits::{PROGRAM_COST_MAX, PROGRAM_DEPTH_MAX, PROGRAM_NODES_MAX};
 use crate::{CONTEXT, Function, Inputs, Program, SqlState, Type, Value};
 
 fn encoded(program: &Program) -> Vec<u8> {
@@ -94,4 +94,25 @@ fn size_depth_and_cost_are_bounded() {
     let row = [Value::from("x".repeat(1 << 20))];
     let error = wide(100).evaluate(&Inputs { row: &row, ..Inputs::default() }).unwrap_err();
     assert_eq!(error.state(), SqlState::PROGRAM_LIMIT_EXCEEDED);
+}
+
+#[test]
+fn the_shortcut_for_integers_has_the_same_values_and_costs() {
+    let arguments = [Value::Int(1)];
+    for name in ["+", "/", ">="] {
+        for right in [Program::Argument(0), Program::Constant(Value::Int(0))] {
+            let function = Function::named(name, &[Type::INT4; 2]).unwrap();
+            let program = Program::Call { function, arguments: vec![Program::Column(0), right] };
+            for (left, before) in [(-7, 5), (i64::from(i32::MAX), 0), (1, PROGRAM_COST_MAX - 40)] {
+                let row = [Value::Int(left)];
+                let inputs = Inputs { key: b"", row: &row, arguments: &arguments };
+                let mut cost = before;
+                let expected = program.evaluate_counting(&inputs, &mut cost).ok();
+                let mut spent = before;
+                let found = program.evaluate_integers(|_| Some(left), &arguments, &mut spent);
+                assert_eq!(found, expected, "{program:?}");
+                assert_eq!(spent, if found.is_some() { cost } else { before });
+            }
+        }
+    }
 }

@@ -240,12 +240,14 @@ impl<'p> Evaluation<'p> {
         if self.definition.kind() == PassKind::Rewrite {
             self.writes.reverse();
         }
+        let mut puts = Vec::with_capacity(self.writes.len());
         for write in self.writes {
             match write {
-                RawWrite::Put { raw, stored } => transaction.put_raw(raw, stored),
+                RawWrite::Put { raw, stored } => puts.push((raw, stored)),
                 RawWrite::Delete { raw, bytes } => transaction.delete_raw(raw, bytes),
             }
         }
+        transaction.put_distinct_raw(puts);
         let rest = self.page.to.clone().filter(|_| self.page.to != self.definition.range.to);
         let next = self.stopped_at.or(rest.map(|key| Position { key, version: None }));
         match next {

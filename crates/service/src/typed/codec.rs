@@ -145,9 +145,15 @@ impl RowCodec {
                 let start = out.len();
                 match assignments.iter().find(|it| it.column == position) {
                     Some(Assignment { program, .. }) => {
-                        let inputs = Inputs { key, row: members.values_for(program)?, arguments };
-                        let value = program.evaluate_counting(&inputs, spent);
-                        column.encode(&value.map_err(|it| it.with_column(&column.name))?, out)?;
+                        if let Some(value) = members.evaluate_integers(program, arguments, spent) {
+                            column.encode(&value, out)?;
+                        } else {
+                            let row = members.values_for(program)?;
+                            let inputs = Inputs { key, row, arguments };
+                            let value = program.evaluate_counting(&inputs, spent);
+                            let value = value.map_err(|it| it.with_column(&column.name))?;
+                            column.encode(&value, out)?;
+                        }
                     }
                     None => out.push_str(members.json(position)),
                 }
@@ -291,7 +297,12 @@ impl Plan {
             return Err(error);
         }
         for check in &self.schema.checks {
-            check.test(key, members.values_for(&check.program)?, spent)?;
+            let before = *spent;
+            let result = members.evaluate_integers(&check.program, &[], spent);
+            if !matches!(result, Some(Value::Bool(true))) {
+                *spent = before;
+                check.test(key, members.values_for(&check.program)?, spent)?;
+            }
         }
         self.keys.verify(key, &|position| members.json(position), key_buffer)
     }

@@ -119,6 +119,17 @@ impl<'r> Members<'r> {
         self.get(position).unwrap_or("null")
     }
 
+    /// See [`Program::evaluate_integers`].
+    pub(super) fn evaluate_integers(
+        &self,
+        program: &Program,
+        arguments: &[Value],
+        spent: &mut usize,
+    ) -> Option<Value> {
+        let column = |at: usize| self.schema.columns.get(at)?.integer(self.get(at)?);
+        program.evaluate_integers(column, arguments, spent)
+    }
+
     /// Returns a row in which the columns that `program` reads are decoded.
     pub(super) fn values_for(&mut self, program: &Program) -> Result<&[Value]> {
         let mut result = Ok(());

@@ -84,6 +84,8 @@ fn members_are_accepted_as_the_fixture_says_and_fit_their_mirror_types() {
         let column = Column::new(ColumnId(1), "a", ty, Modifier::new(ty, &arguments).unwrap());
         let json = fields[1];
         assert_eq!(column.verify(json), column.decode(json).map(drop), "{line}");
+        let integer = column.decode(json).ok().filter(|value| matches!(value, Value::Int(_)));
+        assert_eq!(column.integer(json).map(Value::Int), integer, "{line}");
         let found = match column.decode(json) {
             Ok(value) => {
                 assert_queries_read(&column, json, &value);

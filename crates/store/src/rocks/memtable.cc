@@ -99,6 +99,12 @@ struct Node {
     return first + (heads[first] < head);
   }
 
+  // Whether the entry at a position is the last one that precedes a key.
+  bool IsNextAfter(int at, Slice key) const {
+    return at < count && Precedes(KeyOf(entries[at]), key) &&
+           (at + 1 == count || !Precedes(KeyOf(entries[at + 1]), key));
+  }
+
   void InsertAt(int at, Entry entry) {
     std::copy_backward(heads + at, heads + count, heads + count + 1);
     std::copy_backward(entries + at, entries + count, entries + count + 1);
@@ -293,6 +299,8 @@ class BTree final : public MemTableRep {
     // The leaf of each entry, or null if it must be searched for when the entry is inserted.
     Node* leaves[kPendingMax] = {};
     if (count > 1 && !IsInLastLeaf(KeyOf(pending_[count - 1]))) PrefetchLeaves(leaves, count);
+    const Node* previous = nullptr;
+    int slot = 0;
     for (int at = 0; at < count; ++at) {
       const Slice key = KeyOf(pending_[at]);
       Node* leaf = leaves[at];
@@ -302,7 +310,10 @@ class BTree final : public MemTableRep {
         if (last_leaf_->count == kSlots || !IsInLastLeaf(key)) FindLeaf(key);
         leaf = last_leaf_;
       }
-      leaf->InsertAt(CountBefore(*leaf, key), pending_[at]);
+      // In a sorted batch, most keys directly follow the previous one.
+      slot = leaf == previous && leaf->IsNextAfter(slot, key) ? slot + 1 : CountBefore(*leaf, key);
+      previous = leaf;
+      leaf->InsertAt(slot, pending_[at]);
       trailer_max_ = std::max(trailer_max_, TrailerOf(key));
     }
     size_ += count;

@@ -5,7 +5,8 @@
 //! reads bypass the cache, because the new row may already be visible in the database. A read that
 //! misses caches the value from the database only if no write to the shard has begun since the miss.
 //!
-//! Index entries are read in ranges, so they are never cached, and their writes skip the cache.
+//! Index entries are read in ranges, so they are never cached, and their writes skip the cache. So
+//! do the writes to a table of which the replica has never cached a row.
 
 use std::collections::hash_map::RandomState;
 use std::hash::BuildHasher;
@@ -18,6 +19,7 @@ use parking_lot::Mutex;
 use crate::batch::{Pending, ShardBatch};
 use crate::entries;
 use crate::error::StoreError;
+use crate::key::table_of;
 
 use self::table::{RowKey, RowTable, Stored};
 
@@ -46,6 +48,10 @@ pub(super) struct ShardRowCache {
     era: AtomicU64,
     /// The number of writes that have started, times [`BEGUN`], plus the number in progress.
     writes: AtomicU64,
+    /// The [`table_bit`] of each row that was ever cached. A reader sets it before it checks
+    /// `writes`, and a writer reads it after it changes `writes`. These accesses are sequentially
+    /// consistent, so at least one of the two notices the other.
+    tables: AtomicU64,
 }
 
 /// The increment that counts one started write.
@@ -126,6 +132,7 @@ impl ShardRowCache {
             cache: Arc::clone(cache),
             era: AtomicU64::new(cache.next_era()),
             writes: AtomicU64::default(),
+            tables: AtomicU64::default(),
         }
     }
 
@@ -149,14 +156,15 @@ impl ShardRowCache {
 
     /// Starts a write. Must be called before any part of the write is visible in the database.
     pub(super) fn begin<'a>(&'a self, batch: &'a ShardBatch) -> RowCacheWrite<'a> {
-        let writes = self.writes.fetch_add(BEGUN + 1, Ordering::AcqRel) + BEGUN + 1;
+        let writes = self.writes.fetch_add(BEGUN + 1, Ordering::SeqCst) + BEGUN + 1;
         RowCacheWrite { rows: self, batch, writes }
     }
 
     /// Updates the cached rows of a batch, and removes those whose new value cannot be cached.
     fn replace(&self, batch: &ShardBatch) {
-        let located: Vec<_> = cacheable(batch).map(|(key, _)| self.locate(key)).collect();
-        let mut changes = cacheable(batch).map(|(_, pending)| pending);
+        let tables = self.tables.load(Ordering::SeqCst);
+        let located: Vec<_> = cacheable(batch, tables).map(|(key, _)| self.locate(key)).collect();
+        let mut changes = cacheable(batch, tables).map(|(_, pending)| pending);
         for rows in located.chunks(PREFETCHED_ROWS) {
             self.cache.prefetch(rows);
             for (LocatedRow { partition, key }, pending) in rows.iter().zip(&mut changes) {
@@ -169,7 +177,8 @@ impl ShardRowCache {
     }
 
     fn remove(&self, batch: &ShardBatch) {
-        for LocatedRow { partition, key } in cacheable(batch).map(|(key, _)| self.locate(key)) {
+        let rows = cacheable(batch, self.tables.load(Ordering::SeqCst));
+        for LocatedRow { partition, key } in rows.map(|(key, _)| self.locate(key)) {
             partition.lock().remove(key);
         }
     }
@@ -195,8 +204,13 @@ impl RowCacheWrite<'_> {
     }
 }
 
-fn cacheable(batch: &ShardBatch) -> impl Iterator<Item = (&[u8], &Pending)> {
-    batch.rows().filter(|(key, _)| !entries::is_entry(key))
+fn cacheable(batch: &ShardBatch, tables: u64) -> impl Iterator<Item = (&[u8], &Pending)> {
+    batch.rows().filter(move |(key, _)| tables & table_bit(key) != 0 && !entries::is_entry(key))
+}
+
+/// Returns the bit for the table of a raw key, which other tables may share.
+fn table_bit(raw: &[u8]) -> u64 {
+    1_u64 << table_of(raw).map_or(0, |table| table.get() % u64::BITS)
 }
 
 const fn under_way(writes: u64) -> u64 {
@@ -206,10 +220,14 @@ const fn under_way(writes: u64) -> u64 {
 impl Placeholder<'_> {
     /// Caches the value read from the database, unless a write has begun since the miss.
     pub(super) fn fill(self, key: &[u8], value: Option<&[u8]>) {
+        let bit = table_bit(key);
+        if self.rows.tables.load(Ordering::SeqCst) & bit == 0 {
+            self.rows.tables.fetch_or(bit, Ordering::SeqCst);
+        }
         let LocatedRow { partition, key } = self.rows.locate(key);
         let mut partition = partition.lock();
         // A write that begins after this check needs the lock to end, so it finds the row.
-        if self.rows.writes.load(Ordering::Acquire) == self.writes {
+        if self.rows.writes.load(Ordering::SeqCst) == self.writes {
             partition.insert(key, value);
         }
     }

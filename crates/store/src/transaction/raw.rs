@@ -63,6 +63,13 @@ impl Transaction<'_> {
         self.batch.put(raw, stored);
     }
 
+    /// Sets the stored values of distinct raw keys, which is fastest if they are sorted.
+    pub fn put_distinct_raw(&mut self, rows: Vec<(Vec<u8>, Vec<u8>)>) {
+        self.bytes_written +=
+            rows.iter().map(|(raw, stored)| raw.len() + stored.len()).sum::<usize>();
+        self.batch.put_distinct(rows);
+    }
+
     /// Deletes a raw key. `bytes` is the size of its value, or 0 if that is unknown.
     pub fn delete_raw(&mut self, raw: Vec<u8>, bytes: usize) {
         if bytes > 0 && self.batch.pending(&raw).is_none() {

@@ -127,3 +127,16 @@ fn the_rows_stay_within_their_bound() {
     assert!(rows.cache.bytes() <= 1 << 20);
     assert!(rows.cache.bytes() > 1 << 19);
 }
+
+#[test]
+fn a_write_skips_only_the_tables_without_cached_rows() {
+    let rows = rows();
+    let [unread, read] = [16_u32, 17].map(u32::to_be_bytes);
+    place(&rows, &read).fill(&read, Some(b"old"));
+    let mut batch = ShardBatch::default();
+    batch.put(unread.to_vec(), b"other".to_vec());
+    batch.put(read.to_vec(), b"new".to_vec());
+    assert_eq!(cacheable(&batch, rows.tables.load(Ordering::SeqCst)).count(), 1);
+    rows.begin(&batch).end(&Ok(()));
+    assert_eq!(value(&rows, &read).as_deref(), Some(&b"new"[..]));
+}
