@@ -22,7 +22,8 @@ pub struct Violation {
     pub constraint: Option<String>,
     /// The problem.
     pub message: String,
-    /// PostgreSQL's detail for a duplicate key. It reveals no more than `key` does.
+    /// PostgreSQL's detail for a duplicate. Only a user who may read the table gets values that
+    /// are not in `key`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub detail: Option<String>,
 }
