@@ -69,6 +69,12 @@ impl Column {
     }
 }
 
+/// Few strings have a backslash, and a loop without branches costs less than a substring search.
+#[inline]
+fn has_unicode_escape(json: &str) -> bool {
+    json.bytes().fold(false, |found, byte| found | (byte == b'\\')) && json.contains("\\u")
+}
+
 impl Form {
     fn encode(self, value: &Value, out: &mut String) -> Result<()> {
         match value {
@@ -126,7 +132,7 @@ impl Form {
             Type::TEXT | Type::VARCHAR | Type::BPCHAR => {
                 json.starts_with('"')
                     && self.has_room(json.len().saturating_sub(2))
-                    && !json.contains("\\u")
+                    && !has_unicode_escape(json)
                     && !(self.ty == Type::BPCHAR && json.ends_with(" \""))
             }
             Type::NUMERIC if self.modifier == Modifier::NONE => {

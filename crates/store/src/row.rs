@@ -55,6 +55,7 @@ impl Head {
 
 /// Encodes a value for storage.
 #[must_use]
+#[inline]
 pub fn encode(value: &[u8], expires_at: Option<Timestamp>) -> Vec<u8> {
     encode_head(value, expires_at, FORMAT)
 }
@@ -90,6 +91,7 @@ pub fn is_collection(stored: &[u8]) -> bool {
     stored.first().is_some_and(|first| first & FORMAT_MASK == COLLECTION)
 }
 
+#[inline]
 fn encode_head(value: &[u8], expires_at: Option<Timestamp>, flags: u8) -> Vec<u8> {
     let mut stored = Vec::with_capacity(1 + EXPIRY_BYTES + value.len());
     put_head(&mut stored, expires_at, flags);
@@ -97,6 +99,7 @@ fn encode_head(value: &[u8], expires_at: Option<Timestamp>, flags: u8) -> Vec<u8
     stored
 }
 
+#[inline]
 fn put_head(stored: &mut Vec<u8>, expires_at: Option<Timestamp>, flags: u8) {
     match expires_at {
         None => stored.push(flags),
@@ -111,6 +114,7 @@ fn put_head(stored: &mut Vec<u8>, expires_at: Option<Timestamp>, flags: u8) {
 ///
 /// # Errors
 /// [`StoreError::UnknownFormat`].
+#[inline]
 pub fn decode_head(stored: &[u8]) -> Result<Head, StoreError> {
     let unknown = |found| StoreError::UnknownFormat { what: "a row", found, known: FORMAT };
     let (&first, rest) = stored.split_first().ok_or_else(|| unknown(0))?;

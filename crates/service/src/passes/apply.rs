@@ -34,7 +34,9 @@ struct Evaluation<'p> {
     bytes_read: usize,
     bytes_written: usize,
     cost: usize,
-    writes: Vec<RawWrite>,
+    /// The raw keys and stored values to write.
+    puts: Vec<(Vec<u8>, Vec<u8>)>,
+    deletions: Vec<Deletion>,
     violations: Vec<Violation>,
     /// The row at which the page has ended early.
     stopped_at: Option<Position>,
@@ -49,9 +51,9 @@ enum Effect {
     Outdated,
 }
 
-enum RawWrite {
-    Put { raw: Vec<u8>, stored: Vec<u8> },
-    Delete { raw: Vec<u8>, bytes: usize },
+struct Deletion {
+    raw: Vec<u8>,
+    bytes: usize,
 }
 
 /// Applies a page if it begins at the cursor, and returns the progress of its phase.
@@ -107,7 +109,8 @@ impl<'p> Evaluation<'p> {
             bytes_read: 0,
             bytes_written: 0,
             cost: 0,
-            writes: Vec::new(),
+            puts: Vec::new(),
+            deletions: Vec::new(),
             violations: Vec::new(),
             stopped_at: None,
         }
@@ -124,7 +127,12 @@ impl<'p> Evaluation<'p> {
         }
         match self.evaluate(row.key, value) {
             Ok(Effect::Keep) => {}
-            Ok(Effect::Put(new)) => self.stage(row, Some(&new)),
+            Ok(Effect::Put(new)) => {
+                self.stage(row, Some(&new));
+                if let Some(codec) = &mut self.codec {
+                    codec.recycle(new);
+                }
+            }
             Ok(Effect::Delete) => self.stage(row, None),
             Ok(Effect::Outdated) => return self.stop_at(row),
             Err(mut violation) => {
@@ -223,31 +231,25 @@ impl<'p> Evaluation<'p> {
             _ => old.expires_at,
         };
         self.bytes_written += old.key.len() + new.map_or(0, <[u8]>::len);
-        self.writes.push(match new {
-            Some(new) => RawWrite::Put { raw, stored: row::encode(new, expires_at) },
-            None if added.is_some() => {
-                RawWrite::Put { raw, stored: row::encode_deleted(expires_at) }
-            }
-            None => RawWrite::Delete { raw, bytes: old.value.map_or(0, <[u8]>::len) },
-        });
+        match new {
+            Some(new) => self.puts.push((raw, row::encode(new, expires_at))),
+            None if added.is_some() => self.puts.push((raw, row::encode_deleted(expires_at))),
+            None => self.deletions.push(Deletion { raw, bytes: old.value.map_or(0, <[u8]>::len) }),
+        }
     }
 
     /// Writes the rows, and advances the progress past them.
     fn write(mut self, transaction: &mut Transaction<'_>, progress: &mut Progress) {
         progress.rows_read += self.rows_read as u64;
-        progress.rows_changed += self.writes.len() as u64;
+        progress.rows_changed += (self.puts.len() + self.deletions.len()) as u64;
         // A feed shows the writes in this order, and should show a row's newest version last.
         if self.definition.kind() == PassKind::Rewrite {
-            self.writes.reverse();
+            self.puts.reverse();
         }
-        let mut puts = Vec::with_capacity(self.writes.len());
-        for write in self.writes {
-            match write {
-                RawWrite::Put { raw, stored } => puts.push((raw, stored)),
-                RawWrite::Delete { raw, bytes } => transaction.delete_raw(raw, bytes),
-            }
+        for Deletion { raw, bytes } in self.deletions {
+            transaction.delete_raw(raw, bytes);
         }
-        transaction.put_distinct_raw(puts);
+        transaction.put_distinct_raw(self.puts);
         let rest = self.page.to.clone().filter(|_| self.page.to != self.definition.range.to);
         let next = self.stopped_at.or(rest.map(|key| Position { key, version: None }));
         match next {

@@ -28,6 +28,8 @@ pub struct RowCodec {
     key_buffer: String,
     /// The places of the members that [`RowCodec::assign`] writes.
     spans: Vec<Range<usize>>,
+    /// An empty buffer for the next row that [`RowCodec::assign`] writes.
+    spare: String,
     /// The cost of the rows and programs since [`RowCodec::take_cost`].
     cost: usize,
 }
@@ -63,6 +65,7 @@ impl RowCodec {
             buffers: Buffers::default(),
             key_buffer: String::new(),
             spans: Vec::new(),
+            spare: String::new(),
             cost: 0,
         }
     }
@@ -137,29 +140,41 @@ impl RowCodec {
         assignments: &[Assignment],
         arguments: &[Value],
     ) -> Checked<Vec<u8>> {
-        let mut updated = String::with_capacity(row.len() + GROWTH_BYTES);
+        let mut updated = std::mem::take(&mut self.spare);
+        updated.reserve_exact(row.len() + GROWTH_BYTES);
         let mut spans = std::mem::take(&mut self.spans);
         spans.clear();
+        let assigned = |position: usize| assignments.iter().find(|it| it.column == position);
         self.read(key, row, |plan, members, spent| {
-            plan.encoder.encode_with(&mut updated, |position, column, out| {
-                let start = out.len();
-                match assignments.iter().find(|it| it.column == position) {
-                    Some(Assignment { program, .. }) => {
-                        if let Some(value) = members.evaluate_integers(program, arguments, spent) {
-                            column.encode(&value, out)?;
-                        } else {
-                            let row = members.values_for(program)?;
-                            let inputs = Inputs { key, row, arguments };
-                            let value = program.evaluate_counting(&inputs, spent);
-                            let value = value.map_err(|it| it.with_column(&column.name))?;
-                            column.encode(&value, out)?;
+            let Some(old) = members.compact_row(&plan.names) else {
+                return plan.encoder.encode_with(&mut updated, |position, column, out| {
+                    let start = out.len();
+                    match assigned(position) {
+                        Some(Assignment { program, .. }) => {
+                            members.write_assigned(key, column, program, arguments, spent, out)?;
                         }
+                        None => out.push_str(members.json(position)),
                     }
-                    None => out.push_str(members.json(position)),
+                    spans.push(start..out.len());
+                    check_size(out.len() + "}".len())
+                });
+            };
+            // One copy suffices for all the text between two assigned values.
+            let mut consumed = 0;
+            for (position, column) in plan.schema.columns.iter().enumerate() {
+                let span = members.span(position);
+                let start = updated.len() + span.start - consumed;
+                if let Some(Assignment { program, .. }) = assigned(position) {
+                    updated.extend(old.get(consumed..span.start));
+                    members.write_assigned(key, column, program, arguments, spent, &mut updated)?;
+                    consumed = span.end;
                 }
-                spans.push(start..out.len());
-                check_size(out.len() + "}".len())
-            })
+                let end = updated.len() + span.end - consumed;
+                spans.push(start..end);
+                check_size(end + "}".len())?;
+            }
+            updated.extend(old.get(consumed..));
+            Ok(())
         })?;
         self.spans = spans;
         if self.plan.schema.change.is_some() {
@@ -172,6 +187,12 @@ impl RowCodec {
         self.cost = self.cost.saturating_add(updated.len() + spent);
         verified.map_err(|error| self.violation(&error, key))?;
         Ok(updated.into_bytes())
+    }
+
+    /// Takes back a row's memory, which saves the next [`RowCodec::assign`] an allocation.
+    pub(crate) fn recycle(&mut self, mut row: Vec<u8>) {
+        row.clear();
+        self.spare = String::from_utf8(row).unwrap_or_default();
     }
 
     /// Returns what a row has in each enforced unique constraint, unless that is null or invalid.
@@ -204,7 +225,8 @@ impl RowCodec {
         row: &[u8],
         read: impl FnOnce(&Plan, &mut Members<'_>, &mut usize) -> Result<T>,
     ) -> Checked<T> {
-        let rewritten = self.rewrite(key, row)?;
+        let is_rewriting = !self.plan.schema.rewrites().is_empty();
+        let rewritten = if is_rewriting { self.rewrite(key, row)? } else { None };
         let row = rewritten.as_deref().unwrap_or(row);
         let mut spent = 0;
         let members = self.plan.scan(row, &mut self.buffers);

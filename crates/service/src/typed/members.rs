@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use breccia_schema::{Error, Program, Result, Rewrite, Schema, SqlState, Value};
+use breccia_schema::{Column, Error, Inputs, Program, Result, Rewrite, Schema, SqlState, Value};
 
 use crate::json::{Layout, Malformed, Scanner};
 
@@ -14,6 +14,9 @@ pub(super) struct Names {
     positions: BTreeMap<String, Option<usize>>,
     /// The names as SQL writes them.
     layout: Layout<()>,
+    /// The length of the text before each value in a compact row. A name that needs escapes has
+    /// `None`, because its length does not determine its spelling.
+    lead_bytes: Vec<Option<usize>>,
 }
 
 /// Memory that is reused from row to row.
@@ -43,12 +46,15 @@ pub(super) fn names(schema: &Schema) -> Names {
         Rewrite::Fill { .. } | Rewrite::Cast { .. } => None,
     });
     let mut layout = Layout::default();
+    let mut lead_bytes = Vec::with_capacity(schema.columns.len());
     for (position, column) in schema.columns.iter().enumerate() {
         let comma = if position == 0 { "" } else { "," };
         let name = serde_json::Value::from(column.name.as_str());
         layout.learn(position, format!("{comma}{name}:").as_bytes(), ());
+        let is_plain = !column.name.bytes().any(|byte| matches!(byte, 0..=0x1f | b'"' | b'\\'));
+        lead_bytes.push(is_plain.then_some(column.name.len() + r#","":"#.len()));
     }
-    Names { positions: old.chain(current).collect(), layout }
+    Names { positions: old.chain(current).collect(), layout, lead_bytes }
 }
 
 impl<'r> Members<'r> {
@@ -117,6 +123,42 @@ impl<'r> Members<'r> {
     /// The JSON of a column, which is `null` if its member is absent.
     pub(super) fn json(&self, position: usize) -> &'r str {
         self.get(position).unwrap_or("null")
+    }
+
+    /// Returns the row if encoding its members would reproduce it. Whitespace, an escape in a name
+    /// or another order would move some value.
+    pub(super) fn compact_row(&self, names: &Names) -> Option<&'r str> {
+        let mut end = 0;
+        for (span, &lead) in self.buffers.spans.iter().zip(&names.lead_bytes) {
+            if span.start != end + lead? {
+                return None;
+            }
+            end = span.end;
+        }
+        (!self.has_old_name && self.row.len() == end + "}".len()).then_some(self.row)
+    }
+
+    /// The place of a column's JSON in the row.
+    pub(super) fn span(&self, position: usize) -> Range<usize> {
+        self.buffers.spans.get(position).cloned().unwrap_or_default()
+    }
+
+    /// Appends the JSON that `program` assigns to a column.
+    pub(super) fn write_assigned(
+        &mut self,
+        key: &[u8],
+        column: &Column,
+        program: &Program,
+        arguments: &[Value],
+        spent: &mut usize,
+        out: &mut String,
+    ) -> Result<()> {
+        if let Some(value) = self.evaluate_integers(program, arguments, spent) {
+            return column.encode(&value, out);
+        }
+        let inputs = Inputs { key, row: self.values_for(program)?, arguments };
+        let value = program.evaluate_counting(&inputs, spent);
+        column.encode(&value.map_err(|it| it.with_column(&column.name))?, out)
     }
 
     /// See [`Program::evaluate_integers`].

@@ -148,6 +148,29 @@ fn an_update_keeps_the_other_columns_and_is_checked() {
     assert_eq!(update(i32::MAX.into()).unwrap_err().state, "22003");
 }
 
+#[test]
+fn an_update_gives_the_same_row_for_every_layout() {
+    let mut codec = RowCodec::new(Arc::new(stock()));
+    let add = [Assignment { column: 1, program: on_n("+", Program::Argument(0)) }];
+    for row in [
+        r#"{"id":"k","n":10,"note":null}"#,
+        r#"{"id":"k","n":10,"note":null} "#,
+        r#"{"id":"k","n": 10,"note":null}"#,
+        r#"{"id":"k","\u006e":10,"note":null}"#,
+        r#"{"id":"k","note":null,"n":10}"#,
+        r#"{"id":"k","n":10}"#,
+    ] {
+        for amount in [-10, 1, 990] {
+            let updated = codec.assign(b"k", row.as_bytes(), &add, &[Value::Int(amount)]).unwrap();
+            let expected = format!(r#"{{"id":"k","n":{},"note":null}}"#, 10 + amount);
+            assert_eq!(updated, expected.as_bytes(), "{row}");
+            codec.recycle(updated);
+        }
+        let refused = codec.assign(b"k", row.as_bytes(), &add, &[Value::Int(-11)]);
+        assert_eq!(refused.unwrap_err().state, "23514", "{row}");
+    }
+}
+
 /// cockroach#90174 and yugabyte-db#33765.
 #[test]
 fn a_row_that_races_a_new_column_gets_its_default_or_fails() {
