@@ -27,8 +27,11 @@ pub(crate) struct Report {
     pub(super) bad_lines: u64,
     first_bad_lines: Vec<BadLine>,
     refused_rows: u64,
-    /// Rows that had the key of an earlier one, and replaced it.
+    /// Rows that had the key of an earlier one, whether they were written or rejected.
     pub(super) repeated_keys: u64,
+    /// Rows that replaced an earlier one. `None` if keys repeat and rows were rejected, because the
+    /// node names only the first rejected rows.
+    replaced_rows: Option<u64>,
     /// Rows that were left alone because their keys exist.
     pub(super) skipped_rows: u64,
     first_refused_rows: Vec<RefusedRow>,
@@ -98,7 +101,9 @@ impl Report {
         let (rows, refused_rows) = (summary.rows_written, summary.rows_failed);
         say_more(refused_rows, self.first_refused_rows.len().min(SHOWN_MAX), "rejected rows");
         let skipped_rows = summary.rows_skipped;
-        Self { table: table.to_owned(), rows, refused_rows, skipped_rows, ..self }
+        let is_known = refused_rows == 0 || self.repeated_keys == 0;
+        let replaced_rows = is_known.then_some(self.repeated_keys);
+        Self { table: table.to_owned(), rows, refused_rows, replaced_rows, skipped_rows, ..self }
     }
 
     /// Adds how long the import took.
@@ -130,7 +135,10 @@ impl fmt::Display for Report {
                 self.refused_rows,
                 if self.refused_rows == 1 { "row rejected" } else { "rows rejected" },
             ),
-            (self.repeated_keys, "replaced an earlier row with the same key"),
+            match self.replaced_rows {
+                Some(replaced) => (replaced, "replaced an earlier row with the same key"),
+                None => (self.repeated_keys, "repeated an earlier key (written or rejected)"),
+            },
             (self.skipped_rows, "left alone because their keys exist"),
         ];
         for (count, what) in counts.into_iter().filter(|(count, _)| *count > 0) {

@@ -47,6 +47,30 @@ fn an_import_takes_keys_defaults_and_identities_from_the_schema() {
 }
 
 #[test]
+fn rejected_rows_are_not_reported_as_replacing_earlier_ones() {
+    let (_folder, node) = Node::alone();
+    write(&node, "create table t (id int primary key, email text unique)");
+    write(&node, "insert into t values (1, 'taken')");
+    let rejected = "id,email\n2,a\n2,taken\n";
+    let said = node.run_with(&["import", "t", "-", "--format", "csv"], rejected.as_bytes());
+    let counts = "; 1 row rejected; 1 repeated an earlier key (written or rejected)\n";
+    assert!(said.out.ends_with(counts), "{said:?}");
+
+    for (text, repeated, replaced) in [
+        (rejected, 1, Value::Null),
+        ("id,email\n3,b\n3,c\n", 1, json!(1)),
+        ("id,email\n4,d\n5,taken\n", 0, json!(0)),
+    ] {
+        let arguments = ["import", "t", "-", "--format", "csv", "--json"];
+        let said = node.run_with(&arguments, text.as_bytes());
+        let report: Value = serde_json::from_str(&said.out).expect("JSON");
+        assert_eq!(report["repeated_keys"], json!(repeated), "{said:?}");
+        assert_eq!(report.get("replaced_rows"), Some(&replaced), "{said:?}");
+    }
+    assert_eq!(select(&node, "select * from t order by id"), "id,email\n1,taken\n2,a\n3,c\n4,d\n");
+}
+
+#[test]
 fn an_export_in_each_format_restores_a_typed_table() {
     let (folder, node) = Node::alone();
     write(
