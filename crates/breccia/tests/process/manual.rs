@@ -190,6 +190,7 @@ fn typed_tables_are_loaded_changed_and_restored_as_the_manual_says() {
         "docs/large-changes.md",
         "docs/schema-changes.md",
         "docs/sql-migrations.md",
+        "docs/unique.md",
     ];
     // By default, psql succeeds even if a statement of its script fails.
     let begin = "echo '\\set ON_ERROR_STOP on' > psqlrc; export PSQLRC=$PWD/psqlrc
