@@ -14,6 +14,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::task::{Poll, ready};
 
+use datafusion::arrow::array::{Array, RecordBatch, RecordBatchOptions};
 use datafusion::common::tree_node::TreeNodeRecursion;
 use datafusion::common::{Result, internal_datafusion_err};
 use datafusion::execution::TaskContext;
@@ -22,6 +23,7 @@ use datafusion::physical_plan::coalesce_partitions::CoalescePartitionsExec;
 use datafusion::physical_plan::filter::FilterExec;
 use datafusion::physical_plan::limit::LimitStream;
 use datafusion::physical_plan::metrics::{BaselineMetrics, ExecutionPlanMetricsSet, MetricsSet};
+use datafusion::physical_plan::repartition::RepartitionExec;
 use datafusion::physical_plan::sorts::sort_preserving_merge::SortPreservingMergeExec;
 use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use datafusion::physical_plan::{
@@ -167,18 +169,28 @@ impl Guard {
         }
         // A merge reads its inputs ahead.
         let copies = if self.inner.is::<SortPreservingMergeExec>() { 2 } else { 1 };
+        // A repartition allocates a full batch even for one row, and a sort would reserve it all.
+        let overallocates = self.inner.is::<RepartitionExec>();
         let mut charge = account.empty();
         let batches = stream::poll_fn(move |context| {
             charge.shrink_to(0);
             let next = ready!(scratch::within(&account, || rows.poll_next_unpin(context)));
             Poll::Ready(next.map(|batch| {
-                let batch = batch?;
+                let batch = if overallocates { shrunk(batch?)? } else { batch? };
                 charge.resize(widths::of_batch(&batch) * copies)?;
                 Ok(batch)
             }))
         });
         Box::pin(RecordBatchStreamAdapter::new(self.schema(), batches))
     }
+}
+
+/// Frees the unused capacity of a batch's buffers, unless they are shared.
+fn shrunk(batch: RecordBatch) -> Result<RecordBatch> {
+    let (schema, mut columns, rows) = batch.into_parts();
+    columns.iter_mut().for_each(Array::shrink_to_fit);
+    let options = RecordBatchOptions::new().with_row_count(Some(rows));
+    Ok(RecordBatch::try_new_with_options(schema, columns, &options)?)
 }
 
 impl DisplayAs for Guard {

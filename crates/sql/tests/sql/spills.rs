@@ -45,6 +45,21 @@ async fn sorts_groups_and_joins_spill_within_the_disk_budget_and_fail_clearly_be
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_window_over_two_joined_rows_does_not_reserve_a_full_batch() {
+    let (node, _data) = on_disk(1).await;
+    loaded(&node, "t", "n:integer", (0..2).map(|n| json!({ "n": n }))).await;
+    // A full batch of these columns fits in memory, but leaves no room for the sort.
+    let columns: Vec<_> = (0..62).map(|at| format!("n + {at} as c{at}")).collect();
+    let query = format!(
+        "select a.*, count(*) over (partition by c1 / 1000) \
+         from (select {}, _key from t) a join t b on a._key = b._key",
+        columns.join(", ")
+    );
+    assert_eq!(rows(&sql_with(&node, LIMITS), &query).await.len(), 2);
+    node.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_aggregation_with_too_many_groups_for_one_response_is_read_in_pages() {
     let (node, _data) = on_disk(2).await;
     let row = |n: usize| json!({ "name": format!("{:04}", n % 5_000).repeat(1_000), "n": n });
