@@ -7,7 +7,8 @@
     X any type, but comparable with the other X of the form
     R the type of the result                               L a type that converts to R
 
-A lowercase letter is a literal. A form that starts with `!` can fail on extreme values.
+A lowercase letter is a literal. A form that starts with `!` can fail on extreme values, or can
+turn them into a NaN with a sign bit, which Breccia orders before every number.
 """
 
 NUMBERS = ["integer", "decimal", "float"]
@@ -84,7 +85,7 @@ SCALARS = {
         *["!({F} [+|-|*] {N})", "!({N} [+|-|*] {F})"] * 2,
         "!({N} / nullif({F}, 0))",
         "!({D} / nullif({E}, 0))",
-        "(- {F})",
+        "!(- {F})",
         "[abs|floor|ceil|round|trunc]({F})",
         "!round({F}, [1|2])",
         "sqrt(abs({F}))",
