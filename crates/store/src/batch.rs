@@ -41,6 +41,17 @@ pub struct ShardBatch {
     replaced_tables: Option<Arc<BTreeSet<TableId>>>,
     /// Until they are taken, the rows are listed once for each write, in the order of the writes.
     replaced: Replaced,
+    sweep: Sweep,
+}
+
+/// The part of a batch that belongs to a sweep, which rewrites many rows in the order of their
+/// keys. It affects only when the engine compacts.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Sweep {
+    /// The size of the raw keys and stored values.
+    pub bytes: usize,
+    /// Whether the sweep ends with this part.
+    pub is_last: bool,
 }
 
 /// The writes to some tables, each list in the order in which they were made.
@@ -110,6 +121,16 @@ impl ShardBatch {
     /// Returns the recorded size of each long row that the batch deletes.
     pub(crate) fn long_rows_deleted(&self) -> &[u64] {
         &self.long_rows_deleted
+    }
+
+    /// Records that some of the batch's rows belong to a sweep.
+    pub const fn note_sweep(&mut self, part: Sweep) {
+        self.sweep.bytes += part.bytes;
+        self.sweep.is_last |= part.is_last;
+    }
+
+    pub(crate) const fn sweep(&self) -> Sweep {
+        self.sweep
     }
 
     /// Sets the pending change to a raw key.

@@ -40,7 +40,7 @@ pub mod memory;
 pub mod retention;
 pub mod rocks;
 
-pub use batch::{Captured, Pending, Replaced, ReplacedRow, ShardBatch};
+pub use batch::{Captured, Pending, Replaced, ReplacedRow, ShardBatch, Sweep};
 pub use cached::CachedView;
 pub use engine::{
     Applied, Bounds, Cursor, Durability, Engine, HeldSnapshot, Lookup, MemoryUsage, Reader,

@@ -11,8 +11,8 @@ use breccia_resources::memory::{Account, MemoryPool};
 use breccia_service::meta::MetaWrite;
 use breccia_service::meta::rules::{PassStep, RulesChange};
 use breccia_service::passes::{
-    Definition, PAGE_BYTES_MAX, PAGE_ROWS_MAX, Page, PassEnd, PassKind, Progress,
-    REPORTED_CHARS_MAX,
+    BulkEdit, Definition, PAGE_BYTES_MAX, PAGE_ROWS_MAX, Page, PassEnd, PassKind, Progress,
+    REPORTED_CHARS_MAX, Work,
 };
 use breccia_store::Transaction;
 use breccia_types::{LogIndex, NodeClock, NodeId, Table};
@@ -52,6 +52,9 @@ const PAUSE_MAX: Duration = Duration::from_millis(200);
 const PAGE_COST_MAX: usize = 2 << 20;
 /// The smallest limit on the rows of a page.
 const PAGE_ROWS_MIN: usize = 8;
+/// The usual limit on the rows of a page. Row programs on a table without indexes are so cheap that
+/// replicating such pages takes a seventh of their time. They may exceed it while no write waits.
+const PAGE_ROWS_USUAL: usize = 2_048;
 /// The rows of a job's first page. Pages then grow, unless they take longer than [`PAGE_TIME_MAX`].
 const PAGE_ROWS_FIRST: usize = 128;
 const PAGE_TIME_MAX: Duration = Duration::from_millis(500);
@@ -152,7 +155,10 @@ impl<'w> Job<'w> {
         let encoded = &state.rules.wanted.passes.get(&id.phase)?.definition;
         let definition = Definition::decode(encoded.clone()).ok()?;
         let table = state.tables.values().find(|table| table.id == definition.table.id)?;
-        let rows_max = (PAGE_COST_MAX / encoded.len()).clamp(PAGE_ROWS_MIN, PAGE_ROWS_MAX);
+        let is_cheap = matches!(definition.work, Work::Edit(BulkEdit::Programs { .. }))
+            && !state.rules.wanted.indexes.contains_key(&table.id);
+        let limit = if is_cheap { PAGE_ROWS_MAX } else { PAGE_ROWS_USUAL };
+        let rows_max = (PAGE_COST_MAX / encoded.len()).clamp(PAGE_ROWS_MIN, limit);
         Some(Self {
             worker,
             id,
@@ -240,6 +246,7 @@ impl<'w> Job<'w> {
             return Err("other writes keep changing a column that the statement reads".to_owned());
         }
         if self.has_other_writes(shard) {
+            self.rows = self.rows.min(PAGE_ROWS_USUAL);
             sleep(PAUSE_MAX.min(began.elapsed() * PAUSE_FACTOR)).await;
         }
         Ok(())

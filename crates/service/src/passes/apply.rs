@@ -249,7 +249,6 @@ impl<'p> Evaluation<'p> {
         for Deletion { raw, bytes } in self.deletions {
             transaction.delete_raw(raw, bytes);
         }
-        transaction.put_distinct_raw(self.puts);
         let rest = self.page.to.clone().filter(|_| self.page.to != self.definition.range.to);
         let next = self.stopped_at.or(rest.map(|key| Position { key, version: None }));
         match next {
@@ -259,5 +258,6 @@ impl<'p> Evaluation<'p> {
             Some(next) => progress.cursor = next,
             None => progress.end = Some(PassEnd::Done),
         }
+        transaction.sweep_raw(self.puts, progress.end.is_some());
     }
 }

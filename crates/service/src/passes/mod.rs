@@ -37,7 +37,7 @@ use crate::meta::base64_text;
 
 /// The number of rows after which a page ends. Writes to the shard wait while a page is applied.
 /// Replicas must agree on this limit and the next two, so a change needs a feature level.
-pub const PAGE_ROWS_MAX: usize = 2_048;
+pub const PAGE_ROWS_MAX: usize = 8_192;
 /// The size of the rows read, or of those written, after which a page ends.
 pub const PAGE_BYTES_MAX: usize = 1 << 20;
 /// The most rows that a failure names.

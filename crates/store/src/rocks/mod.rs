@@ -275,7 +275,7 @@ impl RocksEngine {
                     }
                 }
             }
-            opened.note_written(batch.len(), filled.size_in_bytes() - before);
+            opened.note_written(batch, filled.size_in_bytes() - before);
         }
         Ok(filled)
     }

@@ -11,7 +11,7 @@ use breccia_types::kv::Direction;
 use bytes::Bytes;
 
 use super::{Transaction, merged};
-use crate::batch::{BatchMark, Captured, Pending};
+use crate::batch::{BatchMark, Captured, Pending, Sweep};
 use crate::engine::Bounds;
 use crate::error::StoreError;
 use crate::marks::RowMarks;
@@ -63,10 +63,11 @@ impl Transaction<'_> {
         self.batch.put(raw, stored);
     }
 
-    /// Sets the stored values of distinct raw keys, which is fastest if they are sorted.
-    pub fn put_distinct_raw(&mut self, rows: Vec<(Vec<u8>, Vec<u8>)>) {
-        self.bytes_written +=
-            rows.iter().map(|(raw, stored)| raw.len() + stored.len()).sum::<usize>();
+    /// Sets the stored values of distinct raw keys, as the next part of a [`Sweep`].
+    pub fn sweep_raw(&mut self, rows: Vec<(Vec<u8>, Vec<u8>)>, is_last: bool) {
+        let bytes = rows.iter().map(|(raw, stored)| raw.len() + stored.len()).sum();
+        self.bytes_written += bytes;
+        self.batch.note_sweep(Sweep { bytes, is_last });
         self.batch.put_distinct(rows);
     }
 

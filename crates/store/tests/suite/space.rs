@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::ops::Range;
 use std::path::Path;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use breccia_store::key::bounds_of_prefix;
-use breccia_store::{Bounds, Durability, Transaction, row};
+use breccia_store::{Bounds, Durability, Sweep, Transaction, row};
 use breccia_types::table::{MEMBERS_TABLE_ID, RowKind, TableRef};
 use breccia_types::{ShardId, TableId, Timestamp};
 use rand::rngs::StdRng;
@@ -158,6 +158,45 @@ fn overwritten_large_rows_are_reclaimed_while_writes_continue() {
     ranges.iter().for_each(|range| shard.compact(range));
     let taken = usize::try_from(shard.usage().disk_bytes).expect("small");
     assert!(taken <= LARGE_ROWS as usize * LONG * 13 / 10, "{taken} bytes");
+}
+
+#[test]
+fn a_swept_shard_collects_files_until_the_sweep_ends_or_stops() {
+    const VALUE_BYTES: usize = 500;
+    const SHORT_PARTS: usize = 5;
+    for has_last_part in [true, false] {
+        let bed = Bed::rocks();
+        let shard = bed.shard(SHARD);
+        let mut rows = 0_u32..;
+        let mut sweep = |count: usize, is_last: bool| {
+            bed.write(SHARD, Durability::Volatile, |batch| {
+                batch.put(breccia_store::key::own(b"cursor"), row::encode(b"", None));
+                for row in rows.by_ref().take(count) {
+                    batch.put(raw(&key(row)), row::encode(&[0; VALUE_BYTES], None));
+                }
+                batch.note_sweep(Sweep { bytes: count * VALUE_BYTES, is_last });
+            });
+            shard.flush().expect("flushes");
+        };
+        let files = || bed.export(SHARD).files().len();
+        sweep(40_000, false);
+        (0..SHORT_PARTS).for_each(|_| sweep(10, false));
+        assert_eq!(shard.reclaimable(EXPIRY), [], "the shard is busy");
+        // A merge would have ended by then.
+        std::thread::sleep(Duration::from_millis(500));
+        assert!(files() > SHORT_PARTS, "{} files", files());
+
+        if has_last_part {
+            sweep(10, true);
+        } else {
+            shard.reclaimable(EXPIRY);
+        }
+        let deadline = Instant::now() + Duration::from_secs(30);
+        while files() > 2 {
+            assert!(Instant::now() < deadline, "{} files were not merged", files());
+            std::thread::sleep(Duration::from_millis(20));
+        }
+    }
 }
 
 /// Of these, one in 2,500 is long.

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use breccia_types::Timestamp;
 
 use super::RocksShard;
-use crate::batch::{Pending, ShardBatch};
+use crate::batch::{Pending, ShardBatch, Sweep};
 use crate::engine::{Bounds, ShardEngine};
 use crate::error::StoreError;
 use crate::rocks::export::count_of;
@@ -39,12 +39,14 @@ impl RocksShard {
     }
 
     /// Records the size of a write that is about to be made.
-    pub(in crate::rocks) fn note_written(&self, rows: usize, bytes: usize) {
+    pub(in crate::rocks) fn note_written(&self, batch: &ShardBatch, bytes: usize) {
         self.written.fetch_add(u64::try_from(bytes).unwrap_or(u64::MAX), Ordering::Relaxed);
-        self.recent.lock().note(rows, bytes);
+        let mut recent = self.recent.lock();
+        recent.note(batch.len(), bytes);
+        recent.note_sweep(batch.sweep());
     }
 
-    /// Changes the compaction options if the size of the written rows has changed.
+    /// Changes the compaction options if the kind of the written rows has changed.
     pub(in crate::rocks) fn adapt_compaction(&self) {
         if let Some(size) = self.recent.lock().take_change() {
             size.apply(self);
@@ -95,6 +97,11 @@ impl RocksShard {
         }
         let held = self.usage().disk_bytes;
         let written = self.written.swap(0, Ordering::Relaxed);
+        if written <= RECLAIM_BYTES_MIN {
+            // A sweep that is canceled or paused has no last part.
+            self.recent.lock().note_sweep(Sweep { bytes: 0, is_last: true });
+            self.adapt_compaction();
+        }
         let worth = RECLAIM_BYTES_MIN.max(held / RECLAIM_DIVISOR);
         if self.expiries.lock().expired_bytes(now) >= worth {
             return vec![Bounds::all()];
