@@ -178,7 +178,10 @@ fn a_swept_shard_collects_files_until_the_sweep_ends_or_stops() {
             });
             shard.flush().expect("flushes");
         };
-        let files = || bed.export(SHARD).files().len();
+        let files = || {
+            let exported = bed.export(SHARD).files();
+            exported.iter().filter(|it| Path::new(it).extension() == Some("sst".as_ref())).count()
+        };
         sweep(40_000, false);
         (0..SHORT_PARTS).for_each(|_| sweep(10, false));
         assert_eq!(shard.reclaimable(EXPIRY), [], "the shard is busy");
