@@ -82,7 +82,7 @@ struct Job<'w> {
     definition: Arc<Definition>,
     /// The progress after the last page, or `None` if it must be read.
     progress: Option<Progress>,
-    /// The number of rows in the next page, and its upper limit.
+    /// The number of rows in the next page, and the limit that the statement's size sets.
     rows: usize,
     rows_max: usize,
     space_checked_at: Option<Instant>,
@@ -155,10 +155,7 @@ impl<'w> Job<'w> {
         let encoded = &state.rules.wanted.passes.get(&id.phase)?.definition;
         let definition = Definition::decode(encoded.clone()).ok()?;
         let table = state.tables.values().find(|table| table.id == definition.table.id)?;
-        let is_cheap = matches!(definition.work, Work::Edit(BulkEdit::Programs { .. }))
-            && !state.rules.wanted.indexes.contains_key(&table.id);
-        let limit = if is_cheap { PAGE_ROWS_MAX } else { PAGE_ROWS_USUAL };
-        let rows_max = (PAGE_COST_MAX / encoded.len()).clamp(PAGE_ROWS_MIN, limit);
+        let rows_max = (PAGE_COST_MAX / encoded.len()).clamp(PAGE_ROWS_MIN, PAGE_ROWS_MAX);
         Some(Self {
             worker,
             id,
@@ -203,6 +200,11 @@ impl<'w> Job<'w> {
         self.progress.as_ref().is_some_and(|progress| progress.end.is_some())
     }
 
+    fn has_indexes(&self) -> bool {
+        let state = self.worker.collector.view.state();
+        state.is_none_or(|state| state.rules.wanted.indexes.contains_key(&self.table.id))
+    }
+
     /// Proposes one page, or returns the reason why the job cannot advance now.
     async fn advance(&mut self, shard: &LocalShard) -> Result<(), String> {
         let worker = self.worker;
@@ -215,6 +217,8 @@ impl<'w> Job<'w> {
         let _turn = worker.pages.acquire().await;
         let memory = Account::new(&worker.memory, 0).reservation();
         memory.grow(2 * PAGE_BYTES_MAX).await.map_err(|error| error.to_string())?;
+        // An index can be created or dropped between any two pages.
+        self.rows = self.rows.min(rows_limit(&self.definition.work, self.has_indexes()));
         let began = Instant::now();
         let page = self.plan(shard, &before).await?;
         // A last page takes no more space than an ordinary batch, so a small table never waits.
@@ -346,5 +350,32 @@ impl<'w> Job<'w> {
         let expected = self.position.unwrap_or(reached).next();
         self.position = Some(expected.max(reached));
         reached > expected
+    }
+}
+
+/// Returns the limit on the rows of a page in a shard without other writes.
+fn rows_limit(work: &Work, has_indexes: bool) -> usize {
+    let is_cheap = matches!(work, Work::Edit(BulkEdit::Programs { .. })) && !has_indexes;
+    if is_cheap { PAGE_ROWS_MAX } else { PAGE_ROWS_USUAL }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+
+    use super::*;
+
+    #[test]
+    fn only_row_programs_on_a_table_without_indexes_get_long_pages() {
+        let programs = BulkEdit::Programs { filter: None, assignments: vec![], arguments: vec![] };
+        let programs = Work::Edit(programs);
+        assert_eq!(rows_limit(&programs, false), 8_192);
+        assert_eq!(rows_limit(&programs, true), 2_048);
+
+        let computed = BulkEdit::Computed { source: Bytes::new(), inputs: vec![], targets: vec![] };
+        for work in [Work::Check, Work::Rewrite, Work::Claim, Work::Edit(computed)] {
+            assert_eq!(rows_limit(&work, false), 2_048, "{work:?}");
+            assert_eq!(rows_limit(&work, true), 2_048, "{work:?}");
+        }
     }
 }
