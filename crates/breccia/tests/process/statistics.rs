@@ -5,6 +5,8 @@ use std::time::Duration;
 use breccia_testkit::process::{Cluster, Node, Signal};
 use breccia_testkit::redis::blocking::Connection;
 use breccia_testkit::waiting::wait_for;
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
 use serde_json::Value;
 
 fn json(node: &Node, args: &[&str]) -> Value {
@@ -61,6 +63,30 @@ fn stats_find_the_garbage_and_the_keys_of_a_table_and_compact_removes_the_garbag
         let said = cluster.nodes[0].run(&["stats"]);
         said.code == 5 && said.err.contains(&warning) && said.out.contains("large")
     });
+}
+
+#[test]
+fn the_space_of_a_dropped_table_is_freed_without_compact() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let node = Node::start_with(folder.path(), &["--shards", "1"]);
+    let file_bytes = || -> u64 {
+        let entries = std::fs::read_dir(folder.path().join("data/db")).expect("lists").flatten();
+        let files = entries.filter(|entry| entry.file_name().to_string_lossy().contains(".sst"));
+        files.filter_map(|file| file.metadata().ok()).map(|file| file.len()).sum()
+    };
+    let mut random = StdRng::seed_from_u64(1);
+    node.run(&["table", "create", "pages"]).ok();
+    for key in 0..4 {
+        let mut value = vec![0_u8; 750_000];
+        random.fill(value.as_mut_slice());
+        node.run_with(&["put", "pages", &key.to_string(), "-"], &value).ok();
+    }
+    // This moves the rows from the write buffer into files.
+    node.run(&["compact", "pages"]).ok();
+    assert!(file_bytes() >= 3_000_000);
+
+    node.run(&["table", "drop", "pages"]).ok();
+    wait_for("the files are removed", || file_bytes() < 750_000);
 }
 
 #[test]

@@ -152,17 +152,11 @@ impl Node {
         all_applied(self.command_everywhere(&rules.command()).await)
     }
 
+    /// Deletes the rows of a dropped table. Each node's maintenance reclaims their space later, for
+    /// many tables at once, because tables can be dropped faster than they can be compacted.
     pub(crate) async fn remove_rows(&self, table: &Table) -> Result<(), RequestError> {
         let drop = KvWrite::DropTable { table: table.to_ref() };
         self.write_everywhere(table, &drop, None).await?;
-        let range = breccia_store::key::bounds_of_prefix(table.id, table.to_ref().kind, &[]);
-        let shards = self.shards();
-        // Deliberately detached: the space may be reclaimed after the reply.
-        tokio::task::spawn_blocking(move || {
-            for shard in shards {
-                shard.data.engine().compact(&range);
-            }
-        });
         self.inner.cluster.meta.change(&MetaWrite::FinishDrop { table: table.id }).await.map(|_| ())
     }
 
