@@ -13,7 +13,7 @@ use breccia_types::{ShardId, TableId, Timestamp};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
-use crate::bed::{Bed, SHARD, contents, range, raw};
+use crate::bed::{Bed, OTHER, SHARD, contents, range, raw};
 
 const LONG: usize = 100_000;
 const ROWS: u32 = 80;
@@ -160,6 +160,31 @@ fn overwritten_large_rows_are_reclaimed_while_writes_continue() {
     assert!(taken <= LARGE_ROWS as usize * LONG * 13 / 10, "{taken} bytes");
 }
 
+fn file_count(bed: &Bed, shard: ShardId) -> usize {
+    let exported = bed.export(shard).files();
+    exported.iter().filter(|it| Path::new(it).extension() == Some("sst".as_ref())).count()
+}
+
+fn wait_until_merged(bed: &Bed, shard: ShardId) {
+    let deadline = Instant::now() + Duration::from_secs(30);
+    while file_count(bed, shard) > 2 {
+        assert!(Instant::now() < deadline, "{} files were not merged", file_count(bed, shard));
+        std::thread::sleep(Duration::from_millis(20));
+    }
+}
+
+/// Causes a merge in another shard, and waits for it. With two background jobs, RocksDB runs one
+/// merge at a time, in the order in which they became due.
+fn wait_for_queued_merges(bed: &Bed) {
+    const LEVEL_0_FILES: usize = 4;
+    let other = bed.shard(OTHER);
+    for _ in 0..LEVEL_0_FILES {
+        bed.write(OTHER, Durability::Volatile, |batch| batch.put(raw("a"), row::encode(b"", None)));
+        other.flush().expect("flushes");
+    }
+    wait_until_merged(bed, OTHER);
+}
+
 #[test]
 fn a_swept_shard_collects_files_until_the_sweep_ends_or_stops() {
     const VALUE_BYTES: usize = 500;
@@ -178,27 +203,19 @@ fn a_swept_shard_collects_files_until_the_sweep_ends_or_stops() {
             });
             shard.flush().expect("flushes");
         };
-        let files = || {
-            let exported = bed.export(SHARD).files();
-            exported.iter().filter(|it| Path::new(it).extension() == Some("sst".as_ref())).count()
-        };
         sweep(40_000, false);
         (0..SHORT_PARTS).for_each(|_| sweep(10, false));
         assert_eq!(shard.reclaimable(EXPIRY), [], "the shard is busy");
-        // A merge would have ended by then.
-        std::thread::sleep(Duration::from_millis(500));
-        assert!(files() > SHORT_PARTS, "{} files", files());
+        wait_for_queued_merges(&bed);
+        let files = file_count(&bed, SHARD);
+        assert!(files > SHORT_PARTS, "{files} files");
 
         if has_last_part {
             sweep(10, true);
         } else {
             shard.reclaimable(EXPIRY);
         }
-        let deadline = Instant::now() + Duration::from_secs(30);
-        while files() > 2 {
-            assert!(Instant::now() < deadline, "{} files were not merged", files());
-            std::thread::sleep(Duration::from_millis(20));
-        }
+        wait_until_merged(&bed, SHARD);
     }
 }
 
