@@ -1,6 +1,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use breccia::testing::Cluster;
 use breccia::{Alone, Result};
@@ -53,6 +53,14 @@ async fn no_url_is_leased_twice_and_no_host_asked_early_when_a_leader_dies() -> 
     let urls = odd.into_iter().chain(urls).map(Into::into).collect();
     let added = crawl.add(Urls { urls }).await?;
     assert_eq!((added.pages, added.refused.len()), (3, 5), "{:?}", added.refused);
+    // These hosts have one page each, so they are leased before the kill: if the response were lost,
+    // they would have nothing to offer until the lease ends.
+    let mut leased = Vec::<Page>::new();
+    let begun = Instant::now();
+    while leased.len() < 3 {
+        assert!(begun.elapsed() < Duration::from_secs(60), "{leased:?}");
+        leased.extend(crawl.next(wanted(5)).await?.pages);
+    }
     let pages = (0..HOSTS).flat_map(sample::pages).collect();
     assert_eq!(crawl.put(Pages { pages }).await?.pages, HOSTS * 100);
     let seen = Arc::new(Mutex::new(BTreeSet::<String>::new()));
@@ -60,9 +68,9 @@ async fn no_url_is_leased_twice_and_no_host_asked_early_when_a_leader_dies() -> 
         .map(|_| {
             let (crawl, seen) = (crawl.clone(), Arc::clone(&seen));
             tokio::spawn(async move {
-                let (mut leased, begun) = (Vec::new(), std::time::Instant::now());
+                let (mut leased, begun) = (Vec::new(), Instant::now());
                 // A slow machine needs longer to reach every host.
-                let has_all = || seen.lock().unwrap().len() as u64 == HOSTS + 3;
+                let has_all = || seen.lock().unwrap().len() as u64 >= HOSTS;
                 while begun.elapsed() < Duration::from_secs(if has_all() { 8 } else { 60 }) {
                     // A node that dies may take an answer with it, and what it leased is due again later.
                     if let Ok(mut next) = crawl.next(wanted(5)).await {
@@ -78,10 +86,11 @@ async fn no_url_is_leased_twice_and_no_host_asked_early_when_a_leader_dies() -> 
     let mut by_host = BTreeMap::<_, Vec<_>>::new();
     let mut urls = BTreeMap::<_, usize>::new();
     for worker in workers {
-        for page in worker.await.unwrap() {
-            by_host.entry(page.host).or_default().push(page.until - LEASE);
-            *urls.entry(page.url).or_default() += 1;
-        }
+        leased.extend(worker.await.unwrap());
+    }
+    for page in leased {
+        by_host.entry(page.host).or_default().push(page.until - LEASE);
+        *urls.entry(page.url).or_default() += 1;
     }
     assert!(urls.values().all(|times| *times == 1), "{urls:?}");
     assert!(urls.contains_key("https://xn--bcher-kva.example/%C3%A4%20b?q=1"), "{urls:?}");
