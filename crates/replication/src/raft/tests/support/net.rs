@@ -39,6 +39,8 @@ pub(crate) struct Net {
     wires: Mutex<BTreeMap<(NodeId, NodeId, IsBulk), Wire>>,
 }
 
+/// The runs of the two nodes of a link. A node that is down has none.
+type Incarnations = [Option<u64>; 2];
 type IsBulk = bool;
 type Wire = Arc<tokio::sync::Mutex<()>>;
 
@@ -129,8 +131,9 @@ impl Net {
         }
     }
 
-    fn incarnation(&self, node: NodeId) -> Option<u64> {
-        self.state.lock().handlers.get(&node).map(|(_, incarnation)| *incarnation)
+    fn incarnations(&self, from: NodeId, to: NodeId) -> Incarnations {
+        let state = self.state.lock();
+        [from, to].map(|node| state.handlers.get(&node).map(|(_, incarnation)| *incarnation))
     }
 
     fn find(&self, from: NodeId, to: NodeId) -> Result<Arc<dyn Handler>, TransportError> {
@@ -148,13 +151,13 @@ impl Net {
         self.losing.fetch_update(Ordering::Relaxed, Ordering::Relaxed, fewer).is_ok()
     }
 
-    /// Waits until the link is cut or one of its nodes is another run.
-    async fn broken(&self, from: NodeId, to: NodeId) {
-        let ends = (self.incarnation(from), self.incarnation(to));
+    /// Waits until the link is cut or one of its nodes is another run. `ends` must be read before
+    /// the handler is looked up, or a restart in between would leave the link with a dead handler.
+    async fn broken(&self, from: NodeId, to: NodeId, ends: Incarnations) {
         let mut changes = self.changed.subscribe();
         loop {
             let is_cut = self.state.lock().cut.contains(&(from, to));
-            if is_cut || (self.incarnation(from), self.incarnation(to)) != ends {
+            if is_cut || self.incarnations(from, to) != ends {
                 return;
             }
             if changes.changed().await.is_err() {
@@ -192,6 +195,7 @@ impl Transport for NodeTransport {
     fn call(&self, to: NodeId, call: Call) -> BoxFuture<'static, Result<Bytes, TransportError>> {
         let (net, me) = (Arc::clone(&self.net), self.me);
         Box::pin(async move {
+            let ends = net.incarnations(me, to);
             let handler = net.find(me, to)?;
             let peer = Peer { node: me, incarnation: 1 };
             let (there, timeout) = (Arc::clone(&net), call.timeout);
@@ -206,7 +210,7 @@ impl Transport for NodeTransport {
                 () = tokio::time::sleep(timeout) => {
                     return Err(TransportError::TimedOut { node: to });
                 }
-                () = net.broken(me, to) => return Err(TransportError::Lost { node: to }),
+                () = net.broken(me, to, ends) => return Err(TransportError::Lost { node: to }),
                 answered = answering => answered,
             };
             if net.loses_reply() {
@@ -221,6 +225,7 @@ impl Transport for NodeTransport {
     fn open(&self, to: NodeId, open: Open) -> BoxFuture<'static, Result<Duplex, TransportError>> {
         let (net, me) = (Arc::clone(&self.net), self.me);
         Box::pin(async move {
+            let ends = net.incarnations(me, to);
             let handler = net.find(me, to)?;
             let (mine, from_me, to_me) = duplex(WINDOW);
             let (theirs, from_them, to_them) = duplex(WINDOW);
@@ -236,7 +241,7 @@ impl Transport for NodeTransport {
                 };
                 tokio::select! {
                     () = both => {}
-                    () = net.broken(me, to) => {
+                    () = net.broken(me, to, ends) => {
                         let lost = |node| Err(TransportError::Lost { node });
                         here.upgrade().map(|here| here.try_send(lost(to)));
                         there_too.upgrade().map(|there| there.try_send(lost(me)));
@@ -245,5 +250,54 @@ impl Transport for NodeTransport {
             });
             Ok(mine)
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use breccia_transport::{Method, Refusal};
+
+    use super::*;
+    use crate::raft::wire;
+
+    /// Keeps streams open and discards their messages, like a node whose replicas are closed.
+    struct Discard;
+
+    impl Handler for Discard {
+        fn on_call(
+            &self,
+            _: Peer,
+            _: Method,
+            _: Bytes,
+        ) -> BoxFuture<'static, Result<Bytes, Refusal>> {
+            Box::pin(std::future::pending())
+        }
+
+        fn on_open(
+            &self,
+            _: Peer,
+            _: Method,
+            _: Bytes,
+            mut stream: Duplex,
+        ) -> BoxFuture<'static, ()> {
+            Box::pin(async move {
+                while stream.receiver.receive().await.is_some() {}
+                drop(stream);
+            })
+        }
+    }
+
+    /// The runtime has one thread, so the stream's task first runs after the restart.
+    #[tokio::test]
+    async fn a_stream_breaks_if_its_peer_restarts_right_after_it_was_opened() {
+        let net = Net::new();
+        let peer = NodeId::new(2);
+        net.attach(peer, Arc::new(Discard));
+        let open = Open { method: wire::MESSAGES, header: Bytes::new(), lane: Lane::Bulk };
+        let mut stream = net.transport(NodeId::new(1)).open(peer, open).await.expect("a stream");
+        net.detach(peer);
+        net.attach(peer, Arc::new(Discard));
+        let end = tokio::time::timeout(Duration::from_secs(20), stream.receiver.receive()).await;
+        assert!(matches!(end, Ok(None | Some(Err(_)))), "{end:?}");
     }
 }
