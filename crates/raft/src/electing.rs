@@ -9,7 +9,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use breccia_types::ReplicaId;
+use breccia_types::{LogIndex, ReplicaId};
 
 use crate::ballot::Ballot;
 use crate::message::{Envelope, Message, VoteReason, VoteRequest, Voted};
@@ -24,6 +24,8 @@ pub(crate) struct Campaign {
     votes: BTreeSet<ReplicaId>,
     /// Time at which the campaign began.
     since: Moment,
+    /// The result of [`Raft::received`], which a pre-vote does not change.
+    pub(crate) received: LogIndex,
 }
 
 /// The longest extra wait for votes, in lease periods.
@@ -65,7 +67,9 @@ impl Raft {
     fn campaign(&mut self, why: VoteReason) {
         let ballot = Ballot::new(self.term_seen.max(self.promised.term) + 1, self.id);
         let votes = BTreeSet::new();
-        self.role_state = RoleState::Campaigning(Campaign { ballot, why, votes, since: self.now });
+        let received = if why == VoteReason::PreVote { self.received() } else { self.committed };
+        let campaign = Campaign { ballot, why, votes, since: self.now, received };
+        self.role_state = RoleState::Campaigning(campaign);
         self.await_votes(Duration::ZERO);
         if why != VoteReason::PreVote {
             self.promise(ballot);

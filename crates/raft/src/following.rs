@@ -77,12 +77,27 @@ impl Raft {
                 !matches!(self.role_state, RoleState::Leading(_)),
                 "a ballot has one leader"
             );
+            // Heartbeats would not restore this after a pre-vote, and the leader would wait for the
+            // deadline of a long message that has already arrived.
+            let received = self.received();
             self.follow(Some(from));
+            if let RoleState::Following(following) = &mut self.role_state {
+                following.received = received;
+            }
         }
         self.heard = Some(self.now);
         self.election_backoff = Duration::ZERO;
         self.election_due = self.now.after(self.pace.lease + self.draw(self.pace.spread));
         true
+    }
+
+    /// The last index at which the log is known to match that of the promised ballot's leader.
+    pub(crate) fn received(&self) -> LogIndex {
+        match &self.role_state {
+            RoleState::Following(following) => following.received.max(self.committed),
+            RoleState::Campaigning(campaign) => campaign.received.max(self.committed),
+            RoleState::Leading(_) => self.committed,
+        }
     }
 
     /// Appends the entries that the log is missing, and truncates those that conflict.

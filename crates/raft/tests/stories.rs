@@ -420,6 +420,26 @@ fn long_entries_that_heartbeats_overtake_are_not_sent_again_and_again() {
     assert_eq!(sent.get(), 1);
 }
 
+/// The follower forgot that it had the entry, and the leader took it to be still in flight.
+#[test]
+fn a_long_entry_is_acknowledged_soon_after_a_failed_pre_vote() {
+    let mut group = group_led_by_1();
+    let now = group.now();
+    let leader = &mut group.replicas.get_mut(&1).expect("a replica").raft;
+    let entry = leader.propose(now, Bytes::from(vec![0; 8 << 20])).expect("it leads");
+    group.settle(1);
+    group.step(&[1], |_, _| true);
+    for _ in 0..3_000 {
+        group.step(&[1, 2], |from, envelope| from != 2 && envelope.to != id(2));
+    }
+    assert_eq!(group.replicas[&2].raft.role(), Role::Candidate);
+    for _ in 0..1_000 {
+        group.step(&[1], |_, _| true);
+    }
+    let matched: Vec<_> = group.replicas[&1].raft.peers().map(|(_, peer)| peer.matched).collect();
+    assert_eq!(matched, [entry.index; 2]);
+}
+
 /// What these lack is sent first.
 #[test]
 fn a_leader_knows_without_whom_it_would_have_no_majority() {
