@@ -179,7 +179,11 @@ fn wait_for_queued_merges(bed: &Bed) {
     const LEVEL_0_FILES: usize = 4;
     let other = bed.shard(OTHER);
     for _ in 0..LEVEL_0_FILES {
-        bed.write(OTHER, Durability::Volatile, |batch| batch.put(raw("a"), row::encode(b"", None)));
+        // RocksDB would move files with a single key to the last level without merging them.
+        bed.write(OTHER, Durability::Volatile, |batch| {
+            batch.put(raw("a"), row::encode(b"", None));
+            batch.put(raw("b"), row::encode(b"", None));
+        });
         other.flush().expect("flushes");
     }
     wait_until_merged(bed, OTHER);
