@@ -341,6 +341,9 @@ pub(crate) struct StorageReport {
     /// The node's replicas that do not keep up with their leaders.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) lagging: Vec<(ShardId, ReplicaId)>,
+    /// The node's replicas that have not caught up since they were opened.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) replaying: Vec<(ShardId, ReplicaId)>,
     #[serde(default)]
     pub(crate) disk: DiskReport,
 }

@@ -262,9 +262,11 @@ impl Control {
             is_starting && held.id() == ShardId::META
                 || !ReplicaHealth::local(held, &disk).keeps_up()
         });
+        let replaying = shards.values().filter(|held| held.group.staleness().is_none());
         let buffered = shards.values().map(|held| (held.id(), held.data.buffered_bytes()));
         StorageReport {
             lagging: lagging.map(|held| (held.id(), held.group.replica())).collect(),
+            replaying: replaying.map(|held| (held.id(), held.group.replica())).collect(),
             disk,
             damaged_files: damaged.map(|held| (held.id(), held.group.replica())).collect(),
             spare_bytes: self.health.spare_bytes(),

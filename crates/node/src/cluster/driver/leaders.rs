@@ -41,8 +41,14 @@ impl Driver {
         let weights = fit.iter().map(|node| (*node, state.weight(*node).unwrap_or_default()));
         let idle = Load::default();
         let load = look.balanced_load().unwrap_or(&idle);
-        let mut due =
-            transfers(&look.led, &weights.collect(), &look.read_only, &watch.unmoved, load);
+        let mut due = transfers(
+            &look.led,
+            &weights.collect(),
+            &look.read_only,
+            &look.replaying,
+            &watch.unmoved,
+            load,
+        );
         due.retain(|it| look.damaged_files.iter().all(|(shard, _)| *shard != it.shard));
         due.truncate(TRANSFERS_PER_LOOK);
         due.retain(|it| it.cause == Cause::Count || look.is_load_led());
@@ -132,6 +138,7 @@ fn transfers(
     led: &BTreeMap<ShardId, (NodeId, LedShard)>,
     fit: &BTreeMap<NodeId, Weight>,
     read_only: &BTreeSet<NodeId>,
+    replaying: &BTreeSet<(ShardId, ReplicaId)>,
     unmoved: &BTreeMap<ShardId, Instant>,
     load: &Load,
 ) -> Vec<LeaderMove> {
@@ -139,7 +146,8 @@ fn transfers(
     let choices = data.map(|(shard, (leader, led))| {
         let stays = unmoved.contains_key(shard) && !read_only.contains(leader);
         let can_lead = |(replica, node): &&(ReplicaId, NodeId)| {
-            node == leader || (!stays && led.has_caught_up(*replica) && fit.contains_key(node))
+            let is_ready = led.has_caught_up(*replica) && !replaying.contains(&(*shard, *replica));
+            node == leader || (!stays && is_ready && fit.contains_key(node))
         };
         let voters = led.members.voters.iter().filter(can_lead).map(|(_, node)| *node).collect();
         (*shard, LeaderChoice { voters, leader: Some(*leader) })
@@ -159,22 +167,43 @@ mod tests {
     use super::*;
     use crate::cluster::control::MembersSeen;
 
-    #[test]
-    fn after_a_failed_transfer_only_a_leader_that_takes_no_writes_is_moved() {
-        let shard = ShardId::new(0);
-        let [own, other] = [1, 2].map(|id| (ReplicaId::new(id), NodeId::new(id)));
-        let members = MembersSeen { version: (1, 1), voters: vec![own, other], learners: vec![] };
-        let answering = vec![(other.0, 0)];
+    const SHARD: ShardId = ShardId::new(0);
+    const OWN: (ReplicaId, NodeId) = (ReplicaId::new(1), NodeId::new(1));
+    const OTHER: (ReplicaId, NodeId) = (ReplicaId::new(2), NodeId::new(2));
+
+    /// A shard that `OWN` leads, and whose whole log `OTHER` has.
+    fn led() -> BTreeMap<ShardId, (NodeId, LedShard)> {
         let seen = LedShard {
-            shard,
-            replica: own.0,
+            shard: SHARD,
+            replica: OWN.0,
             term: 1,
-            members,
+            members: MembersSeen { version: (1, 1), voters: vec![OWN, OTHER], learners: vec![] },
             is_changing: false,
-            answering,
+            answering: vec![(OTHER.0, 0)],
             bytes: 0,
         };
-        let led = BTreeMap::from([(shard, (own.1, seen))]);
+        BTreeMap::from([(SHARD, (OWN.1, seen))])
+    }
+
+    #[test]
+    fn a_replica_becomes_the_leader_only_after_it_has_replayed_its_log() {
+        let fit = BTreeMap::from([(OTHER.1, Weight::default())]);
+        let moves = |replaying| {
+            transfers(
+                &led(),
+                &fit,
+                &BTreeSet::new(),
+                &replaying,
+                &BTreeMap::new(),
+                &Load::default(),
+            )
+        };
+        assert_eq!(moves(BTreeSet::from([(SHARD, OTHER.0)])).len(), 0);
+        assert_eq!(moves(BTreeSet::new()).len(), 1);
+    }
+
+    #[test]
+    fn after_a_failed_transfer_only_a_leader_that_takes_no_writes_is_moved() {
         for (is_fit, is_read_only, has_failed, is_moved) in [
             (true, false, false, false),
             // Drained, or its clock is wrong.
@@ -183,14 +212,15 @@ mod tests {
             (false, true, false, true),
             (false, true, true, true),
         ] {
-            let fit = is_fit.then_some(own.1).into_iter().chain([other.1]);
+            let fit = is_fit.then_some(OWN.1).into_iter().chain([OTHER.1]);
             let fit = fit.map(|node| (node, Weight::default())).collect();
-            let read_only = is_read_only.then_some(own.1).into_iter().collect();
-            let unmoved = has_failed.then(|| (shard, Instant::now())).into_iter().collect();
-            let moves = transfers(&led, &fit, &read_only, &unmoved, &Load::default());
+            let read_only = is_read_only.then_some(OWN.1).into_iter().collect();
+            let unmoved = has_failed.then(|| (SHARD, Instant::now())).into_iter().collect();
+            let moves =
+                transfers(&led(), &fit, &read_only, &BTreeSet::new(), &unmoved, &Load::default());
             let to: Vec<_> = moves.iter().map(|transfer| transfer.to).collect();
             let case = (is_fit, is_read_only, has_failed);
-            assert_eq!(to, Vec::from_iter(is_moved.then_some(other.1)), "{case:?}");
+            assert_eq!(to, Vec::from_iter(is_moved.then_some(OTHER.1)), "{case:?}");
         }
     }
 }

@@ -75,6 +75,9 @@ pub(super) struct Look {
     pub(super) damaged: BTreeSet<(ShardId, ReplicaId)>,
     /// The replicas that have a damaged file, whether or not they are still in service.
     pub(super) damaged_files: BTreeSet<(ShardId, ReplicaId)>,
+    /// The replicas that have not caught up since they were opened. Even with a complete log, such
+    /// a replica could serve no request as the leader until it has applied that log.
+    pub(super) replaying: BTreeSet<(ShardId, ReplicaId)>,
     /// The keys of the nodes that responded, except nodes that are registering a new node.
     pub(super) keys: BTreeMap<NodeId, KeysHeld>,
     /// The free disk space above the reserve, for the nodes that reported it.
@@ -286,6 +289,7 @@ impl Look {
             left,
             damaged,
             damaged_files: storage.values().flat_map(|it| &it.damaged_files).copied().collect(),
+            replaying: storage.values().flat_map(|it| &it.replaying).copied().collect(),
             passed_over,
             read_only,
             keys,
