@@ -63,7 +63,8 @@ impl Backups {
 
     pub(crate) fn store(&self) -> Result<Arc<config::Store>, String> {
         self.store.load_full().ok_or_else(|| {
-            "no backup settings; start every node with the same --backup-url and --backup-key"
+            "no backup settings; start every node with the same --backup-url and --backup-key, or \
+             retry if the node is still starting"
                 .to_owned()
         })
     }
