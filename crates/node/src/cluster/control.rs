@@ -341,7 +341,8 @@ pub(crate) struct StorageReport {
     /// The node's replicas that do not keep up with their leaders.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) lagging: Vec<(ShardId, ReplicaId)>,
-    /// The node's replicas that have not caught up since they were opened.
+    /// The node's replicas that have not caught up since they were opened, or all its replicas
+    /// while it starts or replays a long log.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) replaying: Vec<(ShardId, ReplicaId)>,
     #[serde(default)]

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use breccia_activity::Activity;
-use breccia_replication::raft::{ChangeError, RaftGroup, ReplicaChange};
+use breccia_replication::raft::{ChangeError, GroupHealth, RaftGroup, ReplicaChange};
 use breccia_transport::{Duplex, Handler, Method, Peer, Refusal};
 use breccia_types::{NodeClock, NodeId, ReplicaId, ShardId};
 use bytes::Bytes;
@@ -24,6 +24,9 @@ use crate::report::status::Reporter;
 use crate::storage::health::NodeHealth;
 use crate::storage::local::LocalShard;
 use crate::storage::replicas::ShardMap;
+
+/// The number of entries that a replica can replay without noticeably delaying the others.
+const SHORT_REPLAY_ENTRIES: u64 = 1_000;
 
 /// Serves control requests.
 #[derive(Clone)]
@@ -262,7 +265,9 @@ impl Control {
             is_starting && held.id() == ShardId::META
                 || !ReplicaHealth::local(held, &disk).keeps_up()
         });
-        let replaying = shards.values().filter(|held| held.group.staleness().is_none());
+        // The replicas share the threads that apply entries, so a long replay delays them all.
+        let is_busy = is_starting || shards.values().any(has_long_replay);
+        let replaying = shards.values().filter(|held| is_busy || held.group.staleness().is_none());
         let buffered = shards.values().map(|held| (held.id(), held.data.buffered_bytes()));
         StorageReport {
             lagging: lagging.map(|held| (held.id(), held.group.replica())).collect(),
@@ -276,6 +281,16 @@ impl Control {
             untrimmed: untrimmed.map(LocalShard::id).collect(),
         }
     }
+}
+
+/// Whether a replica has not caught up since it was opened, and is applying a long backlog.
+fn has_long_replay(held: &LocalShard) -> bool {
+    if held.group.staleness().is_some() {
+        return false;
+    }
+    let status = held.group.group_status();
+    let backlog = status.committed.get().saturating_sub(status.applied.get());
+    status.health == GroupHealth::Running && backlog > SHORT_REPLAY_ENTRIES
 }
 
 fn done(result: Result<impl Sized, ChangeError>) -> Answer {

@@ -75,8 +75,8 @@ pub(super) struct Look {
     pub(super) damaged: BTreeSet<(ShardId, ReplicaId)>,
     /// The replicas that have a damaged file, whether or not they are still in service.
     pub(super) damaged_files: BTreeSet<(ShardId, ReplicaId)>,
-    /// The replicas that have not caught up since they were opened. Even with a complete log, such
-    /// a replica could serve no request as the leader until it has applied that log.
+    /// The replicas that may have the whole log, but as leaders would make requests wait until
+    /// their nodes have applied it.
     pub(super) replaying: BTreeSet<(ShardId, ReplicaId)>,
     /// The keys of the nodes that responded, except nodes that are registering a new node.
     pub(super) keys: BTreeMap<NodeId, KeysHeld>,
