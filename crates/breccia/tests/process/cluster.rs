@@ -7,7 +7,7 @@ use breccia_testkit::cluster::free_address;
 use breccia_testkit::data::random_ascii;
 use breccia_testkit::effort::repetitions;
 use breccia_testkit::process::{
-    Cluster, Node, Signal, kill_together, run_with, shards, start, start_again, wait_until_whole,
+    Cluster, Node, Signal, kill_together, run_with, shards, start_again, wait_until_whole,
 };
 use breccia_testkit::redis::blocking::Connection;
 use breccia_testkit::waiting::wait_for;
@@ -276,8 +276,13 @@ fn a_node_killed_while_snapshots_fill_it_is_read_right_or_not_at_all_as_soon_as_
     const KEYS: u32 = 12;
     const BALLAST: u32 = 6_144;
     let folders: Vec<_> = (0..2).map(|_| tempfile::tempdir().expect("a folder")).collect();
-    let first = start(folders[0].path(), None);
-    let second = start(folders[1].path(), Some(&first.peer));
+    // At full speed, a busy machine can finish a copy before the test has seen it.
+    let start_sender = |folder: &Path, more: &[&str]| {
+        let args = ["--memory", "64MiB", "--log", "warn", "--copy-bandwidth", "3MiB/s"];
+        Node::start_with(folder, &[&args, more].concat())
+    };
+    let first = start_sender(folders[0].path(), &["--shards", "4"]);
+    let second = start_sender(folders[1].path(), &["--join", &first.peer]);
     put_ballast(&first, BALLAST);
     let mut client = Connection::open(&first.resp);
     let mut write_all = |value: &str| {
