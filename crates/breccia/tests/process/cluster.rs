@@ -282,8 +282,15 @@ fn a_node_killed_while_snapshots_fill_it_is_read_right_or_not_at_all_as_soon_as_
         Node::start_with(folder, &[&args, more].concat())
     };
     let first = start_sender(folders[0].path(), &["--shards", "4"]);
-    let second = start_sender(folders[1].path(), &["--join", &first.peer]);
+    // A leader reuses an export for a minute, so the second node's must already have the ballast.
     put_ballast(&first, BALLAST);
+    let second = start_sender(folders[1].path(), &["--join", &first.peer]);
+    wait_for("the second node's copies no longer use the bandwidth", || {
+        shards(&first).iter().all(|shard| {
+            let replicas = shard["replicas"].as_array().expect("replicas");
+            replicas.iter().filter(|replica| replica["lag"] == 0).count() == 2
+        })
+    });
     let mut client = Connection::open(&first.resp);
     let mut write_all = |value: &str| {
         for key in 0..KEYS {
