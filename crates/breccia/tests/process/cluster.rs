@@ -330,7 +330,7 @@ fn a_node_killed_while_snapshots_fill_it_is_read_right_or_not_at_all_as_soon_as_
         }
         wait_until_whole(&first);
     }
-    assert!(kills >= 2, "the node was killed {kills} times while it was filled");
+    assert_eq!(kills, 3, "the node was killed while it was filled in every round");
     let mut through_second = Connection::open(&second.resp);
     assert_eq!(through_second.ask(&["DBSIZE"]), format!(":{}", BALLAST + KEYS));
 }
