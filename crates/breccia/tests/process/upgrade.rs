@@ -111,6 +111,16 @@ fn may_stop(asked: &Node, peer: &str) -> bool {
     nodes.any(|node| node["peer"] == peer && node["needed_by"] == Value::Array(Vec::new()))
 }
 
+/// Waits until another node knows the addresses of a restarted node. They are written to the meta
+/// shard in the background, and a node that stops earlier would miss that write.
+fn wait_until_registered(restarted: &Node, other: &Node) {
+    wait_for("the restarted node has registered its addresses", || {
+        let listed = other.run(&["nodes", "--json"]).ok();
+        let listed: Vec<Value> = serde_json::from_str(&listed).expect("JSON");
+        listed.iter().any(|node| node["peer"] == restarted.peer && node["resp"] == restarted.resp)
+    });
+}
+
 fn released_node(released: &Path, folder: &Path, more: &[&str]) -> Command {
     serve(in_folder(Command::new(released), folder), more)
 }
@@ -251,6 +261,7 @@ fn upgrade_in(order: [usize; NODES], released: &Path) {
     }
     // It has done no harm.
     nodes.insert(late, Node::start_with(folders[late].path(), &ARGS));
+    wait_until_registered(&nodes[&late], &nodes[&other]);
     wait_until_whole(&nodes[&0]);
     for node in std::mem::take(&mut nodes).into_values() {
         node.end_by(Signal::TERM);
