@@ -1,11 +1,15 @@
-//! Reads the data of a stopped node, to compare replicas byte for byte.
+//! The data of a stopped node, which tests change or compare byte for byte.
 
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use breccia_store::{Bounds, Engine, IfMissing, RocksEngine, RocksOptions, StoreError, key};
+use breccia_service::upgrade::put_level;
+use breccia_store::{
+    Bounds, Durability, Engine, IfMissing, RocksEngine, RocksOptions, ShardBatch, StoreError, key,
+};
+use breccia_types::Level;
 
 use crate::waiting::PATIENCE;
 
@@ -49,6 +53,17 @@ pub fn open(data: &Path) -> RocksEngine {
             opened => return opened.expect("opens"),
         }
     }
+}
+
+/// Sets the feature level of a stopped node's shards, as if an older version had created them.
+pub fn set_level(data: &Path, level: Level) {
+    let engine = open(data);
+    for shard in engine.shards() {
+        let mut batch = ShardBatch::default();
+        put_level(&mut batch, level);
+        engine.write(&[(shard, batch)], Durability::Synced).expect("writes");
+    }
+    engine.flush().expect("flushes");
 }
 
 /// Makes sure that all nodes hold the same, and returns it.

@@ -31,6 +31,9 @@ use crate::storage::replicas::ShardMap;
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// How long raising a shard's feature level may take before it is retried.
 const RAISED_WITHIN: Duration = Duration::from_secs(10);
+/// How often finishing an upgrade is attempted while the members change. A restarted node registers
+/// its incarnation and then its addresses, and may do both after it has become ready.
+const FINISH_ATTEMPTS: usize = 5;
 
 /// The progress of a cluster's upgrade.
 #[derive(Debug, Clone, PartialEq, Serialize)]
@@ -110,38 +113,47 @@ impl Node {
     /// changes while the nodes support different levels.
     ///
     /// # Errors
-    /// [`RequestError::InvalidArgument`] if a node does not respond or was started during the call,
-    /// or any error of writing to the meta shard.
+    /// [`RequestError::InvalidArgument`] if a node does not respond or nodes keep starting during
+    /// the call, or any error of writing to the meta shard.
     pub fn finish_upgrade(&self) -> BoxFuture<'_, Result<UpgradeStatus, RequestError>> {
         Box::pin(async move {
             self.check_right(Right::Operate)?;
-            self.refresh().await?;
-            let state = self.inner.shared.view.state();
-            let mut status = self.upgrade_status().await?;
-            if status.level_known.is_none() {
-                return Err(unanswered(&status));
+            for _ in 0..FINISH_ATTEMPTS {
+                if let Some(status) = try_finish(self).await? {
+                    return Ok(status);
+                }
             }
-            // Raising the level part of the way would be irreversible, and finish nothing.
-            if status.nodes.iter().any(|node| node.level_known != status.level_known) {
-                return Ok(status);
-            }
-            let Some((next, state)) = status.next_level().zip(state) else { return Ok(status) };
-            let deadline = context::write_deadline();
-            let raise = raise_cluster_to(next, &state);
-            let outcomes =
-                self.inner.requests.router.write(ShardId::META, vec![raise], deadline).await?;
-            if has_changed(&applied(ShardId::META, outcomes.into_iter().next())?) {
-                let reason =
-                    "a node was started in the meantime; run `breccia upgrade finish` again"
-                        .to_owned();
-                return Err(RequestError::rejected(reason));
-            }
-            self.audit(format!("finish the upgrade to level {next}")).await;
-            self.refresh().await?;
-            status.level = next;
-            Ok(status)
+            Err(RequestError::rejected(
+                "a node was started in the meantime; run `breccia upgrade finish` again",
+            ))
         })
     }
+}
+
+/// Checks the version of every node, and raises the cluster's feature level if all support the next
+/// one. Returns `None`, having changed nothing, if the members changed after they were checked.
+async fn try_finish(node: &Node) -> Result<Option<UpgradeStatus>, RequestError> {
+    node.refresh().await?;
+    let state = node.inner.shared.view.state();
+    let mut status = node.upgrade_status().await?;
+    if status.level_known.is_none() {
+        return Err(unanswered(&status));
+    }
+    // Raising the level part of the way would be irreversible, and finish nothing.
+    if status.nodes.iter().any(|version| version.level_known != status.level_known) {
+        return Ok(Some(status));
+    }
+    let Some((next, state)) = status.next_level().zip(state) else { return Ok(Some(status)) };
+    let deadline = context::write_deadline();
+    let raise = raise_cluster_to(next, &state);
+    let outcomes = node.inner.requests.router.write(ShardId::META, vec![raise], deadline).await?;
+    if has_changed(&applied(ShardId::META, outcomes.into_iter().next())?) {
+        return Ok(None);
+    }
+    node.audit(format!("finish the upgrade to level {next}")).await;
+    node.refresh().await?;
+    status.level = next;
+    Ok(Some(status))
 }
 
 /// The error for a request that needs a higher feature level than the cluster has.

@@ -43,6 +43,7 @@ mod transactions;
 mod traps;
 mod typed_catalog;
 mod unique;
+mod upgrading;
 mod watching;
 
 use std::time::Duration;

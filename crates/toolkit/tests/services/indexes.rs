@@ -9,8 +9,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use breccia_node::{IndexProgress, Node, NodeConfig, Severity};
-use breccia_service::upgrade::put_level;
-use breccia_store::{Durability, Engine, ShardBatch};
 use breccia_testkit::cluster::{SHARDS, open_again, single, split_all, trimmed, voting};
 use breccia_testkit::stored;
 use breccia_testkit::waiting::wait_until;
@@ -313,13 +311,7 @@ async fn before_the_upgrade() -> TempDir {
     let folder = folder();
     let config = NodeConfig { shards: Some(SHARDS), ..single(folder.path()) };
     Node::open(config).await.expect("opens").shutdown().await;
-    let engine = stored::open(folder.path());
-    for shard in engine.shards() {
-        let mut batch = ShardBatch::default();
-        put_level(&mut batch, Level::RECOVERY);
-        engine.write(&[(shard, batch)], Durability::Synced).expect("writes");
-    }
-    engine.flush().expect("flushes");
+    stored::set_level(folder.path(), Level::RECOVERY);
     folder
 }
 
