@@ -24,6 +24,9 @@ use std::collections::{BTreeMap, HashMap};
 use std::fmt;
 use std::sync::Arc;
 
+use breccia_postgres_values::{Error, Result, SqlState};
+use breccia_types::table::STAGED_SUFFIX;
+
 pub(crate) use names::relation as relation_named;
 pub(crate) use relation::IndexKind;
 pub use relation::{IndexRelation, Relation, Schema};
@@ -43,7 +46,16 @@ pub struct Catalog {
     tables: Vec<Arc<UserTable>>,
     by_name: HashMap<String, Entry>,
     by_oid: BTreeMap<u32, Entry>,
+    /// The indexes that have the same preferred name, by that name.
+    namesakes: BTreeMap<String, Vec<Namesake>>,
     rows: cache::Cache,
+}
+
+/// An index whose preferred name is also that of another.
+struct Namesake {
+    table: String,
+    /// A name that finds only this index.
+    distinct_name: String,
 }
 
 #[derive(Clone)]
@@ -74,7 +86,9 @@ impl Catalog {
         }
         // All relations share one namespace, in which the tables keep their names.
         for mut index in tables.iter().flat_map(IndexRelation::all_of) {
+            let preferred = index.name.clone();
             catalog.make_unique(&mut index.name, index.oid);
+            catalog.note_namesake(preferred, &index);
             catalog.insert(Entry::Index(Arc::new(index)));
         }
         for mut sequence in tables.iter().flat_map(Sequence::all_of) {
@@ -89,6 +103,39 @@ impl Catalog {
         while self.by_name.contains_key(name.as_str()) {
             *name = format!("{name}_{oid}");
         }
+    }
+
+    /// Records that `index` is a namesake if an earlier index has taken its `preferred` name, and
+    /// makes that one reachable with a suffix too.
+    fn note_namesake(&mut self, preferred: String, index: &IndexRelation) {
+        let Some(Entry::Index(first)) = self.by_name.get(&preferred).cloned() else { return };
+        // The name clearly means the live table, and not its staged copy.
+        if index.table.name.strip_suffix(STAGED_SUFFIX) == Some(&first.table.name) {
+            return;
+        }
+        let mut namesakes = self.namesakes.remove(&preferred).unwrap_or_default();
+        if namesakes.is_empty() {
+            let table = first.table.name.clone();
+            let mut distinct_name = preferred.clone();
+            self.make_unique(&mut distinct_name, first.oid);
+            self.by_name.insert(distinct_name.clone(), Entry::Index(first));
+            namesakes.push(Namesake { table, distinct_name });
+        }
+        let table = index.table.name.clone();
+        namesakes.push(Namesake { table, distinct_name: index.name.clone() });
+        self.namesakes.insert(preferred, namesakes);
+    }
+
+    /// Fails if several indexes prefer this name. Which of them has it depends on the ids of their
+    /// tables, so a publish or a `truncate` can move it to another table.
+    pub(crate) fn check_unambiguous(&self, index: &str) -> Result<()> {
+        let Some(namesakes) = self.namesakes.get(index) else { return Ok(()) };
+        let describe =
+            |it: &Namesake| format!("\"{}\" for table \"{}\"", it.distinct_name, it.table);
+        let choices: Vec<_> = namesakes.iter().map(describe).collect();
+        let message = format!("index name \"{index}\" is ambiguous");
+        let hint = format!("Use {}.", choices.join(", or "));
+        Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message).with_hint(hint))
     }
 
     fn insert(&mut self, entry: Entry) {

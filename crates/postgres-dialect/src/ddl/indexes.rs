@@ -50,6 +50,7 @@ impl Planner<'_> {
         if_exists: bool,
         to: &str,
     ) -> Result<Action> {
+        self.scope.catalog.check_unambiguous(&name.last)?;
         let relation = match self.relation(name, "relation", SqlState::UNDEFINED_TABLE) {
             Ok(relation) => relation,
             Err(error) => return self.skip(error, if_exists).map(|()| Action::Nothing),
@@ -69,6 +70,7 @@ impl Planner<'_> {
     pub(super) fn drop_indexes(&mut self, names: &[Name], if_exists: bool) -> Result<Action> {
         let mut indexes = BTreeSet::new();
         for name in names {
+            self.scope.catalog.check_unambiguous(&name.last)?;
             match self.relation(name, "index", SqlState::UNDEFINED_OBJECT) {
                 Ok(Relation::Index(index)) if matches!(&index.kind, IndexKind::Unique(it) if !it.is_constraint) =>
                 {

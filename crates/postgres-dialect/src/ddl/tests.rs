@@ -94,6 +94,49 @@ fn check_answers(answers: &str) {
     }
 }
 
+/// Returns the table `t`, and a copy of it whose indexes have the same names.
+fn table_and_copy(name: &str) -> Tables {
+    let mut tables = Tables::default();
+    tables.run("create table t (id int primary key, a int, b int)").unwrap();
+    tables.run("create index plain on t (a)").unwrap();
+    tables.run("create unique index one on t (b)").unwrap();
+    let mut copy = UserTable { id: 100, name: name.to_owned(), ..tables.by_name["t"].clone() };
+    copy.indexes[0].id = 101;
+    tables.by_name.insert(name.to_owned(), copy);
+    tables
+}
+
+#[test]
+fn an_index_name_that_two_tables_share_is_rejected_with_a_name_for_each() {
+    // A publish or a `truncate` makes the original newer than its copy.
+    for original_id in [1, 200] {
+        for sql in ["drop index if exists plain", "drop index one", "alter index one rename to x"] {
+            for (chosen, other) in [("t", "copy"), ("copy", "t")] {
+                let mut tables = table_and_copy("copy");
+                tables.by_name.get_mut("t").unwrap().id = original_id;
+                let before = tables.by_name.clone();
+                let error = tables.run(sql).unwrap_err();
+                assert_eq!(error.state(), SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, "{sql}");
+
+                let hint = error.hint().unwrap();
+                let (start, _) = hint.split_once(&format!("\" for table \"{chosen}\"")).unwrap();
+                let (_, suggested) = start.rsplit_once('"').unwrap();
+                let (shared, _) = suggested.split_once('_').unwrap();
+                tables.run(&sql.replace(shared, suggested)).unwrap();
+                assert_ne!(tables.by_name[chosen], before[chosen], "{sql}");
+                assert_eq!(tables.by_name[other], before[other], "{sql}");
+            }
+        }
+    }
+}
+
+#[test]
+fn a_staged_copy_does_not_make_an_index_name_ambiguous() {
+    let mut tables = table_and_copy("t:next");
+    tables.run("drop index plain").unwrap();
+    assert_eq!(tables.by_name["t"].indexes, []);
+}
+
 #[test]
 fn unsupported_features_are_rejected_by_name() {
     let mut tables = Tables::default();
