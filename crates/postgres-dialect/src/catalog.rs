@@ -46,15 +46,15 @@ pub struct Catalog {
     tables: Vec<Arc<UserTable>>,
     by_name: HashMap<String, Entry>,
     by_oid: BTreeMap<u32, Entry>,
-    /// The indexes that have the same preferred name, by that name.
+    /// The indexes and sequences that have the same preferred name, by that name.
     namesakes: BTreeMap<String, Vec<Namesake>>,
     rows: cache::Cache,
 }
 
-/// An index whose preferred name is also that of another.
+/// An index or a sequence whose preferred name is also that of another.
 struct Namesake {
     table: String,
-    /// A name that finds only this index.
+    /// A name that finds only this one.
     distinct_name: String,
 }
 
@@ -84,56 +84,62 @@ impl Catalog {
         for table in &tables {
             catalog.insert(Entry::Table(Arc::clone(table)));
         }
-        // All relations share one namespace, in which the tables keep their names.
-        for mut index in tables.iter().flat_map(IndexRelation::all_of) {
-            let preferred = index.name.clone();
-            catalog.make_unique(&mut index.name, index.oid);
-            catalog.note_namesake(preferred, &index);
+        // All relations share one namespace. Tables keep their names, and staged copies come last.
+        let mut owners = tables.clone();
+        owners.sort_by_key(|table| table.name.ends_with(STAGED_SUFFIX));
+        for mut index in owners.iter().flat_map(IndexRelation::all_of) {
+            index.name = catalog.assign_name(index.name, index.oid, &index.table);
             catalog.insert(Entry::Index(Arc::new(index)));
         }
-        for mut sequence in tables.iter().flat_map(Sequence::all_of) {
-            catalog.make_unique(&mut sequence.name, sequence.oid);
+        for mut sequence in owners.iter().flat_map(Sequence::all_of) {
+            sequence.name = catalog.assign_name(sequence.name, sequence.oid, &sequence.table);
             catalog.insert(Entry::Sequence(Arc::new(sequence)));
         }
         catalog.tables = tables;
         catalog
     }
 
-    fn make_unique(&self, name: &mut String, oid: u32) {
-        while self.by_name.contains_key(name.as_str()) {
-            *name = format!("{name}_{oid}");
+    fn unused_name(&self, preferred: &str, oid: u32) -> String {
+        let mut name = preferred.to_owned();
+        while self.by_name.contains_key(&name) {
+            name = format!("{name}_{oid}");
         }
+        name
     }
 
-    /// Records that `index` is a namesake if an earlier index has taken its `preferred` name, and
-    /// makes that one reachable with a suffix too.
-    fn note_namesake(&mut self, preferred: String, index: &IndexRelation) {
-        let Some(Entry::Index(first)) = self.by_name.get(&preferred).cloned() else { return };
-        // The name clearly means the live table, and not its staged copy.
-        if index.table.name.strip_suffix(STAGED_SUFFIX) == Some(&first.table.name) {
-            return;
+    /// Returns the name for an index or a sequence of `table`. If another one holds the preferred
+    /// name, both become namesakes, and the holder can be found with a suffix too.
+    fn assign_name(&mut self, preferred: String, oid: u32, table: &UserTable) -> String {
+        let Some(holder) = self.by_name.get(&preferred).cloned() else { return preferred };
+        let owner = match &holder {
+            Entry::Table(_) => return self.unused_name(&preferred, oid),
+            Entry::Index(index) => index.table.name.clone(),
+            Entry::Sequence(sequence) => sequence.table.name.clone(),
+        };
+        // A live table never loses a name to its own staged copy.
+        if table.name.strip_suffix(STAGED_SUFFIX) == Some(&owner) {
+            return self.unused_name(&preferred, oid);
         }
         let mut namesakes = self.namesakes.remove(&preferred).unwrap_or_default();
         if namesakes.is_empty() {
-            let table = first.table.name.clone();
-            let mut distinct_name = preferred.clone();
-            self.make_unique(&mut distinct_name, first.oid);
-            self.by_name.insert(distinct_name.clone(), Entry::Index(first));
-            namesakes.push(Namesake { table, distinct_name });
+            let distinct_name = self.unused_name(&preferred, holder.relation().oid());
+            self.by_name.insert(distinct_name.clone(), holder);
+            namesakes.push(Namesake { table: owner, distinct_name });
         }
-        let table = index.table.name.clone();
-        namesakes.push(Namesake { table, distinct_name: index.name.clone() });
+        let name = self.unused_name(&preferred, oid);
+        namesakes.push(Namesake { table: table.name.clone(), distinct_name: name.clone() });
         self.namesakes.insert(preferred, namesakes);
+        name
     }
 
-    /// Fails if several indexes prefer this name. Which of them has it depends on the ids of their
-    /// tables, so a publish or a `truncate` can move it to another table.
-    pub(crate) fn check_unambiguous(&self, index: &str) -> Result<()> {
-        let Some(namesakes) = self.namesakes.get(index) else { return Ok(()) };
+    /// Fails if several relations prefer this name. Which of them holds it depends on the ids of
+    /// their tables, so a publish or a `truncate` can move it to another table.
+    pub(crate) fn check_unambiguous(&self, name: &str) -> Result<()> {
+        let Some(namesakes) = self.namesakes.get(name) else { return Ok(()) };
         let describe =
             |it: &Namesake| format!("\"{}\" for table \"{}\"", it.distinct_name, it.table);
         let choices: Vec<_> = namesakes.iter().map(describe).collect();
-        let message = format!("index name \"{index}\" is ambiguous");
+        let message = format!("relation name \"{name}\" is ambiguous");
         let hint = format!("Use {}.", choices.join(", or "));
         Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message).with_hint(hint))
     }

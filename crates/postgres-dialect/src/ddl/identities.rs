@@ -94,7 +94,10 @@ impl<'a> Planner<'a> {
 
     fn sequence(&mut self, name: &Name, if_exists: bool) -> Result<Option<&'a Sequence>> {
         match self.relation(name, "relation", SqlState::UNDEFINED_TABLE) {
-            Ok(Relation::Sequence(found)) => Ok(Some(found)),
+            Ok(Relation::Sequence(found)) => {
+                self.scope.catalog.check_unambiguous(&name.last)?;
+                Ok(Some(found))
+            }
             Ok(_) => {
                 let message = format!("\"{name}\" is not a sequence");
                 Err(Error::new(SqlState::WRONG_OBJECT_TYPE, message))

@@ -50,11 +50,11 @@ impl Planner<'_> {
         if_exists: bool,
         to: &str,
     ) -> Result<Action> {
-        self.scope.catalog.check_unambiguous(&name.last)?;
         let relation = match self.relation(name, "relation", SqlState::UNDEFINED_TABLE) {
             Ok(relation) => relation,
             Err(error) => return self.skip(error, if_exists).map(|()| Action::Nothing),
         };
+        self.scope.catalog.check_unambiguous(&name.last)?;
         if self.has_relation(to) {
             return Err(duplicate_relation(to));
         }
@@ -70,8 +70,11 @@ impl Planner<'_> {
     pub(super) fn drop_indexes(&mut self, names: &[Name], if_exists: bool) -> Result<Action> {
         let mut indexes = BTreeSet::new();
         for name in names {
-            self.scope.catalog.check_unambiguous(&name.last)?;
-            match self.relation(name, "index", SqlState::UNDEFINED_OBJECT) {
+            let found = self.relation(name, "index", SqlState::UNDEFINED_OBJECT);
+            if found.is_ok() {
+                self.scope.catalog.check_unambiguous(&name.last)?;
+            }
+            match found {
                 Ok(Relation::Index(index)) if matches!(&index.kind, IndexKind::Unique(it) if !it.is_constraint) =>
                 {
                     if names.len() > 1 {

@@ -132,9 +132,22 @@ fn an_index_name_that_two_tables_share_is_rejected_with_a_name_for_each() {
 
 #[test]
 fn a_staged_copy_does_not_make_an_index_name_ambiguous() {
-    let mut tables = table_and_copy("t:next");
-    tables.run("drop index plain").unwrap();
-    assert_eq!(tables.by_name["t"].indexes, []);
+    for live_id in [1, 200] {
+        let mut tables = table_and_copy("t:next");
+        tables.by_name.get_mut("t").unwrap().id = live_id;
+        tables.run("drop index plain").unwrap();
+        assert_eq!(tables.by_name["t"].indexes, []);
+    }
+}
+
+#[test]
+fn a_sequence_name_that_two_tables_share_is_rejected() {
+    let mut tables = Tables::default();
+    tables.run("create table cart_item (id serial)").unwrap();
+    tables.plan("alter sequence cart_item_id_seq restart").unwrap();
+    tables.run("create table cart (item_id serial)").unwrap();
+    let error = tables.run("alter sequence cart_item_id_seq restart").unwrap_err();
+    assert_eq!(error.state(), SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE);
 }
 
 #[test]
