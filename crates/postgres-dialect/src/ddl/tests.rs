@@ -141,6 +141,32 @@ fn a_staged_copy_does_not_make_an_index_name_ambiguous() {
 }
 
 #[test]
+fn a_staged_copy_does_not_hold_the_name_of_an_index_that_its_table_has_dropped() {
+    for statements in [
+        &["create unique index if not exists one on t (a, b)"][..],
+        &["alter table t add constraint one unique (a, b)"],
+        &["create unique index rebuilt on t (a, b)", "alter index rebuilt rename to one"],
+        &[
+            "alter table t add constraint c unique (a, b)",
+            "alter table t rename constraint c to one",
+        ],
+    ] {
+        let mut tables = table_and_copy("t:next");
+        let staged = tables.by_name["t:next"].clone();
+        tables.run("drop index one").unwrap();
+        for sql in statements {
+            assert_eq!(tables.run(sql).unwrap(), [""; 0], "{sql}");
+        }
+        let found = tables.run("select indexdef from pg_indexes where indexname = 'one'").unwrap();
+        assert_eq!(found, ["CREATE UNIQUE INDEX one ON public.t USING btree (a, b)"]);
+        assert_eq!(tables.by_name["t:next"], staged);
+
+        let error = tables.run("create unique index one on t (a)").unwrap_err();
+        assert_eq!(error.state(), SqlState::DUPLICATE_TABLE);
+    }
+}
+
+#[test]
 fn a_sequence_name_that_two_tables_share_is_rejected() {
     let mut tables = Tables::default();
     tables.run("create table cart_item (id serial)").unwrap();
