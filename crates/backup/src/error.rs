@@ -112,7 +112,9 @@ pub enum Error {
         given: String,
     },
     /// The backup is encrypted, but no key was given.
-    #[error("backup {number} is encrypted; give the key whose fingerprint is {needed}")]
+    #[error(
+        "backup {number} is encrypted; set --backup-key to the key whose fingerprint is {needed}"
+    )]
     KeyRequired {
         /// The backup.
         number: u64,
