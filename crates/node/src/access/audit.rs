@@ -315,6 +315,7 @@ fn of_rules(change: &RulesChange) -> String {
         RulesChange::Pass { step } => of_pass(step),
         RulesChange::Typed { typed } => crate::typed::action(typed),
         RulesChange::Expire => "drop the expired copies of tables".to_owned(),
+        RulesChange::Recover => "restart the feeds and verify the tables for a recovery".to_owned(),
         RulesChange::Installed { .. } => "install the rules of tables".to_owned(),
     }
 }

@@ -221,6 +221,17 @@ impl PassStatus {
         self.problem.as_ref().is_some_and(|problem| problem.ends_with(WAITING_FOR_LOCK))
     }
 
+    /// Explains why the pass has failed or is held up, with the first row that it has rejected.
+    #[must_use]
+    pub fn reason(&self) -> Option<String> {
+        if let Some(PassEnd::Failed(violations)) = &self.end
+            && let Some(violation) = violations.first().filter(|it| !it.key.is_empty())
+        {
+            return Some(describe(violation));
+        }
+        self.error().map(|error| error.to_string()).or_else(|| self.problem.clone())
+    }
+
     /// Returns the error for the client, unless the pass is running or has succeeded.
     #[must_use]
     pub fn error(&self) -> Option<Error> {

@@ -15,7 +15,7 @@ use breccia_service::passes::{
     REPORTED_CHARS_MAX, Work,
 };
 use breccia_store::Transaction;
-use breccia_types::{LogIndex, NodeClock, NodeId, Table};
+use breccia_types::{LogIndex, NodeClock, NodeId, Table, Violation};
 use futures::future::FutureExt;
 use futures::stream::{FuturesUnordered, StreamExt};
 use tokio::sync::Semaphore;
@@ -299,33 +299,44 @@ impl<'w> Job<'w> {
         planned.map_err(|error| format!("cannot evaluate the statement: {error}"))
     }
 
-    /// Claims the unique values of a page's rows, and stops the pass at a duplicate.
+    /// Claims the unique values of a page's rows, and stops the pass at a duplicate or at a row whose
+    /// values cannot be read.
     async fn claim(&mut self, shard: &LocalShard, page: &Page) -> Result<(), String> {
-        let Worker { cluster, meta, .. } = self.worker;
         let definition = Arc::clone(&self.definition);
         let planned = page.clone();
         let reading = shard.read_snapshot(move |reader| planned.claims(reader, &definition));
-        let Some(claims) = reading.await.map_err(|error| error.to_string())? else { return Ok(()) };
+        let claims = match reading.await.map_err(|error| error.to_string())? {
+            Ok(Some(claims)) => claims,
+            Ok(None) => return Ok(()),
+            Err(unreadable) => return self.fail_pass(*unreadable).await,
+        };
         if page.to != self.definition.range.to {
             self.check_space().await?;
         }
-        let mut duplicate = match claim_page(cluster, claims).await {
-            Ok(Ok(())) => return Ok(()),
-            Ok(Err(duplicate)) => *duplicate,
+        match claim_page(&self.worker.cluster, claims).await {
+            Ok(Ok(())) => Ok(()),
+            Ok(Err(duplicate)) => self.fail_pass(*duplicate).await,
             Err(error) => {
                 self.rows = PAGE_ROWS_MIN.max(self.rows / 2);
-                return Err(format!("cannot record the unique values: {error}"));
+                Err(format!("cannot record the unique values: {error}"))
             }
-        };
-        duplicate.key = duplicate.key.chars().take(REPORTED_CHARS_MAX).collect();
+        }
+    }
+
+    /// Stops the pass in all shards. Always returns an error, because the job must not advance.
+    async fn fail_pass(&self, mut violation: Violation) -> Result<(), String> {
+        let meta = &self.worker.meta;
+        for text in [&mut violation.key, &mut violation.message] {
+            *text = text.chars().take(REPORTED_CHARS_MAX).collect();
+        }
         let state = meta.cluster.known_state().map_err(|error| error.to_string())?;
         let pass = state.rules.running_passes().find(|pass| pass.phase == self.id.phase);
         if let Some(pass) = pass {
-            let step = PassStep::Stop { id: pass.origin.id, end: PassEnd::Failed(vec![duplicate]) };
+            let step = PassStep::Stop { id: pass.origin.id, end: PassEnd::Failed(vec![violation]) };
             let write = MetaWrite::Rules { change: RulesChange::Pass { step } };
             meta.change(&write).await.map_err(|error| error.to_string())?;
         }
-        Err("it has found a duplicate".to_owned())
+        Err("it has found a duplicate, or a row that does not fit the schema".to_owned())
     }
 
     async fn check_space(&mut self) -> Result<(), String> {

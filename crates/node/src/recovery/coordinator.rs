@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use breccia_backup::Repository;
 use breccia_ring::Placement;
+use breccia_service::meta::rules::RulesChange;
 use breccia_service::meta::{MetaWrite, PlacementOf};
 use breccia_service::upgrade::raise_cluster_to;
 use breccia_transport::{TcpTransport, TransportError};
@@ -98,7 +99,7 @@ impl Coordinator {
             self.caller
                 .audit(format!("recover from the loss of {}{empty}", names.join(", ")))
                 .await;
-            recovery.shards = self.carry_out(&lost, options.allows_empty).await?;
+            recovery.shards = self.carry_out(&survey, options.allows_empty).await?;
             if let Some(store) = &self.backups {
                 let bans = self.meta.cluster.bans();
                 let reported = recovery.backup.as_ref().map(|backup| backup.number);
@@ -114,14 +115,16 @@ impl Coordinator {
     /// Takes steps until every shard has a leader. Returns the shards that needed recovery.
     async fn carry_out(
         &self,
-        lost: &BTreeSet<NodeId>,
+        first: &ClusterSurvey,
         allows_empty: bool,
     ) -> Result<Vec<RecoveredShard>, RequestError> {
         let deadline = context::deadline() - DEADLINE_MARGIN;
         let (mut recovered, mut surveyed_at) = (BTreeMap::new(), Instant::now());
+        // Recording a new ban prepares the catalog for lost rows, but a repeated recovery has none.
+        let mut must_prepare = first.is_repeated();
         loop {
             let census = self.take_census().await;
-            let survey = match census.survey(lost) {
+            let survey = match census.survey(&first.lost) {
                 // A node may be restarting, or may have joined since the meta shard has a leader.
                 Err(_) if Instant::now() < deadline.min(surveyed_at + STEP_WITHIN) => {
                     tokio::time::sleep(PAUSE).await;
@@ -136,7 +139,14 @@ impl Coordinator {
                 recovered.extend(shards.map(|it| ((it.shard != ShardId::META, it.shard), it)));
             }
             let within = RequestContext::current().with_deadline(Instant::now() + STEP_WITHIN);
-            let obstacle = match within.scope(self.take_step(&step, &census, &survey)).await {
+            let taking = async {
+                if must_prepare && step.resumes_data_shards() {
+                    self.prepare_for_lost_rows().await?;
+                    must_prepare = false;
+                }
+                self.take_step(&step, &census, &survey).await
+            };
+            let obstacle = match within.scope(taking).await {
                 Ok(()) if step == Step::Done => return Ok(recovered.into_values().collect()),
                 Ok(()) => unfinished(ShardId::META, "the recovery has run out of time"),
                 Err(error @ RequestError::InvalidArgument { .. }) => return Err(error),
@@ -178,6 +188,15 @@ impl Coordinator {
             Step::NoCopy(shard) => return Err(no_copy(*shard)),
             Step::Wait(shard) => return Err(unfinished(*shard, "it has no leader yet")),
             Step::Done => self.reconcile_tables(survey.survivors.keys().copied().collect()).await?,
+        }
+        Ok(())
+    }
+
+    /// Restarts the feeds, and has the unique constraints verified again. The verification cannot
+    /// end before the shards that lose rows have leaders.
+    async fn prepare_for_lost_rows(&self) -> Result<(), RequestError> {
+        if self.meta.current_state().await?.level >= Level::SQL_TRANSACTIONS {
+            self.meta.change(&MetaWrite::Rules { change: RulesChange::Recover }).await?;
         }
         Ok(())
     }

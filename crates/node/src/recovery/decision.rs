@@ -45,6 +45,17 @@ pub(super) enum Step {
     Done,
 }
 
+impl Step {
+    /// Whether the meta shard is recovered, and this step puts data shards back into service.
+    pub(super) fn resumes_data_shards(&self) -> bool {
+        match self {
+            Self::Force(forces) => forces.iter().any(|force| force.shard != ShardId::META),
+            Self::Restart(..) | Self::Done => true,
+            _ => false,
+        }
+    }
+}
+
 /// A surviving replica of one shard.
 #[derive(Clone, Copy)]
 struct Survivor<'s> {
@@ -62,6 +73,12 @@ impl ClusterSurvey {
     /// Whether every survivor has learned from the meta shard that the lost nodes are banned.
     pub(super) fn is_recorded(&self) -> bool {
         self.survivors.values().all(|survey| survey.recorded_bans.is_superset(&self.lost))
+    }
+
+    /// Whether a shard must be recovered although the meta shard has already recorded every ban.
+    pub(super) fn is_repeated(&self) -> bool {
+        self.survivors.values().any(|survey| survey.recorded_bans.is_superset(&self.lost))
+            && self.shards().any(|shard| self.verdict(shard) != Verdict::HasMajority)
     }
 
     /// Whether a survivor has a ban that the meta shard has not recorded.

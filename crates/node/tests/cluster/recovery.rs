@@ -8,10 +8,11 @@ use breccia_node::{JoinError, Node, NodeConfig, OpenError, RecoverOptions, Recov
 use breccia_store::StoreError;
 use breccia_testkit::cluster::{Cluster, SHARDS, config, open_again, settled, shut_down};
 use breccia_testkit::waiting::wait_until;
-use breccia_types::{RequestError, ShardId, TableOptions};
+use breccia_types::{RequestError, ShardId, Table, TableOptions};
 use tempfile::TempDir;
 
 use crate::backups::{back_up, listed, new_key, settings};
+use crate::single_node::damage_file_of;
 use crate::support::{assert_rows, key, put};
 use crate::unique;
 
@@ -308,10 +309,51 @@ async fn a_recovery_verifies_unique_constraints_before_it_accepts_new_values() {
     cluster.settled(3, 0).await;
     let lost = stop(&mut cluster, &[1, 0]).await;
     survivor.recover(confirmed(&lost)).await.expect("recovers");
-    let accepts = async || unique::put(&survivor, &table, 1, 1).await.is_ok();
-    wait_until("the table accepts a new value", accepts).await;
+    wait_until_verified(&survivor, &table, 1).await;
     let passes = survivor.passes().list().await.expect("lists");
     assert!(passes.iter().any(|pass| pass.end.is_some() && pass.rows_read == 1), "{passes:?}");
     unique::assert_duplicate(unique::put(&survivor, &table, 2, 0).await, 2);
     cluster.shut_down().await;
+}
+
+/// The only copy of a shard turns out to be damaged after the first recovery.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_repeated_recovery_that_empties_a_shard_verifies_unique_constraints_again() {
+    const ROWS: u32 = 200;
+    let mut cluster = Cluster::start(3).await;
+    let table = unique::create(&cluster.nodes[2]).await;
+    unique::fill(&cluster.nodes[2], &table, ROWS).await;
+    cluster.settled(3, 0).await;
+    let lost = stop(&mut cluster, &[1, 0]).await;
+    cluster.nodes[0].recover(confirmed(&lost)).await.expect("recovers");
+    wait_until_verified(&cluster.nodes[0], &table, ROWS).await;
+    let stopped = stop(&mut cluster, &[0]).await.remove(0);
+    damage_file_of(stopped.directory.path(), "s2.g");
+
+    let survivor = reopen(stopped.directory.path()).await;
+    let is_quarantined = || survivor.status().shards.iter().any(|it| it.quarantined.is_some());
+    tokio::select! {
+        counted = survivor.count(&table) => drop(counted.expect_err("finds the damage")),
+        () = wait_until("the count finds the damage", async || is_quarantined()) => {}
+    }
+    assert_rejected(survivor.recover(confirmed(&lost)).await, "--empty");
+    let mut options = confirmed(&lost);
+    options.allows_empty = true;
+    survivor.recover(options).await.expect("recovers");
+    wait_until_verified(&survivor, &table, ROWS + 1).await;
+    let mut kept = 0;
+    for row in 0..ROWS {
+        if survivor.get(&table, &key(row)).await.expect("reads").is_some() {
+            unique::assert_duplicate(unique::put(&survivor, &table, 900, row).await, 900);
+            kept += 1;
+        }
+    }
+    assert!((1..ROWS).contains(&kept), "{kept} rows are left");
+    survivor.shutdown().await;
+}
+
+/// Waits until a row can be given its own number, which no other row must have.
+async fn wait_until_verified(node: &Node, table: &Table, row: u32) {
+    let accepts = async || unique::put(node, table, row, row).await.is_ok();
+    wait_until("the table accepts a new value", accepts).await;
 }

@@ -368,7 +368,7 @@ async fn a_shard_that_cannot_be_told_of_a_drop_is_named_to_who_makes_the_table_a
 }
 
 /// Damages the first third of a file that holds a shard's generation, named as its column family.
-fn damage_file_of(data: &Path, family: &str) {
+pub(crate) fn damage_file_of(data: &Path, family: &str) {
     let files = std::fs::read_dir(data.join("db")).expect("the database");
     let mut files = files.map(|entry| entry.expect("an entry").path()).filter_map(|path| {
         let is_data = path.extension().is_some_and(|extension| extension == "sst");

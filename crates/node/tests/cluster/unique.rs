@@ -68,7 +68,7 @@ pub(crate) async fn put(
 }
 
 /// Gives each row its own number.
-async fn fill(node: &Node, table: &Table, rows: u32) {
+pub(crate) async fn fill(node: &Node, table: &Table, rows: u32) {
     let puts = (0..rows).map(|row| table.put(key(row), json(row))).collect();
     for result in node.write_many(table, puts).await {
         result.expect("writes");

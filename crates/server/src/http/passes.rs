@@ -24,7 +24,7 @@ pub(super) async fn cancel(app: &App, id: u64) -> Result<v1::TablePass, RequestE
 
 fn message(status: PassStatus) -> v1::TablePass {
     v1::TablePass {
-        reason: status.error().map(|error| error.to_string()).or(status.problem),
+        reason: status.reason(),
         id: status.id.0,
         table: status.table,
         kind: status.kind.name().to_owned(),

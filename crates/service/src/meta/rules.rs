@@ -118,6 +118,8 @@ pub enum RulesChange {
         /// The name of the index, or its columns joined by commas.
         index: String,
     },
+    /// Has the effects of a recovery on the rules, for one that bans no further node.
+    Recover,
 }
 
 impl RulesChange {
@@ -126,7 +128,7 @@ impl RulesChange {
         match self {
             Self::PublishIfAbsent { .. } | Self::RecordLoad { .. } => Level::GUARDED_LOADS,
             Self::CreateIndex { .. } | Self::DropIndex { .. } => Level::TABLE_INDEXES,
-            Self::Pass { step: PassStep::Claim { .. } } => Level::SQL_TRANSACTIONS,
+            Self::Pass { step: PassStep::Claim { .. } } | Self::Recover => Level::SQL_TRANSACTIONS,
             Self::Typed { typed: TypedChange::Block(_) } => Level::SQL_TRANSACTIONS,
             Self::Typed { .. } | Self::Pass { .. } => Level::TYPED_TABLES,
             _ => Level::TABLE_RULES,
@@ -206,6 +208,9 @@ pub(super) fn change(
         RulesChange::DropIndex { name, index } => changing.drop_index(&name, &index)?,
         RulesChange::Typed { typed } => changing.change_typed(typed)?,
         RulesChange::Pass { step } => return passes::apply(changing.records, step, now),
+        RulesChange::Recover => {
+            return on_recovery(changing.records, now).map(|()| MetaReply::Done);
+        }
         RulesChange::Expire => changing.expire()?,
         RulesChange::Installed { revision } => {
             changing.rules.installed = changing.rules.installed.max(revision);

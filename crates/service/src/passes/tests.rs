@@ -317,6 +317,44 @@ fn a_check_waits_for_a_row_that_was_prepared_before_the_constraint() {
 }
 
 #[test]
+fn a_unique_build_claims_an_expired_row_that_a_prepared_update_brings_back() {
+    for kind in [TableKind::Plain, TableKind::Versioned] {
+        let mut replica = Replica::new(TableOptions { kind, ..TableOptions::default() });
+        let table = replica.table.clone();
+        let row = |n: u32| table.put(key(n), format!(r#"{{"n":{n}}}"#).into());
+        let life = Duration::from_secs(20);
+        replica.write(&[0, 1, 2, 4].map(|n| row(n).expiring(Expiry::After(life))));
+        replica.write(&[row(3)]);
+        let columns = vec!["n".into()];
+        let unique = Alteration::AddUnique { name: "u".into(), columns, is_constraint: true };
+        replica.alter(unique, Work::Check);
+
+        let expires_at = replica.now.saturating_add(HOUR);
+        let slot = Slot::from_crc(5);
+        let attempt = Attempt { expires_at, id: 1, coordinator: NodeId::new(9), home: slot };
+        let update = |index| PlacedStep { index, slot, step: Step::Write(row(index)) };
+        let steps = [0, 1, 3, 4].map(update).to_vec();
+        let prepare = Request::Prepare(Prepare { attempt, shard: SHARD, waits: false, steps });
+        replica.apply(vec![prepare.command(None)]).expect("prepares");
+        replica.now = replica.now.saturating_add(life);
+        replica.put(9..10, "{}");
+        assert_eq!(replica.row(1), None);
+
+        let definition = Definition::new(&table, Some(replica.schema.revision), Work::Check);
+        let mut snapshot = Transaction::new(replica.shard.as_ref());
+        snapshot.begin(replica.now);
+        let from = Position { key: key(1), version: None };
+        let planned = Page::plan(&snapshot, PHASE, &definition, from, 10).expect("plans");
+        let page = Page { to: Some(key(4)), ..planned };
+        let claims = page.claims(replica.shard.as_ref(), &definition).expect("reads");
+        let claims = claims.expect("fits").expect("claims").claims;
+        let mut keys = Vec::from_iter(claims.into_iter().map(|claim| claim.key));
+        keys.sort();
+        assert_eq!(keys, [key(1), key(3)], "{:?}", table.options.kind);
+    }
+}
+
+#[test]
 fn an_update_adds_a_version_and_a_deletion_adds_a_marker() {
     let filter = Some(Program::IsNull(Box::new(Program::Column(1))));
     let deletion = BulkEdit::Programs { filter, assignments: Vec::new(), arguments: Vec::new() };

@@ -36,6 +36,7 @@ pub use messages::{
     Attempt, Decide, Decision, Finish, Intent, Participant, PlacedStep, Prepare, Reply, Request,
     Verdict,
 };
+pub(crate) use records::pending_puts;
 pub use records::{count_markers, stored_mark};
 pub(crate) use working::{LockChanges, WorkingLocks};
 

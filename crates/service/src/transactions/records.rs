@@ -119,19 +119,51 @@ impl LockTable {
             }
             Ok(())
         })?;
-        let mut parts = BTreeMap::new();
-        scan(&transaction, PART, floor, |key, value| {
-            let attempt = Attempt::take(key)?;
-            let part = parts.entry(attempt).or_insert_with(|| Part::empty(attempt));
-            part.take_rows(take_slot(key)?, value)
-        })?;
-        for (attempt, part) in parts {
+        for (attempt, part) in read_parts(&transaction, floor)? {
             table.holders.lock(&part);
             table.part_bytes += part.bytes;
             table.parts.insert(attempt, Arc::new(part));
         }
         Ok(table)
     }
+}
+
+/// A row that a part writes if its transaction commits.
+pub(crate) struct PendingPut {
+    pub(crate) key: Bytes,
+    pub(crate) value: Bytes,
+}
+
+/// Reads the puts that the parts in `shard` hold for a table. Unlike the shared [`LockTable`], the
+/// result belongs to the same position of the log as the rows of `shard`.
+pub(crate) fn pending_puts(
+    shard: &dyn breccia_store::Reader,
+    table: TableId,
+) -> Result<Vec<PendingPut>, StoreError> {
+    let Some(summary) = Summary::read(shard)? else { return Ok(Vec::new()) };
+    let parts = read_parts(&Transaction::new(shard), summary.floor)?;
+    let mut puts = Vec::new();
+    for row in parts.into_values().flat_map(|part| part.rows) {
+        if row.table == table
+            && let Some(KvWrite::Put { key, value, .. }) = row.write
+        {
+            puts.push(PendingPut { key, value });
+        }
+    }
+    Ok(puts)
+}
+
+fn read_parts(
+    transaction: &Transaction<'_>,
+    floor: Timestamp,
+) -> Result<BTreeMap<Attempt, Part>, StoreError> {
+    let mut parts = BTreeMap::new();
+    scan(transaction, PART, floor, |key, value| {
+        let attempt = Attempt::take(key)?;
+        let part = parts.entry(attempt).or_insert_with(|| Part::empty(attempt));
+        part.take_rows(take_slot(key)?, value)
+    })?;
+    Ok(parts)
 }
 
 /// Decodes the rows of one kind from `floor` on, except for markers.

@@ -8,6 +8,7 @@ use breccia_schema::{Alteration, Modifier, Type, Value};
 use breccia_service::kv;
 use breccia_service::unique::{ENTRIES, EntryId};
 use breccia_testkit::phases::{Phased, blocked, keys_apart};
+use breccia_testkit::waiting::wait_until;
 use breccia_types::kv::{Expiry, KvWrite};
 use breccia_types::transaction::Step;
 use breccia_types::{Command, RequestError, Table, TableKind};
@@ -180,4 +181,32 @@ async fn a_restored_copy_gets_its_own_entries_and_a_rollback_finds_the_old_ones(
     let table = node.table("numbers").await.expect("exists");
     assert_duplicate(put(&node, &table, 20, 50).await, 20);
     put(&node, &table, 20, 3).await.expect("writes");
+}
+
+/// A recovery leaves such a row behind if it loses the `add column` that the row needs.
+#[tokio::test]
+async fn a_verification_fails_at_a_row_whose_values_it_cannot_read() {
+    let node = in_memory().await;
+    let live = create(&node).await;
+    let staged = node.stage_table(&live.name, None, false).await.expect("stages");
+    let tables = node.typed_tables();
+    tables.restore_schema("numbers", staged.id, None).await.expect("removes");
+    for (row, value) in [(0, r#"{"n":null}"#), (1, r#"{"n":1,"note":"x"}"#)] {
+        node.write(&staged, staged.put(key(row), value.into()), None).await.expect("writes");
+    }
+    let restored = RestoredSchema { schema: schema(true), counters: Vec::new() };
+    tables.restore_schema("numbers", staged.id, Some(restored)).await.expect("restores");
+
+    let mut failed = None;
+    wait_until("the verification ends", async || {
+        let passes = node.passes().list().await.expect("lists");
+        failed = passes.into_iter().find(|pass| pass.end.is_some());
+        failed.is_some()
+    })
+    .await;
+    let row = String::from_utf8_lossy(&key(1)).into_owned();
+    let reason = format!("Row \"{row}\", column \"note\": the table has no such column.");
+    assert_eq!(failed.expect("has ended").reason(), Some(reason));
+    let duplicate = put(&node, &staged, 2, 1).await;
+    assert!(matches!(duplicate, Err(RequestError::ShardUnavailable { .. })), "{duplicate:?}");
 }
