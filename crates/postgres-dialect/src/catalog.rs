@@ -110,16 +110,17 @@ impl Catalog {
     /// Returns the name for an index or a sequence of `table`. If another one holds the preferred
     /// name, both become namesakes, and the holder can be found with a suffix too.
     fn assign_name(&mut self, preferred: String, oid: u32, table: &UserTable) -> String {
+        // A staged copy keeps a unique index that its table drops or renames, and no statement can
+        // change the copy. It therefore holds only names that are derived from its own.
+        if table.name.ends_with(STAGED_SUFFIX) && !preferred.starts_with(&table.name) {
+            return self.unused_name(&format!("{preferred}_{oid}"), oid);
+        }
         let Some(holder) = self.by_name.get(&preferred).cloned() else { return preferred };
         let owner = match &holder {
             Entry::Table(_) => return self.unused_name(&preferred, oid),
             Entry::Index(index) => index.table.name.clone(),
             Entry::Sequence(sequence) => sequence.table.name.clone(),
         };
-        // A live table never loses a name to its own staged copy.
-        if table.name.strip_suffix(STAGED_SUFFIX) == Some(&owner) {
-            return self.unused_name(&preferred, oid);
-        }
         let mut namesakes = self.namesakes.remove(&preferred).unwrap_or_default();
         if namesakes.is_empty() {
             let distinct_name = self.unused_name(&preferred, holder.relation().oid());

@@ -16,9 +16,8 @@ impl Planner<'_> {
     pub(super) fn create_index(&mut self, create: &CreateIndex) -> Result<Action> {
         let table = user_table(self.target(&create.target)?)?;
         let columns = create.target.columns.clone();
-        let is_taken = |name: &str| self.is_index_name_taken(&table.name, name);
         let name = match &create.name {
-            Some(name) if is_taken(name) => {
+            Some(name) if self.has_relation(name) => {
                 self.skip(duplicate_relation(name), create.if_not_exists)?;
                 return Ok(Action::Nothing);
             }
@@ -27,7 +26,9 @@ impl Planner<'_> {
                 return Err(Error::unsupported("an index with the name of its column"));
             }
             Some(name) => name.clone(),
-            None => unused_name(&table.name, &columns.join("_"), "idx", &is_taken),
+            None => {
+                unused_name(&table.name, &columns.join("_"), "idx", &|it| self.has_relation(it))
+            }
         };
         if create.is_unique {
             return alter(table, Alteration::AddUnique { name, columns, is_constraint: false });
@@ -54,11 +55,7 @@ impl Planner<'_> {
             Err(error) => return self.skip(error, if_exists).map(|()| Action::Nothing),
         };
         self.scope.catalog.check_unambiguous(&name.last)?;
-        let is_taken = match relation {
-            Relation::Index(index) => self.is_index_name_taken(&index.table.name, to),
-            _ => self.has_relation(to),
-        };
-        if is_taken {
+        if self.has_relation(to) {
             return Err(duplicate_relation(to));
         }
         if let Relation::Index(index) = relation

@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use breccia_postgres_values::limits::NAME_BYTES_MAX;
 use breccia_postgres_values::{Error, Result, SqlState};
-use breccia_types::table::staged_name;
 
 use super::Planner;
 use crate::UserTable;
@@ -85,15 +84,6 @@ impl<'a> Planner<'a> {
 
     pub(super) fn has_relation(&self, name: &str) -> bool {
         self.scope.catalog.relation(Schema::Public, name).is_some()
-    }
-
-    /// Whether an index of `table` cannot get this name. The table's staged copy keeps a unique
-    /// index that the table has dropped, but gives up its name.
-    pub(super) fn is_index_name_taken(&self, table: &str, name: &str) -> bool {
-        match self.scope.catalog.relation(Schema::Public, name) {
-            Some(Relation::Index(index)) => index.table.name != staged_name(table),
-            other => other.is_some(),
-        }
     }
 }
 

@@ -164,6 +164,14 @@ fn a_staged_copy_does_not_hold_the_name_of_an_index_that_its_table_has_dropped()
         let error = tables.run("create unique index one on t (a)").unwrap_err();
         assert_eq!(error.state(), SqlState::DUPLICATE_TABLE);
     }
+
+    let mut tables = table_and_copy("t:next");
+    tables.run("drop index one").unwrap();
+    assert_eq!(tables.run("drop index one").unwrap_err().state(), SqlState::UNDEFINED_OBJECT);
+    tables.run("create table other (id int primary key, a int)").unwrap();
+    tables.run("create unique index if not exists one on other (a)").unwrap();
+    assert_eq!(tables.by_name["other"].uniques().len(), 1);
+    tables.run("drop index one").unwrap();
 }
 
 #[test]

@@ -170,8 +170,7 @@ impl Draft<'_, '_> {
             schema.key.name() == Some(name) || schema.uniques.iter().any(|it| it.name == name)
         };
         // The catalog still has the indexes that this statement has dropped.
-        let is_taken = self.planner.is_index_name_taken(self.table, name);
-        let is_elsewhere = is_taken && !self.before.is_some_and(has_index);
+        let is_elsewhere = self.planner.has_relation(name) && !self.before.is_some_and(has_index);
         if name == self.table || is_elsewhere || has_index(&self.schema) {
             return Err(duplicate_relation(name));
         }
