@@ -1,11 +1,40 @@
 //! The findings of `doctor` about non-atomic statements and schema changes.
 
+use breccia_types::table::live_name;
+
 use crate::node::Node;
 use crate::passes::{PassKind, PassStatus};
 use crate::report::doctor::{Finding, Severity};
 
 pub(super) async fn pass_findings(node: &Node) -> Vec<Finding> {
-    node.passes().statuses().await.into_iter().filter_map(finding).collect()
+    let statuses = node.passes().statuses().await;
+    let mut findings = Vec::new();
+    if let Some(state) = node.inner.shared.view.state() {
+        // The findings about indexes cover staged copies.
+        for table in state.tables.values().filter(|table| live_name(&table.name).is_none()) {
+            let Some(failed) = state.rules.failed_claim(table.id) else { continue };
+            let status = statuses.iter().find(|status| status.id == failed.origin.id);
+            findings.extend(status.map(failed_verification));
+        }
+    }
+    findings.extend(statuses.into_iter().filter_map(finding));
+    findings
+}
+
+fn failed_verification(status: &PassStatus) -> Finding {
+    let PassStatus { id, table, .. } = status;
+    Finding {
+        severity: Severity::Critical,
+        subject: "cluster".to_owned(),
+        message: format!(
+            "accepts no new unique values in table {table}, because pass {id} could not verify its \
+             constraints"
+        ),
+        advice:
+            "correct the row that `breccia sql --passes` names and any others like it, or drop \
+                 the constraint; the verification is repeated automatically"
+                .to_owned(),
+    }
 }
 
 fn finding(status: PassStatus) -> Option<Finding> {

@@ -256,7 +256,12 @@ fn check_entries(view: &ClusterView, table: TableId) -> Result<(), RequestError>
     if !view.is_recovering() && !view.known_state()?.rules.typed.lacks_entries(table) {
         return Ok(());
     }
-    let reason = "the table accepts no new unique values until its constraints are verified after \
-                  a restore or a recovery; see `breccia sql --passes`";
-    Err(RequestError::ShardUnavailable { shard: ShardId::META, reason: reason.to_owned() })
+    let state = view.known_state()?;
+    let known = state.kept_tables().find(|known| known.id == table);
+    let name = known.map_or_else(|| table.to_string(), |known| format!("{:?}", known.name));
+    let reason = format!(
+        "table {name} accepts no new unique values until its constraints are verified after a \
+         restore or a recovery; see `breccia sql --passes`"
+    );
+    Err(RequestError::ShardUnavailable { shard: ShardId::META, reason })
 }

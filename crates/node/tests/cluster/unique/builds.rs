@@ -2,16 +2,18 @@
 
 use breccia_node::passes::{BulkEdit, PassEnd, PassId, PassRange};
 use breccia_node::typed::RestoredSchema;
-use breccia_node::{Node, PublishOptions, TableStep};
+use breccia_node::{Node, PublishOptions, Severity, TableStep};
 use breccia_ring::slot_of;
 use breccia_schema::{Alteration, Modifier, Type, Value};
 use breccia_service::kv;
+use breccia_service::meta::rules::RulesChange;
+use breccia_service::meta::{self, MetaWrite};
 use breccia_service::unique::{ENTRIES, EntryId};
 use breccia_testkit::phases::{Phased, blocked, keys_apart};
 use breccia_testkit::waiting::wait_until;
 use breccia_types::kv::{Expiry, KvWrite};
 use breccia_types::transaction::Step;
-use breccia_types::{Command, RequestError, Table, TableKind};
+use breccia_types::{Command, RequestError, ShardId, Table, TableKind};
 
 use super::{
     assert_duplicate, create, create_with, fill, holder, in_memory, increment, json, put, schema,
@@ -209,4 +211,32 @@ async fn a_verification_fails_at_a_row_whose_values_it_cannot_read() {
     assert_eq!(failed.expect("has ended").reason(), Some(reason));
     let duplicate = put(&node, &staged, 2, 1).await;
     assert!(matches!(duplicate, Err(RequestError::ShardUnavailable { .. })), "{duplicate:?}");
+}
+
+#[tokio::test]
+async fn doctor_reports_a_table_whose_verification_has_failed_until_its_constraint_is_dropped() {
+    let node = in_memory().await;
+    let table = create(&node).await;
+    fill(&node, &table, 1).await;
+    lose_entry(&node, &table, 0).await;
+    put(&node, &table, 9, 0).await.expect("creates a duplicate");
+    let recover = MetaWrite::Rules { change: RulesChange::Recover };
+    let command = Command {
+        service: meta::SERVICE_ID,
+        request_id: None,
+        payload: meta::encode_write(&recover),
+    };
+    node.transactions().send_raw(ShardId::META, command).await.expect("sends").expect("applies");
+
+    let is_reported = async || {
+        let findings = node.doctor().await.expect("findings");
+        let mut critical = findings.iter().filter(|it| it.severity == Severity::Critical);
+        critical.any(|it| it.message.contains("no new unique values in table numbers"))
+    };
+    wait_until("doctor reports the table", is_reported).await;
+    let error = put(&node, &table, 1, 1).await.expect_err("is rejected").to_string();
+    assert!(error.contains(r#"table "numbers" accepts no new unique values"#), "{error}");
+    alter(&node, &table, Alteration::DropConstraint { name: "u".into() }).await;
+    put(&node, &table, 1, 1).await.expect("writes");
+    assert!(!is_reported().await);
 }
