@@ -299,8 +299,8 @@ impl<'w> Job<'w> {
         planned.map_err(|error| format!("cannot evaluate the statement: {error}"))
     }
 
-    /// Claims the unique values of a page's rows, and stops the pass at a duplicate or at a row whose
-    /// values cannot be read.
+    /// Claims the unique values of a page's rows, and stops the pass at a duplicate or at a row
+    /// whose values cannot be read.
     async fn claim(&mut self, shard: &LocalShard, page: &Page) -> Result<(), String> {
         let definition = Arc::clone(&self.definition);
         let planned = page.clone();

@@ -120,7 +120,7 @@ impl Coordinator {
     ) -> Result<Vec<RecoveredShard>, RequestError> {
         let deadline = context::deadline() - DEADLINE_MARGIN;
         let (mut recovered, mut surveyed_at) = (BTreeMap::new(), Instant::now());
-        // Recording a new ban prepares the catalog for lost rows, but a repeated recovery has none.
+        // A new ban prepares the catalog for lost rows. A repeated recovery must do so itself.
         let mut must_prepare = first.is_repeated();
         loop {
             let census = self.take_census().await;

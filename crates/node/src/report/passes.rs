@@ -27,13 +27,12 @@ fn failed_verification(status: &PassStatus) -> Finding {
         severity: Severity::Critical,
         subject: "cluster".to_owned(),
         message: format!(
-            "accepts no new unique values in table {table}, because pass {id} could not verify its \
-             constraints"
+            "accepts no new unique values in table {table}, because pass {id} could not verify \
+             its constraints"
         ),
-        advice:
-            "correct the row that `breccia sql --passes` names and any others like it, or drop \
-                 the constraint; the verification is repeated automatically"
-                .to_owned(),
+        advice: "correct the row that `breccia sql --passes` names and any others like it, or \
+                 drop the constraint; the verification is repeated automatically"
+            .to_owned(),
     }
 }
 

@@ -118,7 +118,7 @@ pub enum RulesChange {
         /// The name of the index, or its columns joined by commas.
         index: String,
     },
-    /// Has the effects of a recovery on the rules, for one that bans no further node.
+    /// Restarts the feeds and has the tables verified, for a recovery that bans no further node.
     Recover,
 }
 

@@ -107,7 +107,8 @@ impl Upkeep {
             tracing::error!(
                 table = %table.name, pass = %failed.origin.id,
                 "the table accepts no new unique values, because its constraints could not be \
-                 verified; correct the rows that `breccia sql --passes` names, or drop the constraint"
+                 verified; correct the rows that `breccia sql --passes` names, or drop the \
+                 constraint"
             );
         }
         let origin = PassOrigin {
