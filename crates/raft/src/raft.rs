@@ -43,6 +43,8 @@ pub struct Raft {
     /// that this replica granted before it restarted.
     pub(crate) votes_from: Moment,
     pub(crate) may_campaign: bool,
+    /// Whether this replica, as the leader, announces only commits that it has applied.
+    pub(crate) applies_first: bool,
     /// The extra time that voters get, because earlier elections since the last leader timed out.
     pub(crate) election_backoff: Duration,
     /// Whether a snapshot is being installed.
@@ -142,6 +144,7 @@ impl Raft {
             election_due: now,
             votes_from: if was_used { now.after(pace.lease) } else { now },
             may_campaign: true,
+            applies_first: false,
             election_backoff: Duration::ZERO,
             is_installing: false,
             is_full: false,
@@ -240,6 +243,16 @@ impl Raft {
     /// Sets whether the replica may start an election. The initial value is `true`.
     pub const fn set_may_campaign(&mut self, may: bool) {
         self.may_campaign = may;
+    }
+
+    /// Sets whether this replica, as the leader, must apply an entry before the other replicas learn
+    /// that it is committed. The initial value is `false`.
+    ///
+    /// A majority can commit an entry that the leader's own disk has not synced yet. Followers then
+    /// apply it first, and a lease read on the leader is older than their state. That is harmless
+    /// unless they act on their state.
+    pub const fn set_applies_first(&mut self, applies_first: bool) {
+        self.applies_first = applies_first;
     }
 
     /// Index of the last entry that may be applied. That entry is committed and also durable in

@@ -19,10 +19,16 @@ struct SendContext<'a> {
 }
 
 impl Raft {
+    /// The commit index that a leader sends to the other replicas.
+    fn announced_commit(&self) -> LogIndex {
+        if self.applies_first { self.committed.min(self.applied) } else { self.committed }
+    }
+
     pub(crate) fn replicate(&mut self, entries: &impl Entries, output: &mut Output) {
+        let committed = self.announced_commit();
         let RoleState::Leading(leading) = &mut self.role_state else { return };
         let (now, pace) = (self.now, &self.pace);
-        let (ballot, log, committed) = (self.promised, &self.log, self.committed);
+        let (ballot, log) = (self.promised, &self.log);
         let context = SendContext { ballot, log, committed, now, pace };
         for (replica, progress) in &mut leading.peers {
             while let Some(next) = progress.wants(log) {
@@ -56,6 +62,7 @@ impl Raft {
     pub fn on_fetched(&mut self, now: Moment, to: ReplicaId, found: (LogIndex, Vec<LogEntry>)) {
         self.advance(now);
         let (first, entries) = found;
+        let committed = self.announced_commit();
         let RoleState::Leading(leading) = &mut self.role_state else { return };
         let Some(progress) = leading.peers.get_mut(&to) else { return };
         let previous = LogIndex::new(first.get().saturating_sub(1));
@@ -71,7 +78,7 @@ impl Raft {
         let context = SendContext {
             ballot: self.promised,
             log: &self.log,
-            committed: self.committed,
+            committed,
             now: self.now,
             pace: &self.pace,
         };

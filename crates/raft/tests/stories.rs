@@ -254,6 +254,37 @@ fn what_a_replica_lost_in_a_crash_is_sent_again_though_nobody_proposes() {
     assert_eq!(leader.committed(), leader.log().last().index);
 }
 
+/// The followers commit an entry that the leader's disk has not synced yet.
+#[test]
+fn followers_wait_for_a_leader_with_a_slow_disk_only_if_it_must_apply_first() {
+    for applies_first in [false, true] {
+        let mut group = Group::start(3);
+        let run = |group: &mut Group| (0..500).for_each(|_| group.step(&[1], |_, _| true));
+        while !group.replicas[&1].raft.takes_proposals() {
+            run(&mut group);
+        }
+        let now = group.now();
+        let leader = group.replicas.get_mut(&1).expect("a replica");
+        leader.raft.set_applies_first(applies_first);
+        leader.syncs = false;
+        let entry = leader.raft.propose(now, Bytes::from_static(b"x")).expect("it leads").index;
+        group.settle(1);
+        run(&mut group);
+
+        let leader = &group.replicas[&1].raft;
+        assert_eq!(leader.committed(), entry);
+        assert!(leader.to_apply() < entry);
+        assert!(leader.lease_until().is_some_and(|until| group.now() < until));
+        let has_applied = |group: &Group, number| group.replicas[&number].raft.to_apply() == entry;
+        assert_eq!([has_applied(&group, 2), has_applied(&group, 3)], [!applies_first; 2]);
+
+        group.replicas.get_mut(&1).expect("a replica").syncs = true;
+        group.settle(1);
+        run(&mut group);
+        assert!((1..=3).all(|number| has_applied(&group, number)));
+    }
+}
+
 /// The leader whose snapshot it was is gone.
 #[test]
 fn a_replica_that_installs_a_snapshot_is_not_flooded_by_the_next_leader() {

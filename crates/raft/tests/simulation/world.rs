@@ -54,6 +54,8 @@ pub(crate) struct World {
     seed: u64,
     dice: Dice,
     chaos: Chaos,
+    /// Whether leaders announce only the commits that they have applied.
+    applies_first: bool,
     now: u64,
     /// When the clients do something next.
     clients_at: u64,
@@ -88,6 +90,7 @@ impl World {
         let mut world = Self {
             seed,
             chaos,
+            applies_first: seed % 2 == 1,
             now: 0,
             clients_at: 0,
             events: BinaryHeap::new(),
@@ -171,6 +174,8 @@ impl World {
         if let Event::Start = event {
             if replica.raft.is_none() {
                 replica.start(now, PACE, seed);
+                let raft = replica.raft.as_mut().expect("it runs");
+                raft.set_applies_first(self.applies_first);
             }
             return;
         }
@@ -337,6 +342,11 @@ impl World {
             return;
         };
         assert!(!raft.has_seen_divergence(), "seed {}", self.seed);
+        if self.applies_first && raft.lease_until().is_some_and(|until| now < until) {
+            let furthest = self.chosen.keys().next_back().copied().unwrap_or_default();
+            let is_first = replica.shard.position.index >= furthest;
+            assert!(is_first, "{id} has a lease, but another replica is ahead, seed {}", self.seed);
+        }
         let reads = self.reads.entry(id).or_default();
         reads.retain(|read| {
             let Some(index) = raft.read(now, read.asked, read.trust) else {

@@ -103,6 +103,9 @@ impl NodeContext {
         progress.on_bytes_applied(usize::try_from(log.bytes()).unwrap_or(usize::MAX));
         let mut raft = Raft::start(id, timing.pace(), rand::random(), restored, clock::now());
         raft.recall_committed(committed);
+        // Every node acts on its own replica of the meta shard, for example to finish a drop. A node
+        // that sees the effect, and then catches up with the leader, must also find the cause.
+        raft.set_applies_first(shard == ShardId::META);
         let exports = Exports::new(shard, id, self.outgoing.clone(), timing.reply_timeout());
         Ok(Arc::new_cyclic(|me| Replica {
             shared: Arc::clone(shared),
