@@ -74,7 +74,7 @@ pub struct Append {
     pub previous: LogId,
     /// Consecutive entries.
     pub entries: Vec<LogEntry>,
-    /// The leader's commit index.
+    /// An index that the leader knows to be committed.
     pub committed: LogIndex,
     /// Send time, by the leader's clock.
     pub sent: Moment,

@@ -1,6 +1,7 @@
 //! The findings of `doctor` about non-atomic statements and schema changes.
 
-use breccia_types::table::live_name;
+use breccia_service::meta::rules::typed::is_private;
+use breccia_service::passes::PassEnd;
 
 use crate::node::Node;
 use crate::passes::{PassKind, PassStatus};
@@ -10,11 +11,14 @@ pub(super) async fn pass_findings(node: &Node) -> Vec<Finding> {
     let statuses = node.passes().statuses().await;
     let mut findings = Vec::new();
     if let Some(state) = node.inner.shared.view.state() {
-        // The findings about indexes cover staged copies.
-        for table in state.tables.values().filter(|table| live_name(&table.name).is_none()) {
+        for table in state.tables.values().filter(|table| !is_private(&table.name)) {
             let Some(failed) = state.rules.failed_claim(table.id) else { continue };
-            let status = statuses.iter().find(|status| status.id == failed.origin.id);
-            findings.extend(status.map(failed_verification));
+            // A verification that was canceled or interrupted only needs to be repeated.
+            let end = failed.result.as_ref().map(|result| &result.end);
+            if matches!(end, Some(PassEnd::Failed(_))) {
+                let status = statuses.iter().find(|status| status.id == failed.origin.id);
+                findings.extend(status.map(failed_verification));
+            }
         }
     }
     findings.extend(statuses.into_iter().filter_map(finding));

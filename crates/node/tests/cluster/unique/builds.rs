@@ -211,6 +211,9 @@ async fn a_verification_fails_at_a_row_whose_values_it_cannot_read() {
     assert_eq!(failed.expect("has ended").reason(), Some(reason));
     let duplicate = put(&node, &staged, 2, 1).await;
     assert!(matches!(duplicate, Err(RequestError::ShardUnavailable { .. })), "{duplicate:?}");
+    let findings = node.doctor().await.expect("findings");
+    let message = format!("no new unique values in table {}", staged.name);
+    assert!(findings.iter().any(|it| it.message.contains(&message)), "{findings:?}");
 }
 
 #[tokio::test]
