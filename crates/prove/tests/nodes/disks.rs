@@ -4,10 +4,12 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, PoisonError};
 use std::time::{Duration, Instant};
 
+use breccia_client::{Client, Code, TableOptions};
 use breccia_prove::clients::{HttpConnection, Targets};
 use breccia_prove::workload::{Workload, WorkloadConfig};
 use breccia_testkit::faults::{Cluster, ClusterConfig, Operator, Syncs};
 use breccia_testkit::waiting::{PATIENCE, wait_until};
+use futures::future::join_all;
 use tokio::time::sleep;
 
 use crate::{TURN, breccia};
@@ -68,6 +70,12 @@ impl Nodes {
 
     fn operator(&self, node: usize) -> Operator {
         self.cluster.operator(node).expect("a node")
+    }
+
+    /// Returns a client that sends all its requests to one node.
+    async fn client(&self, node: usize) -> Client {
+        let address = self.cluster.addresses().get(node).expect("a node").http;
+        Client::builder().connect_to(&address.to_string()).await.expect("connects")
     }
 
     /// Starts a light load on every shard.
@@ -220,6 +228,34 @@ fn a_slow_disk_loses_its_leaders_and_they_do_not_flap_back() {
         throughout(2, &leads_nothing).await;
         nodes.set_syncs(victim, Syncs::Normal);
         throughout(10, &leads_nothing).await;
+    });
+}
+
+/// The other nodes commit the rollback a second before the leader has synced it.
+#[test]
+fn reads_outlive_a_rollback_while_the_leader_of_the_meta_shard_has_a_slow_disk() {
+    with_nodes(async |nodes| {
+        let clients = join_all((0..NODES).map(|node| nodes.client(node))).await;
+        let client = clients.get(nodes.observer).expect("a client");
+        client.create_table("t", TableOptions::default()).await.expect("creates");
+        client.stage_table("t").await.expect("stages");
+        client.publish_table("t").allow_empty().await.expect("publishes");
+        let tables = join_all(clients.iter().map(async |client| client.table("t").await)).await;
+        let tables: Vec<_> = tables.into_iter().map(|table| table.expect("opens")).collect();
+
+        nodes.set_syncs(nodes.victim, Syncs::Slow);
+        let reads = join_all(tables.iter().map(async |table| {
+            for key in 0_u64.. {
+                let code = table.get(key.to_string()).await.err().and_then(|error| error.code());
+                let is_gone = matches!(code, Some(Code::TableDropped | Code::UnknownTable));
+                assert!(!is_gone, "a read failed with {code:?}");
+            }
+        }));
+        let rollback = client.roll_back_table("t").deadline(PATIENCE).into_future();
+        tokio::select! {
+            _ = reads => panic!("the reads have no end"),
+            rolled_back = rollback => drop(rolled_back.expect("rolls back")),
+        }
     });
 }
 

@@ -6,16 +6,16 @@ use std::time::Duration;
 
 use breccia_raft::{Append, Ballot, LogId, Message, Moment};
 use breccia_transport::{Peer, duplex};
-use breccia_types::{LogIndex, NodeId};
+use breccia_types::{LogIndex, NodeId, ShardId};
 use bytes::Bytes;
 use tokio::time::Instant;
 
-use super::support::{Cluster, SHARD, assert_once, replica, wait_for};
+use super::support::{Cluster, Options, SHARD, assert_once, replica, wait_for};
 use crate::consensus::{ApplyError, ProposeError};
 use crate::raft::freshness::ReplicaStamp;
 use crate::raft::peers::PeerMessage;
 use crate::raft::wire;
-use crate::raft::{GroupHealth, Role};
+use crate::raft::{GroupHealth, Role, Timing};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn lost_replies_and_broken_streams_lose_nothing_and_repeat_nothing() {
@@ -104,6 +104,30 @@ async fn a_leader_that_appends_but_does_not_apply_gives_up_its_leadership() {
     assert_eq!(applied, ["before", "stuck", "after"]);
     let outcome = stuck.await.expect("no panic");
     assert!(matches!(outcome, Ok(()) | Err(ProposeError::Unknown)), "{outcome:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_replica_of_the_meta_shard_gets_ahead_of_a_leader_that_is_slow_to_apply() {
+    let timing = Timing { apply_stall_max: Duration::from_secs(60), ..Timing::default() };
+    let options = Options { shard: ShardId::META, timing, ..Options::default() };
+    let cluster = Arc::new(Cluster::with_voters_and(3, options).await);
+    cluster.write("before").await;
+    cluster.agree(&[1, 2, 3]).await;
+    let slow = cluster.leader().await;
+    let committed = || cluster.status(slow).map(|status| status.committed);
+    let before = committed();
+
+    cluster.machines(slow).set(|faults| faults.is_frozen = true);
+    let proposing = Arc::clone(&cluster);
+    let late = tokio::spawn(async move { proposing.propose(slow, "late").await });
+    wait_for("the entry is committed", async || committed() > before).await;
+    tokio::time::sleep(timing.heartbeat * 3).await;
+    let applied = [1, 2, 3].map(|number| cluster.content(number).commands);
+    cluster.machines(slow).set(|faults| faults.is_frozen = false);
+
+    assert_eq!(applied, [["before"]; 3]);
+    late.await.expect("no panic").expect("the entry is applied");
+    assert_eq!(cluster.agree(&[1, 2, 3]).await, ["before", "late"]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

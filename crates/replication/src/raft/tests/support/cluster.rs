@@ -48,6 +48,7 @@ pub(crate) struct Cluster {
 
 /// In what a cluster may differ from another.
 pub(crate) struct Options {
+    pub(crate) shard: ShardId,
     pub(crate) timing: Timing,
     pub(crate) log_bytes_max: u64,
     /// How far the clock of node 1 is ahead.
@@ -56,7 +57,7 @@ pub(crate) struct Options {
 
 impl Default for Options {
     fn default() -> Self {
-        Self { timing: timing(), log_bytes_max: 64 << 20, skew: Duration::ZERO }
+        Self { shard: SHARD, timing: timing(), log_bytes_max: 64 << 20, skew: Duration::ZERO }
     }
 }
 
@@ -96,7 +97,7 @@ impl Cluster {
             cluster.nodes.lock().insert(number, node);
         }
         let position = bootstrap_position(replica(1), NodeId::new(1), LogIndex::new(0));
-        cluster.machines(1).begin(SHARD, replica(1), position);
+        cluster.machines(1).begin(cluster.options.shard, replica(1), position);
         for number in 1..=nodes {
             cluster.start_node(number).await;
         }
@@ -130,7 +131,7 @@ impl Cluster {
     }
 
     pub(crate) fn content(&self, number: u64) -> Content {
-        self.machines(number).content(SHARD, replica(number))
+        self.machines(number).content(self.options.shard, replica(number))
     }
 
     pub(crate) fn log_entries(&self, number: u64) -> u64 {
@@ -147,7 +148,7 @@ impl Cluster {
     }
 
     pub(crate) fn group(&self, number: u64) -> Option<Arc<RaftGroup>> {
-        self.replicas(number)?.get(SHARD)
+        self.replicas(number)?.get(self.options.shard)
     }
 
     pub(crate) fn status(&self, number: u64) -> Option<GroupStatus> {
@@ -182,7 +183,7 @@ impl Cluster {
         let replicas = Arc::new(Replicas::new(Arc::clone(&log), config).expect("replicas"));
         self.net.attach(id, replicas.handler());
         tokio::time::sleep(pause).await;
-        replicas.open(SHARD, replica(number)).await.expect("a replica");
+        replicas.open(self.options.shard, replica(number)).await.expect("a replica");
         let mut nodes = self.nodes.lock();
         let node = nodes.get_mut(&number).expect("a node");
         (node.replicas, node.log) = (Some(replicas), Some(log));
