@@ -3,6 +3,9 @@
 use breccia_types::{Outcome, Rejected, RequestError, ShardId};
 use bytes::Bytes;
 
+/// How many times an idempotent step is retried because a shard has lost its leader.
+const STEP_RETRIES_MAX: usize = 3;
+
 pub(crate) fn applied(shard: ShardId, outcome: Option<Outcome>) -> Result<Bytes, RequestError> {
     match outcome {
         Some(Ok(encoded)) => Ok(encoded),
@@ -16,4 +19,48 @@ pub(crate) fn applied(shard: ShardId, outcome: Option<Outcome>) -> Result<Bytes,
 
 pub(crate) fn no_reply() -> RequestError {
     RequestError::Internal { reason: "a command has no reply".to_owned() }
+}
+
+/// Runs an idempotent write that a request needs before it can begin. An unknown outcome is retried
+/// and never returned, because the client would take it for that of its own request.
+pub(crate) async fn retry_step<F>(step: impl Fn() -> F) -> Result<(), RequestError>
+where
+    F: Future<Output = Result<(), RequestError>>,
+{
+    let mut retries = 0..STEP_RETRIES_MAX;
+    loop {
+        match step().await {
+            Err(RequestError::OutcomeUnknown { .. }) if retries.next().is_some() => {}
+            Err(RequestError::OutcomeUnknown { shard }) => {
+                let reason = "it keeps losing its leader".to_owned();
+                return Err(RequestError::ShardUnavailable { shard, reason });
+            }
+            result => return result,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+    use std::future::ready;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_step_is_retried_and_never_has_an_unknown_outcome() {
+        let shard = ShardId::new(1);
+        let run = async |failures: usize| {
+            let attempts = Cell::new(0);
+            let step = || {
+                attempts.set(attempts.get() + 1);
+                let is_lost = attempts.get() <= failures;
+                ready(if is_lost { Err(RequestError::OutcomeUnknown { shard }) } else { Ok(()) })
+            };
+            retry_step(step).await
+        };
+        assert_eq!(run(STEP_RETRIES_MAX).await, Ok(()));
+        let failed = run(STEP_RETRIES_MAX + 1).await;
+        assert!(matches!(failed, Err(RequestError::ShardUnavailable { .. })), "{failed:?}");
+    }
 }

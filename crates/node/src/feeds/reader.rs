@@ -22,6 +22,7 @@ use tokio::time::{Instant, timeout_at};
 use super::watch::{self, FeedWatch, Shards};
 use super::{ChangeFeeds, heartbeat};
 use crate::base::context;
+use crate::base::outcome::retry_step;
 
 /// The most shards that are read for one page.
 const SHARDS_AT_ONCE: usize = 8;
@@ -94,7 +95,7 @@ impl ChangeFeeds {
             Start::After(cursor) => subject.resume(cursor, &part.slots())?,
         };
         if feed.id > state.rules.installed {
-            self.catalog.install_rules().await?;
+            retry_step(|| self.catalog.install_rules()).await?;
         }
         let is_start_new = positions.iter().any(|(_, position)| position.next.is_none());
         let watch = self.watch(table.id);

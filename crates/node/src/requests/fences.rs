@@ -17,7 +17,7 @@ use tokio::time::{sleep, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
 
 use crate::base::context;
-use crate::base::outcome::applied;
+use crate::base::outcome::{applied, retry_step};
 use crate::base::view::Fence;
 use crate::cluster::upgrade::upgrade_unfinished;
 use crate::node::{Node, NodeInner};
@@ -75,8 +75,12 @@ impl Node {
                 let locking = timeout_at(deadline, self.inner.requests.fencing.lock());
                 let _fencing = locking.await.or(Err(RequestError::DeadlineExceeded))?;
                 let (finished, fate) = match self.inner.shared.view.fence(name) {
-                    Some(Fence::Drop(old)) => (self.remove_rows(&old).await, "dropped"),
-                    Some(Fence::Rules(_)) => (self.install_rules().await, "replaced"),
+                    Some(Fence::Drop(old)) => {
+                        (retry_step(|| self.remove_rows(&old)).await, "dropped")
+                    }
+                    Some(Fence::Rules(_)) => {
+                        (retry_step(|| self.install_rules()).await, "replaced")
+                    }
                     None => break,
                 };
                 finished.map_err(|error| match error {

@@ -29,11 +29,11 @@ struct Nodes {
     observer: usize,
 }
 
-fn with_nodes(test: impl AsyncFnOnce(&Nodes)) {
+fn with_nodes(test: impl AsyncFnOnce(&mut Nodes)) {
     let _turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
     tokio::runtime::Runtime::new().expect("a runtime").block_on(async {
-        let nodes = Nodes::start().await;
-        test(&nodes).await;
+        let mut nodes = Nodes::start().await;
+        test(&mut nodes).await;
         assert_eq!(nodes.cluster.panics(), Vec::<String>::new());
         nodes.cluster.discard().await.expect("stops");
     });
@@ -256,6 +256,34 @@ fn reads_outlive_a_rollback_while_the_leader_of_the_meta_shard_has_a_slow_disk()
             _ = reads => panic!("the reads have no end"),
             rolled_back = rollback => drop(rolled_back.expect("rolls back")),
         }
+    });
+}
+
+/// The reads finish the rollback themselves, with writes that a leader never responds to.
+#[test]
+fn reads_outlive_a_rollback_during_which_a_leader_is_paused() {
+    with_nodes(async |nodes| {
+        let client = nodes.client(nodes.observer).await;
+        let table = client.create_table("t", TableOptions::default()).await.expect("creates");
+        table.put("k", "v").await.expect("writes");
+        client.stage_table("t").await.expect("stages");
+        client.publish_table("t").allow_empty().await.expect("publishes");
+
+        // The slow disk makes each step long enough for the pause to interrupt it.
+        nodes.set_syncs(nodes.victim, Syncs::Slow);
+        let rollback = client.roll_back_table("t").deadline(PATIENCE).into_future();
+        let reads = async {
+            wait_until("the meta shard has the rollback", async || {
+                client.previous_copies().await.expect("lists").is_some_and(|it| it.is_empty())
+            })
+            .await;
+            nodes.cluster.pause(nodes.victim).expect("pauses");
+            let others = (0..NODES).filter(|node| *node != nodes.victim);
+            join_all(others.map(|node| nodes.get(node, "/v1/tables/t/rows/k"))).await
+        };
+        let (_, replies) = tokio::join!(rollback, reads);
+        nodes.cluster.resume(nodes.victim).expect("resumes");
+        assert!(replies.iter().all(|(status, _)| *status == 200), "{replies:?}");
     });
 }
 
