@@ -16,6 +16,7 @@ use tokio::time::Instant;
 
 use crate::base::catalog::Catalog;
 use crate::base::context;
+use crate::base::outcome::after_change;
 use crate::base::view::ClusterView;
 
 /// The options of [`Node::publish_table`](crate::Node::publish_table).
@@ -104,7 +105,8 @@ impl Replacer {
                     // While the copy is empty, its indexes need no build.
                     self.catalog.try_install_rules().await;
                 }
-                self.catalog.fence_predecessors(&staged.name).await.map(|()| staged)
+                self.catalog.fence_predecessors(&staged.name).await.map_err(after_change)?;
+                Ok(staged)
             }
         }
     }
@@ -302,7 +304,7 @@ impl Replacer {
         let switching = tokio::spawn(context::detached(async move {
             let began = Instant::now();
             let table = replacer.catalog.change_table(&copy, &MetaWrite::Rules { change }).await?;
-            replacer.catalog.fence_predecessors(&name).await?;
+            replacer.catalog.fence_predecessors(&name).await.map_err(after_change)?;
             let pause = began.elapsed();
             replacer.catalog.finish_changes().await;
             let kept_until = replacer.previous_copy(&name).map(|(_, kept_until)| kept_until);

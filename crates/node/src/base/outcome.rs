@@ -2,6 +2,9 @@
 
 use breccia_types::{Outcome, Rejected, RequestError, ShardId};
 use bytes::Bytes;
+use tokio::time::Instant;
+
+use crate::base::context;
 
 /// How many times an idempotent step is retried because a shard has lost its leader.
 const STEP_RETRIES_MAX: usize = 3;
@@ -21,18 +24,31 @@ pub(crate) fn no_reply() -> RequestError {
     RequestError::Internal { reason: "a command has no reply".to_owned() }
 }
 
+/// Converts the error of a step that follows a change to the catalog. Most errors would tell the
+/// client that its request had no effect.
+pub(crate) fn after_change(error: RequestError) -> RequestError {
+    tracing::warn!(%error, "cannot confirm a change to the catalog");
+    match error {
+        RequestError::DeadlineExceeded | RequestError::OutcomeUnknown { .. } => error,
+        RequestError::ShardUnavailable { shard, .. } => RequestError::OutcomeUnknown { shard },
+        _ => RequestError::OutcomeUnknown { shard: ShardId::META },
+    }
+}
+
 /// Runs an idempotent write that a request needs before it can begin. An unknown outcome is retried
 /// and never returned, because the client would take it for that of its own request.
 pub(crate) async fn retry_step<F>(step: impl Fn() -> F) -> Result<(), RequestError>
 where
     F: Future<Output = Result<(), RequestError>>,
 {
+    let deadline = context::deadline();
     let mut retries = 0..STEP_RETRIES_MAX;
     loop {
         match step().await {
-            Err(RequestError::OutcomeUnknown { .. }) if retries.next().is_some() => {}
+            Err(RequestError::OutcomeUnknown { .. })
+                if Instant::now() < deadline && retries.next().is_some() => {}
             Err(RequestError::OutcomeUnknown { shard }) => {
-                let reason = "it keeps losing its leader".to_owned();
+                let reason = "its leader did not respond".to_owned();
                 return Err(RequestError::ShardUnavailable { shard, reason });
             }
             result => return result,

@@ -17,6 +17,7 @@ use tokio::time::timeout;
 use crate::base::context;
 use crate::base::meta::{table_error, unexpected};
 use crate::base::names::TableNames;
+use crate::base::outcome::after_change;
 use crate::cluster::upgrade::upgrade_unfinished;
 use crate::node::Node;
 use crate::requests::check::check;
@@ -203,7 +204,7 @@ impl Node {
             let write = MetaWrite::CreateTable { name: name.to_owned(), options };
             let table = self.change_table(name, &write).await?;
             // A drop may have started since the check above.
-            self.fence_predecessors(name).await?;
+            self.fence_predecessors(name).await.map_err(after_change)?;
             Ok(table)
         })
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, PoisonError};
 use std::time::{Duration, Instant};
 
-use breccia_client::{Client, Code, TableOptions};
+use breccia_client::{Client, Code, TableId, TableOptions};
 use breccia_prove::clients::{HttpConnection, Targets};
 use breccia_prove::workload::{Workload, WorkloadConfig};
 use breccia_testkit::faults::{Cluster, ClusterConfig, Operator, Syncs};
@@ -78,6 +78,22 @@ impl Nodes {
         Client::builder().connect_to(&address.to_string()).await.expect("connects")
     }
 
+    /// The nodes other than the victim.
+    fn others(&self) -> impl Iterator<Item = usize> + use<> {
+        let victim = self.victim;
+        (0..NODES).filter(move |node| *node != victim)
+    }
+
+    async fn until_others_know_rollback(&self) {
+        for node in self.others() {
+            let client = self.client(node).await;
+            wait_until("the node has no previous copy", async || {
+                client.previous_copies().await.expect("lists").is_some_and(|it| it.is_empty())
+            })
+            .await;
+        }
+    }
+
     /// Starts a light load on every shard.
     async fn start_writes(&self) -> Workload {
         let (nodes, deadline) = (self.cluster.addresses(), Duration::from_secs(10));
@@ -138,6 +154,16 @@ impl Nodes {
         let (serving, _) = self.get(node, "/health/serving").await;
         (ready, serving, self.metric(node, "breccia_disk_hung").await)
     }
+}
+
+/// Creates the table `t` with the row `k`, and replaces it with an empty table. Returns the id of
+/// the previous copy.
+async fn replace_table(client: &Client) -> TableId {
+    let table = client.create_table("t", TableOptions::default()).await.expect("creates");
+    table.put("k", "v").await.expect("writes");
+    client.stage_table("t").await.expect("stages");
+    client.publish_table("t").allow_empty().await.expect("publishes");
+    table.description().id
 }
 
 async fn until_written(workload: &Workload) {
@@ -237,9 +263,7 @@ fn reads_outlive_a_rollback_while_the_leader_of_the_meta_shard_has_a_slow_disk()
     with_nodes(async |nodes| {
         let clients = join_all((0..NODES).map(|node| nodes.client(node))).await;
         let client = clients.get(nodes.observer).expect("a client");
-        client.create_table("t", TableOptions::default()).await.expect("creates");
-        client.stage_table("t").await.expect("stages");
-        client.publish_table("t").allow_empty().await.expect("publishes");
+        let previous = replace_table(client).await;
         let tables = join_all(clients.iter().map(async |client| client.table("t").await)).await;
         let tables: Vec<_> = tables.into_iter().map(|table| table.expect("opens")).collect();
 
@@ -251,7 +275,8 @@ fn reads_outlive_a_rollback_while_the_leader_of_the_meta_shard_has_a_slow_disk()
                 assert!(!is_gone, "a read failed with {code:?}");
             }
         }));
-        let rollback = client.roll_back_table("t").deadline(PATIENCE).into_future();
+        let rollback =
+            client.roll_back_table("t").previous(previous).deadline(PATIENCE).into_future();
         tokio::select! {
             _ = reads => panic!("the reads have no end"),
             rolled_back = rollback => drop(rolled_back.expect("rolls back")),
@@ -264,22 +289,15 @@ fn reads_outlive_a_rollback_while_the_leader_of_the_meta_shard_has_a_slow_disk()
 fn reads_outlive_a_rollback_during_which_a_leader_is_paused() {
     with_nodes(async |nodes| {
         let client = nodes.client(nodes.observer).await;
-        let table = client.create_table("t", TableOptions::default()).await.expect("creates");
-        table.put("k", "v").await.expect("writes");
-        client.stage_table("t").await.expect("stages");
-        client.publish_table("t").allow_empty().await.expect("publishes");
+        replace_table(&client).await;
 
         // The slow disk makes each step long enough for the pause to interrupt it.
         nodes.set_syncs(nodes.victim, Syncs::Slow);
         let rollback = client.roll_back_table("t").deadline(PATIENCE).into_future();
         let reads = async {
-            wait_until("the meta shard has the rollback", async || {
-                client.previous_copies().await.expect("lists").is_some_and(|it| it.is_empty())
-            })
-            .await;
+            nodes.until_others_know_rollback().await;
             nodes.cluster.pause(nodes.victim).expect("pauses");
-            let others = (0..NODES).filter(|node| *node != nodes.victim);
-            join_all(others.map(|node| nodes.get(node, "/v1/tables/t/rows/k"))).await
+            join_all(nodes.others().map(|node| nodes.get(node, "/v1/tables/t/rows/k"))).await
         };
         let (_, replies) = tokio::join!(rollback, reads);
         nodes.cluster.resume(nodes.victim).expect("resumes");
