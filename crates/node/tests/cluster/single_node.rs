@@ -367,6 +367,24 @@ async fn a_shard_that_cannot_be_told_of_a_drop_is_named_to_who_makes_the_table_a
     node.shutdown().await;
 }
 
+#[tokio::test]
+async fn a_copy_that_is_discarded_while_a_shard_is_unavailable_has_an_unknown_outcome() {
+    let (data, node) = alone().await;
+    let writes = (0..64).map(|n| set(&format!("key:{n}"), "v")).collect();
+    assert!(node.write_strings(writes).await.iter().all(Result::is_ok));
+    let old = node.stage_table("t", None, false).await.expect("stages");
+    node.shutdown().await;
+    drop(node);
+    damage_file_of(data.path(), "s2.g1");
+
+    let node = Node::open(single(data.path())).await.expect("opens");
+    assert!(node.count(node.redis_table()).await.is_err(), "the damage is found");
+    let staged = node.stage_table("t", None, true).await;
+    assert!(matches!(staged, Err(RequestError::OutcomeUnknown { .. })), "{staged:?}");
+    assert!(node.known_tables().iter().all(|table| table.id != old.id));
+    node.shutdown().await;
+}
+
 /// Damages the first third of a file that holds a shard's generation, named as its column family.
 pub(crate) fn damage_file_of(data: &Path, family: &str) {
     let files = std::fs::read_dir(data.join("db")).expect("the database");
