@@ -114,20 +114,33 @@ async fn no_replica_of_the_meta_shard_gets_ahead_of_a_leader_that_is_slow_to_app
     cluster.write("before").await;
     cluster.agree(&[1, 2, 3]).await;
     let slow = cluster.leader().await;
-    let committed = || cluster.status(slow).map(|status| status.committed);
-    let before = committed();
+    let status = |number| cluster.status(number).expect("a replica");
+    let propose = |text: &'static str| {
+        let cluster = Arc::clone(&cluster);
+        tokio::spawn(async move { cluster.propose(slow, text).await })
+    };
+    let before = status(slow).committed;
 
     cluster.machines(slow).set(|faults| faults.is_frozen = true);
-    let proposing = Arc::clone(&cluster);
-    let late = tokio::spawn(async move { proposing.propose(slow, "late").await });
-    wait_for("the entry is committed", async || committed() > before).await;
-    tokio::time::sleep(timing.heartbeat * 3).await;
+    let first = propose("first");
+    wait_for("the entry is committed", async || status(slow).committed > before).await;
+    // The message with the next entry would tell the followers of that commit.
+    let second = propose("second");
+    wait_for("all replicas have the next entry", async || {
+        (1..=3).all(|number| status(number).last_index > before.next())
+    })
+    .await;
+    let followers = (1..=3).filter(|number| *number != slow);
+    let announced: Vec<_> = followers.map(|number| status(number).committed).collect();
     let applied = [1, 2, 3].map(|number| cluster.content(number).commands);
     cluster.machines(slow).set(|faults| faults.is_frozen = false);
 
+    assert_eq!(announced, [before; 2]);
     assert_eq!(applied, [["before"]; 3]);
-    late.await.expect("no panic").expect("the entry is applied");
-    assert_eq!(cluster.agree(&[1, 2, 3]).await, ["before", "late"]);
+    for proposal in [first, second] {
+        proposal.await.expect("no panic").expect("the entry is applied");
+    }
+    assert_eq!(cluster.agree(&[1, 2, 3]).await, ["before", "first", "second"]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
