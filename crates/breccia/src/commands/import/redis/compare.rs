@@ -57,8 +57,8 @@ impl<'a> Comparer<'a> {
         let has_field_expiries = sources.iter().any(|it| it.connection.reads_field_expiries);
         let mut recounts = 1;
         if has_field_expiries {
-            // Both sides count a hash without fields until they get to remove it. The source must
-            // have removed those that the first count has left out.
+            // Redis and the table count a hash without fields until they get to remove it. The
+            // source must have removed those that the first count has left out.
             tokio::time::sleep(EXPIRY_TOLERANCE).await;
             recounts = RECOUNTS_MAX;
         }
@@ -203,7 +203,7 @@ impl Digest {
 /// Counts the keys that have not expired, and returns up to `most` random ones, sorted.
 async fn count_and_sample(connection: &mut Connection, most: usize) -> Result<(u64, Vec<Bytes>)> {
     let (mut cursor, mut count, mut sample) = (Some(Bytes::from_static(b"0")), 0, Vec::new());
-    while let Some(keys) = connection.scan(&mut cursor, None).await? {
+    while let Some(keys) = scan_existing(connection, &mut cursor).await? {
         for key in keys {
             count += 1;
             if sample.len() < most {
@@ -225,10 +225,23 @@ async fn count_and_sample(connection: &mut Connection, most: usize) -> Result<(u
 async fn count_distinct(connection: &mut Connection) -> Result<usize> {
     let (mut cursor, mut seen) = (Some(Bytes::from_static(b"0")), HashSet::new());
     let hasher = RandomState::new();
-    while let Some(keys) = connection.scan(&mut cursor, None).await? {
+    while let Some(keys) = scan_existing(connection, &mut cursor).await? {
         seen.extend(keys.iter().map(|key| hasher.hash_one(key)));
     }
     Ok(seen.len())
+}
+
+/// Returns one page of SCAN. If the source is Breccia, SCAN also lists a hash whose fields have all
+/// expired, for as long as the sweep takes to reach it.
+async fn scan_existing(
+    connection: &mut Connection,
+    cursor: &mut Option<Bytes>,
+) -> Result<Option<Vec<Bytes>>> {
+    let Some(listed) = connection.scan(cursor, None).await? else { return Ok(None) };
+    if connection.reads_field_expiries {
+        return Ok(Some(keys::existing(connection, listed).await?));
+    }
+    Ok(Some(listed))
 }
 
 /// Whether a key counts as equal. A key that is expiring may be gone on one side only.
@@ -245,7 +258,36 @@ fn is_match(has_same_content: bool, expiries: [Option<Timestamp>; 2], now: Times
 
 #[cfg(test)]
 mod tests {
+    use tokio::io::AsyncWriteExt;
+    use tokio::net::TcpListener;
+
+    use super::super::address::Address;
     use super::*;
+
+    #[tokio::test]
+    async fn a_hash_that_only_awaits_its_sweep_is_not_counted() {
+        let replies = [
+            "+PONG\r\n",
+            "*2\r\n$1\r\n0\r\n*2\r\n$7\r\nemptied\r\n$4\r\nlive\r\n", // SCAN
+            "+none\r\n+hash\r\n",                                     // TYPE
+            ":2\r\n",                                                 // DBSIZE
+        ];
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("listens");
+        let url = format!("redis://{}", listener.local_addr().expect("an address"));
+        let address = Address::parse(&url).expect("a URL");
+        let serving = async {
+            let (mut socket, _) = listener.accept().await.expect("accepts");
+            socket.write_all(replies.concat().as_bytes()).await.expect("writes");
+            socket
+        };
+        let (connection, _socket) = tokio::join!(Connection::open(&address), serving);
+        let mut connection = connection.expect("connects");
+        connection.reads_field_expiries = true;
+
+        let (count, sample) = count_and_sample(&mut connection, 10).await.expect("counts");
+        assert_eq!(count, 1);
+        assert_eq!(sample, ["live"]);
+    }
 
     #[test]
     fn only_a_field_that_is_expiring_may_be_missing() {

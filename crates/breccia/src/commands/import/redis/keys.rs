@@ -111,6 +111,22 @@ pub(super) fn too_long() -> String {
     format!("with a value or member of more than {} MiB", VALUE_BYTES_MAX >> 20)
 }
 
+/// Leaves out the keys that the server reports as missing.
+pub(super) async fn existing(
+    connection: &mut Connection,
+    keys: Vec<Bytes>,
+) -> Result<Vec<Bytes>, Failure> {
+    keys.iter().for_each(|key| connection.add(&[b"TYPE", key]));
+    let mut found = Vec::with_capacity(keys.len());
+    for key in keys {
+        let type_name: String = connection.receive_about_key().await?.parse().unwrap_or_default();
+        if type_name != "none" {
+            found.push(key);
+        }
+    }
+    Ok(found)
+}
+
 /// Finds the types and lengths of up to [`KEYS_TOGETHER_MAX`] keys.
 pub(super) async fn describe(
     connection: &mut Connection,
