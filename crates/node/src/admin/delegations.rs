@@ -91,8 +91,9 @@ impl Node {
     ///
     /// # Errors
     /// [`RequestError::UnknownTable`] if there is no staged copy; [`RequestError::InvalidArgument`]
-    /// if it is empty or has another id. After [`RequestError::ShardUnavailable`], the switch may
-    /// have happened, and the table is then available again as soon as all shards are.
+    /// if it is empty or has another id. After [`RequestError::OutcomeUnknown`] or
+    /// [`RequestError::DeadlineExceeded`], the switch may have happened, and the table is then
+    /// available again as soon as all shards are.
     pub fn publish_table<'a>(
         &'a self,
         name: &'a str,

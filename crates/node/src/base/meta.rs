@@ -11,7 +11,7 @@ use bytes::Bytes;
 use tokio::time::Instant;
 
 use crate::base::context;
-use crate::base::outcome::applied;
+use crate::base::outcome::{after_change, applied};
 use crate::base::view::ClusterView;
 
 /// How long this node's replica may take to catch up with the meta shard, unless the client has
@@ -27,7 +27,8 @@ pub(crate) struct MetaLog {
 
 impl MetaLog {
     /// Applies a change exactly once, through whichever node leads the meta shard. The change is
-    /// visible on this node when this returns.
+    /// visible on this node when this succeeds. If this node cannot catch up with the change, the
+    /// outcome is unknown.
     pub(crate) async fn change(&self, write: &MetaWrite) -> Result<MetaReply, RequestError> {
         self.submit(meta::encode_write(write)).await
     }
@@ -40,8 +41,11 @@ impl MetaLog {
         let outcomes = self.router.write(ShardId::META, vec![command], deadline).await?;
         let reply = applied(ShardId::META, outcomes.into_iter().next())?;
         let reply = meta::decode_reply(&reply).map_err(|error| unexpected(&error))?;
-        self.refresh().await?;
-        Ok(reply)
+        match self.refresh().await {
+            Ok(()) => Ok(reply),
+            Err(error) if matches!(reply, MetaReply::Refused { .. }) => Err(error),
+            Err(error) => Err(after_change(error)),
+        }
     }
 
     /// The index that the meta shard's leader has applied.
@@ -101,4 +105,30 @@ pub(crate) fn table_error(name: &str, refusal: MetaRefusal) -> RequestError {
 /// The error for an unexpected reply from the meta shard.
 pub(crate) fn unexpected(found: &impl std::fmt::Debug) -> RequestError {
     RequestError::Internal { reason: format!("unexpected response from the meta shard: {found:?}") }
+}
+
+#[cfg(test)]
+mod tests {
+    use breccia_types::TableOptions;
+
+    use super::*;
+    use crate::config::NodeConfig;
+    use crate::node::Node;
+
+    #[tokio::test]
+    async fn a_node_that_cannot_catch_up_does_not_report_that_an_applied_change_had_no_effect() {
+        let node = Node::open(NodeConfig::in_memory()).await.expect("opens");
+        let never_updated = ClusterView::new(Arc::default()).expect("a view");
+        let behind =
+            MetaLog { cluster: Arc::new(never_updated), ..node.inner.cluster.meta.clone() };
+
+        let create = MetaWrite::CreateTable { name: "t".into(), options: TableOptions::default() };
+        let drop_missing = MetaWrite::BeginDrop { name: "missing".into() };
+        let (applied, rejected) =
+            tokio::join!(behind.change(&create), behind.change(&drop_missing));
+
+        assert!(node.table("t").await.is_ok());
+        assert_eq!(applied, Err(RequestError::OutcomeUnknown { shard: ShardId::META }));
+        assert!(matches!(rejected, Err(RequestError::ShardUnavailable { .. })), "{rejected:?}");
+    }
 }

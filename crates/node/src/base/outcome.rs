@@ -24,15 +24,26 @@ pub(crate) fn no_reply() -> RequestError {
     RequestError::Internal { reason: "a command has no reply".to_owned() }
 }
 
-/// Converts the error of a step that follows a change to the catalog. Most errors would tell the
+/// Converts the error of a step whose effect, if it had one, no client can see.
+pub(crate) fn definite(error: RequestError) -> RequestError {
+    let shard = match error {
+        RequestError::OutcomeUnknown { shard } => shard,
+        RequestError::DeadlineExceeded => ShardId::META,
+        error => return error,
+    };
+    RequestError::ShardUnavailable { shard, reason: "a shard did not respond in time".to_owned() }
+}
+
+/// Converts the error of a step that may follow a change to the catalog. Most errors would tell the
 /// client that its request had no effect.
 pub(crate) fn after_change(error: RequestError) -> RequestError {
+    let shard = match error {
+        RequestError::DeadlineExceeded | RequestError::OutcomeUnknown { .. } => return error,
+        RequestError::ShardUnavailable { shard, .. } => shard,
+        _ => ShardId::META,
+    };
     tracing::warn!(%error, "cannot confirm a change to the catalog");
-    match error {
-        RequestError::DeadlineExceeded | RequestError::OutcomeUnknown { .. } => error,
-        RequestError::ShardUnavailable { shard, .. } => RequestError::OutcomeUnknown { shard },
-        _ => RequestError::OutcomeUnknown { shard: ShardId::META },
-    }
+    RequestError::OutcomeUnknown { shard }
 }
 
 /// Runs an idempotent write that a request needs before it can begin. An unknown outcome is retried
@@ -47,10 +58,7 @@ where
         match step().await {
             Err(RequestError::OutcomeUnknown { .. })
                 if Instant::now() < deadline && retries.next().is_some() => {}
-            Err(RequestError::OutcomeUnknown { shard }) => {
-                let reason = "its leader did not respond".to_owned();
-                return Err(RequestError::ShardUnavailable { shard, reason });
-            }
+            Err(error @ RequestError::OutcomeUnknown { .. }) => return Err(definite(error)),
             result => return result,
         }
     }

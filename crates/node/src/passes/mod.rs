@@ -33,6 +33,7 @@ pub(crate) use self::worker::Worker;
 use crate::base::catalog::Catalog;
 use crate::base::context;
 use crate::base::meta::{MetaLog, unexpected};
+use crate::base::outcome::definite;
 use crate::inspect::Collector;
 use crate::typed::check_schema_size;
 
@@ -159,7 +160,7 @@ impl Passes {
             }
             // A change that a shard cannot record would make the whole table unavailable. Every
             // shard ignores these empty rules, but must commit them.
-            self.caller.send_rules(&TableRules::default()).await.map_err(nothing_changed)?;
+            self.caller.send_rules(&TableRules::default()).await.map_err(definite)?;
             let origin = self.origin(table, request);
             let step = PassStep::Alter { origin: origin.clone(), from, to: Box::new(to) };
             self.start(table, &origin, step).await
@@ -247,7 +248,7 @@ impl Passes {
         origin: &PassOrigin,
         step: PassStep,
     ) -> Result<Started, RequestError> {
-        self.meta.refresh().await.map_err(nothing_changed)?;
+        self.meta.refresh().await.map_err(definite)?;
         self.caller.check_start(table)?;
         let view = &self.meta.cluster;
         let obstacle = |state: &ClusterState| {
@@ -296,16 +297,6 @@ fn recorded(
         Some(pass) if pass.origin.statement != statement => Err(RequestError::RequestIdReused),
         found => Ok(found.map(|_| id)),
     }
-}
-
-/// Converts the error of a step that precedes the start, so that it leaves no doubt.
-fn nothing_changed(error: RequestError) -> RequestError {
-    let shard = match error {
-        RequestError::OutcomeUnknown { shard } => shard,
-        RequestError::DeadlineExceeded => ShardId::META,
-        error => return error,
-    };
-    RequestError::ShardUnavailable { shard, reason: "a shard did not respond in time".to_owned() }
 }
 
 fn rejection(table: &Table, state: SqlState, message: String) -> RequestError {

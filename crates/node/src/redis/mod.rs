@@ -25,6 +25,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 
 use crate::base::meta::unexpected;
+use crate::base::outcome::definite;
 use crate::node::Node;
 
 /// These methods serve the Redis front end, and are not part of the supported API.
@@ -50,7 +51,7 @@ impl Node {
             self.refresh().await?;
             self.check_redis_level(database.level())?;
             let write = MetaWrite::OpenDatabase { number: database.get() };
-            match self.inner.cluster.meta.change(&write).await? {
+            match self.inner.cluster.meta.change(&write).await.map_err(definite)? {
                 MetaReply::Table { table } => Ok(Arc::new(table)),
                 other => Err(unexpected(&other)),
             }

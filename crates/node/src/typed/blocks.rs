@@ -13,8 +13,9 @@ use parking_lot::Mutex;
 use tokio::time::sleep;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use super::{BUSY, Definition, TypedTables, check_schema, definite, table_of, write_of};
+use super::{BUSY, Definition, TypedTables, check_schema, table_of, write_of};
 use crate::base::names::{Binding, TableNames};
+use crate::base::outcome::definite;
 
 type Leases = Mutex<BTreeMap<TableId, Weak<TableId>>>;
 
@@ -180,7 +181,7 @@ impl BlockTables {
     /// Returns `false` and changes nothing if a table has changed or a copy has expired.
     ///
     /// # Errors
-    /// [`RequestError::OutcomeUnknown`].
+    /// [`RequestError::OutcomeUnknown`] or [`RequestError::DeadlineExceeded`].
     pub fn publish<'a>(
         &'a self,
         names: &'a TableNames,

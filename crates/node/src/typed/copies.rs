@@ -14,8 +14,9 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use super::{BUSY, Definition, TypedTables, definite, table_of, write_of};
+use super::{BUSY, Definition, TypedTables, table_of, write_of};
 use crate::base::context;
+use crate::base::outcome::definite;
 
 /// How often a frozen table is checked for prepared transactions.
 const PROBE_INTERVAL: Duration = Duration::from_millis(50);

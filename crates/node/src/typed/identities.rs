@@ -13,8 +13,9 @@ use futures::future::BoxFuture;
 use tokio::sync::{Mutex, OwnedMutexGuard};
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::{BUSY, TypedTables, definite, unknown_outcome, write_of};
+use super::{BUSY, TypedTables, write_of};
 use crate::base::context;
+use crate::base::outcome::{after_change, definite};
 
 /// The usual and the largest size of a block. Every reservation makes all nodes reload the cluster
 /// state, so a block that lasts less than [`BLOCK_LIFE_MIN`] is followed by one of twice the size.
@@ -103,9 +104,7 @@ impl TypedTables {
             self.catalog.check_rules_change(&table.name).await?;
             self.catalog.check_level(Level::TYPED_TABLES)?;
             let write = self.sequence(table, column).await?.write(CounterChange::Restart(next));
-            if self.catalog.change_audited(&write).await.map_err(unknown_outcome)?
-                != MetaReply::Done
-            {
+            if self.catalog.change_audited(&write).await.map_err(after_change)? != MetaReply::Done {
                 return Err(outdated(table));
             }
             Self::outwait_leases().await;

@@ -26,6 +26,7 @@ use crate::base::catalog::Catalog;
 use crate::base::context;
 use crate::base::meta::{MetaLog, table_error, unexpected};
 pub use crate::base::names::TableNames;
+use crate::base::outcome::{after_change, definite};
 
 /// The maximum size of a schema as JSON, when it enters the catalog.
 const SCHEMA_BYTES_MAX: usize = 1 << 20;
@@ -36,7 +37,7 @@ const BUSY: RequestError = RequestError::Busy { shard: ShardId::META };
 /// [`Node::typed_tables`](crate::Node::typed_tables). It keeps the node open.
 ///
 /// A change needs every shard. It has had no effect after any error other than
-/// [`RequestError::OutcomeUnknown`].
+/// [`RequestError::OutcomeUnknown`] or [`RequestError::DeadlineExceeded`].
 #[derive(Clone)]
 pub struct TypedTables {
     pub(crate) catalog: Arc<dyn Catalog>,
@@ -228,7 +229,7 @@ impl TypedTables {
             }
             Ok::<_, RequestError>(reply)
         }));
-        switching.await.unwrap_or(Err(RequestError::ShuttingDown)).map_err(unknown_outcome)
+        switching.await.unwrap_or(Err(RequestError::ShuttingDown)).map_err(after_change)
     }
 }
 
@@ -269,22 +270,6 @@ fn table_of(name: &str, reply: MetaReply) -> Result<Option<Arc<Table>>, RequestE
         MetaReply::Refused { refusal } => Err(table_error(name, refusal)),
         other => Err(unexpected(&other)),
     }
-}
-
-/// Converts the error of a step whose effect, if it had one, no client can see.
-fn definite(error: RequestError) -> RequestError {
-    let shard = match error {
-        RequestError::OutcomeUnknown { shard } => shard,
-        RequestError::DeadlineExceeded => ShardId::META,
-        error => return error,
-    };
-    RequestError::ShardUnavailable { shard, reason: "a shard did not respond in time".to_owned() }
-}
-
-/// Converts an error that may have occurred after the meta shard has applied a change.
-fn unknown_outcome(error: RequestError) -> RequestError {
-    tracing::warn!(%error, "cannot confirm a change to the catalog");
-    RequestError::OutcomeUnknown { shard: ShardId::META }
 }
 
 /// Describes a change for the audit log.
