@@ -333,6 +333,11 @@ async fn a_backup_resumes_with_what_is_in_the_store_after_a_sender_has_restarted
     let node = cluster.nodes[0].clone();
     fill(&node).await;
     let expected = filled_values(&node).await;
+    // Only unchanged files can be reused. A sender that lacks the last row exports a temporary
+    // copy, and the flushes for a cut trigger a compaction unless level 0 starts out empty.
+    cluster.settled(3, 0).await;
+    let compacted = node.compact_table("filled", b"", None).await.expect("compacts");
+    assert!(compacted.missing.is_empty(), "{compacted:?}");
     enable(&cluster, &fast);
     let mut stalled = fast.clone();
     stalled.bandwidth_bytes_per_second = Some(16);
