@@ -310,6 +310,34 @@ fn a_swap_a_flush_and_a_lost_connection_fail_the_import() {
 }
 
 #[test]
+fn a_key_that_only_the_table_has_is_reported_while_other_keys_expire() {
+    let (dir, node) = Node::alone();
+    // The first table is read whole, and the second in ranges.
+    for (database, keys) in [(1, 500), (2, 12_000)] {
+        let redis = Redis::start(dir.path(), &[]);
+        let mut source = Connection::open(&redis.address);
+        let script = "for n = 1, ARGV[1] do redis.call('SET', 'k' .. n, 'v') end \
+            for n = 1, 1000 do redis.call('SET', 'e' .. n, 'v', 'PX', n * 20) end return 1";
+        assert_eq!(source.ask(&["EVAL", script, "0", &keys.to_string()]), ":1");
+        let import =
+            Following::start(dir.path(), &node, &format!("redis:{database}"), &redis.url());
+
+        let mut target = Connection::open(&node.resp);
+        assert_eq!(target.ask(&["SELECT", &database.to_string()]), "+OK");
+        for n in (1..=keys).step_by(50) {
+            assert_eq!(target.ask(&["SET", &format!("k{n}-extra"), "v"]), "+OK");
+        }
+        let said = import.press_enter();
+        let report: Value = serde_json::from_str(&said.out).expect("JSON");
+        let different = report["first_different"].as_array().expect("an array");
+        assert!(said.code == 4 && !different.is_empty(), "{said:?}");
+        for key in different {
+            assert!(key.as_str().expect("a string").ends_with("-extra"), "{said:?}");
+        }
+    }
+}
+
+#[test]
 fn the_report_names_other_databases_and_an_import_that_did_not_follow() {
     let (dir, node) = Node::alone();
     let redis = Redis::start(dir.path(), &[]);

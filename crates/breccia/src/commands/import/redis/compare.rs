@@ -1,6 +1,6 @@
-//! Compares the table with the source: the numbers of keys, and the contents of a sample.
+//! Compares the table with the source: the numbers of keys, and a sample of each side.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::hash::{BuildHasher, RandomState};
 use std::time::Duration;
 
@@ -11,6 +11,7 @@ use breccia_types::Timestamp;
 use breccia_types::limits::KEY_BYTES_MAX;
 use breccia_types::time::{Clock, SystemClock};
 use bytes::Bytes;
+use futures::TryStreamExt;
 use serde_json::value::RawValue;
 
 use super::Source;
@@ -20,9 +21,12 @@ use super::keys::{self, Content, Entry, KEYS_TOGETHER_MAX};
 use super::report::{Comparison, shown};
 use crate::client::Server;
 use crate::collection::Part;
+use crate::exit::{Exit, Failure};
 
-/// The maximum number of random keys whose contents are compared, and of keys that changed late.
+/// The maximum number of keys in the sample of each side, and of keys that changed late.
 const SAMPLE_KEYS_MAX: usize = 10_000;
+/// The sample of a large table consists of ranges of this many adjacent keys.
+const RANGE_KEYS: usize = 100;
 /// The maximum number of differing keys that the report names.
 const SHOWN_MAX: usize = 20;
 /// How far two expiry times may be apart. Each includes the latency of reading a time to live.
@@ -63,7 +67,8 @@ impl<'a> Comparer<'a> {
             recounts = RECOUNTS_MAX;
         }
         let sample_max = SAMPLE_KEYS_MAX / sources.len().max(1);
-        for source in sources {
+        let mut compared = BTreeSet::new();
+        for source in &mut *sources {
             let (count, sample) = count_and_sample(&mut source.connection, sample_max).await?;
             self.outcome.source_keys += count;
             self.compare_keys(&mut source.connection, &sample).await?;
@@ -72,7 +77,13 @@ impl<'a> Comparer<'a> {
             let late = source.changed.drain().filter(|key| sample.binary_search(key).is_err());
             let late: Vec<_> = late.take(sample_max).collect();
             self.compare_keys(&mut source.connection, &late).await?;
+            compared.extend(sample);
+            compared.extend(late);
         }
+        // The counts allow for keys that expire, so they can hide keys that only the table has.
+        let table_sample = self.sample_table(before, &compared).await?;
+        self.compare_extra_keys(sources, table_sample).await?;
+
         let left_out: u64 = self.copier.left_out().iter().map(|reason| reason.keys).sum();
         let expected = self.outcome.source_keys.saturating_sub(left_out);
         // Keys keep expiring on both sides, so the source was counted between two counts of the
@@ -90,6 +101,49 @@ impl<'a> Comparer<'a> {
 
     async fn count_table(&self) -> Result<u64> {
         Ok(self.server.ask(self.server.rows_of(self.table).count()).await?)
+    }
+
+    /// Returns keys of the table that have not been compared yet. A small table is read whole. A
+    /// large one is read in ranges, from its first key and from some of the source's random keys.
+    async fn sample_table(&self, rows: u64, compared: &BTreeSet<Bytes>) -> Result<Vec<Bytes>> {
+        let table = self.server.rows_of(self.table);
+        let mut scans = Vec::new();
+        if rows <= SAMPLE_KEYS_MAX as u64 {
+            scans.push(table.scan().limit(SAMPLE_KEYS_MAX as u64));
+        } else {
+            scans.push(table.scan().limit(RANGE_KEYS as u64));
+            let ranges_left = SAMPLE_KEYS_MAX / RANGE_KEYS - 1;
+            let step = compared.len().div_ceil(ranges_left).max(1);
+            let starts = compared.iter().step_by(step).filter(|key| key.len() <= KEY_BYTES_MAX);
+            scans.extend(starts.map(|key| table.scan().from(key).limit(RANGE_KEYS as u64)));
+        }
+        let mut sample = BTreeSet::new();
+        for scan in scans {
+            let mut stream = scan.rows();
+            while let Some(row) = self.server.ask(stream.try_next()).await? {
+                // The key may share its buffer with the values of a whole page.
+                sample.insert(Bytes::copy_from_slice(&row.key));
+            }
+        }
+        Ok(sample.difference(compared).cloned().collect())
+    }
+
+    /// Compares those of the table's keys that the source lacks. They differ unless they expire.
+    async fn compare_extra_keys(
+        &mut self,
+        sources: &mut [Source],
+        mut table_keys: Vec<Bytes>,
+    ) -> Result<()> {
+        for Source { connection, .. } in sources {
+            let lookup = keys::look_up(connection, &table_keys).await?;
+            self.compare_keys(connection, &lookup.missing).await?;
+            table_keys = lookup.redirected;
+        }
+        if !table_keys.is_empty() {
+            let message = "a slot of the source has moved: wait until its cluster is stable";
+            return Err(Failure::new(Exit::Retry, message).into());
+        }
+        Ok(())
     }
 
     async fn compare_keys(&mut self, connection: &mut Connection, keys: &[Bytes]) -> Result<()> {

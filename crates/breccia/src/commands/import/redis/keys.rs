@@ -55,6 +55,14 @@ pub(super) enum Content {
     LeftOut(String),
 }
 
+/// The keys that a server does not have.
+#[derive(Default)]
+pub(super) struct Lookup {
+    pub(super) missing: Vec<Bytes>,
+    /// The keys that belong to another master of a Redis Cluster.
+    pub(super) redirected: Vec<Bytes>,
+}
+
 impl Described {
     /// The estimated size of the value.
     pub(super) const fn bytes(&self) -> usize {
@@ -125,6 +133,28 @@ pub(super) async fn existing(
         }
     }
     Ok(found)
+}
+
+/// Finds the keys that the server does not have.
+pub(super) async fn look_up(
+    connection: &mut Connection,
+    keys: &[Bytes],
+) -> Result<Lookup, Failure> {
+    let mut lookup = Lookup::default();
+    for keys in keys.chunks(KEYS_TOGETHER_MAX) {
+        keys.iter().for_each(|key| connection.add(&[b"TYPE", key]));
+        for key in keys {
+            match connection.receive().await? {
+                Reply::Text(type_name) if type_name == "none" => lookup.missing.push(key.clone()),
+                Reply::Error(text) if text.starts_with("MOVED") => {
+                    lookup.redirected.push(key.clone());
+                }
+                Reply::Error(text) => return Err(connection.rejected(&text)),
+                _ => {}
+            }
+        }
+    }
+    Ok(lookup)
 }
 
 /// Finds the types and lengths of up to [`KEYS_TOGETHER_MAX`] keys.
