@@ -285,8 +285,8 @@ async fn count_distinct(connection: &mut Connection) -> Result<usize> {
     Ok(seen.len())
 }
 
-/// Returns one page of SCAN. If the source is Breccia, SCAN also lists a hash whose fields have all
-/// expired, for as long as the sweep takes to reach it.
+/// Returns one page of SCAN, without the hashes whose fields have all expired. A server lists those
+/// until it removes them.
 async fn scan_existing(
     connection: &mut Connection,
     cursor: &mut Option<Bytes>,
@@ -322,9 +322,14 @@ mod tests {
     async fn a_hash_that_only_awaits_its_sweep_is_not_counted() {
         let replies = [
             "+PONG\r\n",
-            "*2\r\n$1\r\n0\r\n*2\r\n$7\r\nemptied\r\n$4\r\nlive\r\n", // SCAN
-            "+none\r\n+hash\r\n",                                     // TYPE
-            ":2\r\n",                                                 // DBSIZE
+            // SCAN, and the three types.
+            "*2\r\n+0\r\n*3\r\n+in-breccia\r\n+in-valkey\r\n+live\r\n",
+            "+none\r\n+hash\r\n+hash\r\n",
+            // Two rounds of HSCAN. The first finds no field in either hash.
+            "*2\r\n+5\r\n*0\r\n*2\r\n+5\r\n*0\r\n",
+            "*2\r\n+0\r\n*0\r\n*2\r\n+9\r\n*2\r\n+field\r\n+value\r\n",
+            // DBSIZE.
+            ":3\r\n",
         ];
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("listens");
         let url = format!("redis://{}", listener.local_addr().expect("an address"));

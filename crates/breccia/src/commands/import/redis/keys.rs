@@ -119,17 +119,50 @@ pub(super) fn too_long() -> String {
     format!("with a value or member of more than {} MiB", VALUE_BYTES_MAX >> 20)
 }
 
-/// Leaves out the keys that the server reports as missing.
+/// Leaves out the keys that the server reports as missing, and the hashes without fields.
 pub(super) async fn existing(
     connection: &mut Connection,
     keys: Vec<Bytes>,
 ) -> Result<Vec<Bytes>, Failure> {
     keys.iter().for_each(|key| connection.add(&[b"TYPE", key]));
     let mut found = Vec::with_capacity(keys.len());
+    let mut hashes = Vec::new();
     for key in keys {
         let type_name: String = connection.receive_about_key().await?.parse().unwrap_or_default();
-        if type_name != "none" {
-            found.push(key);
+        match type_name.as_str() {
+            "none" => {}
+            "hash" => hashes.push(key),
+            _ => found.push(key),
+        }
+    }
+    found.extend(with_fields(connection, hashes).await?);
+    Ok(found)
+}
+
+/// Leaves out the hashes whose fields have all expired. Valkey reports their type and length until
+/// it removes them, so each hash is scanned up to its first field.
+async fn with_fields(
+    connection: &mut Connection,
+    hashes: Vec<Bytes>,
+) -> Result<Vec<Bytes>, Failure> {
+    struct Scan {
+        key: Bytes,
+        cursor: Bytes,
+    }
+    let start = |key| Scan { key, cursor: Bytes::from_static(b"0") };
+    let mut scans: Vec<Scan> = hashes.into_iter().map(start).collect();
+    let mut found = Vec::with_capacity(scans.len());
+    while !scans.is_empty() {
+        for Scan { key, cursor } in &scans {
+            connection.add(&[b"HSCAN", key, cursor, b"COUNT", b"10"]);
+        }
+        for Scan { key, .. } in std::mem::take(&mut scans) {
+            let (next, fields) = connection.receive_about_key().await?.into_page();
+            if fields.into_items().next().is_some() {
+                found.push(key);
+            } else if let Some(cursor) = next {
+                scans.push(Scan { key, cursor });
+            }
         }
     }
     Ok(found)
