@@ -14,7 +14,7 @@ use breccia_types::RequestError;
 use futures::FutureExt;
 
 use self::block::Block;
-use crate::errors::{definite, unknown_outcome};
+use crate::errors::{definite, partly_done, unknown_outcome};
 use crate::{Request, Statements, error_of};
 
 /// Why an action has not completed.
@@ -46,6 +46,23 @@ impl Statements {
     /// # Errors
     /// Nothing has changed, unless the SQLSTATE is 40003.
     pub async fn define(
+        &self,
+        syntax: &DdlSyntax,
+        types: &[Option<Type>],
+        request: Request<'_>,
+    ) -> Result<Defined> {
+        let result = self.try_define(syntax, types, request).await;
+        // The statement is not over, so its next attempt must know what this one has committed.
+        if matches!(result, Ok(Defined::Outdated)) {
+            return result;
+        }
+        if request.transaction.is_some_and(|transaction| transaction.take_early_commit()) {
+            return result.map_err(|error| partly_done(&error, "the earlier writes to this table"));
+        }
+        result
+    }
+
+    async fn try_define(
         &self,
         syntax: &DdlSyntax,
         types: &[Option<Type>],

@@ -13,7 +13,7 @@ use breccia_schema::{Change, ColumnId};
 use breccia_types::{Right, Table, TableId};
 
 use super::Failure;
-use crate::errors::{definite, partly_done};
+use crate::errors::definite;
 use crate::transaction::without_columns;
 use crate::{Request, Statements, Transaction};
 
@@ -147,13 +147,12 @@ impl Block<'_> {
         let transaction = self.transaction;
         let changes_schema = matches!(action, Action::Alter(_) | Action::Convert { .. });
         let moves_counter = matches!(action, Action::RestartIdentity { .. });
-        let mut has_committed = false;
         for table in tables {
             if transaction.is_private(table.id) && matches!(action, Action::SetFeed { .. }) {
                 return Err(needs_commit("changing the feed of a new or truncated table"));
             }
             if changes_schema {
-                has_committed |= self.empty_buffer(table).await?;
+                self.empty_buffer(table).await?;
             }
         }
         let result = Box::pin(self.statements.perform(action, self.request)).await;
@@ -164,12 +163,7 @@ impl Block<'_> {
                 self.note_change(table, moves_counter);
             }
         }
-        match result {
-            Err(Failure::Error(error)) if has_committed => {
-                Err(partly_done(&error, "the earlier writes to this table").into())
-            }
-            result => result.map(drop),
-        }
+        result.map(drop)
     }
 
     fn note_change(&self, table: &Table, moves_counter: bool) {
@@ -182,20 +176,19 @@ impl Block<'_> {
         self.warn_lasting(table, "this change to");
     }
 
-    /// Buffered edits are bound to their schema, and a check must see their rows. Returns whether
-    /// other clients now see any.
-    async fn empty_buffer(&self, table: &Table) -> Result<bool> {
+    /// Buffered edits are bound to their schema, and a check must see their rows.
+    async fn empty_buffer(&self, table: &Table) -> Result<()> {
         let transaction = self.transaction;
         if transaction.is_private(table.id) {
             transaction.store(table.id).await?;
-            return Ok(false);
+            return Ok(());
         }
         // A rollback could not bring back the old values, and a retry would change them twice.
         if !transaction.only_fills(table.id, self.request).await? {
             return Err(needs_commit("altering a table after deleting or overwriting its data"));
         }
         if !transaction.has_written(table.id) {
-            return Ok(false);
+            return Ok(());
         }
         if transaction.overlay().is_repeatable() {
             return Err(needs_commit("altering a table after writing it above READ COMMITTED"));
@@ -210,7 +203,8 @@ impl Block<'_> {
                 return Err(error.into());
             }
         }
-        Ok(true)
+        transaction.note_early_commit();
+        Ok(())
     }
 
     fn warn_lasting(&self, table: &Table, what: &str) {

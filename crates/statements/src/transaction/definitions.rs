@@ -37,6 +37,8 @@ pub(super) struct Definitions {
     pub(super) first_schemas: BTreeMap<TableId, Arc<Schema>>,
     /// The error of an early commit of rows whose outcome is unknown.
     doubt: Option<Error>,
+    /// Whether the current statement has committed rows, in any of its attempts.
+    has_committed_early: bool,
     catalog: Option<CachedCatalog>,
 }
 
@@ -177,6 +179,16 @@ impl Transaction {
         self.definitions.lock().doubt = Some(error);
     }
 
+    /// Notes that the current statement has committed buffered rows.
+    pub(crate) fn note_early_commit(&self) {
+        self.definitions.lock().has_committed_early = true;
+    }
+
+    /// Returns whether the statement that is ending has committed buffered rows.
+    pub(crate) fn take_early_commit(&self) -> bool {
+        std::mem::take(&mut self.definitions.lock().has_committed_early)
+    }
+
     /// Notes that other clients already see a change to a table.
     pub(crate) fn note_changed_at_once(&self, table: &str) {
         let stamp = self.tick();
@@ -205,6 +217,7 @@ impl Definitions {
         }
         self.saved.retain(|saved, _| *saved <= mark);
         self.view = view;
+        self.has_committed_early = false;
         let kept = self.changed_at_once.iter().filter(|(_, stamp)| **stamp > mark);
         let warnings = kept.map(|(name, _)| {
             let message = format!("table \"{name}\" keeps the changes that took effect at once");

@@ -207,6 +207,17 @@ async fn an_error_after_a_lasting_change_is_not_reported_as_definite() {
     let client = client().await;
     let lines = "insert into t values (3, 0)\nalter table t add check (n > 0) => error 40003";
     begin(&client, lines).await;
+    // Reusing the name takes two attempts, and only the first commits the row.
+    let lines = "insert into t values (4, 0)
+        alter table t drop n
+        alter table t add n int not null => error 40003";
+    begin(&client, lines).await;
+    script(&client, "select id from t where id = 4 => 4").await;
+    // A statement that commits nothing still has a definite error.
+    let lines = "insert into t values (5, 0)
+        alter table t add k int
+        alter table t add check (id < 0) => error 23514";
+    begin(&client, lines).await;
     let block = begin(&client, "alter table t add m int\ncreate table u (n int)").await;
     script(&client, "create table u (n int)").await;
     script(&block, "commit => error 40003").await;
