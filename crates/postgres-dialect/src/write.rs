@@ -166,6 +166,14 @@ impl Write {
             }
     }
 
+    /// Whether the statement may read one row, leave it unchanged, and write another. Above `read
+    /// committed`, the commit must then check the rows that were read.
+    pub fn may_read_other_rows(&self) -> bool {
+        let may_skip_some = matches!(&self.operation, Operation::Insert(insert)
+            if insert.rows.len() > 1 && !matches!(insert.conflict, Conflict::Fail));
+        may_skip_some || !self.is_by_key()
+    }
+
     /// Whether the result can be copied from the rows that the shards report. Any other result is
     /// computed before the commit, because an error in it must prevent the write.
     pub fn is_reported(&self) -> bool {

@@ -14,6 +14,7 @@ use crate::portal::Cursor;
 use crate::prepared::Statements;
 use crate::settings::Settings;
 use crate::startup::Client;
+use crate::transaction::late_isolation;
 use crate::workers::Waiter;
 
 /// A budget reserves at least this much at a time, so that few rows lock the account.
@@ -61,7 +62,12 @@ impl Session for SessionView {
     fn set_setting(&self, name: &str, value: Option<&str>, is_local: bool) -> Result<()> {
         let mut settings = self.settings.lock();
         let was_read_only = settings.values().is_read_only();
+        let before = settings.clone();
         settings.set(name, value, is_local)?;
+        if settings.values().isolation() != before.values().isolation() {
+            *settings = before;
+            return Err(late_isolation());
+        }
         if was_read_only && !settings.values().is_read_only() {
             settings.set("transaction_read_only", Some("on"), true)?;
             let message = "the read-write mode must be set before any query or savepoint";

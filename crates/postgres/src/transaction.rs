@@ -106,3 +106,9 @@ impl Transaction {
         })
     }
 }
+
+/// The error for a change of the isolation level after it has been fixed.
+pub(crate) fn late_isolation() -> Error {
+    let message = "the isolation level must be set before any query or savepoint";
+    Error::new(SqlState::ACTIVE_SQL_TRANSACTION, message)
+}

@@ -64,7 +64,10 @@ impl Connection<'_> {
                 self.set(assignments, *is_local)?;
                 "SET"
             }
-            Command::Reset(Some(name)) => self.settings.set(name, None, false).map(|()| "RESET")?,
+            Command::Reset(Some(name)) => {
+                self.set(&[Assignment { name: name.clone(), value: None }], false)?;
+                "RESET"
+            }
             Command::Reset(None) => self.settings.reset_all().map(|()| "RESET")?,
             Command::DiscardAll => self.discard_all().map(|()| "DISCARD ALL")?,
             Command::NoOp(tag) => tag,

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use super::Connection;
 use crate::portal::PortalState;
-use crate::transaction::{Block, Checkpoint, Savepoint, Transaction};
+use crate::transaction::{Block, Checkpoint, Savepoint, Transaction, late_isolation};
 
 impl Connection<'_> {
     /// Returns the current transaction, and starts one if there is none.
@@ -46,8 +46,7 @@ impl Connection<'_> {
         if self.transaction().isolation.is_none_or(|fixed| fixed == isolation) {
             return Ok(());
         }
-        let message = "the isolation level must be set before any query or savepoint";
-        Err(Error::new(SqlState::ACTIVE_SQL_TRANSACTION, message))
+        Err(late_isolation())
     }
 
     pub(super) fn check_writable(&self, verb: &str) -> Result<()> {

@@ -168,12 +168,12 @@ impl Connection<'_> {
             self.check_not_in_use(syntax)?;
         }
         let isolation = self.fix_isolation()?;
-        let has_query = verb == "CREATE TABLE AS"
-            || prepared.write.as_ref().is_some_and(|write| !write.analyzed.is_by_key());
+        let reads_other_rows = verb == "CREATE TABLE AS"
+            || prepared.write.as_ref().is_some_and(|write| write.analyzed.may_read_other_rows());
         let is_non_atomic = self.settings.values().write.is_non_atomic;
         let transaction = self.transaction();
         let stands_alone = transaction.is_ending() || (is_non_atomic && !transaction.is_explicit());
-        if !stands_alone || (has_query && isolation.guards_reads()) {
+        if !stands_alone || (reads_other_rows && isolation.guards_reads()) {
             self.open_buffer(isolation);
         }
         Ok(!self.transaction().is_buffered)

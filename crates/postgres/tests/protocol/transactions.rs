@@ -36,6 +36,40 @@ async fn a_buffer_is_opened_only_where_it_is_needed_and_has_the_chosen_level() {
     assert!(server.connect().await.exchange(late).await.ends_with("E(25001) Z(E)"));
 }
 
+#[tokio::test]
+async fn a_serializable_upsert_that_may_skip_a_row_is_buffered() {
+    let skip = "on conflict (id) do update set n = excluded.n where stock.n < excluded.n";
+    for (rows, conflict, isolation) in [
+        ("(1, 5)", skip, None),
+        ("(1, 5), (2, 7)", "", None),
+        ("(1, 5), (1, 6), (2, 7)", skip, Some(Serializable)),
+        ("(1, 5), (2, 7)", "on conflict do nothing", Some(Serializable)),
+    ] {
+        let server = Server::new();
+        let mut client = server.connect().await;
+        client.exchange("Q set default_transaction_isolation = serializable").await;
+        let insert = format!("Q insert into stock (id, n) values {rows} {conflict}");
+        let responses = client.exchange(&insert).await;
+        assert!(responses.starts_with("C(INSERT"), "{insert}: {responses}");
+        assert_eq!(server.node.state().isolation, isolation, "{insert}");
+    }
+}
+
+#[tokio::test]
+async fn no_statement_changes_the_modes_after_a_query() {
+    for change in [
+        "reset transaction_read_only",
+        "reset transaction_isolation",
+        "select set_config('transaction_isolation', 'read committed', true)",
+    ] {
+        let server = Server::new();
+        let mut client = server.connect().await;
+        client.exchange("Q begin isolation level serializable read only; table three").await;
+        let responses = client.exchange(&format!("Q {change}")).await;
+        assert!(responses.ends_with("E(25001) Z(E)"), "{change}: {responses}");
+    }
+}
+
 /// cockroach#74283
 #[tokio::test(start_paused = true)]
 async fn nothing_commits_before_the_sync() {
