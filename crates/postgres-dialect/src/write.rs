@@ -166,11 +166,18 @@ impl Write {
             }
     }
 
-    /// Whether the statement may read one row, leave it unchanged, and write another. Above `read
+    /// Whether the node may read one row, leave it unchanged, and write another. Above `read
     /// committed`, the commit must then check the rows that were read.
-    pub fn may_read_other_rows(&self) -> bool {
-        let may_skip_some = matches!(&self.operation, Operation::Insert(insert)
-            if insert.rows.len() > 1 && !matches!(insert.conflict, Conflict::Fail));
+    pub fn may_read_other_rows(&self, options: WriteOptions) -> bool {
+        let may_skip_some = match &self.operation {
+            Operation::Insert(insert) if insert.rows.len() > 1 => match &insert.conflict {
+                Conflict::Fail => false,
+                Conflict::Skip => options.skips_short_paths,
+                // Some values, such as a repeated key, need the general form.
+                Conflict::Update(upsert) => upsert.change.filter.is_some(),
+            },
+            Operation::Insert(_) | Operation::Modify(_) => false,
+        };
         may_skip_some || !self.is_by_key()
     }
 

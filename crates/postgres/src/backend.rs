@@ -104,6 +104,11 @@ pub trait Database: Send + Sync {
     /// each write commits by itself.
     fn begin(&self, isolation: Isolation, account: &Account);
 
+    /// Returns the error that ends a definition, which depends on what its attempts have committed.
+    fn definition_error(&self, cause: Error) -> Error {
+        cause
+    }
+
     /// Whether the buffer has rows of a table, so that the commit notices any change to the table.
     fn has_written(&self, table: u32) -> bool;
 

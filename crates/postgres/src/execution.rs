@@ -53,7 +53,8 @@ impl Execution<'_> {
             return self.write(prepared, Arc::clone(plan), parameters).await;
         }
         if let Some(Command::Define(syntax)) = &prepared.command {
-            return self.define(syntax, &prepared.parameter_types, parameters).await;
+            let result = self.define(syntax, &prepared.parameter_types, parameters).await;
+            return result.map_err(|error| self.database().definition_error(error));
         }
         let copy = copy.ok_or_else(|| Error::internal("the statement does not write"))?;
         // The client cannot be asked to send its data again.

@@ -14,7 +14,7 @@ use breccia_types::RequestError;
 use futures::FutureExt;
 
 use self::block::Block;
-use crate::errors::{definite, partly_done, unknown_outcome};
+use crate::errors::{definite, unknown_outcome};
 use crate::{Request, Statements, error_of};
 
 /// Why an action has not completed.
@@ -52,14 +52,12 @@ impl Statements {
         request: Request<'_>,
     ) -> Result<Defined> {
         let result = self.try_define(syntax, types, request).await;
-        // The statement is not over, so its next attempt must know what this one has committed.
-        if matches!(result, Ok(Defined::Outdated)) {
-            return result;
+        let Some(transaction) = request.transaction else { return result };
+        // After `Outdated`, the next attempt must know what this one has committed.
+        if matches!(result, Ok(Defined::Done { .. })) {
+            transaction.forget_early_commit();
         }
-        if request.transaction.is_some_and(|transaction| transaction.take_early_commit()) {
-            return result.map_err(|error| partly_done(&error, "the earlier writes to this table"));
-        }
-        result
+        result.map_err(|error| transaction.definition_error(error))
     }
 
     async fn try_define(

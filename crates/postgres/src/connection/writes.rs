@@ -168,11 +168,15 @@ impl Connection<'_> {
             self.check_not_in_use(syntax)?;
         }
         let isolation = self.fix_isolation()?;
+        let options = self.settings.values().write;
         let reads_other_rows = verb == "CREATE TABLE AS"
-            || prepared.write.as_ref().is_some_and(|write| write.analyzed.may_read_other_rows());
-        let is_non_atomic = self.settings.values().write.is_non_atomic;
+            || prepared
+                .write
+                .as_ref()
+                .is_some_and(|write| write.analyzed.may_read_other_rows(options));
         let transaction = self.transaction();
-        let stands_alone = transaction.is_ending() || (is_non_atomic && !transaction.is_explicit());
+        let stands_alone =
+            transaction.is_ending() || (options.is_non_atomic && !transaction.is_explicit());
         if !stands_alone || (reads_other_rows && isolation.guards_reads()) {
             self.open_buffer(isolation);
         }

@@ -39,15 +39,18 @@ async fn a_buffer_is_opened_only_where_it_is_needed_and_has_the_chosen_level() {
 #[tokio::test]
 async fn a_serializable_upsert_that_may_skip_a_row_is_buffered() {
     let skip = "on conflict (id) do update set n = excluded.n where stock.n < excluded.n";
-    for (rows, conflict, isolation) in [
-        ("(1, 5)", skip, None),
-        ("(1, 5), (2, 7)", "", None),
-        ("(1, 5), (1, 6), (2, 7)", skip, Some(Serializable)),
-        ("(1, 5), (2, 7)", "on conflict do nothing", Some(Serializable)),
+    for (rows, conflict, short_writes, isolation) in [
+        ("(1, 5)", skip, "on", None),
+        ("(1, 5), (2, 7)", "", "on", None),
+        ("(1, 5), (2, 7)", "on conflict (id) do update set n = excluded.n", "on", None),
+        ("(1, 5), (1, 6), (2, 7)", skip, "on", Some(Serializable)),
+        ("(1, 5), (2, 7)", "on conflict do nothing", "on", None),
+        ("(1, 5), (2, 7)", "on conflict do nothing", "off", Some(Serializable)),
     ] {
         let server = Server::new();
         let mut client = server.connect().await;
         client.exchange("Q set default_transaction_isolation = serializable").await;
+        client.exchange(&format!("Q set breccia.short_writes = {short_writes}")).await;
         let insert = format!("Q insert into stock (id, n) values {rows} {conflict}");
         let responses = client.exchange(&insert).await;
         assert!(responses.starts_with("C(INSERT"), "{insert}: {responses}");

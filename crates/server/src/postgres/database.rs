@@ -263,6 +263,13 @@ impl Database for NodeDatabase {
         *self.transaction.lock() = Some(self.statements.begin(isolation, account));
     }
 
+    fn definition_error(&self, cause: Error) -> Error {
+        match self.transaction() {
+            Some(transaction) => transaction.definition_error(cause),
+            None => cause,
+        }
+    }
+
     fn has_written(&self, table: u32) -> bool {
         self.transaction().is_some_and(|it| it.has_written(TableId::new(table)))
     }

@@ -13,6 +13,7 @@ use breccia_sql::postgres::user_table;
 use breccia_types::{RequestError, Table, TableId};
 
 use super::Transaction;
+use crate::errors::partly_done;
 use crate::{Request, Statements};
 
 /// The most names that the views of all savepoints may have together.
@@ -184,9 +185,17 @@ impl Transaction {
         self.definitions.lock().has_committed_early = true;
     }
 
-    /// Returns whether the statement that is ending has committed buffered rows.
-    pub(crate) fn take_early_commit(&self) -> bool {
-        std::mem::take(&mut self.definitions.lock().has_committed_early)
+    pub(crate) fn forget_early_commit(&self) {
+        self.definitions.lock().has_committed_early = false;
+    }
+
+    /// Returns the error that ends a definition: 40003 if one of its attempts has committed rows.
+    #[must_use]
+    pub fn definition_error(&self, cause: Error) -> Error {
+        if std::mem::take(&mut self.definitions.lock().has_committed_early) {
+            return partly_done(&cause, "the earlier writes to this table");
+        }
+        cause
     }
 
     /// Notes that other clients already see a change to a table.
