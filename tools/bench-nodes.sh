@@ -61,15 +61,17 @@ stop_nodes() {
   pids=()
 }
 
-# Waits until no node's tables have changed for ten seconds.
+# Waits until no node's tables have changed for 45 seconds. A node needs up to 40 seconds to notice
+# that a shard is idle, and may then compact all of it.
 settle() {
-  local before='' tables
-  for _ in $(seq 360); do
+  local before='' tables changed_at=$SECONDS
+  for _ in $(seq 720); do
     # A compaction may remove a file while it is being listed.
     tables=$(find "$work"/*/db -name '*.sst' -printf '%p %s\n' 2>/dev/null | sort || true)
-    if [ "$tables" = "$before" ]; then sync && return; fi
+    if [ "$tables" != "$before" ]; then changed_at=$SECONDS; fi
+    if [ $((SECONDS - changed_at)) -ge 45 ]; then sync && return; fi
     before=$tables
-    sleep 10
+    sleep 5
   done
   echo "compactions did not settle within an hour" >&2
   exit 1
