@@ -88,7 +88,12 @@ impl Execution<'_> {
         };
         for _ in 0..=REPLANS_MAX {
             if !plan.names.is_current(&self.catalog, self.session.settings.get_mut()) {
-                plan = Box::pin(self.replan(prepared)).await?;
+                let current = Box::pin(self.replan(prepared)).await?;
+                // The connection has decided by the first plan whether to open a buffer.
+                if self.needs_guarded_reads(&current) && !self.needs_guarded_reads(&plan) {
+                    return Err(write::outdated());
+                }
+                plan = current;
             }
             let change = Change::Rows { write: &plan.analyzed, mode };
             let outcome = self.database().write(change, self.request(parameters)).await?;
@@ -98,6 +103,13 @@ impl Execution<'_> {
             self.refresh().await?;
         }
         Err(write::outdated())
+    }
+
+    /// Whether a plan keeps the isolation level only with a buffer, which guards what it reads.
+    fn needs_guarded_reads(&self, plan: &WritePlan) -> bool {
+        let settings = self.session.settings.lock();
+        let values = settings.values();
+        values.isolation().guards_reads() && plan.analyzed.may_read_other_rows(values.write)
     }
 
     async fn replan(&self, prepared: &Prepared) -> Result<Arc<WritePlan>> {

@@ -148,6 +148,12 @@ impl Connection<'_> {
         if is_local && self.transaction().block == Block::Single {
             self.warn(&outside_block("SET LOCAL and SET TRANSACTION"))?;
         }
+        // `rollback and chain` would otherwise inherit a mode that was rejected.
+        let before = self.settings.clone();
+        self.assign(assignments, is_local).inspect_err(|_| self.settings = before)
+    }
+
+    fn assign(&mut self, assignments: &[Assignment], is_local: bool) -> Result<()> {
         let must_stay_read_only =
             self.settings.values().is_read_only() && self.transaction().isolation.is_some();
         for Assignment { name, value } in assignments {

@@ -14,7 +14,7 @@ use breccia_postgres_dialect::write::{Isolation, Outcome, Written};
 use breccia_postgres_dialect::{Catalog, TableColumn, Translation, UserTable};
 use breccia_postgres_values::{Error, Modifier, Result, SqlState, Type, Value, text};
 use breccia_resources::memory::Account;
-use breccia_schema::{Column, ColumnId, Key, Schema};
+use breccia_schema::{Column, ColumnId, Key, Schema, Unique};
 use futures::future::{BoxFuture, ready};
 use futures::stream::{self, StreamExt};
 use parking_lot::{Mutex, MutexGuard};
@@ -59,22 +59,35 @@ pub(crate) struct MockStream {
 
 /// Returns the tables, whose column `n` has this type.
 pub(crate) fn catalog(ty: Type) -> Arc<Catalog> {
+    catalog_with(ty, Vec::new())
+}
+
+/// Returns the tables after `alter table stock add unique (n)`.
+pub(crate) fn catalog_with_unique() -> Arc<Catalog> {
+    let columns = vec![ColumnId(2)];
+    let unique = Unique { id: 1, name: "stock_n_key".into(), columns, is_constraint: true };
+    catalog_with(Type::INT8, vec![unique])
+}
+
+fn catalog_with(ty: Type, uniques: Vec<Unique>) -> Arc<Catalog> {
     let table = |(name, id): (&str, u32)| {
         let key = TableColumn { is_nullable: false, ..TableColumn::new("_key", Type::TEXT) };
         let columns = vec![key, TableColumn::new("n", ty)];
         Arc::new(UserTable { id, name: name.to_owned(), columns, ..UserTable::default() })
     };
-    Arc::new(Catalog::new(TABLES.into_iter().zip(1..).map(table).chain([stock(ty)]).collect()))
+    let tables = TABLES.into_iter().zip(1..).map(table).chain([stock(ty, uniques)]);
+    Arc::new(Catalog::new(tables.collect()))
 }
 
-fn stock(ty: Type) -> Arc<UserTable> {
+fn stock(ty: Type, uniques: Vec<Unique>) -> Arc<UserTable> {
     let mut columns = vec![TableColumn::new("id", Type::INT4), TableColumn::new("n", ty)];
     let typed = columns
         .iter()
         .zip(1..)
         .map(|(it, id)| Column::new(ColumnId(id), &it.name, it.ty, Modifier::NONE));
     let key = Key::Columns { name: "stock_pkey".into(), columns: vec![ColumnId(1)] };
-    let schema = Some(Arc::new(Schema::new(typed.collect(), Vec::new(), key).unwrap()));
+    let schema = Schema::new(typed.collect(), Vec::new(), key).unwrap();
+    let schema = Some(Arc::new(Schema { uniques, ..schema }));
     let hidden = |name| TableColumn { is_hidden: true, ..TableColumn::new(name, Type::TEXT) };
     columns.extend(["_key", "_value"].map(hidden));
     Arc::new(UserTable { id: 100, name: "stock".into(), columns, schema, ..UserTable::default() })

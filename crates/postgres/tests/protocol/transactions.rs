@@ -5,6 +5,7 @@ use breccia_postgres_values::SqlState;
 use futures::future::{FutureExt, pending, ready};
 
 use crate::client::Server;
+use crate::node::catalog_with_unique;
 
 const DELETE: &str = "delete from stock where id = 1";
 
@@ -59,8 +60,29 @@ async fn a_serializable_upsert_that_may_skip_a_row_is_buffered() {
 }
 
 #[tokio::test]
+async fn a_serializable_write_is_rejected_if_a_new_constraint_requires_a_buffer() {
+    const RUN: &str = "B - a | E - | S";
+    const DONE: &str = "2 C(INSERT 0 3) Z(I)";
+    for (level, first, isolation) in
+        [("read committed", DONE, None), ("serializable", "2 E(40001) Z(I)", Some(Serializable))]
+    {
+        let server = Server::new();
+        let mut client = server.connect().await;
+        client.exchange(&format!("Q set default_transaction_isolation = '{level}'")).await;
+        let insert = "insert into stock (id, n) values (1, 5), (2, 7) on conflict do nothing";
+        client.exchange(&format!("P a {insert} | S")).await;
+        server.node.state().newer_catalog = Some(catalog_with_unique());
+        assert_eq!(client.exchange(RUN).await, first, "{level}");
+        assert_eq!(client.exchange(RUN).await, DONE, "{level}");
+        assert_eq!(server.node.state().isolation, isolation, "{level}");
+    }
+}
+
+#[tokio::test]
 async fn no_statement_changes_the_modes_after_a_query() {
     for change in [
+        "set transaction read write",
+        "set transaction isolation level read committed",
         "reset transaction_read_only",
         "reset transaction_isolation",
         "select set_config('transaction_isolation', 'read committed', true)",
@@ -70,6 +92,11 @@ async fn no_statement_changes_the_modes_after_a_query() {
         client.exchange("Q begin isolation level serializable read only; table three").await;
         let responses = client.exchange(&format!("Q {change}")).await;
         assert!(responses.ends_with("E(25001) Z(E)"), "{change}: {responses}");
+        client.exchange("Q rollback and chain").await;
+        let level = client.exchange("Q show transaction_isolation").await;
+        assert!(level.contains("D(serializable)"), "{change}: {level}");
+        let mode = client.exchange("Q show transaction_read_only").await;
+        assert!(mode.contains("D(on)"), "{change}: {mode}");
     }
 }
 
