@@ -27,6 +27,8 @@ pub(crate) struct Execution<'a> {
     pub(crate) session: SessionView,
     pub(crate) workers: &'a Workers,
     pub(crate) account: Account,
+    /// Whether a buffer is known to be open, which guards whatever a new plan reads.
+    pub(crate) is_buffered: bool,
     pub(crate) cancel: &'a CancellationToken,
     pub(crate) notify: &'a (dyn Fn(Error) + Sync),
 }
@@ -90,7 +92,9 @@ impl Execution<'_> {
             if !plan.names.is_current(&self.catalog, self.session.settings.get_mut()) {
                 let current = Box::pin(self.replan(prepared)).await?;
                 // The connection has decided by the first plan whether to open a buffer.
-                if self.needs_guarded_reads(&current) && !self.needs_guarded_reads(&plan) {
+                let starts_reading =
+                    self.needs_guarded_reads(&current) && !self.needs_guarded_reads(&plan);
+                if starts_reading && !self.is_buffered {
                     return Err(write::outdated());
                 }
                 plan = current;

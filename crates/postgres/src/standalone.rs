@@ -109,6 +109,7 @@ impl Standalone {
                 session: session(database, &account, is_non_atomic)?,
                 workers: &self.workers,
                 account,
+                is_buffered: false,
                 cancel: &cancel,
                 notify: &notify,
             };

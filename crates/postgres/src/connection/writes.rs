@@ -108,6 +108,7 @@ impl Connection<'_> {
             session: self.session(),
             workers: &shared.workers,
             account: self.socket.account().clone(),
+            is_buffered: self.transaction().is_buffered,
             cancel: &cancel,
             notify: &notify,
         };

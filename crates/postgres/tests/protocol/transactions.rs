@@ -79,6 +79,19 @@ async fn a_serializable_write_is_rejected_if_a_new_constraint_requires_a_buffer(
 }
 
 #[tokio::test]
+async fn a_new_constraint_does_not_abort_a_serializable_write_that_is_already_buffered() {
+    let server = Server::new();
+    let mut client = server.connect().await;
+    let insert = "insert into stock (id, n) values (1, 5), (2, 7) on conflict do nothing";
+    client.exchange(&format!("P a {insert} | S")).await;
+    client.exchange("Q begin isolation level serializable").await;
+    server.node.state().newer_catalog = Some(catalog_with_unique());
+    assert_eq!(client.exchange("B - a | E - | S").await, "2 C(INSERT 0 3) Z(T)");
+    assert!(server.node.state().newer_catalog.is_none(), "the write was planned again");
+    assert_eq!(server.node.state().isolation, Some(Serializable));
+}
+
+#[tokio::test]
 async fn no_statement_changes_the_modes_after_a_query() {
     for change in [
         "set transaction read write",
