@@ -68,10 +68,8 @@ pub(super) async fn hog(cluster: &Cluster, node: usize, hold: Duration) -> Resul
 
 /// Retries a scan for as long as the node is busy.
 async fn scan_until_admitted(address: SocketAddr) -> Result<()> {
-    // The scan can wait for memory once for each shard, which may exceed the default deadline.
-    let path = format!("{SCAN_PATH}&timeout_ms={}", SCAN_WITHIN.as_millis());
     loop {
-        let response = HttpConnection::get(address, &path, SCAN_WITHIN).await?;
+        let response = HttpConnection::get(address, SCAN_PATH, SCAN_WITHIN).await?;
         let body = String::from_utf8_lossy(&response.body);
         if response.status == 200 {
             return Ok(());

@@ -7,9 +7,10 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use thiserror::Error;
 use tokio::sync::Notify;
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 
 use super::pool::{AccountId, MemoryPool, QueuePosition, Verdict};
+use super::wait_clock::WaitClock;
 use super::{PROGRESS_BYTES, STALLED_AFTER, WAIT_MAX};
 
 /// An account takes memory from the pool in multiples of this, so that most changes of a small
@@ -50,14 +51,15 @@ struct Usage {
     /// The bytes with which the pool counts the account as stalled.
     stalled_bytes: usize,
     pace: Pace,
+    memory_waits: WaitClock,
+    /// Whether [`WAIT_MAX`] applies to all waits for memory together.
+    limits_total_wait: bool,
 }
 
 /// The time that the node has waited for the client since the client last made progress.
 #[derive(Debug, Default)]
 struct Pace {
-    waits: usize,
-    waiting_since: Option<Instant>,
-    waited: Duration,
+    client_waits: WaitClock,
     transferred: usize,
 }
 
@@ -72,6 +74,16 @@ pub struct Reservation {
 /// Marks an account as waiting for its client to send or to read, until this is dropped.
 #[derive(Debug)]
 pub struct ClientWait(Account);
+
+/// Limits the total time that an account waits for memory, until this is dropped.
+#[derive(Debug)]
+pub struct TotalWaitLimit(Account);
+
+/// Marks an account as waiting for memory, until this is dropped.
+struct MemoryWait<'a> {
+    account: &'a Account,
+    limit: Duration,
+}
 
 /// An entry in the pool's queue, removed when its wait ends in any way.
 struct Queued<'a> {
@@ -113,10 +125,16 @@ impl Account {
     /// Starts a wait for the client.
     #[must_use]
     pub fn wait_for_client(&self) -> ClientWait {
-        let pace = &mut self.0.usage.lock().pace;
-        pace.waits += 1;
-        pace.waiting_since.get_or_insert_with(Instant::now);
+        self.0.usage.lock().pace.client_waits.start_wait();
         ClientWait(self.clone())
+    }
+
+    /// Applies [`WAIT_MAX`] to all of the account's waits for memory together. This suits a short
+    /// request, but not a stream or a connection, which may wait any number of times.
+    #[must_use]
+    pub fn limit_total_wait(&self) -> TotalWaitLimit {
+        self.0.usage.lock().limits_total_wait = true;
+        TotalWaitLimit(self.clone())
     }
 
     /// Records that the client has sent or read this many bytes.
@@ -133,9 +151,8 @@ impl Account {
     #[must_use]
     pub fn must_yield(&self) -> bool {
         let mut usage = self.0.usage.lock();
-        let Pace { waiting_since, waited, .. } = usage.pace;
-        let is_stalled =
-            waiting_since.is_some_and(|since| waited + since.elapsed() >= STALLED_AFTER);
+        let client_waits = &usage.pace.client_waits;
+        let is_stalled = client_waits.is_running() && client_waits.elapsed() >= STALLED_AFTER;
         self.clear_stalled(&mut usage);
         if !is_stalled || usage.granted == 0 {
             return false;
@@ -150,10 +167,20 @@ impl Account {
         }
     }
 
+    fn wait_for_memory(&self) -> MemoryWait<'_> {
+        let mut usage = self.0.usage.lock();
+        let limit = if usage.limits_total_wait {
+            WAIT_MAX.saturating_sub(usage.memory_waits.elapsed())
+        } else {
+            WAIT_MAX
+        };
+        usage.memory_waits.start_wait();
+        MemoryWait { account: self, limit }
+    }
+
     fn reset_pace(&self, usage: &mut Usage) {
-        let Pace { waits, waiting_since, .. } = usage.pace;
-        let waiting_since = waiting_since.map(|_| Instant::now());
-        usage.pace = Pace { waits, waiting_since, ..Pace::default() };
+        usage.pace.client_waits.reset();
+        usage.pace.transferred = 0;
         self.clear_stalled(usage);
     }
 
@@ -232,8 +259,9 @@ impl Reservation {
         if self.try_grow(bytes) {
             return Ok(());
         }
+        let wait = self.account.wait_for_memory();
         // Boxed, because every request's future would otherwise carry the timer.
-        Box::pin(timeout(WAIT_MAX, self.wait_for(bytes))).await.map_err(|_| MemoryExhausted)
+        Box::pin(timeout(wait.limit, self.wait_for(bytes))).await.map_err(|_| MemoryExhausted)
     }
 
     /// Changes the reservation to `bytes` if that is possible without waiting.
@@ -302,13 +330,19 @@ impl Drop for Reservation {
 
 impl Drop for ClientWait {
     fn drop(&mut self) {
-        let pace = &mut self.0.0.usage.lock().pace;
-        pace.waits -= 1;
-        if pace.waits == 0
-            && let Some(since) = pace.waiting_since.take()
-        {
-            pace.waited += since.elapsed();
-        }
+        self.0.0.usage.lock().pace.client_waits.end_wait();
+    }
+}
+
+impl Drop for TotalWaitLimit {
+    fn drop(&mut self) {
+        self.0.0.usage.lock().limits_total_wait = false;
+    }
+}
+
+impl Drop for MemoryWait<'_> {
+    fn drop(&mut self) {
+        self.account.0.usage.lock().memory_waits.end_wait();
     }
 }
 

@@ -16,10 +16,11 @@ mod pool;
 mod reads;
 #[cfg(test)]
 mod tests;
+mod wait_clock;
 
 use std::time::Duration;
 
-pub use account::{Account, ClientWait, MemoryExhausted, Reservation, WeakAccount};
+pub use account::{Account, ClientWait, MemoryExhausted, Reservation, TotalWaitLimit, WeakAccount};
 pub use pool::{MemoryPool, PoolUsage};
 pub use reads::{charge_reads_to, read_within, read_within_current, retain_reads, try_charge_read};
 
@@ -32,7 +33,8 @@ pub const POOL_BYTES_MIN: usize = 64 << 20;
 pub const REQUEST_COPIES: usize = 4;
 /// Bytes to reserve for each byte of a result: the rows, and their encoded form.
 pub const RESULT_COPIES: usize = 2;
-/// How long a request waits for memory before it is rejected.
+/// How long a request waits for memory before it is rejected. The limit applies to each wait, except
+/// under [`Account::limit_total_wait`].
 pub const WAIT_MAX: Duration = Duration::from_secs(20);
 /// A client is stalled once the node has waited this long for it to transfer [`PROGRESS_BYTES`].
 pub const STALLED_AFTER: Duration = Duration::from_secs(1);

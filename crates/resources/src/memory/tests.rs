@@ -1,10 +1,10 @@
 use std::pin::pin;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use futures::future::join_all;
+use futures::future::{join, join_all};
 use futures::poll;
 use tokio::task::yield_now;
-use tokio::time::advance;
+use tokio::time::{Instant, advance, timeout};
 
 use super::*;
 
@@ -56,6 +56,28 @@ async fn the_account_that_has_waited_longest_exceeds_the_pool_next() {
     assert_eq!(waiting.await, Ok(()));
     assert_eq!(holding(&pool, 0).grow(50 * MIB).await, Err(MemoryExhausted));
     assert_eq!(pool.usage().waiting, 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_total_limit_counts_concurrent_waits_once_and_ends_with_its_guard() {
+    let pool = MemoryPool::new(CAPACITY);
+    let _oversize = holding(&pool, 100 * MIB);
+    let waiter = holding(&pool, 0);
+    let time_until_rejected = async || {
+        let start = Instant::now();
+        assert_eq!(waiter.grow(50 * MIB).await, Err(MemoryExhausted));
+        start.elapsed()
+    };
+
+    let limit = waiter.account().limit_total_wait();
+    let concurrent = join(waiter.grow(50 * MIB), waiter.grow(50 * MIB));
+    assert!(timeout(WAIT_MAX / 4, concurrent).await.is_err());
+    advance(WAIT_MAX).await;
+    assert_eq!(time_until_rejected().await, WAIT_MAX * 3 / 4);
+    assert_eq!(waiter.grow(MIB).await, Ok(()), "available memory is still granted");
+
+    drop(limit);
+    assert_eq!(time_until_rejected().await, WAIT_MAX);
 }
 
 #[tokio::test(start_paused = true)]

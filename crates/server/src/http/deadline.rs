@@ -12,6 +12,7 @@ use breccia_types::RequestError;
 use breccia_types::limits::REQUEST_DEADLINE_DEFAULT;
 use tokio::time::{Instant, timeout_at};
 
+use super::admission::RequestMemory;
 use super::grpc;
 use super::rest::Problem;
 
@@ -102,6 +103,11 @@ pub(crate) async fn enforce<F: Future<Output = Response>>(
     let default = (!route.map(MatchedPath::as_str).is_some_and(is_open_ended))
         .then_some(REQUEST_DEADLINE_DEFAULT);
     request.extensions_mut().insert(asked);
+    // Several waits for memory could outlast the default deadline, whose error names no cause.
+    let has_default_deadline =
+        default.is_some() && asked.context.deadline().is_none() && asked.page_timeout.is_none();
+    let memory = request.extensions().get::<RequestMemory>().filter(|_| has_default_deadline);
+    let _wait_limit = memory.map(|memory| memory.account().limit_total_wait());
     match asked.or_after(asked.page_timeout.or(default)).limit(next(request)).await {
         Ok(response) => response,
         Err(error) => refuse(error),
@@ -182,7 +188,12 @@ fn parse_grpc_timeout(text: &str) -> Option<Duration> {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
+    use axum::Extension;
+    use axum::http::StatusCode;
     use axum::middleware::{Next, from_fn};
+    use breccia_resources::memory::{Account, MemoryPool};
 
     use super::*;
 
@@ -203,6 +214,38 @@ mod tests {
             [("/t/import", 200), (QUERY_ROUTE, 200), ("/rows/import", 504), ("/rows/a", 504)]
         {
             let request = Request::get(path).body(axum::body::Body::empty()).expect("a request");
+            let Ok(response) = tonic::codegen::Service::call(&mut routes, request).await;
+            assert_eq!(response.status(), status, "{path}");
+        }
+    }
+
+    /// Waits for memory three times. Another request holds it for 12 seconds each time.
+    async fn wait_for_memory_repeatedly(Extension(memory): Extension<RequestMemory>) -> StatusCode {
+        const BYTES: usize = 8 << 20;
+        for _ in 0..3 {
+            let other = Account::new(memory.account().pool(), 0).reservation();
+            assert!(other.try_grow(BYTES));
+            tokio::spawn(async move {
+                tokio::time::sleep(Duration::from_secs(12)).await;
+                drop(other);
+            });
+            if memory.account().reservation().grow(BYTES).await.is_err() {
+                return StatusCode::SERVICE_UNAVAILABLE;
+            }
+        }
+        StatusCode::OK
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn repeated_waits_for_memory_are_rejected_before_the_default_deadline() {
+        let handler = axum::routing::get(wait_for_memory_repeatedly);
+        let routes = axum::Router::new().route("/", handler.clone()).route("/t/import", handler);
+        let mut routes = routes.layer(from_fn(enforcing));
+        for (path, status) in [("/", 503), ("/?timeout_ms=60000", 200), ("/t/import", 200)] {
+            let account = Account::new(&MemoryPool::new(1 << 20), 0);
+            let memory = RequestMemory::new(&account, Arc::default());
+            let request = Request::get(path).extension(memory);
+            let request = request.body(axum::body::Body::empty()).expect("a request");
             let Ok(response) = tonic::codegen::Service::call(&mut routes, request).await;
             assert_eq!(response.status(), status, "{path}");
         }
