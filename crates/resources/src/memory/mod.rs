@@ -33,8 +33,8 @@ pub const POOL_BYTES_MIN: usize = 64 << 20;
 pub const REQUEST_COPIES: usize = 4;
 /// Bytes to reserve for each byte of a result: the rows, and their encoded form.
 pub const RESULT_COPIES: usize = 2;
-/// How long a request waits for memory before it is rejected. The limit applies to each wait, except
-/// under [`Account::limit_total_wait`].
+/// How long a request waits for memory before it is rejected. The limit applies to each wait,
+/// except under [`Account::limit_total_wait`].
 pub const WAIT_MAX: Duration = Duration::from_secs(20);
 /// A client is stalled once the node has waited this long for it to transfer [`PROGRESS_BYTES`].
 pub const STALLED_AFTER: Duration = Duration::from_secs(1);
