@@ -196,7 +196,11 @@ impl RocksShard {
                 cursor.next();
             }
             cursor.status()?;
-            let whole = stratum.disk_bytes.max(1);
+            // The size on disk includes deleted rows. If every live row was read, their sum caps it.
+            let is_complete = cursor.item().is_none();
+            let whole =
+                if is_complete { stratum.disk_bytes.min(total) } else { stratum.disk_bytes };
+            let whole = whole.max(1);
             sample.extend(rows.into_iter().map(|(raw, bytes)| (raw, scale(bytes, total, whole))));
         }
         Ok(sample)

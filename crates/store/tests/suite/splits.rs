@@ -5,10 +5,12 @@ use std::time::{Duration, Instant};
 
 use breccia_ring::slot_of;
 use breccia_store::{
-    Bounds, Durability, Lookup, ShardBatch, SlotFilter, SlotRules, Transaction, key,
+    Bounds, Durability, Lookup, ShardBatch, SlotFilter, SlotRules, Transaction, key, row,
 };
 use breccia_types::{Partition, ShardId, Table, TableId, TableOptions, Timestamp};
 use bytes::Bytes;
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
 
 use crate::bed::{Bed, OTHER, SHARD, beds, contents, range, raw, stored};
 
@@ -242,4 +244,33 @@ fn prepared_children_of_500_files_beside_120_shards_with_full_buffers_are_derive
     let prepared = time_children([OTHER, THIRD]);
     eprintln!("two children of {files} files: {unprepared:.0?}, and {prepared:.0?} if prepared");
     assert!(prepared < Duration::from_millis(200), "{prepared:?}");
+}
+
+#[test]
+fn a_sample_does_not_attribute_deleted_rows_to_a_live_neighbor() {
+    const LIVE_KEYS: [&str; 4] = ["a", "b", "y", "z"];
+    let bed = Bed::rocks();
+    let shard = bed.shard(SHARD);
+    let deleted_keys = || (0..20).map(|number| raw(&format!("m{number}")));
+    let mut random = StdRng::seed_from_u64(1);
+    let incompressible: Vec<u8> = (0..100_000).map(|_| random.random()).collect();
+    for name in LIVE_KEYS {
+        bed.put(Durability::Volatile, name, "small");
+    }
+    bed.write(SHARD, Durability::Volatile, |batch| {
+        deleted_keys().for_each(|key| batch.put(key, row::encode(&incompressible, None)));
+    });
+    shard.flush().expect("flushes");
+    // Without the snapshot, a compaction could remove the deleted rows before the sample.
+    let _snapshot = shard.snapshot();
+    bed.write(SHARD, Durability::Volatile, |batch| {
+        deleted_keys().for_each(|key| batch.delete(key));
+    });
+    shard.flush().expect("flushes");
+    assert!(shard.disk_bytes(&Bounds::all()).expect("a size") > 1 << 20);
+
+    let sample = shard.sample_keys().expect("samples");
+    let keys: Vec<_> = sample.iter().map(|(key, _)| key.clone()).collect();
+    assert_eq!(keys, LIVE_KEYS.map(raw));
+    assert!(sample.iter().all(|(_, bytes)| *bytes < 100), "{sample:?}");
 }
