@@ -196,7 +196,7 @@ impl RocksShard {
                 cursor.next();
             }
             cursor.status()?;
-            // The size on disk includes deleted rows. If every live row was read, their sum caps it.
+            // The size on disk includes deleted rows, so cap it if all live rows were read.
             let is_complete = cursor.item().is_none();
             let whole =
                 if is_complete { stratum.disk_bytes.min(total) } else { stratum.disk_bytes };
