@@ -12,7 +12,7 @@ use super::drill::Drill;
 use super::fault::Fault;
 use super::hog::hog;
 use super::plan::{Incident, Step, Victim};
-use super::rows::{BALLAST_WITHIN, ROWS_WITHIN, Rows, blames_ballast, exhaust};
+use super::rows::{BALLAST_WITHIN, ROWS_WITHIN, Rows, exhaust};
 use crate::cluster::{Cluster, Fill};
 use crate::workload::{Gap, Workload};
 
@@ -217,8 +217,7 @@ impl Injection<'_> {
             && let Err(error) = split
         {
             // A split that the previous fault has requested may come first.
-            let message = format!("{error:#}");
-            ensure!(message.contains("split already") || blames_ballast(&message), error);
+            ensure!(format!("{error:#}").contains("split already"), error);
         }
         self.until_well().await?;
         self.cluster.request_shards(node, shards.len() + 2, self.patience.writable).await

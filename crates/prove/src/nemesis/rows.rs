@@ -12,7 +12,6 @@ use tokio::time::sleep;
 
 use crate::clients::{HttpConnection, Targets};
 use crate::cluster::Cluster;
-use crate::workload::slot_of;
 
 /// Rows that use up what full disks have left: so many that each shard has some, their bytes, how
 /// long one may take, and how often they are written at most.
@@ -150,12 +149,6 @@ pub async fn check_room(cluster: &Cluster) -> Result<()> {
         }
         sleep(Duration::from_secs(1)).await;
     }
-}
-
-/// Whether a split was declined because of a row of [`exhaust`], which can outweigh a small shard.
-pub(super) fn blames_ballast(message: &str) -> bool {
-    let mut slots = (0..BALLAST_ROWS).map(|row| slot_of(&format!("ballast-{row}")));
-    slots.any(|slot| message.contains(&format!("slot {slot} has about")))
 }
 
 /// Writes until no shard takes a write any more: nodes whose disks are full have room yet in files
