@@ -10,12 +10,14 @@ use breccia_types::limits::MEMORY_BYTES_MIN;
 use clap::Args;
 use futures::future::{join_all, select_all, try_join_all};
 use tempfile::NamedTempFile;
+use tokio::net::TcpSocket;
 
 use crate::client::Server;
 use crate::commands::import::{self, existing};
 use crate::exit::{Exit, Failure};
 use crate::program::Program;
 use crate::serve::config::{Config, HTTP_ADDRESS_DEFAULT, NO_KEY, Settings, cluster_of};
+use crate::serve::listeners::reserve;
 use crate::serve::logging;
 use crate::serve::restore::{self, RestoreArgs};
 use crate::serve::{Running, Signals, cannot_listen, exit_at_once, layered, runtime};
@@ -71,7 +73,7 @@ pub(crate) fn run(args: DevArgs, program: &Program) -> Result<Exit> {
         backup_key: Some(NO_KEY.to_owned()),
         ..Settings::default()
     };
-    let config = layered(args.settings, args.config)?.or(defaults).complete()?;
+    let mut config = layered(args.settings, args.config)?.or(defaults).complete()?;
     if config.requires_users {
         let message = "other machines could reach this development cluster: use loopback \
                        addresses, or pass --allow-remote";
@@ -82,6 +84,7 @@ pub(crate) fn run(args: DevArgs, program: &Program) -> Result<Exit> {
         tracing::warn!("backups are not encrypted; to encrypt them, use --backup-key");
     }
     let runtime = runtime(&config)?;
+    let _reserved = if args.nodes > 1 { choose_port(&mut config.peer)? } else { None };
     let configs = configs_of(config, args.nodes)?;
     let own = args.sample.as_ref().filter(|name| program.samples().has(name));
     let has_flights = args.sample.is_some() && own.is_none();
@@ -114,19 +117,26 @@ pub(crate) fn run(args: DevArgs, program: &Program) -> Result<Exit> {
     ended
 }
 
+/// Replaces port 0 in the first node's peer address, because the other nodes must know the port
+/// before the first node listens on it. The port stays reserved while the returned socket exists.
+fn choose_port(peer: &mut SocketAddr) -> Result<Option<TcpSocket>> {
+    if peer.port() != 0 {
+        return Ok(None);
+    }
+    let reserved = reserve("--peer", *peer)?;
+    *peer = reserved.local_addr()?;
+    Ok(Some(reserved))
+}
+
 /// The configuration of each node.
 ///
 /// # Errors
-/// If a port is out of range, or there is no free one.
+/// If a port is out of range.
 fn configs_of(first: Config, nodes: u16) -> Result<Vec<Config>> {
     if nodes == 1 {
         return Ok(vec![first]);
     }
     let mut first = first;
-    if first.peer.port() == 0 {
-        // The other nodes must know this port before the first node listens on it.
-        first.peer = TcpListener::bind(first.peer)?.local_addr()?;
-    }
     first.memory_bytes = (first.memory_bytes / usize::from(nodes)).max(MEMORY_BYTES_MIN);
     first.threads = (first.threads / usize::from(nodes)).max(1);
     let after = |address: SocketAddr, step: u16, node: u16| -> Result<SocketAddr> {
@@ -358,4 +368,20 @@ fn suggest(running: &Running, nodes: u16, has_flights: bool, program: &Program) 
     }
     out.flush()?;
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::ErrorKind;
+
+    use super::*;
+
+    #[test]
+    fn a_chosen_peer_port_stays_reserved_for_the_first_node() {
+        let mut peer = SocketAddr::from(([127, 0, 0, 1], 0));
+        let _reserved = choose_port(&mut peer).expect("a free port");
+        let other = TcpSocket::new_v4().expect("a socket");
+        assert_eq!(other.bind(peer).map_err(|error| error.kind()), Err(ErrorKind::AddrInUse));
+        TcpListener::bind(peer).expect("a node can listen on it");
+    }
 }

@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 
 use anyhow::Result;
 use breccia_server::Certificate;
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpSocket};
 
 use crate::exit::Failure;
 use crate::serve::config::Config;
@@ -45,6 +45,18 @@ impl Listeners {
             tls: tls.transpose().map_err(unusable)?,
         })
     }
+}
+
+/// Binds a socket without listening on it. Connections to the address are refused, and the kernel
+/// gives its port to nobody who asks for a free one. A listener can still bind it by number.
+pub(super) fn reserve(flag: &str, address: SocketAddr) -> Result<TcpSocket, Failure> {
+    let bind = || -> io::Result<TcpSocket> {
+        let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+        socket.set_reuseaddr(true)?;
+        socket.bind(address)?;
+        Ok(socket)
+    };
+    bind().map_err(|error| cannot_listen(flag, address, &error))
 }
 
 pub(crate) fn cannot_listen(flag: &str, address: impl Display, error: &io::Error) -> Failure {

@@ -3,7 +3,6 @@
 //! A node can wait for its cluster indefinitely. A client with several hosts tries the next one if
 //! its connection is refused, but by default it waits without a timeout once it is connected.
 
-use std::io;
 use std::net::SocketAddr;
 
 use anyhow::Result;
@@ -14,7 +13,7 @@ use tokio::net::TcpSocket;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-use crate::serve::listeners::cannot_listen;
+use crate::serve::listeners::{cannot_listen, reserve};
 
 const FLAG: &str = "--postgres";
 /// The number of connections that may wait to be accepted.
@@ -25,13 +24,7 @@ pub(super) struct PostgresPort(TcpSocket);
 
 impl PostgresPort {
     pub(super) fn bind(address: SocketAddr) -> Result<Self> {
-        let bind = || -> io::Result<TcpSocket> {
-            let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
-            socket.set_reuseaddr(true)?;
-            socket.bind(address)?;
-            Ok(socket)
-        };
-        Ok(Self(bind().map_err(|error| cannot_listen(FLAG, address, &error))?))
+        Ok(Self(reserve(FLAG, address)?))
     }
 
     /// Starts the front end, and returns its address.

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
 use breccia_node::{Heard, JoinError, Node, NodeConfig, OpenError, Peering};
-use breccia_testkit::cluster::{self, Cluster, open_again, settled, shut_down};
+use breccia_testkit::cluster::{self, Cluster, free_address, open_again, settled, shut_down};
 use breccia_testkit::waiting::wait_until;
 use breccia_types::{AccessMode, AuthorityId, Grant, Right, Table};
 
@@ -116,8 +116,7 @@ async fn a_node_joins_although_its_own_address_is_listed_first() {
     nodes
         .join_with(&|config: &mut NodeConfig| {
             let peering = config.peering.as_mut().expect("it has peers");
-            let free = std::net::TcpListener::bind("127.0.0.1:0").expect("binds");
-            peering.listen = free.local_addr().expect("an address").to_string();
+            peering.listen = free_address(&[]);
             peering.join = vec![peering.listen.clone(), token.clone()];
         })
         .await;

@@ -8,7 +8,7 @@ use breccia_types::{ClusterId, NodeId};
 use bytes::Bytes;
 
 use crate::support::service::{ECHO, ECHO_STREAM, HELLO, WHO};
-use crate::support::tcp::{CLUSTER, OTHER_CLUSTER, TcpNode, config, pair, start};
+use crate::support::tcp::{CLUSTER, OTHER_CLUSTER, TcpNode, closed_port, config, pair, start};
 use crate::support::{A, B, call, eventually, open, peer, soon, until};
 
 /// Why `to` cannot be reached.
@@ -190,9 +190,8 @@ async fn whoever_is_at_an_address_can_be_learned() {
         assert_eq!((dialed.peer, dialed.cluster), (peer(B, 7), cluster));
         assert_eq!(dialed.address, there.address);
     }
-    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-    let nobody = listener.local_addr().unwrap().to_string();
-    drop(listener);
+    let closed = closed_port();
+    let nobody = closed.local_addr().unwrap().to_string();
     let error = soon(asking.transport.dial(&nobody)).await.unwrap_err();
     assert!(matches!(&error, DialError::Connect { address, .. } if *address == nobody));
 }

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 use crate::support::proxy::Proxy;
 use crate::support::service::{ECHO, ECHO_STREAM, FLOOD_STREAM, LARGE, NEVER, SINK_STREAM, SLOW};
-use crate::support::tcp::{config, hasty, pair, start};
+use crate::support::tcp::{closed_port, config, hasty, pair, start};
 use crate::support::{A, B, bytes, call, eventually, open, soon, until};
 
 #[tokio::test]
@@ -71,9 +71,8 @@ async fn a_peer_that_takes_a_long_frame_slowly_is_not_silent() {
 
 #[tokio::test]
 async fn a_dead_peer_costs_few_attempts_and_its_callers_no_time() {
-    let closed = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let closed = closed_port();
     let address = closed.local_addr().unwrap().to_string();
-    drop(closed);
     let a = start(config(A, 1)).await;
     a.transport.peers().set(B, address);
     let start = Instant::now();

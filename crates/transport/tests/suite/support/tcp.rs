@@ -5,6 +5,7 @@ use std::time::Duration;
 use breccia_transport::TcpTransport;
 use breccia_transport::tcp::{Config, Timing};
 use breccia_types::{ClusterId, NodeId};
+use tokio::net::TcpSocket;
 
 use super::service::Service;
 
@@ -53,4 +54,11 @@ pub(crate) async fn pair(timing: Timing) -> (TcpNode, TcpNode) {
     a.transport.peers().set(super::B, b.address.clone());
     b.transport.peers().set(super::A, a.address.clone());
     (a, b)
+}
+
+/// A socket that refuses connections. While it exists, no other test gets its port.
+pub(crate) fn closed_port() -> TcpSocket {
+    let socket = TcpSocket::new_v4().unwrap();
+    socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+    socket
 }
