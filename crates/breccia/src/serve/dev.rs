@@ -73,7 +73,7 @@ pub(crate) fn run(args: DevArgs, program: &Program) -> Result<Exit> {
         backup_key: Some(NO_KEY.to_owned()),
         ..Settings::default()
     };
-    let mut config = layered(args.settings, args.config)?.or(defaults).complete()?;
+    let config = layered(args.settings, args.config)?.or(defaults).complete()?;
     if config.requires_users {
         let message = "other machines could reach this development cluster: use loopback \
                        addresses, or pass --allow-remote";
@@ -84,8 +84,8 @@ pub(crate) fn run(args: DevArgs, program: &Program) -> Result<Exit> {
         tracing::warn!("backups are not encrypted; to encrypt them, use --backup-key");
     }
     let runtime = runtime(&config)?;
-    let _reserved = if args.nodes > 1 { choose_port(&mut config.peer)? } else { None };
-    let configs = configs_of(config, args.nodes)?;
+    let mut configs = configs_of(config, args.nodes)?;
+    let _reserved = join_first(&mut configs)?;
     let own = args.sample.as_ref().filter(|name| program.samples().has(name));
     let has_flights = args.sample.is_some() && own.is_none();
     let ended = runtime.block_on(async {
@@ -117,15 +117,18 @@ pub(crate) fn run(args: DevArgs, program: &Program) -> Result<Exit> {
     ended
 }
 
-/// Replaces port 0 in the first node's peer address, because the other nodes must know the port
-/// before the first node listens on it. The port stays reserved while the returned socket exists.
-fn choose_port(peer: &mut SocketAddr) -> Result<Option<TcpSocket>> {
-    if peer.port() != 0 {
-        return Ok(None);
+/// Makes the other nodes join the first. They must know its peer port before it listens, so port 0
+/// is replaced by a free port, which stays reserved while the returned socket exists.
+fn join_first(configs: &mut [Config]) -> Result<Option<TcpSocket>> {
+    let Some((first, others)) = configs.split_first_mut() else { return Ok(None) };
+    let mut reserved = None;
+    if first.peer.port() == 0 && !others.is_empty() {
+        first.peer = reserved.insert(reserve("--peer", first.peer)?).local_addr()?;
     }
-    let reserved = reserve("--peer", *peer)?;
-    *peer = reserved.local_addr()?;
-    Ok(Some(reserved))
+    for other in others {
+        other.join = vec![first.peer.to_string()];
+    }
+    Ok(reserved)
 }
 
 /// The configuration of each node.
@@ -158,7 +161,6 @@ fn configs_of(first: Config, nodes: u16) -> Result<Vec<Config>> {
             resp_standalone: None,
             postgres: first.postgres.map(|address| after(address, 1, node)).transpose()?,
             peer: after(first.peer, 10, node)?,
-            join: vec![first.peer.to_string()],
             ..first.clone()
         });
     }
@@ -374,14 +376,29 @@ fn suggest(running: &Running, nodes: u16, has_flights: bool, program: &Program) 
 mod tests {
     use std::io::ErrorKind;
 
+    use clap::Parser;
+
     use super::*;
 
+    #[derive(Parser)]
+    struct Arguments {
+        #[command(flatten)]
+        settings: Settings,
+    }
+
     #[test]
-    fn a_chosen_peer_port_stays_reserved_for_the_first_node() {
-        let mut peer = SocketAddr::from(([127, 0, 0, 1], 0));
-        let _reserved = choose_port(&mut peer).expect("a free port");
-        let other = TcpSocket::new_v4().expect("a socket");
-        assert_eq!(other.bind(peer).map_err(|error| error.kind()), Err(ErrorKind::AddrInUse));
-        TcpListener::bind(peer).expect("a node can listen on it");
+    fn with_peer_port_zero_no_node_depends_on_a_port_that_another_socket_can_take() {
+        let arguments = Arguments::parse_from(["dev", "--data", "unused", "--peer", "127.0.0.1:0"]);
+        let config = arguments.settings.complete().expect("valid settings");
+        let mut configs = configs_of(config, 3).expect("ports in range");
+        let _reserved = join_first(&mut configs).expect("a free port");
+        let (first, others) = configs.split_first().expect("three nodes");
+        for other in others {
+            assert_eq!(other.peer.port(), 0);
+            assert_eq!(other.join, [first.peer.to_string()]);
+        }
+        let rival = TcpSocket::new_v4().expect("a socket");
+        assert_eq!(rival.bind(first.peer).map_err(|it| it.kind()), Err(ErrorKind::AddrInUse));
+        TcpListener::bind(first.peer).expect("the first node can listen on its port");
     }
 }
