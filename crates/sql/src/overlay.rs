@@ -150,7 +150,7 @@ impl Overlay {
     /// Records a result row of `for update`. `columns` has `_key` and `_value` for each table.
     pub(crate) fn lock(&self, tables: &[u32], columns: &[Value]) -> Result<()> {
         for (id, [key, value]) in tables.iter().zip(columns.as_chunks::<2>().0) {
-            let table = self.reads.registered(TableId::new(*id)).ok_or_else(table_changed)?;
+            let table = self.reads.note_locked(TableId::new(*id)).ok_or_else(table_changed)?;
             let key = Bytes::copy_from_slice(key.text()?.as_bytes());
             // Other rows were recorded when this node supplied them.
             if !self.is_repeatable && self.get(table.id, &key).is_none() {

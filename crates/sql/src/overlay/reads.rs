@@ -46,6 +46,8 @@ struct TableReads {
     table: Arc<Table>,
     /// The schema's revision at the first repeatable read that found a schema.
     revision: Option<u64>,
+    /// Whether a query has returned a row `for update` or `for share`.
+    is_locked: bool,
     rows: BTreeMap<Bytes, Option<Row>>,
 }
 
@@ -109,6 +111,12 @@ impl Reads {
         self.0.lock().rows == 0
     }
 
+    /// Whether a query has returned a row `for update` or `for share`.
+    #[must_use]
+    pub fn has_locked(&self) -> bool {
+        self.0.lock().tables.values().any(|reads| reads.is_locked)
+    }
+
     /// The memory that the recorded rows take.
     #[must_use]
     pub fn bytes(&self) -> usize {
@@ -129,8 +137,12 @@ impl Reads {
         self.0.lock().of(table);
     }
 
-    pub(super) fn registered(&self, id: TableId) -> Option<Arc<Table>> {
-        self.0.lock().tables.get(&id).map(|reads| Arc::clone(&reads.table))
+    /// Notes that a row of a registered table is locked, and returns that table.
+    pub(super) fn note_locked(&self, id: TableId) -> Option<Arc<Table>> {
+        let mut state = self.0.lock();
+        let reads = state.tables.get_mut(&id)?;
+        reads.is_locked = true;
+        Some(Arc::clone(&reads.table))
     }
 }
 
@@ -142,8 +154,12 @@ impl Seen {
 
 impl State {
     fn of(&mut self, table: &Arc<Table>) -> &mut TableReads {
-        let empty =
-            || TableReads { table: Arc::clone(table), revision: None, rows: BTreeMap::new() };
+        let empty = || TableReads {
+            table: Arc::clone(table),
+            revision: None,
+            is_locked: false,
+            rows: BTreeMap::new(),
+        };
         self.tables.entry(table.id).or_insert_with(empty)
     }
 

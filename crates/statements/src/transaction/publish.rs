@@ -85,6 +85,30 @@ impl Transaction {
         Ok(())
     }
 
+    /// Tables and columns are removed after the rows have committed. Another transaction could
+    /// commit in between, changing a guarded row while it still uses what is about to be removed.
+    fn check_isolation(&self, view: &View) -> Result<()> {
+        let replaced = view.names.all().find(|name| view.names.replaced(name).is_some());
+        let removal = match replaced {
+            Some(name) => format!("replaces or drops \"{name}\""),
+            None if view.dropped_columns.is_empty() => return Ok(()),
+            None => "drops a column".to_owned(),
+        };
+        let buffer = self.buffer.lock();
+        let reads = buffer.overlay.reads();
+        let has_used_rows = !reads.is_empty() || buffer.size().steps > 0;
+        let conflicting = if self.isolation.guards_reads() && has_used_rows {
+            "reading or writing rows above READ COMMITTED"
+        } else if reads.has_locked() {
+            "FOR UPDATE or FOR SHARE"
+        } else {
+            return Ok(());
+        };
+        let what = format!("{conflicting} in a transaction that also {removal}");
+        let hint = "Make that change in a transaction of its own, or empty a table with DELETE.";
+        Err(Error::unsupported(what).with_hint(hint))
+    }
+
     /// Deleted rows may have moved into a copy that replaces a table. A failure between the two
     /// steps would lose either them or, in the other order, the rows of that table.
     fn check_moves(&self, replacements: &TableNames) -> Result<()> {
@@ -126,6 +150,7 @@ impl Statements {
     ) -> Result<()> {
         let view = transaction.view();
         transaction.settle(&view).await?;
+        transaction.check_isolation(&view)?;
         let mut names = TableNames::clone(&view.names);
         // The deleted rows may have moved into a new table, which a failure would discard.
         let additions =

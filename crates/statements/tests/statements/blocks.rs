@@ -270,3 +270,50 @@ async fn rows_cannot_move_into_a_replaced_table_by_a_delete() {
     }
     script(&client, "select * from u => 5|10|new\nselect count(*) from t => 0").await;
 }
+
+/// Two such transactions could both commit, each having replaced a table that the other had read.
+#[tokio::test]
+async fn a_table_is_not_replaced_where_guards_would_not_hold() {
+    let client = client().await;
+    script(&client, "create table u as select 1 as n, 2 as m").await;
+    for replacement in [
+        "truncate u",
+        "drop table u",
+        "truncate t\ninsert into t values (1, 11)",
+        "alter table u drop m",
+    ] {
+        for (isolation, access) in [
+            (Isolation::Serializable, "select n from t where id = 1"),
+            (Isolation::RepeatableRead, "select n from t where id = 9"),
+            (Isolation::Serializable, "update t set n = 0 where id = 2"),
+            (Isolation::ReadCommitted, "select n from t where id = 1 for update"),
+            (Isolation::ReadCommitted, "select n from t order by n for share"),
+        ] {
+            let block = client.begin(isolation);
+            script(&block, &format!("{access}\n{replacement}")).await;
+            assert_eq!(block.answer("commit").await, "error 0A000", "{access}; {replacement}");
+        }
+    }
+    let lines = "insert into t values (3, 30)\ntruncate u\ncommit => error 0A000";
+    script(&client.begin(Isolation::Serializable), lines).await;
+    script(&client, "select sum(n) from t => 30\nselect * from u => 1|2").await;
+}
+
+#[tokio::test]
+async fn guards_allow_new_tables_and_the_rows_of_private_copies() {
+    let client = client().await;
+    for (isolation, lines) in [
+        (Isolation::Serializable, "create table u as select n from t where id = 1"),
+        (Isolation::ReadCommitted, "select * from t for update\ncreate table v (n int)"),
+        (Isolation::ReadCommitted, "update t set n = n + 1 returning n\ndrop table v"),
+        (
+            Isolation::Serializable,
+            "truncate t\ninsert into t values (5, 50)\nselect n from t where id = 5 for update",
+        ),
+    ] {
+        let block = client.begin(isolation);
+        script(&block, lines).await;
+        script(&block, "commit").await;
+    }
+    script(&client, "select * from t => 5|50\nselect n from u => 10").await;
+}
