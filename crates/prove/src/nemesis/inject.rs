@@ -12,7 +12,7 @@ use super::drill::Drill;
 use super::fault::Fault;
 use super::hog::hog;
 use super::plan::{Incident, Step, Victim};
-use super::rows::{BALLAST_WITHIN, ROWS_WITHIN, Rows, exhaust};
+use super::rows::{BALLAST, BALLAST_WITHIN, ROWS_WITHIN, Rows, exhaust};
 use crate::cluster::{Cluster, Fill};
 use crate::workload::{Gap, Workload};
 
@@ -318,7 +318,17 @@ impl Injection<'_> {
 
     async fn fill_disks(&mut self, nodes: &[usize]) -> Result<()> {
         let done = self.work_without_room(nodes).await;
-        done.and(nodes.iter().try_for_each(|node| self.cluster.empty_disk(*node)))
+        done.and(nodes.iter().try_for_each(|node| self.cluster.empty_disk(*node)))?;
+        if self.writes_ballast() {
+            // One such row can be nine tenths of a small shard, which could then not be split.
+            self.until_well().await?;
+            BALLAST.delete(&self.cluster.targets(self.patience.writable), ROWS_WITHIN).await?;
+        }
+        Ok(())
+    }
+
+    fn writes_ballast(&self) -> bool {
+        self.step.fault == Fault::Disks && self.step.fill() == Fill::Full
     }
 
     async fn work_without_room(&mut self, nodes: &[usize]) -> Result<()> {
@@ -326,7 +336,7 @@ impl Injection<'_> {
         for node in nodes {
             self.cluster.fill_disk(*node, fill)?;
         }
-        if self.step.fault == Fault::Disks && fill == Fill::Full {
+        if self.writes_ballast() {
             exhaust(&self.cluster.targets(BALLAST_WITHIN)).await?;
         }
         sleep(self.step.hold / 2).await;

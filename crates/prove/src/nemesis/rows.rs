@@ -34,6 +34,10 @@ pub(super) const ROWS_WITHIN: Duration = Duration::from_secs(60);
 /// The pause before a row is written or read again.
 const PAUSE: Duration = Duration::from_millis(100);
 
+/// The rows that [`exhaust`] writes.
+pub(super) const BALLAST: Rows =
+    Rows { name: "ballast", count: BALLAST_ROWS, bytes: BALLAST_BYTES, lives: None };
+
 /// Some rows of one kind.
 pub(super) struct Rows {
     pub(super) name: &'static str,
@@ -154,9 +158,8 @@ pub async fn check_room(cluster: &Cluster) -> Result<()> {
 /// Writes until no shard takes a write any more: nodes whose disks are full have room yet in files
 /// that they have made before.
 pub(super) async fn exhaust(targets: &Targets) -> Result<()> {
-    let ballast = Rows { name: "ballast", count: BALLAST_ROWS, bytes: BALLAST_BYTES, lives: None };
     for _ in 0..BALLAST_ROUNDS_MAX {
-        let writes = (0..BALLAST_ROWS).map(|row| ballast.is_written(targets, row, row));
+        let writes = (0..BALLAST_ROWS).map(|row| BALLAST.is_written(targets, row, row));
         if !join_all(writes).await.contains(&true) {
             return Ok(());
         }
