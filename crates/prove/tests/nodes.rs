@@ -209,7 +209,7 @@ fn four_nodes_in_three_zones_survive_a_lost_zone_a_full_disk_a_drain_and_a_join(
 fn every_family_of_the_soak_test_runs() {
     let mut soak = Command::new(env!("CARGO_BIN_EXE_breccia-soak"));
     let report = run(soak.arg("--smoke").arg("--binary").arg(program("ledger")), b"").ok();
-    assert_eq!(report.matches("requests succeeded").count(), 27, "{report}");
+    assert_eq!(report.matches("requests succeeded").count(), 28, "{report}");
     assert_eq!(report.matches("aging: ").count(), 7, "{report}");
     assert!(report.contains("indexed queue: "), "{report}");
 }

@@ -1,4 +1,4 @@
-//! The three node processes, their data set, and the measurement of their resources.
+//! The node processes, their data set, and the measurement of their resources.
 
 use std::fs;
 use std::net::SocketAddr;
@@ -7,6 +7,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
+use breccia_api::v1::CheckRequest;
+use breccia_client::Client;
 use breccia_prove::gauges::{OPEN_TRANSACTIONS, gauge};
 use breccia_resources::usage::ProcessUsage;
 use breccia_testkit::process::{Node, in_folder, run, serve};
@@ -45,13 +47,18 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    /// Starts the nodes, and creates the table, the functions and the backup schedule.
+    /// Starts three nodes.
     pub(crate) fn start(binary: &Path) -> Result<Self> {
+        Self::start_nodes(binary, NODES)
+    }
+
+    /// Starts the nodes, and creates the table, the functions and the backup schedule.
+    pub(crate) fn start_nodes(binary: &Path, count: usize) -> Result<Self> {
         let missing = || format!("cannot find the binary {}", binary.display());
         let binary = binary.canonicalize().with_context(missing)?;
         let directory = tempfile::Builder::new().prefix("breccia-soak-").tempdir()?;
         let mut nodes: Vec<Node> = Vec::new();
-        for number in 0..NODES {
+        for number in 0..count {
             let home = directory.path().join(number.to_string());
             fs::create_dir(&home)?;
             let mut command = serve(in_folder(Command::new(&binary), &home), &["--log", "error"]);
@@ -66,7 +73,9 @@ impl Cluster {
         }
         let server = nodes.first().context("no node was started")?.http.clone();
         let command_line = CommandLine { binary, directory: directory.path().to_owned(), server };
-        wait_for("every node leads a shard", || command_line.all_nodes_lead().unwrap_or(false));
+        wait_for("every node leads a shard", || {
+            command_line.all_nodes_lead(count).unwrap_or(false)
+        });
         let rows: String = (0..ROWS).map(|number| row(number).1 + "\n").collect();
         command_line.run("import prices - --key {id}", &rows)?;
         for (name, source) in FUNCTIONS {
@@ -93,7 +102,7 @@ impl Cluster {
 
     /// Returns the nodes in turn for consecutive numbers.
     pub(crate) fn node(&self, number: usize) -> Result<&Node> {
-        self.nodes.get(number % NODES).context("a node is missing")
+        self.nodes.get(number % self.nodes.len()).context("a node is missing")
     }
 
     pub(crate) fn http_addresses(&self) -> Result<Vec<SocketAddr>> {
@@ -103,6 +112,18 @@ impl Cluster {
     /// The sum of a metric over all nodes.
     pub(crate) fn sum_of(&self, metric: &str) -> u64 {
         self.nodes.iter().map(|node| node.metric(metric)).sum()
+    }
+
+    /// Counts the rows of all tables, including the internal ones. Request ids are not rows.
+    pub(crate) async fn stored_rows(&self) -> Result<u64> {
+        let client = Client::connect([&self.node(0)?.http]).await?;
+        let mut rows = 0;
+        for shard in client.shards().await?.shards {
+            let check = client.check(CheckRequest { shard: shard.name, repair: false }).await?;
+            ensure!(check.equal, "{check:?}");
+            rows += check.replicas.first().context("a shard has no replica")?.rows;
+        }
+        Ok(rows)
     }
 
     /// Measures all nodes, after this number of requests of the current family.
@@ -162,9 +183,9 @@ impl CommandLine {
         Ok(output.out)
     }
 
-    fn all_nodes_lead(&self) -> Result<bool> {
+    fn all_nodes_lead(&self, count: usize) -> Result<bool> {
         let nodes: Vec<Value> = serde_json::from_str(&self.run("nodes --json", "")?)?;
         let leads = |node: &&Value| node.get("leaders").and_then(Value::as_u64) > Some(0);
-        Ok(nodes.iter().filter(leads).count() == NODES)
+        Ok(nodes.iter().filter(leads).count() == count)
     }
 }

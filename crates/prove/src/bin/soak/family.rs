@@ -8,8 +8,8 @@ use clap::ValueEnum;
 /// Splits cannot be undone, so their number is limited.
 const SPLITS_PER_PERIOD: u32 = 24;
 
-/// Requests that take the same path through a node. The families run in this order; splits are
-/// last because they add shards.
+/// Requests that take the same path through a node. The families run in this order; those that
+/// need a new cluster are last.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Family {
     Strings,
@@ -26,7 +26,6 @@ pub(crate) enum Family {
     Sql,
     Functions,
     Connections,
-    Backups,
     Grpc,
     Services,
     Watches,
@@ -40,6 +39,8 @@ pub(crate) enum Family {
     Queue,
     Aging,
     Unique,
+    SingleNode,
+    Backups,
     Splits,
 }
 
@@ -76,20 +77,37 @@ impl Family {
         }
     }
 
+    /// Whether the family sends Redis commands that a node gives request ids, in order to retry
+    /// them when a leader changes.
+    pub(crate) const fn has_redis_request_ids(self) -> bool {
+        matches!(
+            self,
+            Self::Strings
+                | Self::Hashes
+                | Self::Lists
+                | Self::Sets
+                | Self::SortedSets
+                | Self::Streams
+                | Self::Scripts
+                | Self::Transactions
+        )
+    }
+
     /// Whether writes leave request ids or markers of transactions, which a shard stores for longer
     /// than a family runs.
     pub(crate) const fn stores_request_ids(self) -> bool {
-        matches!(
-            self,
-            Self::Grpc
-                | Self::Services
-                | Self::Watches
-                | Self::Publishes
-                | Self::Commits
-                | Self::Statements
-                | Self::Blocks
-                | Self::Unique
-        )
+        self.has_redis_request_ids()
+            || matches!(
+                self,
+                Self::Grpc
+                    | Self::Services
+                    | Self::Watches
+                    | Self::Publishes
+                    | Self::Commits
+                    | Self::Statements
+                    | Self::Blocks
+                    | Self::Unique
+            )
     }
 }
 

@@ -17,7 +17,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, ensure};
 use breccia_prove::signals::interrupted;
@@ -44,6 +44,9 @@ const AGING: Effort = if cfg!(debug_assertions) {
     Effort { members: 1_000_000, measuring: Duration::from_secs(10) }
 };
 const STEP_TIMEOUT: Duration = Duration::from_secs(120);
+/// How long the rows of expired hash fields may remain after the load.
+const SWEPT_WITHIN: Duration = Duration::from_secs(60);
+const SWEEP_POLL_PAUSE: Duration = Duration::from_secs(2);
 
 /// Runs one family of requests after another on three nodes, with a data set of constant size.
 ///
@@ -120,13 +123,21 @@ async fn soak(arguments: &Arguments) -> Result<ExitCode> {
             drop(cluster);
             cluster = Cluster::start(&arguments.binary)?;
             soak_unique(&cluster, period).await
-        } else if family == Family::Splits {
-            // Both children of a split keep all of their parent's request ids, so the ids that
-            // earlier families have left would make the data set grow with every split.
+        } else if family == Family::SingleNode {
+            // A single node gives Redis commands no request ids, so its disk space must not grow.
+            drop(cluster);
+            cluster = Cluster::start_nodes(&arguments.binary, 1)?;
+            soak_family(&cluster, family, period, &mut Vec::new()).await
+        } else if matches!(family, Family::Backups | Family::Splits) {
+            // The request ids of earlier families would change the amount of data. Both children
+            // of a split keep all of them. Once they expire, their deletion rewrites a shard's
+            // files at every flush, so each retained backup would have its own copy of the shard.
             drop(cluster);
             cluster = Cluster::start(&arguments.binary)?;
             cluster.import_pages()?;
             soak_family(&cluster, family, period, &mut Vec::new()).await
+        } else if family.has_redis_request_ids() {
+            soak_redis(&cluster, family, period, &mut history).await
         } else {
             soak_family(&cluster, family, period, &mut history).await
         };
@@ -189,8 +200,31 @@ async fn create_tables(cluster: &Cluster, family: Family) -> Result<()> {
     statements::run_script(&mut postgres, script, "").await.map(drop)
 }
 
+/// Runs a family of Redis commands, and counts the rows that it has added. On disk, its request
+/// ids would hide leaked rows.
+async fn soak_redis(
+    cluster: &Cluster,
+    family: Family,
+    period: Duration,
+    history: &mut Vec<Sample>,
+) -> Result<Vec<String>> {
+    let before = cluster.stored_rows().await?;
+    let mut problems = soak_family(cluster, family, period, history).await?;
+    let deadline = Instant::now() + SWEPT_WITHIN;
+    let mut added = cluster.stored_rows().await?.saturating_sub(before);
+    while added > redis::ADDED_ROWS_MAX && Instant::now() < deadline {
+        sleep(SWEEP_POLL_PAUSE).await;
+        added = cluster.stored_rows().await?.saturating_sub(before);
+    }
+    println!("{family}: {added} rows were added");
+    if added > redis::ADDED_ROWS_MAX {
+        problems.push(format!("{added} rows were added, above {}", redis::ADDED_ROWS_MAX));
+    }
+    Ok(problems)
+}
+
 async fn soak_unique(cluster: &Cluster, period: Duration) -> Result<Vec<String>> {
-    let before = unique::stored_rows(cluster).await?;
+    let before = cluster.stored_rows().await?;
     let mut problems = soak_family(cluster, Family::Unique, period, &mut Vec::new()).await?;
     if let Err(error) = unique::check_swept(cluster, before).await {
         problems.push(format!("{error:#}"));

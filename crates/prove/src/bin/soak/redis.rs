@@ -15,6 +15,9 @@ const COLLECTIONS: u64 = 16;
 /// Small collections are stored in one row, and large ones in a row for each member.
 const MEMBERS_SMALL: u64 = 8;
 const MEMBERS_LARGE: u64 = 300;
+/// The most rows that a family may leave. [`STRINGS`] needs up to three for each `$r`, and the pages
+/// of its bitmaps.
+pub(crate) const ADDED_ROWS_MAX: u64 = 4 * ROWS;
 
 pub(crate) const STRINGS: &[&str] = &[
     "INCR counter:$r",
@@ -64,6 +67,10 @@ pub(crate) const TRANSACTIONS: &[&str] =
 pub(crate) const TRACKING: &[&str] =
     &["CLIENT TRACKING ON", "SET brief:$r $n PX 50", "GET brief:$r", "GET missing:$r"];
 pub(crate) const FUNCTIONS: &[&str] = &["FCALL visits 1 visits:$r", "FCALL_RO lookup 1 visits:$r"];
+
+/// The commands of the families that have request ids, unless the cluster is a single node.
+pub(crate) const WITH_REQUEST_IDS: &[&[&str]] =
+    &[STRINGS, HASHES, LISTS, SETS, SORTED_SETS, STREAMS, SCRIPTS, TRANSACTIONS];
 
 /// Sends the commands once for each number, in one pipeline, and returns how many were sent.
 ///

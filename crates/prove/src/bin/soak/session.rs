@@ -78,6 +78,7 @@ impl Session {
             Family::Streams => self.commands(redis::STREAMS, step).await,
             Family::Scripts => self.commands(redis::SCRIPTS, step).await,
             Family::Transactions => self.commands(redis::TRANSACTIONS, step).await,
+            Family::SingleNode => self.commands(&redis::WITH_REQUEST_IDS.concat(), step).await,
             Family::Functions => self.commands(redis::FUNCTIONS, step).await,
             Family::PubSub => self.publish(step).await,
             Family::Tracking => self.commands(redis::TRACKING, step).await,

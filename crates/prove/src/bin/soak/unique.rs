@@ -2,9 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, ensure};
-use breccia_api::v1::CheckRequest;
-use breccia_client::Client;
+use anyhow::{Result, ensure};
 use tokio::time::sleep;
 
 use crate::cluster::Cluster;
@@ -42,30 +40,18 @@ pub(crate) async fn step(postgres: &mut Postgres, step: u64) -> Result<u64> {
     run_script(postgres, SCRIPT, &step.to_string()).await
 }
 
-/// Counts the rows of all tables, including the internal ones.
-pub(crate) async fn stored_rows(cluster: &Cluster) -> Result<u64> {
-    let client = Client::connect([&cluster.node(0)?.http]).await?;
-    let mut rows = 0;
-    for shard in client.shards().await?.shards {
-        let check = client.check(CheckRequest { shard: shard.name, repair: false }).await?;
-        ensure!(check.equal, "{check:?}");
-        rows += check.replicas.first().context("a shard has no replica")?.rows;
-    }
-    Ok(rows)
-}
-
 /// Waits until the stale entries are gone from a cluster that had `before` rows before [`SETUP`],
 /// and checks that the live ones remain.
 pub(crate) async fn check_swept(cluster: &Cluster, before: u64) -> Result<()> {
     let began = Instant::now();
     commits::check_released(cluster).await?;
-    let peak = stored_rows(cluster).await?.saturating_sub(before);
+    let peak = cluster.stored_rows().await?.saturating_sub(before);
     ensure!(peak > ADDED_ROWS_MAX, "the load has left only {peak} rows, which cannot show a leak");
     let mut added = peak;
     while added > ADDED_ROWS_MAX {
         ensure!(began.elapsed() < SWEPT_WITHIN, "{added} of {peak} entries and markers remain");
         sleep(POLL_PAUSE).await;
-        added = stored_rows(cluster).await?.saturating_sub(before);
+        added = cluster.stored_rows().await?.saturating_sub(before);
     }
     let mut postgres = Postgres::open_node(cluster, 0).await?;
     for id in 1..=KEPT_ROWS {
