@@ -94,20 +94,19 @@ impl Family {
     }
 
     /// Whether writes leave request ids or markers of transactions, which a shard stores for longer
-    /// than a family runs.
+    /// than a family runs. The ids of Redis commands do not count, and must fit the tolerance.
     pub(crate) const fn stores_request_ids(self) -> bool {
-        self.has_redis_request_ids()
-            || matches!(
-                self,
-                Self::Grpc
-                    | Self::Services
-                    | Self::Watches
-                    | Self::Publishes
-                    | Self::Commits
-                    | Self::Statements
-                    | Self::Blocks
-                    | Self::Unique
-            )
+        matches!(
+            self,
+            Self::Grpc
+                | Self::Services
+                | Self::Watches
+                | Self::Publishes
+                | Self::Commits
+                | Self::Statements
+                | Self::Blocks
+                | Self::Unique
+        )
     }
 }
 

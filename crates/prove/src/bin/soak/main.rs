@@ -200,8 +200,8 @@ async fn create_tables(cluster: &Cluster, family: Family) -> Result<()> {
     statements::run_script(&mut postgres, script, "").await.map(drop)
 }
 
-/// Runs a family of Redis commands, and counts the rows that it has added. On disk, its request
-/// ids would hide leaked rows.
+/// Runs a family of Redis commands, and counts the rows that it has added. Its disk space cannot
+/// tell leaked rows from request ids.
 async fn soak_redis(
     cluster: &Cluster,
     family: Family,
