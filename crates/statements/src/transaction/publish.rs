@@ -89,7 +89,9 @@ impl Transaction {
     /// commit in between, changing a guarded row while it still uses what is about to be removed.
     fn check_isolation(&self, view: &View) -> Result<()> {
         let replaced = view.names.all().find(|name| view.names.replaced(name).is_some());
+        let is_load = replaced.is_some_and(|name| view.names.is_load(name));
         let removal = match replaced {
+            Some(name) if is_load => format!("makes a large load into \"{name}\""),
             Some(name) => format!("replaces or drops \"{name}\""),
             None if view.dropped_columns.is_empty() => return Ok(()),
             None => "drops a column".to_owned(),
@@ -105,7 +107,11 @@ impl Transaction {
             return Ok(());
         };
         let what = format!("{conflicting} in a transaction that also {removal}");
-        let hint = "Make that change in a transaction of its own, or empty a table with DELETE.";
+        let hint = if is_load {
+            "Load the table in a transaction of its own."
+        } else {
+            "Make that change in a transaction of its own, or empty a table with DELETE."
+        };
         Err(Error::unsupported(what).with_hint(hint))
     }
 

@@ -300,6 +300,17 @@ async fn a_table_is_not_replaced_where_guards_would_not_hold() {
 }
 
 #[tokio::test]
+async fn the_rejection_of_guards_beside_a_large_load_names_the_load() {
+    let client = client().await;
+    script(&client, "create table big (n int, s text default repeat('x', 500000))").await;
+    let block = begin(&client, "select n from t where id = 1 for update").await;
+    assert_eq!(copy(&block, "copy big (n) from stdin", "1\n".repeat(34)).await, Ok(34));
+    let message = block.run("commit").await.unwrap_err().to_string();
+    assert!(message.contains("also makes a large load into \"big\""), "{message}");
+    script(&client, "select count(*) from big => 0").await;
+}
+
+#[tokio::test]
 async fn guards_allow_new_tables_and_the_rows_of_private_copies() {
     let client = client().await;
     for (isolation, lines) in [
