@@ -18,7 +18,7 @@
 //!                                     | the record name of the last id that was removed
 //! ```
 
-use breccia_store::{Reader, StoreError, Transaction, key};
+use breccia_store::{Bounds, Reader, ShardEngine, StoreError, Transaction, key};
 use breccia_types::limits::{
     REQUEST_ID_REMEMBERED, REQUEST_IDS_PER_SHARD_MAX, REQUEST_REPLY_BYTES_PER_SHARD_MAX,
 };
@@ -148,6 +148,15 @@ pub(crate) fn recall(
 /// See [`Reader::get`].
 pub fn is_remembered(shard: &dyn Reader, id: RequestId) -> Result<bool, StoreError> {
     Ok(shard.get(&key::own(&by_id(id)))?.is_some())
+}
+
+/// Returns the approximate space that request ids and their replies take in a shard's files.
+///
+/// # Errors
+/// See [`ShardEngine::disk_bytes`].
+pub fn disk_bytes(shard: &dyn ShardEngine) -> Result<u64, StoreError> {
+    let records_of = |kind: u8| Bounds { lower: key::own(&[kind]), upper: key::own(&[kind + 1]) };
+    Ok(shard.disk_bytes(&records_of(BY_ID))? + shard.disk_bytes(&records_of(BY_AGE))?)
 }
 
 /// Stores the reply to a request that was just applied. Returns the number of bytes stored.

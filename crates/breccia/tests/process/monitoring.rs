@@ -3,9 +3,13 @@
 use std::collections::BTreeSet;
 use std::time::UNIX_EPOCH;
 
+use breccia_client::Client;
 use breccia_testkit::process::{Cluster, Node, peak_resident_bytes};
 use breccia_testkit::redis::blocking::Connection;
 use breccia_testkit::waiting::wait_for;
+use futures::future::try_join_all;
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
 
 const MANUAL: &str = include_str!("../../../../docs/monitoring.md");
 const RESOURCES: &str = include_str!("../../../../docs/operate.md");
@@ -62,4 +66,29 @@ fn the_process_metrics_agree_with_the_operating_system() {
     wait_for("the threads agree", || node.metric("process_threads") == entries("task"));
     // The scrape's own connection is counted.
     wait_for("the descriptors agree", || node.metric("process_open_fds") == entries("fd") + 1);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn the_disk_space_of_request_ids_is_reported_without_that_of_the_rows() {
+    const WRITES: u64 = 2_000;
+    const VALUE_BYTES: usize = 1_000;
+    let folder = tempfile::tempdir().expect("a folder");
+    let node = Node::start_with(folder.path(), &["--shards", "1"]);
+    let of_shard = |name: &str| node.metric(&format!("breccia_shard_{name}_bytes{{shard=\"0\"}}"));
+    node.run(&["table", "create", "t"]).ok();
+    let client = Client::connect([node.http.as_str()]).await.expect("connects");
+    let table = client.table("t").await.expect("exists");
+    let mut random = StdRng::seed_from_u64(1);
+    // The client gives each write a random id of 16 bytes, which the shard stores twice.
+    let writes = (0..WRITES).map(|key| {
+        let value: [u8; VALUE_BYTES] = random.random();
+        table.put(key.to_string(), value.to_vec()).into_future()
+    });
+    try_join_all(writes).await.expect("writes");
+    node.run(&["compact", "t"]).ok();
+
+    wait_for("the ids are measured", || of_shard("request_id") > 24 * WRITES);
+    let id_bytes = of_shard("request_id");
+    assert!(id_bytes < 128 * WRITES, "{id_bytes}");
+    assert!(of_shard("disk") > id_bytes + WRITES * VALUE_BYTES as u64);
 }

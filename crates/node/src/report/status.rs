@@ -146,6 +146,9 @@ pub struct ShardStatus {
     pub rows_estimate: u64,
     /// The size of the replica's files, in bytes.
     pub disk_bytes: u64,
+    /// The approximate part of `disk_bytes` that request ids and their replies take.
+    #[serde(default)]
+    pub request_id_bytes: u64,
     /// The size of the replica's write buffers, in bytes.
     pub memory_bytes: u64,
     /// The number of commands that are waiting for the log.
@@ -275,6 +278,7 @@ impl Node {
             behind_millis: millis(group.behind),
             rows_estimate: usage.keys_estimate,
             disk_bytes: usage.disk_bytes,
+            request_id_bytes: shard.data.request_id_bytes(),
             memory_bytes: usage.memory_bytes,
             waiting: group.waiting,
             quarantined: match &group.health {

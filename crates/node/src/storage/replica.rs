@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64, Ordering};
 use arc_swap::ArcSwap;
 use breccia_service::commit::CommitCounts;
 use breccia_service::transactions::Locks;
-use breccia_service::{DroppedTables, ShardMachine};
+use breccia_service::{DroppedTables, ShardMachine, requests};
 use breccia_store::{RowMarks, ShardEngine, StoreError};
 use breccia_types::{Level, RequestError, ShardId, TableId};
 use parking_lot::RwLock;
@@ -47,6 +47,7 @@ pub(crate) struct ShardData {
     buffer_bytes_min: AtomicU64,
     /// The results of the last call of [`ShardData::measure`].
     disk_bytes: AtomicU64,
+    request_id_bytes: AtomicU64,
     buffered_bytes: AtomicU64,
     is_trimmed: AtomicBool,
 }
@@ -79,6 +80,7 @@ impl ShardData {
             is_sealing: RwLock::default(),
             buffer_bytes_min: AtomicU64::new(u64::MAX),
             disk_bytes: AtomicU64::default(),
+            request_id_bytes: AtomicU64::default(),
             buffered_bytes: AtomicU64::default(),
             is_trimmed: AtomicBool::default(),
         };
@@ -109,7 +111,7 @@ impl ShardData {
         (!was_sealing).then(|| ClosedToWrites(self))
     }
 
-    /// Updates [`ShardData::disk_bytes`] and [`ShardData::is_trimmed`]. May block on the disk.
+    /// Updates the sizes and [`ShardData::is_trimmed`]. May block on the disk.
     pub(crate) fn measure(&self) {
         let engine = self.engine();
         // The flag is read first and published last, so that it never vouches for an older size.
@@ -117,13 +119,24 @@ impl ShardData {
         let usage = engine.usage();
         let empty = self.buffer_bytes_min.fetch_min(usage.memory_bytes, Ordering::Relaxed);
         self.buffered_bytes.store(usage.memory_bytes.saturating_sub(empty), Ordering::Relaxed);
-        self.disk_bytes.store(usage.disk_bytes, Ordering::Relaxed);
+        let previous_bytes = self.disk_bytes.swap(usage.disk_bytes, Ordering::Relaxed);
         self.is_trimmed.store(is_trimmed, Ordering::Release);
+        // The estimate reads the indexes of files, which an idle shard should not need.
+        if usage.disk_bytes != previous_bytes
+            && let Ok(bytes) = requests::disk_bytes(engine.as_ref())
+        {
+            self.request_id_bytes.store(bytes, Ordering::Relaxed);
+        }
     }
 
     /// The size of the replica's files a moment ago.
     pub(crate) fn disk_bytes(&self) -> u64 {
         self.disk_bytes.load(Ordering::Relaxed)
+    }
+
+    /// The part of [`ShardData::disk_bytes`] that request ids and their replies took.
+    pub(crate) fn request_id_bytes(&self) -> u64 {
+        self.request_id_bytes.load(Ordering::Relaxed)
     }
 
     /// The size of the rows that were not in the replica's files yet a moment ago.

@@ -306,7 +306,7 @@ fn encode_routing(encoder: &mut DescriptorEncoder<'_>, metrics: RouterMetrics) -
 }
 
 fn encode_shards(encoder: &mut DescriptorEncoder<'_>, shards: &[ShardStatus]) -> fmt::Result {
-    let gauges: [Gauge<ShardStatus>; 10] = [
+    let gauges: [Gauge<ShardStatus>; 11] = [
         ("shard_leader", "1 if this node leads the shard", None, |shard| {
             u64::from(shard.role == ShardRole::Leader)
         }),
@@ -342,6 +342,12 @@ fn encode_shards(encoder: &mut DescriptorEncoder<'_>, shards: &[ShardStatus]) ->
             shard.rows_estimate
         }),
         ("shard_disk", "Disk space used by the shard", Some(Unit::Bytes), |shard| shard.disk_bytes),
+        (
+            "shard_request_id",
+            "Part of the shard's disk space that request ids and their responses use",
+            Some(Unit::Bytes),
+            |shard| shard.request_id_bytes,
+        ),
         ("shard_memory", "Memory used by the shard's write buffers", Some(Unit::Bytes), |shard| {
             shard.memory_bytes
         }),
