@@ -150,10 +150,20 @@ fn sample_node(node: &Node, data: &Path) -> Option<NodeSample> {
         descriptors: usage.descriptors?,
         threads: usage.threads?,
         data_bytes: entries.map(|entry| disk_bytes(&entry.path())).sum(),
+        request_id_bytes: request_id_bytes(&metrics),
         log_bytes: disk_bytes(&data.join("log")),
         processor_micros: u64::try_from(usage.processor_time?.as_micros()).ok()?,
         shards: metrics.matches("\nbreccia_shard_applied_index{").count() as u64,
     })
+}
+
+/// The disk space of the request ids in all shards of a node.
+fn request_id_bytes(metrics: &str) -> u64 {
+    let of_shard = |line: &str| {
+        let labeled = line.strip_prefix("breccia_shard_request_id_bytes{")?;
+        labeled.rsplit_once(' ')?.1.parse::<u64>().ok()
+    };
+    metrics.lines().filter_map(of_shard).sum()
 }
 
 /// The disk space of a file or directory. A file with several links counts in equal shares, and one

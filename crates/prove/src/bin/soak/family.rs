@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use clap::ValueEnum;
 
+use crate::growth::Allowance;
+
 /// Splits cannot be undone, so their number is limited.
 const SPLITS_PER_PERIOD: u32 = 24;
 
@@ -93,9 +95,18 @@ impl Family {
         )
     }
 
-    /// Whether writes leave request ids or markers of transactions, which a shard stores for longer
-    /// than a family runs. The ids of Redis commands do not count, and must fit the tolerance.
-    pub(crate) const fn stores_request_ids(self) -> bool {
+    /// The growth that is expected of the family.
+    pub(crate) const fn allowance(self) -> Allowance {
+        if self.has_redis_request_ids() {
+            Allowance::RedisFamily
+        } else {
+            Allowance::Family { stores_ids: self.stores_request_ids() }
+        }
+    }
+
+    /// Whether writes other than Redis commands leave request ids or markers of transactions, which
+    /// a shard stores for longer than a family runs.
+    const fn stores_request_ids(self) -> bool {
         matches!(
             self,
             Self::Grpc

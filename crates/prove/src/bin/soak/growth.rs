@@ -43,6 +43,8 @@ pub(crate) struct NodeSample {
     pub(crate) threads: u64,
     /// The disk space of the data directory, without the log.
     pub(crate) data_bytes: u64,
+    /// The part of `data_bytes` that request ids take, according to the node.
+    pub(crate) request_id_bytes: u64,
     pub(crate) log_bytes: u64,
     pub(crate) processor_micros: u64,
     pub(crate) shards: u64,
@@ -87,7 +89,25 @@ struct Resource {
     per_request_id: u64,
 }
 
-const RESOURCES: [Resource; 5] = [
+const DISK: Resource = Resource {
+    name: "disk (MiB)",
+    unit: MEBIBYTE,
+    read: |sample, node| node.data_bytes + sample.backup_bytes,
+    tolerance: 3 * MEBIBYTE,
+    per_new_shard: 3 * MEBIBYTE,
+    per_request_id: REQUEST_ID_BYTES,
+};
+const DISK_WITHOUT_IDS: Resource = Resource {
+    name: "disk without ids (MiB)",
+    read: |sample, node| (DISK.read)(sample, node).saturating_sub(node.request_id_bytes),
+    per_request_id: 0,
+    ..DISK
+};
+const REQUEST_IDS: Resource =
+    Resource { name: "request ids (MiB)", read: |_, node| node.request_id_bytes, ..DISK };
+
+/// The resources that are judged in the same way in every series.
+const RESOURCES: [Resource; 4] = [
     Resource {
         name: "memory (MiB)",
         unit: MEBIBYTE,
@@ -113,14 +133,6 @@ const RESOURCES: [Resource; 5] = [
         per_request_id: 0,
     },
     Resource {
-        name: "disk (MiB)",
-        unit: MEBIBYTE,
-        read: |sample, node| node.data_bytes + sample.backup_bytes,
-        tolerance: 3 * MEBIBYTE,
-        per_new_shard: 3 * MEBIBYTE,
-        per_request_id: REQUEST_ID_BYTES,
-    },
-    Resource {
         name: "locks",
         unit: 1,
         read: |_, node| node.locks,
@@ -135,8 +147,20 @@ const RESOURCES: [Resource; 5] = [
 pub(crate) enum Allowance {
     /// One family, whose writes may store request ids.
     Family { stores_ids: bool },
+    /// One family of Redis commands, in which only the request ids may grow.
+    RedisFamily,
     /// Several families, whose processor times are not comparable.
     WholeRun,
+}
+
+impl Allowance {
+    const fn disk_resources(self) -> &'static [Resource] {
+        match self {
+            Self::Family { .. } => &[DISK],
+            Self::RedisFamily => &[DISK_WITHOUT_IDS, REQUEST_IDS],
+            Self::WholeRun => &[DISK_WITHOUT_IDS],
+        }
+    }
 }
 
 /// The last three quarters of a series.
@@ -154,12 +178,14 @@ impl<'a> Trend<'a> {
     /// Describes each resource that keeps growing.
     pub(crate) fn problems(&self, allowance: Allowance) -> Vec<String> {
         let (factor, ids) = match allowance {
-            Allowance::Family { stores_ids: true } => (1, self.rise(|sample| sample.requests)),
+            Allowance::Family { stores_ids: true } | Allowance::RedisFamily => {
+                (1, self.rise(|sample| sample.requests))
+            }
             Allowance::Family { stores_ids: false } => (1, 0),
             Allowance::WholeRun => (WHOLE_RUN_FACTOR, 0),
         };
         let mut problems = Vec::new();
-        for resource in &RESOURCES {
+        for resource in RESOURCES.iter().chain(allowance.disk_resources()) {
             let tolerance = resource.tolerance * factor
                 + resource.per_new_shard * self.rise(Sample::shards)
                 + resource.per_request_id * ids;
@@ -169,7 +195,7 @@ impl<'a> Trend<'a> {
                 problems.push(format!("{} kept growing: {levels:?}", resource.name));
             }
         }
-        if matches!(allowance, Allowance::Family { .. }) {
+        if !matches!(allowance, Allowance::WholeRun) {
             problems.extend(self.slowdown());
         }
         problems
@@ -211,7 +237,7 @@ impl fmt::Display for Trend<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let [.., last] = self.0;
         write!(f, "{:>9} requests", last.last().map_or(0, |sample| sample.requests))?;
-        for resource in &RESOURCES {
+        for resource in RESOURCES.iter().chain(&[DISK, DISK_WITHOUT_IDS]) {
             let levels = self.levels(resource).map(|level| level / resource.unit);
             write!(f, ", {} {levels:?}", resource.name)?;
         }
@@ -243,8 +269,12 @@ mod tests {
     /// Changes the state of a node, given the number of the sample.
     type Behavior = fn(&mut NodeSample, u64);
 
-    /// Judges 60 samples, 10,000 requests apart, of a node with this behavior and a steady node.
     fn problems(behavior: Behavior, stores_ids: bool) -> Vec<String> {
+        problems_with(behavior, Allowance::Family { stores_ids })
+    }
+
+    /// Judges 60 samples, 10,000 requests apart, of a node with this behavior and a steady node.
+    fn problems_with(behavior: Behavior, allowance: Allowance) -> Vec<String> {
         let sample = |at: u64| {
             let processor_micros = at * 100_000;
             let steady = NodeSample { processor_micros, shards: 4, ..NodeSample::default() };
@@ -254,7 +284,7 @@ mod tests {
             Sample { requests: at * 10_000, backup_bytes: 0, nodes }
         };
         let samples: Vec<_> = (0..60).map(sample).collect();
-        Trend::of(&samples).problems(Allowance::Family { stores_ids })
+        Trend::of(&samples).problems(allowance)
     }
 
     #[test]
@@ -292,6 +322,28 @@ mod tests {
     fn only_a_family_that_stores_request_ids_may_use_disk_space_for_them() {
         let ids: Behavior = |node, at| node.data_bytes = at * 10_000 * 50;
         assert_eq!((problems(ids, true).len(), problems(ids, false).len()), (0, 1));
+    }
+
+    #[test]
+    fn in_a_redis_family_only_the_measured_request_ids_may_grow() {
+        let ids: Behavior = |node, at| {
+            node.request_id_bytes = at * 10_000 * 50;
+            node.data_bytes = node.request_id_bytes;
+        };
+        let leak: Behavior = |node, at| {
+            node.request_id_bytes = at * 10_000 * 20;
+            node.data_bytes = at * 10_000 * 50;
+        };
+        let large_ids: Behavior = |node, at| {
+            node.request_id_bytes = at * 10_000 * 100;
+            node.data_bytes = node.request_id_bytes;
+        };
+        let judge = |behavior| problems_with(behavior, Allowance::RedisFamily);
+        assert_eq!(judge(ids), [""; 0]);
+        assert_eq!(judge(leak), ["disk without ids (MiB) kept growing: [4, 8, 12]"]);
+        assert_eq!(judge(large_ids), ["request ids (MiB) kept growing: [14, 28, 42]"]);
+        // A family that should store no ids gets no credit for them.
+        assert_eq!(problems(ids, false), ["disk (MiB) kept growing: [7, 14, 21]"]);
     }
 
     #[test]

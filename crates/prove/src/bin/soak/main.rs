@@ -13,7 +13,7 @@ mod session;
 mod statements;
 mod unique;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -26,7 +26,7 @@ use tokio::task::JoinSet;
 use tokio::time::{interval, sleep, timeout};
 
 use self::aging::Effort;
-use self::cluster::Cluster;
+use self::cluster::{Cluster, ROWS};
 use self::family::Family;
 use self::growth::{Allowance, Sample, Trend};
 use self::postgres::Postgres;
@@ -105,7 +105,9 @@ async fn soak(arguments: &Arguments) -> Result<ExitCode> {
     ensure!(period >= PERIOD_MIN, "--seconds must allow at least {PERIOD_MIN:?} for each family");
     let mut cluster = Cluster::start(&arguments.binary)?;
     if arguments.smoke {
-        return smoke_test(&cluster, &families).await.map(|()| ExitCode::SUCCESS);
+        return smoke_test(&arguments.binary, &cluster, &families)
+            .await
+            .map(|()| ExitCode::SUCCESS);
     }
     println!("seed {}", arguments.seed);
     println!("Each family runs for {} s. {}", period.as_secs(), Trend::LEGEND);
@@ -160,7 +162,7 @@ async fn soak(arguments: &Arguments) -> Result<ExitCode> {
     Ok(ExitCode::FAILURE)
 }
 
-async fn smoke_test(cluster: &Cluster, families: &[Family]) -> Result<()> {
+async fn smoke_test(binary: &Path, cluster: &Cluster, families: &[Family]) -> Result<()> {
     for &family in families {
         if family == Family::Aging {
             aging::check(cluster, Effort { members: 2_000, measuring: Duration::ZERO }).await?;
@@ -170,11 +172,17 @@ async fn smoke_test(cluster: &Cluster, families: &[Family]) -> Result<()> {
             queue::check(cluster, Effort { members: 0, measuring: Duration::ZERO }).await?;
             continue;
         }
+        let is_alone = family == Family::SingleNode;
+        let alone = is_alone.then(|| Cluster::start_nodes(binary, 1)).transpose()?;
+        let cluster = alone.as_ref().unwrap_or(cluster);
         create_tables(cluster, family).await?;
         let mut session = Session::open(cluster, 0).await?;
         let requests = session.step(family, 0).await.context(family)?;
         let problems = cluster.sample(requests)?.exceeded_bounds();
         ensure!(problems.is_empty(), "{family}: {problems:?}");
+        if family == Family::Strings {
+            ensure!(cluster.stored_rows().await? > ROWS, "{family} has added no rows");
+        }
         if family == Family::Commits {
             commits::check_released(cluster).await?;
         }
@@ -200,8 +208,8 @@ async fn create_tables(cluster: &Cluster, family: Family) -> Result<()> {
     statements::run_script(&mut postgres, script, "").await.map(drop)
 }
 
-/// Runs a family of Redis commands, and counts the rows that it has added. Its disk space cannot
-/// tell leaked rows from request ids.
+/// Runs a family of Redis commands, and counts the rows that it has added. Small leaked rows would
+/// not show in its disk space.
 async fn soak_redis(
     cluster: &Cluster,
     family: Family,
@@ -256,7 +264,7 @@ async fn soak_family(
         }
         let trend = Trend::of(&samples);
         println!("{family:<12} {trend}");
-        problems = trend.problems(Allowance::Family { stores_ids: family.stores_request_ids() });
+        problems = trend.problems(family.allowance());
         if problems.is_empty() {
             break;
         }
