@@ -90,6 +90,7 @@ impl Maintenance {
             spawn("reclaim", Watch::compact)?,
             spawn("log-reclaim", Watch::tidy_log)?,
             spawn("scrub", Watch::scrub)?,
+            spawn("id-sizes", Watch::measure_request_ids)?,
         ];
         Ok(Self { stop, engine, log, threads: Mutex::new(threads) })
     }
@@ -208,6 +209,15 @@ impl Watch {
         while !stop.wait(RECLAIM_INTERVAL) {
             if let Err(error) = self.log.tidy() {
                 tracing::warn!(%error, "cannot reclaim the space of purged log entries");
+            }
+        }
+    }
+
+    /// Has its own thread, so that reads from a slow disk do not delay the check of the reserve.
+    fn measure_request_ids(&self, stop: &Stop) {
+        while !stop.wait(DISK_INTERVAL) {
+            for shard in self.shards.load_full().values() {
+                shard.data.measure_request_ids();
             }
         }
     }

@@ -47,9 +47,11 @@ pub(crate) struct ShardData {
     buffer_bytes_min: AtomicU64,
     /// The results of the last call of [`ShardData::measure`].
     disk_bytes: AtomicU64,
-    request_id_bytes: AtomicU64,
     buffered_bytes: AtomicU64,
     is_trimmed: AtomicBool,
+    /// The result of [`ShardData::measure_request_ids`], and the size of the files at that time.
+    request_id_bytes: AtomicU64,
+    measured_disk_bytes: AtomicU64,
 }
 
 /// Keeps writes out of a shard's log until it is dropped.
@@ -80,9 +82,10 @@ impl ShardData {
             is_sealing: RwLock::default(),
             buffer_bytes_min: AtomicU64::new(u64::MAX),
             disk_bytes: AtomicU64::default(),
-            request_id_bytes: AtomicU64::default(),
             buffered_bytes: AtomicU64::default(),
             is_trimmed: AtomicBool::default(),
+            request_id_bytes: AtomicU64::default(),
+            measured_disk_bytes: AtomicU64::default(),
         };
         data.measure();
         data
@@ -111,7 +114,7 @@ impl ShardData {
         (!was_sealing).then(|| ClosedToWrites(self))
     }
 
-    /// Updates the sizes and [`ShardData::is_trimmed`]. May block on the disk.
+    /// Updates [`ShardData::disk_bytes`] and [`ShardData::is_trimmed`]. May block on the disk.
     pub(crate) fn measure(&self) {
         let engine = self.engine();
         // The flag is read first and published last, so that it never vouches for an older size.
@@ -119,13 +122,20 @@ impl ShardData {
         let usage = engine.usage();
         let empty = self.buffer_bytes_min.fetch_min(usage.memory_bytes, Ordering::Relaxed);
         self.buffered_bytes.store(usage.memory_bytes.saturating_sub(empty), Ordering::Relaxed);
-        let previous_bytes = self.disk_bytes.swap(usage.disk_bytes, Ordering::Relaxed);
+        self.disk_bytes.store(usage.disk_bytes, Ordering::Relaxed);
         self.is_trimmed.store(is_trimmed, Ordering::Release);
-        // The estimate reads the indexes of files, which an idle shard should not need.
-        if usage.disk_bytes != previous_bytes
+    }
+
+    /// Updates [`ShardData::request_id_bytes`]. Reads the indexes of the replica's files, unless
+    /// their size is unchanged.
+    pub(crate) fn measure_request_ids(&self) {
+        let engine = self.engine();
+        let disk_bytes = engine.usage().disk_bytes;
+        if disk_bytes != self.measured_disk_bytes.load(Ordering::Relaxed)
             && let Ok(bytes) = requests::disk_bytes(engine.as_ref())
         {
             self.request_id_bytes.store(bytes, Ordering::Relaxed);
+            self.measured_disk_bytes.store(disk_bytes, Ordering::Relaxed);
         }
     }
 
