@@ -3,6 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
+use breccia_types::limits::REQUEST_ID_REMEMBERED;
 use clap::ValueEnum;
 
 use crate::growth::Allowance;
@@ -95,9 +96,10 @@ impl Family {
         )
     }
 
-    /// The growth that is expected of the family.
-    pub(crate) const fn allowance(self) -> Allowance {
-        if self.has_redis_request_ids() {
+    /// The growth that is expected of the family when it has run for this long. Once the ids of
+    /// Redis commands expire throughout the second half, they must have leveled off too.
+    pub(crate) fn allowance(self, elapsed: Duration) -> Allowance {
+        if self.has_redis_request_ids() && elapsed / 2 <= REQUEST_ID_REMEMBERED {
             Allowance::RedisFamily
         } else {
             Allowance::Family { stores_ids: self.stores_request_ids() }
@@ -130,6 +132,13 @@ impl fmt::Display for Family {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_ids_of_redis_commands_may_grow_only_until_they_expire() {
+        let after = |minutes: u64| Family::Strings.allowance(Duration::from_secs(minutes * 60));
+        assert!(matches!(after(30), Allowance::RedisFamily));
+        assert!(matches!(after(31), Allowance::Family { stores_ids: false }));
+    }
 
     #[test]
     fn consecutive_seeds_run_every_family_once_and_no_run_is_too_long() {

@@ -78,6 +78,17 @@ impl Sample {
     }
 }
 
+/// Corrects the sizes of request ids that a node reported up to `lag` samples late. After a
+/// compaction, such a size is too large for the files, and subtracting it would hide other data.
+pub(crate) fn correct_late_sizes(samples: &mut [Sample], lag: usize) {
+    let Some((newest, earlier)) = samples.split_last_mut() else { return };
+    for sample in earlier.iter_mut().rev().take(lag) {
+        for (node, now) in sample.nodes.iter_mut().zip(&newest.nodes) {
+            node.request_id_bytes = node.request_id_bytes.min(now.request_id_bytes);
+        }
+    }
+}
+
 /// A resource of a node, and how much its level may rise between two quarters.
 struct Resource {
     name: &'static str,
@@ -344,6 +355,18 @@ mod tests {
         assert_eq!(judge(large_ids), ["request ids (MiB) kept growing: [14, 28, 42]"]);
         // A family that should store no ids gets no credit for them.
         assert_eq!(problems(ids, false), ["disk (MiB) kept growing: [7, 14, 21]"]);
+    }
+
+    #[test]
+    fn a_size_of_request_ids_is_lowered_if_it_falls_within_the_lag() {
+        let mut samples = Vec::new();
+        for request_id_bytes in [5, 6, 7, 8, 2, 3] {
+            let node = NodeSample { request_id_bytes, ..NodeSample::default() };
+            samples.push(Sample { nodes: vec![node], ..Sample::default() });
+            correct_late_sizes(&mut samples, 2);
+        }
+        let nodes = samples.iter().flat_map(|sample| &sample.nodes);
+        assert_eq!(Vec::from_iter(nodes.map(|node| node.request_id_bytes)), [5, 6, 2, 2, 2, 3]);
     }
 
     #[test]

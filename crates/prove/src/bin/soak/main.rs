@@ -28,7 +28,7 @@ use tokio::time::{interval, sleep, timeout};
 use self::aging::Effort;
 use self::cluster::{Cluster, ROWS};
 use self::family::Family;
-use self::growth::{Allowance, Sample, Trend};
+use self::growth::{Allowance, Sample, Trend, correct_late_sizes};
 use self::postgres::Postgres;
 use self::session::Session;
 
@@ -43,6 +43,8 @@ const AGING: Effort = if cfg!(debug_assertions) {
 } else {
     Effort { members: 1_000_000, measuring: Duration::from_secs(10) }
 };
+/// How late a node may report the size of its request ids. It measures them every second.
+const ID_SIZE_LAG: Duration = Duration::from_secs(2);
 const STEP_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long the rows of expired hash fields may remain after the load.
 const SWEPT_WITHIN: Duration = Duration::from_secs(60);
@@ -255,16 +257,21 @@ async fn soak_family(
         clients.spawn(Arc::clone(&load).run(session, family, family.pause(period)));
     }
     let (mut samples, mut problems) = (Vec::new(), Vec::new());
-    for _ in 0..PERIODS_MAX {
-        let mut ticks = interval(period / SAMPLES_PER_PERIOD);
-        for _ in 0..SAMPLES_PER_PERIOD {
+    let tick = period / SAMPLES_PER_PERIOD;
+    // The last samples are not judged yet. They only correct the ones before them.
+    let lag = usize::try_from(ID_SIZE_LAG.as_millis().div_ceil(tick.as_millis()))?;
+    for periods in 1..=PERIODS_MAX {
+        let judged = usize::try_from(periods * SAMPLES_PER_PERIOD)?;
+        let mut ticks = interval(tick);
+        while samples.len() < judged + lag {
             ticks.tick().await;
             clients.try_join_next().transpose()?.transpose()?;
             samples.push(cluster.sample(load.requests.load(Ordering::Relaxed))?);
+            correct_late_sizes(&mut samples, lag);
         }
-        let trend = Trend::of(&samples);
+        let trend = Trend::of(samples.get(..judged).context("a sample is missing")?);
         println!("{family:<12} {trend}");
-        problems = trend.problems(family.allowance());
+        problems = trend.problems(family.allowance(period * periods));
         if problems.is_empty() {
             break;
         }
