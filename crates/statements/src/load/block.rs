@@ -12,6 +12,10 @@ use crate::errors::definite;
 use crate::transaction::{SPILL_SIZE, Size, outgrown};
 use crate::{Request, Transaction};
 
+const LARGE_LOAD_HINT: &str = "A larger load needs a table that the transaction has created or \
+    truncated, or an empty one that it has not written. To add the rows to others, load them \
+    outside a transaction block, after `set breccia.non_atomic = on`.";
+
 impl Destination {
     pub(super) async fn load_in(
         &self,
@@ -56,7 +60,7 @@ impl Destination {
         if transaction.has_written(self.table.id)
             || !self.node.typed_tables().is_empty(&self.table).await.map_err(definite)?
         {
-            return Err(outgrown());
+            return Err(outgrown().with_hint(LARGE_LOAD_HINT));
         }
         let mut view = transaction.view();
         let copy = view.replace(&transaction.tables(), &self.table, CopyPurpose::Load).await;
