@@ -117,6 +117,12 @@ impl Reads {
         self.0.lock().tables.values().any(|reads| reads.is_locked)
     }
 
+    /// Whether a query has returned a row of this table `for update` or `for share`.
+    #[must_use]
+    pub fn has_locked_in(&self, table: TableId) -> bool {
+        self.0.lock().tables.get(&table).is_some_and(|reads| reads.is_locked)
+    }
+
     /// The memory that the recorded rows take.
     #[must_use]
     pub fn bytes(&self) -> usize {

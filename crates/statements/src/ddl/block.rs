@@ -193,6 +193,10 @@ impl Block<'_> {
         if transaction.overlay().is_repeatable() {
             return Err(needs_commit("altering a table after writing it above READ COMMITTED"));
         }
+        // The early commit would end the table's guards.
+        if transaction.overlay().reads().has_locked_in(table.id) {
+            return Err(needs_commit("altering a table after writing it and locking its rows"));
+        }
         match transaction.flush(table.id).await {
             Ok(()) => self.warn_lasting(table, "every earlier write to"),
             Err(error) => {

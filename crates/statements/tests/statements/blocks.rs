@@ -237,6 +237,32 @@ async fn an_alter_commits_a_backfill_but_never_an_overwritten_value() {
 }
 
 #[tokio::test]
+async fn an_alter_never_ends_the_guard_of_a_locked_row() {
+    let client = client().await;
+    let lines = "select n from t where id = 1 for update => 10
+        insert into t values (3, 30)
+        alter table t add m int => error 0A000";
+    let block = begin(&client, lines).await;
+    script(&client, "update t set n = 11 where id = 1\nselect count(*) from t => 2").await;
+    script(&block, "update t set n = 15 where id = 1\ncommit => error 40001").await;
+
+    // Without a write, nothing commits early, and the guard stays.
+    let lines = "select n from t where id = 1 for update => 11\nalter table t add m int";
+    let block = begin(&client, lines).await;
+    script(&client, "update t set n = 12 where id = 1").await;
+    script(&block, "update t set n = 15 where id = 1\ncommit => error 40003").await;
+
+    // A migration tool may lock a row of its own table.
+    script(&client, "create table versions as select 1 as n").await;
+    let lines = "select n from versions for update => 1
+        insert into t values (3, 30)
+        alter table t add k int
+        commit";
+    begin(&client, lines).await;
+    script(&client, "select n from t order by id => 12; 20; 30").await;
+}
+
+#[tokio::test]
 async fn a_new_table_is_published_before_its_rows_leave_the_old_one() {
     let client = client().await;
     let block = begin(&client, "create table archive as select * from t\ndelete from t").await;
