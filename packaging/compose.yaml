@@ -12,7 +12,7 @@ x-settings: &settings
   BRECCIA_TLS_NAMES: localhost,127.0.0.1
 
 x-node: &node
-  image: breccia:0.4.0
+  image: breccia:0.5.0
   restart: unless-stopped
   stop_grace_period: 90s
   secrets: [cluster]

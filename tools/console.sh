@@ -8,16 +8,16 @@ tools/test-clients.sh
 
 modules=$(realpath "${CARGO_TARGET_DIR:-target}")/tmp/clients
 PATH=$modules/node_modules/.bin:$PATH
-biome check --error-on-warnings "$@" crates/server/console crates/breccia/tests/clients/{browsers,console}.js \
+biome check --error-on-warnings "$@" crates/protocols/server/console crates/breccia/tests/clients/{browsers,console}.js \
   examples/clients tools/postgres-clients
-openapi-typescript crates/server/openapi.json --silent --output "$modules/openapi.d.ts" >/dev/null
+openapi-typescript crates/protocols/server/openapi.json --silent --output "$modules/openapi.d.ts" >/dev/null
 cat >"$modules/tsconfig.json" <<END
 {
   "compilerOptions": {
     "strict": true, "checkJs": true, "allowJs": true, "noEmit": true, "target": "es2023",
     "module": "esnext", "moduleResolution": "bundler", "types": [], "paths": { "openapi": ["./openapi.d.ts"] }
   },
-  "include": ["$PWD/crates/server/console"]
+  "include": ["$PWD/crates/protocols/server/console"]
 }
 END
 tsc --project "$modules/tsconfig.json"

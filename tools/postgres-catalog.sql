@@ -1,6 +1,6 @@
 -- Prints the names, OIDs and types in PostgreSQL's catalog. Run it on PostgreSQL 18:
 --
---     psql -Xqf tools/postgres-catalog.sql > crates/postgres-dialect/src/catalog/definitions.txt
+--     psql -Xqf tools/postgres-catalog.sql > crates/execution/postgres-dialect/src/catalog/definitions.txt
 --
 -- The section [relation] has a line for each table or view: its OID, its name, its kind, and then
 -- `name:type` for each column, with `!` if the column is not nullable. Every other section holds

@@ -8,7 +8,7 @@
 #   FAMILY       key (includes SORT), hash, list, set, zset, stream, geo or dump; default: all
 #   lua          only the Lua programs, which a PROFILE or FAMILY omits
 #   PROGRAMS=N   the number of Lua programs; default: 100000
-#   RECORD=path  saves the programs and Redis's replies, as in crates/lua/tests/generated.txt
+#   RECORD=path  saves the programs and Redis's replies, as in crates/state/lua/tests/generated.txt
 #   STEPS=10000  the steps in each protocol for `small`; the other profiles take 30% of that
 #   SEED=N       default: the time
 #   LIMIT=40     the number of classes of differences that ends the run; each is printed once

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Runs Breccia's C++ through RocksDB under the address, leak, undefined behavior and thread
-# sanitizers. crates/store/tests/sanitize.cc has the workload.
+# sanitizers. crates/storage/store/tests/sanitize.cc has the workload.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 . tools/env.sh
@@ -14,7 +14,7 @@ run() {
   echo "sanitize: $1" >&2
   clang++ -std=c++20 -O1 -g -Wall -Wextra -Werror -fno-rtti -DNDEBUG -fno-omit-frame-pointer \
     -fsanitize="$1" -fno-sanitize-recover=all -isystem "$2/include" -isystem "$2/crate/rocksdb" \
-    crates/store/src/rocks/*.cc crates/store/tests/sanitize.cc "$2/librocksdb.a" \
+    crates/storage/store/src/rocks/*.cc crates/storage/store/tests/sanitize.cc "$2/librocksdb.a" \
     -Wl,--gc-sections -l:liblz4.so.1 -l:libzstd.so.1 -o "$work/sanitize"
   # Older sanitizers crash at startup if the kernel randomizes many bits of addresses.
   ASAN_OPTIONS=detect_leaks=1:detect_stack_use_after_return=1 TSAN_OPTIONS=halt_on_error=1 \

@@ -67,7 +67,7 @@ summarize() {
 install_clients() { tools/test-clients.sh && tools/moto.sh && tools/interop.sh && tools/example-offers.sh install; }
 install() { phase "install the clients, during the build" install_clients; }
 
-# Prints the package that CRATE names, as `store`, `breccia-store` or `crates/store`.
+# Prints the package that CRATE names, as `store`, `breccia-store` or `crates/storage/store`.
 package_of_crate() {
   local name names
   name=$(basename -- "$CRATE")

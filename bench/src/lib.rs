@@ -1,8 +1,7 @@
 //! The three layers that the benchmarks compare, loaded with the same rows: raw RocksDB, the store
 //! on top of it, and a complete node.
 //!
-//! This crate is only for the development of Breccia. Items that were added after version 0.1.0 can
-//! change in any release. See "API stability" in `docs/rust.md`.
+//! This crate is only for the development of Breccia. See "API stability" in `docs/rust.md`.
 
 use std::path::Path;
 use std::sync::Arc;

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Records PostgreSQL's answers in the files of crates/postgres-dialect/tests/answers.
+"""Records PostgreSQL's answers in the files of crates/execution/postgres-dialect/tests/answers.
 
     PGHOST=... PGPORT=... PGUSER=... tools/interop/postgres_answers.py FILE...
 

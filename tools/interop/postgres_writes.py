@@ -284,7 +284,7 @@ def shortened(script: list[Tree], differs: Callable[[Sequence[Tree]], bool]) -> 
 
 
 def recorded_round(seed: int, url: str) -> Iterator[str]:
-    """Yields cases for the tests of crates/statements, which know only one answer and no `copy`."""
+    """Yields cases for the tests of crates/execution/statements, which know only one answer and no `copy`."""
 
     def case(sql: str, answer: Answer) -> str:
         if isinstance(answer, Error):

@@ -7,7 +7,7 @@ use std::time::Duration;
 use breccia_activity::SLOW_THRESHOLD_DEFAULT;
 use breccia_replication::FsyncPolicy;
 use breccia_ring::Weight;
-use breccia_service::{Reductions, Service};
+use breccia_shard::{Reductions, Service};
 use breccia_types::limits::{
     COPY_BYTES_PER_SECOND_DEFAULT, MEMORY_BYTES_DEFAULT, QUERY_DISK_BYTES_DEFAULT, SHARDS_DEFAULT,
 };

@@ -86,10 +86,10 @@ mod transactions;
 mod layers;
 
 pub use breccia_membership::Load;
+pub use breccia_meta::maintenance::{MaintenancePeriod, MaintenanceScope};
 pub use breccia_replication::FsyncPolicy;
 pub use breccia_ring::{Placement, Weight};
 pub use breccia_router::{Consistency, RouterMetrics};
-pub use breccia_service::meta::maintenance::{MaintenancePeriod, MaintenanceScope};
 pub use breccia_tls::SharedSecret;
 pub use breccia_types::{Index, IndexColumn, IndexId};
 pub use cluster::discovery::Discovery;

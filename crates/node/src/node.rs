@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use breccia_replication::raft::{Leadership, PeerStatus, Role};
 use breccia_ring::{Placement, slot_of};
 use breccia_router::Consistency;
-use breccia_service::RowFormats;
+use breccia_shard::RowFormats;
 use breccia_types::{Member, NodeClock, NodeId, RequestError, ShardId, Slot, Table, Timestamp};
 use futures::future::{BoxFuture, join_all};
 

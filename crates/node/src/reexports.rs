@@ -34,7 +34,7 @@ pub mod reduce {
     //! [`ReduceConfig`](crate::ReduceConfig) of every node, and call
     //! [`Node::reduce_with`](crate::Node::reduce_with).
 
-    pub use breccia_service::reduce::{Misfit, Reduce, ReduceError, Reductions, Rows, Sight};
+    pub use breccia_shard::reduce::{Misfit, Reduce, ReduceError, Reductions, Rows, Sight};
     pub use breccia_store::RowRef;
     pub use breccia_types::ReductionId;
     pub use breccia_types::reduce::{
@@ -50,7 +50,7 @@ pub mod route {
     //! [`Node::route`](crate::Node::route) with the slot that [`slot_of`] returns for a key.
 
     pub use breccia_ring::slot_of;
-    pub use breccia_service::Route;
+    pub use breccia_shard::Route;
 }
 
 pub mod service {
@@ -62,8 +62,8 @@ pub mod service {
     //! deterministic. Most applications should use the services of the `breccia` crate instead,
     //! which have no such restriction.
 
-    pub use breccia_service::commit::CommitCounts;
-    pub use breccia_service::{DroppedTables, ReadError, Service, ServiceContext, WriteError};
+    pub use breccia_shard::commit::CommitCounts;
+    pub use breccia_shard::{DroppedTables, ReadError, Service, ServiceContext, WriteError};
     pub use breccia_store::{
         NewVersion, Reader, RowRef, ScanRange, ShardEngine, StoreError, StoredRow, TableReader,
         Transaction,

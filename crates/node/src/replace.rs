@@ -4,10 +4,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use breccia_service::meta::MetaWrite;
-pub use breccia_service::meta::rules::LoadStep;
-use breccia_service::meta::rules::{LOAD_NAME_BYTES_MAX, RulesChange};
-use breccia_service::rules::TableRules;
+use breccia_meta::MetaWrite;
+pub use breccia_meta::rules::LoadStep;
+use breccia_meta::rules::{LOAD_NAME_BYTES_MAX, RulesChange};
+use breccia_shard::rules::TableRules;
 use breccia_types::limits::{KEPT_FOR_MAX, PREVIOUS_KEPT_DEFAULT};
 use breccia_types::redis::Database;
 use breccia_types::table::{PREVIOUS_SUFFIX, check_name, staged_name};

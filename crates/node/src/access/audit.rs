@@ -15,10 +15,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use breccia_meta::backups::BackupChange;
+use breccia_meta::rules::{LoadStep, PassStep, RulesChange};
+use breccia_meta::{MetaReply, MetaWrite};
 use breccia_redis::messages::events::KeyspaceEvents;
-use breccia_service::meta::backups::BackupChange;
-use breccia_service::meta::rules::{LoadStep, PassStep, RulesChange};
-use breccia_service::meta::{MetaReply, MetaWrite};
 use breccia_types::redis::Database;
 use breccia_types::{Actor, MemberStatus, RequestError, UserChange};
 use parking_lot::Mutex;

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use breccia_service::meta::{MetaReply, MetaWrite};
+use breccia_meta::{MetaReply, MetaWrite};
 use breccia_tls::Invitation;
 use breccia_types::{Authorities, RequestError, Right, Timestamp};
 use futures::future::BoxFuture;

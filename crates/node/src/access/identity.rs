@@ -8,7 +8,7 @@ use std::fmt;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use breccia_service::meta::ClusterState;
+use breccia_meta::ClusterState;
 use breccia_types::access::{Denial, Keys, PasswordHash, TokenId};
 use breccia_types::kv::KvWrite;
 use breccia_types::redis::{Database, KeyPrefixes};

@@ -7,7 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use breccia_service::meta::ClusterState;
+use breccia_meta::ClusterState;
 use breccia_tls::{Invitation, InvitationError, Keyring, PeerTls};
 use breccia_transport::TcpTransport;
 use breccia_transport::tcp::{Config, DialError, HandshakeError, RENEWED_WITHIN, Security, Timing};

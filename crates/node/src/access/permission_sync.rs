@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use breccia_meta::ClusterState;
 use breccia_replication::raft::GroupHealth;
-use breccia_service::meta::ClusterState;
 use breccia_types::ShardId;
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;

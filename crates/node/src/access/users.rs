@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use breccia_service::meta::{ClusterState, MetaRefusal, MetaReply, MetaWrite};
+use breccia_meta::{ClusterState, MetaRefusal, MetaReply, MetaWrite};
 use breccia_types::access::{PasswordHash, Token, TokenId, check_user_name};
 use breccia_types::digest::SecretDigest;
 use breccia_types::{AccessMode, Grant, Level, RequestError, Right, Timestamp, User, UserChange};

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use breccia_service::meta::backups::BackupChange;
-use breccia_service::meta::{ClusterState, MetaReply, MetaWrite};
+use breccia_meta::backups::BackupChange;
+use breccia_meta::{ClusterState, MetaReply, MetaWrite};
 use breccia_types::{Level, RequestError, Right, ShardId};
 use futures::future::BoxFuture;
 

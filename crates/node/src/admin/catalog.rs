@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use breccia_service::frozen;
-use breccia_service::meta::rules::RulesChange;
-use breccia_service::meta::{MetaReply, MetaWrite};
-use breccia_service::rules::TableRules;
+use breccia_meta::rules::RulesChange;
+use breccia_meta::{MetaReply, MetaWrite};
+use breccia_shard::frozen;
+use breccia_shard::rules::TableRules;
 use breccia_types::access::Keys;
 use breccia_types::index::IndexError;
 use breccia_types::kv::Scan;

@@ -1,6 +1,6 @@
 //! The setting that turns balancing by load on and off.
 
-use breccia_service::meta::{MetaReply, MetaWrite};
+use breccia_meta::{MetaReply, MetaWrite};
 use breccia_types::{Level, RequestError, Right};
 use futures::future::BoxFuture;
 

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use breccia_service::meta::maintenance::{MaintenancePeriod, MaintenanceScope};
-use breccia_service::meta::{ClusterState, MetaReply, MetaWrite};
+use breccia_meta::maintenance::{MaintenancePeriod, MaintenanceScope};
+use breccia_meta::{ClusterState, MetaReply, MetaWrite};
 use breccia_types::limits::MAINTENANCE_MAX;
 use breccia_types::{Level, Member, RequestError, Right, Timestamp};
 use futures::future::BoxFuture;

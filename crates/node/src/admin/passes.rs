@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use breccia_service::meta::rules::{PassStep, RulesChange};
-use breccia_service::meta::{MetaReply, MetaWrite};
+use breccia_meta::rules::{PassStep, RulesChange};
+use breccia_meta::{MetaReply, MetaWrite};
 use breccia_types::access::Keys;
 use breccia_types::redis::Database;
 use breccia_types::{Level, RequestError, Right, Table};

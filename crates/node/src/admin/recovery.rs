@@ -1,6 +1,6 @@
 //! The request to recover from a lost majority.
 
-use breccia_service::meta::MetaWrite;
+use breccia_meta::MetaWrite;
 use breccia_types::{RequestError, Right, ShardId, Table};
 use futures::future::BoxFuture;
 

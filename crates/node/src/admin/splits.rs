@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use breccia_service::meta::{MetaReply, MetaWrite};
+use breccia_meta::{MetaReply, MetaWrite};
 use breccia_types::id::SLOT_COUNT;
 use breccia_types::limits::SPLIT_ABOVE_BYTES_MIN;
 use breccia_types::{Level, RequestError, Right, ShardId};

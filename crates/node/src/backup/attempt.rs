@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use breccia_backup::{Attempt, Completion, Receipt, Summary};
-use breccia_service::meta::ClusterState;
-use breccia_service::meta::backups::{AttemptRecord, BackupChange, CompleteRecord};
+use breccia_meta::ClusterState;
+use breccia_meta::backups::{AttemptRecord, BackupChange, CompleteRecord};
 use breccia_types::{Level, NodeId, ShardId};
 use futures::future::{join_all, try_join_all};
 use parking_lot::Mutex;

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use breccia_backup::Retention;
-use breccia_service::meta::ClusterState;
-use breccia_service::meta::backups::{BackupChange, CompleteRecord};
+use breccia_meta::ClusterState;
+use breccia_meta::backups::{BackupChange, CompleteRecord};
 use breccia_types::Level;
 use tokio::time::{sleep, timeout};
 

@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use breccia_service::meta::backups::{BackupRecord, DrillResult};
+use breccia_meta::backups::{BackupRecord, DrillResult};
 use breccia_types::{NodeId, ShardId, Timestamp};
 
 use super::{BackupConfig, CANCELED};

@@ -1,7 +1,7 @@
 //! Restore drills: a node restores one shard of the newest backup, reads it, and removes it.
 
-use breccia_service::meta::ClusterState;
-use breccia_service::meta::backups::{BackupChange, DrillRecord, DrillResult};
+use breccia_meta::ClusterState;
+use breccia_meta::backups::{BackupChange, DrillRecord, DrillResult};
 use breccia_types::ShardId;
 use futures::future::{BoxFuture, join_all};
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use breccia_backup::{Attempt, Progress, Receipt, Upload};
-use breccia_service::meta::ClusterState;
+use breccia_meta::ClusterState;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt, TryStreamExt};

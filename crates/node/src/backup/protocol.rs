@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use breccia_backup::{Attempt, Receipt};
-use breccia_service::meta::backups::DrillResult;
+use breccia_meta::backups::DrillResult;
 use breccia_types::ShardId;
 use futures::future::BoxFuture;
 use serde::{Deserialize, Serialize};

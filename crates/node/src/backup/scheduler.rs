@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use breccia_service::meta::backups::BackupChange;
-use breccia_service::meta::{ClusterState, MetaReply, MetaWrite};
+use breccia_meta::backups::BackupChange;
+use breccia_meta::{ClusterState, MetaReply, MetaWrite};
 use breccia_types::{NodeClock, NodeId, ShardId};
 use futures::TryStreamExt;
 use futures::future::{BoxFuture, join, join_all};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use breccia_service::meta::backups::{
+use breccia_meta::backups::{
     BackupRecord, CompleteRecord, DrillRecord, DrillResult, FailureRecord, ScheduleRecord,
 };
 use breccia_types::{ShardId, Timestamp};

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use breccia_service::meta::rules::RulesChange;
-use breccia_service::meta::{MetaReply, MetaWrite};
-use breccia_service::rules::TableRules;
+use breccia_meta::rules::RulesChange;
+use breccia_meta::{MetaReply, MetaWrite};
+use breccia_shard::rules::TableRules;
 use breccia_types::{Level, RequestError, ShardId, Table, TableId};
 use futures::future::BoxFuture;
 

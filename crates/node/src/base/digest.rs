@@ -8,8 +8,8 @@
 use std::cell::RefCell;
 use std::ops::ControlFlow;
 
-use breccia_service::builds;
-use breccia_service::machine::read_applied;
+use breccia_shard::builds;
+use breccia_shard::machine::read_applied;
 use breccia_store::{
     Bounds, Cursor, ScanRange, ShardEngine, StoreError, TableReader, Transaction, VersionRef, key,
     row,

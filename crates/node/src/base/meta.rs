@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use breccia_meta::{ClusterState, MetaRefusal, MetaReply, MetaWrite};
 use breccia_router::{Consistency, Router, ShardRead};
-use breccia_service::meta::{self, ClusterState, MetaRefusal, MetaReply, MetaWrite};
 use breccia_types::limits::TABLES_MAX;
 use breccia_types::{Command, LogIndex, RequestError, RequestId, ShardId};
 use bytes::Bytes;
@@ -30,17 +30,17 @@ impl MetaLog {
     /// visible on this node when this succeeds. If this node cannot catch up with the change, the
     /// outcome is unknown.
     pub(crate) async fn change(&self, write: &MetaWrite) -> Result<MetaReply, RequestError> {
-        self.submit(meta::encode_write(write)).await
+        self.submit(breccia_meta::encode_write(write)).await
     }
 
     /// Like [`MetaLog::change`], for an encoded command.
     pub(crate) async fn submit(&self, payload: Bytes) -> Result<MetaReply, RequestError> {
         let request_id = Some(RequestId::new(rand::random()));
-        let command = Command { service: meta::SERVICE_ID, request_id, payload };
+        let command = Command { service: breccia_meta::SERVICE_ID, request_id, payload };
         let deadline = context::write_deadline();
         let outcomes = self.router.write(ShardId::META, vec![command], deadline).await?;
         let reply = applied(ShardId::META, outcomes.into_iter().next())?;
-        let reply = meta::decode_reply(&reply).map_err(|error| unexpected(&error))?;
+        let reply = breccia_meta::decode_reply(&reply).map_err(|error| unexpected(&error))?;
         match self.refresh().await {
             Ok(()) => Ok(reply),
             Err(error) if matches!(reply, MetaReply::Refused { .. }) => Err(error),
@@ -59,9 +59,10 @@ impl MetaLog {
         consistency: Consistency,
         deadline: Instant,
     ) -> Result<LogIndex, RequestError> {
-        let read = ShardRead { service: meta::SERVICE_ID, request: Bytes::new(), consistency };
+        let read =
+            ShardRead { service: breccia_meta::SERVICE_ID, request: Bytes::new(), consistency };
         let answer = self.router.read(ShardId::META, read, deadline).await?;
-        meta::decode_applied(&answer).map_err(|error| unexpected(&error))
+        breccia_meta::decode_applied(&answer).map_err(|error| unexpected(&error))
     }
 
     /// Waits until this node has applied every change that was committed before the call.

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use breccia_service::meta::rules::typed::private_name;
+use breccia_meta::rules::typed::private_name;
 use breccia_types::{RequestError, Table, TableId};
 
 use super::view::ClusterView;

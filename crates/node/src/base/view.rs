@@ -7,13 +7,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use arc_swap::{ArcSwapOption, Guard};
+use breccia_meta::ClusterState;
+use breccia_meta::rules::typed::is_private;
 use breccia_ring::{Placement, PlacementError};
 use breccia_router::{PlacementWatch, Placements};
 use breccia_schema::Schema;
-use breccia_service::meta::ClusterState;
-use breccia_service::meta::rules::typed::is_private;
-use breccia_service::rules::FeedRule;
-use breccia_service::typed::Spelling;
+use breccia_shard::rules::FeedRule;
+use breccia_shard::typed::Spelling;
 use breccia_store::{Reader, RetentionRules};
 use breccia_types::{
     Epoch, LogIndex, Member, NodeId, RequestError, ShardId, Slot, Table, TableId, TableKind,

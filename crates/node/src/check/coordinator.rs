@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use breccia_meta::ClusterState;
 use breccia_ring::Role;
-use breccia_service::builds::Step;
-use breccia_service::meta::ClusterState;
+use breccia_shard::builds::Step;
 use breccia_types::table::{
     CALLS_TABLE_ID, CHANGES_TABLE_ID, EXPIRIES_TABLE_ID, INDEX_ENTRIES_TABLE_ID, MEMBERS_TABLE_ID,
     TRANSACTIONS_TABLE_ID, UNIQUE_ENTRIES_TABLE_ID,

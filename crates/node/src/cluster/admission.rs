@@ -12,7 +12,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use breccia_service::meta::{ClusterState, MetaRefusal, MetaReply, MetaWrite};
+use breccia_meta::{ClusterState, MetaRefusal, MetaReply, MetaWrite};
 use breccia_types::{ClusterId, KeysHeld, Member, NodeId, ReplicaId, ShardId};
 use parking_lot::Mutex;
 

@@ -21,9 +21,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use breccia_meta::{MetaWrite, PlacementOf};
 use breccia_replication::raft::Leadership;
 use breccia_ring::{Plan, Step, Stuck};
-use breccia_service::meta::{MetaWrite, PlacementOf};
 use breccia_transport::Transport;
 use breccia_types::time::NodeClock;
 use breccia_types::{NodeId, RequestError, ShardId};

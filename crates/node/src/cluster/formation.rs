@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use breccia_meta::ClusterState;
 use breccia_ring::{Placement, Role};
-use breccia_service::meta::ClusterState;
 use futures::future::BoxFuture;
 
 use crate::node::Node;

@@ -3,11 +3,11 @@
 //! The order of the writes makes a crash harmless. Each data shard gets its position first. The
 //! meta shard, whose records mark the cluster as bootstrapped, is written last.
 
+use breccia_meta::{ClusterState, Founding, MetaError, Settings};
 use breccia_replication::raft::bootstrap_position;
 use breccia_ring::{Placement, PlacementError};
-use breccia_service::applied::{self, read_applied, read_position};
-use breccia_service::meta::{ClusterState, Founding, MetaError, Settings};
-use breccia_service::upgrade::put_level;
+use breccia_shard::applied::{self, read_applied, read_position};
+use breccia_shard::upgrade::put_level;
 use breccia_store::{Applied, Durability, Engine, ShardBatch, StoreError};
 use breccia_types::limits::{REPLICAS_DEFAULT, SHARDS_DEFAULT};
 use breccia_types::table::{FIRST_USER_TABLE_ID, REDIS_TABLE, REDIS_TABLE_ID};

@@ -21,7 +21,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use breccia_service::meta::ClusterState;
+use breccia_meta::ClusterState;
 use breccia_tls::InvitationError;
 use breccia_transport::tcp::{DialError, Dialed, HandshakeError, Rejection};
 use breccia_transport::{TcpTransport, Transport};

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use breccia_membership::View;
+use breccia_meta::{ClusterState, MetaRefusal, MetaReply, MetaWrite};
 use breccia_ring::Weight;
-use breccia_service::meta::{ClusterState, MetaRefusal, MetaReply, MetaWrite};
 use breccia_transport::tcp::Peers;
 use breccia_types::{Level, Member, NodeId};
 use tokio::sync::watch;

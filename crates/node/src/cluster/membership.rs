@@ -15,9 +15,9 @@ use breccia_membership::{
     GossipConfig, GossipMembership, GossipTiming, Incarnation, Link, Load, MemberState, Membership,
     NodeInfo, Sealing, StaticConfig, StaticMembership, View,
 };
+use breccia_meta::ClusterState;
 use breccia_replication::raft::Leadership;
 use breccia_resources::tasks::TaskMonitor;
-use breccia_service::meta::ClusterState;
 use breccia_transport::tcp::{LinkStatus, TcpTransport};
 use breccia_types::{Member, NodeId, ShardId};
 use futures::future::join_all;

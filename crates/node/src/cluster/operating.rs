@@ -1,7 +1,7 @@
 //! Operator commands that change the cluster: draining nodes, moving leaders off them, and setting
 //! the number of replicas.
 
-use breccia_service::meta::{MetaRefusal, MetaReply, MetaWrite, Settings};
+use breccia_meta::{MetaRefusal, MetaReply, MetaWrite, Settings};
 use breccia_types::limits::REPLICAS_MAX;
 use breccia_types::{Level, Member, MemberStatus, RequestError, Right};
 use futures::future::BoxFuture;

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use breccia_replication::ShardConsensus;
 use breccia_replication::raft::Leadership;
-use breccia_service::upgrade::{has_changed, level_of, raise_cluster_to, raise_to};
+use breccia_shard::upgrade::{has_changed, level_of, raise_cluster_to, raise_to};
 use breccia_transport::TcpTransport;
 use breccia_types::{Level, Member, RequestError, Right, ShardId};
 use futures::future::{BoxFuture, join_all};
@@ -145,7 +145,7 @@ async fn try_finish(node: &Node) -> Result<Option<UpgradeStatus>, RequestError> 
     }
     let Some((next, state)) = status.next_level().zip(state) else { return Ok(Some(status)) };
     let deadline = context::write_deadline();
-    let raise = raise_cluster_to(next, &state);
+    let raise = raise_cluster_to(next, state.members_digest);
     let outcomes = node.inner.requests.router.write(ShardId::META, vec![raise], deadline).await?;
     if has_changed(&applied(ShardId::META, outcomes.into_iter().next())?) {
         return Ok(None);

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use breccia_service::transactions::{Attempt, Decide, Identity, Intent, Participant, Request};
+use breccia_shard::transactions::{Attempt, Decide, Identity, Intent, Participant, Request};
 use breccia_store::{Engine, IfMissing, RocksEngine, RocksOptions, key, row};
 use breccia_testkit::waiting::wait_until;
 use breccia_types::{NodeId, ShardId, Slot, Table, TableOptions, Timestamp};

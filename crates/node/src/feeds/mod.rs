@@ -10,10 +10,10 @@ mod watch;
 use std::sync::Arc;
 use std::time::Duration;
 
+use breccia_meta::MetaWrite;
+use breccia_meta::rules::RulesChange;
 use breccia_router::Router;
-use breccia_service::meta::MetaWrite;
-use breccia_service::meta::rules::RulesChange;
-use breccia_service::rules::FeedRule;
+use breccia_shard::rules::FeedRule;
 use breccia_types::limits::{FEED_RETENTION_MIN, KEPT_FOR_MAX};
 use breccia_types::{RequestError, Table};
 

@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use breccia_resources::memory::{read_within_current, retain_reads};
-use breccia_service::changes::cursor::{Subject, overlap};
-use breccia_service::changes::read::{Copied, PageRequest, Position, ShardPage};
-use breccia_service::changes::record::Sequence;
-use breccia_service::changes::wire::{FeedRead, FeedRequest, Progress};
-use breccia_service::rules::FeedRule;
+use breccia_shard::changes::cursor::{Subject, overlap};
+use breccia_shard::changes::read::{Copied, PageRequest, Position, ShardPage};
+use breccia_shard::changes::record::Sequence;
+use breccia_shard::changes::wire::{FeedRead, FeedRequest, Progress};
+use breccia_shard::rules::FeedRule;
 use breccia_types::changes::{Change, ChangePage, Part, Start};
 use breccia_types::limits::REQUEST_DEADLINE_DEFAULT;
 use breccia_types::table::live_name;

@@ -5,8 +5,8 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use breccia_router::{Consistency, Router, ShardRead};
-use breccia_service::changes::wire::{FeedRead, FeedRequest, Progress};
-use breccia_service::rules;
+use breccia_shard::changes::wire::{FeedRead, FeedRequest, Progress};
+use breccia_shard::rules;
 use breccia_types::{RequestError, ShardId, TableId, Timestamp};
 use bytes::Bytes;
 use futures::stream::{FuturesUnordered, StreamExt};

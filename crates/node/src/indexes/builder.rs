@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use breccia_service::builds::{self, Unfinished};
+use breccia_shard::builds::{self, Unfinished};
 use breccia_types::{NodeClock, NodeId, RequestError, ShardId, Timestamp};
 use futures::future::FutureExt;
 use futures::stream::{self, StreamExt};

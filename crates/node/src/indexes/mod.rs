@@ -7,8 +7,8 @@ mod status;
 use std::sync::Arc;
 use std::time::Duration;
 
-use breccia_service::meta::rules::RulesChange;
-use breccia_service::meta::{MetaRefusal, MetaReply};
+use breccia_meta::rules::RulesChange;
+use breccia_meta::{MetaRefusal, MetaReply};
 use breccia_types::{Index, RequestError, Table};
 use futures::future::BoxFuture;
 use tokio::time::{Instant, sleep};

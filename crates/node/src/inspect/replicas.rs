@@ -3,11 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use breccia_service::applied::read_applied;
-use breccia_service::builds::BuildState;
-use breccia_service::changes;
-use breccia_service::entries::bounds_of_index;
-use breccia_service::meta::ClusterState;
+use breccia_meta::ClusterState;
+use breccia_shard::applied::read_applied;
+use breccia_shard::builds::BuildState;
+use breccia_shard::changes;
+use breccia_shard::entries::bounds_of_index;
 use breccia_store::{Bounds, RangeStats, ShardEngine, StatsQuery, StoreError, Transaction, key};
 use breccia_types::redis::Database;
 use breccia_types::table::{MEMBERS_TABLE_ID, RowKind};

@@ -1,8 +1,8 @@
 //! The error that `Node::open` returns.
 
+use breccia_meta::MetaError;
 use breccia_replication::raft::OpenError as ReplicaError;
 use breccia_ring::PlacementError;
-use breccia_service::meta::MetaError;
 use breccia_store::StoreError;
 use breccia_transport::methods::MethodTaken;
 use breccia_transport::tcp::ListenError;

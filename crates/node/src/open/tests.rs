@@ -1,4 +1,4 @@
-use breccia_service::meta::MetaWrite;
+use breccia_meta::MetaWrite;
 use breccia_types::TableOptions;
 use bytes::Bytes;
 

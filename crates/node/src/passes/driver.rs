@@ -4,9 +4,9 @@
 
 use std::time::Duration;
 
-use breccia_service::meta::rules::{PassRecord, PassResult, PassStep, RulesChange};
-use breccia_service::meta::{ClusterState, MetaWrite};
-use breccia_service::passes::{PassEnd, VIOLATIONS_MAX};
+use breccia_meta::rules::{PassRecord, PassResult, PassStep, RulesChange};
+use breccia_meta::{ClusterState, MetaWrite};
+use breccia_shard::passes::{PassEnd, VIOLATIONS_MAX};
 use breccia_types::ShardId;
 use futures::future::{BoxFuture, FutureExt, join_all};
 use tokio::time::{Instant, timeout};
@@ -131,8 +131,8 @@ fn failure(ends: &[PassEnd]) -> Option<PassEnd> {
 
 #[cfg(test)]
 mod tests {
-    use breccia_service::meta::rules::{PassId, PassOrigin};
-    use breccia_service::passes::{PassKind, PhaseId};
+    use breccia_meta::rules::{PassId, PassOrigin};
+    use breccia_shard::passes::{PassKind, PhaseId};
     use breccia_types::{TableId, Timestamp};
 
     use super::PassEnd::{Canceled, Done, Interrupted, TableGone};

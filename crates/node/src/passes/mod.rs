@@ -11,15 +11,15 @@ mod worker;
 use std::sync::Arc;
 use std::time::Duration;
 
+pub use breccia_meta::rules::PassId;
+use breccia_meta::rules::{PassOrigin, PassStep};
+use breccia_meta::{ClusterState, MetaRefusal, MetaReply};
 use breccia_schema::{Change, Error, Schema, SqlState, violation};
-pub use breccia_service::meta::rules::PassId;
-use breccia_service::meta::rules::{PassOrigin, PassStep};
-use breccia_service::meta::{ClusterState, MetaRefusal, MetaReply};
-pub use breccia_service::passes::{
+pub use breccia_shard::passes::{
     BulkEdit, PassEnd, PassKind, PassRange, PassRow, RowEvaluator, RowPage,
 };
-use breccia_service::passes::{Definition, Work};
-use breccia_service::rules::TableRules;
+use breccia_shard::passes::{Definition, Work};
+use breccia_shard::rules::TableRules;
 use breccia_types::access::Keys;
 use breccia_types::id::digest;
 use breccia_types::{Level, NodeClock, RequestError, RequestId, Right, ShardId, Table};

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use breccia_service::passes::{PhaseId, RowEvaluator};
+use breccia_shard::passes::{PhaseId, RowEvaluator};
 use breccia_types::ShardId;
 use parking_lot::Mutex;
 

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
+use breccia_meta::rules::PassRecord;
 use breccia_router::{Consistency, ShardRead};
 use breccia_schema::{Error, SqlState, error_of};
-use breccia_service::meta::rules::PassRecord;
-use breccia_service::passes::{self, PhaseId, Progress};
+use breccia_shard::passes::{self, PhaseId, Progress};
 use breccia_types::{RequestError, ShardId, Timestamp, Violation};
 use futures::future::{BoxFuture, FutureExt, join, join_all};
 use futures::stream::{self, StreamExt};

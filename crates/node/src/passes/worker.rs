@@ -7,10 +7,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use breccia_meta::MetaWrite;
+use breccia_meta::rules::{PassStep, RulesChange};
 use breccia_resources::memory::{Account, MemoryPool};
-use breccia_service::meta::MetaWrite;
-use breccia_service::meta::rules::{PassStep, RulesChange};
-use breccia_service::passes::{
+use breccia_shard::passes::{
     BulkEdit, Definition, PAGE_BYTES_MAX, PAGE_ROWS_MAX, Page, PassEnd, PassKind, Progress,
     REPORTED_CHARS_MAX, Work,
 };

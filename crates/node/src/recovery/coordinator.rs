@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use breccia_backup::Repository;
+use breccia_meta::rules::RulesChange;
+use breccia_meta::{MetaWrite, PlacementOf};
 use breccia_ring::Placement;
-use breccia_service::meta::rules::RulesChange;
-use breccia_service::meta::{MetaWrite, PlacementOf};
-use breccia_service::upgrade::raise_cluster_to;
+use breccia_shard::upgrade::raise_cluster_to;
 use breccia_transport::{TcpTransport, TransportError};
 use breccia_types::{Level, Member, NodeId, RequestError, ShardId, Table};
 use futures::future::{BoxFuture, join_all};
@@ -213,7 +213,7 @@ impl Coordinator {
         let state = state.filter(|it| it.members.keys().all(|id| census.members.contains_key(id)));
         let state = state.ok_or_else(|| unfinished(ShardId::META, "its members are changing"))?;
         if state.level < Level::RECOVERY {
-            let raise = vec![raise_cluster_to(Level::RECOVERY, &state)];
+            let raise = vec![raise_cluster_to(Level::RECOVERY, state.members_digest)];
             self.meta.router.write(ShardId::META, raise, context::deadline()).await?;
             return Ok(());
         }

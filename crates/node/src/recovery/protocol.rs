@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use breccia_replication::raft::{Ballot, ForcedMembership, GroupHealth, LogId, LogSummary};
-use breccia_service::applied::read_applied;
+use breccia_shard::applied::read_applied;
 use breccia_transport::TcpTransport;
 use breccia_types::{
     Level, LogIndex, Member, NodeClock, NodeId, ReplicaId, ShardId, TableId, Timestamp,

@@ -7,15 +7,15 @@ pub(crate) mod upkeep;
 use std::sync::Arc;
 use std::time::Duration;
 
+use breccia_meta::{MetaReply, MetaWrite};
 use breccia_redis::batch::{self, Conditions};
 use breccia_redis::codec;
 use breccia_redis::messages::Hub;
 use breccia_redis::messages::events::KeyspaceEvents;
 use breccia_resources::memory::read_within_current;
 use breccia_router::Consistency;
-use breccia_service::meta::{MetaReply, MetaWrite};
-use breccia_service::reduce::CountExpiring;
-use breccia_service::strings;
+use breccia_shard::reduce::CountExpiring;
+use breccia_shard::strings;
 use breccia_store::Reader;
 use breccia_types::redis::{CommandList, Database, Expiring, Libraries};
 use breccia_types::reduce::Scope;

@@ -2,9 +2,9 @@
 
 use std::iter::Sum;
 
-use breccia_service::commit::indexes::{IndexRef, IndexStates, Phase};
-use breccia_service::commit::pending::Counts;
-use breccia_service::commit::{hold, later};
+use breccia_shard::commit::indexes::{IndexRef, IndexStates, Phase};
+use breccia_shard::commit::pending::Counts;
+use breccia_shard::commit::{hold, later};
 use breccia_store::{Reader, StoreError, Transaction};
 use breccia_types::ShardId;
 use serde::{Deserialize, Serialize};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use breccia_service::meta::backups::{BackupRecord, DrillResult};
+use breccia_meta::backups::{BackupRecord, DrillResult};
 use breccia_types::{Level, Timestamp};
 
 use crate::backup::decision::DRILL_INTERVAL;

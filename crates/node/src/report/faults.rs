@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use breccia_service::meta::ClusterState;
+use breccia_meta::ClusterState;
 use breccia_transport::TcpTransport;
 use breccia_transport::tcp::{RejectedConnection, Rejection};
 use breccia_types::ShardId;

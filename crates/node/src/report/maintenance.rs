@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use breccia_service::meta::maintenance::{MaintenancePeriod, MaintenanceRecord, MaintenanceScope};
+use breccia_meta::maintenance::{MaintenancePeriod, MaintenanceRecord, MaintenanceScope};
 use breccia_types::Timestamp;
 
 use crate::report::doctor::{Finding, Severity, name_of};

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use breccia_service::commit::later::{self, LaterId};
-use breccia_service::commit::pending::{self, CallId, Queue};
+use breccia_shard::commit::later::{self, LaterId};
+use breccia_shard::commit::pending::{self, CallId, Queue};
 use breccia_store::{StoreError, Transaction};
 use breccia_types::Timestamp;
 use serde::{Deserialize, Serialize};

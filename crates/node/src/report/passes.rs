@@ -1,7 +1,7 @@
 //! The findings of `doctor` about non-atomic statements and schema changes.
 
-use breccia_service::meta::rules::typed::is_private;
-use breccia_service::passes::PassEnd;
+use breccia_meta::rules::typed::is_private;
+use breccia_shard::passes::PassEnd;
 
 use crate::node::Node;
 use crate::passes::{PassKind, PassStatus};

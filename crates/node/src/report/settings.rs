@@ -1,7 +1,7 @@
 //! Reports settings that an operator may have forgotten, or that have no effect yet.
 
+use breccia_meta::ClusterState;
 use breccia_ring::Weight;
-use breccia_service::meta::ClusterState;
 use breccia_types::Level;
 
 use crate::report::doctor::{Finding, Severity, name_of};

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 pub use breccia_replication::SyncTimes;
 use breccia_replication::raft::{GroupHealth, GroupStatus, Role};
 use breccia_router::RouterMetrics;
-use breccia_service::upgrade::level_of;
+use breccia_shard::upgrade::level_of;
 pub use breccia_store::WriteStall;
 use breccia_store::is_out_of_space;
 use breccia_types::{Level, NodeId, ShardId};
@@ -368,10 +368,10 @@ fn role_of(group: &GroupStatus) -> ShardRole {
 fn trouble_of(health: &GroupHealth) -> Option<String> {
     match health {
         GroupHealth::Running | GroupHealth::Closed => None,
-        GroupHealth::NoRoom { reason } if is_out_of_space(reason) => {
+        GroupHealth::DiskFull { reason } if is_out_of_space(reason) => {
             Some(format!("waiting for disk space: {reason}"))
         }
-        GroupHealth::NoRoom { reason } => Some(format!("waiting for storage: {reason}")),
+        GroupHealth::DiskFull { reason } => Some(format!("waiting for storage: {reason}")),
         GroupHealth::Stalled => Some("committed entries are not being applied".to_owned()),
         GroupHealth::Restarting { reason, failures } => {
             Some(format!("restarting after {failures} failures: {reason}"))

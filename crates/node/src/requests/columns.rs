@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use breccia_service::meta::inferred::{self, InferColumns};
-use breccia_service::meta::{MetaError, MetaReply, MetaWrite};
+use breccia_meta::inferred::{self, InferColumns};
+use breccia_meta::{MetaError, MetaReply, MetaWrite};
 use breccia_types::{Column, Level, RequestError, Right, ShardId, Table};
 use futures::future::BoxFuture;
 

@@ -1,6 +1,6 @@
 //! Reads and changes the cluster's list of disabled methods, on behalf of the toolkit.
 
-use breccia_service::meta::{DisabledMethod, MetaReply, MetaWrite};
+use breccia_meta::{DisabledMethod, MetaReply, MetaWrite};
 use breccia_types::{RequestError, Right};
 use futures::future::BoxFuture;
 

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use breccia_replication::ShardConsensus;
 use breccia_router::{Consistency, LocalError};
-use breccia_service::ReadError;
-use breccia_service::changes::read::{PageRequest, ShardPage};
-use breccia_service::changes::wire::{FeedRead, FeedRequest};
+use breccia_shard::ReadError;
+use breccia_shard::changes::read::{PageRequest, ShardPage};
+use breccia_shard::changes::wire::{FeedRead, FeedRequest};
 use breccia_types::ShardId;
 use bytes::Bytes;
 

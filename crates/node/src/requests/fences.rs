@@ -6,9 +6,9 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use breccia_service::meta::MetaWrite;
-use breccia_service::meta::rules::RulesChange;
-use breccia_service::rules::TableRules;
+use breccia_meta::MetaWrite;
+use breccia_meta::rules::RulesChange;
+use breccia_shard::rules::TableRules;
 use breccia_types::kv::KvWrite;
 use breccia_types::table::live_name;
 use breccia_types::{Level, Outcome, Rejected, RequestError, Right, ShardId, Table, TableId};

@@ -3,8 +3,8 @@
 
 use std::sync::Arc;
 
+use breccia_meta::{MetaRefusal, MetaReply, MetaWrite, read_module};
 use breccia_router::ShardRead;
-use breccia_service::meta::{MetaRefusal, MetaReply, MetaWrite, read_module};
 use breccia_types::function::check_function_name;
 use breccia_types::limits::{FUNCTION_MODULE_BYTES_MAX, FUNCTIONS_MAX};
 use breccia_types::{

@@ -9,8 +9,8 @@ use breccia_replication::{ApplyError, ProposeError, ReadError};
 use breccia_router::{
     Consistency, LocalError, LocalRole, LocalShards, Queued, ShardRead, ShardRoute,
 };
-use breccia_service::ReadError as ServiceError;
-use breccia_service::{RowFormats, Services, kv, meta, rules};
+use breccia_shard::ReadError as ServiceError;
+use breccia_shard::{RowFormats, Services, kv, rules};
 use breccia_store::{CachedView, LazySnapshot, Lookup, Reader, key, row};
 use breccia_types::kv::Row;
 use breccia_types::read::{KvRead, KvReadReply, ReadOperation};
@@ -313,7 +313,9 @@ impl LocalExecutor {
         }
         match asked {
             // Reads of the cluster state must never queue behind user code.
-            meta::SERVICE_ID => tokio::task::spawn_blocking(reading).await.map_err(malformed)?,
+            breccia_meta::SERVICE_ID => {
+                tokio::task::spawn_blocking(reading).await.map_err(malformed)?
+            }
             _ => self.readers.run(reading).await.ok_or_else(|| malformed("the read panicked"))?,
         }
     }

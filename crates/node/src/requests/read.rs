@@ -6,7 +6,7 @@ use std::borrow::Cow;
 use breccia_activity::trace;
 use breccia_resources::memory::read_within_current;
 use breccia_router::{Consistency, LocalError, ShardRead};
-use breccia_service::kv;
+use breccia_shard::kv;
 use breccia_store::key;
 use breccia_types::access::Keys;
 use breccia_types::kv::{History, Row, Version};

@@ -11,8 +11,8 @@ use std::sync::{Arc, OnceLock};
 
 use breccia_ring::{slot_of, slot_of_prefix};
 use breccia_router::{LocalError, LocalReduce, Reduced, Work};
-use breccia_service::RowFormat;
-use breccia_service::reduce::{
+use breccia_shard::RowFormat;
+use breccia_shard::reduce::{
     AnyReduce, Reduce, Reductions, Stop, decode_partial, encode_aggregate, encode_request,
 };
 use breccia_store::{HeldSnapshot, Scratch};

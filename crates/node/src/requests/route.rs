@@ -5,8 +5,8 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use breccia_router::{Consistency, LocalError, LocalShards as _, ShardRoute};
-use breccia_service::commit::CommitCounts;
-use breccia_service::{DroppedTables, Route};
+use breccia_shard::commit::CommitCounts;
+use breccia_shard::{DroppedTables, Route};
 use breccia_store::{ShardEngine, StoreError};
 use breccia_types::limits::ROUTE_BYTES_MAX;
 use breccia_types::{Command, Outcome, RequestError, ShardId, Slot};
@@ -43,7 +43,7 @@ struct RouteFactory {
 /// ```no_run
 /// # use breccia_node::{Node, NodeConfig, Routes};
 /// # use breccia_ring::slot_of;
-/// # use breccia_service::Route;
+/// # use breccia_shard::Route;
 /// # use breccia_types::{Partition, RequestError};
 /// # use bytes::Bytes;
 /// # #[derive(Default)]

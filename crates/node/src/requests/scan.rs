@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use breccia_ring::Placement;
 use breccia_router::{MergeLimits, PageSource, Scatter, merged_page, without_margin};
-use breccia_service::changes::cursor::overlap;
-use breccia_service::reduce::Count;
+use breccia_shard::changes::cursor::overlap;
+use breccia_shard::reduce::Count;
 use breccia_types::access::Keys;
 use breccia_types::changes::Part;
 use breccia_types::kv::{Direction, Page, RowVersion, Scan, ScanPart, Scanned};

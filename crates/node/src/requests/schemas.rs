@@ -5,11 +5,9 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use breccia_meta::{ClusterState, MetaRefusal, MetaReply, MetaWrite, StoredIndex, StoredSchema};
 use breccia_router::ShardRead;
-use breccia_service::commit::indexes::{self, IndexStates, Phase};
-use breccia_service::meta::{
-    ClusterState, MetaRefusal, MetaReply, MetaWrite, StoredIndex, StoredSchema,
-};
+use breccia_shard::commit::indexes::{self, IndexStates, Phase};
 use breccia_types::{RequestError, Right, ShardId};
 use bytes::Bytes;
 use futures::future::{BoxFuture, join_all};

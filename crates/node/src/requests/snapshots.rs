@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use breccia_router::reduce::SNAPSHOT_LOST;
 use breccia_router::{Reduced, Reducer, Work};
-use breccia_service::reduce::{Reduce, decode_partial, encode_request};
+use breccia_shard::reduce::{Reduce, decode_partial, encode_request};
 use breccia_types::reduce::{Coverage, Gaps, KeyRange, Meter, MissingShard, Order, Scope};
 use breccia_types::{NodeId, RequestError, ShardId, Table};
 use futures::future::{BoxFuture, join_all};
@@ -222,7 +222,7 @@ async fn keep_leases(
 
 #[cfg(test)]
 mod tests {
-    use breccia_service::reduce::Count;
+    use breccia_shard::reduce::Count;
     use breccia_types::TableOptions;
 
     use super::*;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use breccia_router::{Reducer, Router};
-use breccia_service::{RowFormats, Services};
+use breccia_shard::{RowFormats, Services};
 
 use super::local::{LocalExecutor, readers};
 use super::memory::ReadLimits;

@@ -8,7 +8,7 @@ use std::vec;
 use breccia_redis::{batch, codec};
 use breccia_ring::{Placement, slot_of};
 use breccia_router::{Followed, Router, StartedWrite};
-use breccia_service::strings;
+use breccia_shard::strings;
 use breccia_types::limits::{BATCH_BYTES_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use breccia_types::strings::{StringReply, StringWrite};
 use breccia_types::{Command, Level, Outcome, RequestError, RequestId, ShardId, join_parts};

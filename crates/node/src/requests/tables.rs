@@ -4,9 +4,9 @@ use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Duration;
 
+use breccia_meta::rules::typed::private_name;
+use breccia_meta::{MetaReply, MetaWrite};
 use breccia_router::{Consistency, LocalShards};
-use breccia_service::meta::rules::typed::private_name;
-use breccia_service::meta::{MetaReply, MetaWrite};
 use breccia_types::kv::KvWrite;
 use breccia_types::redis::Database;
 use breccia_types::table::{PREVIOUS_SUFFIX, STAGED_SUFFIX, check_name};

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use breccia_service::kv::codec::encode_write;
-use breccia_service::unique::needs_transaction;
+use breccia_shard::kv::codec::encode_write;
+use breccia_shard::unique::needs_transaction;
 use breccia_types::kv::{KvReply, KvWrite};
 use breccia_types::{RequestError, RequestId, ShardId, Table};
 use futures::future::BoxFuture;

@@ -5,8 +5,8 @@ use std::future::Future;
 
 use breccia_activity::trace;
 use breccia_router::Followed;
-use breccia_service::kv;
-use breccia_service::typed::accepted;
+use breccia_shard::kv;
+use breccia_shard::typed::accepted;
 use breccia_types::kv::{KvReply, KvWrite};
 use breccia_types::{
     Command, Outcome, RequestError, RequestId, ShardId, Slot, Table, TableId, join_parts,

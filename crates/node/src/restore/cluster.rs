@@ -7,8 +7,8 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use breccia_service::meta::ClusterState;
-use breccia_service::meta::restore::RestoreRecord;
+use breccia_meta::ClusterState;
+use breccia_meta::restore::RestoreRecord;
 use breccia_store::Engine;
 use breccia_types::{Member, ShardId};
 

@@ -3,7 +3,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use breccia_service::meta::MetaError;
+use breccia_meta::MetaError;
 use breccia_store::StoreError;
 use breccia_types::{ClusterId, Level, ShardId, Timestamp, instant};
 use thiserror::Error;

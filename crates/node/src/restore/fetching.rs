@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use breccia_backup::Error as BackupError;
-use breccia_service::meta::restore::RestoreRecord;
+use breccia_meta::restore::RestoreRecord;
 use breccia_store::Engine;
 use breccia_types::{ReplicaId, ShardId};
 use parking_lot::Mutex;

@@ -3,13 +3,13 @@
 use std::path::Path;
 
 use breccia_backup::Summary;
+use breccia_meta::ClusterState;
+use breccia_meta::restore::{NewCluster, RestoreRecord, copy_catalog};
 use breccia_replication::raft::restored_position;
 use breccia_ring::Placement;
-use breccia_service::applied::{self, read_applied};
-use breccia_service::commit::hold;
-use breccia_service::meta::ClusterState;
-use breccia_service::meta::restore::{NewCluster, RestoreRecord, copy_catalog};
-use breccia_service::upgrade::{level_of, put_level};
+use breccia_shard::applied::{self, read_applied};
+use breccia_shard::commit::hold;
+use breccia_shard::upgrade::{level_of, put_level};
 use breccia_store::{Durability, Engine, Reader, RocksEngine, ShardBatch, StoreError};
 use breccia_types::{
     AccessMode, Authorities, ClusterId, Epoch, Level, Member, NodeId, ReplicaId, ShardId,

@@ -11,9 +11,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use breccia_backup::Summary;
-use breccia_service::changes::Feed;
-use breccia_service::machine::read_applied;
-use breccia_service::meta::ClusterState;
+use breccia_meta::ClusterState;
+use breccia_shard::changes::Feed;
+use breccia_shard::machine::read_applied;
 use breccia_store::{Durability, Engine, ShardBatch, SlotFilter, SlotRules};
 use breccia_types::{ShardId, Table, Timestamp, instant};
 

@@ -5,7 +5,7 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use breccia_service::meta::{ClusterState, inferred};
+use breccia_meta::{ClusterState, inferred};
 use breccia_store::{Engine, IfMissing, RocksEngine, RocksOptions, ShardEngine};
 use breccia_types::limits::MEMORY_BYTES_MIN;
 use breccia_types::{ShardId, Table};

@@ -6,10 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use breccia_backup::Summary;
+use breccia_meta::rules::typed::{RestoredSchema, is_private};
 use breccia_redis::batch;
 use breccia_redis::transfer::{PART_MEMBERS_MAX, export_command};
-use breccia_service::kv;
-use breccia_service::meta::rules::typed::{RestoredSchema, is_private};
+use breccia_shard::kv;
 use breccia_store::Engine;
 use breccia_types::kv::{Page, Row, RowVersion, Scan};
 use breccia_types::read::{KvRead, KvReadReply, ReadOperation};

@@ -5,12 +5,12 @@
 
 use std::sync::Arc;
 
+use breccia_meta::ClusterState;
+use breccia_meta::rules::typed::identities::{self, Counter};
+use breccia_meta::rules::typed::{RestoredSchema, history, mirrored, renamed_columns};
 use breccia_schema::{Change, Schema, Value};
-use breccia_service::machine::read_applied;
-use breccia_service::meta::ClusterState;
-use breccia_service::meta::rules::typed::identities::{self, Counter};
-use breccia_service::meta::rules::typed::{RestoredSchema, history, mirrored, renamed_columns};
-use breccia_service::typed::RowCodec;
+use breccia_shard::machine::read_applied;
+use breccia_shard::typed::RowCodec;
 use breccia_store::Engine;
 use breccia_types::{Index, IndexColumn, ShardId, Table, TableId, Timestamp, Violation};
 use bytes::Bytes;

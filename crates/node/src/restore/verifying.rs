@@ -6,10 +6,10 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use breccia_backup::Summary;
-use breccia_service::DroppedTables;
-use breccia_service::applied::read_applied;
-use breccia_service::commit::CommitCounts;
-use breccia_service::upgrade::level_of;
+use breccia_shard::DroppedTables;
+use breccia_shard::applied::read_applied;
+use breccia_shard::commit::CommitCounts;
+use breccia_shard::upgrade::level_of;
 use breccia_store::{Bounds, Engine, Reader, ScanRange, StoreError, TableReader, key, row};
 use breccia_types::{ShardId, Table, TableId, TableKind, Timestamp};
 use futures::future::BoxFuture;

@@ -18,7 +18,7 @@ pub(crate) mod seal;
 
 use std::time::Duration;
 
-pub use breccia_service::meta::SplitPolicy;
+pub use breccia_meta::SplitPolicy;
 use breccia_types::ShardId;
 use serde::{Deserialize, Serialize};
 

@@ -4,12 +4,12 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
+use breccia_meta::{ClusterState, MetaWrite, PlacementOf};
 use breccia_replication::ShardConsensus;
 use breccia_ring::LogPoint;
 use breccia_router::{Consistency, ShardRead};
-use breccia_service::commit::indexes;
-use breccia_service::meta::{ClusterState, MetaWrite, PlacementOf};
-use breccia_service::split::{seal, sealed_at};
+use breccia_shard::commit::indexes;
+use breccia_shard::split::{seal, sealed_at};
 use breccia_types::{Level, RequestError, ShardId};
 use bytes::Bytes;
 use futures::future::{join_all, try_join_all};

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use breccia_service::machine::read_applied;
+use breccia_shard::machine::read_applied;
 use breccia_store::{
     Engine, IfMissing, LogStore, MemoryEngine, MemoryLog, RetentionRules, RocksEngine, RocksLog,
     RocksLogOptions, RocksOptions, Scratch, StoreError,

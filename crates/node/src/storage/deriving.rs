@@ -3,11 +3,11 @@
 //! A child's replica is either derived or opened empty, once, before it exchanges any message. An
 //! empty one is filled by a snapshot, like any new replica.
 
+use breccia_meta::ClusterState;
 use breccia_replication::raft::founding_position;
 use breccia_ring::{ReplicaPlace, Role, Split};
-use breccia_service::applied::read_position;
-use breccia_service::meta::ClusterState;
-use breccia_service::split::{Child, sealed_at};
+use breccia_shard::applied::read_position;
+use breccia_shard::split::{Child, sealed_at};
 use breccia_store::{Applied, SlotFilter, SlotRules, StoreError};
 use breccia_types::{ReplicaId, ShardId};
 

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
-use breccia_service::changes::wire::Progress;
+use breccia_shard::changes::wire::Progress;
 use breccia_types::{TableId, Timestamp};
 use tokio::sync::watch;
 

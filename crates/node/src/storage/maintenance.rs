@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use arc_swap::ArcSwap;
 use breccia_replication::raft::LogRetention;
 use breccia_replication::{Proposal, ShardConsensus, SharedLog};
-use breccia_service::machine::{read_applied, read_durable_applied};
+use breccia_shard::machine::{read_applied, read_durable_applied};
 use breccia_store::{Bounds, Engine, Scratch, ShardEngine, StoreError};
 use breccia_types::limits::{DISK_RESERVE_BYTES_MAX, DISK_RESERVE_BYTES_MIN, DISK_RESERVE_DIVISOR};
 use breccia_types::{Level, NodeClock, ShardId, Timestamp};

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64, Ordering};
 
 use arc_swap::ArcSwap;
-use breccia_service::commit::CommitCounts;
-use breccia_service::transactions::Locks;
-use breccia_service::{DroppedTables, ShardMachine, requests};
+use breccia_shard::commit::CommitCounts;
+use breccia_shard::transactions::Locks;
+use breccia_shard::{DroppedTables, ShardMachine, requests};
 use breccia_store::{RowMarks, ShardEngine, StoreError};
 use breccia_types::{Level, RequestError, ShardId, TableId};
 use parking_lot::RwLock;

@@ -11,10 +11,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
+use breccia_meta::ClusterState;
 use breccia_replication::raft::{Leadership, OpenError, Replicas};
 use breccia_replication::{LogError, SharedLog};
 use breccia_ring::{Placement, ReplicaPlace, Split};
-use breccia_service::meta::ClusterState;
 use breccia_store::{Engine, StoreError};
 use breccia_types::{Member, NodeId, ReplicaId, ShardId};
 use thiserror::Error;

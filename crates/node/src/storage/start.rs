@@ -6,7 +6,7 @@ use std::sync::atomic::AtomicU64;
 
 use breccia_replication::raft::{LogLimits, Replicas, ReplicasConfig, Timing, TrafficLimits};
 use breccia_replication::{FsyncPolicy, LogEvent, SharedLog, SharedLogOptions};
-use breccia_service::Services;
+use breccia_shard::Services;
 use breccia_store::{Engine, Scratch, StoreError};
 use breccia_transport::Transport;
 use breccia_types::{NodeClock, NodeId};
@@ -136,7 +136,7 @@ fn open_log(
     let failing = Arc::clone(&shared.health);
     let log = SharedLog::open(Arc::clone(&databases.log), &options, move |event| {
         match event {
-            LogEvent::NoRoom { reason } => failing.set_read_only(reason.to_owned()),
+            LogEvent::DiskFull { reason } => failing.set_read_only(reason.to_owned()),
             LogEvent::Failed { error } => {
                 failing.fail(format!("{error}; {RESTART}"));
             }

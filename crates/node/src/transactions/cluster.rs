@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use breccia_ring::Placement;
 use breccia_router::Router;
-use breccia_service::transactions::Attempt;
+use breccia_shard::transactions::Attempt;
 use breccia_transactions::Cluster;
 use breccia_types::{Command, NodeClock, NodeId, Outcome, RequestError, ShardId, Timestamp};
 use futures::FutureExt;

@@ -9,7 +9,7 @@ use std::time::Duration;
 use breccia_activity::Activity;
 use breccia_resources::memory::{Account, MemoryPool, REQUEST_COPIES, Reservation};
 use breccia_ring::slot_of;
-use breccia_service::transactions::{Identity, PlacedStep};
+use breccia_shard::transactions::{Identity, PlacedStep};
 use breccia_transactions::{Transaction, commit};
 use breccia_types::edit::Edited;
 use breccia_types::transaction::Committed;

@@ -2,8 +2,8 @@
 
 use breccia_activity::trace;
 use breccia_ring::slot_of;
-use breccia_service::edits::LastAction;
-use breccia_service::transactions::Identity;
+use breccia_shard::edits::LastAction;
+use breccia_shard::transactions::Identity;
 use breccia_transactions::{Transaction, recall};
 use breccia_types::edit::{Edit, Edited, RETURNED_BYTES_MAX, Report};
 use breccia_types::transaction::Step;

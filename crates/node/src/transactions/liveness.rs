@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 
-use breccia_service::transactions::Attempt;
+use breccia_shard::transactions::Attempt;
 use breccia_types::NodeId;
 use breccia_types::limits::TRANSACTION_ATTEMPT_LIFETIME;
 use parking_lot::Mutex;

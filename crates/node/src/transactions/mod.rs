@@ -1,6 +1,6 @@
 //! Runs transactions across tables and shards.
 //!
-//! The protocol is in `breccia-transactions`, and the rules of a shard are in `breccia-service`.
+//! The protocol is in `breccia-transactions`, and the rules of a shard are in `breccia-shard`.
 //! This module checks a transaction (`validation.rs`), runs its coordinator (`coordinators.rs`) over
 //! the router (`cluster.rs`), and ends what other coordinators have abandoned (`resolver.rs`).
 
@@ -21,7 +21,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
 use breccia_activity::trace;
-use breccia_service::transactions::Attempt;
+use breccia_shard::transactions::Attempt;
 use breccia_types::limits::SWITCHES_MAX;
 use breccia_types::transaction::{Committed, Step};
 use breccia_types::{Command, Outcome, RequestError, RequestId, ShardId, Table};

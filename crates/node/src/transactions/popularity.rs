@@ -2,7 +2,7 @@
 
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
-use breccia_service::transactions::PlacedStep;
+use breccia_shard::transactions::PlacedStep;
 use breccia_types::transaction::Step;
 use breccia_types::{Slot, TableId};
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use breccia_service::transactions::{LockTable, Part, Verdict};
+use breccia_shard::transactions::{LockTable, Part, Verdict};
 use breccia_transactions::{Cluster, finish, resolve, settle};
 use breccia_types::{RequestError, ShardId};
 use futures::future::{BoxFuture, FutureExt, try_join_all};

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use breccia_service::transactions::Attempt;
+use breccia_shard::transactions::Attempt;
 use breccia_types::{NodeId, ShardId};
 use tokio::time::Instant;
 

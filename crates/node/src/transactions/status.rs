@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use breccia_service::transactions::count_markers;
+use breccia_shard::transactions::count_markers;
 use breccia_transactions::is_unknown;
 use breccia_types::{NodeId, RequestError, ShardId};
 use serde::{Deserialize, Serialize};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use breccia_service::transactions::{PlacedStep, Prepare, Request};
+use breccia_shard::transactions::{PlacedStep, Prepare, Request};
 use breccia_types::TableOptions;
 use breccia_types::kv::KvWrite;
 use breccia_types::limits::KEY_BYTES_MAX;

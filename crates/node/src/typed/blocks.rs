@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
 
+use breccia_meta::MetaReply;
+use breccia_meta::rules::typed::{BlockChange, COPY_LEASE, Switch, TypedChange};
 use breccia_schema::Schema;
-use breccia_service::meta::MetaReply;
-use breccia_service::meta::rules::typed::{BlockChange, COPY_LEASE, Switch, TypedChange};
 use breccia_types::table::check_name;
 use breccia_types::{Level, RequestError, Table, TableId};
 use futures::future::BoxFuture;

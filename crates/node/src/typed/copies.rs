@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use breccia_meta::MetaReply;
+use breccia_meta::rules::typed::{COPY_LEASE, CopySource, TypedChange};
 use breccia_schema::Schema;
-use breccia_service::meta::MetaReply;
-use breccia_service::meta::rules::typed::{COPY_LEASE, CopySource, TypedChange};
 use breccia_types::limits::REQUEST_DEADLINE_DEFAULT;
 use breccia_types::table::check_name;
 use breccia_types::{RequestError, Table, TableId};

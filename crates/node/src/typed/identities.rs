@@ -5,9 +5,9 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use breccia_service::meta::rules::typed::TypedChange;
-use breccia_service::meta::rules::typed::identities::{CounterChange, value_max};
-use breccia_service::meta::{ClusterState, MetaReply, MetaWrite};
+use breccia_meta::rules::typed::TypedChange;
+use breccia_meta::rules::typed::identities::{CounterChange, value_max};
+use breccia_meta::{ClusterState, MetaReply, MetaWrite};
 use breccia_types::{Level, RequestError, Table, TableId, Violation};
 use futures::future::BoxFuture;
 use tokio::sync::{Mutex, OwnedMutexGuard};

@@ -7,12 +7,12 @@ mod identities;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use breccia_meta::rules::RulesChange;
+use breccia_meta::rules::typed::TypedChange;
+pub use breccia_meta::rules::typed::{Definition, RestoredSchema};
+use breccia_meta::{MetaRefusal, MetaReply, MetaWrite};
 use breccia_schema::{Change, Error, Schema, SqlState, violation};
-use breccia_service::meta::rules::RulesChange;
-use breccia_service::meta::rules::typed::TypedChange;
-pub use breccia_service::meta::rules::typed::{Definition, RestoredSchema};
-use breccia_service::meta::{MetaRefusal, MetaReply, MetaWrite};
-use breccia_service::rules::TableRules;
+use breccia_shard::rules::TableRules;
 use breccia_types::limits::{FEED_RETENTION_MIN, KEPT_FOR_MAX};
 use breccia_types::redis::Database;
 use breccia_types::table::{RowKind, check_name, staged_name};

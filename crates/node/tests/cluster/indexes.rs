@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use breccia_node::{Credentials, IndexState, IndexStatus, Node, NodeConfig, PublishOptions};
-use breccia_service::entries::bounds_of_index;
+use breccia_shard::entries::bounds_of_index;
 use breccia_store::{
     Durability, Engine, IfMissing, RocksEngine, RocksOptions, ShardBatch, StoreError,
 };

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use breccia_node::{Node, NodeConfig, Placement, Reduction};
 use breccia_ring::{ReplicaPlace, Role};
-use breccia_service::reduce::{Misfit, Reduce, ReduceError, Reductions, Rows};
+use breccia_shard::reduce::{Misfit, Reduce, ReduceError, Reductions, Rows};
 use breccia_testkit::cluster::{Cluster, SHARDS};
 use breccia_testkit::waiting::wait_until;
 use breccia_types::reduce::{

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use breccia_node::{Lead, Node, NodeConfig, Routes};
 use breccia_ring::slot_of;
-use breccia_service::Route;
+use breccia_shard::Route;
 use breccia_testkit::cluster::{Cluster, SHARDS};
 use breccia_testkit::waiting::wait_until;
 use breccia_types::limits::ROUTE_BYTES_MAX;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use breccia_node::Node;
-use breccia_service::split::seal;
+use breccia_shard::split::seal;
 use breccia_testkit::cluster::{Cluster, config, open_again, settled, trimmed};
 use breccia_testkit::waiting::wait_until;
 use breccia_types::{MemberStatus, NodeId, ShardId, Slot, Table, TableOptions};

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use breccia_node::service::{Service, ServiceContext, WriteError};
 use breccia_node::{Consistency, Node, NodeConfig, RecoverOptions, SplitPolicy};
-use breccia_service::split::seal;
+use breccia_shard::split::seal;
 use breccia_testkit::cluster::{
     Cluster, SHARDS, alone, config, open_again, settled, single, split_all, trimmed, voting,
 };

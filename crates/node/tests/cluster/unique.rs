@@ -11,10 +11,10 @@ use breccia_ring::slot_of;
 use breccia_schema::{
     Assignment, Column, ColumnId, Function, Key, Modifier, Program, Schema, Type, Value,
 };
-use breccia_service::edits::Programs;
-use breccia_service::kv::condition::tag_of;
-use breccia_service::transactions::{Attempt, PlacedStep, Prepare, Reply, Request};
-use breccia_service::unique::UNCLAIMED;
+use breccia_shard::edits::Programs;
+use breccia_shard::kv::condition::tag_of;
+use breccia_shard::transactions::{Attempt, PlacedStep, Prepare, Reply, Request};
+use breccia_shard::unique::UNCLAIMED;
 use breccia_testkit::cluster::{Cluster, split_all};
 use breccia_testkit::phases::{Phased, blocked, keys_apart};
 use breccia_types::condition::{Condition, RowPattern};

@@ -1,4 +1,4 @@
-use breccia_service::meta::backups::{
+use breccia_meta::backups::{
     AttemptRecord, BackupChange, CompleteRecord, DrillRecord, ScheduleRecord,
 };
 

@@ -3,8 +3,8 @@
 //! The planner takes one step per shard and round, so a node would otherwise wait for all nodes
 //! before it, and for any change of the voters.
 
+use breccia_meta::PlacementOf;
 use breccia_ring::{Placement, Step};
-use breccia_service::meta::PlacementOf;
 use breccia_types::{RequestError, ShardId};
 
 use super::look::Look;

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use breccia_service::meta::{MetaReply, MetaWrite};
+use breccia_meta::{MetaReply, MetaWrite};
 use breccia_types::{AccessMode, Authorities, Level, RequestError};
 
 use super::Driver;

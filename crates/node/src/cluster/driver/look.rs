@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use breccia_meta::{ClusterState, PlacementOf};
 use breccia_ring::{Assignment, Goal, Placement, Plan, RingError, Role};
-use breccia_service::meta::{ClusterState, PlacementOf};
 use breccia_transport::TransportError;
 use breccia_types::{KeysHeld, Member, MemberStatus, NodeId, ReplicaId, ShardId};
 use futures::future::join_all;

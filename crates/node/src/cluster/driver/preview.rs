@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use breccia_meta::{ClusterState, PlacementOf};
 use breccia_ring::{Goal, Placement, Plan, RingError, Step};
-use breccia_service::meta::{ClusterState, PlacementOf};
 use breccia_types::{MemberStatus, NodeId, ReplicaId, RequestError, Right, ShardId};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;

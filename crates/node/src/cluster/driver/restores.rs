@@ -6,9 +6,9 @@
 
 use std::collections::BTreeMap;
 
+use breccia_meta::restore::RestoreRecord;
+use breccia_meta::{MetaWrite, PlacementOf};
 use breccia_ring::{Assignment, Placement};
-use breccia_service::meta::restore::RestoreRecord;
-use breccia_service::meta::{MetaWrite, PlacementOf};
 use breccia_types::{NodeId, RequestError, ShardId};
 
 use super::Driver;

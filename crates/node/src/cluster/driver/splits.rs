@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use breccia_meta::PlacementOf;
 use breccia_ring::{Role, Split, SplitError};
-use breccia_service::meta::PlacementOf;
 use breccia_types::{Level, NodeId, RequestError, ShardId};
 use parking_lot::Mutex;
 use tokio::time::Instant;

@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use breccia_meta::{MetaReply, MetaWrite, PlacementOf};
 use breccia_replication::raft::PROMOTE_LAG_MAX;
 use breccia_ring::{LogPoint, Placement, ReplicaPlace, Step};
-use breccia_service::meta::{MetaReply, MetaWrite, PlacementOf};
 use breccia_types::{NodeId, ReplicaId, RequestError, ShardId};
 use futures::stream::{self, StreamExt};
 

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use breccia_service::meta::ClusterState;
+use breccia_meta::ClusterState;
 use breccia_store::Engine;
 use breccia_types::ShardId;
 

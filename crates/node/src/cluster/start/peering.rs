@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use breccia_meta::ClusterState;
 use breccia_replication::raft::Replicas;
 use breccia_router::METHOD as FORWARDED;
 use breccia_router::reduce::METHOD as REDUCE;
-use breccia_service::meta::ClusterState;
 use breccia_transport::tcp::Listener;
 use breccia_transport::{Access, MethodTable, TcpTransport};
 use breccia_types::ShardId;

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use breccia_router::{LocalError, LocalReduce, Work};
-use breccia_service::reduce::AnyReduce;
+use breccia_shard::reduce::AnyReduce;
 use breccia_types::reduce::{Meter, Part};
 use breccia_types::{RequestError, ShardId};
 use futures::future::{FutureExt, try_join_all};

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use breccia_router::{LocalError, Work};
-use breccia_service::transactions::stored_mark;
+use breccia_shard::transactions::stored_mark;
 use breccia_types::ShardId;
 use breccia_types::reduce::Part;
 use futures::future::{BoxFuture, FutureExt, try_join_all};

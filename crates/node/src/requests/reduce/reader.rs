@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use breccia_router::{LocalError, Work};
-use breccia_service::RowFormat;
-use breccia_service::reduce::{AnyReduce, ReduceError, Rows, Stop};
+use breccia_shard::RowFormat;
+use breccia_shard::reduce::{AnyReduce, ReduceError, Rows, Stop};
 use breccia_store::{HeldSnapshot, Reader, TableReader};
 use breccia_types::reduce::Part;
 use breccia_types::{NodeClock, RequestError};

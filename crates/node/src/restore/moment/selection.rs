@@ -6,7 +6,7 @@
 use std::collections::HashMap;
 use std::ops::ControlFlow;
 
-use breccia_service::changes::record::{self, Recorded, Sequence};
+use breccia_shard::changes::record::{self, Recorded, Sequence};
 use breccia_store::{Bounds, Reader, ShardBatch, StoreError};
 use breccia_types::{TableId, Timestamp};
 

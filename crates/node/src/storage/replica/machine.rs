@@ -7,9 +7,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use breccia_replication::ApplyError;
 use breccia_replication::raft::{MachineSource, ReplicaMachine, ReplicaStore};
-use breccia_service::applied::{read_durable_position, read_position};
-use breccia_service::machine::read_applied;
-use breccia_service::{Services, ShardMachine, builds, passes};
+use breccia_shard::applied::{read_durable_position, read_position};
+use breccia_shard::machine::read_applied;
+use breccia_shard::{Services, ShardMachine, builds, passes};
 use breccia_store::{Durability, Engine, RowMarks, ShardEngine, StoreError};
 use breccia_types::{Entry, Outcome, ReplicaId, ShardId};
 use bytes::Bytes;

@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use breccia_replication::raft::{Leadership, RaftGroup};
 use breccia_replication::{ProposeError, ShardConsensus};
-use breccia_service::transactions::Claim;
+use breccia_shard::transactions::Claim;
 use breccia_types::Command;
 use parking_lot::RwLock;
 use tokio::runtime::Handle;

@@ -7,7 +7,7 @@
 
 use std::collections::{BTreeMap, HashMap, hash_map};
 
-use breccia_service::transactions::{Attempt, Claim, LockMode, LockTable};
+use breccia_shard::transactions::{Attempt, Claim, LockMode, LockTable};
 use breccia_types::{Slot, TableId};
 use bytes::Bytes;
 

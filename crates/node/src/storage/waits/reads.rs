@@ -3,7 +3,7 @@
 //! A read must have passed its barrier first, because only then has a new leader applied the
 //! prepares of earlier ones. No later prepare overtakes a waiting read, so reads do not starve.
 
-use breccia_service::transactions::{Claim, LockMode};
+use breccia_shard::transactions::{Claim, LockMode};
 use breccia_types::TableId;
 use bytes::Bytes;
 

@@ -1,8 +1,8 @@
 //! Passes commands to the log, at once or after the transactions that they conflict with.
 
 use breccia_replication::{Proposal, ProposeError, ShardConsensus};
-use breccia_service::Services;
-use breccia_service::transactions::{Claim, Reply, Request, SERVICE_ID, lock_timeout_of};
+use breccia_shard::Services;
+use breccia_shard::transactions::{Claim, Reply, Request, SERVICE_ID, lock_timeout_of};
 use breccia_types::{Command, NodeClock, Outcome};
 use futures::future::{BoxFuture, Either, FutureExt, TryFutureExt, ready};
 use tokio::time::Instant;

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use breccia_service::passes::PageClaims;
-use breccia_service::transactions::{Identity, PlacedStep};
-use breccia_service::typed::{Checked, RowCodec};
-use breccia_service::unique::{Claim, Purpose, UniqueTables, append_claims};
+use breccia_shard::passes::PageClaims;
+use breccia_shard::transactions::{Identity, PlacedStep};
+use breccia_shard::typed::{Checked, RowCodec};
+use breccia_shard::unique::{Claim, Purpose, UniqueTables, append_claims};
 use breccia_transactions::{Transaction, commit};
 use breccia_types::RequestError;
 use tokio::time::Instant;

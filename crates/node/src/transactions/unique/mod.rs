@@ -9,9 +9,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use breccia_service::transactions::PlacedStep;
-use breccia_service::typed::RowCodec;
-use breccia_service::unique::{
+use breccia_shard::transactions::PlacedStep;
+use breccia_shard::typed::RowCodec;
+use breccia_shard::unique::{
     Conflict, ENTRIES, EntryId, Forecast, Purpose, UNCLAIMED, UniqueTable, UniqueTables,
     append_claims,
 };
@@ -72,7 +72,7 @@ impl Coordinators {
 
     fn forecasts(&self, steps: &[PlacedStep]) -> BTreeMap<TableId, Forecast> {
         let state = self.cluster.view.present();
-        state.as_ref().map(|state| Forecast::all(state, steps)).unwrap_or_default()
+        state.as_ref().map(|state| Forecast::all(&state.typed, steps)).unwrap_or_default()
     }
 
     /// Plans and commits until no guard of a claim fails, which leaves the request id unused.

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use breccia_service::kv;
-use breccia_service::meta::rules::{PassId, PassOrigin, PassStep, RulesChange};
-use breccia_service::meta::{ClusterState, MetaWrite};
-use breccia_service::typed::RowCodec;
-use breccia_service::unique::{Claim, Sample, UniqueTable, append_removal, next_sample};
+use breccia_meta::rules::{PassId, PassOrigin, PassStep, RulesChange};
+use breccia_meta::{ClusterState, MetaWrite};
+use breccia_shard::kv;
+use breccia_shard::typed::RowCodec;
+use breccia_shard::unique::{Claim, Sample, UniqueTable, append_removal, next_sample};
 use breccia_store::Transaction;
 use breccia_types::kv::Row;
 use breccia_types::{Command, RequestError, ShardId, Table};

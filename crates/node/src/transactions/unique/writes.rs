@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use breccia_service::kv::condition::tag_of;
+use breccia_shard::kv::condition::tag_of;
 use breccia_types::condition::RowState;
 use breccia_types::edit::{Action, Edit, Edited, Guard, IfPresent, Report};
 use breccia_types::kv::{KvReply, KvWrite};

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use breccia_node::typed::Definition;
 use breccia_node::{Credentials, Node, StatementId, TableStep};
 use breccia_schema::{Column, ColumnId, Function, Key, Modifier, Program, Schema, Type, Value};
-use breccia_service::edits::{Assignment, Programs};
+use breccia_shard::edits::{Assignment, Programs};
 use breccia_testkit::phases::{Phased, blocked};
 use breccia_types::edit::{Action, Edit, IfAbsent, IfPresent, RETURNED_BYTES_MAX, Report};
 use breccia_types::transaction::Step;

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use breccia_node::{Node, NodeConfig, RecoverOptions, RequestContext};
-use breccia_service::transactions::Reply;
+use breccia_shard::transactions::Reply;
 use breccia_testkit::cluster::{Cluster, SHARDS, config, open_again, shut_down, single, trimmed};
 use breccia_testkit::phases::{Phased, blocked};
 use breccia_testkit::waiting::{PATIENCE, wait_until};

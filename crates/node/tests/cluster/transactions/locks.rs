@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use breccia_node::{Consistency, RequestContext, TableStep};
-use breccia_service::transactions::Reply;
+use breccia_shard::transactions::Reply;
 use breccia_testkit::phases::{Phased, blocked};
 use breccia_types::kv::KvWrite;
 use breccia_types::{RequestError, RequestId, Table, TableKind};

@@ -1,14 +1,14 @@
 //! Unique constraints through schema changes, copies and restores, and the removal of entries.
 
+use breccia_meta::MetaWrite;
+use breccia_meta::rules::RulesChange;
 use breccia_node::passes::{BulkEdit, PassEnd, PassId, PassRange};
 use breccia_node::typed::RestoredSchema;
 use breccia_node::{Node, PublishOptions, Severity, TableStep};
 use breccia_ring::slot_of;
 use breccia_schema::{Alteration, Modifier, Type, Value};
-use breccia_service::kv;
-use breccia_service::meta::rules::RulesChange;
-use breccia_service::meta::{self, MetaWrite};
-use breccia_service::unique::{ENTRIES, EntryId};
+use breccia_shard::kv;
+use breccia_shard::unique::{ENTRIES, EntryId};
 use breccia_testkit::phases::{Phased, blocked, keys_apart};
 use breccia_testkit::waiting::wait_until;
 use breccia_types::kv::{Expiry, KvWrite};
@@ -225,9 +225,9 @@ async fn doctor_reports_a_table_whose_verification_has_failed_until_its_constrai
     put(&node, &table, 9, 0).await.expect("creates a duplicate");
     let recover = MetaWrite::Rules { change: RulesChange::Recover };
     let command = Command {
-        service: meta::SERVICE_ID,
+        service: breccia_meta::SERVICE_ID,
         request_id: None,
-        payload: meta::encode_write(&recover),
+        payload: breccia_meta::encode_write(&recover),
     };
     node.transactions().send_raw(ShardId::META, command).await.expect("sends").expect("applies");
 

@@ -1,4 +1,4 @@
-use breccia_service::transactions::LockMode::{Exclusive, Merge, Read};
+use breccia_shard::transactions::LockMode::{Exclusive, Merge, Read};
 use breccia_types::{NodeId, Timestamp};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};

@@ -1,0 +1,272 @@
+//! Decodes rows into record batches of the columns that a query needs.
+
+mod cell;
+
+use std::sync::Arc;
+
+use breccia_monoid::Monoid;
+use breccia_shard::cells::{Cell, CellReader};
+use breccia_shard::reduce::{CollectionMember, Misfit};
+use breccia_shard::row_format::{RowFormat, shown};
+use breccia_shard::typed::RowCodec;
+use breccia_store::RowRef;
+use breccia_store::collection::{Kind, json::kind_of};
+use breccia_types::{Column, ColumnType, TableKind};
+use datafusion::arrow::array::{ArrayRef, BinaryBuilder, RecordBatch, RecordBatchOptions};
+use datafusion::arrow::datatypes::{Schema, SchemaRef};
+use datafusion::error::Result;
+
+use self::cell::Builder;
+pub(crate) use self::cell::read_state_cell;
+use crate::monoids::StateColumn;
+use crate::relation::{Scan, Source};
+
+/// Collects rows into a batch. A row is invalid, and leaves the batch unchanged, if it does not
+/// match the declared columns or is not valid UTF-8 where text is needed.
+pub(crate) struct Decoder {
+    schema: SchemaRef,
+    columns: Vec<(Place, Builder)>,
+    /// The members for `columns`, followed by those for `extras`.
+    members: CellReader,
+    /// Columns that are decoded only for the cache. Each is `None` once it has had an invalid value.
+    extras: Vec<Option<Builder>>,
+    monoid: Option<Monoid>,
+    /// The format of the rows, in the table of a service.
+    form: Option<Arc<dyn RowFormat>>,
+    /// Converts the rows that a schema change has not reached yet.
+    pub(crate) rewriter: Option<RowCodec>,
+    /// Rows and bytes after which a batch is full.
+    batch_rows: usize,
+    batch_bytes: usize,
+    rows: usize,
+    bytes: usize,
+}
+
+/// Where a column's value is in a row.
+enum Place {
+    Key,
+    Version,
+    Value,
+    State,
+    /// A number in a state, with its value in the current row.
+    Number(StateColumn, Cell),
+    Member(usize),
+    Type,
+    Name,
+    Score,
+}
+
+impl Decoder {
+    pub(crate) fn new(
+        scan: &Scan,
+        form: Option<Arc<dyn RowFormat>>,
+        schema: SchemaRef,
+        (batch_rows, batch_bytes): (usize, usize),
+    ) -> Self {
+        let mut members = CellReader::default();
+        let mut place = |source: &Source| match source {
+            Source::Key => (Place::Key, Builder::new(ColumnType::Text)),
+            Source::Version => (Place::Version, Builder::new(ColumnType::Timestamp)),
+            Source::Type => (Place::Type, Builder::new(ColumnType::Text)),
+            Source::Name => (Place::Name, Builder::new(ColumnType::Text)),
+            Source::Score => (Place::Score, Builder::new(ColumnType::Float)),
+            Source::Value | Source::Content => (Place::Value, Builder::new(ColumnType::Text)),
+            Source::State => (Place::State, Builder::Bytes(BinaryBuilder::new())),
+            Source::Number(column) => {
+                (Place::Number(column.clone(), Cell::Null), Builder::new(column.column_type))
+            }
+            Source::Member(column) => {
+                members.push(&column.name, column.column_type);
+                (Place::Member(members.columns() - 1), Builder::new(column.column_type))
+            }
+        };
+        let columns = scan.sources.iter().map(&mut place).collect();
+        let monoid = match scan.table.options.kind {
+            TableKind::Monoid(monoid) => Some(monoid),
+            _ => None,
+        };
+        let empty = Self::without_columns(form);
+        Self { schema, columns, members, monoid, batch_rows, batch_bytes, ..empty }
+    }
+
+    /// Creates a decoder that is useful only for its [extra columns](Self::add_extras).
+    pub(crate) fn without_columns(form: Option<Arc<dyn RowFormat>>) -> Self {
+        Self {
+            schema: Arc::new(Schema::empty()),
+            columns: Vec::new(),
+            members: CellReader::default(),
+            extras: Vec::new(),
+            monoid: None,
+            form,
+            rewriter: None,
+            batch_rows: usize::MAX,
+            batch_bytes: usize::MAX,
+            rows: 0,
+            bytes: 0,
+        }
+    }
+
+    /// Decodes further members, until [`Decoder::take_extras`]. They make no row invalid.
+    pub(crate) fn add_extras<'c>(&mut self, columns: impl Iterator<Item = &'c Column>) {
+        for Column { name, column_type, .. } in columns {
+            self.members.push(name, *column_type);
+            self.extras.push(Some(Builder::new(*column_type)));
+        }
+    }
+
+    /// Stops decoding the extra columns. Returns for each one its values if all were valid, or
+    /// nothing at all if a row could not be read with them.
+    pub(crate) fn take_extras(&mut self) -> Vec<Option<ArrayRef>> {
+        self.members.truncate(self.requested_members());
+        self.extras.drain(..).map(|builder| Some(builder?.finish())).collect()
+    }
+
+    const fn requested_members(&self) -> usize {
+        self.members.columns() - self.extras.len()
+    }
+
+    pub(crate) const fn is_full(&self) -> bool {
+        self.rows >= self.batch_rows || self.bytes >= self.batch_bytes
+    }
+
+    /// Adds a row to the batch.
+    ///
+    /// # Errors
+    /// [`Misfit`] if the row is invalid, in which case it is not added.
+    pub(crate) fn push(&mut self, row: RowRef<'_>) -> Result<(), Misfit> {
+        if let Some(rewriter) = &mut self.rewriter {
+            let rewritten = rewriter.rewrite(row.key, row.value);
+            let rewritten = rewritten.map_err(|violation| Misfit(violation.message.into()))?;
+            return self
+                .push_read(RowRef { value: rewritten.as_deref().unwrap_or(row.value), ..row });
+        }
+        let Some(form) = self.form.clone() else { return self.push_read(row) };
+        shown(form.as_ref(), row, |row| self.push_read(row))
+    }
+
+    fn push_read(&mut self, row: RowRef<'_>) -> Result<(), Misfit> {
+        self.read_members(row.value)?;
+        let presented = match self.monoid {
+            Some(monoid) => self.read_state(monoid, row.value)?,
+            None => None,
+        };
+        // Nothing is appended until the whole row is known to be valid.
+        for (place, _) in &self.columns {
+            let (bytes, what) = match place {
+                Place::Key => (row.key, "the key is not valid UTF-8"),
+                Place::Value if presented.is_none() => (row.value, "the value is not valid UTF-8"),
+                _ => continue,
+            };
+            if std::str::from_utf8(bytes).is_err() {
+                return Err(Misfit(what.into()));
+            }
+        }
+        for (place, builder) in &mut self.columns {
+            let text = |bytes| std::str::from_utf8(bytes).unwrap_or_default();
+            match place {
+                Place::Key => builder.append_text(text(row.key)),
+                Place::Value => {
+                    builder.append_text(presented.as_deref().unwrap_or_else(|| text(row.value)));
+                }
+                Place::State => builder.append_bytes(row.value),
+                Place::Number(_, cell) => builder.append(std::mem::take(cell), &[]),
+                Place::Type => {
+                    // Only a collection has a version; a string may look like its JSON form.
+                    let kind = row.version.and_then(|_| kind_of(row.value));
+                    builder.append_text(kind.map_or("string", Kind::name));
+                }
+                Place::Name | Place::Score => builder.append(Cell::Null, &[]),
+                Place::Version => {
+                    let version = row.version.map(breccia_types::Timestamp::as_micros);
+                    builder.append(version.map_or(Cell::Null, Cell::Instant), &[]);
+                }
+                Place::Member(at) => builder.append(self.members.cell(*at), self.members.texts()),
+            }
+        }
+        let requested = self.requested_members();
+        for (extra, at) in self.extras.iter_mut().zip(requested..) {
+            match (self.members.cell(at), extra.as_mut()) {
+                (Cell::Misfit(_), _) | (_, None) => *extra = None,
+                (cell, Some(builder)) => builder.append(cell, self.members.texts()),
+            }
+        }
+        self.rows += 1;
+        self.bytes += row.key.len() + row.value.len();
+        Ok(())
+    }
+
+    /// Reads the numbers of a state, and returns its readable form if a column needs that.
+    fn read_state(&mut self, monoid: Monoid, state: &[u8]) -> Result<Option<String>, Misfit> {
+        let is_presented = |place: &Place| matches!(place, Place::Value | Place::Number(..));
+        if !self.columns.iter().any(|(place, _)| is_presented(place)) {
+            return Ok(None);
+        }
+        let presented = monoid.present(state).map_err(|error| Misfit(error.to_string().into()))?;
+        let presented = presented.to_json();
+        let mut text = None;
+        for (place, _) in &mut self.columns {
+            match place {
+                Place::Value => text = Some(presented.to_string()),
+                Place::Number(column, cell) => *cell = read_state_cell(&presented, column)?,
+                _ => {}
+            }
+        }
+        Ok(text)
+    }
+
+    /// Adds a member of the Redis collection with this key to the batch.
+    ///
+    /// # Errors
+    /// [`Misfit`] if a required part is not valid UTF-8, in which case the member is not added.
+    pub(crate) fn push_collection_member(
+        &mut self,
+        key: &[u8],
+        CollectionMember { kind, name, value, score }: &CollectionMember,
+    ) -> Result<(), Misfit> {
+        let text_of = |place: &Place| {
+            let (bytes, what) = match (place, value) {
+                (Place::Key, _) => (key, "the key is not valid UTF-8"),
+                (Place::Name, _) => (name.as_ref(), "a member is not valid UTF-8"),
+                (Place::Value, Some(value)) => (value.as_ref(), "a value is not valid UTF-8"),
+                (Place::Type, _) => return Ok(Some(kind.name())),
+                _ => return Ok(None),
+            };
+            std::str::from_utf8(bytes).map(Some).map_err(|_| Misfit(what.into()))
+        };
+        self.columns.iter().try_for_each(|(place, _)| text_of(place).map(drop))?;
+        for (place, builder) in &mut self.columns {
+            match (text_of(place)?, place, score) {
+                (Some(text), ..) => builder.append_text(text),
+                (None, Place::Score, Some(score)) => builder.append(Cell::Float(*score), &[]),
+                (None, ..) => builder.append(Cell::Null, &[]),
+            }
+        }
+        self.rows += 1;
+        self.bytes += key.len() + name.len() + value.as_ref().map_or(0, |value| value.len());
+        Ok(())
+    }
+
+    /// The rows taken so far, if there are any.
+    pub(crate) fn finish(&mut self) -> Result<Option<RecordBatch>> {
+        if self.rows == 0 {
+            return Ok(None);
+        }
+        let arrays = self.columns.iter_mut().map(|(_, builder)| builder.finish()).collect();
+        let options = RecordBatchOptions::new().with_row_count(Some(self.rows));
+        let schema = Arc::clone(&self.schema);
+        (self.rows, self.bytes) = (0, 0);
+        Ok(Some(RecordBatch::try_new_with_options(schema, arrays, &options)?))
+    }
+
+    fn read_members(&mut self, value: &[u8]) -> Result<(), Misfit> {
+        // A service's table may hold scalars. Whether one is a valid row depends on the columns.
+        let is_scalar = self.form.is_some() && !value.starts_with(b"{");
+        if !self.extras.is_empty() {
+            if !is_scalar && self.members.scan(value).is_ok() {
+                return self.members.check_first(self.requested_members());
+            }
+            self.take_extras();
+        }
+        if is_scalar { self.members.read_scalar(value) } else { self.members.read(value) }
+    }
+}

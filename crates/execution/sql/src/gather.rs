@@ -1,0 +1,489 @@
+//! The leaf that replaces a stage in the plan. It runs the stage on the shards and returns the
+//! result.
+
+mod snapshots;
+mod substitutes;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::sync::{Arc, OnceLock};
+use std::time::Instant;
+
+use breccia_node::{Node, Snapshots};
+use breccia_shard::reduce::Pause;
+use breccia_types::reduce::{Coverage, Gaps, KeyRange, Meter, Scope};
+use breccia_types::{RequestError, ShardId};
+use bytes::Bytes;
+use datafusion::arrow::array::RecordBatch;
+use datafusion::arrow::datatypes::SchemaRef;
+use datafusion::common::Result;
+use datafusion::common::utils::memory::get_record_batch_memory_size;
+use datafusion::error::DataFusionError;
+use datafusion::execution::TaskContext;
+use datafusion::execution::memory_pool::MemoryConsumer;
+use datafusion::physical_plan::limit::LocalLimitExec;
+use datafusion::physical_plan::sorts::sort::SortExec;
+use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
+use datafusion::physical_plan::{ExecutionPlan, SendableRecordBatchStream};
+use futures::future::{BoxFuture, join_all};
+use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
+use parking_lot::Mutex;
+use tokio::runtime::Handle;
+use tokio_util::task::AbortOnDropHandle;
+
+use self::substitutes::Substitutes;
+use crate::cut::StagePlan;
+use crate::error::MEMORY_ADVICE;
+use crate::estimate::{Sample, Size};
+use crate::guard::{account_of, guarded};
+use crate::leaf::{Leaf, Origin};
+use crate::limits::{SAMPLE_WAIT_MAX, SHARDS_PAGED_AT_ONCE};
+use crate::lookup::{Access, Accesses};
+use crate::memory::{Account, Charge};
+use crate::pushdown::sieves_of;
+use crate::query::StageReport;
+use crate::ranges::hull;
+use crate::stage::{NEEDS_PAGES, Page, Stage, from_ipc};
+
+/// More shards are sampled if the first has fewer rows than this.
+const SAMPLED_ROWS_MIN: u64 = 1_000;
+const SAMPLED_SHARDS_MAX: usize = 16;
+
+/// The reports of the stages, by their number.
+pub(crate) type StageReports = Mutex<BTreeMap<usize, StageReport>>;
+
+/// The state that all stages of a query share.
+pub(crate) struct Gatherer {
+    pub(crate) node: Node,
+    /// The options for reading tables. Each stage supplies its own keys.
+    pub(crate) scope: Scope,
+    pub(crate) meter: Arc<Meter>,
+    /// Whether the query must see every transaction completely or not at all.
+    pub(crate) is_consistent: bool,
+    /// Empty if the query reads each shard with a single request, and need not be consistent.
+    pub(crate) snapshots: OnceLock<Snapshots>,
+    pub(crate) reports: Arc<StageReports>,
+    /// The estimated sizes of stages, by their number and the number of their sieves.
+    pub(crate) samples: Mutex<BTreeMap<(usize, usize), Option<Size>>>,
+    /// The use that the shards have made of an index, by the number of the stage.
+    pub(crate) accesses: Mutex<BTreeMap<usize, Accesses>>,
+    /// The rows that an open transaction supplies, by the number of the stage.
+    pub(crate) substitutes: Mutex<BTreeMap<usize, Arc<Substitutes>>>,
+    pub(crate) began: Instant,
+    /// The node's main runtime. Stages are sent from there, not from the threads that run plans.
+    pub(crate) runtime: Handle,
+}
+
+/// The result of a stage: over the shards in the first partition, and over its substitutes in the
+/// second.
+pub(crate) struct Gather {
+    pub(crate) stage: Stage,
+    pub(crate) gatherer: Arc<Gatherer>,
+}
+
+/// One request for a stage.
+#[derive(Clone)]
+struct Target {
+    keys: KeyRange,
+    /// `None` for all shards.
+    shard: Option<ShardId>,
+}
+
+/// How far the pages of a target have been read.
+#[derive(Clone)]
+struct Cursor {
+    target: Target,
+    /// The size of the last page, if it was far larger than requested.
+    oversized: usize,
+    /// Where the last page ended, if that was within a Redis collection.
+    resumed: Option<Pause>,
+    /// The outcome of the lookup for the first page.
+    accesses: Option<Accesses>,
+}
+
+/// The encoded rows of a page, and the charge for them.
+type Part = (Option<Bytes>, Charge);
+type Batches = BoxStream<'static, Result<RecordBatch>>;
+
+impl Gatherer {
+    /// The requests that together read the keys of a stage. Each names a range that the user may
+    /// read as a whole; within it, the shards skip what cannot match. Also returns the shards.
+    fn targets(&self, stage: &Stage) -> Result<(Vec<Target>, BTreeSet<ShardId>)> {
+        let StagePlan { scan, keys, .. } = stage.plan()?;
+        let (table, mut ranges) = (&scan.table, keys.ranges());
+        // The text of a service's key does not always parse back to that key.
+        if ranges.is_empty() || !scan.has_plain_keys() {
+            ranges = vec![scan.keys.clone()];
+        }
+        let stored = ranges.into_iter().map(|range| self.node.stored_keys(table, range));
+        let ranges = stored.collect::<Result<Vec<_>, _>>().map_err(external)?;
+        let groups = self.node.readable_groups(table, &ranges).map_err(external)?;
+        let shard_count = self.shards_of(table, &[KeyRange::default()]).len();
+        let (mut targets, mut asked) = (Vec::new(), BTreeSet::new());
+        for group in groups {
+            let keys = if let [only] = group { only.clone() } else { hull(group) };
+            let shards = self.shards_of(table, group);
+            if shards.len() == shard_count && !stage.is_paged() {
+                targets.push(Target { keys, shard: None });
+            } else {
+                targets.extend(
+                    shards.iter().map(|it| Target { keys: keys.clone(), shard: Some(*it) }),
+                );
+            }
+            asked.extend(shards);
+        }
+        Ok((targets, asked))
+    }
+
+    /// Starts the report of a stage, and returns its targets.
+    fn begin(&self, stage: &Stage) -> Result<Vec<Target>> {
+        let (targets, shards) = self.targets(stage)?;
+        self.report(stage, |report| report.coverage.shards_asked = shards.len())?;
+        self.accesses.lock().remove(&stage.number());
+        Ok(targets)
+    }
+
+    /// The result of a stage that is not paged. If it turns out to be too large or too slow for
+    /// that, it is read again in pages.
+    async fn whole(self: Arc<Self>, stage: Stage, context: Arc<TaskContext>) -> Result<Batches> {
+        let account = account_of(&context)?;
+        let memory = MemoryConsumer::new("Gather").register(context.memory_pool());
+        let hold = |batches: Vec<RecordBatch>| {
+            memory.try_grow(batches.iter().map(get_record_batch_memory_size).sum())?;
+            Ok(batches)
+        };
+        let needs_pages = |error: &DataFusionError| match error.find_root() {
+            DataFusionError::ResourcesExhausted(_) => !account.is_busy(error),
+            DataFusionError::External(source) => matches!(source.downcast_ref(),
+                Some(RequestError::InvalidQuery { reason })
+                    if reason == NEEDS_PAGES || reason.ends_with(MEMORY_ADVICE)),
+            _ => false,
+        };
+        let before = self.reports.lock().get(&stage.number()).cloned().unwrap_or_default();
+        match Arc::clone(&self).gather(stage.clone(), Arc::clone(&account)).await.and_then(hold) {
+            Err(error) if needs_pages(&error) => self.reports.lock().insert(stage.number(), before),
+            gathered => return gathered.map(|batches| holding(batches, memory)),
+        };
+        let stage = stage.paged();
+        // A query without snapshots has no other stage, and has just discarded all that it read.
+        self.take_snapshots(std::slice::from_ref(&stage)).await?;
+        match stage.plan()?.plan.downcast_ref::<SortExec>() {
+            Some(sort) => self.top_rows(stage.clone(), sort, context),
+            None => self.batches(stage, account),
+        }
+    }
+
+    /// Sorts the top rows of all pages, because the operator above expects them in order.
+    fn top_rows(
+        self: Arc<Self>,
+        stage: Stage,
+        sort: &SortExec,
+        context: Arc<TaskContext>,
+    ) -> Result<Batches> {
+        // A sort with a limit holds fewer rows, but cannot spill.
+        let fetch = sort.fetch().filter(|_| self.node.scratch().is_none());
+        let pages = Leaf::of(Gather { stage, gatherer: self }, sort.schema(), 1);
+        let sorted = Arc::new(SortExec::new(sort.expr().clone(), pages).with_fetch(fetch));
+        let top: Arc<dyn ExecutionPlan> =
+            Arc::new(LocalLimitExec::new(sorted, sort.fetch().unwrap_or(usize::MAX)));
+        Ok(guarded(&top)?.execute(0, context)?.boxed())
+    }
+
+    /// The result of a stage over all shards, combined on the way.
+    async fn gather(
+        self: Arc<Self>,
+        stage: Stage,
+        account: Arc<Account>,
+    ) -> Result<Vec<RecordBatch>> {
+        let requests = stream::iter(self.begin(&stage)?).map(|target| {
+            let (this, stage) = (Arc::clone(&self), stage.clone());
+            self.spawn(async move { this.reduce_across_splits(&stage, target).await })
+        });
+        let parts = requests.buffer_unordered(SHARDS_PAGED_AT_ONCE);
+        let mut parts =
+            parts.map_ok(|parts| stream::iter(parts).map(Ok::<_, DataFusionError>)).try_flatten();
+        let (mut whole, mut charge) = (None, account.empty());
+        while let Some((part, coverage)) = parts.try_next().await? {
+            let bytes = part.as_ref().map_or(0, Bytes::len);
+            self.report(&stage, |report| report.add(coverage, bytes))?;
+            // Decoding makes a copy.
+            charge.resize(2 * bytes)?;
+            whole = combined(&stage, [whole, part], &account)?;
+        }
+        self.count_accesses(&stage, whole.as_deref());
+        self.decode(&stage, whole)
+    }
+
+    /// The decoded rows of a paged stage.
+    fn batches(self: Arc<Self>, stage: Stage, account: Arc<Account>) -> Result<Batches> {
+        let pages = Arc::clone(&self).pages(stage.clone(), account)?.map(move |page| {
+            let (part, charge) = page?;
+            self.decode(&stage, part).map(|batches| holding(batches, charge))
+        });
+        Ok(pages.try_flatten().boxed())
+    }
+
+    /// The rows of a stage, from a few shards at a time and one page after the other.
+    fn pages(
+        self: Arc<Self>,
+        stage: Stage,
+        account: Arc<Account>,
+    ) -> Result<BoxStream<'static, Result<Part>>> {
+        let targets = self.begin(&stage)?;
+        let stage = Arc::new(stage);
+        let of_target = move |target| {
+            let (this, stage, account) =
+                (Arc::clone(&self), Arc::clone(&stage), Arc::clone(&account));
+            let next = move |mut cursors: Vec<Cursor>| {
+                let (this, stage, account) =
+                    (Arc::clone(&this), Arc::clone(&stage), Arc::clone(&account));
+                async move {
+                    let Some(cursor) = cursors.pop() else { return Ok(None) };
+                    let reading = Arc::clone(&this).page(Arc::clone(&stage), cursor, account);
+                    let (part, charge, next) = this.spawn(reading).await?;
+                    cursors.extend(next);
+                    Ok(Some(((part, charge), cursors)))
+                }
+            };
+            let first = Cursor { target, oversized: 0, resumed: None, accesses: None };
+            stream::try_unfold(vec![first], next).boxed()
+        };
+        let targets = stream::iter(targets.into_iter().map(of_target));
+        Ok(targets.flatten_unordered(SHARDS_PAGED_AT_ONCE).boxed())
+    }
+
+    /// Reads the next page into memory that was reserved for it. Also returns the cursors that
+    /// remain, of which there are several after a split.
+    async fn page(
+        self: Arc<Self>,
+        stage: Arc<Stage>,
+        mut cursor: Cursor,
+        account: Arc<Account>,
+    ) -> Result<(Option<Bytes>, Charge, Vec<Cursor>)> {
+        let (page, charge) = loop {
+            let wanted = account.page_bytes();
+            let mut charge = account.reserve(wanted.max(cursor.oversized)).await?;
+            let mut request = stage.with_page_bytes(wanted).resuming(cursor.resumed.clone());
+            if cursor.accesses.is_some_and(|first| first != Accesses::of(Access::Index)) {
+                request = request.without_lookup();
+            }
+            let (page, coverage) = match self.reduce(&request, &cursor.target).await {
+                Ok(reduced) => reduced,
+                Err(error) => {
+                    let targets = self.successors(&cursor.target).ok_or(error)?;
+                    let cursors =
+                        targets.into_iter().map(|target| Cursor { target, ..cursor.clone() });
+                    return Ok((None, account.empty(), cursors.collect()));
+                }
+            };
+            let bytes = page.as_ref().map_or(0, Bytes::len);
+            // A page that is larger than expected is read again once there is memory for it.
+            let fits = charge.try_resize(bytes);
+            cursor.oversized = if fits && bytes <= 2 * wanted { 0 } else { bytes };
+            if fits {
+                self.report(&stage, |report| report.add(coverage, bytes))?;
+                break (page, charge);
+            }
+        };
+        let Some(Page { part, after }) = page.map(Page::decode).transpose().map_err(external)?
+        else {
+            return Ok((None, charge, Vec::new()));
+        };
+        if cursor.accesses.is_none() {
+            cursor.accesses = self.count_accesses(&stage, Some(&part));
+        }
+        let next = after.map(|last| {
+            let is_within = last.cursor.is_some();
+            let suffix: &[u8] = if is_within { &[] } else { &[0] };
+            cursor.target.keys.from = Some([&last.key, suffix].concat().into());
+            cursor.resumed = is_within.then_some(last);
+            cursor
+        });
+        Ok((Some(part), charge, next.into_iter().collect()))
+    }
+
+    /// Samples a few shards of a stage. Returns `None` if none of them responds in time.
+    async fn sample(self: Arc<Self>, stage: Stage) -> Option<Size> {
+        let (targets, _) = self.targets(&stage).ok()?;
+        let of_target = async |Target { keys, shard }| {
+            let within = SAMPLE_WAIT_MAX.min(self.scope.within);
+            let scope = Scope { keys, shard, within, gaps: Gaps::Allow, ..Scope::default() };
+            let (sample, _) = self.read(&stage, &scope, &Arc::default()).await.ok()?;
+            serde_json::from_slice::<Sample>(&sample?).ok()
+        };
+        let (first, others) = targets.split_first()?;
+        let mut samples = vec![of_target(first.clone()).await?];
+        if samples.iter().all(|sample| sample.counted < SAMPLED_ROWS_MIN) {
+            let others = others.iter().take(SAMPLED_SHARDS_MAX - 1).cloned();
+            let others: Vec<_> = others.map(of_target).collect();
+            samples.extend(join_all(others).await.into_iter().flatten());
+        }
+        Some(Size::of(&samples, targets.len()))
+    }
+
+    /// Runs `work` on the node's own runtime, until the returned future is dropped.
+    fn spawn<T: Send + 'static>(
+        &self,
+        work: impl Future<Output = Result<T>> + Send + 'static,
+    ) -> BoxFuture<'static, Result<T>> {
+        let task = AbortOnDropHandle::new(self.runtime.spawn(work));
+        Box::pin(async move { task.await.map_err(external)? })
+    }
+
+    /// Reads a target that is not paged, in several parts if its shard has been split.
+    async fn reduce_across_splits(
+        &self,
+        stage: &Stage,
+        target: Target,
+    ) -> Result<Vec<(Option<Bytes>, Coverage)>> {
+        let (mut targets, mut parts) = (vec![target], Vec::new());
+        while let Some(target) = targets.pop() {
+            match self.reduce(stage, &target).await {
+                Ok(part) => parts.push(part),
+                Err(error) => targets.extend(self.successors(&target).ok_or(error)?),
+            }
+        }
+        Ok(parts)
+    }
+
+    /// The targets that replace one whose shard has been split. A snapshot outlasts its shard.
+    fn successors(&self, target: &Target) -> Option<Vec<Target>> {
+        let placement = self.node.placement();
+        let shard = target.shard.filter(|_| self.snapshots.get().is_none());
+        let successors = placement.successors(shard.filter(|it| placement.has_ended(*it))?);
+        let of_shard = |shard| Target { keys: target.keys.clone(), shard: Some(shard) };
+        Some(successors.into_iter().map(of_shard).collect())
+    }
+
+    async fn reduce(&self, stage: &Stage, target: &Target) -> Result<(Option<Bytes>, Coverage)> {
+        let scope = Scope { keys: target.keys.clone(), shard: target.shard, ..self.scope.clone() };
+        self.read(stage, &scope, &self.meter).await
+    }
+
+    /// Records and returns how the shards of a result have found their rows.
+    fn count_accesses(&self, stage: &Stage, part: Option<&[u8]>) -> Option<Accesses> {
+        let accesses = stage.accesses(part?)?;
+        let mut stages = self.accesses.lock();
+        let sum = stages.entry(stage.number()).or_default();
+        *sum = sum.and(accesses);
+        Some(accesses)
+    }
+
+    fn decode(&self, stage: &Stage, part: Option<Bytes>) -> Result<Vec<RecordBatch>> {
+        let batches = part.map(from_ipc).transpose()?.unwrap_or_default();
+        let rows: usize = batches.iter().map(RecordBatch::num_rows).sum();
+        self.report(stage, |report| report.rows_gathered += rows)?;
+        Ok(batches)
+    }
+
+    fn report(&self, stage: &Stage, change: impl FnOnce(&mut StageReport)) -> Result<()> {
+        let mut reports = self.reports.lock();
+        let report = reports.entry(stage.number()).or_default();
+        report.stage = stage.number();
+        report.table.clone_from(&stage.plan()?.scan.table.name);
+        report.took = self.began.elapsed();
+        change(report);
+        Ok(())
+    }
+}
+
+impl StageReport {
+    /// Adds the response to one request. A shard counts once, however many requests it misses.
+    fn add(&mut self, coverage: Coverage, bytes: usize) {
+        for missing in coverage.missing {
+            if self.coverage.missing.iter().all(|known| known.shard != missing.shard) {
+                self.coverage.missing.push(missing);
+            }
+        }
+        self.coverage.read = self.coverage.read.and(coverage.read);
+        self.bytes_gathered += bytes;
+    }
+}
+
+impl Gather {
+    /// Estimates how many rows pass the filters of the stage, including those that joins have added
+    /// to the context.
+    pub(crate) async fn size(&self, context: &TaskContext) -> Option<Size> {
+        let keys = &self.stage.plan().ok()?.keys;
+        if keys.are_single_keys() {
+            return Some(Size::of_keys(keys.ranges().len()));
+        }
+        let sieves = sieves_of(context, self.stage.number());
+        let key = (self.stage.number(), sieves.len());
+        if let Some(known) = self.gatherer.samples.lock().get(&key) {
+            return *known;
+        }
+        let stage = self.stage.clone().with_sieves(sieves).sampled()?;
+        let sampling = Arc::clone(&self.gatherer).sample(stage);
+        let size = self.gatherer.spawn(async move { Ok(sampling.await) }).await.ok()?;
+        self.gatherer.samples.lock().insert(key, size);
+        size
+    }
+}
+
+fn combined(
+    stage: &Stage,
+    parts: [Option<Bytes>; 2],
+    account: &Arc<Account>,
+) -> Result<Option<Bytes>> {
+    match parts {
+        [Some(left), Some(right)] => stage.combined([left, right], account).map(Some),
+        [left, right] => Ok(left.or(right)),
+    }
+}
+
+fn external(error: impl std::error::Error + Send + Sync + 'static) -> DataFusionError {
+    DataFusionError::External(Box::new(error))
+}
+
+/// The batches, which keep `memory` reserved until the last one has been processed.
+fn holding<M: Send + 'static>(
+    batches: Vec<RecordBatch>,
+    memory: M,
+) -> BoxStream<'static, Result<RecordBatch>> {
+    let batches = stream::iter(batches).map(move |batch| {
+        let _held = &memory;
+        Ok(batch)
+    });
+    batches.boxed()
+}
+
+impl fmt::Debug for Gather {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Gather({})", self.stage.number())
+    }
+}
+
+impl fmt::Display for Gather {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "stage={}", self.stage.number())
+    }
+}
+
+impl Origin for Gather {
+    const NAME: &'static str = "Gather";
+
+    fn rows(
+        &self,
+        schema: &SchemaRef,
+        partition: usize,
+        context: &Arc<TaskContext>,
+    ) -> Result<SendableRecordBatchStream> {
+        let schema = Arc::clone(schema);
+        if partition == 1
+            && let Some(rows) = self.gatherer.substituted(&self.stage, context)?
+        {
+            return Ok(rows);
+        }
+        if partition > 0 {
+            return Ok(Box::pin(RecordBatchStreamAdapter::new(schema, stream::empty())));
+        }
+        let stage = self.stage.clone().with_sieves(sieves_of(context, self.stage.number()));
+        let gatherer = Arc::clone(&self.gatherer);
+        let batches = match stage.is_paged() {
+            true => gatherer.batches(stage, account_of(context)?)?,
+            false => stream::once(gatherer.whole(stage, Arc::clone(context))).try_flatten().boxed(),
+        };
+        Ok(Box::pin(RecordBatchStreamAdapter::new(schema, batches)))
+    }
+}

@@ -1,0 +1,189 @@
+//! The limits of queries.
+
+use std::time::Duration;
+
+/// Notes that are returned with the result of a query.
+pub(crate) const NOTES_MAX: usize = 8;
+/// Rows in a batch that is handed from one operator to the next.
+pub(crate) const BATCH_ROWS: usize = 8_192;
+/// Rows in a batch that is read for a page, if the query may make each row longer.
+pub(crate) const WIDE_BATCH_ROWS: usize = 512;
+/// Bytes of rows after which a batch is full, however few they are.
+pub(crate) const BATCH_BYTES: usize = 4 << 20;
+/// Bytes that a stage may use in one shard, including its result.
+pub(crate) const STAGE_MEMORY_BYTES: usize = 64 << 20;
+/// Bytes of rows that a shard returns at a time, if a stage may return many rows.
+pub(crate) const PAGE_BYTES: usize = 4 << 20;
+/// The size to which pages shrink when memory is short.
+pub(crate) const PAGE_BYTES_MIN: usize = 128 << 10;
+/// Smaller pages are read row by row, because cached columns come in larger segments.
+pub(crate) const SEGMENTED_PAGE_BYTES_MIN: usize = 1 << 20;
+/// Bytes of a batch that is returned to the client, unless one row is larger.
+pub(crate) const RESULT_BATCH_BYTES: usize = 1 << 20;
+/// Bytes that an operator should compute from one slice of its input.
+pub(crate) const SLICE_BYTES: usize = 8 << 20;
+/// Bytes that an output batch of a join should have.
+pub(crate) const JOIN_BATCH_BYTES: usize = 2 << 20;
+/// Rows that are gathered at once. A stage that may return more is gathered in pages.
+pub(crate) const ROWS_AT_ONCE_MAX: usize = 1_000;
+/// Shards that are paged through at the same time.
+pub(crate) const SHARDS_PAGED_AT_ONCE: usize = 4;
+/// How often a query starts again because it has lost a snapshot.
+pub(crate) const RESTARTS_MAX: usize = 3;
+/// How long a shard may count rows for the estimate of a join's input.
+pub(crate) const SAMPLE_TIME_MAX: Duration = Duration::from_millis(250);
+/// How long a join waits for the estimate of a shard.
+pub(crate) const SAMPLE_WAIT_MAX: Duration = Duration::from_secs(2);
+/// The maximum number of filters that joins send with one stage.
+pub(crate) const JOIN_SIEVES_MAX: usize = 4;
+/// Bytes that one call of a function may produce, for all rows of a batch together.
+pub(crate) const FUNCTION_BYTES_MAX: usize = 64 << 20;
+/// Calls in one query that may each produce [`FUNCTION_BYTES_MAX`]. If a query has more, its
+/// batches and the limit of each call shrink in proportion.
+pub(crate) const FUNCTIONS_AT_ONCE: usize = 8;
+/// Bytes that a value of a fixed-size type may have.
+pub(crate) const FIXED_TYPE_BYTES_MAX: usize = 1 << 20;
+/// Pairs of characters that one call of a function may compare, which takes about ten seconds.
+pub(crate) const FUNCTION_STEPS_MAX: f64 = 1e10;
+/// Bytes of a query's text.
+pub(crate) const QUERY_BYTES_MAX: usize = 256 << 10;
+/// Plans that a node caches, so that it does not plan a query again for each of its shards.
+pub(crate) const PLANS_KEPT: usize = 256;
+/// A plan whose text is longer than this is cached only until the next query.
+pub(crate) const PLAN_TEXT_BYTES_MAX: usize = 16 << 10;
+/// A plan is also cached only until the next query if the query's text and the descriptions of its
+/// tables are longer than this.
+pub(crate) const PLAN_QUERY_BYTES_MAX: usize = 32 << 10;
+/// Bytes that all queries on a node may use together, however small its memory budget is.
+pub(crate) const SHARED_BYTES_MIN: usize = 128 << 20;
+/// Bytes that a query is charged for its plan, and how many more for each byte of its text.
+pub(crate) const PLAN_BYTES: (usize, usize) = (64 << 10, 64);
+/// How long a query waits for memory at a time, unless its deadline is earlier.
+pub(crate) const MEMORY_WAIT_MAX: Duration = Duration::from_secs(10);
+/// How long a stage waits for memory before it gives up its thread and is retried.
+pub(crate) const STAGE_MEMORY_WAIT_MAX: Duration = Duration::from_secs(2);
+/// How long a result may be left unread before it can be cancelled for its memory.
+pub(crate) const UNREAD_GRACE: Duration = Duration::from_secs(1);
+/// How long all pauses of a client may add up to before its result can be canceled.
+pub(crate) const UNREAD_GRACE_IN_TOTAL: Duration = Duration::from_secs(5);
+/// Queries that may wait for a turn.
+pub(crate) const QUERIES_WAITING_MAX: usize = 1_024;
+/// Queries that may wait for a turn to sort, join or buffer whole tables.
+pub(crate) const LARGE_QUERIES_WAITING_MAX: usize = 128;
+/// A buffered result of at most this size never waits for other buffers.
+pub(crate) const BUFFER_BYTES_FREE: usize = 64 << 10;
+
+/// Ranges of an index that a lookup reads. Beyond that, ranges are joined with the gaps between them.
+pub(crate) const LOOKUP_RANGES_MAX: usize = 8_192;
+/// Bytes of the bounds of those ranges.
+pub(crate) const LOOKUP_BOUNDS_BYTES_MAX: usize = 1 << 20;
+/// Index entries that a lookup may read in one shard, however small the table is.
+pub(crate) const LOOKUP_ENTRIES_MIN: usize = 2_048;
+/// Index entries that a lookup may read in one shard, however large the table is.
+pub(crate) const LOOKUP_ENTRIES_MAX: usize = 65_536;
+/// Between those limits, a lookup may read one entry for this many rows that a scan would read.
+pub(crate) const SCANNED_ROWS_PER_ENTRY: u64 = 100;
+/// Bytes of the keys that a lookup collects in one shard.
+pub(crate) const LOOKUP_KEY_BYTES_MAX: usize = 8 << 20;
+/// The number of ranges that conditions on a primary key yield, times the number of its columns.
+pub(crate) const KEY_INTERVALS_MAX: usize = 32_768;
+
+/// Bytes of the text of a statement on the short path.
+pub(crate) const SHORT_TEXT_BYTES_MAX: usize = 8 << 10;
+/// Bytes of the parameters of a statement on the short path, counting each use.
+pub(crate) const SHORT_PARAMETER_BYTES_MAX: usize = 60 << 10;
+/// Columns that a statement on the short path reads.
+pub(crate) const SHORT_COLUMNS_MAX: usize = 256;
+/// Tests and parentheses in the filter of a statement on the short path.
+pub(crate) const SHORT_TESTS_MAX: usize = 32;
+/// Levels of parentheses in the filter of a statement on the short path.
+pub(crate) const SHORT_DEPTH_MAX: usize = 8;
+/// Rows of a result on the short path, including its offset, and values in a list.
+pub(crate) const SHORT_ROWS_MAX: usize = 1_000;
+/// Bytes of a result on the short path, and of each row that it reads.
+pub(crate) const SHORT_BYTES_MAX: usize = 512 << 10;
+/// Index entries that the short path reads in one shard.
+pub(crate) const SHORT_ENTRIES_MAX: usize = 2_048;
+/// Lookups by index that a node runs on the short path at a time.
+pub(crate) const SHORT_LOOKUPS_AT_ONCE: usize = 32;
+/// How long the short path may take before the query starts again on the full path.
+pub(crate) const SHORT_TIME_MAX: Duration = Duration::from_secs(5);
+/// Bytes of compiled statements that a node caches.
+pub(crate) const SHORT_CACHE_BYTES: usize = 4 << 20;
+
+/// The resources for queries on a node.
+///
+/// All queries and stages on the node together use at most 1.2 times `memory_bytes` times
+/// `queries_at_once`, or 128 MiB if that is more.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Limits {
+    /// Bytes that the sorts, joins and aggregations of one query may use on the node that received
+    /// it. A query that needs more spills to disk, or fails if the node has no disk for queries.
+    pub memory_bytes: usize,
+    /// Queries that may compute their first rows at a time; the others wait. The same number may
+    /// start to scan whole tables, and the same number may sort or join them. A query whose rows
+    /// are being read does not count.
+    pub queries_at_once: usize,
+}
+
+impl Limits {
+    /// Bytes for all queries and stages together.
+    pub(crate) fn shared_bytes(self) -> usize {
+        let of_operators = self.memory_bytes.saturating_mul(self.queries_at_once.max(1));
+        // The upper bound keeps sums of reservations from overflowing.
+        of_operators.saturating_add(of_operators / 5).clamp(SHARED_BYTES_MIN, usize::MAX / 4)
+    }
+}
+
+impl Default for Limits {
+    /// Four queries of 128 MiB.
+    fn default() -> Self {
+        Self { memory_bytes: 128 << 20, queries_at_once: 4 }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_manual_has_the_limits_of_the_short_path() {
+        let page = include_str!("../../../../docs/sql-short-path.md").replace(',', "");
+        for part in [
+            format!("| {} KiB {SHORT_COLUMNS_MAX} columns", SHORT_TEXT_BYTES_MAX >> 10),
+            format!("{SHORT_TESTS_MAX} tests and groups and {SHORT_DEPTH_MAX} levels"),
+            format!("| parameters | {} KiB |", SHORT_PARAMETER_BYTES_MAX >> 10),
+            format!("list | {SHORT_ROWS_MAX} |"),
+            format!("read | {} KiB |", SHORT_BYTES_MAX >> 10),
+            format!("shard | {SHORT_ENTRIES_MAX} |"),
+            format!("| time | {} s", SHORT_TIME_MAX.as_secs()),
+            format!("runs {SHORT_LOOKUPS_AT_ONCE} lookups"),
+            format!("{} MiB of compiled", SHORT_CACHE_BYTES >> 20),
+        ] {
+            assert!(page.contains(&part), "docs/sql-short-path.md lacks {part:?}");
+        }
+    }
+
+    #[test]
+    fn the_manual_has_these_limits() {
+        let page = include_str!("../../../../docs/limits.md");
+        let queries_at_once = Limits::default().queries_at_once;
+        assert_eq!(QUERIES_WAITING_MAX, 1_024);
+        for row in [
+            format!("| query length | {} KiB |", QUERY_BYTES_MAX >> 10),
+            format!("| concurrent queries computing their first rows | {queries_at_once}, "),
+            format!("| queued queries | 1,024, and {LARGE_QUERIES_WAITING_MAX} "),
+            format!("30% of `--memory`, at least {} MiB |", SHARED_BYTES_MIN >> 20),
+            format!("waits for up to {} s", MEMORY_WAIT_MAX.as_secs()),
+            format!(
+                "| {} s at a time, or {} s in total |",
+                UNREAD_GRACE.as_secs(),
+                UNREAD_GRACE_IN_TOTAL.as_secs()
+            ),
+            format!("| memory per query and shard | {} MiB |", STAGE_MEMORY_BYTES >> 20),
+            format!("and similar functions | {} MiB |", FUNCTION_BYTES_MAX >> 20),
+        ] {
+            assert!(page.contains(&row), "docs/limits.md lacks {row:?}");
+        }
+    }
+}

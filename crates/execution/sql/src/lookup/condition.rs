@@ -1,0 +1,86 @@
+//! The filter, order and limit of a query, as far as an index can use them.
+
+use breccia_shard::cells::Scalar;
+
+/// A condition that holds for every row that passes a filter, and perhaps for others.
+#[derive(Debug, Clone, PartialEq)]
+pub(crate) enum Condition {
+    /// May hold for any row.
+    Unknown,
+    All(Vec<Condition>),
+    /// Never holds if it is empty.
+    Any(Vec<Condition>),
+    /// The value must have the column's type. A comparison with null never holds.
+    Compare {
+        column: String,
+        comparison: Comparison,
+        value: Scalar<'static>,
+    },
+    IsNull(String),
+    IsNotNull(String),
+}
+
+/// The relation of a column to a value.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Comparison {
+    Equal,
+    Less,
+    LessOrEqual,
+    Greater,
+    GreaterOrEqual,
+}
+
+/// The first rows in some order.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Top {
+    /// Empty if any rows will do.
+    pub(crate) order: Vec<SortKey>,
+    /// The sum of the limit and the offset.
+    pub(crate) rows: usize,
+}
+
+/// An item of `order by`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct SortKey {
+    /// `None` for a computed value.
+    pub(crate) column: Option<String>,
+    pub(crate) is_descending: bool,
+    pub(crate) nulls_first: bool,
+}
+
+impl Condition {
+    /// A text column matches a pattern. A backslash escapes any character, and stands for itself at
+    /// the end of the pattern.
+    pub(crate) fn like(column: &str, pattern: &str) -> Self {
+        let mut start = String::new();
+        let mut characters = pattern.chars();
+        while let Some(character) = characters.next() {
+            start.push(match character {
+                '%' | '_' => return Self::prefix(column, &start),
+                '\\' => characters.next().unwrap_or('\\'),
+                other => other,
+            });
+        }
+        Self::text(column, Comparison::Equal, start)
+    }
+
+    /// A text column starts with a prefix.
+    pub(crate) fn prefix(column: &str, prefix: &str) -> Self {
+        if prefix.is_empty() {
+            return Self::IsNotNull(column.to_owned());
+        }
+        let from = Self::text(column, Comparison::GreaterOrEqual, prefix.to_owned());
+        let mut end = prefix.to_owned();
+        while let Some(last) = end.pop() {
+            if let Some(next) = (last..=char::MAX).nth(1) {
+                end.push(next);
+                return Self::All(vec![from, Self::text(column, Comparison::Less, end)]);
+            }
+        }
+        from
+    }
+
+    fn text(column: &str, comparison: Comparison, text: String) -> Self {
+        Self::Compare { column: column.to_owned(), comparison, value: Scalar::Text(text.into()) }
+    }
+}

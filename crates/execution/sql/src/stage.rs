@@ -1,0 +1,470 @@
+//! A stage of a query as a reduction.
+
+mod found;
+mod hidden;
+mod page;
+mod prepared;
+mod query;
+
+use std::io::Cursor;
+use std::sync::{Arc, OnceLock};
+use std::time::{Duration, Instant};
+
+use breccia_functions::Modules;
+use breccia_node::Node;
+use breccia_shard::reduce::{Pause, Reduce, ReduceError, Reductions, Rows, unversioned};
+use breccia_types::limits::REDUCE_STATE_BYTES_MAX;
+use breccia_types::reduce::Misfits;
+use breccia_types::wire::DecodeError;
+use breccia_types::{Level, ReductionId, TableId};
+use bytes::Bytes;
+use datafusion::arrow::array::RecordBatch;
+use datafusion::arrow::datatypes::SchemaRef;
+use datafusion::arrow::ipc::reader::StreamReader;
+use datafusion::arrow::ipc::writer::StreamWriter;
+use datafusion::common::{Result, exec_err, internal_datafusion_err};
+use datafusion::error::DataFusionError;
+use datafusion::execution::SessionState;
+use datafusion::physical_plan::{ExecutionPlan, displayable};
+use serde::{Deserialize, Serialize};
+
+use crate::columns::recent::RecentColumns;
+use crate::columns::warm::Rebuild;
+use crate::cut::{StagePlan, cut};
+use crate::error::{MEMORY_ADVICE, SqlError, words};
+use crate::limits::{
+    MEMORY_WAIT_MAX, PAGE_BYTES, PAGE_BYTES_MIN, SHARED_BYTES_MIN, STAGE_MEMORY_WAIT_MAX,
+};
+use crate::lookup::{Accesses, Choice, NoIndex};
+use crate::memory::{Account, Charge, Memory, Refusal, Role};
+use crate::plans::{Place, QueryPlan, place_of};
+use crate::ranges::KeySet;
+use crate::short::IndexedSelection;
+use crate::sieve::Sieve;
+use crate::{sizes, widths};
+use found::{Found, leading_keys};
+use hidden::HiddenKeys;
+pub(crate) use page::Page;
+use prepared::{Batches, Prepared, Wanted};
+pub(crate) use query::Query;
+
+/// The node combines results of up to this size on threads that must not wait, not even for memory.
+const COMBINED_AT_ONCE_BYTES: usize = 64 << 10;
+/// How many copies of an encoded result exist while the node prepares it for sending.
+const ENCODED_COPIES: usize = 3;
+
+/// The reason why a shard rejects a request for its whole result, if it could return it in pages.
+/// Nodes of different versions compare this text, so it must not change.
+pub(crate) const NEEDS_PAGES: &str = "the aggregation has too many groups, or takes too long, for \
+                                      the shards to return its result at once";
+
+/// A part of a query that runs over the rows of one table, at the shards.
+#[derive(Clone)]
+pub struct Stage {
+    request: Request,
+    /// The modules of the functions that the query uses.
+    modules: Arc<Modules>,
+    prepared: OnceLock<Arc<Prepared>>,
+    /// On the node that received the query, keeps its plan cached while it runs.
+    _place: Option<Place>,
+    /// On the node that received the query, the reason why the request has no lookup.
+    no_index: Option<NoIndex>,
+}
+
+/// The request that is sent to other nodes, with everything needed to plan the query again.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+struct Request {
+    query: Query,
+    /// Which stage of the plan, from 0.
+    stage: usize,
+    /// The digest of the stage, as planned by the node that received the query.
+    digest: u32,
+    /// Whether a shard returns one [`Page`] of its rows rather than all of them.
+    is_paged: bool,
+    /// How large the page should be. Older nodes ignore this, and return pages of full size.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    page_bytes: Option<usize>,
+    /// A shard stops reading when less than this time is left, and the query continues in pages.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pause_margin: Option<Duration>,
+    /// The filters that joins have derived. Older nodes ignore them, and return more rows.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    sieves: Vec<Sieve>,
+    /// Whether a shard returns a [`Sample`](crate::estimate::Sample) instead of a result.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_sample: bool,
+    /// Where the previous page ended, if that was within a Redis collection.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    resumed: Option<Pause>,
+    /// The index entries that a shard may read instead of all rows, from [`Level::TABLE_INDEXES`].
+    /// The result then ends with [`Accesses`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    lookup: Option<Box<Choice>>,
+    #[serde(default, skip_serializing_if = "HiddenKeys::is_empty")]
+    hidden: HiddenKeys,
+}
+
+/// Adds the stages of queries to `reductions`. `modules` is the node's cache of compiled functions.
+#[must_use]
+pub fn with_stages(reductions: Reductions, modules: Arc<Modules>) -> Reductions {
+    let reductions = reductions.with::<Rebuild>().with::<IndexedSelection>();
+    reductions.with_decoder(Stage::ID, move |request| {
+        let request = unversioned(Stage::VERSION, request)?;
+        Ok(Box::new(Stage::of(&request, Arc::clone(&modules))?))
+    })
+}
+
+impl Stage {
+    fn of(request: &[u8], modules: Arc<Modules>) -> Result<Self, DecodeError> {
+        let request = serde_json::from_slice(request);
+        let request = request.map_err(|_| DecodeError::OutOfRange { at: 0 })?;
+        Ok(Self { request, modules, prepared: OnceLock::new(), _place: None, no_index: None })
+    }
+
+    /// Splits a plan, and returns the part that remains. Each stage is replaced with the result of
+    /// `instead`.
+    pub(crate) fn cut(
+        query: &Query,
+        plan: &Arc<dyn ExecutionPlan>,
+        (state, modules): (&SessionState, &Arc<Modules>),
+        instead: &mut dyn FnMut(Self, &dyn ExecutionPlan) -> Arc<dyn ExecutionPlan>,
+    ) -> Result<Arc<dyn ExecutionPlan>> {
+        let (mut stages, config) = (Vec::new(), state.config().clone());
+        let place = place_of(encode(query), modules);
+        let rest = cut(plan, &mut |stage| {
+            let request = Request {
+                query: query.clone(),
+                stage: stages.len(),
+                digest: stage.digest,
+                is_paged: stage.may_be_many_rows(),
+                page_bytes: None,
+                pause_margin: None,
+                sieves: Vec::new(),
+                is_sample: false,
+                resumed: None,
+                lookup: None,
+                hidden: HiddenKeys::default(),
+            };
+            stages.push(stage.clone());
+            let replaced = Arc::clone(&stage.plan);
+            let prepared = Arc::new(Prepared { stage, config: config.clone() });
+            let modules = Arc::clone(modules);
+            let (prepared, _place) = (OnceLock::from(prepared), Some(Arc::clone(&place)));
+            instead(Self { request, modules, prepared, _place, no_index: None }, replaced.as_ref())
+        })?;
+        // For the shards of this node.
+        *place.lock() = Some(QueryPlan { stages, config });
+        Ok(rest)
+    }
+
+    pub(crate) const fn number(&self) -> usize {
+        self.request.stage
+    }
+
+    /// The feature level of the cluster when the query started.
+    pub(crate) const fn level(&self) -> Level {
+        self.request.query.level
+    }
+
+    /// Whether its rows are gathered from one shard after the other, a [`Page`] at a time.
+    pub(crate) const fn is_paged(&self) -> bool {
+        self.request.is_paged
+    }
+
+    /// Whether it returns rows, and no limit, list of keys or narrow lookup bounds their number.
+    pub(crate) fn may_return_table(&self) -> bool {
+        self.is_paged()
+            && !self.plan().is_ok_and(|stage| stage.keys.are_single_keys())
+            && !self.request.lookup.as_deref().is_some_and(Choice::is_narrow)
+    }
+
+    /// The same stage, which uses an index of its table if any serves it.
+    pub(crate) fn with_lookup(mut self, node: &Node, misfits: Misfits) -> Self {
+        let stage = self.plan().ok().filter(|_| self.level() >= Level::TABLE_INDEXES);
+        match stage.and_then(|it| Choice::of_stage(it, &node.indexes_of(it.scan.table.id), misfits))
+        {
+            Some(Ok(lookup)) => self.request.lookup = Some(Box::new(lookup)),
+            Some(Err(reason)) => self.no_index = Some(reason),
+            None => {}
+        }
+        self
+    }
+
+    /// The same stage, which scans.
+    pub(crate) fn without_lookup(mut self) -> Self {
+        self.request.lookup = None;
+        self
+    }
+
+    /// Tells how the shards of a result have found their rows, if the stage has a lookup.
+    pub(crate) fn accesses(&self, part: &[u8]) -> Option<Accesses> {
+        self.request.lookup.is_some().then(|| Accesses::at_end_of(part))
+    }
+
+    /// The same stage with pages of this size.
+    pub(crate) fn with_page_bytes(&self, bytes: usize) -> Self {
+        let mut stage = self.clone();
+        stage.request.page_bytes = Some(bytes);
+        stage
+    }
+
+    /// The same stage, which continues within a Redis collection.
+    pub(crate) fn resuming(mut self, resumed: Option<Pause>) -> Self {
+        self.request.resumed = resumed;
+        self
+    }
+
+    /// The same stage, gathered in pages.
+    pub(crate) fn paged(mut self) -> Self {
+        self.request.is_paged = true;
+        self
+    }
+
+    /// The same stage, which stops reading when less than `margin` is left until its deadline.
+    pub(crate) fn with_pause_margin(mut self, margin: Option<Duration>) -> Self {
+        self.request.pause_margin = margin;
+        self
+    }
+
+    /// The same stage, which may omit the rows that do not pass these sieves.
+    pub(crate) fn with_sieves(mut self, sieves: Vec<Sieve>) -> Self {
+        self.request.sieves = sieves;
+        self
+    }
+
+    /// A request to one shard for a sample of the stage, if all nodes support that.
+    pub(crate) fn sampled(mut self) -> Option<Self> {
+        self.request.is_sample = true;
+        (self.request.query.level >= Level::EXACT_QUERIES).then(|| self.paged())
+    }
+
+    /// The plan of a stage that [`Stage::cut`] has made.
+    pub(crate) fn plan(&self) -> Result<&StagePlan> {
+        let prepared = self.prepared.get().map(|prepared| &prepared.stage);
+        prepared.ok_or_else(|| internal_datafusion_err!("the stage has not been planned yet"))
+    }
+
+    fn prepared(&self, account: &Arc<Account>) -> Result<&Arc<Prepared>> {
+        if let Some(prepared) = self.prepared.get() {
+            return Ok(prepared);
+        }
+        let prepared = prepare(&self.request, &self.modules, account)?;
+        Ok(self.prepared.get_or_init(|| prepared))
+    }
+
+    fn run(&self, rows: &mut Rows<'_>, account: &Arc<Account>) -> Result<Bytes, ReduceError> {
+        let prepared = self.prepared(account).map_err(refused)?;
+        // Planning must not be canceled: it would skip constants, and other requests share the plan.
+        account.cancel_on(&rows.stop().is_given_up);
+        let Request { page_bytes, pause_margin, sieves, is_sample, resumed, .. } = &self.request;
+        let sieves = [sieves.as_slice(), &prepared.stage.sieves].concat();
+        let hidden = self.hidden();
+        let _hidden_memory = account.charge(hidden.bytes()).map_err(refused)?;
+        let lookup = self.request.lookup.as_deref();
+        let found = lookup.map(|it| Found::new(prepared, it, hidden, rows, account)).transpose()?;
+        let keys = found.as_ref().and_then(Found::keys);
+        if *is_sample {
+            return Ok(encode(&prepared.sample(rows, &sieves, keys, account)?).into());
+        }
+        let leading =
+            if keys.is_none() { leading_keys(prepared, hidden, rows, account)? } else { None };
+        let keys = keys.or(leading.as_deref());
+        if keys.is_none() && prepared.reads_whole_columns() {
+            let (scan, (_, now)) = (&prepared.stage.scan, rows.shard());
+            RecentColumns::of(&self.modules).lock().note(scan.table.id, scan.members(), now);
+        }
+        let page_bytes = page_bytes.unwrap_or(PAGE_BYTES).clamp(PAGE_BYTES_MIN, PAGE_BYTES);
+        let pause_at = pause_margin.and_then(|margin| rows.stop().deadline.checked_sub(margin));
+        let page_bytes = self.is_paged().then_some(page_bytes);
+        let wanted = Wanted { page_bytes, pause_at, sieves, resumed: resumed.clone(), hidden };
+        let (batches, after) = prepared.partial(rows, &wanted, keys, account)?;
+        let accesses = found.map(|found| Accesses::of(found.access));
+        let bytes: usize = batches.0.iter().map(widths::of_batch).sum();
+        if !self.is_paged() && (after.is_some() || bytes >= REDUCE_STATE_BYTES_MAX) {
+            return Err(ReduceError::Refused { reason: NEEDS_PAGES.to_owned() });
+        }
+        let header = if self.is_paged() { Page::header(after.as_ref()) } else { Vec::new() };
+        let part =
+            to_ipc(header, &prepared.stage.plan.schema(), batches, accesses).map_err(refused)?;
+        if self.is_paged() && part.len() >= REDUCE_STATE_BYTES_MAX {
+            // The node would reject it too, with advice that is meant for reductions.
+            let too_large = Refusal::TooLarge { needed: part.len(), limit: REDUCE_STATE_BYTES_MAX };
+            return Err(refused(too_large.into()));
+        }
+        Self::unless_too_large(part)
+    }
+
+    fn unless_too_large(part: Bytes) -> Result<Bytes, ReduceError> {
+        match part.len() >= REDUCE_STATE_BYTES_MAX {
+            true => Err(ReduceError::Refused { reason: NEEDS_PAGES.to_owned() }),
+            false => Ok(part),
+        }
+    }
+
+    /// Combines two results that are not pages.
+    pub(crate) fn combined(&self, parts: [Bytes; 2], account: &Arc<Account>) -> Result<Bytes> {
+        let prepared = self.prepared(account)?;
+        let decoded = account.charge(parts.iter().map(Bytes::len).sum())?;
+        let accesses = parts.iter().filter_map(|part| self.accesses(part)).reduce(Accesses::and);
+        let [left, right] = parts.map(from_ipc);
+        let combined = prepared.combine([left?, right?].concat(), account)?;
+        drop(decoded);
+        to_ipc(Vec::new(), &prepared.stage.plan.schema(), combined, accesses)
+    }
+}
+
+/// Finds the stage of a request. The query is planned again unless its plan is cached.
+fn prepare(
+    request: &Request,
+    modules: &Arc<Modules>,
+    account: &Arc<Account>,
+) -> Result<Arc<Prepared>> {
+    let place = place_of(encode(&request.query), modules);
+    let mut place = place.lock();
+    let plan = match &mut *place {
+        Some(plan) => plan,
+        none => {
+            let plan = || QueryPlan::new(&request.query, modules);
+            none.insert(sizes::planning(&request.query.sql, account, plan)?)
+        }
+    };
+    let stage = plan.stages.get(request.stage);
+    let Some(stage) = stage.filter(|stage| stage.digest == request.digest) else {
+        return exec_err!(
+            "this node planned the query differently from the node that received it, because they \
+             run different versions"
+        );
+    };
+    Ok(Arc::new(Prepared { stage: stage.clone(), config: plan.config.clone() }))
+}
+
+impl Reduce for Stage {
+    const ID: ReductionId = ReductionId::new(4);
+    const NAME: &'static str = "sql";
+    /// An Arrow IPC stream, or a page of rows.
+    type Partial = Bytes;
+
+    fn encode(&self) -> Vec<u8> {
+        encode(&self.request)
+    }
+
+    /// Decodes a stage without user-defined functions; see [`with_stages`].
+    fn decode(request: Bytes) -> Result<Self, DecodeError> {
+        Self::of(&request, Arc::default())
+    }
+
+    fn reads_previous_copy(&self, table: TableId) -> bool {
+        self.request.query.names_previous_copy(table)
+    }
+
+    fn combines_at_once(&self) -> bool {
+        self.request.query.functions.is_empty()
+    }
+
+    fn partial(&self, rows: &mut Rows<'_>) -> Result<Bytes, ReduceError> {
+        let time_left = rows.stop().deadline.saturating_duration_since(Instant::now());
+        let timeout = time_left.min(STAGE_MEMORY_WAIT_MAX);
+        let account = Memory::of(&self.modules).account(Role::Stage, timeout);
+        self.run(rows, &account).map_err(|error| match (error, account.refusal()) {
+            // A shard that is late is tried again until the deadline of the query.
+            (ReduceError::Refused { .. }, Some(Refusal::Busy)) => ReduceError::Late,
+            (ReduceError::Refused { .. }, _) if account.is_cancelled() => ReduceError::Stopped,
+            (error, _) => error,
+        })
+    }
+
+    fn combine(&self, left: Bytes, right: Bytes) -> Result<Bytes, ReduceError> {
+        let account = match left.len() + right.len() {
+            ..=COMBINED_AT_ONCE_BYTES => {
+                Memory::new(SHARED_BYTES_MIN * 4).account(Role::Stage, Duration::ZERO)
+            }
+            _ => Memory::of(&self.modules).account(Role::Stage, MEMORY_WAIT_MAX),
+        };
+        match self.combined([left, right], &account) {
+            Ok(combined) => Self::unless_too_large(combined),
+            Err(error) if account.is_busy(&error) => {
+                Err(ReduceError::Stated(SqlError::Busy.into()))
+            }
+            Err(error) => Err(refused(error)),
+        }
+    }
+
+    fn encode_partial(&self, partial: &Bytes) -> Vec<u8> {
+        partial.to_vec()
+    }
+
+    fn decode_partial(&self, partial: Bytes) -> Result<Bytes, ReduceError> {
+        Ok(partial)
+    }
+}
+
+pub(crate) fn encode(of: &impl Serialize) -> Vec<u8> {
+    // Serialization cannot fail, because all map keys are strings.
+    serde_json::to_vec(of).unwrap_or_default()
+}
+
+/// Appends an Arrow IPC stream to `out`. The result stays charged until it is dropped.
+fn to_ipc(
+    mut out: Vec<u8>,
+    schema: &SchemaRef,
+    (batches, mut charge): Batches,
+    accesses: Option<Accesses>,
+) -> Result<Bytes> {
+    let bytes: usize = batches.iter().map(widths::of_batch).sum();
+    charge.resize(bytes * ENCODED_COPIES)?;
+    out.reserve(bytes + bytes / 16);
+    let mut writer = StreamWriter::try_new(out, schema)?;
+    for batch in batches {
+        writer.write(&batch)?;
+    }
+    let mut bytes = writer.into_inner()?;
+    if let Some(accesses) = accesses {
+        accesses.append_to(&mut bytes);
+    }
+    Ok(Bytes::from_owner(Charged { bytes, _charge: charge }))
+}
+
+struct Charged {
+    bytes: Vec<u8>,
+    _charge: Charge,
+}
+
+impl AsRef<[u8]> for Charged {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
+}
+
+/// The batches of an Arrow IPC stream.
+pub(crate) fn from_ipc(bytes: Bytes) -> Result<Vec<RecordBatch>> {
+    let reader = StreamReader::try_new(Cursor::new(bytes), None)?;
+    Ok(reader.collect::<Result<_, _>>()?)
+}
+
+pub(crate) fn refused(error: DataFusionError) -> ReduceError {
+    let reason = match error.find_root() {
+        DataFusionError::ResourcesExhausted(_) => format!("{}; {MEMORY_ADVICE}", words(&error)),
+        _ => words(&error),
+    };
+    ReduceError::Refused { reason }
+}
+
+impl std::fmt::Display for Stage {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let Ok(stage) = self.plan() else { return write!(f, "stage {}", self.request.stage) };
+        displayable(stage.plan.as_ref()).indent(false).fmt(f)?;
+        if stage.scan.has_plain_keys() && *stage.keys != KeySet::of(&stage.scan.keys) {
+            writeln!(f, "reads only the keys {}", stage.keys)?;
+        }
+        if stage.key_limit.is_some() {
+            writeln!(f, "reads in the order of the primary key")?;
+        }
+        if let Some(lookup) = &self.request.lookup {
+            writeln!(f, "uses the index {lookup}")?;
+        }
+        if let Some(reason) = &self.no_index {
+            writeln!(f, "uses no index: {reason}")?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,123 @@
+//! Reads tables that have a schema.
+//!
+//! A query is planned for the schemas that its node knows. Each shard reads its rows under the
+//! schema in its own snapshot, and rejects a stage whose columns have another meaning there.
+//! Conditions on the `primary_key` become key ranges, which a shard can `walk` until it has the
+//! first rows in the key's order.
+
+mod primary_key;
+mod walk;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use breccia_node::Node;
+use breccia_schema::{Change, Rewrite, Schema};
+use breccia_shard::reduce::{ReduceError, Rows};
+use breccia_shard::schema_rules::{revision_in, schema_in};
+use breccia_shard::typed::RowCodec;
+use breccia_types::{Column, RequestError, Table, TableId};
+use datafusion::sql::sqlparser::dialect::GenericDialect;
+use datafusion::sql::sqlparser::tokenizer::{Token, Tokenizer};
+
+pub(crate) use self::primary_key::{KeyAccess, PrimaryKey};
+pub(crate) use self::walk::{KeyLimit, Walked, walk};
+use crate::relation::{KEY, Relation, Scan, Source, VALUE, VERSION};
+
+/// The schemas of the typed tables that a query can read.
+pub(crate) type Schemas = BTreeMap<TableId, Arc<Schema>>;
+
+/// The typed tables as one query sees them.
+#[derive(Debug)]
+pub(crate) struct TypedRelations {
+    schemas: Schemas,
+    /// The hidden columns that the query names. DataFusion cannot omit a column from `*` alone.
+    named: Vec<&'static str>,
+}
+
+impl TypedRelations {
+    pub(crate) fn new(schemas: Schemas, sql: &str) -> Self {
+        let mut named = Vec::new();
+        if !schemas.is_empty() {
+            let tokens = Tokenizer::new(&GenericDialect {}, sql).tokenize().unwrap_or_default();
+            named.extend([KEY, VERSION, VALUE].into_iter().filter(|name| {
+                tokens.iter().any(
+                    |it| matches!(it, Token::Word(word) if word.value.eq_ignore_ascii_case(name)),
+                )
+            }));
+        }
+        Self { schemas, named }
+    }
+
+    /// Gives a relation the columns of its table's schema, if there is one.
+    pub(crate) fn apply(&self, relation: Relation) -> Relation {
+        match self.schemas.get(&relation.table.id) {
+            Some(schema) => relation.with_schema(schema, &self.named),
+            None => relation,
+        }
+    }
+}
+
+/// Returns the schemas that a node knows for these tables.
+pub(crate) fn schemas_of(node: &Node, tables: &[Arc<Table>]) -> Schemas {
+    tables.iter().filter_map(|table| Some((table.id, node.schema_of(table.id)?))).collect()
+}
+
+/// Whether every stored row is known to fit the schema, and to have the right key.
+pub(crate) const fn is_enforced(schema: &Schema) -> bool {
+    !matches!(schema.change, Some(Change::Convert))
+}
+
+/// Returns the codec that must rewrite a shard's rows before a scan decodes them, if any.
+///
+/// # Errors
+/// [`RequestError::SchemaChanged`] if a column of the scan has another meaning in the shard.
+pub(crate) fn rewriter(scan: &Scan, rows: &Rows<'_>) -> Result<Option<RowCodec>, ReduceError> {
+    let id = scan.table.id;
+    let (shard, _) = rows.shard();
+    let planned = scan.typed.as_ref();
+    let installed = if revision_in(shard, id)? == planned.map(|schema| schema.revision) {
+        planned.cloned()
+    } else {
+        let installed = schema_in(shard, id)?;
+        if !can_serve(installed.as_deref(), scan) {
+            return Err(ReduceError::Stated(RequestError::SchemaChanged { id }));
+        }
+        installed
+    };
+    Ok(installed.filter(|schema| needs_rewrite(schema, &scan.sources)).map(RowCodec::new))
+}
+
+fn can_serve(installed: Option<&Schema>, scan: &Scan) -> bool {
+    let planned = scan.typed.as_deref().filter(|schema| is_enforced(schema));
+    let Some(installed) = installed.filter(|schema| is_enforced(schema)) else {
+        return planned.is_none();
+    };
+    scan.members().all(|Column { name, column_type, .. }| {
+        let Some(own) = installed.column(name) else { return false };
+        match planned.and_then(|schema| schema.column(name)) {
+            Some(other) => {
+                own.id == other.id && own.ty == other.ty && own.modifier == other.modifier
+            }
+            None => own.mirror_type() == *column_type,
+        }
+    })
+}
+
+/// Whether the rewrite in progress can change the values of any of these columns.
+pub(crate) fn needs_rewrite<'s>(
+    schema: &Schema,
+    sources: impl IntoIterator<Item = &'s Source>,
+) -> bool {
+    sources.into_iter().any(|source| {
+        schema.rewrites().iter().any(|rewrite| match rewrite {
+            _ if *source == Source::Value => true,
+            Rewrite::Fill { column, .. }
+            | Rewrite::Rename { column, .. }
+            | Rewrite::Cast { column, .. } => {
+                schema.column_with_id(*column).is_some_and(|it| it.name == source.name())
+            }
+            Rewrite::Drop { .. } => false,
+        })
+    })
+}

@@ -1,0 +1,82 @@
+//! Adds PostgreSQL's detail, which ORMs parse, to the violation of a unique constraint.
+//!
+//! The shard that finds a duplicate has only the other row, and does not know who may read it.
+
+use std::time::Duration;
+
+use breccia_node::Node;
+use breccia_postgres_values::{Context, quote_identifier, text};
+use breccia_schema::{Schema, Unique};
+use breccia_shard::edits::{Editor, Effect};
+use breccia_shard::typed::RowCodec;
+use breccia_types::edit::{Edit, IfPresent};
+use breccia_types::{AccessMode, Right, Table, Violation};
+use tokio::time::timeout;
+
+/// How long an error waits for the row from which an update has computed its value.
+const READ_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Returns the detail for a rejected row.
+pub(crate) fn describe_row(
+    node: &Node,
+    table: &Table,
+    codec: &RowCodec,
+    violation: &Violation,
+    row: &[u8],
+) -> Option<String> {
+    let schema = codec.schema();
+    let unique = visible_constraint(node, table, schema, violation)?;
+    let row = codec.clone().decode(violation.key.as_bytes(), row).ok()?;
+    let context = Context::default();
+    let mut names = Vec::new();
+    let mut values = Vec::new();
+    for &id in &unique.columns {
+        let column = schema.column_with_id(id)?;
+        let value = row.get(schema.position_of(id)?).filter(|value| !value.is_null())?;
+        names.push(quote_identifier(&column.name));
+        values.push(text::to_string(value, column.ty, &context).ok()?);
+    }
+    Some(format!("Key ({})=({}) already exists.", names.join(", "), values.join(", ")))
+}
+
+/// Returns the detail for a rejected statement. An update is evaluated again on the current row.
+pub(crate) async fn describe_edits(
+    node: &Node,
+    table: &Table,
+    violation: &Violation,
+    edits: &[Edit],
+) -> Option<String> {
+    let edit = edits.iter().rfind(|edit| edit.key == violation.key)?;
+    let schema = node.schema_of(table.id).filter(|it| edit.action.revision == Some(it.revision))?;
+    visible_constraint(node, table, &schema, violation)?;
+    let mut codec = RowCodec::new(schema);
+    let mut row = edit.row.clone();
+    if edit.action.if_present == IfPresent::Update
+        && let Some(old) = timeout(READ_TIMEOUT, node.get(table, &edit.key)).await.ok()?.ok()?
+    {
+        let mut editor = Editor::new(&edit.action).ok()?;
+        let effect = editor.edit(Some(&mut codec), edit, Some(&*old.value));
+        let Ok(Effect::Put(new)) = effect else { return None };
+        row = new;
+    }
+    describe_row(node, table, &codec, violation, &row)
+}
+
+/// Returns the violated unique constraint if the user may read the table, as PostgreSQL requires.
+fn visible_constraint<'s>(
+    node: &Node,
+    table: &Table,
+    schema: &'s Schema,
+    violation: &Violation,
+) -> Option<&'s Unique> {
+    let name = violation.constraint.as_deref()?;
+    let unique = schema.uniques.iter().find(|unique| unique.name == name)?;
+    let may_read = match node.signed_in() {
+        // The node's own check would record a denial in the audit log.
+        Some(user) if node.access_mode() != AccessMode::Open => {
+            user.prefixes(Right::Read, &table.name).contains(&"")
+        }
+        _ => node.check_right_on(Right::Read, &table.name).is_ok(),
+    };
+    may_read.then_some(unique)
+}

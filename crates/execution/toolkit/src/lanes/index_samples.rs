@@ -1,0 +1,68 @@
+//! Detects a changed index function by sampling, and has the shard rebuild the index.
+//!
+//! The function cannot change while one node leads the shard, so one pass per term is enough.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use breccia_node::{Lead, LeadError};
+use breccia_shard::commit::indexes::Repair;
+use breccia_types::RequestError;
+use tokio::time::sleep;
+
+use crate::registry::Registry;
+use crate::table::{Catalog, Declared, Mismatch, Sample, SampleCursors};
+
+/// The interval between samples starts at this value, and doubles up to [`INTERVAL_MAX`].
+const INTERVAL_MIN: Duration = Duration::from_millis(100);
+const INTERVAL_MAX: Duration = Duration::from_secs(60);
+
+/// Samples an index until all of it has been checked. The caller ends this with the leadership.
+pub(super) async fn run(lead: &Lead, registry: &Registry, index: &Arc<Declared>) {
+    let Some(catalog) = registry.catalog.get() else { return };
+    let report = |mismatch| catalog.mismatches.record(&index.name, lead.shard(), mismatch);
+    let (mut cursors, mut interval) = (SampleCursors::default(), INTERVAL_MIN);
+    let mut has_rebuilt = false;
+    loop {
+        match sample(lead, registry, catalog, index, cursors.clone()).await {
+            Ok(Sample::Incomplete) => {}
+            Ok(Sample::Matches(next)) => cursors = next,
+            Ok(Sample::Finished) => return,
+            // A rebuild would not help in these cases, and would keep the index from being read.
+            Ok(Sample::Problem(problem)) => return report(Mismatch::Failed(problem)),
+            Ok(Sample::Differs(_)) if has_rebuilt => return report(Mismatch::Unstable),
+            Ok(Sample::Differs(stale)) => {
+                let reply = lead.propose(stale.command()).await;
+                if matches!(reply, Ok(Ok(reply)) if Repair::was_applied(&reply)) {
+                    report(Mismatch::Changed);
+                    (has_rebuilt, interval) = (true, INTERVAL_MIN);
+                }
+            }
+            Err(error) => tracing::debug!(%error, index = index.name, "a sample is delayed"),
+        }
+        sleep(interval).await;
+        interval = INTERVAL_MAX.min(interval * 2);
+    }
+}
+
+async fn sample(
+    lead: &Lead,
+    registry: &Registry,
+    catalog: &Catalog,
+    index: &Arc<Declared>,
+    cursors: SampleCursors,
+) -> Result<Sample, LeadError> {
+    // The snapshot must have all commits of earlier leaders, and none of later ones.
+    lead.confirm().await?;
+    let _permit = catalog.repairs.acquire().await.map_err(RequestError::internal)?;
+    let (rows, now, declared) = (lead.rows()?, lead.node()?.clock().now(), Arc::clone(index));
+    let sampling = move || declared.sample(rows.snapshot().as_ref(), now, cursors);
+    let sample = registry.isolation.run_index(index, sampling).await;
+    let sample = sample.map_err(RequestError::internal)?;
+    let sample = sample.map_err(|error| lead.on_read_error(&error))?;
+    lead.check()?;
+    let dropped = lead.dropped()?;
+    let is_dropped =
+        index.to_ref().is_some_and(|of| dropped.contains(of.table) || dropped.contains(of.index));
+    Ok(if is_dropped { Sample::Finished } else { sample })
+}

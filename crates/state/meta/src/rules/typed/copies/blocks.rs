@@ -1,0 +1,162 @@
+//! The private copies of a transaction block, which one command publishes along with its drops.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use breccia_schema::Schema;
+use breccia_types::{IndexId, Table, TableId};
+use serde::{Deserialize, Serialize};
+
+use super::{Definition, PrivateRecord, private_name, table_or_copy};
+use crate::rules::{Changing, drop_previous};
+use crate::{MetaError, MetaRefusal, MetaReply, begin_drop, refused};
+
+/// A step of a transaction block that creates, truncates or drops tables.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum BlockChange {
+    /// Stages a new table. A table that the block will drop may still have its name.
+    Create {
+        /// The name that the table will have.
+        name: String,
+        /// The table's definition.
+        definition: Box<Definition>,
+    },
+    /// Stages an empty table that takes the place of a live table or of another private copy.
+    Copy {
+        /// The name that the copy will have.
+        name: String,
+        /// The table whose options, schema, indexes and identities the copy gets.
+        original: TableId,
+        /// The schema of the copy, if it differs.
+        schema: Option<Box<Schema>>,
+        /// Whether the copy's identities start again.
+        restarts_identities: bool,
+    },
+    /// Renews and ends leases. Copies that are live or gone are ignored.
+    Keep {
+        /// The copies that are still needed.
+        renewed: BTreeSet<TableId>,
+        /// The copies to drop.
+        discarded: BTreeSet<TableId>,
+    },
+    /// Gives the reply of [`BlockChange::Commit`], but changes nothing.
+    Check(BTreeMap<String, Switch>),
+    /// Switches all of these names, or none.
+    Commit(BTreeMap<String, Switch>),
+}
+
+/// The tables that have a name before and after a commit.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Switch {
+    /// The table that must have the name, and is dropped.
+    pub live: Option<TableId>,
+    /// The private copy that gets the name.
+    pub copy: Option<TableId>,
+}
+
+impl Changing<'_, '_, '_> {
+    pub(in crate::rules) fn change_block(
+        &mut self,
+        change: BlockChange,
+    ) -> Result<MetaReply, MetaError> {
+        if matches!(change, BlockChange::Create { .. } | BlockChange::Copy { .. })
+            && let Some(refusal) = self.lack_of_room()
+        {
+            return Ok(refusal);
+        }
+        match change {
+            BlockChange::Create { name, definition } => self.stage_new(&name, *definition),
+            BlockChange::Copy { name, original, schema, restarts_identities } => {
+                let reply = self.stage_successor(&name, original, schema.map(|it| *it))?;
+                if restarts_identities && let MetaReply::Table { table } = &reply {
+                    self.rules.typed.families.remove(&table.id);
+                }
+                Ok(reply)
+            }
+            BlockChange::Keep { renewed, discarded } => {
+                for copy in renewed {
+                    self.renew(copy);
+                }
+                discarded.into_iter().try_for_each(|copy| self.discard(copy))?;
+                Ok(MetaReply::Done)
+            }
+            BlockChange::Check(switches) => self.check_block(&switches),
+            BlockChange::Commit(switches) => {
+                let reply = self.check_block(&switches)?;
+                if reply == MetaReply::Done {
+                    switches.iter().try_for_each(|(name, it)| self.switch_name(name, it.copy))?;
+                }
+                Ok(reply)
+            }
+        }
+    }
+
+    fn stage_successor(
+        &mut self,
+        name: &str,
+        original: TableId,
+        schema: Option<Schema>,
+    ) -> Result<MetaReply, MetaError> {
+        let Some(table) = table_or_copy(self.records, name, original)? else {
+            return Ok(refused(MetaRefusal::UnknownTable));
+        };
+        let fresh = self.private_record(name, Some(original));
+        let record = match self.rules.typed.private.get(&original) {
+            Some(earlier) => PrivateRecord { kept_until: fresh.kept_until, ..earlier.clone() },
+            None => match self.replaceable(name)? {
+                Ok(_) => PrivateRecord { indexes: self.index_ids(original), ..fresh },
+                Err(refusal) => return Ok(refusal),
+            },
+        };
+        let reply = self.stage_like(&Table { name: name.to_owned(), ..table }, schema)?;
+        if let MetaReply::Table { table } = &reply {
+            self.rules.typed.private.insert(table.id, record);
+        }
+        Ok(reply)
+    }
+
+    fn index_ids(&self, table: TableId) -> Vec<IndexId> {
+        self.rules.indexes(table).iter().map(|index| index.id).collect()
+    }
+
+    fn check_block(&self, switches: &BTreeMap<String, Switch>) -> Result<MetaReply, MetaError> {
+        for (name, switch) in switches {
+            if !self.can_switch(name, *switch)? {
+                return Ok(refused(MetaRefusal::Superseded));
+            }
+        }
+        Ok(MetaReply::Done)
+    }
+
+    fn can_switch(&self, name: &str, switch: Switch) -> Result<bool, MetaError> {
+        let live = self.records.table(name)?;
+        if live.as_ref().map(|it| it.id) != switch.live || self.is_protected(live.as_ref())? {
+            return Ok(false);
+        }
+        let Some(id) = switch.copy else { return Ok(true) };
+        let Some(record) = self.rules.typed.private.get(&id) else { return Ok(false) };
+        // The copy would undo a change that was made to its original in the meantime.
+        let is_current = record.replaces.is_none_or(|original| {
+            switch.live == Some(original)
+                && self.rules.wanted.typed.get(&original).copied() == record.stamp
+                && self.index_ids(original) == record.indexes
+                && !self.rules.wanted.retired.contains(&original)
+        });
+        Ok(is_current && self.records.table(&private_name(name, id))?.is_some())
+    }
+
+    fn switch_name(&mut self, name: &str, copy: Option<TableId>) -> Result<(), MetaError> {
+        let record = copy.and_then(|id| self.rules.typed.private.get(&id).cloned());
+        if record.as_ref().is_none_or(|record| record.replaces.is_none()) {
+            begin_drop(self.records, name)?;
+            drop_previous(self.records, name)?;
+        }
+        if let Some((id, record)) = copy.zip(record)
+            && let Some(copy) = self.records.table(&private_name(name, id))?
+        {
+            let live = self.records.table(name)?;
+            self.adopt(&record, copy, live)?;
+        }
+        Ok(())
+    }
+}
