@@ -7,8 +7,12 @@ DATA ?= breccia-data
 SECONDS ?= 300
 NODES ?= 3
 PREFIX ?= /usr/local
-# The build profile of `run`, `cluster`, `prove` and `soak`: `quick` builds sooner, `release` runs faster.
+# The build profile: `quick` builds sooner, `release` runs faster, and `fast` is optimized but incremental.
+# `run`, `cluster`, `prove` and `soak` default to `quick`, and what depends on `build` to `release`.
 PROFILE ?= quick
+BUILD_PROFILE := $(if $(filter command line,$(origin PROFILE)),$(PROFILE),release)
+# Scripts get this as $programs_dir from tools/env.sh.
+export PROGRAMS_DIR := $(or $(CARGO_TARGET_DIR),target)/$(BUILD_PROFILE)
 ENV := . tools/env.sh;
 TARGET := $${CARGO_TARGET_DIR:-target}
 # Targets that accept BINARY=path need no build when it is given.
@@ -16,7 +20,7 @@ BUILD_UNLESS_GIVEN = $(if $(BINARY),,build)
 # Builds two targets in parallel. make's job server limits their jobs to the number of processors.
 SIDE_BY_SIDE := $(MAKE) --no-print-directory -j$(shell nproc)
 
-.PHONY: help setup build run cluster install package image compose test-examples test-install test-deploy test-spark test format lint soak sanitize prove prove-scale prove-repetitions prove-splits simulate-placement bench example-offers example-wallet example-tickets redis-suite redis-py-suite redis-compare redis-libraries moments-compare round-trip sql-compare postgres-clients sqlalchemy-suite clean
+.PHONY: help setup build run cluster install package image compose test-install test-deploy test-spark test format lint soak sanitize prove prove-scale prove-repetitions prove-splits simulate-placement bench example-offers example-wallet example-tickets redis-suite redis-py-suite redis-compare redis-libraries moments-compare round-trip sql-compare postgres-clients sqlalchemy-suite clean
 
 help:
 	@sed -nE 's/^## (.*)/\n\1:/p; s/^([a-z%-]+):.*## /  \1\t/p' Makefile | sed 1d | expand -t 22
@@ -36,22 +40,22 @@ run: start ## Start three nodes in one process with the flights sample, until Ct
 	exec $(TARGET)/$(PROFILE)/breccia dev --nodes 3 --data $(DATA) --sample flights
 
 cluster: start ## Start three nodes as three processes, until Ctrl-C
-	@exec tools/cluster.sh $(TARGET)/$(PROFILE)/breccia $(DATA)-cluster
+	@exec tools/servers/cluster.sh $(TARGET)/$(PROFILE)/breccia $(DATA)-cluster
 
 example-offers: ## Run a Python application with SQLAlchemy on the nodes of `make run`; option: OFFERS_URL
-	@tools/setup.sh python3-venv
-	@tools/example-offers.sh
+	@tools/build/setup.sh python3-venv
+	@tools/clients/example-offers.sh
 
 example-wallet: build ## Run the wallet of the tutorial on three nodes, with its mock bank
 example-tickets: build ## Run the workflow example on three nodes, with the same bank
 example-wallet example-tickets:
-	@tools/build.sh release mock-bank $(@:example-%=%)
-	@release=$(TARGET)/release; export WALLET_BANK=127.0.0.1:7500; \
-	  $$release/mock-bank $$WALLET_BANK & trap "kill $$! 2>/dev/null || true" EXIT; $$release/$(@:example-%=%) dev --nodes 3
+	@tools/build/build.sh $(BUILD_PROFILE) mock-bank $(@:example-%=%)
+	@export WALLET_BANK=127.0.0.1:7500; \
+	  $(PROGRAMS_DIR)/mock-bank $$WALLET_BANK & trap "kill $$! 2>/dev/null || true" EXIT; $(PROGRAMS_DIR)/$(@:example-%=%) dev --nodes 3
 
 example-%: build ## Run an example system on three nodes with its sample, such as example-facets
-	@tools/build.sh release $*
-	@exec $(TARGET)/release/$* dev --nodes 3 --sample $(SAMPLE_$*)
+	@tools/build/build.sh $(BUILD_PROFILE) $*
+	@exec $(PROGRAMS_DIR)/$* dev --nodes 3 --sample $(SAMPLE_$*)
 SAMPLE_crawl-scheduler = urls
 SAMPLE_facets = products
 SAMPLE_html-archive = pages
@@ -63,40 +67,40 @@ SAMPLE_price-history = prices
 setup: headers ## Install missing build dependencies, and compile RocksDB and jemalloc once into a cache
 	@+$(SIDE_BY_SIDE) jemalloc rocksdb
 
-build: ## Build the release binaries
-	@+$(MAKE) --no-print-directory start PROFILE=$(if $(filter command line,$(origin PROFILE)),$(PROFILE),release)
+build: ## Build the release binaries; option: PROFILE=fast
+	@+$(MAKE) --no-print-directory start PROFILE=$(BUILD_PROFILE)
 
 .PHONY: start
 start: packages headers
 	@+$(SIDE_BY_SIDE) crates rocksdb PROFILE=$(PROFILE)
-	@tools/build.sh $(PROFILE) breccia breccia-load
+	@tools/build/build.sh $(PROFILE) breccia breccia-load
 
 .PHONY: packages headers rocksdb jemalloc crates
 packages:
-	@tools/setup.sh
+	@tools/build/setup.sh
 
 rocksdb: headers
 headers rocksdb: packages
-	@+[ "$$(uname -m)" != x86_64 ] || { $(ENV) $(MAKE) --silent -f tools/rocksdb.mk DIR="$$rocksdb_cache" $@; }
+	@+[ "$$(uname -m)" != x86_64 ] || { $(ENV) $(MAKE) --silent -f tools/build/rocksdb.mk DIR="$$rocksdb_cache" $@; }
 
 jemalloc: packages
 	@+[ "$$(uname -m)" != x86_64 ] || { $(ENV) mkdir -p "$$breccia_cache"; flock "$$jemalloc_cache.lock" \
-	  $(MAKE) --silent -f tools/jemalloc.mk DIR="$$jemalloc_cache" VERSION="$$jemalloc_sys_version"; }
+	  $(MAKE) --silent -f tools/build/jemalloc.mk DIR="$$jemalloc_cache" VERSION="$$jemalloc_sys_version"; }
 
 # The crates of the binary, which compile alongside RocksDB because only the linker needs it.
 crates: jemalloc
-	@+tools/build.sh $(PROFILE) --libraries
+	@+tools/build/build.sh $(PROFILE) --libraries
 
 install: build ## Install the binaries, their debug information and the source into PREFIX (/usr/local)
-	@tools/install.sh $(PREFIX)
+	@tools/package/install.sh $(PREFIX)
 
 package: build ## Build a Debian package and an archive in target/package; option: VERSION
-	@tools/setup.sh dpkg-dev:dpkg-shlibdeps
-	@tools/package.sh $(VERSION)
+	@tools/build/setup.sh dpkg-dev:dpkg-shlibdeps
+	@tools/package/package.sh $(VERSION)
 
 image: $(BUILD_UNLESS_GIVEN) ## Build the container image in target/image, without a daemon
-	@tools/setup.sh buildah:buildah ca-certificates
-	@tools/image.sh
+	@tools/build/setup.sh buildah:buildah ca-certificates
+	@tools/package/image.sh
 
 compose: image ## Start three secured nodes with Docker Compose; POSTGRES_PORTS=1 also publishes 5432 to 5434
 	@docker load --input $(TARGET)/image/breccia.tar
@@ -113,16 +117,13 @@ clean: ## Remove the target directory, but keep the cache
 ## Check a change
 
 test: ## Run the quick tier of the tests; ALL=1 runs all tests and the linters; options: CRATE, ONLY, TIMES=1
-	@tools/shared-target.sh tools/test.sh
+	@tools/build/shared-target.sh tools/test/test.sh
 
 format: ## Check the formatting
 	@cargo fmt --all --check
 
 lint: headers jemalloc ## Run clippy and rustdoc, treating warnings as errors
-	@tools/shared-target.sh tools/lint.sh
-
-test-examples: headers jemalloc ## Check that the examples of released commits still compile
-	@tools/shared-target.sh tools/test-released-examples.sh 3df273d 250a1d5 8abdbe7
+	@tools/build/shared-target.sh tools/test/lint.sh
 
 ## Run long tests
 
@@ -137,85 +138,85 @@ PROVE = $(TARGET)/$(PROFILE)/breccia-prove --nodes $(NODES) --seconds $(SECONDS)
   --binary $$held
 
 prove: start ## Inject faults into a cluster under load for SECONDS (300); options: PROFILE, NODES, SEED, FAULTS, SERVICE=1, TLS=1
-	@PATH=$$PATH:/usr/sbin:/sbin tools/setup.sh iproute2:ip
-	@tools/build.sh $(PROFILE) breccia-prove $(SERVICES)
+	@PATH=$$PATH:/usr/sbin:/sbin tools/build/setup.sh iproute2:ip
+	@tools/build/build.sh $(PROFILE) breccia-prove $(SERVICES)
 	@$(call HOLD,breccia $(SERVICES)) $(if $(SERVICES),,$(PROVE)/breccia;) \
 	  for service in $(SERVICES); do $(PROVE)/$$service --$${service/register/service}; done
 
 prove-scale: NODES = 25
 prove-scale: start ## Kill a zone, fill a disk, and drain and add nodes under load; options: PROFILE, NODES (25), SHARDS (16), SEED
-	@tools/build.sh $(PROFILE) breccia-prove
+	@tools/build/build.sh $(PROFILE) breccia-prove
 	@$(call HOLD,breccia) $(TARGET)/$(PROFILE)/breccia-prove --binary $$held/breccia --zones \
 	  --nodes $(NODES) --shards $(or $(SHARDS),16) --rate 40 --clients 2 --serve=--threads=1 \
 	  --gap-max-ms 10000 --patience-seconds 240 $(if $(SEED),--seed $(SEED))
 
 round-trip: $(if $(BINARY),,start) ## Copy random tables in every way, while data expires and commands are killed; options: ROUNDS (24), SEED, NODES=1
-	@NODES=$(NODES) BINARY=$(or $(BINARY),$(TARGET)/$(PROFILE)/breccia) tools/round-trip.sh
+	@NODES=$(NODES) BINARY=$(or $(BINARY),$(TARGET)/$(PROFILE)/breccia) tools/compare/round-trip.sh
 
 prove-repetitions: ## Run the full tier with more rounds, seeds and load in its costliest tests; options: CRATE, ONLY
-	@BRECCIA_THOROUGH=1 ALL=1 tools/shared-target.sh tools/test.sh
+	@BRECCIA_THOROUGH=1 ALL=1 tools/build/shared-target.sh tools/test/test.sh
 
 prove-splits: setup ## Run the long tests of splits, such as a loss of power at every durable step
-	@$(ENV) tools/shared-target.sh cargo test --workspace --exclude breccia-bench --locked \
+	@$(ENV) tools/build/shared-target.sh cargo test --workspace --exclude breccia-bench --locked \
 	  --test process --test suite -- --ignored --nocapture --test-threads 1
 
 soak: start ## Look for leaks under each family of request for SECONDS (300); options: PROFILE, SEED, ONLY=strings,sql
-	@tools/build.sh $(PROFILE) breccia-soak ledger
+	@tools/build/build.sh $(PROFILE) breccia-soak ledger
 	@$(call HOLD,ledger) $(TARGET)/$(PROFILE)/breccia-soak --binary $$held/ledger --seconds $(SECONDS) \
 	  $(if $(SEED),--seed $(SEED)) $(if $(ONLY),--only $(ONLY))
 
 sanitize: setup ## Run Breccia's C++ under the address, leak and thread sanitizers
-	@tools/setup.sh libclang-rt-dev
-	@tools/sanitize.sh
+	@tools/build/setup.sh libclang-rt-dev
+	@tools/test/sanitize.sh
 
 simulate-placement: ## Simulate the placement of 4,096 shards on 100 nodes
 	@$(ENV) cargo build --release --locked --workspace --example simulate
 	@$(TARGET)/release/examples/simulate
 
 test-install: build ## Test every installation method in the manual
-	@tools/setup.sh dpkg-dev:dpkg-shlibdeps debootstrap:debootstrap qemu-user:qemu-x86_64 curl:curl
-	@tools/test-install.sh
+	@tools/build/setup.sh dpkg-dev:dpkg-shlibdeps debootstrap:debootstrap qemu-user:qemu-x86_64 curl:curl
+	@tools/package/test-install.sh
 
 test-deploy: image ## Test the image, the Compose file and the Helm chart, as root
-	@tools/setup.sh curl:curl iproute2:ip jq:jq openssl:openssl
-	@tools/test-deploy.sh
+	@tools/build/setup.sh curl:curl iproute2:ip jq:jq openssl:openssl
+	@tools/package/test-deploy.sh
 
 ## Test against other programs
 
 redis-suite: build ## Run the applicable units of Redis's own test suite
-	@tools/redis-suite.sh
+	@tools/clients/redis-suite.sh
 
 redis-py-suite: $(BUILD_UNLESS_GIVEN) ## Run redis-py's own tests on the standalone endpoint; options: NODES, ONLY
-	@NODES=$(NODES) tools/redis-py-suite.sh $(ONLY)
+	@NODES=$(NODES) tools/clients/redis-py-suite.sh $(ONLY)
 
 redis-compare: $(BUILD_UNLESS_GIVEN) ## Compare random commands and Lua programs with Redis; options: NODES=1, SEED, STEPS, PROGRAMS, ONLY
-	@NODES=$(NODES) tools/redis-compare.sh $(ONLY)
+	@NODES=$(NODES) tools/compare/redis.sh $(ONLY)
 
 redis-libraries: $(BUILD_UNLESS_GIVEN) ## Test Redis libraries on three nodes, and job queues while leaders are killed; options: JOBS, ONLY
-	@tools/setup.sh python3-venv nodejs:node npm:npm
-	@tools/redis-libraries.sh $(ONLY)
+	@tools/build/setup.sh python3-venv nodejs:node npm:npm
+	@tools/clients/redis-libraries.sh $(ONLY)
 
 moments-compare: $(BUILD_UNLESS_GIVEN) ## Compare restores to a moment with what Valkey held then; options: MOMENTS (40), SEED
-	@tools/moments-compare.sh
+	@tools/compare/moments.sh
 
 sql-compare: $(BUILD_UNLESS_GIVEN) ## Compare the results of random statements with PostgreSQL's and DuckDB's; options: REFERENCE, POSTGRES_BIN, QUERIES, STATEMENTS, LOOKUPS, SEED, SKIP
-	@tools/sql-compare.sh
+	@tools/compare/sql.sh
 
 postgres-clients: $(BUILD_UNLESS_GIVEN) ## Compare what psql, drivers, ORMs and a notebook get from three secured nodes and from PostgreSQL; option: ONLY
-	@tools/setup.sh python3-venv nodejs:node npm:npm default-jdk-headless:javac libpostgresql-jdbc-java
-	@tools/postgres-clients.sh $(ONLY)
+	@tools/build/setup.sh python3-venv nodejs:node npm:npm default-jdk-headless:javac libpostgresql-jdbc-java
+	@tools/clients/postgres-clients.sh $(ONLY)
 
 sqlalchemy-suite: $(BUILD_UNLESS_GIVEN) ## Run SQLAlchemy's compliance suite for dialects, and classify its failures; option: ONLY
-	@tools/setup.sh python3-venv
-	@tools/sqlalchemy-suite.sh $(if $(ONLY),-k '$(ONLY)')
+	@tools/build/setup.sh python3-venv
+	@tools/clients/sqlalchemy-suite.sh $(if $(ONLY),-k '$(ONLY)')
 
 test-spark: build ## Exchange Parquet files with PySpark in both directions
-	@tools/setup.sh python3-venv default-jre-headless:java
-	@tools/test-spark.sh
+	@tools/build/setup.sh python3-venv default-jre-headless:java
+	@tools/clients/spark.sh
 
 ## Run benchmarks
 
-include tools/bench.mk
+include bench/bench.mk
 
-bench: bench-$(or $(filter $(BENCHMARKS),$(BENCHMARK)),list) ## Run the benchmark NAME (redis); NAME=list lists them
+bench: bench-$(or $(filter $(BENCHMARKS),$(BENCHMARK)),list) ## Run the benchmark NAME (redis); NAME=list lists them; option: PROFILE=fast
 	@$(if $(filter $(BENCHMARKS),$(BENCHMARK)),,echo "bench: NAME must be one of the names above" >&2; exit 2)

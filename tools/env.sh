@@ -9,6 +9,9 @@ rocksdb_cache=$breccia_cache/rocksdb-$rocksdb_sys_version-lz4-snappy-zstd-v3
 jemalloc_sys_version=0.7.1
 jemalloc_cache=$breccia_cache/jemalloc-$jemalloc_sys_version-v3
 
+# The programs that benchmarks, packages and comparisons use. The Makefile sets PROGRAMS_DIR from PROFILE.
+programs_dir=${PROGRAMS_DIR:-${CARGO_TARGET_DIR:-target}/release}
+
 # Debian's versioned libclang (bindgen finds headers through clang's resource folder).
 if [ -z "${LIBCLANG_PATH:-}" ] && [ ! -e /usr/lib/x86_64-linux-gnu/libclang.so ]; then
   for dir in /usr/lib/llvm-*/lib; do

@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Installs DuckDB, pyarrow and the other packages of tools/interop into the cache, unless they are
-# already installed, and then runs a script of that directory or its linters.
+# already installed, and then runs a script of that directory or its linters. A SCRIPT with a slash
+# is a path, and can import the modules of that directory.
 #
 #   tools/interop.sh [SCRIPT [ARGUMENT...] | lint]
 set -euo pipefail
@@ -23,11 +24,13 @@ case ${1:-} in
   '') ;;
   lint)
     cd "$here/interop"
-    "$to/bin/ruff" check --quiet --no-cache --config pyproject.toml . ../sqlalchemy-suite ../../examples/{clients,kafka}
-    "$to/bin/ruff" format --quiet --no-cache --check --config pyproject.toml . ../sqlalchemy-suite \
-      ../../examples/{clients,kafka}
-    "$to/bin/mypy" --no-error-summary --cache-dir "$to/mypy-cache" . ../../examples/{clients,kafka}
+    typed=(. ../../bench/python ../../examples/{clients,kafka})
+    options=(--quiet --no-cache --config pyproject.toml --config 'src = [".", "../../bench/python"]')
+    "$to/bin/ruff" check "${options[@]}" "${typed[@]}" ../clients/sqlalchemy-suite
+    "$to/bin/ruff" format --check "${options[@]}" "${typed[@]}" ../clients/sqlalchemy-suite
+    "$to/bin/mypy" --no-error-summary --cache-dir "$to/mypy-cache" "${typed[@]}"
     ;;
+  */*) PYTHONPATH=$here/interop exec "$to/bin/python" "$@" ;;
   spark.py)
     # PySpark is large, and only this script needs it.
     "$to/bin/pip" install --quiet --disable-pip-version-check 'pyspark>=4,<5' >&2

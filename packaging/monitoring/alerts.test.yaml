@@ -1,4 +1,4 @@
-# Tests of alerts.yaml for `promtool test rules`, which tools/check-monitoring.sh runs.
+# Tests of alerts.yaml for `promtool test rules`, which tools/test/check-monitoring.sh runs.
 rule_files: [alerts.yaml]
 evaluation_interval: 15s
 tests:

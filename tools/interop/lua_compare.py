@@ -2,7 +2,7 @@
 
     lua_compare.py NODE_PORT REDIS_PORT
 
-tools/redis-compare.sh starts both servers, and describes the environment variables.
+tools/compare/redis.sh starts both servers, and describes the environment variables.
 """
 
 import os
@@ -20,7 +20,7 @@ RECORD = os.environ.get("RECORD")
 BATCH = 50
 HEADING = """\
 Generated programs and the escaped replies of Redis 7.0. Each program starts with the next paragraph.
-Recorded by `SEED={} PROGRAMS={} RECORD=FILE tools/redis-compare.sh lua`.
+Recorded by `SEED={} PROGRAMS={} RECORD=FILE tools/compare/redis.sh lua`.
 """
 
 

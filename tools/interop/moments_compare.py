@@ -1,7 +1,7 @@
 """Compares the restores of a Redis database with what Valkey held at the same moments.
 
 Both servers get the same random commands, and then FLUSHALL. redis-py reads all keys of both.
-tools/moments-compare.sh starts the servers, and describes the settings.
+tools/compare/moments.sh starts the servers, and describes the settings.
 """
 
 import os

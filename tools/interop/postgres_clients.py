@@ -1,6 +1,6 @@
 """Compares what real clients get from three secured nodes and from PostgreSQL 18.
 
-tools/postgres-clients.sh installs the clients. The arguments select some of them.
+tools/clients/postgres-clients.sh installs the clients. The arguments select some of them.
 """
 
 import difflib

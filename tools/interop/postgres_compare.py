@@ -4,7 +4,7 @@ It compares values, column names, types, modifiers and SQLSTATEs, and prints a s
 cause of differences. Queries that Breccia rejects as unsupported are counted separately.
 
 Each round has its own time zone and tables, and the rounds take turns on the servers. A server
-without an HTTP address gets no tables. tools/sql-compare.sh starts suitable nodes.
+without an HTTP address gets no tables. tools/compare/sql.sh starts suitable nodes.
 """
 
 import argparse
@@ -21,10 +21,10 @@ from typing import NamedTuple
 
 import postgres_server
 import sql_tables
+from failures import Failure
 from postgres_queries import Relational, Typed, parts_of, request_of
 from postgres_session import Answer, Error, Reference, Request, Result, Session
 from postgres_verdict import CONDITIONAL, DATA_EXCEPTION, Outcome, Verdict, judge
-from scale_cluster import Failure
 from sql_engines import Breccia
 from sql_lookups import Lookups, on_twins, random_indexes, twin_of
 from sql_tables import Table

@@ -11,9 +11,9 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Any
 
-from scale_cluster import Failure, NotYet, require, retry
-from scale_proxy import NODE_HOST
+from failures import Failure, NotYet, require, retry
 
+HOST = "127.0.0.1"
 START_SECONDS_MAX = 300
 # PostgreSQL does not run as root.
 POSTGRES_USER = "nobody" if os.geteuid() == 0 else None
@@ -47,7 +47,7 @@ def serving(
         if POSTGRES_USER:
             shutil.chown(folder, POSTGRES_USER)
         output_of(programs / "initdb", *initdb_flags, "-N", "data", **owner)
-    address = [f"--listen_addresses={NODE_HOST}", f"--port={port}", "--unix_socket_directories="]
+    address = [f"--listen_addresses={HOST}", f"--port={port}", "--unix_socket_directories="]
     with open(folder / "log", "wb") as log:
         command = [str(programs / "postgres"), "-Ddata", *address, *flags]
         server = subprocess.Popen(command, stderr=log, env=ENVIRONMENT, **owner)
@@ -71,11 +71,11 @@ def reference() -> Iterator[str]:
     programs = find_programs()
     if not programs or "(PostgreSQL) 18" not in output_of(programs / "postgres", "--version"):
         raise Failure("set POSTGRES_BIN to the directory of PostgreSQL 18's programs")
-    with socket.create_server((NODE_HOST, 0)) as unused:
+    with socket.create_server((HOST, 0)) as unused:
         port = unused.getsockname()[1]
     flags = ["--fsync=off", "--jit=off", "--timezone=UTC"]
     with (
         tempfile.TemporaryDirectory() as folder,
         serving(programs, Path(folder), port, ["-Upostgres", *REFERENCE_LOCALE], flags),
     ):
-        yield f"postgresql://postgres@{NODE_HOST}:{port}/postgres"
+        yield f"postgresql://postgres@{HOST}:{port}/postgres"

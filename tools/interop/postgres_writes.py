@@ -2,7 +2,7 @@
 
 It compares returned rows, counts and SQLSTATEs, and after each statement the tables' contents. It
 prints a small script for each class of differences. docs/internals/postgres-write-comparison.md
-describes the method, and tools/sql-compare.sh starts suitable nodes.
+describes the method, and tools/compare/sql.sh starts suitable nodes.
 """
 
 import argparse
@@ -22,13 +22,13 @@ from typing import NamedTuple
 from psycopg.pq import TransactionStatus
 
 import postgres_server
+from failures import Failure
 from postgres_compare import ZONES, Finding, Report, Server, server_of, summary
 from postgres_session import Answer, Error, Request, Result
 from postgres_verdict import Outcome, Verdict, judge_error
 from postgres_writes_blocks import CONTROL, Blocks
 from postgres_writes_statements import Statements
 from postgres_writes_tables import ACTION_FAULTS, DATA_FAULT, ROW_FAULTS, TABLE, Style, Tables
-from scale_cluster import Failure
 from sql_tree import NOTHING, Tree, listed, shrink
 
 ROUND_STATEMENTS = 100

@@ -8,9 +8,9 @@ from typing import NamedTuple
 
 from psycopg.pq import TransactionStatus
 
+from failures import Failure
 from postgres_queries import request_of
 from postgres_session import Answer, Error, Request, Session
-from scale_cluster import Failure
 from sql_tree import Tree
 
 # This also matches the start of the names of indexes and constraints.

@@ -2,7 +2,7 @@
 
 After each step, the contents of the keys that it named are compared too. Keys that differ are
 replaced on both servers, so that one fault is not reported again by later commands.
-tools/redis-compare.sh starts the servers, and describes the settings.
+tools/compare/redis.sh starts the servers, and describes the settings.
 """
 
 import os

@@ -2,7 +2,7 @@
 
 Rows and fields expire meanwhile, and the commands are killed at random points and run again. A
 command that is not killed must succeed, and its copy must equal the model. The seed determines the
-data, but not the timing. tools/round-trip.sh starts the nodes.
+data, but not the timing. tools/compare/round-trip.sh starts the nodes.
 """
 
 import argparse

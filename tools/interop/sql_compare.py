@@ -1,7 +1,7 @@
 """Runs seeded random queries in Breccia and in DuckDB, and shrinks those whose answers differ.
 
 Each round has new tables, and the rounds take turns on the servers. The nodes must have
-`--memory 64MiB`, so that small tables spill. tools/sql-compare.sh starts such nodes.
+`--memory 64MiB`, so that small tables spill. tools/compare/sql.sh starts such nodes.
 
 A table can have a twin with the same rows and random indexes. A query then runs on both, and each
 run that takes the short path is repeated on the full path.

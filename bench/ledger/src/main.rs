@@ -1,5 +1,5 @@
 //! `ledger serve` runs a node with a minimal service, and `ledger measure` runs the benchmarks
-//! against such nodes. `tools/bench-service.sh` does both.
+//! against such nodes.
 //!
 //! The service declares its index only if `LEDGER_INDEX` is set, which stands for a second release.
 

@@ -41,8 +41,8 @@ pub struct Activity {
     pub slots: slots::SlotSampler,
 }
 
-/// Whether requests are traced and counted. `tools/bench-overhead.sh` turns this off to measure what
-/// it costs, because two different builds also differ in speed by the layout of their code.
+/// Whether requests are traced and counted. A measurement can turn this off to find what it costs,
+/// because two different builds also differ in speed by the layout of their code.
 #[inline]
 #[must_use]
 pub fn is_enabled() -> bool {

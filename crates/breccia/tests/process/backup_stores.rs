@@ -14,12 +14,13 @@ use breccia_testkit::waiting::{PATIENCE, wait_for};
 
 /// Starts an S3 server with the bucket `backups` on loopback, and returns it with its URL.
 pub(crate) fn start_moto() -> (Process, String) {
-    let mut command = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../../tools/moto.sh"));
+    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tools/servers/moto.sh");
+    let mut command = Command::new(script);
     command.arg("serve").stdin(Stdio::piped()).stdout(Stdio::piped());
     let mut moto = Process::start(&mut command).expect("starts");
     let mut port = String::new();
     BufReader::new(moto.pipes().stdout.take().expect("piped")).read_line(&mut port).expect("reads");
-    let port: u16 = port.trim().parse().expect("tools/moto.sh prints its port");
+    let port: u16 = port.trim().parse().expect("tools/servers/moto.sh prints its port");
     let address = format!("127.0.0.1:{port}");
     put(&address, "/backups", "");
     (moto, format!("http://{address}"))

@@ -57,7 +57,7 @@ fn python_drivers_query_three_secured_nodes_and_survive_the_loss_of_one() {
 
 #[test]
 fn the_offers_example_counts_each_price_once_although_its_node_is_killed() {
-    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tools/example-offers.sh");
+    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tools/clients/example-offers.sh");
     let mut command = Command::new(script);
     command.arg("test").env("BRECCIA", env!("CARGO_BIN_EXE_breccia"));
     let ended = command.output().expect("starts");

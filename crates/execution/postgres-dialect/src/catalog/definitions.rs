@@ -1,4 +1,4 @@
-//! Reads the output of `tools/postgres-catalog.sql`, which describes the format.
+//! Reads the output of `tools/compare/postgres-catalog.sql`, which describes the format.
 
 use std::collections::BTreeMap;
 

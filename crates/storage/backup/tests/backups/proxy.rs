@@ -52,7 +52,7 @@ pub(crate) struct S3 {
 
 impl S3 {
     pub(crate) fn start() -> Self {
-        let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../tools/moto.sh");
+        let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../tools/servers/moto.sh");
         let mut command = Command::new(script);
         command.arg("serve").stdin(Stdio::piped()).stdout(Stdio::piped());
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
@@ -61,7 +61,7 @@ impl S3 {
 
         let mut port = String::new();
         BufReader::new(s3.moto.stdout.take().unwrap()).read_line(&mut port).unwrap();
-        let port: u16 = port.trim().parse().expect("tools/moto.sh did not start the server");
+        let port: u16 = port.trim().parse().expect("tools/servers/moto.sh prints its port");
         let server = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
         let request =
             format!("PUT /backups HTTP/1.1\r\nHost: {server}\r\nContent-Length: 0\r\n\r\n");

@@ -1,0 +1,185 @@
+"""Measures the PostgreSQL protocol on three nodes, beside PostgreSQL with two standbys.
+
+docs/internals/postgres-benchmark.md describes the measurements. The exit code is 1 if a request
+fails or a result is wrong; a slow run does not count as a failure.
+"""
+
+import argparse
+import dataclasses
+import json
+import os
+import re
+import signal
+import subprocess
+import sys
+import tempfile
+import time
+from collections.abc import Callable, Mapping
+from functools import partial
+from pathlib import Path
+from statistics import median
+
+import psycopg
+
+from failures import Failure, require
+from indexes_data import FIRST_KEY, PRICES, TITLE, Row
+from indexes_databases import pgbench
+from indexes_measurements import Figures, expect, ratio
+from node import open_duckdb, timed
+from postgres_bench_clusters import Servers, url_of
+from postgres_bench_run import CONNECTIONS, SMALL, Run, Sizes
+from postgres_bench_tpcb import TPCB
+from postgres_bench_writes import WRITES
+from postgres_server import find_programs, output_of
+from scale import show
+
+SHOPS = 100
+COLUMNS = f"cast({FIRST_KEY} + i as text) as id, i % {SHOPS} as shop, i % {PRICES} as price"
+SUM = "select shop, sum(price) from sales group by shop"
+DESCRIBED_COLUMNS = [f"column_{number}" for number in range(10)]
+
+
+def reads(run: Run) -> Figures:
+    rows = run.sizes.read_rows
+    columns = f"{COLUMNS}, '{TITLE}' || i as title"
+    breccia, postgres = run.open(f"reads-{rows}", lambda it: it.load("offers", columns, rows))
+    read = (
+        f"\\set key random({FIRST_KEY}, {FIRST_KEY + rows - 1})\n"
+        "select price from offers where _key = :key"
+    )
+    # pgbench has no assertions, but it fails on a missing row and on a division by zero.
+    is_right = f"case when :price = (:key - {FIRST_KEY}) % {PRICES} then 1 else 0 end"
+    verified = f"{read} \\gset\n\\set verified 1 / {is_right}\n"
+
+    def rate(url: str, script: str) -> float:
+        return pgbench(run.programs, url, script, run.sizes.seconds, CONNECTIONS)
+
+    urls = [url_of(*breccia.ports), postgres.url(), breccia.url()]
+    for url in urls[:2]:
+        rate(url, verified)
+    spread, baseline, single = run.alternate(*(partial(rate, url, f"{read};\n") for url in urls))
+    return {
+        "Breccia through all nodes, reads/s": median(spread),
+        "PostgreSQL, reads/s": median(baseline),
+        "Breccia through one node, reads/s": median(single),
+        "through all nodes ÷ PostgreSQL": ratio(spread, baseline),
+        "through one node ÷ PostgreSQL": ratio(single, baseline),
+    }
+
+
+def sums(run: Run) -> Figures:
+    rows = run.sizes.sum_rows
+    breccia, postgres = run.open(f"sums-{rows}", lambda it: it.load("sales", COLUMNS, rows))
+    sales = f"with sales as (select {COLUMNS} from range({rows}) numbers(i))"
+    expected = open_duckdb().sql(f"{sales} {SUM}").fetchall()
+    node = breccia.nodes[breccia.follower()]
+
+    def over_protocol(servers: Servers) -> Callable[[], list[Row]]:
+        connection = run.enter_context(servers.connect())
+        return lambda: connection.execute(SUM).fetchall()
+
+    def over_rest() -> list[Row]:
+        response = json.loads(node.request("POST", "/v1/sql", {"sql": SUM}))
+        return [tuple(row.values()) for row in response["rows"]]
+
+    def milliseconds(query: Callable[[], list[Row]]) -> float:
+        found, seconds = timed(query)
+        expect(found, expected)
+        return seconds * 1e3
+
+    queries = [over_protocol(breccia), over_protocol(postgres), over_rest]
+    first, *_ = map(milliseconds, queries)
+    repeated, baseline, rest = run.alternate(*(partial(milliseconds, it) for it in queries))
+    return {
+        "Breccia, ms": median(repeated),
+        "PostgreSQL, ms": median(baseline),
+        "Breccia over REST, ms": median(rest),
+        "Breccia's first query, ms": first,
+        "Breccia ÷ PostgreSQL": ratio(repeated, baseline),
+    }
+
+
+def describe(run: Run) -> Figures:
+    tables = ["t", *(f"t{number}" for number in range(1, run.sizes.tables))]
+    both = run.open(f"tables-{len(tables)}", lambda it: it.create_empty(tables, DESCRIBED_COLUMNS))
+
+    def milliseconds(url: str) -> float:
+        shown, seconds = timed(lambda: output_of(run.programs / "psql", "-X", "-c", r"\d t", url))
+        columns = re.findall(r"(\w+) +\| text ", shown)
+        is_right = columns == ["_key", *DESCRIBED_COLUMNS] and "PRIMARY KEY" in shown
+        require(is_right, f"the description is wrong: {shown}")
+        return seconds * 1e3
+
+    urls = [servers.url() for servers in both]
+    first, _ = map(milliseconds, urls)
+    repeated, baseline = run.alternate(*(partial(milliseconds, url) for url in urls))
+    return {
+        "Breccia, ms": median(repeated),
+        "PostgreSQL, ms": median(baseline),
+        "Breccia's first description, ms": first,
+    }
+
+
+MEASUREMENTS = {"reads": reads, "sums": sums, "describe": describe} | WRITES | TPCB
+
+
+def main(about: str, measurements: Mapping[str, Callable[[Run], Figures]], defaults: Sizes) -> int:
+    arguments = parse_arguments(about, list(measurements), defaults)
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit("postgres: terminated"))
+    # The caller's settings could direct psycopg to another server.
+    for variable in [name for name in os.environ if name.startswith("PG")]:
+        del os.environ[variable]
+    programs = find_programs()
+    if not programs:
+        sys.exit("postgres: set POSTGRES_BIN to the directory of PostgreSQL 18's programs")
+    for program in (arguments.binary.resolve(), programs / "postgres"):
+        print(output_of(program, "--version"), end="")
+    table = ["| measurement | figure | value |", "|---|---|---|"]
+    has_failed = False
+    for name in arguments.only:
+        print(name, flush=True)
+        began = time.monotonic()
+        try:
+            with Run(arguments, programs) as run:
+                cells = {figure: show(it) for figure, it in measurements[name](run).items()}
+        except (Failure, OSError, psycopg.Error, subprocess.TimeoutExpired) as failure:
+            print(f"  FAILED: {failure}")
+            cells = {"result": "failed"}
+            has_failed = True
+        for figure, cell in cells.items():
+            print(f"  {figure}: {cell}")
+            table.append(f"| {name} | {figure} | {cell} |")
+        print(f"  took {time.monotonic() - began:.0f} s", flush=True)
+    print("", *table, sep="\n")
+    if any(arguments.data.glob("*")):
+        print(f"\nLater runs reuse the tables in {arguments.data}. Delete it to free the space.")
+    return int(has_failed)
+
+
+def parse_arguments(about: str, names: list[str], defaults: Sizes) -> argparse.Namespace:
+    parser = argparse.ArgumentParser(description=about)
+    data = Path(tempfile.gettempdir()) / "breccia-bench-postgres"
+    parser.add_argument("binary", type=Path)
+    parser.add_argument("--only", default=",".join(names), help="default: %(default)s")
+    parser.add_argument("--data", type=Path, default=data, help="default: %(default)s")
+    parser.add_argument("--port", type=int, default=25_100, help="the first of 18")
+    parser.add_argument("--small", action="store_true", help="use tiny sizes, to test this script")
+    for name, default in dataclasses.asdict(defaults).items():
+        flag = f"--{name.replace('_', '-')}"
+        parser.add_argument(flag, type=int, metavar="N", help=f"default: {default}")
+    arguments = parser.parse_args()
+    arguments.only = arguments.only.split(",")
+    for name in set(arguments.only).difference(names):
+        parser.error(f"{name} is not one of {', '.join(names)}")
+    if not arguments.binary.is_file():
+        parser.error(f"there is no binary at {arguments.binary}")
+    sizes = {name: getattr(arguments, name) for name in dataclasses.asdict(SMALL)}
+    given = {name: size for name, size in sizes.items() if size is not None}
+    if any(size < 1 for size in given.values()):
+        parser.error("sizes and durations must be positive")
+    arguments.sizes = dataclasses.replace(SMALL if arguments.small else defaults, **given)
+    return arguments
+
+
+if __name__ == "__main__":
+    sys.exit(main(__doc__, MEASUREMENTS, Sizes()))

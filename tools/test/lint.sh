@@ -1,0 +1,9 @@
+#!/usr/bin/env bash
+# Runs clippy and rustdoc on all crates, treating warnings as errors. Neither links RocksDB.
+set -euo pipefail
+cd "$(dirname "$0")/../.."
+ROCKSDB_FOLLOWS=1
+. tools/env.sh
+
+cargo clippy --workspace --all-targets --locked --quiet --keep-going -- -D warnings
+RUSTDOCFLAGS=-Dwarnings cargo doc --workspace --features breccia/shared-build --no-deps --locked --quiet
