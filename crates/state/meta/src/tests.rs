@@ -3,6 +3,7 @@ mod typed;
 use std::sync::Arc;
 
 use breccia_ring::{ReplicaPlace, Step};
+use breccia_shard::{Services, ShardMachine};
 use breccia_store::{Durability, Engine, MemoryEngine, ShardEngine};
 use breccia_types::access::{Grant, Right, Token, TokenId, UserChange};
 use breccia_types::digest::SecretDigest;
@@ -14,7 +15,6 @@ use breccia_types::{
 };
 
 use super::*;
-use crate::{Services, ShardMachine};
 
 /// A meta shard with its machine.
 struct Shard {

@@ -95,10 +95,10 @@ pub fn revision_in(shard: &dyn Reader, table: TableId) -> Result<Option<u64>, St
 }
 
 /// Stores the schemas of `rules`. Returns `false` and writes nothing if one of them is missing.
-pub(crate) fn install(
-    transaction: &mut Transaction<'_>,
-    rules: &TableRules,
-) -> Result<bool, StoreError> {
+///
+/// # Errors
+/// Any error from reading the shard.
+pub fn install(transaction: &mut Transaction<'_>, rules: &TableRules) -> Result<bool, StoreError> {
     let present = stamps(transaction)?;
     if present == rules.typed {
         return Ok(true);
