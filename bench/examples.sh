@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Measures each system in `examples` with its whole sample, on three nodes in one process. Then runs
-# the same workload on DuckDB and SQLite.
+# the same workload on DuckDB and SQLite, each in a single process without replicas or a network.
+# Measurement starts 20 seconds after the load, and latencies are medians over ten seconds of calls.
 #
 #   bench/examples.sh [FOLDER [SYSTEM...]]     FOLDER: HTML pages for the archive; default /usr/share/doc
 set -euo pipefail

@@ -1,7 +1,8 @@
 #!/usr/bin/env bash
 # Loads one shard on one node with rows of 1,000 random characters. Then, under a constant load of RATE
 # reads and writes per second, five nodes join and the shard is split into 32. Everything is in TMPDIR,
-# which needs about four times GIGABYTES.
+# which needs about four times GIGABYTES. The nodes measure the pauses, and the time of a request
+# includes its wait to be sent.
 #
 #   [GIGABYTES=10] [RATE=1000] bench/growth.sh
 set -euo pipefail

@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Compares gRPC with the Redis protocol on one node, with 50 callers in one process: first through
-# the Rust client, and then with unary calls.
+# the Rust client, and then with unary calls on a connection each. There are 100,000 uniformly chosen
+# keys with values of 100 bytes.
 #
 #   bench/grpc.sh [rounds] [seconds]      default: 5 rounds of 3 seconds
 set -euo pipefail

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Compares one node with Kvrocks with blob files on large values, one server after the other. Needs
-# 15 GB of disk space.
+# Compares one node with Kvrocks with blob files on 60,000 incompressible values of 50 kB, one server
+# after the other. Needs 15 GB of disk space.
 #
 #   bench/large.sh [rounds]      default: 1; about five minutes a round
 set -euo pipefail

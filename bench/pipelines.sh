@@ -3,6 +3,11 @@
 # that a publish causes, and the memory of 1,000 consumers. With OLD, a binary of an earlier release,
 # it also compares the writes without a feed.
 #
+#   writes   SET on two single nodes in turn, with 1 or 16 in flight on 50 connections
+#   latency  three nodes, 1,000 writes/s for 20 s, and a REST stream to a Python consumer
+#   publish  three nodes with 64 shards; the slowest read in five switches of 1,000 or a million rows
+#   memory   700 consumers read 1 % of the keys each, and 300 ask for all but never read
+#
 #   bench/pipelines.sh [OLD]      options: BINARY, ONLY=writes|latency|publish|memory
 set -euo pipefail
 cd "$(dirname "$0")/.."

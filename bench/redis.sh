@@ -1,6 +1,8 @@
 #!/usr/bin/env bash
 # Compares one node with Valkey and Kvrocks. redis-benchmark drives them in alternating rounds, and
 # the medians of the rates and of the ratios are printed. All acknowledge a write after an fsync.
+# Breccia's writes pass through the Raft log, even on one node. The million keys have already been
+# written and read, because the first read of a row is slower.
 #
 #   bench/redis.sh [rounds]      default: 7; about twenty seconds a round, after a minute of loading
 set -euo pipefail

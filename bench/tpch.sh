@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Runs the TPC-H queries on one node and on three, with default settings, and compares the results
 # and times with DuckDB's. Then restarts the nodes, waits two minutes, and runs the queries again.
+# DuckDB generates the data, and queries native tables. A repeated time is the median of the later runs.
 #
 #   [SCALE=1] [ROUNDS=4] [BINARY=path] [RESTART=0] bench/tpch.sh [node | cluster]
 set -euo pipefail

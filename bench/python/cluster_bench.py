@@ -1,7 +1,22 @@
 """Compares three nodes with three servers each of PostgreSQL, MongoDB, etcd and Redis.
 
-docs/internals/cluster-benchmark.md describes the measurements. The exit code is 1 if a request
-fails or a row is missing; a slow run does not count as a failure.
+Each baseline starts empty beside a new cluster of eight shards, and both load 100,000 rows of 100
+bytes. 64 callers read uniformly chosen rows, and then overwrite them; reads come first, because
+etcd's can slow down after many writes. The systems alternate for five rounds of 4 s. Both sides use
+the same client program, with one thread, because it shares the cores with the servers.
+
+postgres  pgbench with prepared statements; `synchronous_standby_names = 'any 1 (*)'`. The values
+          of a round differ only in their last 19 bytes.
+mongodb   `find` and `update` by `_id` with `w: "majority", j: true`, against GET and SET
+etcd      unary gRPC calls through all servers
+redis     GET, and SET with `WAIT 1 0`; `appendfsync always` on all servers
+
+The remaining differences in guarantees favor the baselines. A primary answers reads without
+confirming that it is still the primary, and WAIT promises only that a replica has received the
+write. PostgreSQL and Redis run without failover software, and Redis never rewrites its log.
+
+breccia-load must be beside the binary, and PostgreSQL 18 on the PATH or in $POSTGRES_BIN. The exit
+code is 1 if a request fails or a row is missing; a slow run does not count as a failure.
 """
 
 import json

@@ -1,7 +1,23 @@
 """Measures indexes and the short path on one node, beside PostgreSQL and SQLite.
 
-docs/internals/index-benchmark.md describes the measurements. The exit code is 1 if a request fails
-or a result is wrong; a slow run does not count as a failure.
+A row has a key of ten digits, two integers and a title. The index is on the integer `due`, each of
+whose values occurs in 20 scattered rows.
+
+load     only loads the tables that are missing; later runs reuse them
+lookups  gets, queries by key, and queries of 20 rows by the index, in a million rows
+puts     puts that change `due`, with and without the index
+build    the time and peak memory of a build on 30 million rows, on a restarted node with 256 MiB
+growth   how much slower gets and queries by index are in 30 million rows than in 3 million
+queue    `order by due limit 20` for a consumer that postpones each row that it finds, while four
+         connections write other rows; and again after a restart
+
+Breccia gets wrk over REST and PostgreSQL prepared statements from pgbench, each on 32 connections.
+SQLite gets one Python thread. All sync their writes. Loads alternate after a round that warms up,
+and wait for compactions, so the rates of puts are those of bursts. The page cache is neither
+limited nor emptied, so with enough memory no figure includes reads from the disk.
+
+PostgreSQL 15 or later must be on the PATH or in $POSTGRES_BIN. The exit code is 1 if a request
+fails or a result is wrong; a slow run does not count as a failure.
 """
 
 import argparse
@@ -69,7 +85,8 @@ def main() -> int:
 
 
 def parse_arguments() -> argparse.Namespace:
-    parser = argparse.ArgumentParser(description=__doc__)
+    formatter = argparse.RawDescriptionHelpFormatter
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=formatter)
     data = Path(tempfile.gettempdir()) / "breccia-bench-indexes"
     parser.add_argument("binary", type=Path)
     parser.add_argument("--only", default=",".join(MEASUREMENTS), help="default: %(default)s")

@@ -3,7 +3,8 @@
 Usage: large_values.py NAME PORT PID DIRECTORY
 
 Each value is written twice, in random order. The bytes written include the compactions that follow
-the load: they are counted once the server has been idle for a while.
+the load: they are counted once the server has been idle for a while. Breccia writes each value
+twice for the Raft log, once when it flushes the shard, and then in compactions.
 """
 
 import os

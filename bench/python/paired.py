@@ -1,4 +1,12 @@
-"""Compares loads in short alternating rounds, so that a machine's changing speed cancels out."""
+"""Compares loads in short alternating rounds, so that a machine's changing speed cancels out.
+
+The order of the loads reverses in every round, and the first round is discarded. A result is the
+median of the ratios of the rounds. If its bounds include 1, the run has found no difference.
+
+The bounds cover the noise between rounds, but not a lasting difference between two clusters of the
+same binary; to see that, compare a binary with itself. Processor time includes the servers'
+background work during a round, but not between rounds.
+"""
 
 import math
 from collections.abc import Callable, Sequence

@@ -1,7 +1,30 @@
 """Measures the PostgreSQL protocol on three nodes, beside PostgreSQL with two standbys.
 
-docs/internals/postgres-benchmark.md describes the measurements. The exit code is 1 if a request
-fails or a result is wrong; a slow run does not count as a failure.
+Both systems get the same statements from the same clients, have 2 GiB for each server, and sync a
+write on two servers. They alternate for three rounds. pgbench sends prepared statements with
+uniform keys on 64 connections.
+
+reads       queries by key in a million rows, through all nodes, and through one that does not lead
+            the meta shard and so must confirm its tables before each statement
+sums        a sum by 100 groups over 10 million rows. Breccia reads its column cache, which a node
+            rebuilds when it starts on reused data. conda-forge's PostgreSQL has no JIT compiler.
+describe    psql's description of one of 1,000 tables, including its start and its connection
+updates     updates by key in a million rows
+upserts     the same with `on conflict do update`; half of the keys exist at the start
+increments  the same update on one row
+copy        `create table` and `copy`, against `breccia import` of the same file
+non-atomic  an update of 10 million rows, against an export and an unchanged import
+memory      the peak resident memory with 256 MiB, while 10 million rows are copied and changed
+tpcb        pgbench's built-in script at scale 20 and `read committed`, with 20 and 64 clients
+tpcb-kills  the same statements from 20 psycopg clients, because pgbench does not reconnect, while
+            nodes are killed nine times. The history must match the outcome that each client saw.
+
+No figure includes the compactions that follow a round. Each round opens new connections, whose
+first statements are slow on PostgreSQL; a larger --seconds reduces that effect. On a network, a
+point read would take up to two more round trips than on PostgreSQL.
+
+PostgreSQL 18 with pg_prewarm must be on the PATH or in $POSTGRES_BIN. The exit code is 1 if a
+request fails or a result is wrong; a slow run does not count as a failure.
 """
 
 import argparse
@@ -157,7 +180,8 @@ def main(about: str, measurements: Mapping[str, Callable[[Run], Figures]], defau
 
 
 def parse_arguments(about: str, names: list[str], defaults: Sizes) -> argparse.Namespace:
-    parser = argparse.ArgumentParser(description=about)
+    formatter = argparse.RawDescriptionHelpFormatter
+    parser = argparse.ArgumentParser(description=about, formatter_class=formatter)
     data = Path(tempfile.gettempdir()) / "breccia-bench-postgres"
     parser.add_argument("binary", type=Path)
     parser.add_argument("--only", default=",".join(names), help="default: %(default)s")

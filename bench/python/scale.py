@@ -1,7 +1,24 @@
 """Measures many nodes, many shards, lost zones, distant nodes and skewed load.
 
-docs/internals/scale.md describes the measurements. With two binaries, their runs alternate. The
-exit code is 1 if a run of the first binary fails; a slow run does not count as a failure.
+join            50 nodes start at once, with 32 shards, until they are balanced; then they idle
+idle            the same idle time, on nodes that start one after another
+start           a node with 256 shards starts, imports 20,000 rows, is killed, and starts again
+start-many      the same with 1,024 shards
+zones           twelve nodes start zone by zone, and each of three zones is killed in turn
+zones-shuffled  the same, with nodes that start in a random order
+import          one node imports ten million CSV rows of three short columns
+distant-import  three nodes with a round trip of 70 ms import a million such rows
+distant-backup  three nodes with a round trip of 150 ms back up 20,000 rows, beside a writer
+skew            one of three nodes leads the shards of 3,000 busy keys; after two minutes, its share
+                of the requests must be half or less
+catch-up        a node is down for ten minutes while a shard receives 600 MiB, and must catch up
+                without a snapshot
+
+Each run gets a new cluster. Wall-clock times mostly show how the nodes compete for the cores.
+Distance comes from scale_proxy.py, and a real link can be slower.
+
+With two binaries, their runs alternate. The exit code is 1 if a run of the first binary fails, and
+its logs are then kept; a slow run does not count as a failure.
 """
 
 import argparse
@@ -93,7 +110,8 @@ def main() -> int:
 
 
 def parse_arguments() -> argparse.Namespace:
-    parser = argparse.ArgumentParser(description=__doc__)
+    formatter = argparse.RawDescriptionHelpFormatter
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=formatter)
     parser.add_argument("binary", type=Path)
     parser.add_argument("old", type=Path, nargs="?", help="a binary to compare with")
     parser.add_argument("--only", default=",".join(MEASUREMENTS), help="default: %(default)s")

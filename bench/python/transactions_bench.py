@@ -1,7 +1,17 @@
 """Measures transactions on three nodes.
 
-docs/internals/transaction-benchmark.md describes the measurements. The exit code is 1 if a request
-fails, a result is wrong or a client starves; a slow run does not count as a failure.
+A transfer reads two balances, and writes both in a transaction that is guarded by the values read.
+It starts over if a guard fails, and counts once. A merge transfer merges into two rows, and reads
+nothing. There are nine shards, so eight of nine transfers span two. Each of 64 callers has one
+request in flight, and sends it to the leader of its first key.
+
+transfers   both kinds between 100,000 accounts, against puts, in paired rounds (see paired.py)
+contention  both kinds between ten accounts, for 15 s
+kill        how long keys cannot be read after their coordinator is killed. That node also led a
+            third of the shards, so the waits include their elections.
+
+The exit code is 1 if a request fails, a result is wrong or a client starves; a slow run does not
+count as a failure.
 """
 
 import argparse
@@ -259,7 +269,8 @@ def main() -> int:
 
 
 def parse_arguments() -> argparse.Namespace:
-    parser = argparse.ArgumentParser(description=__doc__)
+    formatter = argparse.RawDescriptionHelpFormatter
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=formatter)
     parser.add_argument("binary", type=Path)
     parser.add_argument("--generator", type=Path, help="default: breccia-load beside the binary")
     parser.add_argument("--only", default=",".join(MEASUREMENTS), help="default: %(default)s")
