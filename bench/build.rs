@@ -7,7 +7,6 @@ fn main() -> Result<(), breccia_build::Error> {
         ("html-archive", "archive"),
         ("metrics", "metrics"),
         ("price-history", "prices"),
-        ("stock", "stock"),
     ] {
         let folder = format!("../examples/{system}/proto");
         breccia_build::compile_clients(&[format!("{folder}/{name}.proto")], &folder)?;

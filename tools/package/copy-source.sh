@@ -12,7 +12,7 @@ cd "$(dirname "$0")/../.."
 mkdir -p "$out/prebuilt"
 tar -c --exclude=node_modules --exclude=target --exclude='breccia-data*' --mode=u+w,go=rX \
   .cargo Cargo.lock Cargo.toml LICENSE rust-toolchain.toml crates data examples \
-  bench/{Cargo.toml,build.rs,benches,src,ledger} tools/env.sh | tar -x --no-same-owner -C "$out"
+  bench/{Cargo.toml,build.rs,src,ledger} tools/env.sh | tar -x --no-same-owner -C "$out"
 
 # `breccia new` runs tools/env.sh in the copy, and writes the variables into the project.
 printf '\n# The libraries that were installed with this source.\n' >>"$out/tools/env.sh"
