@@ -16,6 +16,7 @@ mod pass;
 use std::sync::Arc;
 use std::time::Duration;
 
+use backon::{BackoffBuilder, ExponentialBuilder};
 use breccia_postgres_dialect::Scope;
 use breccia_postgres_dialect::write::{LIGHT_BYTES_MAX, Operation, Outcome, Write};
 use breccia_postgres_values::{Error, Result, SqlState, Value};
@@ -34,9 +35,11 @@ use crate::{Request, Statements};
 
 /// How long a statement is planned again while other writes change the rows that it has read.
 const CONTENTION_TIMEOUT: Duration = Duration::from_secs(30);
-/// The bounds of the longest random pause before such a retry, which doubles each time.
-const BACKOFF_MIN: Duration = Duration::from_millis(2);
-const BACKOFF_MAX: Duration = Duration::from_millis(200);
+/// The upper bounds of the random pauses before such retries.
+const BACKOFF: ExponentialBuilder = ExponentialBuilder::new()
+    .with_min_delay(Duration::from_millis(2))
+    .with_max_delay(Duration::from_millis(200))
+    .without_max_times();
 /// The time that a shard gets to install the schema that this node already knows.
 const INSTALL_PAUSE: Duration = Duration::from_millis(50);
 /// How long an error waits for the meta shard to confirm the schema that has caused it.
@@ -172,7 +175,7 @@ impl Execution<'_> {
         }
         let mut first_conflict = None;
         let mut had_duplicate = false;
-        let mut backoff = BACKOFF_MIN;
+        let mut backoff = BACKOFF.build();
         loop {
             let list = match self.plan().await {
                 Ok(list) => list,
@@ -186,8 +189,7 @@ impl Execution<'_> {
                 return Err(Error::new(SqlState::SERIALIZATION_FAILURE, message)
                     .with_hint("Run it again, change fewer rows, or use the non-atomic mode."));
             }
-            sleep(backoff.mul_f64(rand::random())).await;
-            backoff = BACKOFF_MAX.min(2 * backoff);
+            sleep(backoff.next().unwrap_or_default().mul_f64(rand::random())).await;
         }
     }
 

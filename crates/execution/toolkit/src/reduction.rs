@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use backon::{BackoffBuilder, ExponentialBuilder};
 use breccia_shard::DroppedTables;
 use breccia_shard::executor::Executor;
 use breccia_shard::reduce::{AnyReduce, ReduceError, Reductions, Rows};
@@ -28,8 +29,11 @@ pub(crate) const REDUCTION_ID: ReductionId = ReductionId::new(6);
 const INCOMPLETE: &[u8] = b"breccia.incomplete-index:";
 /// What a caller is told about a build that cannot get past a row.
 const PROBLEM: &str = "a row cannot be indexed (see `breccia doctor`)";
-/// The first and the longest interval between checks of an incomplete index.
-const INDEX_CHECKED_EVERY: [Duration; 2] = [Duration::from_millis(10), Duration::from_millis(250)];
+/// The intervals between checks of an incomplete index.
+const INDEX_CHECKS: ExponentialBuilder = ExponentialBuilder::new()
+    .with_min_delay(Duration::from_millis(10))
+    .with_max_delay(Duration::from_millis(250))
+    .without_max_times();
 /// The most time before its deadline at which a call stops waiting, so that its caller receives the
 /// progress and not a timeout.
 const REPORTED_BEFORE_MAX: Duration = Duration::from_millis(500);
@@ -44,14 +48,13 @@ impl Calls {
     ) -> Result<Bytes, RequestError> {
         let left = || deadline.saturating_duration_since(Instant::now());
         let until = deadline - REPORTED_BEFORE_MAX.min(left() / 5);
-        let [mut pause, pause_max] = INDEX_CHECKED_EVERY;
+        let mut pauses = INDEX_CHECKS.build();
         loop {
             let answer = reduce().await?;
             let Some(index) = incomplete_index(&answer) else { return Ok(answer) };
             let mut report = format!("the index {index:?} is incomplete");
-            loop {
+            for pause in pauses.by_ref() {
                 sleep_until(until.min(Instant::now() + pause)).await;
-                pause = pause_max.min(pause * 2);
                 let all = timeout_at(until, self.node().index_progress(left())).await;
                 let mut progress = all.into_iter().flatten().find(|it| it.index == index);
                 if let Some(progress) = &mut progress {

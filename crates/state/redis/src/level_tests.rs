@@ -17,7 +17,6 @@ fn a_list_of_level_10_gets_the_replies_of_that_level() {
             continue;
         };
         let StringReply::Encoded { reply, .. } = shard.apply(single(command)) else { panic!() };
-        let digest: String = Sha256::digest(&reply).iter().map(|it| format!("{it:02x}")).collect();
-        assert_eq!(digest, expected, "{command}");
+        assert_eq!(hex::encode(Sha256::digest(&reply)), expected, "{command}");
     }
 }

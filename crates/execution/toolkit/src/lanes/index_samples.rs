@@ -5,6 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use backon::{BackoffBuilder, ExponentialBuilder};
 use breccia_node::{Lead, LeadError};
 use breccia_shard::commit::indexes::Repair;
 use breccia_types::RequestError;
@@ -13,15 +14,18 @@ use tokio::time::sleep;
 use crate::registry::Registry;
 use crate::table::{Catalog, Declared, Mismatch, Sample, SampleCursors};
 
-/// The interval between samples starts at this value, and doubles up to [`INTERVAL_MAX`].
-const INTERVAL_MIN: Duration = Duration::from_millis(100);
-const INTERVAL_MAX: Duration = Duration::from_secs(60);
+/// The intervals between samples.
+const INTERVALS: ExponentialBuilder = ExponentialBuilder::new()
+    .with_min_delay(Duration::from_millis(100))
+    .with_max_delay(Duration::from_secs(60))
+    .without_max_times();
 
 /// Samples an index until all of it has been checked. The caller ends this with the leadership.
 pub(super) async fn run(lead: &Lead, registry: &Registry, index: &Arc<Declared>) {
     let Some(catalog) = registry.catalog.get() else { return };
     let report = |mismatch| catalog.mismatches.record(&index.name, lead.shard(), mismatch);
-    let (mut cursors, mut interval) = (SampleCursors::default(), INTERVAL_MIN);
+    let mut cursors = SampleCursors::default();
+    let mut intervals = INTERVALS.build();
     let mut has_rebuilt = false;
     loop {
         match sample(lead, registry, catalog, index, cursors.clone()).await {
@@ -35,13 +39,14 @@ pub(super) async fn run(lead: &Lead, registry: &Registry, index: &Arc<Declared>)
                 let reply = lead.propose(stale.command()).await;
                 if matches!(reply, Ok(Ok(reply)) if Repair::was_applied(&reply)) {
                     report(Mismatch::Changed);
-                    (has_rebuilt, interval) = (true, INTERVAL_MIN);
+                    has_rebuilt = true;
+                    intervals = INTERVALS.build();
                 }
             }
             Err(error) => tracing::debug!(%error, index = index.name, "a sample is delayed"),
         }
+        let Some(interval) = intervals.next() else { return };
         sleep(interval).await;
-        interval = INTERVAL_MAX.min(interval * 2);
     }
 }
 

@@ -114,14 +114,12 @@ fn sample_replies() -> Vec<(&'static str, StringReply)> {
 }
 
 fn line(name: &str, bytes: &[u8]) -> String {
-    let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
-    format!("{name} {hex}\n")
+    format!("{name} {}\n", hex::encode(bytes))
 }
 
 fn bytes_of_line(name: &str) -> Bytes {
-    let hex = FIXTURE.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
-    let digits = hex.expect(name).as_bytes().chunks(2);
-    digits.map(|pair| u8::from_str_radix(str::from_utf8(pair).unwrap(), 16).unwrap()).collect()
+    let digits = FIXTURE.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
+    hex::decode(digits.expect(name)).unwrap().into()
 }
 
 #[test]

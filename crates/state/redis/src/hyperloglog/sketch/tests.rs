@@ -18,10 +18,6 @@ fn fnv(bytes: &[u8]) -> u64 {
     })
 }
 
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
-}
-
 #[test]
 fn sketches_and_counts_are_those_of_a_redis_server() {
     for line in FROM_REDIS.lines().filter(|line| !line.starts_with('#')) {
@@ -39,7 +35,7 @@ fn sketches_and_counts_are_those_of_a_redis_server() {
         assert_eq!(count(&[&value]).unwrap().to_string(), columns[2], "{line}");
         assert_eq!(format!("{:016x}", fnv(&value)), columns[3], "{line}");
         if !columns[4].is_empty() {
-            assert_eq!(hex(&value), columns[4], "{line}");
+            assert_eq!(hex::encode(&value), columns[4], "{line}");
         }
     }
 }
