@@ -3,14 +3,12 @@
 //! `corrections/README.md` has a failing query for each fault, and says what to do after an upgrade.
 
 pub(crate) mod arithmetic;
-pub(crate) mod decimals;
 pub(crate) mod dependencies;
 pub(crate) mod duplicates;
 pub(crate) mod exact;
 pub(crate) mod filter_columns;
 pub(crate) mod instants;
 pub(crate) mod join_keys;
-pub(crate) mod literals;
 pub(crate) mod mixed;
 pub(crate) mod negation;
 pub(crate) mod optimizer;

@@ -413,7 +413,7 @@ impl Gather {
         if let Some(known) = self.gatherer.samples.lock().get(&key) {
             return *known;
         }
-        let stage = self.stage.clone().with_sieves(sieves).sampled()?;
+        let stage = self.stage.clone().with_sieves(sieves).sampled();
         let sampling = Arc::clone(&self.gatherer).sample(stage);
         let size = self.gatherer.spawn(async move { Ok(sampling.await) }).await.ok()?;
         self.gatherer.samples.lock().insert(key, size);

@@ -10,7 +10,6 @@ use std::sync::Arc;
 
 use breccia_shard::json::{Number, Value};
 use breccia_shard::reduce::find;
-use breccia_types::Level;
 use breccia_types::reduce::FieldPath;
 use datafusion::arrow::array::{
     ArrayRef, AsArray, BooleanArray, Float64Array, Int64Array, StringArray, StringBuilder,
@@ -24,15 +23,15 @@ use self::path::{Step, is_json_path, value_at};
 /// `json_text(value, path)` and its siblings return the scalar at a path in a JSON document, or
 /// null if it is missing or has another type. The path is a dot-separated list of names, a JSON
 /// pointer, or a JSONPath. An empty path means the whole document.
-pub(crate) fn functions(level: Level) -> impl Iterator<Item = Arc<ScalarUDF>> {
+pub(crate) fn functions() -> impl Iterator<Item = Arc<ScalarUDF>> {
     let all = [
         ("json_text", DataType::Utf8, Kind::Text),
         ("json_int", DataType::Int64, Kind::Integer),
         ("json_float", DataType::Float64, Kind::Float),
         ("json_bool", DataType::Boolean, Kind::Boolean),
     ];
-    all.into_iter().map(move |(name, gives, kind)| {
-        let run = Arc::new(move |args: &[ColumnarValue]| kind.invoke(name, args, level));
+    all.into_iter().map(|(name, gives, kind)| {
+        let run = Arc::new(move |args: &[ColumnarValue]| kind.invoke(name, args));
         Arc::new(create_udf(name, vec![DataType::Utf8; 2], gives, Volatility::Immutable, run))
     })
 }
@@ -46,8 +45,8 @@ enum Kind {
 }
 
 impl Kind {
-    fn invoke(self, name: &str, args: &[ColumnarValue], level: Level) -> Result<ColumnarValue> {
-        let (documents, path) = arguments(name, args, level)?;
+    fn invoke(self, name: &str, args: &[ColumnarValue]) -> Result<ColumnarValue> {
+        let (documents, path) = arguments(name, args)?;
         Ok(ColumnarValue::Array(self.get(&documents, &path)))
     }
 
@@ -76,7 +75,7 @@ impl Kind {
 }
 
 /// Returns the documents of a call, and the steps of its path.
-fn arguments(name: &str, args: &[ColumnarValue], level: Level) -> Result<(ArrayRef, Vec<String>)> {
+fn arguments(name: &str, args: &[ColumnarValue]) -> Result<(ArrayRef, Vec<String>)> {
     let [documents, ColumnarValue::Scalar(ScalarValue::Utf8(Some(path)))] = args else {
         return exec_err!("the path of {name} must be a constant");
     };
@@ -86,8 +85,7 @@ fn arguments(name: &str, args: &[ColumnarValue], level: Level) -> Result<(ArrayR
         Err(error) => return exec_err!("{error}"),
     };
     let documents = documents.to_array(1)?;
-    // Older nodes would return null for the rows of their shards.
-    if level >= Level::GUARDED_LOADS && is_json_path(path) {
+    if is_json_path(path) {
         return Ok((follow(&documents, path, steps)?, Vec::new()));
     }
     Ok((documents, steps))

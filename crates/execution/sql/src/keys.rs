@@ -1,7 +1,6 @@
 //! The one key range that is part of a scan's plan.
 //!
-//! The range appears in the digest of a stage, so it cannot change without breaking queries during
-//! a rolling upgrade. `ranges` narrows it further.
+//! The range appears in the digest of a stage. `ranges` narrows it further.
 
 use std::fmt;
 

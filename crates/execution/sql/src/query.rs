@@ -15,10 +15,9 @@ use breccia_node::{Consistency, Node, RequestContext};
 use breccia_postgres_dialect::UserTable;
 use breccia_types::limits::REQUEST_DEADLINE_DEFAULT;
 use breccia_types::reduce::{Gaps, Meter, Misfits, Scope};
-use breccia_types::{Level, RequestError, Table};
+use breccia_types::{RequestError, Table};
 use datafusion::arrow::array::{RecordBatch, RecordBatchOptions};
 use datafusion::arrow::datatypes::{Field, Schema, SchemaRef};
-use datafusion::common::plan_err;
 use datafusion::error::DataFusionError;
 use datafusion::execution::SessionState;
 use datafusion::physical_plan::ExecutionPlan;
@@ -332,23 +331,17 @@ impl Sql {
         turn: Turn,
     ) -> Result<(Planned, Option<Explain>), DataFusionError> {
         crate::postgres::check_tables(&self.described_tables, tables, &request.schemas)?;
-        let (at, level) = (self.node.clock().now(), self.node.cluster_level());
+        let at = self.node.clock().now();
         let parameters = &request.parameters;
-        if level < Level::SQL_PARAMETERS && !parameters.is_empty() {
-            return plan_err!(
-                "parameters require feature level {}: finish upgrading the cluster",
-                Level::SQL_PARAMETERS.get()
-            );
-        }
         let typed = Arc::new(TypedRelations::new(request.schemas.clone(), &request.sql));
         let relations =
-            tables.iter().map(|it| Arc::new(typed.apply(Relation::new(Arc::clone(it), level))));
+            tables.iter().map(|it| Arc::new(typed.apply(Relation::new(Arc::clone(it)))));
         let functions = self.functions.reduce_functions();
         let aggregates = functions.iter().map(|f| aggregate(f, self.functions.modules())).collect();
         let by_name = tables.iter().map(|table| (table.name.clone(), Arc::clone(table)));
         let used = Used::default();
-        let views = view::functions(&Arc::new(by_name.collect()), &typed, &used, level);
-        let mut state = session::open(relations, (aggregates, views), at, level)?;
+        let views = view::functions(&Arc::new(by_name.collect()), &typed, &used);
+        let mut state = session::open(relations, (aggregates, views), at)?;
         if let Some(programs) = &self.programs {
             crate::postgres::register(&mut state, programs)?;
         }
@@ -371,7 +364,7 @@ impl Sql {
             statement => (request.sql.clone(), statement, None),
         };
         let named = state.resolve_table_references(&statement)?;
-        copies::check_named(&named, tables, level)?;
+        copies::check_named(&named, tables)?;
         let plan = session::plan(&mut state, statement)?;
         // Including an unused function is harmless, but omitting a used one would make planning
         // fail on other nodes.
@@ -383,7 +376,7 @@ impl Sql {
             named.iter().any(|name| name.table() == table.name) || viewed.contains_key(&table.name)
         };
         let named = tables.iter().filter(is_named).map(|table| table.as_ref().clone()).collect();
-        let mut query = Query::new((sql, parameters.clone()), at, named, functions, level);
+        let mut query = Query::new((sql, parameters.clone()), at, named, functions);
         query.programs.clone_from(&self.programs);
         query.set_schemas(&request.schemas);
         let planned = self.divide(request, &query, (&plan, &state), turn)?;

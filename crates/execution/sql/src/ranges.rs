@@ -1,8 +1,7 @@
 //! The exact key ranges that a stage must read.
 //!
 //! The bounds of a scan (`keys`) are one range, and are part of the plan that all nodes must agree
-//! on. These ranges are derived from the finished plan, so a node that does not know them reads
-//! more rows and still returns the same result.
+//! on. These ranges are derived from the finished plan.
 
 use std::cmp::Ordering;
 use std::fmt;

@@ -15,7 +15,7 @@ use std::sync::Arc;
 use breccia_schema::{Key, Schema as TableSchema};
 use breccia_types::redis::Database;
 use breccia_types::reduce::KeyRange;
-use breccia_types::{Column, ColumnType, DecimalType, Level, Table, TableKind};
+use breccia_types::{Column, ColumnType, DecimalType, Table, TableKind};
 use datafusion::arrow::datatypes::{DataType, Field, Schema, SchemaRef};
 use datafusion::catalog::{Session, TableProvider};
 use datafusion::common::{Result, internal_err};
@@ -81,11 +81,10 @@ pub(crate) enum Source {
 }
 
 impl Relation {
-    /// The current rows of a table, in a cluster with this feature level.
-    pub(crate) fn new(table: Arc<Table>, level: Level) -> Self {
+    /// The current rows of a table.
+    pub(crate) fn new(table: Arc<Table>) -> Self {
         let Self { table, view, mut sources, .. } = Self::seen(table, View::Present);
-        // Older nodes would plan the query without the column.
-        let has_types = level >= Level::REDIS_COLLECTIONS && Database::of_table(table.id).is_some();
+        let has_types = Database::of_table(table.id).is_some();
         if has_types && sources.iter().all(|source| source.name() != TYPE) {
             sources.push(Source::Type);
         }

@@ -7,8 +7,8 @@ use std::hash::{Hash, Hasher};
 use std::ops::Range;
 use std::sync::{Arc, OnceLock};
 
-use datafusion::arrow::array::RecordBatch;
-use datafusion::arrow::datatypes::{DataType, Schema};
+use datafusion::arrow::array::{AsArray, RecordBatch};
+use datafusion::arrow::datatypes::{DataType, Decimal128Type, Schema};
 use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode};
 use datafusion::common::{Result, exec_err};
 use datafusion::execution::TaskContext;
@@ -25,7 +25,6 @@ use tokio::runtime::{Builder, Handle, Runtime};
 use tokio_util::sync::CancellationToken;
 
 use crate::admission::Turn;
-use crate::corrections::decimals;
 use crate::delivery::deliver;
 use crate::error::SqlError;
 use crate::limits::{MEMORY_WAIT_MAX, RESULT_BATCH_BYTES};
@@ -85,13 +84,29 @@ impl Workers {
             let _held = &plan_memory;
             turn.take();
             let charged = slice.and_then(|slice| {
-                decimals::check_precision(&slice)?;
+                check_precision(&slice)?;
                 encoding.resize(encoding_bytes(&slice)).map(|()| slice)
             });
             charged.map_err(|error| SqlError::of_running(&error, &own))
         });
         Ok(deliver(slices, account, runtime.handle()))
     }
+}
+
+/// Rejects a result with a decimal that exceeds its precision, which would be shown truncated.
+fn check_precision(batch: &RecordBatch) -> Result<()> {
+    for (field, values) in batch.schema_ref().fields().iter().zip(batch.columns()) {
+        if let Some(decimals) = values.as_primitive_opt::<Decimal128Type>()
+            && decimals.validate_decimal_precision(decimals.precision()).is_err()
+        {
+            return exec_err!(
+                "a value of {:?} overflows a decimal with {} digits; cast the operands to double",
+                field.name(),
+                decimals.precision()
+            );
+        }
+    }
+    Ok(())
 }
 
 impl Drop for Workers {

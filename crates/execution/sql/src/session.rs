@@ -1,16 +1,14 @@
 //! Plans queries, in the same way on every node.
 //!
 //! These settings determine the plan, and another node finds a stage by planning the query again.
-//! If the settings or DataFusion's version change, old and new nodes reject each other's stages for
-//! as long as they run side by side. They detect the difference by the stage's digest.
+//! A stage carries a digest of its plan, so a node that arrives at another plan rejects the stage.
 
 use std::sync::{Arc, LazyLock};
 
-use breccia_types::{Level, Timestamp};
+use breccia_types::Timestamp;
 use chrono::DateTime;
 use datafusion::catalog::{MemorySchemaProvider, SchemaProvider, TableFunction};
 use datafusion::common::DataFusionError;
-use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
 use datafusion::common::{Result, internal_err, plan_err};
 use datafusion::config::Dialect;
 use datafusion::execution::context::SQLOptions;
@@ -20,7 +18,7 @@ use datafusion::execution::session_state::SessionStateBuilder;
 use datafusion::execution::{SessionState, TaskContext};
 use datafusion::logical_expr::execution_props::ExecutionProps;
 use datafusion::logical_expr::registry::FunctionRegistry;
-use datafusion::logical_expr::{AggregateUDF, Expr, LogicalPlan, Subquery};
+use datafusion::logical_expr::{AggregateUDF, LogicalPlan};
 use datafusion::physical_plan::ExecutionPlan;
 use datafusion::prelude::SessionConfig;
 use datafusion::sql::parser::Statement;
@@ -102,60 +100,41 @@ const REPAIRS: [Repair; 4] = [
 ];
 
 /// Opens a session with these tables, user-defined functions and views. `at` is the value of
-/// `now()`, and `level` is the feature level of the cluster.
+/// `now()`.
 pub(crate) fn open(
     relations: impl IntoIterator<Item = Arc<Relation>>,
     (functions, views): (Vec<AggregateUDF>, Vec<TableFunction>),
     at: Timestamp,
-    level: Level,
 ) -> Result<SessionState> {
-    let mut state = configured(at, level)?;
-    for function in json::functions(level) {
-        state.register_udf(function)?;
-    }
+    let mut state = configured(at)?;
     for function in functions {
         // A built-in aggregate takes precedence over a user-defined one with the same name.
         if state.udaf(function.name()).is_err() {
             state.register_udaf(Arc::new(function))?;
         }
     }
-    if level >= Level::SQL_PARAMETERS {
-        for function in json::arrays::functions(level).into_iter().chain(hashes::functions()) {
-            state.register_udf(function)?;
-        }
-    }
-    if level >= Level::GUARDED_LOADS {
-        for function in json::operators::functions() {
-            state.register_udf(function)?;
-        }
+    let json = json::functions().chain(json::arrays::functions());
+    for function in json.chain(json::operators::functions()).chain(hashes::functions()) {
+        state.register_udf(function)?;
     }
     sizes::bound(&mut state)?;
-    typing::register(&mut state, level)?;
-    if level >= Level::SQL_PARAMETERS {
-        for function in json::implicit::functions(&state.udf("json_text_array")?) {
-            state.register_udf(function)?;
-        }
-        state.register_relation_planner(Arc::new(using::MergeColumns))?;
-        state.register_relation_planner(Arc::new(DiscardInFrom::default()))?;
-        state.add_analyzer_rule(Arc::new(CountDuplicates));
-        state.add_analyzer_rule(Arc::new(JoinSubqueries));
+    typing::register(&mut state)?;
+    for function in json::implicit::functions(&state.udf("json_text_array")?) {
+        state.register_udf(function)?;
     }
-    if level >= Level::GUARDED_LOADS {
-        let arrows = json::operators::PlanArrows::new(&state)?;
-        state.register_expr_planner(Arc::new(arrows))?;
-        state.add_analyzer_rule(Arc::new(ComputeOnce));
-    }
+    state.register_relation_planner(Arc::new(using::MergeColumns))?;
+    state.register_relation_planner(Arc::new(DiscardInFrom::default()))?;
+    state.add_analyzer_rule(Arc::new(CountDuplicates));
+    state.add_analyzer_rule(Arc::new(JoinSubqueries));
+    let arrows = json::operators::PlanArrows::new(&state)?;
+    state.register_expr_planner(Arc::new(arrows))?;
+    state.add_analyzer_rule(Arc::new(ComputeOnce));
     state.register_udaf(checked_sum())?;
     percentile::register(&mut state)?;
-    // Their states differ from DataFusion's, so all nodes must have them.
-    if level >= Level::EXACT_QUERIES {
-        exact::register(&mut state)?;
-    }
+    exact::register(&mut state)?;
     state.register_udaf(Arc::new(states::merge()))?;
     state.register_udf(Arc::new(states::present()))?;
-    if level >= Level::COUNT_MIN {
-        state.register_udf(Arc::new(states::frequency()))?;
-    }
+    state.register_udf(Arc::new(states::frequency()))?;
     let schema = MemorySchemaProvider::new();
     for relation in relations {
         schema.register_table(relation.table.name.clone(), relation)?;
@@ -170,7 +149,7 @@ pub(crate) fn open(
 }
 
 /// Returns a session with its settings and optimizer rules, and DataFusion's own functions.
-fn configured(at: Timestamp, level: Level) -> Result<SessionState> {
+fn configured(at: Timestamp) -> Result<SessionState> {
     let mut config =
         SessionConfig::new().with_target_partitions(PARTITIONS).with_batch_size(BATCH_ROWS);
     for (name, value) in SETTINGS {
@@ -178,25 +157,15 @@ fn configured(at: Timestamp, level: Level) -> Result<SessionState> {
     }
     let mut props = ExecutionProps::new();
     props.query_execution_start_time = DateTime::from_timestamp_micros(at.as_micros());
-    let mut builder = SessionStateBuilder::new()
-        .with_config(
-            config.with_extension(Arc::new(level)).with_extension(Arc::new(Notes::default())),
-        )
-        .with_optimizer_rules(optimizer::rules(level))
-        .with_physical_optimizer_rules(optimizer::physical_rules(level))
+    Ok(SessionStateBuilder::new()
+        .with_config(config.with_extension(Arc::new(Notes::default())))
+        .with_optimizer_rules(optimizer::rules())
+        .with_physical_optimizer_rules(optimizer::physical_rules())
         .with_runtime_env(Arc::new(shared_runtime()?))
         .with_execution_props(props)
-        .with_default_features();
-    if level >= Level::GUARDED_LOADS {
-        builder = builder.with_type_planner(Arc::new(PlanTypes));
-    }
-    Ok(builder.build())
-}
-
-/// Returns the feature level with which a session was opened.
-fn level_of(state: &SessionState) -> Result<Level> {
-    let level = state.config().get_extension::<Level>();
-    level.map_or_else(|| internal_err!("the session has no feature level"), |level| Ok(*level))
+        .with_default_features()
+        .with_type_planner(Arc::new(PlanTypes))
+        .build())
 }
 
 /// The context in which a plan runs. It charges `account`, and its operators may use `limit` bytes.
@@ -248,18 +217,12 @@ pub(crate) fn parse(
             inner @ ast::Statement::Query(_) => {
                 let aggregates = |name: &str| state.udaf(name).is_ok();
                 lambda::recognize(inner, &|name| state.higher_order_functions().contains_key(name));
-                if level_of(state)? >= Level::GUARDED_LOADS {
-                    json::operators::bind_tightly(inner);
-                    samples::prepare(inner, state)?;
-                    ties::write_default_frames(inner);
-                }
-                if level_of(state)? >= Level::TABLE_INDEXES {
-                    tuples::expand(inner, state)?;
-                }
+                json::operators::bind_tightly(inner);
+                samples::prepare(inner, state)?;
+                ties::write_default_frames(inner);
+                tuples::expand(inner, state)?;
                 order::name_columns(inner, &aggregates);
-                if level_of(state)? >= Level::SQL_PARAMETERS {
-                    json::implicit::mark_lists(inner, state);
-                }
+                json::implicit::mark_lists(inner, state);
             }
             ast::Statement::Insert(_)
             | ast::Statement::Update(_)
@@ -285,28 +248,6 @@ pub(crate) fn parse(
     Ok(statement)
 }
 
-/// Rejects scalar subqueries that may return several rows, because a plan without
-/// [`JoinSubqueries`] would join all of them.
-fn check_values(plan: &LogicalPlan) -> Result<()> {
-    let check_expr = |expr: &Expr| {
-        if let Expr::ScalarSubquery(Subquery { subquery, .. }) = expr
-            && subquery.max_rows().is_none_or(|most| most > 1)
-        {
-            return plan_err!(
-                "a scalar subquery might return more than one row: use an aggregate, or add \
-                 LIMIT 1"
-            );
-        }
-        Ok(TreeNodeRecursion::Continue)
-    };
-    let check_node = |node: &LogicalPlan| {
-        node.apply_expressions(|expr| expr.apply(check_expr))?;
-        Ok(TreeNodeRecursion::Continue)
-    };
-    plan.apply_with_subqueries(check_node)?;
-    Ok(())
-}
-
 /// Plans a read-only statement for this session. Recurses deeply, and never waits.
 pub(crate) fn plan(
     state: &mut SessionState,
@@ -327,11 +268,6 @@ pub(crate) fn plan(
 }
 
 async fn optimized(state: &SessionState, mut statement: Statement) -> Result<LogicalPlan> {
-    if level_of(state)? < Level::SQL_PARAMETERS {
-        let logical = resolved(state, statement).await?;
-        check_values(&logical)?;
-        return state.optimize(&logical);
-    }
     using::mark_joins(&mut statement);
     // A query that DataFusion accepts as it is keeps its column names.
     let mut repairs = REPAIRS.to_vec();
@@ -353,26 +289,20 @@ async fn optimized(state: &SessionState, mut statement: Statement) -> Result<Log
 /// Adds the typed column of a monoid table that `error` misses, and returns whether there is one.
 async fn add_missing_column(state: &SessionState, error: &DataFusionError) -> Result<bool> {
     match state.catalog_list().catalog(CATALOG).and_then(|catalog| catalog.schema(SCHEMA)) {
-        Some(schema) if level_of(state)? >= Level::GUARDED_LOADS => {
-            monoids::add_missing_column(schema.as_ref(), error).await
-        }
-        _ => Ok(false),
+        Some(schema) => monoids::add_missing_column(schema.as_ref(), error).await,
+        None => Ok(false),
     }
 }
 
 /// Resolves the names and types of a statement, and rejects it unless it is read-only.
 async fn resolved(state: &SessionState, mut statement: Statement) -> Result<LogicalPlan> {
-    let rules = typing::Rules::prepare(&mut statement, level_of(state)?);
+    let numerals = typing::prepare(&mut statement);
     let mut logical = state.statement_to_plan(statement).await?;
     let only_reads =
         SQLOptions::new().with_allow_ddl(false).with_allow_dml(false).with_allow_statements(false);
     only_reads.verify_plan(&logical)?;
-    if level_of(state)? >= Level::SQL_PARAMETERS {
-        logical = grouping::precompute(using::remove_marks(logical)?)?;
-    }
-    if level_of(state)? >= Level::GUARDED_LOADS {
-        notes::text_order::check(&logical, state)?;
-        logical = zones::convert_instants(logical, state)?;
-    }
-    rules.apply(logical)
+    logical = grouping::precompute(using::remove_marks(logical)?)?;
+    notes::text_order::check(&logical, state)?;
+    logical = zones::convert_instants(logical, state)?;
+    typing::rewrite(logical, &numerals)
 }

@@ -26,7 +26,7 @@ use breccia_schema::Schema;
 use breccia_store::RowRef;
 use breccia_types::access::Keys;
 use breccia_types::reduce::{Coverage, Gaps, KeyRange, Misfits, Read, Scope};
-use breccia_types::{AccessMode, Level, Right, Table};
+use breccia_types::{AccessMode, Right, Table};
 use bytes::Bytes;
 use datafusion::arrow::array::RecordBatch;
 use futures::FutureExt;
@@ -200,7 +200,7 @@ impl Route {
     ) -> Option<Self> {
         let table = &statement.table;
         let has_format = !matches!(node.row_formats().of(table.id), Ok(None));
-        if has_format || asked.gaps == Gaps::Allow || node.cluster_level() < Level::TABLE_INDEXES {
+        if has_format || asked.gaps == Gaps::Allow {
             return None;
         }
         let selection = bind::bind(statement, parameters, node.clock())?;

@@ -54,10 +54,8 @@ pub(crate) fn bound(state: &mut SessionState) -> Result<()> {
     }
     let bounds = Bounds::default();
     for (name, size) in functions::GROWING {
-        // Some functions exist only from a certain feature level.
-        if let Some(inner) = state.scalar_functions().get(name).cloned() {
-            state.register_udf(bounds.bounded(inner, size))?;
-        }
+        let inner = state.udf(name)?;
+        state.register_udf(bounds.bounded(inner, size))?;
     }
     state.register_function_rewrite(Arc::new(bounds))
 }

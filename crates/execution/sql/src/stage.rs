@@ -16,7 +16,7 @@ use breccia_shard::reduce::{Pause, Reduce, ReduceError, Reductions, Rows, unvers
 use breccia_types::limits::REDUCE_STATE_BYTES_MAX;
 use breccia_types::reduce::Misfits;
 use breccia_types::wire::DecodeError;
-use breccia_types::{Level, ReductionId, TableId};
+use breccia_types::{ReductionId, TableId};
 use bytes::Bytes;
 use datafusion::arrow::array::RecordBatch;
 use datafusion::arrow::datatypes::SchemaRef;
@@ -54,7 +54,7 @@ const COMBINED_AT_ONCE_BYTES: usize = 64 << 10;
 const ENCODED_COPIES: usize = 3;
 
 /// The reason why a shard rejects a request for its whole result, if it could return it in pages.
-/// Nodes of different versions compare this text, so it must not change.
+/// The node that received the query recognizes this text.
 pub(crate) const NEEDS_PAGES: &str = "the aggregation has too many groups, or takes too long, for \
                                       the shards to return its result at once";
 
@@ -81,13 +81,13 @@ struct Request {
     digest: u32,
     /// Whether a shard returns one [`Page`] of its rows rather than all of them.
     is_paged: bool,
-    /// How large the page should be. Older nodes ignore this, and return pages of full size.
+    /// How large the page should be.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     page_bytes: Option<usize>,
     /// A shard stops reading when less than this time is left, and the query continues in pages.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pause_margin: Option<Duration>,
-    /// The filters that joins have derived. Older nodes ignore them, and return more rows.
+    /// The filters that joins have derived.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     sieves: Vec<Sieve>,
     /// Whether a shard returns a [`Sample`](crate::estimate::Sample) instead of a result.
@@ -96,8 +96,8 @@ struct Request {
     /// Where the previous page ended, if that was within a Redis collection.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     resumed: Option<Pause>,
-    /// The index entries that a shard may read instead of all rows, from [`Level::TABLE_INDEXES`].
-    /// The result then ends with [`Accesses`].
+    /// The index entries that a shard may read instead of all rows. The result then ends with
+    /// [`Accesses`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     lookup: Option<Box<Choice>>,
     #[serde(default, skip_serializing_if = "HiddenKeys::is_empty")]
@@ -161,11 +161,6 @@ impl Stage {
         self.request.stage
     }
 
-    /// The feature level of the cluster when the query started.
-    pub(crate) const fn level(&self) -> Level {
-        self.request.query.level
-    }
-
     /// Whether its rows are gathered from one shard after the other, a [`Page`] at a time.
     pub(crate) const fn is_paged(&self) -> bool {
         self.request.is_paged
@@ -180,7 +175,7 @@ impl Stage {
 
     /// The same stage, which uses an index of its table if any serves it.
     pub(crate) fn with_lookup(mut self, node: &Node, misfits: Misfits) -> Self {
-        let stage = self.plan().ok().filter(|_| self.level() >= Level::TABLE_INDEXES);
+        let stage = self.plan().ok();
         match stage.and_then(|it| Choice::of_stage(it, &node.indexes_of(it.scan.table.id), misfits))
         {
             Some(Ok(lookup)) => self.request.lookup = Some(Box::new(lookup)),
@@ -232,10 +227,10 @@ impl Stage {
         self
     }
 
-    /// A request to one shard for a sample of the stage, if all nodes support that.
-    pub(crate) fn sampled(mut self) -> Option<Self> {
+    /// A request to one shard for a sample of the stage.
+    pub(crate) fn sampled(mut self) -> Self {
         self.request.is_sample = true;
-        (self.request.query.level >= Level::EXACT_QUERIES).then(|| self.paged())
+        self.paged()
     }
 
     /// The plan of a stage that [`Stage::cut`] has made.

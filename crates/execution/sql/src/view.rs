@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use breccia_shard::reduce::Sight;
 use breccia_types::redis::Database;
-use breccia_types::{Level, Table, TableKind, Timestamp, instant};
+use breccia_types::{Table, TableKind, Timestamp, instant};
 use datafusion::catalog::{TableFunction, TableFunctionArgs, TableFunctionImpl, TableProvider};
 use datafusion::common::{Result, ScalarValue, plan_err};
 use datafusion::logical_expr::Expr;
@@ -63,12 +63,11 @@ pub(crate) fn functions(
     tables: &Arc<BTreeMap<String, Arc<Table>>>,
     typed: &Arc<TypedRelations>,
     used: &Used,
-    level: Level,
 ) -> Vec<TableFunction> {
     let all = [Sort::Versions, Sort::AsOf, Sort::States, Sort::Members];
     let made = all.into_iter().map(|sort| {
         let (tables, used) = (Arc::clone(tables), Arc::clone(used));
-        let function = ViewFunction { sort, tables, typed: Arc::clone(typed), used, level };
+        let function = ViewFunction { sort, tables, typed: Arc::clone(typed), used };
         TableFunction::new(sort.name().to_owned(), Arc::new(function))
     });
     made.collect()
@@ -99,7 +98,6 @@ struct ViewFunction {
     tables: Arc<BTreeMap<String, Arc<Table>>>,
     typed: Arc<TypedRelations>,
     used: Used,
-    level: Level,
 }
 
 impl TableFunctionImpl for ViewFunction {
@@ -108,7 +106,7 @@ impl TableFunctionImpl for ViewFunction {
             (Sort::Versions, [table]) => (View::Versions, text(table)),
             (Sort::AsOf, [table, instant]) => (View::AsOf(self.instant(instant)?), text(table)),
             (Sort::States, [table]) => (View::States, text(table)),
-            (Sort::Members, [table]) => (View::Members(self.database(table)?), text(table)),
+            (Sort::Members, [table]) => (View::Members(Self::database(table)?), text(table)),
             (Sort::Members, _) => return plan_err!("members takes a table: members('redis')"),
             (Sort::AsOf, _) => {
                 return plan_err!(
@@ -146,13 +144,7 @@ impl TableFunctionImpl for ViewFunction {
 }
 
 impl ViewFunction {
-    fn database(&self, argument: &Expr) -> Result<Database> {
-        if self.level < Level::REDIS_COLLECTIONS {
-            return plan_err!(
-                "members requires feature level {}: finish upgrading the cluster",
-                Level::REDIS_COLLECTIONS.get()
-            );
-        }
+    fn database(argument: &Expr) -> Result<Database> {
         match text(argument).and_then(Database::named) {
             Some(database) => Ok(database),
             None => plan_err!(

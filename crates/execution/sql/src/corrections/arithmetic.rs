@@ -6,11 +6,8 @@ use std::iter::successors;
 use datafusion::arrow::compute::kernels::numeric;
 use datafusion::arrow::datatypes::DataType;
 use datafusion::arrow::error::ArrowError;
-use datafusion::common::config::ConfigOptions;
-use datafusion::common::tree_node::Transformed;
 use datafusion::common::{DFSchema, DataFusionError, Result, ScalarValue, plan_err};
 use datafusion::logical_expr::expr::BinaryExpr;
-use datafusion::logical_expr::expr_rewriter::FunctionRewrite;
 use datafusion::logical_expr::{
     ColumnarValue, Expr, ExprSchemable, Operator, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl,
     Signature, Volatility, cast,
@@ -18,13 +15,26 @@ use datafusion::logical_expr::{
 use datafusion::physical_expr_common::datum;
 
 /// A longer chain of operations, such as `a + b - c + …`, becomes a single call, because the time
-/// that DataFusion needs to plan nested calls grows with the cube of their depth. Shorter chains
-/// stay nested, so that nodes of earlier releases arrive at the same plan.
+/// that DataFusion needs to plan nested calls grows with the cube of their depth.
 const NESTED_OPERATIONS_MAX: usize = 16;
 
-/// Replaces DataFusion's integer operators with the checked ones.
-#[derive(Debug)]
-pub(crate) struct CheckArithmetic;
+/// Replaces one of DataFusion's integer operators with the checked one.
+pub(crate) fn check_overflow(expr: Expr, schema: &DFSchema) -> Expr {
+    match expr {
+        Expr::BinaryExpr(BinaryExpr {
+            left,
+            op: op @ (Operator::Plus | Operator::Minus | Operator::Multiply),
+            right,
+        }) if is_integer(&left, schema) && is_integer(&right, schema) => {
+            checked(signed(*left, schema), op, signed(*right, schema))
+        }
+        Expr::Negative(inner) if is_integer(&inner, schema) => {
+            let zero = Expr::Literal(ScalarValue::Int64(Some(0)), None);
+            checked(zero, Operator::Minus, signed(*inner, schema))
+        }
+        other => other,
+    }
+}
 
 /// Returns the function and the arguments of `expr` if it is a checked operation.
 fn as_checked(expr: &Expr) -> Option<(&Checked, &[Expr])> {
@@ -62,34 +72,6 @@ fn signed(expr: Expr, schema: &DFSchema) -> Expr {
     match expr.get_type(schema) {
         Ok(DataType::UInt64) => cast(expr, DataType::Int64),
         _ => expr,
-    }
-}
-
-impl FunctionRewrite for CheckArithmetic {
-    fn name(&self) -> &str {
-        "check_arithmetic"
-    }
-
-    fn rewrite(
-        &self,
-        expr: Expr,
-        schema: &DFSchema,
-        _: &ConfigOptions,
-    ) -> Result<Transformed<Expr>> {
-        match expr {
-            Expr::BinaryExpr(BinaryExpr {
-                left,
-                op: op @ (Operator::Plus | Operator::Minus | Operator::Multiply),
-                right,
-            }) if is_integer(&left, schema) && is_integer(&right, schema) => {
-                Ok(Transformed::yes(checked(signed(*left, schema), op, signed(*right, schema))))
-            }
-            Expr::Negative(inner) if is_integer(&inner, schema) => {
-                let zero = Expr::Literal(ScalarValue::Int64(Some(0)), None);
-                Ok(Transformed::yes(checked(zero, Operator::Minus, signed(*inner, schema))))
-            }
-            other => Ok(Transformed::no(other)),
-        }
     }
 }
 

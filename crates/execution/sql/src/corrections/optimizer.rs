@@ -3,7 +3,6 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
-use breccia_types::Level;
 use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode, TreeNodeRecursion};
 use datafusion::common::{NullEquality, Result};
 use datafusion::logical_expr::{Expr, LogicalPlan};
@@ -19,40 +18,38 @@ use crate::corrections::dependencies::{self, DiscardInPlan, ReplaceDistinct};
 use crate::corrections::filter_columns::{self, SeparateProjections};
 use crate::corrections::requirements::RestoreRequirements;
 
-/// Returns the rules for a cluster at this feature level.
-pub(crate) fn rules(level: Level) -> Vec<Arc<dyn OptimizerRule + Send + Sync>> {
+/// Returns the rules for logical plans.
+pub(crate) fn rules() -> Vec<Arc<dyn OptimizerRule + Send + Sync>> {
     let mut rules = Optimizer::new().rules;
     // As of 55.2, this rule assumes that a key is still unique after a join has duplicated it, and
     // drops the sort columns that follow the key.
     rules.retain(|rule| rule.name() != "eliminate_duplicated_expr");
-    if level >= Level::SQL_PARAMETERS {
-        for rule in std::mem::take(&mut rules) {
-            if dependencies::USED_BY.contains(&rule.name()) {
-                rules.push(Arc::new(DiscardInPlan));
-            }
-            if rule.name() == ExtractEqualities.name() {
-                rules.push(Arc::new(ExtractEqualities));
-            } else if rule.name() == PushFilters.name() {
-                rules.push(Arc::new(PushFilters));
-            } else if rule.name() == GroupByDistinct.name() {
-                rules.push(Arc::new(GroupByDistinct));
-            } else if rule.name() == ReplaceDistinct.name() {
-                rules.push(Arc::new(ReplaceDistinct));
-            } else if rule.name() == ShareExpressions.name() && level >= Level::GUARDED_LOADS {
-                rules.push(Arc::new(ShareExpressions));
-            } else {
-                rules.push(rule);
-            }
+    for rule in std::mem::take(&mut rules) {
+        if dependencies::USED_BY.contains(&rule.name()) {
+            rules.push(Arc::new(DiscardInPlan));
+        }
+        if rule.name() == ExtractEqualities.name() {
+            rules.push(Arc::new(ExtractEqualities));
+        } else if rule.name() == PushFilters.name() {
+            rules.push(Arc::new(PushFilters));
+        } else if rule.name() == GroupByDistinct.name() {
+            rules.push(Arc::new(GroupByDistinct));
+        } else if rule.name() == ReplaceDistinct.name() {
+            rules.push(Arc::new(ReplaceDistinct));
+        } else if rule.name() == ShareExpressions.name() {
+            rules.push(Arc::new(ShareExpressions));
+        } else {
+            rules.push(rule);
         }
     }
     rules
 }
 
-/// Returns the rules for physical plans, for a cluster at this feature level.
-pub(crate) fn physical_rules(level: Level) -> Vec<Arc<dyn PhysicalOptimizerRule + Send + Sync>> {
+/// Returns the rules for physical plans.
+pub(crate) fn physical_rules() -> Vec<Arc<dyn PhysicalOptimizerRule + Send + Sync>> {
     let mut rules: Vec<Arc<dyn PhysicalOptimizerRule + Send + Sync>> = Vec::new();
     for rule in PhysicalOptimizer::new().rules {
-        if level >= Level::SQL_PARAMETERS && rule.name() == filter_columns::USED_BY {
+        if rule.name() == filter_columns::USED_BY {
             rules.push(Arc::new(SeparateProjections));
         }
         rules.push(rule);

@@ -19,7 +19,7 @@ use datafusion::logical_expr::{
     Accumulator, AggregateUDF, AggregateUDFImpl, EmitTo, GroupsAccumulator, Signature,
 };
 
-/// Replaces the session's `percentile_cont`. The states stay the same, so older nodes can take part.
+/// Replaces the session's `percentile_cont`.
 pub(crate) fn register(state: &mut SessionState) -> Result<()> {
     let exact = PercentileCont { inner: state.udaf("percentile_cont")? };
     state.register_udaf(Arc::new(AggregateUDF::new_from_impl(exact))).map(drop)

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use breccia_node::Snapshots;
 use breccia_types::reduce::{Coverage, KeyRange, Meter, Scope};
-use breccia_types::{Level, ShardId, Table};
+use breccia_types::{ShardId, Table};
 use bytes::Bytes;
 use datafusion::common::Result;
 use datafusion::common::tree_node::TreeNode;
@@ -40,10 +40,9 @@ impl Gatherer {
         Ok((is_one_row || !stage.is_paged()) && others.iter().all(|it| it.keys == first.keys))
     }
 
-    /// Takes snapshots for all stages of the query, unless it has them or some nodes cannot.
+    /// Takes snapshots for all stages of the query, unless it has them.
     pub(super) async fn take_snapshots(&self, stages: &[Stage]) -> Result<()> {
-        let is_supported = stages.iter().all(|stage| stage.level() >= Level::SQL_PARAMETERS);
-        if !(is_supported || self.is_consistent) || self.snapshots.get().is_some() {
+        if self.snapshots.get().is_some() {
             return Ok(());
         }
         let (mut tables, mut shards) = (Vec::new(), BTreeSet::new());

@@ -3,11 +3,9 @@
 use std::fmt;
 use std::sync::Arc;
 
-use breccia_postgres_values::{Error, SqlState};
 use breccia_shard::reduce::Misfit;
 use breccia_shard::typed::RowCodec;
 use breccia_store::RowRef;
-use breccia_types::Level;
 use breccia_types::kv::Row;
 use datafusion::arrow::array::RecordBatch;
 use datafusion::arrow::datatypes::SchemaRef;
@@ -53,7 +51,6 @@ impl Gatherer {
             if stage.hidden().is_empty() {
                 continue;
             }
-            check_level(stage.level()).map_err(raised)?;
             let bytes = stage.hidden().bytes() + size_of_val(rows.as_slice());
             let charge = account.reserve(bytes).await?;
             let substitutes = Substitutes { scan: plan.scan.clone(), rows, _charge: charge };
@@ -75,17 +72,6 @@ impl Gatherer {
         let plan = stage.over(&Leaf::of(substitutes, stage.scanned(), 1), batch_rows(context))?;
         guarded(&plan)?.execute(0, Arc::clone(context)).map(Some)
     }
-}
-
-/// An older node would ignore the hidden keys.
-fn check_level(level: Level) -> Result<(), Error> {
-    if level >= Level::SQL_TRANSACTIONS {
-        return Ok(());
-    }
-    let needed = Level::SQL_TRANSACTIONS.get();
-    let message = format!("inside a transaction, this query requires feature level {needed}");
-    Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
-        .with_hint("Upgrade all nodes, and then run `breccia upgrade finish`."))
 }
 
 fn batch_rows(context: &TaskContext) -> usize {

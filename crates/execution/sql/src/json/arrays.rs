@@ -4,7 +4,6 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use breccia_shard::json::{Malformed, Scanner, Value};
-use breccia_types::Level;
 use datafusion::arrow::array::{
     ArrayBuilder, ArrayRef, AsArray, BooleanBuilder, Float64Builder, Int64Builder, ListBuilder,
     StringBuilder,
@@ -16,7 +15,7 @@ use super::{Kind, arguments, boolean, integer, number};
 
 /// `json_text_array(value, path)` and its siblings return the array at a path, or null if there is
 /// none. An item of another type is null, except that any item can be read as text.
-pub(crate) fn functions(level: Level) -> [Arc<ScalarUDF>; 4] {
+pub(crate) fn functions() -> [Arc<ScalarUDF>; 4] {
     let all = [
         ("json_text_array", DataType::Utf8, Kind::Text),
         ("json_int_array", DataType::Int64, Kind::Integer),
@@ -25,7 +24,7 @@ pub(crate) fn functions(level: Level) -> [Arc<ScalarUDF>; 4] {
     ];
     all.map(|(name, item, kind)| {
         let run = Arc::new(move |args: &[ColumnarValue]| {
-            let (documents, path) = arguments(name, args, level)?;
+            let (documents, path) = arguments(name, args)?;
             Ok(ColumnarValue::Array(read(kind, &documents, &path)))
         });
         let list = DataType::new_list(item, true);

@@ -7,7 +7,7 @@ use breccia_postgres_dialect::catalog::TableIndex;
 use breccia_postgres_dialect::{TableColumn, UserTable};
 use breccia_postgres_values::{Error, Modifier, SqlState, Type};
 use breccia_schema::{Key, Schema};
-use breccia_types::{ColumnType, Level, Table, TableKind};
+use breccia_types::{ColumnType, Table, TableKind};
 use datafusion::common::Result;
 
 use super::errors::raised;
@@ -102,7 +102,7 @@ fn columns(table: &Arc<Table>, schema: Option<&Arc<Schema>>) -> Vec<TableColumn>
 }
 
 fn untyped_columns(table: &Arc<Table>) -> Vec<TableColumn> {
-    let mut sources = Relation::new(Arc::clone(table), Level::POSTGRES_QUERIES).into_sources();
+    let mut sources = Relation::new(Arc::clone(table)).into_sources();
     for number in StateColumn::all(table) {
         if sources.iter().all(|source| source.name() != number.name) {
             sources.push(Source::Number(number));

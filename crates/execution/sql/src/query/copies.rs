@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use breccia_node::Node;
 use breccia_types::table::{PREVIOUS_SUFFIX, live_name};
-use breccia_types::{Level, RequestError, Table};
+use breccia_types::{RequestError, Table};
 use datafusion::common::{Result, TableReference, plan_err};
 
 /// Adds the previous copies that a query may name to its tables.
@@ -13,7 +13,7 @@ pub(super) fn with_previous(
     mut tables: Vec<Arc<Table>>,
     is_named: impl Fn(&str) -> bool,
 ) -> Result<Vec<Arc<Table>>, RequestError> {
-    if !is_named(PREVIOUS_SUFFIX) || node.cluster_level() < Level::GUARDED_LOADS {
+    if !is_named(PREVIOUS_SUFFIX) {
         return Ok(tables);
     }
     for (copy, _) in node.previous_tables().into_iter().filter(|(copy, _)| is_named(&copy.name)) {
@@ -41,11 +41,7 @@ pub(super) fn check_live(
 }
 
 /// Rejects a query that names a staged or previous copy that is not among its tables.
-pub(super) fn check_named(
-    named: &[TableReference],
-    tables: &[Arc<Table>],
-    level: Level,
-) -> Result<()> {
+pub(super) fn check_named(named: &[TableReference], tables: &[Arc<Table>]) -> Result<()> {
     for name in named.iter().map(TableReference::table) {
         let Some(live) = live_name(name) else { continue };
         if tables.iter().any(|table| table.name == name) {
@@ -53,9 +49,6 @@ pub(super) fn check_named(
         }
         if !name.ends_with(PREVIOUS_SUFFIX) {
             return plan_err!("{}", RequestError::UnknownTable { name: name.to_owned() });
-        }
-        if level < Level::GUARDED_LOADS {
-            return plan_err!("{name:?} cannot be queried until you run `breccia upgrade finish`");
         }
         return plan_err!(
             "table {live:?} has no previous copy: it was never replaced, is rolled back already, \

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use breccia_postgres_dialect::Translation;
 use breccia_postgres_dialect::translate::Argument;
 use breccia_postgres_values::{Error, Result, SqlState};
-use breccia_types::Level;
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 
 use super::{Asked, Sql};
@@ -43,13 +42,6 @@ impl Sql {
         mut asked: Asked,
         mode: Mode,
     ) -> Result<Results> {
-        if self.node.cluster_level() < Level::POSTGRES_QUERIES {
-            let level = Level::POSTGRES_QUERIES.get();
-            let message =
-                format!("reading tables over this protocol requires feature level {level}");
-            return Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
-                .with_hint("Upgrade all nodes, and then run `breccia upgrade finish`."));
-        }
         let parameters = translation.arguments.iter().map(parameter);
         let parameters = parameters.collect::<Result<Vec<_>, _>>().map_err(Error::internal)?;
         let locker =

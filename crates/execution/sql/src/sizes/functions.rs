@@ -87,7 +87,7 @@ pub(super) fn is_classified(name: &str) -> bool {
 mod tests {
     use std::collections::BTreeSet;
 
-    use breccia_types::{Level, Timestamp};
+    use breccia_types::Timestamp;
     use datafusion::execution::SessionStateDefaults;
     use datafusion::logical_expr::registry::FunctionRegistry;
 
@@ -108,8 +108,7 @@ mod tests {
 
     #[test]
     fn every_function_is_classified() {
-        let state = session::open([], (vec![], vec![]), Timestamp::from_micros(0), Level::KNOWN)
-            .expect("opens");
+        let state = session::open([], (vec![], vec![]), Timestamp::from_micros(0)).expect("opens");
         let defaults = SessionStateDefaults::default_scalar_functions();
         let scalar = defaults.iter().chain(state.scalar_functions().values()).map(|it| it.name());
         let aggregates = state.aggregate_functions().values().map(|it| it.name());
@@ -127,8 +126,7 @@ mod tests {
 
     #[test]
     fn growing_functions_are_bounded_under_all_their_names() {
-        let state = session::open([], (vec![], vec![]), Timestamp::from_micros(0), Level::KNOWN)
-            .expect("opens");
+        let state = session::open([], (vec![], vec![]), Timestamp::from_micros(0)).expect("opens");
         for (name, _) in GROWING {
             assert_eq!(state.udf(name).expect("exists").name(), name);
         }

@@ -29,16 +29,15 @@ pub(crate) struct Query {
     /// The functions that it names.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) functions: Vec<FunctionVersion>,
-    /// The feature level of the cluster when the query started.
-    #[serde(default)]
-    pub(crate) level: Level,
-    /// The values of its placeholders, from [`Level::SQL_PARAMETERS`].
+    /// The feature level whose rules the plan follows. A node of version 0.4.0 plans by it.
+    level: Level,
+    /// The values of its placeholders.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     parameters: Vec<Parameter>,
-    /// The encoded programs of a translated query, from [`Level::POSTGRES_QUERIES`].
+    /// The encoded programs of a translated query.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) programs: Option<Arc<str>>,
-    /// The schemas of its typed tables, from [`Level::TYPED_TABLES`].
+    /// The schemas of its typed tables.
     #[serde(default, skip_serializing_if = "Schemas::is_empty")]
     schemas: Schemas,
 }
@@ -49,14 +48,13 @@ impl Query {
         at: Timestamp,
         tables: Vec<Table>,
         functions: Vec<FunctionVersion>,
-        level: Level,
     ) -> Self {
         Self {
             sql,
             at_micros: at.as_micros(),
             tables,
             functions,
-            level,
+            level: Level::KNOWN,
             parameters,
             programs: None,
             schemas: Schemas::new(),
@@ -77,17 +75,16 @@ impl Query {
 
 impl QueryPlan {
     pub(super) fn new(query: &Query, modules: &Arc<Modules>) -> Result<Self> {
-        let Query { sql, at_micros, tables, functions, level, parameters, programs, schemas } =
-            query;
+        let Query { sql, at_micros, tables, functions, parameters, programs, schemas, .. } = query;
         let typed = Arc::new(TypedRelations::new(schemas.clone(), sql));
         let relation =
-            |table: &Table| Arc::new(typed.apply(Relation::new(Arc::new(table.clone()), *level)));
+            |table: &Table| Arc::new(typed.apply(Relation::new(Arc::new(table.clone()))));
         let relations = tables.iter().map(relation);
         let at = Timestamp::from_micros(*at_micros);
         let functions = functions.iter().map(|function| aggregate(function, modules)).collect();
         let by_name = tables.iter().map(|table| (table.name.clone(), Arc::new(table.clone())));
-        let views = view::functions(&Arc::new(by_name.collect()), &typed, &Used::default(), *level);
-        let mut state = session::open(relations, (functions, views), at, *level)?;
+        let views = view::functions(&Arc::new(by_name.collect()), &typed, &Used::default());
+        let mut state = session::open(relations, (functions, views), at)?;
         if let Some(programs) = programs {
             postgres::register(&mut state, programs)?;
         }

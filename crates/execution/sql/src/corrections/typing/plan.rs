@@ -11,7 +11,7 @@ use datafusion::common::tree_node::{Transformed, TreeNode, TreeNodeRecursion};
 use datafusion::common::utils::base_type;
 use datafusion::common::{DFSchema, DFSchemaRef, ExprSchema, NullEquality, Result, ScalarValue};
 use datafusion::logical_expr::expr::{Cast, Exists, InSubquery, SetComparison, TryCast};
-use datafusion::logical_expr::expr_rewriter::{FunctionRewrite, NamePreserver};
+use datafusion::logical_expr::expr_rewriter::NamePreserver;
 use datafusion::logical_expr::type_coercion::binary::binary_numeric_coercion;
 use datafusion::logical_expr::utils::merge_schema;
 use datafusion::logical_expr::{
@@ -23,17 +23,17 @@ use super::expression::{self, compared_types};
 use super::frames;
 use super::numerals::Numerals;
 use super::operands::{Operands, meet, meet_all};
-use crate::corrections::arithmetic::CheckArithmetic;
+use crate::corrections::arithmetic;
 use crate::corrections::instants::KeepInstants;
 
-/// Gives every expression of a plan its type. The names of the columns do not change.
-pub(super) fn rewrite(plan: LogicalPlan, numerals: &Numerals) -> Result<LogicalPlan> {
-    let (before, options) = (types_of(&plan), ConfigOptions::default());
+/// Gives every expression of a plan its type. The names of the columns do not change. The plan
+/// must not have been analyzed yet.
+pub(crate) fn rewrite(plan: LogicalPlan, numerals: &Numerals) -> Result<LogicalPlan> {
+    let before = types_of(&plan);
     let mut rewriter = Rewriter {
         numerals,
         declares_decimals: declares_decimals(&plan)?,
-        instants: KeepInstants::new(&options),
-        options,
+        instants: KeepInstants::new(&ConfigOptions::default()),
         outer: Vec::new(),
         materialized: HashMap::new(),
     };
@@ -75,7 +75,6 @@ struct Rewriter<'a> {
     numerals: &'a Numerals,
     declares_decimals: bool,
     instants: KeepInstants,
-    options: ConfigOptions,
     /// The columns that a subquery can refer to, with the innermost query last.
     outer: Vec<DFSchemaRef>,
     /// The new columns of the materialized `WITH` queries.
@@ -214,7 +213,7 @@ impl Rewriter<'_> {
             self.leaf(&mut expr, schema)?;
             expression::rewrite(&mut expr, operands)?;
             let expr = self.instants.in_microseconds(expr, schema)?.data;
-            Ok(Transformed::yes(CheckArithmetic.rewrite(expr, schema, &self.options)?.data))
+            Ok(Transformed::yes(arithmetic::check_overflow(expr, schema)))
         });
         Ok(rewritten?.data)
     }
