@@ -128,7 +128,7 @@ impl<S: Send + Sync + 'static> Alone<S> {
     /// Checks the workflows that a method has started.
     fn check_workflows(&self, method: &str, changes: &commit::Call) -> Result<()> {
         let (method, operations) = ((self.service.name(), method), &changes.operations);
-        sends::check_workflows(operations, method, Level::KNOWN, |name| self.find_service(name))
+        sends::check_workflows(operations, method, |name| self.find_service(name))
             .map_err(Status::internal)
     }
 

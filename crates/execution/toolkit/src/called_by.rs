@@ -1,8 +1,5 @@
 //! The identity of the caller that a function is serving.
 
-use breccia_node::Node;
-use breccia_types::Level;
-
 tokio::task_local! {
     static CALLED_BY: CalledBy;
 }
@@ -49,11 +46,5 @@ impl CalledBy {
 
     pub(crate) fn run_async<F: Future>(self, work: F) -> impl Future<Output = F::Output> {
         CALLED_BY.scope(self, work)
-    }
-
-    /// Returns `Service`, or `Anonymous` until the feature level guarantees that all nodes can
-    /// decode `Service`.
-    pub(crate) fn service_at(node: &Node) -> Self {
-        if node.cluster_level() >= Level::ACCESS_CONTROL { Self::Service } else { Self::Anonymous }
     }
 }

@@ -34,8 +34,6 @@ pub struct Calls {
     registry: Arc<Registry>,
     pub(crate) by: CalledBy,
     pub(crate) trace: Option<Trace>,
-    /// Whether the calls come from the program's own functions, which can call internal methods.
-    is_internal: bool,
 }
 
 /// An encoded request.
@@ -142,19 +140,14 @@ async fn in_time(
 
 impl Calls {
     pub(crate) const fn new(node: Node, registry: Arc<Registry>) -> Self {
-        Self { node, registry, by: CalledBy::Anonymous, trace: None, is_internal: false }
+        Self { node, registry, by: CalledBy::Anonymous, trace: None }
     }
 
     /// Returns a handle whose calls functions attribute to this [`caller`](crate::caller). No
     /// permissions are checked. Only [`CalledBy::Service`] can call internal methods.
     #[must_use]
     pub fn by(&self, by: CalledBy) -> Self {
-        Self { is_internal: by == CalledBy::Service, by, ..self.clone() }
-    }
-
-    /// Returns a handle for the calls that a function makes, at any feature level.
-    pub(crate) fn as_service(&self) -> Self {
-        Self { is_internal: true, by: CalledBy::service_at(&self.node), ..self.clone() }
+        Self { by, ..self.clone() }
     }
 
     /// Returns the service of a method that this handle can call. Effects, former names and, for
@@ -164,7 +157,8 @@ impl Calls {
         asked @ (service, method): (&str, &str),
     ) -> Result<&Arc<dyn AnyService>, CallError> {
         let known = self.registry.services.get(service);
-        let known = known.filter(|known| is_callable(known.as_ref(), method, self.is_internal));
+        let is_internal = self.by == CalledBy::Service;
+        let known = known.filter(|known| is_callable(known.as_ref(), method, is_internal));
         known.ok_or_else(|| CallError::unknown(asked))
     }
 

@@ -21,6 +21,7 @@ use tokio::time::sleep;
 use tonic::Status;
 
 use crate::Result;
+use crate::called_by::CalledBy;
 use crate::calls::{CallError, Caller, Calls, Encoded};
 use crate::identity::{Identity, numbered};
 use crate::limits::{CALL_TIME_MAX, HERE_BYTES_MAX, HERE_CALLS_MAX};
@@ -208,7 +209,7 @@ impl Calls {
         let within = Some(caller.within().max(REQUEST_DEADLINE_DEFAULT));
         let caller = Caller { id: None, within, ..caller };
         Cluster {
-            calls: self.as_service(),
+            calls: self.by(CalledBy::Service),
             caller,
             runtime: Handle::current(),
             outer: outer.map(Arc::new),

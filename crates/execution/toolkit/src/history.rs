@@ -96,10 +96,8 @@ impl Calls {
     /// Lists the finished calls that match a filter. This reads the whole history of every shard.
     ///
     /// # Errors
-    /// [`RequestError::InvalidArgument`] if the filter is invalid, the node has no services, or the
-    /// cluster's feature level has no history.
+    /// [`RequestError::InvalidArgument`] if the filter is invalid, or the node has no services.
     pub async fn call_history(&self, filter: HistoryFilter) -> Result<CallHistory, RequestError> {
-        self.check_workflows_level("the history of calls")?;
         let HistoryFilter { id, service, method, key, kind, outcome, trace_id, limit } = filter;
         let filter = CallFilter { id, service, method, key, kind, limit, ..CallFilter::default() };
         let (filter, trace_id) = (filter.checked()?, checked_id("trace_id", trace_id)?);

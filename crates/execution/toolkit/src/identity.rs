@@ -4,7 +4,7 @@ use breccia_ring::partition::Partition;
 use breccia_shard::commit::CallName;
 use breccia_types::id::digest;
 use breccia_types::wire::Writer;
-use breccia_types::{Level, RequestError, RequestId, Slot};
+use breccia_types::{RequestError, RequestId, Slot};
 use bytes::Bytes;
 use tokio::time::Instant;
 
@@ -17,7 +17,7 @@ use crate::wire::Call;
 pub(crate) struct Identity {
     /// The bytes whose digest the shard stores.
     pub(crate) stored: Bytes,
-    /// Other bytes for the same request, whose digest a node of another release may have stored.
+    /// Other bytes for the same request, whose digest an earlier release may have stored.
     pub(crate) accepted: Option<Bytes>,
 }
 
@@ -31,6 +31,12 @@ pub(crate) struct Names {
 impl Identity {
     pub(crate) const fn exactly(stored: Bytes) -> Self {
         Self { stored, accepted: None }
+    }
+
+    /// The identity of a request that has a canonical form. A shard may remember the request from a
+    /// release that stored the form that it received.
+    pub(crate) const fn either(canonical: Bytes, received: Bytes) -> Self {
+        Self { stored: canonical, accepted: Some(received) }
     }
 
     /// Replaces the bytes by their digest, for an identity that many calls share.
@@ -49,7 +55,7 @@ impl Calls {
         caller: Caller,
     ) -> Identity {
         match caller.id.and_then(|_| self.sorted(method, request)) {
-            Some(sorted) => self.either(sorted, request.clone()),
+            Some(sorted) => Identity::either(sorted, request.clone()),
             None => Identity::exactly(request.clone()),
         }
     }
@@ -57,15 +63,6 @@ impl Calls {
     /// Returns a request with its map entries in order, or `None` if that changes nothing.
     pub(crate) fn sorted(&self, (service, method): (&str, &str), request: &[u8]) -> Option<Bytes> {
         self.registry().maps(service)?.sorted_request(method, request)
-    }
-
-    /// The identity of a request that has a canonical form. Older releases know only the form that
-    /// was received, so that form is stored while a retry may still reach such a node.
-    pub(crate) fn either(&self, canonical: Bytes, received: Bytes) -> Identity {
-        match self.node().cluster_level() >= Level::DURABLE_CALLS {
-            true => Identity { stored: canonical, accepted: Some(received) },
-            false => Identity { stored: received, accepted: Some(canonical) },
-        }
     }
 
     /// The names of a call. The same request ID with a different key, method or user results in

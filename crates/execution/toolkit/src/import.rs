@@ -21,7 +21,7 @@ use breccia_shard::{RowFormats, kv};
 use breccia_types::kv::{Expiry, KvWrite, Scan};
 use breccia_types::limits::REQUEST_DEADLINE_DEFAULT;
 use breccia_types::wire::{DecodeError, Reader, Writer};
-use breccia_types::{Level, RequestError, RequestId, ShardId, Slot, Table, TableKind};
+use breccia_types::{RequestError, RequestId, ShardId, Slot, Table, TableKind};
 use bytes::Bytes;
 use futures::future::join_all;
 use tokio::time::{Instant, sleep};
@@ -80,8 +80,8 @@ impl Calls {
     ///
     /// # Errors
     /// [`RequestError::InvalidArgument`] if the table is an index, if it has rows and
-    /// `may_overwrite` is not set, if this node's services do not declare it, or if the cluster's
-    /// upgrade is not finished. Otherwise, any error of reading the table.
+    /// `may_overwrite` is not set, or if this node's services do not declare it. Otherwise, any
+    /// error of reading the table.
     pub async fn import(
         &self,
         table: Arc<Table>,
@@ -100,8 +100,6 @@ impl Calls {
         };
         let problem = if let Some(indexed) = declared.indexed_table() {
             format!("{name:?} is an index; import into {indexed:?}, which also updates the index")
-        } else if self.node().cluster_level() < Level::DURABLE_CALLS {
-            format!("{name:?} belongs to a service; to import rows, run `breccia upgrade finish`")
         } else if !may_overwrite && self.has_rows(&table).await? {
             format!(
                 "{name:?} belongs to the service {} and is not empty; to replace the rows that \
@@ -176,7 +174,7 @@ impl Calls {
 
 impl ServiceImport {
     /// Checks a put or a deletion. Its key and its value can each be stored bytes or text. The
-    /// write can have a condition once the cluster has reached [`Level::GUARDED_LOADS`].
+    /// write can have a condition.
     ///
     /// # Errors
     /// [`RequestError::InvalidArgument`] if the key or the value does not match the table's types,

@@ -60,7 +60,7 @@ impl Calls {
             let identity = match caller.id {
                 Some(_) => {
                     let digests = requests.iter().flat_map(|request| digest(&sorted(request)));
-                    self.either(digests.collect(), Bytes::copy_from_slice(request)).hashed()
+                    Identity::either(digests.collect(), Bytes::copy_from_slice(request)).hashed()
                 }
                 None => Identity::exactly(Bytes::new()),
             };
@@ -70,7 +70,7 @@ impl Calls {
         } else {
             let encoded = read(&input, request, read_one)?;
             let identity = match caller.id {
-                Some(_) => self.either(sorted(&encoded), Bytes::copy_from_slice(request)),
+                Some(_) => Identity::either(sorted(&encoded), Bytes::copy_from_slice(request)),
                 None => Identity::exactly(encoded.clone()),
             };
             self.answer(asked, Encoded { request: encoded, identity }, caller).await?

@@ -27,9 +27,6 @@ impl<'t> Transaction<'t> {
     /// error, the call is not retried. If the call fails, for example because the function panics,
     /// it is retried indefinitely and delays no other call. See also [`Transaction::send`] and
     /// [`Transaction::timer`].
-    ///
-    /// For a call that is scheduled below feature level 8, there is no order, and a call to another
-    /// shard is applied twice if its response is lost for 15 minutes.
     pub fn after(&mut self, time: Duration) -> Later<'_, 't> {
         let due = self.timestamp().saturating_add(time);
         Later { transaction: self, due }

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use breccia_node::{Lead, Node, NodeConfig};
-use breccia_types::{Actor, Column, Level, Partition, RequestError, Table};
+use breccia_node::{Node, NodeConfig};
+use breccia_types::{Actor, Column, Partition, RequestError, Table};
 
 use crate::calls::Calls;
 use crate::isolation::Enabling;
@@ -102,7 +102,7 @@ impl Services {
             self.declare()
         };
         self.registry.isolate(node, &opened, &catalog);
-        *catalog.is_reviewed.lock().await = register(node, &self.registry, &catalog).await?;
+        register(node, &self.registry, &catalog).await?;
         isolation.exchange_crashes(node).await;
         node.row_formats().settle();
         // The catalog is set once. It comes first, because every commit must name its indexes.
@@ -136,43 +136,30 @@ impl Services {
     }
 }
 
-/// Checks the release, opens its tables and records it. Returns `false` if the cluster's feature
-/// level is too low for stored schemas, in which case only the tables are opened.
-async fn register(
-    node: &Node,
-    registry: &Registry,
-    catalog: &Catalog,
-) -> Result<bool, RequestError> {
+/// Checks the release, opens its tables and records it.
+async fn register(node: &Node, registry: &Registry, catalog: &Catalog) -> Result<(), RequestError> {
     // A program without services runs no function, and must not wait for a majority.
     if registry.services.is_empty() {
-        return Ok(true);
+        return Ok(());
     }
     let release = Release::new(registry, catalog);
     loop {
-        // The node may not yet know the cluster's feature level.
-        node.stored_schemas().await?;
-        let review = match node.cluster_level() >= Level::DURABLE_CALLS {
-            true => Some(Review::new(node, &release, RowKeys::Shown).await?),
-            false => None,
-        };
-        review.iter().try_for_each(Review::check)?;
+        let review = Review::new(node, &release, RowKeys::Shown).await?;
+        review.check()?;
         for declared in catalog.tables() {
             let table = open_table(node, declared).await?;
             let described = declared.schema.describe(registry.pool(declared.service));
             let mut columns = described.columns();
-            // Older nodes cannot read the column of scalars.
-            columns.extend(described.scalar_column().filter(|_| review.is_some()));
+            columns.extend(described.scalar_column());
             node.row_formats().set(table.id, described);
-            let is_checked = review.as_ref().is_some_and(|it| it.knows_table(&table.name));
-            describe(node, &table, columns, is_checked).await?;
+            describe(node, &table, columns, review.knows_table(&table.name)).await?;
             declared.set(Arc::clone(&table));
             if declared.indexed_table().is_some() {
                 declared.set_inherited(is_inherited(node, declared, &table).await?);
             }
         }
-        let Some(review) = review else { return Ok(false) };
         if review.record(node, catalog).await? {
-            return Ok(true);
+            return Ok(());
         }
     }
 }
@@ -186,10 +173,9 @@ async fn open_table(node: &Node, declared: &Declared) -> Result<Arc<Table>, Requ
     // An index from before stored schemas has the rule of other tables until it is first recorded.
     // Another node can record it at any time, which is why that rule is tried first.
     let exists = node.known_tables().iter().any(|table| table.name == declared.name);
-    if exists || node.cluster_level() < Level::DURABLE_CALLS {
+    if exists {
         match node.service_table(declared.service, &declared.name, &options).await {
-            Err(RequestError::InvalidArgument { .. })
-                if node.cluster_level() >= Level::DURABLE_CALLS => {}
+            Err(RequestError::InvalidArgument { .. }) => {}
             opened => return opened,
         }
     }
@@ -205,28 +191,6 @@ async fn is_inherited(node: &Node, index: &Declared, table: &Table) -> Result<bo
     let schemas = node.stored_schemas().await?;
     let mut stored = schemas.get(index.service).into_iter().flat_map(|schema| &schema.indexes);
     Ok(stored.any(|stored| stored.is_inherited && Some(stored.to_ref()) == index.to_ref()))
-}
-
-/// Records the release of a node that opened its services before the cluster's upgrade was
-/// finished. Returns `false` if that must be tried again later.
-pub(crate) async fn record_after_upgrade(
-    lead: &Lead,
-    registry: &Registry,
-    catalog: &Catalog,
-) -> bool {
-    let mut is_reviewed = catalog.is_reviewed.lock().await;
-    let node = lead.node().ok().filter(|node| node.cluster_level() >= Level::DURABLE_CALLS);
-    if let Some(node) = node.filter(|_| !*is_reviewed) {
-        match register(&node, registry, catalog).await {
-            Ok(is_recorded) => *is_reviewed = is_recorded,
-            Err(error) if error.actor() == Actor::Fix => {
-                tracing::error!(%error, "cannot record the schema of the running release");
-                *is_reviewed = true;
-            }
-            Err(error) => tracing::debug!(%error, "recording the schema is delayed"),
-        }
-    }
-    *is_reviewed
 }
 
 /// Registers a table's current columns with the cluster. Columns from earlier versions are kept. A

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use breccia_types::{Level, Trace};
+use breccia_types::Trace;
 use tracing::{Instrument, Span};
 
 use crate::calls::Calls;
@@ -49,12 +49,11 @@ struct Run {
 }
 
 impl Calls {
-    /// Returns a handle whose calls belong to a trace. The trace is ignored until the cluster's
-    /// feature level guarantees that all nodes can decode it.
+    /// Returns a handle whose calls belong to a trace.
     #[must_use]
     pub fn traced(&self, trace: Trace) -> Self {
         let mut calls = self.clone();
-        calls.trace = (self.node().cluster_level() >= Level::WORKFLOWS).then_some(trace);
+        calls.trace = Some(trace);
         calls
     }
 }

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use breccia_node::Node;
-use breccia_types::{Level, RequestError, ShardId, Slot};
+use breccia_types::{RequestError, ShardId, Slot};
 use futures::stream::{self, StreamExt};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
@@ -253,13 +253,12 @@ impl Calls {
     /// attempts are canceled and their sends are discarded, but the other system may still act.
     ///
     /// # Errors
-    /// As [`Calls::drop_calls`], or if the cluster's feature level is too low.
+    /// As [`Calls::drop_calls`].
     pub async fn force_drop_calls(
         &self,
         filter: CallFilter,
         refuse: bool,
     ) -> Result<ChangedCalls, RequestError> {
-        self.check_workflows_level("dropping a running effect")?;
         self.change_calls(Action::ForceDrop { refuse }, filter).await
     }
 
@@ -267,16 +266,8 @@ impl Calls {
     /// changes nothing.
     ///
     /// # Errors
-    /// [`RequestError::InvalidArgument`] if the node has no services, or if the cluster's feature
-    /// level does not support effects.
+    /// [`RequestError::InvalidArgument`] if the node has no services.
     pub async fn resume_effects(&self) -> Result<ResumedEffects, RequestError> {
-        if self.node().cluster_level() < Level::DURABLE_CALLS {
-            let reason = format!(
-                "effects need feature level {}; run `breccia upgrade finish` first",
-                Level::DURABLE_CALLS
-            );
-            return Err(invalid("cluster", reason));
-        }
         let mut all = ResumedEffects::default();
         let request = Request { action: Action::Resume, filter: CallFilter::default() };
         all.failed_shards = self
@@ -330,16 +321,6 @@ impl Calls {
         Ok(all)
     }
 
-    /// Rejects a request that the leader of a shard might not understand.
-    pub(crate) fn check_workflows_level(&self, what: &str) -> Result<(), RequestError> {
-        let level = Level::WORKFLOWS;
-        if self.node().cluster_level() >= level {
-            return Ok(());
-        }
-        let remedy = "run `breccia upgrade finish` first";
-        Err(invalid("cluster", format!("{what} needs feature level {level}; {remedy}")))
-    }
-
     /// Like [`ask_leaders`], for an operator's request.
     pub(crate) async fn ask_leaders(
         &self,
@@ -350,9 +331,6 @@ impl Calls {
             let reason = "this node has no services; send the request to a node that runs the \
                           program with the services";
             return Err(invalid("node", reason.to_owned()));
-        }
-        if request.filter.state == Some(CallState::Running) {
-            self.check_workflows_level("the state `running`")?;
         }
         let failed = ask_leaders(self.node(), &request, add).await?.into_iter();
         let shown = |(shard, error): (ShardId, RequestError)| FailedShard {

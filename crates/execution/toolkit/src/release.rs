@@ -17,7 +17,7 @@ use std::fmt;
 
 use breccia_meta::{StoredIndex, StoredSchema};
 use breccia_node::Node;
-use breccia_types::{Level, RequestError, ShardId};
+use breccia_types::RequestError;
 use serde::{Deserialize, Serialize};
 
 use crate::calls::Calls;
@@ -74,7 +74,7 @@ impl Calls {
     /// changed, and no permission is checked. The conflicts contain no stored keys.
     ///
     /// # Errors
-    /// If the cluster is unavailable, or its upgrade is not finished.
+    /// If the cluster is unavailable.
     pub async fn check_release(&self, release: &Release) -> Result<Vec<Conflict>, RequestError> {
         let mut conflicts = Review::new(self.node(), release, RowKeys::Hidden).await?.conflicts();
         conflicts.extend(release.taken_names(self.node()));
@@ -163,11 +163,6 @@ impl Review {
         keys: RowKeys,
     ) -> Result<Self, RequestError> {
         let schemas = node.stored_schemas().await?;
-        if node.cluster_level() < Level::DURABLE_CALLS {
-            let reason =
-                "the cluster stores no schemas until you run `breccia upgrade finish`".to_owned();
-            return Err(RequestError::ShardUnavailable { shard: ShardId::META, reason });
-        }
         let live: BTreeSet<_> = node.known_tables().iter().map(|table| table.id).collect();
         let names: BTreeSet<_> = schemas.keys().chain(release.services.keys()).collect();
         let (mut evidence, mut services) = (Evidence::new(node, keys), Vec::new());

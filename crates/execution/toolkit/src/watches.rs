@@ -127,16 +127,7 @@ impl Watch {
     /// does.
     async fn ask(&mut self, deadline: Instant) -> Result<Option<Bytes>, CallError> {
         let node = self.calls.node();
-        let outcome = node.route_until::<Watches>(self.slot, self.round.encode(), deadline).await;
-        let outcome = outcome.map_err(|error| match error {
-            // The leader does not know the route.
-            RequestError::InvalidArgument { argument: "method", .. } => {
-                let reason = "its leader runs a release without watches; finish the upgrade";
-                let shard = node.placement().shard_of(self.slot);
-                RequestError::ShardUnavailable { shard, reason: reason.to_owned() }
-            }
-            error => error,
-        })?;
+        let outcome = node.route_until::<Watches>(self.slot, self.round.encode(), deadline).await?;
         let Outcome { seen, answer } = Outcome::decode(outcome).map_err(RequestError::internal)?;
         self.round.seen = Some(seen);
         answer.map(|answer| reply_of(answer, (&self.round.call.service, &self.method))).transpose()

@@ -22,7 +22,7 @@ use breccia_node::{Lead, Node};
 use breccia_ring::key::shown;
 use breccia_shard::Route;
 use breccia_types::id::digest;
-use breccia_types::{Level, RequestError, Slot};
+use breccia_types::{RequestError, Slot};
 use bytes::Bytes;
 use futures::future::join_all;
 use rustix::fs::{Mode, OFlags};
@@ -139,9 +139,8 @@ impl Isolation {
     pub(crate) async fn exchange_crashes(&self, node: &Node) {
         let _alone = self.disabling.lock().await;
         self.apply(&node.known_disabled_methods());
-        let has_level = node.cluster_level() >= Level::WORKFLOWS;
         let mut recording = Vec::new();
-        for compartment in self.all().filter(|_| has_level) {
+        for compartment in self.all() {
             let cause = cause_in(&compartment.switch.local);
             recording.extend(cause.map(|cause| record(node, compartment, cause)));
         }

@@ -4,17 +4,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Instant;
 
+use breccia_shard::DroppedTables;
 use breccia_shard::commit::envelope::Outcome;
 use breccia_shard::commit::pending::{CallId, PendingCall};
 use breccia_shard::commit::receipts::Attempt;
 use breccia_shard::commit::{self, Changes, Lane, NameReused, Operation, find_timer};
-use breccia_shard::{DroppedTables, upgrade};
 use breccia_store::{Reader, StoreError, Transaction as Work};
 use breccia_types::kv::KvWrite;
-use breccia_types::{Level, RequestError, ShardId, TableId, Timestamp};
+use breccia_types::{RequestError, ShardId, TableId, Timestamp};
 use bytes::Bytes;
 
-use super::invoke::{Context, Invoked, LEVEL_TOO_LOW, invoke};
+use super::invoke::{Context, Invoked, invoke};
 use super::task::{DueTimer, PlacedCall, Response, Task};
 use super::waits::response_of;
 use super::watch::Progress;
@@ -28,8 +28,6 @@ use crate::wire::Answer;
 pub(super) struct Decision {
     /// The counters of the group's lanes in the snapshot.
     pub(super) lanes: Vec<(Lane, u64)>,
-    /// The shard's feature level in the snapshot.
-    pub(super) level: Level,
     /// The calls to commit.
     pub(super) calls: Vec<commit::Call>,
     /// The position in the group of each call in `calls`.
@@ -57,7 +55,7 @@ impl Decision {
         let lanes = self.lanes.into_iter().filter(|(of, _)| *of == lane).collect();
         // A waiting call may depend on a send of another lane. Its response is read later instead.
         let changes = Changes { answered: Vec::new(), ..self.changes };
-        Self { lanes, level: self.level, calls, positions, answers: answers.collect(), changes }
+        Self { lanes, calls, positions, answers: answers.collect(), changes }
     }
 
     /// The positions of the calls that write to a table.
@@ -81,9 +79,8 @@ pub(super) fn decide(
     progress: &Progress,
 ) -> Result<Decision, StoreError> {
     let mut work = Work::new(shard);
-    let level = upgrade::level_in(&work)?;
-    let context = Context { registry, shard: id, dropped, level };
-    let mut decision = Decision { lanes, level, ..Decision::default() };
+    let context = Context { registry, shard: id, dropped };
+    let mut decision = Decision { lanes, ..Decision::default() };
     let (mut now, mut bytes, begun) = (now, 0, Instant::now());
     let mut sends_run = BTreeSet::new();
     for (at, (task, abandoned)) in group.iter().enumerate() {
@@ -98,25 +95,23 @@ pub(super) fn decide(
         }
         now = now.next();
         work.begin(now);
-        let (response, call) = match (
-            without_function(&context, task, &work, (&sends_run, &decision.changes))?,
-            abandoned,
-        ) {
-            (Some(step), _) => step,
-            (None, Some(reason)) => {
-                let answer = Ok(Answer::Failed(reason.as_ref().to_owned()));
-                conclude(registry, task, (answer, commit::Call::default()), now)
-            }
-            (None, None) => {
-                let Invoked { work: after, answer, effects } = invoke(&context, task, work)?;
-                let is_undone =
-                    !matches!(answer, Ok(Answer::Reply(_))) && !effects.writes.is_empty();
-                work = if is_undone { without(shard, &decision, now)? } else { after };
-                let step = conclude(registry, task, (answer, effects), now);
-                sends_run.extend(task.pending_id().filter(|_| !step.1.is_empty()));
-                step
-            }
-        };
+        let (response, call) =
+            match (without_function(task, &work, (&sends_run, &decision.changes))?, abandoned) {
+                (Some(step), _) => step,
+                (None, Some(reason)) => {
+                    let answer = Ok(Answer::Failed(reason.as_ref().to_owned()));
+                    conclude(registry, task, (answer, commit::Call::default()), now)
+                }
+                (None, None) => {
+                    let Invoked { work: after, answer, effects } = invoke(&context, task, work)?;
+                    let is_undone =
+                        !matches!(answer, Ok(Answer::Reply(_))) && !effects.writes.is_empty();
+                    work = if is_undone { without(shard, &decision, now)? } else { after };
+                    let step = conclude(registry, task, (answer, effects), now);
+                    sends_run.extend(task.pending_id().filter(|_| !step.1.is_empty()));
+                    step
+                }
+            };
         decision.answers.insert(at, response);
         // A call that changes nothing is safe to run again, so it is not committed.
         if !call.is_empty() {
@@ -144,7 +139,6 @@ fn must_wait_for_commit(
 /// Decides a task that has already run, must not run yet, or has no function. Returns `None` if the
 /// task's function must run.
 fn without_function(
-    context: &Context<'_>,
     task: &Task,
     work: &Work<'_>,
     (sends_run, changes): (&BTreeSet<CallId>, &Changes),
@@ -153,14 +147,6 @@ fn without_function(
     let attempt = |attempt| Ok(Response::Attempt(attempt));
     Ok(match task {
         Task::Call(placed) => known(placed, work, changes)?.map(only),
-        // The sender's shard has reached the feature level before this one.
-        _ if context.level < Level::DURABLE_CALLS => {
-            let (shard, reason) = (context.shard, LEVEL_TOO_LOW.to_owned());
-            Some(only(Err(RequestError::ShardUnavailable { shard, reason })))
-        }
-        _ if context.level < Level::WORKFLOWS && task.context().is_some() => {
-            Some(only(attempt(Attempt::Deferred)))
-        }
         Task::Send { delivery, at, origin } => {
             let known = delivery.check(work, (*at, *origin), |id| sends_run.contains(&id))?;
             match (known, task.send().zip(delivery.imposed.clone())) {

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 
 use breccia_node::LeadError;
 use breccia_shard::commit::{Changes, Commit, Committed};
-use breccia_types::{Level, Rejected, RequestError, TableId, Timestamp};
+use breccia_types::{Rejected, RequestError, TableId, Timestamp};
 
 use super::decide::Decision;
 use super::queues::{Group, Queues, Turn};
@@ -140,9 +140,7 @@ impl LaneState {
     /// Proposes the commit of a decision, and wakes the tasks that depend on it.
     async fn commit_decision(&self, decision: &Decision) -> Result<Option<Committed>, LeadError> {
         let mut commit = Commit::new(decision.lanes.clone(), decision.calls.clone());
-        if decision.level >= Level::DURABLE_CALLS {
-            commit.indexes = self.registry.maintained_indexes(&commit.calls);
-        }
+        commit.indexes = self.registry.maintained_indexes(&commit.calls);
         let has_missed_changes = self.has_missed_changes.swap(false, Ordering::AcqRel);
         let committed = self.commit(&commit).await;
         // A commit with an unknown outcome may be applied too.

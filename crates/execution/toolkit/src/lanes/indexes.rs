@@ -5,11 +5,9 @@ use std::time::Duration;
 
 use breccia_node::{Lead, LeadError};
 use breccia_shard::commit::indexes::{Phase, Repair};
-use breccia_shard::upgrade::level_of;
-use breccia_types::{Level, RequestError};
+use breccia_types::RequestError;
 use tokio::time::sleep;
 
-use crate::nodes::record_after_upgrade;
 use crate::registry::Registry;
 use crate::table::{Catalog, Declared};
 
@@ -46,9 +44,6 @@ async fn maintain(lead: &Lead, registry: &Registry) {
             None => sleep(OPEN_CHECKED_EVERY).await,
         }
     };
-    while !record_after_upgrade(lead, registry, catalog).await {
-        sleep(CHECKED_EVERY).await;
-    }
     let builds = catalog.indexes().map(|index| build(lead, registry, catalog, index));
     let samples = catalog.indexes().map(|index| super::index_samples::run(lead, registry, index));
     tokio::join!(futures::future::join_all(builds), futures::future::join_all(samples));
@@ -78,13 +73,9 @@ async fn step(
     // The permit also covers the log, so that few steps are queued ahead of clients' writes.
     let _permit = catalog.repairs.acquire().await.map_err(RequestError::internal)?;
     let (rows, now, declared) = (lead.rows()?, lead.node()?.clock().now(), Arc::clone(index));
-    let deciding = registry.isolation.run_index(index, move || {
-        let snapshot = rows.snapshot();
-        match level_of(snapshot.as_ref())? >= Level::DURABLE_CALLS {
-            true => declared.next_repair(snapshot.as_ref(), now),
-            false => Ok(None),
-        }
-    });
+    let deciding = registry
+        .isolation
+        .run_index(index, move || declared.next_repair(rows.snapshot().as_ref(), now));
     let decided = deciding.await.map_err(RequestError::internal)?;
     let Some(repair) = decided.map_err(|error| lead.on_read_error(&error))? else {
         return Ok(Progress::Idle);

@@ -9,7 +9,7 @@ use breccia_shard::commit::{self, Operation};
 use breccia_store::{StoreError, Transaction as Work};
 use breccia_types::id::digest;
 use breccia_types::wire::Writer;
-use breccia_types::{Level, RequestError, ShardId};
+use breccia_types::{RequestError, ShardId};
 use bytes::Bytes;
 use tonic::Status;
 
@@ -23,15 +23,11 @@ use crate::transaction::{Transaction, Written};
 use crate::view::{Failure, Scope};
 use crate::wire::Answer;
 
-pub(super) const LEVEL_TOO_LOW: &str = "sends and timers need feature level 8: run `breccia \
-                                        upgrade finish` once all nodes have been upgraded";
-
 /// What all functions of a group share.
 pub(super) struct Context<'c> {
     pub(super) registry: &'c Registry,
     pub(super) shard: ShardId,
     pub(super) dropped: &'c DroppedTables,
-    pub(super) level: Level,
 }
 
 /// The result of a write function.
@@ -74,7 +70,7 @@ pub(super) fn invoke<'w>(
         Some(Failure::Misuse(reason)) => answer = Ok(Answer::Failed(reason)),
         Some(Failure::Dropped(id)) => answer = Err(RequestError::TableDropped { id }),
         None if matches!(answer, Ok(Answer::Reply(_))) => {
-            let problem = match settle(context, &invocation, &mut effects, &unsent) {
+            let problem = match settle(registry, &invocation, &mut effects, &unsent) {
                 Ok(()) => {
                     derive_effect_ids(task, &mut effects.operations);
                     check_room(context, task, &effects, &work)?
@@ -124,25 +120,21 @@ fn run(
     }
 }
 
-/// Determines the keys of the calls that a function has scheduled and sent, and stores them in the
-/// form that the shard's feature level supports.
+/// Determines the keys of the calls that a function has scheduled and sent, and turns them into
+/// the operations of its commit.
 ///
 /// # Errors
 /// [`Unsendable`].
 fn settle(
-    Context { registry, level, .. }: &Context<'_>,
+    registry: &Registry,
     sender: &Invocation<'_>,
     effects: &mut commit::Call,
     unsent: &Unsent,
 ) -> Result<(), Unsendable> {
-    let has_sends = *level >= Level::DURABLE_CALLS;
     if !unsent.is_empty() {
-        if !has_sends {
-            return Err(Unsendable::Misuse(LEVEL_TOO_LOW.to_owned()));
-        }
         effects.operations = unsent.place(registry, (sender.service, sender.key))?;
         let method = (sender.service, sender.method);
-        check_workflows(&effects.operations, method, *level, |name| registry.find_service(name))
+        check_workflows(&effects.operations, method, |name| registry.find_service(name))
             .map_err(Unsendable::Misuse)?;
     }
     for call in std::mem::take(&mut effects.later) {
@@ -152,17 +144,14 @@ fn settle(
             Unsendable::Misuse(format!("cannot schedule a call to {service}/{method}: {reason}"))
         })?;
         for (part, key) in parts {
-            match has_sends {
-                true => effects.operations.push(schedule(part, sender.key, key.as_bytes())),
-                false => effects.later.push(part),
-            }
+            effects.operations.push(schedule(part, sender.key, key.as_bytes()));
         }
     }
-    if effects.later.len() + effects.operations.len() > LATER_CALLS_MAX {
+    if effects.operations.len() > LATER_CALLS_MAX {
         let reason = format!("the function scheduled more than {LATER_CALLS_MAX} calls");
         return Err(Unsendable::Misuse(reason));
     }
-    add_trace(&mut effects.operations, sender.trace.filter(|_| *level >= Level::WORKFLOWS));
+    add_trace(&mut effects.operations, sender.trace);
     Ok(())
 }
 
@@ -227,7 +216,7 @@ fn check_room(
     let added: usize = effects.operations.iter().map(Operation::calls_added).sum();
     // A pending call that only adds its successor does not increase the total.
     let replaced = usize::from(!matches!(task, Task::Call(PlacedCall { was: None, .. })));
-    if added + effects.later.len() <= replaced {
+    if added <= replaced {
         return Ok(None);
     }
     let stored = later::count(work)?.saturating_add(Counts::read(work)?.total());

@@ -308,8 +308,7 @@ impl LaneState {
         let origin = origin.unwrap_or(self.lead.shard());
         let of = [&origin.get().to_be_bytes()[..], &id.as_bytes()].concat();
         let name = CallName::new(RequestId::new(digest(&of)), &call.request);
-        let by = CalledBy::service_at(&self.lead.node()?);
-        let asked = Call::encode_all(&[Call { name: Some(name), by, ..call }]);
+        let asked = Call::encode_all(&[Call { name: Some(name), by: CalledBy::Service, ..call }]);
         let deadline = Instant::now() + REQUEST_DEADLINE_DEFAULT;
         let answers = self.lead.node()?.route_until::<Lanes>(slot, asked, deadline).await?;
         decode_answers(answers)

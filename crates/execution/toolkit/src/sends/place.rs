@@ -8,7 +8,7 @@ use breccia_shard::commit::envelope::{Address, Envelope, Target};
 use breccia_shard::commit::later::LaterCall;
 use breccia_shard::commit::pending::{Timer, TimerName};
 use breccia_shard::commit::workflow::{Step, Workflow};
-use breccia_types::{Level, Trace};
+use breccia_types::Trace;
 use bytes::Bytes;
 use tonic::{Code, Status};
 
@@ -17,9 +17,6 @@ use super::{Draft, Drafts, Request, Schedule, Unsendable, Unsent};
 use crate::Result;
 use crate::limits::LATER_CALLS_MAX;
 use crate::registry::{AnyService, Place, Registry};
-
-const LEVEL_TOO_LOW: &str = "workflows need feature level 13: run `breccia upgrade finish` once \
-                             all nodes have been upgraded";
 
 impl Registry {
     /// Looks up a service by its full name.
@@ -113,20 +110,16 @@ fn start(
     Ok((!workflow.steps.is_empty()).then(|| Operation::Start(Box::new(workflow))))
 }
 
-/// Checks that a shard can store the workflows that a method has started, and that a step that
-/// responds fits that method. `find` looks up a service.
+/// Checks that a step that responds fits the method that has started its workflow. `find` looks up
+/// a service.
 pub(crate) fn check_workflows<'s>(
     operations: &[Operation],
     (service, method): (&str, &str),
-    level: Level,
     find: impl Fn(&str) -> Option<&'s dyn AnyService>,
 ) -> Result<(), String> {
     let mut has_responder = false;
     for operation in operations {
         let Operation::Start(workflow) = operation else { continue };
-        if level < Level::WORKFLOWS {
-            return Err(LEVEL_TOO_LOW.to_owned());
-        }
         let responder = workflow.responder.and_then(|step| workflow.steps.get(step));
         let Some((Step { target, .. }, sender)) = responder.zip(find(service)) else { continue };
         if std::mem::replace(&mut has_responder, true) {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use breccia_shard::commit;
 use breccia_shard::commit::indexes::IndexRef;
-use tokio::sync::{Mutex, Semaphore};
+use tokio::sync::Semaphore;
 
 use super::Declared;
 use super::mismatches::Mismatches;
@@ -16,8 +16,6 @@ pub(crate) struct Catalog {
     tables: Vec<Arc<Declared>>,
     /// One permit for each step of an index's repair that may be in progress.
     pub(crate) repairs: Semaphore,
-    /// Whether the tables have been compared with the stored schemas. The lock is held meanwhile.
-    pub(crate) is_reviewed: Mutex<bool>,
     pub(crate) mismatches: Mismatches,
 }
 
@@ -26,7 +24,6 @@ impl Catalog {
         Self {
             tables,
             repairs: Semaphore::new(INDEX_STEPS_AT_ONCE),
-            is_reviewed: Mutex::new(false),
             mismatches: Mismatches::default(),
         }
     }

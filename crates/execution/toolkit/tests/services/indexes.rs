@@ -10,7 +10,6 @@ use std::time::Duration;
 
 use breccia_node::{IndexProgress, Node, NodeConfig, Severity};
 use breccia_testkit::cluster::{SHARDS, open_again, single, split_all, trimmed, voting};
-use breccia_testkit::stored;
 use breccia_testkit::waiting::wait_until;
 use breccia_toolkit::limits::INDEX_STEP_ROWS;
 use breccia_toolkit::{
@@ -18,7 +17,7 @@ use breccia_toolkit::{
     Services, Snapshot, Tables, Transaction,
 };
 use breccia_types::kv::Scan;
-use breccia_types::{Level, Partition as Rule, ShardId};
+use breccia_types::{Partition as Rule, TableOptions};
 use prost::Message;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -306,28 +305,25 @@ async fn a_read_of_an_index_that_cannot_be_built_reports_the_progress_but_not_th
     member.node.shutdown().await;
 }
 
-/// Creates the data directory of a cluster whose feature level has no stored schemas.
-async fn before_the_upgrade() -> TempDir {
-    let folder = folder();
-    let config = NodeConfig { shards: Some(SHARDS), ..single(folder.path()) };
-    Node::open(config).await.expect("opens").shutdown().await;
-    stored::set_level(folder.path(), Level::RECOVERY);
-    folder
+/// Opens a node with rows, and with an empty index in the form that it has below feature level 8:
+/// its table has the partition rule of other tables, and no schema or shard records it.
+async fn with_inherited_index(jobs: u64) -> Member {
+    let member = alone(without_index(), folder()).await;
+    set_all(&member.calls, (0, jobs), 13).await;
+    let options = TableOptions { partition: Rule::Before(0), ..TableOptions::default() };
+    member.node.service_table(NAME, "by_due", &options).await.expect("creates");
+    member
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_index_from_before_the_upgrade_stays_readable_until_it_is_repaired() {
-    let member = alone(without_index(), before_the_upgrade().await).await;
-    set_all(&member.calls, (0, 2), 13).await;
     // This release cannot finish the repair.
-    let member = restart(member, with_index_that_panics_at(13)).await;
+    let member = restart(with_inherited_index(2).await, with_index_that_panics_at(13)).await;
     let incomplete = Audit { entries: 0, wrong: 2 * GROUPS };
     let rule = async |node: &Node| node.table("by_due").await.expect("exists").options.partition;
     assert_eq!(audit(&member.calls).await, incomplete);
-    assert_eq!(rule(&member.node).await, Rule::Before(0));
 
-    member.node.finish_upgrade().await.expect("finishes");
-    wait_until("the running release is recorded, and its repair has started", async || {
+    wait_until("the repair has started", async || {
         let all = member.node.index_progress(Duration::from_secs(10)).await;
         all.iter().any(|progress| progress.shards_building == progress.shards)
     })
@@ -343,12 +339,8 @@ async fn an_index_from_before_the_upgrade_stays_readable_until_it_is_repaired() 
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_index_from_before_the_upgrade_keeps_its_entries_when_its_shards_are_split() {
-    let member = alone(with_index(), before_the_upgrade().await).await;
-    set_all(&member.calls, (0, 5), 13).await;
-    let early = member.node.split(ShardId::new(0), None).await.expect_err("is rejected");
-    assert!(early.to_string().contains("breccia upgrade finish"), "{early}");
-
-    member.node.finish_upgrade().await.expect("finishes");
+    let member = restart(with_inherited_index(5).await, with_index()).await;
+    wait_until("the index is repaired", async || progress(&member.node).await.is_ready()).await;
     wait_until("the index has its true partition rule", async || {
         let index = member.node.table_now("by_due").await.expect("exists");
         index.options.partition == Rule::SECOND_COMPONENT

@@ -7,8 +7,7 @@ use breccia_node::LeadError;
 use breccia_shard::commit::Operation;
 use breccia_shard::commit::envelope::{Address, Envelope, Outcome, Rejection, Target};
 use breccia_shard::commit::pending::{CallId, Counts, PendingCall, RETRY_DELAY};
-use breccia_shard::upgrade;
-use breccia_types::{Level, RequestError, Timestamp, Trace};
+use breccia_types::{RequestError, Timestamp, Trace};
 use tokio::sync::Semaphore;
 use tonic::Code;
 
@@ -66,15 +65,13 @@ async fn attempt(
     let running = Arc::new(shared.attempts.begin([id]));
     // Another leader may have dropped the effect and sent its compensation.
     shared.lead.confirm().await?;
-    let reading = shared.read(move |work| {
-        Ok((id.find(work)?, Counts::read(work)?.total(), upgrade::level_in(work)?))
-    });
-    let (Some(call), stored, level) = reading.await? else { return Ok(None) };
+    let reading = shared.read(move |work| Ok((id.find(work)?, Counts::read(work)?.total())));
+    let (Some(call), stored) = reading.await? else { return Ok(None) };
     if call.retry_at() > shared.now()? {
         return Ok(Some(call.retry_at()));
     }
     let held = (permit, Arc::clone(&claim), Arc::clone(&running));
-    let invoking = invoke(&shared.registry, &call.envelope, level, held);
+    let invoking = invoke(&shared.registry, &call.envelope, held);
     let ending = tokio::select! {
         ending = invoking => ending.ok_or(RequestError::Busy { shard: shared.lead.shard() })?,
         () = running.canceled() => return Ok(None),
@@ -95,7 +92,6 @@ async fn attempt(
 async fn invoke(
     registry: &Arc<Registry>,
     call: &Envelope,
-    level: Level,
     held: impl Send + 'static,
 ) -> Option<Ending> {
     let method = (call.target.service.as_str(), call.target.method.as_str());
@@ -104,7 +100,7 @@ async fn invoke(
         let (registry, call) = (Arc::clone(registry), call.clone());
         async move {
             let _held = held;
-            run_function(&registry, &call, level).await
+            run_function(&registry, &call).await
         }
     };
     Some(match registry.isolation.run_async(method, &call.from, timeout, running).await {
@@ -117,7 +113,7 @@ async fn invoke(
     })
 }
 
-async fn run_function(registry: &Registry, call: &Envelope, level: Level) -> Ending {
+async fn run_function(registry: &Registry, call: &Envelope) -> Ending {
     let Target { service, method, request, address } = &call.target;
     let found = registry.opened(service).and_then(|opened| opened.method(method));
     let (Some(Method::Effect { run }), Address::Effect(id)) = (found, address) else {
@@ -127,7 +123,7 @@ async fn run_function(registry: &Registry, call: &Envelope, level: Level) -> End
     let (effect, mut sends) = (Effect::stored(*id, inputs), Ok(Vec::new()));
     let running = caught(CalledBy::Service.run_async(async {
         let response = run(effect.clone(), request.clone()).await?;
-        sends = sends_of(registry, call, &effect, level);
+        sends = sends_of(registry, call, &effect);
         Ok(response)
     }));
     let answer = registry.observe((service, method), call.trace()).run_async(running).await;
@@ -153,11 +149,10 @@ fn sends_of(
     registry: &Registry,
     call: &Envelope,
     effect: &Effect,
-    level: Level,
 ) -> Result<Vec<Operation>, Unsendable> {
     let Target { service, method, .. } = &call.target;
     let mut sends = effect.unsent().place(registry, (service, &call.from))?;
-    check_workflows(&sends, (service, method), level, |name| registry.find_service(name))
+    check_workflows(&sends, (service, method), |name| registry.find_service(name))
         .map_err(Unsendable::Misuse)?;
     add_trace(&mut sends, call.trace());
     let bytes: usize = sends.iter().map(Operation::bytes).sum();
@@ -269,7 +264,7 @@ mod tests {
         };
         let call = Envelope::new("k".into(), target);
         let begun = Instant::now();
-        let ending = invoke(&registry, &call, Level::KNOWN, ()).await.expect("a thread");
+        let ending = invoke(&registry, &call, ()).await.expect("a thread");
         assert!(matches!(ending, Ending::Failed(why) if why == "the effect ran for more than 60s"));
         assert_eq!(begun.elapsed().as_secs(), EFFECT_TIME_MAX.as_secs());
     }

@@ -14,7 +14,7 @@ use breccia_shard::commit::pending::{self, CallId, Counts, PendingCall as Record
 use breccia_shard::commit::workflow::{self, Workflow};
 use breccia_store::{StoreError, Transaction as Work};
 use breccia_types::id::digest;
-use breccia_types::{Level, Slot, Trace};
+use breccia_types::{Slot, Trace};
 use bytes::Bytes;
 use prost_reflect::DynamicMessage;
 
@@ -125,13 +125,11 @@ pub(super) fn search(
         }
     };
     let (shard, is_held) = (shared.lead.shard().get(), hold::is_held(work)?);
-    // A node of an earlier version cannot decode the state `running`.
-    let shows_running = shared.lead.node().is_ok_and(|it| it.cluster_level() >= Level::WORKFLOWS);
     let running = shared.attempts.running();
     let is_only_dead = filter.dead && Counts::read(work)?.parked == 0;
     for queue in Queue::ALL.into_iter().filter(|queue| !is_only_dead || *queue == Queue::Dead) {
         visit_queue(work, queue, |record| {
-            let is_running = shows_running && running.contains(&record.id);
+            let is_running = running.contains(&record.id);
             offer(describe(record, shard, is_held, is_running));
             ControlFlow::Continue(())
         })?;
