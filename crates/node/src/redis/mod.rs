@@ -188,9 +188,8 @@ impl Node {
     pub(crate) fn encode_commands(&self, list: &CommandList) -> Result<Bytes, RequestError> {
         let prefixes = self.key_prefixes(list.database)?;
         self.check_redis_level(list.database.level().max(Level::REDIS_COLLECTIONS))?;
-        let level = self.inner.shared.view.present().as_ref().map(|state| state.level);
         let conditions = Conditions { events: self.keyspace_events(), prefixes };
-        Ok(batch::encode_at(list, &conditions, level.unwrap_or_default()))
+        Ok(batch::encode(list, &conditions))
     }
 
     /// Rejects a command that needs a feature level which the cluster has not reached.

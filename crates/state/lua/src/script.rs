@@ -45,7 +45,7 @@ static CACHE: LazyLock<Mutex<Cache>> =
 impl Script {
     /// Compiles `source`, which may start with `#!lua flags=...`, and keeps the result in a
     /// process-wide LRU cache that is bounded in bytes.
-    pub fn compile_as(dialect: Dialect, source: &[u8]) -> Result<Self, CompileError> {
+    pub fn compile(dialect: Dialect, source: &[u8]) -> Result<Self, CompileError> {
         let invalid = |reason: String| {
             CompileError::Invalid(format!("ERR Error compiling script (new function): {reason}"))
         };
@@ -53,7 +53,7 @@ impl Script {
             return Err(invalid(format!("the script is longer than {SOURCE_BYTES_MAX} bytes")));
         }
         let digest = Digest::of(source);
-        if let Some(script) = Self::cached_as(dialect, digest) {
+        if let Some(script) = Self::cached(dialect, digest) {
             return Ok(script);
         }
         let (is_read_only, body) = parse_shebang(source).map_err(CompileError::Invalid)?;
@@ -67,18 +67,8 @@ impl Script {
     }
 
     /// Returns the script if this process has compiled it and has not evicted it.
-    pub fn cached_as(dialect: Dialect, digest: Digest) -> Option<Self> {
+    pub fn cached(dialect: Dialect, digest: Digest) -> Option<Self> {
         CACHE.lock().scripts.get(&(dialect, digest)).cloned()
-    }
-
-    /// Calls [`Script::compile_as`] with [`Dialect::Legacy`].
-    pub fn compile(source: &[u8]) -> Result<Self, CompileError> {
-        Self::compile_as(Dialect::Legacy, source)
-    }
-
-    /// Calls [`Script::cached_as`] with [`Dialect::Legacy`].
-    pub fn cached(digest: Digest) -> Option<Self> {
-        Self::cached_as(Dialect::Legacy, digest)
     }
 
     /// Returns the hash of the script's source.

@@ -29,7 +29,7 @@ fn programs() -> Vec<(String, &'static str)> {
 /// Returns the fuel that a script uses, and its escaped reply.
 fn evaluate(dialect: Dialect, source: &str) -> (u64, String) {
     let call = Call { keys: &[], arguments: &[], seed: 1, is_resp3: false, fuel: 2_000_000 };
-    let (fuel, reply) = match Script::compile_as(dialect, source.as_bytes()) {
+    let (fuel, reply) = match Script::compile(dialect, source.as_bytes()) {
         Ok(script) => {
             let finished = run(&script, &call, &mut NoCommands);
             (finished.fuel_used, finished.outcome.map_err(|stopped| stopped.to_string()))

@@ -37,7 +37,7 @@ const CALL: Call<'static> =
     Call { keys: &[], arguments: &[], seed: 1, is_resp3: false, fuel: FUEL_MAX };
 
 fn compile(source: &[u8]) -> Result<Script, CompileError> {
-    Script::compile_as(Dialect::Reference, source)
+    Script::compile(Dialect::Reference, source)
 }
 
 fn finish(source: &str, call: &Call<'_>) -> Finished {
@@ -49,7 +49,7 @@ fn reply(source: &str, call: &Call<'_>) -> String {
 }
 
 fn reply_as(dialect: Dialect, source: &str, call: &Call<'_>) -> String {
-    let bytes = match Script::compile_as(dialect, source.as_bytes()) {
+    let bytes = match Script::compile(dialect, source.as_bytes()) {
         Ok(script) => run(&script, call, &mut Mock).outcome.unwrap(),
         Err(error) => format!("-{error}\r\n").into_bytes(),
     };
@@ -105,9 +105,9 @@ fn resp3_replies_survive_a_round_trip() {
 fn the_cache_finds_a_script_by_its_digest() {
     let script = compile(b"#!lua flags=no-writes\nreturn 'cached'").unwrap();
     let digest = Digest::parse(script.digest().to_string().to_uppercase().as_bytes()).unwrap();
-    assert!(Script::cached_as(Dialect::Reference, digest).unwrap().is_read_only());
-    assert!(Script::cached_as(Dialect::Reference, Digest::of(b"never compiled")).is_none());
-    assert!(Script::cached_as(Dialect::Legacy, digest).is_none());
+    assert!(Script::cached(Dialect::Reference, digest).unwrap().is_read_only());
+    assert!(Script::cached(Dialect::Reference, Digest::of(b"never compiled")).is_none());
+    assert!(Script::cached(Dialect::Legacy, digest).is_none());
     assert_eq!(Digest::parse(b"abc"), None);
     assert_eq!(Digest::parse(&[b'g'; 40]), None);
 }

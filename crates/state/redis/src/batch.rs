@@ -107,24 +107,18 @@ pub struct Conditions {
     pub prefixes: Option<KeyPrefixes>,
 }
 
-/// Encodes a command list that follows the rules of [`Level::REDIS_COLLECTIONS`].
+/// The feature level that last changed the rules of command lists.
+const NEWEST_RULES: Level = Level::GUARDED_LOADS;
+
+/// Encodes a command list for the log, or for a read on another node. The list follows the rules of
+/// this release, also when it is replayed after an upgrade.
 #[must_use]
 pub fn encode(list: &CommandList, conditions: &Conditions) -> Bytes {
-    encode_at(list, conditions, Level::REDIS_COLLECTIONS)
+    encode_at(list, conditions, NEWEST_RULES)
 }
 
-/// Encodes a command list for the log, or for a read on another node. The list follows the newest
-/// rules that the cluster's feature level allows, also when it is replayed after an upgrade.
-#[must_use]
-pub fn encode_at(list: &CommandList, conditions: &Conditions, cluster_level: Level) -> Bytes {
-    let mut levels = [
-        Level::GUARDED_LOADS,
-        Level::REDIS_FUNCTIONS,
-        Level::STANDALONE_REDIS,
-        Level::REFERENCE_LUA,
-    ]
-    .into_iter();
-    let level = levels.find(|it| *it <= cluster_level).unwrap_or(Level::REDIS_COLLECTIONS);
+/// Encodes a command list that follows the rules of a feature level.
+pub(crate) fn encode_at(list: &CommandList, conditions: &Conditions, level: Level) -> Bytes {
     let mut encoded = Vec::with_capacity(list.encoded.len() + 12);
     let mut to = Writer::new(&mut encoded);
     to.put_array(&[VERSION, COMMANDS]);

@@ -119,16 +119,6 @@ pub(crate) fn read_part(
     Ok(Command::ReadPart(key, Box::new(show)))
 }
 
-/// Converts a read of part of a string into a read of its row, which works at every feature level.
-pub(crate) fn read_whole(key: Bytes, show: ShowPart) -> Command {
-    let show = |row: Option<&Row>, _: &dyn Now, reply: &mut Encoder| {
-        check_string(row)?;
-        let shown = show(row.map(|row| Source::Whole(&row.value)), reply);
-        shown.map_err(|error| ReplyError::Message(error.to_string()))
-    };
-    Command::Read(key, Box::new(show))
-}
-
 /// Like [`read`], for a key of any type.
 pub(crate) fn read_any(
     key: Bytes,

@@ -21,12 +21,6 @@ pub const QUERY_BYTES_MAX: usize = (512 << 20) + (1 << 20);
 /// Bytes of commands that a client may send while its replies are unread. Beyond this limit the
 /// client receives the replies so far and then an error, and the connection is closed.
 pub const PIPELINE_BYTES_MAX: usize = 256 << 20;
-/// The former limit on the incomplete requests of all connections.
-#[deprecated = "requests share a pool whose size follows the memory budget"]
-pub const QUERY_BYTES_TOTAL_MAX: usize = 1 << 30;
-/// The former limit on the unread replies of all connections.
-#[deprecated = "replies share a pool whose size follows the memory budget"]
-pub const UNREAD_BYTES_TOTAL_MAX: usize = 1 << 30;
 /// The time after which a connection is closed if its client reads none of its pending replies.
 pub const UNREAD_PATIENCE: Duration = Duration::from_secs(300);
 /// The maximum size of the keys in a reply to KEYS, in bytes. Beyond this limit the client receives

@@ -10,6 +10,7 @@ use breccia_types::{NodeClock, Timestamp};
 use bytes::Bytes;
 
 use crate::arguments::Words;
+use crate::bits::paged::Source;
 use crate::command::{Command, Parsed, ReadMany, WriteReply};
 use crate::connection::ConnectionCommand;
 use crate::connection::access::Credentials;
@@ -51,11 +52,7 @@ fn command(words: &Words) -> Parsed {
 fn parse(line: &str) -> Result<Read, String> {
     let words = Words::new(&line.split_whitespace().collect::<Vec<_>>());
     let mut encoder = Encoder::default();
-    let command = match command(&words).map_err(|error| error.to_string())? {
-        Command::ReadPart(key, show) => crate::command::read_whole(key, show),
-        command => command,
-    };
-    Ok(match command {
+    Ok(match command(&words).map_err(|error| error.to_string())? {
         Command::Write(write, shown) => Read::Write(write, shown),
         Command::WriteScattered(writes) => Read::WriteScattered(writes),
         Command::Read(key, show) => {
@@ -66,6 +63,10 @@ fn parse(line: &str) -> Result<Read, String> {
                 version: None,
             };
             show(Some(&row), &clock(), &mut encoder).expect("shown");
+            Read::Row(key, encoded(&encoder))
+        }
+        Command::ReadPart(key, show) => {
+            show(Some(Source::Whole(&bytes("Hello"))), &mut encoder).expect("shown");
             Read::Row(key, encoded(&encoder))
         }
         Command::ReadMany(read) => Read::Rows(read),

@@ -67,7 +67,6 @@ pub(crate) fn run_list(
             reply.error(&error);
         }
     }
-    // Earlier releases stop decoding at this signal, so it comes last.
     if rows.scope.is_read && rows.lookups.get() != Lookups::default() {
         rows.signal(Signal::Lookups(rows.lookups.get()));
     }

@@ -19,8 +19,8 @@ use breccia_types::redis::{CommandList, Database, Expiring, KeyPrefixes, Librari
 use breccia_types::strings::{StringReply, StringWrite};
 use breccia_types::table::REDIS_TABLE_ID;
 use breccia_types::{
-    AccessMode, Function, Level, NodeClock, RequestError, Right, Slot, Table, TableKind, Timestamp,
-    User, UserChange,
+    AccessMode, Function, NodeClock, RequestError, Right, Slot, Table, TableKind, Timestamp, User,
+    UserChange,
 };
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -81,9 +81,9 @@ impl Databases for NodeBackend {
         })
     }
 
-    fn peek(&self, database: Database) -> Option<Arc<dyn Backend>> {
+    fn peek(&self, database: Database) -> Arc<dyn Backend> {
         let table = self.node.known_database(database).unwrap_or_else(|| database.table().into());
-        Some(self.with(self.node.clone(), table))
+        self.with(self.node.clone(), table)
     }
 
     fn is_known(&self, database: Database) -> bool {
@@ -117,10 +117,6 @@ impl Databases for NodeBackend {
         key: Option<&[u8]>,
     ) -> Result<(), RequestError> {
         self.node.check_redis_key(right, database, key)
-    }
-
-    fn check_level(&self, level: Level) -> Result<(), RequestError> {
-        self.node.check_redis_level(level)
     }
 
     fn reads_everything(&self) -> bool {
@@ -168,8 +164,8 @@ impl Backend for NodeBackend {
         Arc::clone(self.node.activity())
     }
 
-    fn databases(&self) -> Option<&dyn Databases> {
-        Some(self)
+    fn databases(&self) -> &dyn Databases {
+        self
     }
 
     fn write(&self, writes: Vec<StringWrite>) -> Box<dyn InFlight> {

@@ -90,7 +90,7 @@ impl Server {
     /// # Errors
     /// If the listener's address cannot be read.
     pub fn with_standalone(self, listener: TcpListener, advertised: String) -> io::Result<Self> {
-        let front = self.main.front.standalone(advertised).ok_or(io::ErrorKind::Unsupported)?;
+        let front = self.main.front.standalone(advertised);
         let standalone = Some(Endpoint::new(front, listener, self.connections_max)?);
         Ok(Self { standalone, ..self })
     }

@@ -250,7 +250,7 @@ pub(super) async fn lines(front: &Front, filter: &Filter) -> Result<String, Repl
     let clients = front.shared.hub.clients.matching(filter);
     let mut lines: String = clients.iter().map(|client| client.line(now)).collect();
     if front.endpoint == Endpoint::Standalone {
-        lines += &Hub::list_elsewhere(filter, now, front.databases()?.peers()).await;
+        lines += &Hub::list_elsewhere(filter, now, front.databases().peers()).await;
     }
     Ok(lines)
 }
@@ -265,7 +265,7 @@ pub(super) async fn kill_clients(
     chosen.retain(|other| !kill.skip_me || other.id != client.id);
     let mut killed = chosen.iter().map(|other| other.stop.cancel()).count();
     if front.endpoint == Endpoint::Standalone {
-        killed += Hub::kill_elsewhere(&kill.filter, front.databases()?.peers()).await;
+        killed += Hub::kill_elsewhere(&kill.filter, front.databases().peers()).await;
     }
     if killed == 0
         && let Some(name) = kill.filter.user.as_ref().filter(|name| *name != DEFAULT_USER)

@@ -12,12 +12,11 @@ use breccia_ring::Placement;
 use breccia_store::Reader;
 use breccia_types::access::PasswordHash;
 use breccia_types::kv::{Page, Row, Scan};
-use breccia_types::limits::MEMORY_BYTES_DEFAULT;
 use breccia_types::redis::{CommandList, Database, Expiring, Libraries};
 use breccia_types::strings::{StringReply, StringWrite};
 use breccia_types::{
-    Function, Level, Member, NodeClock, NodeId, RequestError, RequestId, Right, ShardId, Slot,
-    Timestamp, User, UserChange,
+    Function, Member, NodeClock, NodeId, RequestError, RequestId, Right, ShardId, Slot, Timestamp,
+    User, UserChange,
 };
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -35,26 +34,18 @@ pub trait Backend: Send + Sync {
     /// The node's clock.
     fn clock(&self) -> &NodeClock;
     /// The node's memory for requests and replies. The front end calls this once.
-    fn request_memory(&self) -> MemoryPool {
-        MemoryPool::for_budget(MEMORY_BYTES_DEFAULT)
-    }
-
+    fn request_memory(&self) -> MemoryPool;
     /// The node's records of slow requests and busy keys. The front end calls this once.
-    fn activity(&self) -> Arc<Activity> {
-        Arc::default()
-    }
-
-    /// The node's support for everything beyond the strings of database 0, if it has any.
-    fn databases(&self) -> Option<&dyn Databases> {
-        None
-    }
+    fn activity(&self) -> Arc<Activity>;
+    /// The node's support for everything beyond the strings of database 0.
+    fn databases(&self) -> &dyn Databases;
 
     /// Queues writes in the given order.
     fn write(&self, writes: Vec<StringWrite>) -> Box<dyn InFlight>;
     /// Reads a row like [`get`](Self::get), but returns `None` if the read would have to wait.
     fn get_at_once(&self, key: &Bytes) -> Result<Option<Option<Row>>, RequestError>;
     /// Hints that these keys are about to be read.
-    fn prefetch(&self, _keys: &[&[u8]]) {}
+    fn prefetch(&self, keys: &[&[u8]]);
     /// Reads the row of a key.
     fn get<'a>(&'a self, key: &'a [u8]) -> Pending<'a, Option<Row>>;
     /// Reads the rows of the leading keys: as many as fit in one reply, and at least one.
@@ -132,18 +123,12 @@ pub trait Databases: Send + Sync {
     /// Returns a handle for the same client with this database selected.
     fn select(&self, database: Database) -> Pending<'_, Arc<dyn Backend>>;
     /// Like [`select`](Self::select), but checks no permission and does not create the database's
-    /// table. Returns `None` if the node does not support that.
-    fn peek(&self, _database: Database) -> Option<Arc<dyn Backend>> {
-        None
-    }
+    /// table.
+    fn peek(&self, database: Database) -> Arc<dyn Backend>;
     /// Whether this node knows that a database has been used. Does not need a majority.
-    fn is_known(&self, database: Database) -> bool {
-        database == Database::SPREAD
-    }
+    fn is_known(&self, database: Database) -> bool;
     /// Counts the keys that have an expiry time, with the timeout `within`.
-    fn count_expiring(&self, _within: Duration) -> Pending<'_, Expiring> {
-        Box::pin(async { Err(RequestError::internal("the node does not count expiring keys")) })
-    }
+    fn count_expiring(&self, within: Duration) -> Pending<'_, Expiring>;
     /// The databases that have one slot and have ever been used.
     fn used(&self) -> Pending<'_, Vec<Database>>;
     /// Runs commands on one state of their shard, and discards their writes.
@@ -165,24 +150,16 @@ pub trait Databases: Send + Sync {
     ) -> Result<(), RequestError>;
     /// Whether the client may read all keys of database 0, and therefore of all databases.
     fn reads_everything(&self) -> bool;
-    /// Rejects a command that needs a feature level which the cluster has not reached.
-    fn check_level(&self, _level: Level) -> Result<(), RequestError> {
-        Ok(())
-    }
 
     /// The keyspace notifications that are enabled in the cluster.
     fn keyspace_events(&self) -> KeyspaceEvents;
     /// Changes the keyspace notifications of the cluster.
     fn set_keyspace_events(&self, events: KeyspaceEvents) -> Pending<'_, ()>;
     /// The Lua libraries that this node knows. [`Backend::functions`] brings them up to date.
-    fn libraries(&self) -> Arc<Libraries> {
-        Arc::default()
-    }
+    fn libraries(&self) -> Arc<Libraries>;
     /// Replaces the Lua libraries with their next version, and brings this node up to date. Returns
     /// `false` if another client has stored that version first.
-    fn set_libraries(&self, _libraries: Libraries) -> Pending<'_, bool> {
-        Box::pin(async { Err(RequestError::internal("the node does not store libraries")) })
-    }
+    fn set_libraries(&self, libraries: Libraries) -> Pending<'_, bool>;
     /// The subscribers and blocked clients of the node.
     fn hub(&self) -> Arc<Hub>;
     /// The other nodes.

@@ -65,10 +65,9 @@ async fn is_missing(
     database: Database,
     key: &[u8],
 ) -> Result<bool, RequestError> {
-    let Some(databases) = node.databases() else { return Ok(false) };
     let mut list = ListBuilder::new(Mode::Single, Protocol::Resp2, &[], 0);
     list.push([b"exists".as_slice(), key].into_iter(), false);
     let slot = database.slot().unwrap_or_else(|| slots::of(key));
-    let reply = read::in_time(databases.read(list.finish(database, slot))).await?;
+    let reply = read::in_time(node.databases().read(list.finish(database, slot))).await?;
     Ok(Reply::of(&reply) == Some(Reply::Integer(0)))
 }

@@ -22,7 +22,6 @@ use std::sync::atomic::AtomicU64;
 
 use breccia_activity::{Activity, trace};
 use breccia_resources::memory::MemoryPool;
-use breccia_types::Level;
 use breccia_types::limits::RESP_CURSORS_MAX;
 use breccia_types::redis::Database;
 use futures::future::BoxFuture;
@@ -32,7 +31,6 @@ use tokio_util::sync::CancellationToken;
 use self::connection::Connection;
 use self::metrics::Metrics;
 use self::ranges::RangeCache;
-use crate::error::ReplyError;
 use crate::keys::cursors::Cursors;
 use crate::messages::Hub;
 use crate::messages::events::KeyspaceEvents;
@@ -101,7 +99,7 @@ impl Front {
         let shared = Arc::new(FrontState {
             cursors: Cursors::new(RESP_CURSORS_MAX),
             key_counts: KeyCounts::default(),
-            hub: node.databases().map(Databases::hub).unwrap_or_default(),
+            hub: node.databases().hub(),
             metrics: Metrics::default(),
             activity: node.activity(),
             latency_first_id: AtomicU64::new(0),
@@ -123,13 +121,12 @@ impl Front {
     }
 
     /// Returns the front end of the node's standalone endpoint, which shares the clients and the
-    /// counters of this one. `advertised` is the `host:port` at which clients reach it. Returns
-    /// `None` if the node supports only strings.
+    /// counters of this one. `advertised` is the `host:port` at which clients reach it.
     #[must_use]
-    pub fn standalone(&self, advertised: String) -> Option<Self> {
-        let node = self.node.databases()?.peek(Database::STANDALONE)?;
+    pub fn standalone(&self, advertised: String) -> Self {
+        let node = self.node.databases().peek(Database::STANDALONE);
         *self.shared.hub.standalone_address.lock() = advertised;
-        Some(Self { node, endpoint: Endpoint::Standalone, ..self.clone() })
+        Self { node, endpoint: Endpoint::Standalone, ..self.clone() }
     }
 
     /// Serves a client until it disconnects or `stop` is canceled. `addresses` are the client's
@@ -148,18 +145,13 @@ impl Front {
     }
 
     /// The node's support for everything beyond the strings of database 0.
-    pub(crate) fn databases(&self) -> Result<&dyn Databases, ReplyError> {
-        self.node.databases().ok_or(ReplyError::Text("ERR this server supports only strings"))
-    }
-
-    /// Whether the cluster has reached a feature level that includes command lists.
-    pub(crate) fn has_level(&self, level: Level) -> bool {
-        self.node.databases().is_some_and(|it| it.check_level(level).is_ok())
+    pub(crate) fn databases(&self) -> &dyn Databases {
+        self.node.databases()
     }
 
     /// The keyspace notifications that are enabled in the cluster.
     pub(crate) fn keyspace_events(&self) -> KeyspaceEvents {
-        self.node.databases().map(Databases::keyspace_events).unwrap_or_default()
+        self.databases().keyspace_events()
     }
 
     /// The front end's counters.

@@ -22,9 +22,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use breccia_resources::memory::Reservation;
+use breccia_types::Slot;
 use breccia_types::redis::Database;
 use breccia_types::strings::StringWrite;
-use breccia_types::{Level, Slot};
 use tokio_util::sync::DropGuard;
 
 use self::tracking::Tracker;
@@ -33,7 +33,7 @@ use super::metrics::Lookups;
 use super::replies::Replies;
 use super::socket::Socket;
 use crate::arguments::Arguments;
-use crate::command::{ReadMany, read_whole};
+use crate::command::ReadMany;
 use crate::connection::client::ReplyMode;
 use crate::connection::clients::Client;
 use crate::connection::transaction::Transaction;
@@ -278,12 +278,9 @@ impl Pipeline {
             }
             // Only a command list can access the pages of a long string.
             Command::ReadPart(..)
-            | Command::Write(StringWrite::SetBit { .. } | StringWrite::BitFields { .. }, _)
-                if self.front.has_level(Level::REDIS_FUNCTIONS) =>
-            {
+            | Command::Write(StringWrite::SetBit { .. } | StringWrite::BitFields { .. }, _) => {
                 Command::InShard
             }
-            Command::ReadPart(key, show) => read_whole(key, show),
             command => command,
         };
         if self.database != Database::SPREAD {

@@ -112,7 +112,7 @@ fn checked_name(name: &[u8]) -> Result<String, ReplyError> {
 }
 
 fn compile(source: &str) -> Result<Script, ReplyError> {
-    Script::compile_as(Dialect::Reference, source.as_bytes()).map_err(|error| match error {
+    Script::compile(Dialect::Reference, source.as_bytes()).map_err(|error| match error {
         CompileError::Invalid(text) | CompileError::Resources(text) => failure(
             "compiling function",
             text.find("user_script").and_then(|at| text.get(at..)).unwrap_or(&text),

@@ -9,15 +9,15 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use breccia_types::redis::{Database, Libraries, Library, LuaFunction};
-use breccia_types::{Function, FunctionKind, Level, RequestError, Right};
+use breccia_types::{Function, FunctionKind, RequestError, Right};
 use bytes::Bytes;
 
 use crate::arguments::Arguments;
 use crate::command::{Command, Now, Parsed};
 use crate::encoder::Encoder;
 use crate::error::{ReplyError, shown};
+use crate::front::Backend;
 use crate::front::read::in_time;
-use crate::front::{Backend, Databases};
 use crate::limits::{LIBRARIES_BYTES_MAX, LIBRARIES_MAX};
 use crate::server::help;
 use crate::table::{Spec, commands, contain, parse};
@@ -168,7 +168,7 @@ pub(crate) async fn execute(
 ) -> Result<(), ReplyError> {
     // This also brings the node's copy of the libraries up to date.
     let mut deployed = in_time(node.functions()).await?;
-    let present = node.databases().map(Databases::libraries).unwrap_or_default();
+    let present = node.databases().libraries();
     let sources = || present.all.iter().map(|library| library.source.as_str());
     match command {
         FunctionCommand::Load(source, policy) => {
@@ -227,8 +227,7 @@ pub(crate) async fn execute(
 
 /// Rejects a client that may not change the libraries or see their sources.
 fn check_manages(node: &dyn Backend) -> Result<(), ReplyError> {
-    let databases = node.databases().ok_or(ReplyError::FunctionsMissing)?;
-    Ok(databases.check_key(Right::Manage, Database::SPREAD, None)?)
+    Ok(node.databases().check_key(Right::Manage, Database::SPREAD, None)?)
 }
 
 /// Loads and stores libraries, all or none, and returns their names.
@@ -286,8 +285,7 @@ async fn change(
     node: &dyn Backend,
     apply: impl Fn(&mut Vec<Library>) -> Result<(), ReplyError>,
 ) -> Result<(), ReplyError> {
-    let databases = node.databases().ok_or(ReplyError::FunctionsMissing)?;
-    databases.check_level(Level::REDIS_FUNCTIONS)?;
+    let databases = node.databases();
     loop {
         let mut libraries = Libraries::clone(&databases.libraries());
         apply(&mut libraries.all)?;

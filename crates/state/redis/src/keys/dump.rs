@@ -121,7 +121,7 @@ pub(crate) fn restores_string(arguments: Arguments<'_>) -> bool {
     arguments.get(3).first() == Some(&rdb::STRING)
 }
 
-/// Parses RESTORE of a string into a plain write, which works at every feature level.
+/// Parses RESTORE of a string into a plain write.
 pub(crate) fn restore_string(arguments: Arguments<'_>, clock: &dyn Now) -> Parsed {
     let options = Options::parse(arguments)?;
     let expiry = options.expiry(arguments, clock)?;

@@ -97,7 +97,7 @@ fn compile(rows: &mut Rows<'_, '_>, source: &[u8]) -> Outcome<Script> {
             return Err(ApplyError::Limit(OUT_OF_FUEL));
         }
     }
-    Script::compile_as(dialect(rows), source).map_err(compile_error)
+    Script::compile(dialect(rows), source).map_err(compile_error)
 }
 
 /// The level comes from the log entry, so a replay follows the same rules as the first run.
@@ -120,11 +120,11 @@ fn lacks_resources(detail: String) -> ApplyError {
 /// Finds a stored script. Whether this node has compiled it before must make no difference.
 fn find(rows: &Rows<'_, '_>, digest: &[u8]) -> Outcome<Script> {
     match Digest::parse(digest) {
-        Some(digest) if cache::has(rows, digest)? => match Script::cached_as(dialect(rows), digest)
-        {
+        Some(digest) if cache::has(rows, digest)? => match Script::cached(dialect(rows), digest) {
             Some(script) => Ok(script),
-            None => Script::compile_as(dialect(rows), &cache::source(rows, digest)?)
-                .map_err(compile_error),
+            None => {
+                Script::compile(dialect(rows), &cache::source(rows, digest)?).map_err(compile_error)
+            }
         },
         _ => reject(NO_SCRIPT),
     }

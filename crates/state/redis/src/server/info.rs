@@ -1,7 +1,6 @@
 //! INFO, which reports the node's status and statistics.
 
 use std::fmt::Write;
-use std::sync::Arc;
 use std::time::Duration;
 
 use breccia_resources::descriptors::connections_max;
@@ -186,10 +185,8 @@ fn cpu() -> Fields {
 /// Describes the endpoint's databases that have keys.
 async fn keyspace(front: &Front) -> String {
     let line = async |database: Database| {
-        let node = match front.node.databases() {
-            Some(databases) => databases.peek(database).filter(|_| databases.is_known(database))?,
-            None => (database == Database::SPREAD).then(|| Arc::clone(&front.node))?,
-        };
+        let databases = front.databases();
+        let node = databases.is_known(database).then(|| databases.peek(database))?;
         // The counts cover all keys, so only clients that may read all keys see them.
         let node = Some(node).filter(|node| node.may_read_all())?;
         let (keys, expiring) = front.shared.key_counts.of(database, node).await?;

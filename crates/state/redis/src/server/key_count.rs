@@ -48,10 +48,8 @@ impl KeyCounts {
         let (keys, expiring) = self.0.get(usize::from(database.get()))?;
         let other = Arc::clone(&node);
         let keys = keys.get(async move { node.count_within(COUNT_WITHIN).await });
-        let expiring = expiring.get(async move {
-            let Some(databases) = other.databases() else { return Ok(Expiring::default()) };
-            databases.count_expiring(COUNT_WITHIN).await
-        });
+        let expiring =
+            expiring.get(async move { other.databases().count_expiring(COUNT_WITHIN).await });
         let (keys, expiring) = tokio::join!(keys, expiring);
         Some((keys?, expiring.unwrap_or_default()))
     }

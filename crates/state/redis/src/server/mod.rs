@@ -233,7 +233,7 @@ async fn change_settings(front: &Front, changes: &[(Bytes, Bytes)]) -> Result<()
     front.shared.settings.change(&of_node)?;
     slow_log::change_settings(&front.shared.activity.slow, &of_node);
     if let Some(events) = events {
-        in_time(front.databases()?.set_keyspace_events(events)).await?;
+        in_time(front.databases().set_keyspace_events(events)).await?;
     }
     Ok(())
 }

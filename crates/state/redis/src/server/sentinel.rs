@@ -121,7 +121,7 @@ pub(super) async fn execute(
                     others.map(|it| it.resp.clone()).filter(|it| !it.is_empty()).collect()
                 }
                 Endpoint::Standalone => {
-                    Hub::other_standalone_addresses(front.databases()?.peers()).await
+                    Hub::other_standalone_addresses(front.databases().peers()).await
                 }
             };
             encoder.array(addresses.len());

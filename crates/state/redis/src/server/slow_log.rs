@@ -10,7 +10,7 @@ use crate::arguments::Arguments;
 use crate::command::{Now, Parsed};
 use crate::encoder::Encoder;
 use crate::error::ReplyError;
-use crate::front::{Databases, Front};
+use crate::front::Front;
 use crate::number::integer;
 use crate::table::{Spec, commands, parse};
 
@@ -57,7 +57,7 @@ pub(super) fn execute(front: &Front, command: SlowLogCommand, encoder: &mut Enco
     let requests = || log.requests().into_iter().filter(|it| it.source.protocol == PROTOCOL);
     match command {
         SlowLogCommand::Get { count } => {
-            let shows_keys = front.node.databases().is_some_and(Databases::reads_everything);
+            let shows_keys = front.databases().reads_everything();
             let requests: Vec<_> = requests().take(count).collect();
             encoder.array(requests.len());
             requests.into_iter().for_each(|request| encode(encoder, request, shows_keys));

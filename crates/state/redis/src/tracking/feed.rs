@@ -231,6 +231,6 @@ impl Poller {
 
 /// Runs an internal read on the leader of its shard. Returns `None` if that fails or is slow.
 pub(crate) async fn read(node: &dyn Backend, list: CommandList) -> Option<Reply> {
-    let reading = node.databases()?.peers().read(list);
+    let reading = node.databases().peers().read(list);
     Reply::of(&timeout(RESPONSE_WITHIN, reading).await.ok()?.ok()?)
 }

@@ -37,8 +37,7 @@ impl PartOutcome {
 }
 
 /// Creates the command that stores a part if its key is absent, or holds the unchanged collection
-/// that such a command has started with the same version. The cluster must have reached
-/// [`Level::GUARDED_LOADS`](breccia_types::Level::GUARDED_LOADS).
+/// that such a command has started with the same version.
 #[must_use]
 pub fn import_if_absent_command(
     database: Database,

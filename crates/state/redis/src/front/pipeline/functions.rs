@@ -86,7 +86,7 @@ impl Pipeline {
 
     /// Translates a call, if this node knows a Lua function of that name.
     fn script_for(&self, call: &Call) -> Option<Result<ScriptCall, ReplyError>> {
-        let libraries = self.front.node.databases()?.libraries();
+        let libraries = self.front.node.databases().libraries();
         let (library, function) = libraries.function(&call.function)?;
         let is_read = function.flags.iter().any(|flag| flag == "no-writes");
         if call.reads && !is_read {

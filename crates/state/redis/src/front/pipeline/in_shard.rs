@@ -8,7 +8,7 @@ use breccia_store::Reader;
 use breccia_types::limits::KEY_BYTES_MAX;
 use breccia_types::redis::{CommandList, Database};
 use breccia_types::strings::{StringReply, StringWrite};
-use breccia_types::{Level, RequestError, Right, Slot};
+use breccia_types::{RequestError, Right, Slot};
 use bytes::Bytes;
 use tokio::time::timeout;
 
@@ -20,7 +20,6 @@ use crate::front::metrics::Lookups;
 use crate::front::ranges::RangeRequest;
 use crate::front::read::{self, in_time};
 use crate::front::socket::Socket;
-use crate::keys::dump;
 use crate::messages::signal::{self, Signal};
 use crate::table::{Group, Run, Spec, flags};
 use crate::{ReplyError, rdb, run, slots};
@@ -87,13 +86,7 @@ impl Pipeline {
         spec: &Spec,
         arguments: Arguments<'_>,
     ) -> Result<Option<Slot>, ReplyError> {
-        let databases = self.front.databases()?;
-        if needs_upgrade(spec, arguments) {
-            databases.check_level(Level::REFERENCE_LUA)?;
-        }
-        if spec.group == Group::Hash && matches!(spec.since, "7.4.0" | "8.0.0") {
-            databases.check_level(Level::REDIS_FUNCTIONS)?;
-        }
+        let databases = self.front.databases();
         let rights = match spec.run {
             Run::Execute(_) => spec.key_rights(),
             _ => match spec.parse(arguments, self.database, self.front.node.clock()) {
@@ -134,8 +127,8 @@ impl Pipeline {
         list.finish(self.database, slot)
     }
 
-    /// Executes DUMP. A string is read as a row, which works at every feature level and for a value
-    /// whose payload would exceed the reply to a command list.
+    /// Executes DUMP. A string is read as a row, because its payload may exceed the reply to a
+    /// command list.
     async fn dump(&mut self, spec: &Spec, arguments: Arguments<'_>, slot: Slot) {
         if self.is_muted {
             return;
@@ -143,14 +136,7 @@ impl Pipeline {
         self.before_read([arguments.get(1)].into_iter()).await;
         match read::get(&*self.reader, &arguments.bytes(1)).await {
             Ok(Some(row)) if kind_of(&row).is_some() => {
-                match self
-                    .front
-                    .databases()
-                    .and_then(|it| Ok(it.check_level(Level::REFERENCE_LUA)?))
-                {
-                    Ok(()) => self.read_in_shard(spec, arguments, slot).await,
-                    Err(error) => self.reply(Err(error)),
-                }
+                self.read_in_shard(spec, arguments, slot).await;
             }
             Ok(row) => {
                 let payload = row.map(|row| rdb::dump_string(&row.value));
@@ -196,7 +182,7 @@ impl Pipeline {
             lookups = run::read_at_once((shard, now), database, spec, arguments, encoder);
             lookups.is_some()
         };
-        if !self.reader.databases().is_some_and(|it| it.read_at_once(slot, &mut read)) {
+        if !self.reader.databases().read_at_once(slot, &mut read) {
             encoder.truncate(start);
             return false;
         }
@@ -215,15 +201,15 @@ impl Pipeline {
         list: CommandList,
         is_read: bool,
     ) -> Result<Ran, ReplyError> {
-        match self.reader.databases() {
-            Some(reader) if is_read => Ran::of(Some(in_time(reader.read(list)).await)),
-            _ => Ran::of(self.front.node.write(vec![StringWrite::Commands(list)]).await.pop()),
+        if is_read {
+            return Ran::of(Some(in_time(self.reader.databases().read(list)).await));
         }
+        Ran::of(self.front.node.write(vec![StringWrite::Commands(list)]).await.pop())
     }
 
     /// Like [`Pipeline::run_list`] for a read, which is never stale.
     pub(super) async fn read_from_leader(&mut self, list: CommandList) -> Result<Ran, ReplyError> {
-        Ran::of(Some(in_time(self.front.databases()?.read(list)).await))
+        Ran::of(Some(in_time(self.front.databases().read(list)).await))
     }
 
     /// Handles the signals of a command list, and appends its reply.
@@ -286,16 +272,6 @@ impl Pipeline {
             let loading = self.front.node.write(by_shard.into_values().map(in_slot).collect());
             let _ = timeout(OTHER_SHARDS_WITHIN, loading).await;
         }
-    }
-}
-
-/// Whether a shard would reject a command below [`Level::REFERENCE_LUA`], with an error that does
-/// not mention the upgrade.
-fn needs_upgrade(spec: &Spec, arguments: Arguments<'_>) -> bool {
-    match spec.name {
-        "zrank" | "zrevrank" => arguments.len() > 3,
-        "restore" => !dump::restores_string(arguments),
-        _ => spec.group == Group::Geo,
     }
 }
 

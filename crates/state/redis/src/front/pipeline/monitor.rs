@@ -19,11 +19,10 @@ impl Pipeline {
     pub(super) fn report_to_monitors(&self, spec: &Spec, arguments: Arguments<'_>) {
         let (hub, node) = (&self.front.shared.hub, &self.front.node);
         if hub.monitor.is_active(Instant::now)
-            && let Some(databases) = node.databases()
             && let origin = (self.database, self.client.address)
             && let Some(report) = monitor::report(spec, arguments, origin, node.clock().now())
         {
-            hub.broadcast(report, databases.peers());
+            hub.broadcast(report, node.databases().peers());
         }
     }
 
@@ -32,13 +31,13 @@ impl Pipeline {
         self.check_monitoring()?;
         self.subscriber().add(Topic::Monitor, &Bytes::new())?;
         let (hub, node) = (Arc::clone(&self.front.shared.hub), Arc::clone(&self.front.node));
-        hub.renew_monitoring(self.front.databases()?.peers()).await;
+        hub.renew_monitoring(self.front.databases().peers()).await;
         let stop = self.client.stop.child_token();
         self.monitoring = Some(stop.clone().drop_guard());
         tokio::spawn(stop.run_until_cancelled_owned(async move {
-            while let Some(databases) = node.databases() {
+            loop {
                 sleep(RENEWED_EVERY).await;
-                hub.renew_monitoring(databases.peers()).await;
+                hub.renew_monitoring(node.databases().peers()).await;
             }
         }));
         Ok(())

@@ -82,7 +82,7 @@ impl Pipeline {
     /// Selects a database, and creates its table if it has never been used.
     pub(super) async fn select(&mut self, database: Database) -> Result<(), ReplyError> {
         if database != self.database || !self.is_database_open {
-            let node = in_time(self.front.databases()?.select(database)).await?;
+            let node = in_time(self.front.databases().select(database)).await?;
             self.use_database(database, node);
             self.is_database_open = true;
         }
@@ -92,10 +92,9 @@ impl Pipeline {
     /// Restores the database of a new connection. That needs no permission.
     fn return_to_database_zero(&mut self) {
         let database = self.front.endpoint.database_zero();
-        if let Some(node) = self.front.node.databases().and_then(|it| it.peek(database)) {
-            self.use_database(database, node);
-            self.is_database_open = self.front.endpoint == Endpoint::Cluster;
-        }
+        let node = self.front.databases().peek(database);
+        self.use_database(database, node);
+        self.is_database_open = self.front.endpoint == Endpoint::Cluster;
     }
 
     fn use_database(&mut self, database: Database, node: Arc<dyn Backend>) {

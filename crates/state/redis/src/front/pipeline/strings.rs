@@ -53,15 +53,14 @@ impl Pipeline {
         let endpoint = self.front.endpoint;
         let mut writes =
             Vec::from_iter(endpoint.has(Database::SPREAD).then_some(StringWrite::Flush));
-        if let Some(databases) = self.front.node.databases() {
-            databases.check_key(Right::Write, Database::SPREAD, None)?;
-            let used = read::in_time(databases.used()).await?;
-            for database in used.into_iter().filter(|database| endpoint.has(*database)) {
-                let mut list = ListBuilder::new(Mode::Single, Protocol::Resp2, &[], 0);
-                list.push([&b"flushdb"[..]].into_iter(), false);
-                let slot = database.slot().unwrap_or_default();
-                writes.push(StringWrite::Commands(list.finish(database, slot)));
-            }
+        let databases = self.front.databases();
+        databases.check_key(Right::Write, Database::SPREAD, None)?;
+        let used = read::in_time(databases.used()).await?;
+        for database in used.into_iter().filter(|database| endpoint.has(*database)) {
+            let mut list = ListBuilder::new(Mode::Single, Protocol::Resp2, &[], 0);
+            list.push([&b"flushdb"[..]].into_iter(), false);
+            let slot = database.slot().unwrap_or_default();
+            writes.push(StringWrite::Commands(list.finish(database, slot)));
         }
         let outcomes: Result<Vec<StringReply>, _> =
             self.front.node.write(writes).await.into_iter().collect();

@@ -53,7 +53,7 @@ impl Pipeline {
         let Some(mailbox) = self.subscriber.as_ref().map(|it| Arc::clone(&it.mailbox)) else {
             return Ok(());
         };
-        let reads_everything = self.front.databases().is_ok_and(|it| it.reads_everything());
+        let reads_everything = self.front.databases().reads_everything();
         for Delivery { message, pattern, .. } in (0..mailbox.len()).map_while(|_| mailbox.pop()) {
             if !message.database_zero().is_none_or(|it| self.front.endpoint.has(it)) {
                 continue;
@@ -200,7 +200,7 @@ impl Pipeline {
         command: MessageCommand,
         encoder: &mut Encoder,
     ) -> Result<(), ReplyError> {
-        let (hub, peers) = (&self.front.shared.hub, self.front.databases()?.peers());
+        let (hub, peers) = (&self.front.shared.hub, self.front.databases().peers());
         match command {
             MessageCommand::Publish { audience, channel, payload } => {
                 self.check_channel(Right::Write, &channel)?;
@@ -227,7 +227,7 @@ impl Pipeline {
     }
 
     fn check_channel(&self, right: Right, channel: &[u8]) -> Result<(), ReplyError> {
-        let checked = self.front.databases()?.check_key(right, Database::SPREAD, Some(channel));
+        let checked = self.front.databases().check_key(right, Database::SPREAD, Some(channel));
         checked.map_err(|error| match error {
             RequestError::NotPermitted { .. } | RequestError::KeysNotPermitted(_) => {
                 ReplyError::ChannelNotPermitted

@@ -9,7 +9,7 @@ use std::time::Duration;
 use breccia_ring::slot_of;
 use breccia_store::Reader;
 use breccia_types::redis::Database;
-use breccia_types::{Level, Right, Slot};
+use breccia_types::{Right, Slot};
 use bytes::Bytes;
 
 use super::Pipeline;
@@ -100,10 +100,9 @@ impl Pipeline {
     }
 
     async fn start_tracking(&mut self, options: Options) -> Result<(), ReplyError> {
-        self.front.databases()?.check_level(Level::REDIS_FUNCTIONS)?;
         let options = options.following(self.tracker.as_ref().map(|it| &it.options))?;
         for prefix in &options.prefixes {
-            self.front.databases()?.check_key(Right::Read, self.database, Some(prefix))?;
+            self.front.databases().check_key(Right::Read, self.database, Some(prefix))?;
         }
         let hub = &self.front.shared.hub;
         let target = |id| {
@@ -178,11 +177,11 @@ impl Pipeline {
         }
         tracker.has_written |= !spec.is_read() || spec.name == "exec";
         let reads = spec.flags.has(flags::READ) || spec.group == Group::Scripting;
-        let (Some(feed), Ok(databases), true) =
-            (tracker.feeds.get(&database).cloned(), self.front.databases(), is_wanted && reads)
+        let Some(feed) = tracker.feeds.get(&database).filter(|_| is_wanted && reads).cloned()
         else {
             return;
         };
+        let databases = self.front.databases();
         let mut by_slot = BTreeMap::<Slot, Vec<Bytes>>::new();
         for key in spec.key_positions(arguments).map(|at| arguments.get(at)) {
             if databases.check_key(Right::Read, database, Some(key)).is_ok() {
@@ -210,7 +209,7 @@ impl Pipeline {
         let mut read = |shard: &dyn Reader, now| {
             run::read_at_once((shard, now), database, spec, words.arguments(), &mut reply).is_some()
         };
-        Deadlines::of(match self.front.node.databases()?.read_at_once(slot, &mut read) {
+        Deadlines::of(match self.front.node.databases().read_at_once(slot, &mut read) {
             true => Reply::parse(&reply.finish())?,
             false => {
                 feed::read(&*self.front.node, shard::deadlines_list(database, slot, keys)).await?
@@ -287,8 +286,7 @@ impl Pipeline {
     /// Whether the client may learn these names. It may have lost a permission, or be the target of
     /// another user's redirect.
     fn may_read(&self, database: Database, keys: &[Bytes]) -> bool {
-        self.front.databases().is_ok_and(|databases| {
-            keys.iter().all(|key| databases.check_key(Right::Read, database, Some(key)).is_ok())
-        })
+        let databases = self.front.databases();
+        keys.iter().all(|key| databases.check_key(Right::Read, database, Some(key)).is_ok())
     }
 }

@@ -178,7 +178,7 @@ impl Pipeline {
         let mut seen = HashSet::new();
         let keys: Vec<_> = arguments.from(1).filter(|key| seen.insert(*key)).collect();
         for key in &keys {
-            self.front.databases()?.check_key(Right::Read, self.database, Some(key))?;
+            self.front.databases().check_key(Right::Read, self.database, Some(key))?;
         }
         let slot =
             self.database.slot().map_or_else(|| slots::shared(keys.iter()), |it| Ok(Some(it)))?;

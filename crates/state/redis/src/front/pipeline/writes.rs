@@ -128,11 +128,9 @@ impl Pipeline {
 
     /// Handles the signals of a command list. The clients that it wakes receive these batons.
     pub(super) fn signal(&mut self, signals: &Bytes, batons: Vec<Baton>) {
-        if !signals.is_empty()
-            && let Some(databases) = self.front.node.databases()
-        {
-            let serving =
-                self.front.shared.hub.signal_with(signals.clone(), databases.peers(), batons);
+        if !signals.is_empty() {
+            let peers = self.front.databases().peers();
+            let serving = self.front.shared.hub.signal_with(signals.clone(), peers, batons);
             self.writes.serving.extend(serving);
         }
     }
