@@ -132,27 +132,6 @@ const SERIALIZED_WITH: [(&str, &str); 9] = [
 /// The fields whose own fields appear directly in the enclosing JSON object.
 const FLATTENED: [&str; 2] = ["DescribedCall.call", "RetryMethodResponse.calls"];
 
-/// The methods that were added to released services. They get a default body, so that existing
-/// implementations of the server traits still compile.
-const ADDED_METHODS: &[&str] = &[
-    "routes",
-    "safe_to_stop_zone",
-    "start_maintenance",
-    "end_maintenance",
-    "list_maintenance",
-    "publish_if",
-    "record_load",
-    "restore_schema",
-    "describe_schema",
-    "create_index",
-    "list_indexes",
-    "drop_index",
-    "transact",
-    "execute",
-    "list_passes",
-    "cancel_pass",
-];
-
 fn main() -> Result<(), Box<dyn Error>> {
     println!("cargo:rerun-if-changed=proto");
     let mut compiler = protox::Compiler::new(["proto"])?;
@@ -172,31 +151,5 @@ fn main() -> Result<(), Box<dyn Error>> {
     for field in FLATTENED {
         build = build.field_attribute(format!(".breccia.v1.{field}"), "#[serde(flatten)]");
     }
-    build.compile_fds(compiler.file_descriptor_set())?;
-    add_default_bodies()
-}
-
-/// The generator's own option for this would change the signatures of streaming methods.
-fn add_default_bodies() -> Result<(), Box<dyn Error>> {
-    let path = PathBuf::from(std::env::var("OUT_DIR")?).join("breccia.v1.rs");
-    let mut code = std::fs::read_to_string(&path)?;
-    for method in ADDED_METHODS {
-        // The client's method of the same name is preceded by `pub`.
-        let start = code.find(&format!("  async fn {method}("));
-        let end = start.and_then(|start| Some(start + code.get(start..)?.find(';')?));
-        let end = end.ok_or_else(|| format!("no server trait has the method {method}"))?;
-        let body = format!(r#" {{ Err(tonic::Status::unimplemented("{method}")) }}"#);
-        code.replace_range(end..=end, &body);
-    }
-    Ok(std::fs::write(path, box_stream(code, "Execute")?)?)
-}
-
-/// Replaces the associated type of an added streaming method, because it cannot have a default.
-fn box_stream(mut code: String, method: &str) -> Result<String, Box<dyn Error>> {
-    let start = code.find(&format!("/// Server streaming response type for the {method} method."));
-    let range = start.and_then(|start| Some(start..=start + code.get(start..)?.find(';')?));
-    code.replace_range(range.ok_or_else(|| format!("the method {method} has no stream"))?, "");
-    let boxed = format!("BoxStream<super::{method}Response>");
-    let code = code.replace(&format!("Self::{method}Stream"), &boxed);
-    Ok(code.replace(&format!("T::{method}Stream"), &boxed))
+    Ok(build.compile_fds(compiler.file_descriptor_set())?)
 }

@@ -163,22 +163,19 @@ impl Admin for Fake {
     }
 
     async fn nodes(&self, _: Request<v1::NodesRequest>) -> Answer<v1::NodesResponse> {
-        let (own, leader) = self.state(|state| (state.address.clone(), state.leader.clone()));
-        let node = |id: &str, address| v1::NodeSummary {
-            id: id.to_owned(),
-            address,
-            ..Default::default()
-        };
-        let others = leader.map(|address| node("leader", address));
-        let nodes = others.into_iter().chain([node("own", own)]).collect();
-        Ok(Response::new(v1::NodesResponse { nodes, ..Default::default() }))
+        unused()
     }
 
     async fn shards(&self, _: Request<v1::ShardsRequest>) -> Answer<v1::ShardsResponse> {
-        let leader = self.state(|state| if state.leader.is_some() { "leader" } else { "own" });
-        let shard =
-            v1::Shard { slot_last: 16_383, leader: leader.to_owned(), ..Default::default() };
-        Ok(Response::new(v1::ShardsResponse { shards: vec![shard], epoch: 1 }))
+        unused()
+    }
+
+    async fn routes(&self, _: Request<v1::RoutesRequest>) -> Answer<v1::RoutesResponse> {
+        let (own, leader) = self.state(|state| (state.address.clone(), state.leader.clone()));
+        let digest = 1 + u64::from(leader.is_some());
+        let addresses = leader.into_iter().chain([own]).collect();
+        let shard = v1::ShardRoute { slot_last: 16_383, leader: Some(0), ..Default::default() };
+        Ok(Response::new(v1::RoutesResponse { digest, addresses, shards: vec![shard] }))
     }
 
     async fn doctor(&self, _: Request<v1::DoctorRequest>) -> Answer<v1::DoctorResponse> {
@@ -220,6 +217,31 @@ impl Tables for Fake {
     }
 
     async fn set_columns(&self, _: Request<v1::SetColumnsRequest>) -> Answer<v1::Table> {
+        unused()
+    }
+
+    async fn describe_schema(
+        &self,
+        _: Request<v1::DescribeTableRequest>,
+    ) -> Answer<v1::DescribeSchemaResponse> {
+        unused()
+    }
+
+    async fn create_index(
+        &self,
+        _: Request<v1::CreateIndexRequest>,
+    ) -> Answer<v1::CreateIndexResponse> {
+        unused()
+    }
+
+    async fn list_indexes(
+        &self,
+        _: Request<v1::ListIndexesRequest>,
+    ) -> Answer<v1::ListIndexesResponse> {
+        unused()
+    }
+
+    async fn drop_index(&self, _: Request<v1::DropIndexRequest>) -> Answer<v1::DropIndexResponse> {
         unused()
     }
 }

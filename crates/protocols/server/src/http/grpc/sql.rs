@@ -19,6 +19,7 @@ use crate::http::{consistency, reduction};
 
 impl Sql for App {
     type QueryStream = Messages<v1::QueryResponse>;
+    type ExecuteStream = Messages<v1::ExecuteResponse>;
 
     methods! {
         query []: v1::QueryRequest => Messages<v1::QueryResponse>,
