@@ -77,6 +77,12 @@ impl From<v1::ColumnType> for Option<ColumnType> {
     }
 }
 
+impl From<v1::QueryRequest> for v1::ParameterizedQueryRequest {
+    fn from(query: v1::QueryRequest) -> Self {
+        Self { query: Some(query), parameters: Vec::new() }
+    }
+}
+
 impl From<&Table> for v1::Table {
     fn from(table: &Table) -> Self {
         let mut options = v1::TableOptions::from(&table.options);

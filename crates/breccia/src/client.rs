@@ -318,7 +318,7 @@ fn failure_of(error: Error, address: &str) -> Failure {
 
 /// The Cargo feature that provides the method which an `unknown-method` error names.
 fn missing_feature(message: &str) -> Option<&'static str> {
-    let optional = [("breccia.v1.Sql", "sql"), ("breccia.v1.Functions", "functions")];
+    let optional = [("Sql/", "sql"), ("breccia.v1.Functions", "functions")];
     optional.into_iter().find_map(|(service, feature)| message.contains(service).then_some(feature))
 }
 
@@ -370,7 +370,7 @@ mod tests {
     #[test]
     fn a_call_that_needs_an_optional_feature_names_it() {
         for (method, expected) in [
-            ("Sql/Query", "without the feature `sql`"),
+            ("ParameterizedSql/Query", "without the feature `sql`"),
             ("Functions/List", "without the feature `functions`"),
             ("Splits/Split", "upgrade it if it is older"),
         ] {

@@ -61,8 +61,7 @@ impl Client {
 }
 
 impl Request<Query> {
-    /// Sets the value of the next placeholder: `$1`, `$2` and so on, or each `?` in turn. A node of
-    /// a version without parameters rejects the query.
+    /// Sets the value of the next placeholder: `$1`, `$2` and so on, or each `?` in turn.
     ///
     /// ```no_run
     /// # fn example(client: breccia_client::Client) {
@@ -145,11 +144,7 @@ impl Request<Query> {
                 if let Some(millis) = millis {
                     request.metadata_mut().insert(PAGE_TIMEOUT_METADATA, millis.max(1).into());
                 }
-                if request.get_ref().parameters.is_empty() {
-                    node.sql().query(request.map(|it| it.query.unwrap_or_default())).await
-                } else {
-                    node.parameterized_sql().query(request).await
-                }
+                node.parameterized_sql().query(request).await
             });
             let is_last = |event: &QueryEvent| matches!(event, QueryEvent::End(_));
             Ok(until_last(begun.await?, |message| message.event, is_last))

@@ -1,14 +1,14 @@
-//! The gRPC services `Admin`, `Operations`, `Maintenance`, `Leadership` and `Splits`.
+//! The gRPC services `Admin`, `Inventory`, `Operations`, `Maintenance`, `Leadership` and `Splits`.
 
 use breccia_api::v1;
 use breccia_api::v1::admin_server::Admin;
+use breccia_api::v1::inventory_server::Inventory;
 use breccia_api::v1::leadership_server::Leadership;
 use breccia_api::v1::maintenance_server::Maintenance;
 use breccia_api::v1::operations_server::Operations;
 use breccia_api::v1::splits_server::Splits;
-use breccia_node::MaintenanceTarget;
-use breccia_node::RouteTable;
-use breccia_types::{MemberStatus, RequestError};
+use breccia_node::{MaintenanceTarget, RouteTable, Weight};
+use breccia_types::{MemberStatus, Partition, RequestError};
 use tonic::Request;
 
 use crate::http::app::App;
@@ -25,6 +25,13 @@ impl Admin for App {
         doctor [Observe]: v1::DoctorRequest => v1::DoctorResponse,
         drain [Operate]: v1::DrainRequest => v1::DrainResponse,
         configure [Observe]: v1::ConfigureRequest => v1::ConfigureResponse,
+    }
+}
+
+impl Inventory for App {
+    methods! {
+        node_details [Observe]: v1::NodeDetailsRequest => v1::NodeDetailsResponse,
+        indexes []: v1::IndexesRequest => v1::IndexesResponse,
     }
 }
 
@@ -130,6 +137,25 @@ async fn configure(
     let balance_load = Some(app.node.balances_load());
     let replicas = app.node.replicas_wanted().map(u32::from);
     Ok(v1::ConfigureResponse { replicas: replicas.unwrap_or_default(), balance_load })
+}
+
+async fn node_details(
+    app: App,
+    _: Request<v1::NodeDetailsRequest>,
+) -> Result<v1::NodeDetailsResponse> {
+    let nodes = app.node.node_details().await.into_iter().map(|details| v1::NodeDetail {
+        id: details.node.to_cluster_name(),
+        release: details.release,
+        weight: details.weight.map(Weight::get),
+        stepped_down: details.has_stepped_down,
+    });
+    Ok(v1::NodeDetailsResponse { nodes: nodes.collect() })
+}
+
+async fn indexes(app: App, _: Request<v1::IndexesRequest>) -> Result<v1::IndexesResponse> {
+    let mut tables = app.node.tables().await?;
+    tables.retain(|table| table.options.partition == Partition::SECOND_COMPONENT);
+    Ok(v1::IndexesResponse { names: tables.iter().map(|table| table.name.clone()).collect() })
 }
 
 async fn upgrade(app: App, request: Request<v1::UpgradeRequest>) -> Result<v1::UpgradeResponse> {

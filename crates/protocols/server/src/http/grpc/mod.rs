@@ -38,11 +38,8 @@ mod changes;
 mod functions;
 mod health;
 mod import;
-mod inventory;
 mod key_value;
 mod multiplex;
-#[cfg(feature = "sql")]
-mod parameterized_sql;
 mod reflection;
 mod replacement;
 mod service_admin;
@@ -59,30 +56,6 @@ use std::collections::HashSet;
 
 use axum::Router;
 use axum::http::{Extensions, HeaderMap, header};
-use breccia_api::v1::access_server::AccessServer;
-use breccia_api::v1::admin_server::AdminServer;
-use breccia_api::v1::backup_control_server::BackupControlServer;
-use breccia_api::v1::backups_server::BackupsServer;
-use breccia_api::v1::changes_server::ChangesServer;
-#[cfg(feature = "functions")]
-use breccia_api::v1::functions_server::FunctionsServer;
-use breccia_api::v1::import_server::ImportServer;
-use breccia_api::v1::inferred_columns_server::InferredColumnsServer;
-use breccia_api::v1::inventory_server::InventoryServer;
-use breccia_api::v1::key_value_server::KeyValueServer;
-use breccia_api::v1::leadership_server::LeadershipServer;
-use breccia_api::v1::maintenance_server::MaintenanceServer;
-use breccia_api::v1::operations_server::OperationsServer;
-#[cfg(feature = "sql")]
-use breccia_api::v1::parameterized_sql_server::ParameterizedSqlServer;
-use breccia_api::v1::replacement_server::ReplacementServer;
-use breccia_api::v1::service_admin_server::ServiceAdminServer;
-use breccia_api::v1::service_calls_server::ServiceCallsServer;
-use breccia_api::v1::splits_server::SplitsServer;
-#[cfg(feature = "sql")]
-use breccia_api::v1::sql_server::SqlServer;
-use breccia_api::v1::statistics_server::StatisticsServer;
-use breccia_api::v1::tables_server::TablesServer;
 use breccia_api::{ACTOR_METADATA, CODE_METADATA, FILE_DESCRIPTOR_SET};
 use breccia_toolkit::Calls;
 use breccia_types::limits::HTTP_BODY_BYTES_MAX;
@@ -129,46 +102,40 @@ const MESSAGE_BYTES_MAX: usize = 2 << 10;
 
 /// The routes of every gRPC service.
 pub(crate) fn router(app: &App) -> Router {
-    macro_rules! bounded {
-        ($server:expr) => {
-            $server
-                .max_decoding_message_size(HTTP_BODY_BYTES_MAX)
-                .max_encoding_message_size(HTTP_BODY_BYTES_MAX)
-        };
-    }
     let mut routes = Routes::builder();
-    routes
-        .add_service(bounded!(KeyValueServer::new(app.clone())))
-        .add_service(bounded!(TablesServer::new(app.clone())))
-        .add_service(bounded!(ImportServer::new(app.clone())))
-        .add_service(bounded!(ChangesServer::new(app.clone())))
-        .add_service(bounded!(ReplacementServer::new(app.clone())))
-        .add_service(bounded!(AccessServer::new(app.clone())))
-        .add_service(bounded!(AdminServer::new(app.clone())))
-        .add_service(bounded!(InferredColumnsServer::new(app.clone())))
-        .add_service(bounded!(InventoryServer::new(app.clone())))
-        .add_service(bounded!(OperationsServer::new(app.clone())))
-        .add_service(bounded!(MaintenanceServer::new(app.clone())))
-        .add_service(bounded!(LeadershipServer::new(app.clone())))
-        .add_service(bounded!(BackupControlServer::new(app.clone())))
-        .add_service(bounded!(SplitsServer::new(app.clone())))
-        .add_service(bounded!(StatisticsServer::new(app.clone())))
-        .add_service(bounded!(BackupsServer::new(app.clone())))
-        .add_service(bounded!(ServiceAdminServer::new(app.clone())))
-        .add_service(bounded!(ServiceCallsServer::new(app.clone())))
-        .add_service(HealthServer::new(app.clone()));
+    macro_rules! serve {
+        ($request_bytes_max:expr; $($module:ident::$server:ident),+ $(,)?) => {$(
+            routes.add_service(
+                breccia_api::v1::$module::$server::new(app.clone())
+                    .max_decoding_message_size($request_bytes_max)
+                    .max_encoding_message_size(HTTP_BODY_BYTES_MAX),
+            );
+        )+};
+    }
+    serve! {
+        HTTP_BODY_BYTES_MAX;
+        key_value_server::KeyValueServer,
+        tables_server::TablesServer, inferred_columns_server::InferredColumnsServer,
+        import_server::ImportServer,
+        changes_server::ChangesServer,
+        replacement_server::ReplacementServer,
+        access_server::AccessServer,
+        admin_server::AdminServer, inventory_server::InventoryServer,
+        operations_server::OperationsServer,
+        maintenance_server::MaintenanceServer, leadership_server::LeadershipServer,
+        splits_server::SplitsServer,
+        statistics_server::StatisticsServer,
+        backups_server::BackupsServer, backup_control_server::BackupControlServer,
+        service_admin_server::ServiceAdminServer, service_calls_server::ServiceCallsServer,
+    }
     #[cfg(feature = "functions")]
-    routes.add_service(bounded!(FunctionsServer::new(app.clone())));
+    serve! { HTTP_BODY_BYTES_MAX; functions_server::FunctionsServer }
     #[cfg(feature = "sql")]
-    routes
-        .add_service(
-            bounded!(SqlServer::new(app.clone()))
-                .max_decoding_message_size(super::parameters::ENCODED_BYTES_MAX),
-        )
-        .add_service(
-            bounded!(ParameterizedSqlServer::new(app.clone()))
-                .max_decoding_message_size(super::parameters::ENCODED_BYTES_MAX),
-        );
+    serve! {
+        super::parameters::ENCODED_BYTES_MAX;
+        sql_server::SqlServer, parameterized_sql_server::ParameterizedSqlServer,
+    }
+    routes.add_service(HealthServer::new(app.clone()));
     let generated = routes.routes().into_axum_router().reset_fallback();
     generated.merge(multiplex::router(app)).merge(reflection::router(app))
 }

@@ -1,6 +1,7 @@
-//! The gRPC service `Sql`.
+//! The gRPC services `Sql` and `ParameterizedSql`.
 
 use breccia_api::v1;
+use breccia_api::v1::parameterized_sql_server::ParameterizedSql;
 use breccia_api::v1::sql_server::Sql;
 use breccia_sql::format::Format;
 use breccia_sql::{Asked, Parameter, SqlError};
@@ -15,7 +16,7 @@ use super::{CallRejection, Messages, status_of, wire};
 use crate::http::app::App;
 use crate::http::deadline::Deadline;
 use crate::http::sql::{Column, End, Event, Query, ShortResult, busy_message, run};
-use crate::http::{consistency, reduction};
+use crate::http::{consistency, parameters, reduction};
 
 impl Sql for App {
     type QueryStream = Messages<v1::QueryResponse>;
@@ -29,24 +30,34 @@ impl Sql for App {
     }
 }
 
+impl ParameterizedSql for App {
+    type QueryStream = Messages<v1::QueryResponse>;
+
+    methods! {
+        query []: v1::ParameterizedQueryRequest => Messages<v1::QueryResponse>,
+    }
+}
+
 async fn query(
     app: App,
-    request: Request<v1::QueryRequest>,
+    request: Request<impl Into<v1::ParameterizedQueryRequest>>,
 ) -> Result<Messages<v1::QueryResponse>, CallRejection> {
     let app = admit(&app, request.metadata())?;
     let deadline = Deadline::of(request.extensions());
-    Ok(responses(&app, request.into_inner(), Vec::new(), deadline).await)
+    let request = request.into_inner().into();
+    let parameters = parameters::from_messages(request.parameters)?;
+    Ok(responses(&app, request.query.unwrap_or_default(), parameters, deadline).await)
 }
 
 /// Checks the caller's permission, and applies the requested consistency. `methods!` does this for
 /// other reads, but rejects the level that only queries support.
-pub(super) fn admit(app: &App, metadata: &MetadataMap) -> Result<App, RequestError> {
+fn admit(app: &App, metadata: &MetadataMap) -> Result<App, RequestError> {
     app.node.check_right(Right::Read)?;
     app.querying(metadata.get(consistency::HEADER).map(|value| value.as_bytes()))
 }
 
 /// Runs a query, and streams its events.
-pub(super) async fn responses(
+async fn responses(
     app: &App,
     request: v1::QueryRequest,
     parameters: Vec<Parameter>,
