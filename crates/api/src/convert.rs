@@ -86,8 +86,8 @@ impl From<v1::QueryRequest> for v1::ParameterizedQueryRequest {
 impl From<&Table> for v1::Table {
     fn from(table: &Table) -> Self {
         let mut options = v1::TableOptions::from(&table.options);
-        // Earlier clients cannot list any table if one has a rule that they do not know. A client
-        // uses the rule only to choose a node, and that node forwards the request if necessary.
+        // Internal rules are not part of the wire format. A client uses the rule only to choose a
+        // node, and that node forwards the request if necessary.
         if table.options.partition == Partition::SECOND_COMPONENT {
             options.partition = Partition::Before(0).to_string();
         }

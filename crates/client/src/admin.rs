@@ -141,8 +141,7 @@ impl Client {
         Call::new(self, "/breccia.v1.Admin/Configure", None, message)
     }
 
-    /// Turns balancing by load on or off. With `None`, only returns the current setting. An older
-    /// server changes nothing, and its response has no `balance_load`.
+    /// Turns balancing by load on or off. With `None`, only returns the current setting.
     pub fn balance_load(
         &self,
         is_enabled: Option<bool>,

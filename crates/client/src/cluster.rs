@@ -11,7 +11,6 @@ use parking_lot::{Mutex, RwLock};
 use tokio::time::Instant;
 
 use crate::call::{Call, send_until_answered};
-use crate::code::Code;
 use crate::config::Config;
 use crate::error::Error;
 use crate::failure::Failure;
@@ -229,27 +228,8 @@ impl Cluster {
         let routes = send_until_answered(self, &call, request, |node, request| async move {
             node.admin().routes(request).await
         });
-        match routes.await {
-            Ok(routes) if routes.digest == known.digest => Ok(known),
-            Ok(routes) => Ok(Arc::new(Topology::of_routes(routes))),
-            Err(Error::Refused { code: Code::UnknownMethod, .. }) => {
-                self.ask_for_lists(&call).await.map(Arc::new)
-            }
-            Err(error) => Err(error),
-        }
-    }
-
-    async fn ask_for_lists(self: &Arc<Self>, call: &Call) -> Result<Topology, Error> {
-        let nodes = v1::NodesRequest {};
-        let nodes = send_until_answered(self, call, nodes, |node, request| async move {
-            node.admin().nodes(request).await
-        });
-        let shards = v1::ShardsRequest {};
-        let shards = send_until_answered(self, call, shards, |node, request| async move {
-            node.admin().shards(request).await
-        });
-        let (nodes, shards) = futures::try_join!(nodes, shards)?;
-        Ok(Topology::new(nodes, shards))
+        let routes = routes.await?;
+        Ok(if routes.digest == known.digest { known } else { Arc::new(Topology::new(routes)) })
     }
 }
 

@@ -11,7 +11,6 @@ use tokio::time::timeout;
 use tonic::Streaming;
 use tonic::metadata::AsciiMetadataValue;
 
-use crate::code::Code;
 use crate::error::Error;
 use crate::events::until_last;
 use crate::request::{Caller, Operation, Request};
@@ -164,18 +163,6 @@ impl<S: Stream<Item = Vec<ImportRow>> + Send + 'static> Operation for Import<S> 
                 .await
                 .unwrap_or(Err(Error::DeadlineExceeded { deadline, last: None })),
         };
-        // The node has just described the table, so it has not understood `table_if_absent`.
-        if self.if_absent
-            && let Err(Error::Refused { code: Code::UnknownTable, actor, .. }) = ended
-        {
-            let message = "this node cannot import only absent rows, or the table was just \
-                           dropped; upgrade all nodes, and run `breccia upgrade finish`";
-            return Err(Error::Refused {
-                code: Code::UnknownTable,
-                actor,
-                message: message.into(),
-            });
-        }
         // Some of the rows may have been written.
         ended.map_err(|cause| Error::OutcomeUnknown { request_id: None, cause: Box::new(cause) })
     }

@@ -61,8 +61,7 @@ async fn read_from_one_table(
     let mut attempt = caller.clone();
     loop {
         let responses = try_join_all(parts.iter().map(|part| part.read(&attempt, table))).await?;
-        // A node of an earlier version sends no id, but its cluster cannot replace tables.
-        let mut ids = responses.iter().filter_map(|response| response.table_id);
+        let mut ids = responses.iter().map(|response| response.table_id);
         if ids.next().is_none_or(|first| ids.all(|id| id == first)) {
             return Ok(responses);
         }

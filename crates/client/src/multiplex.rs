@@ -1,7 +1,7 @@
 //! Sends the small calls for one node together, on a stream of `Multiplex/Calls`.
 //!
-//! The stream is an optimization. Calls are unary while it is not open, so connecting, signing in
-//! and older nodes need no special handling. It opens after a few calls and closes when it is idle.
+//! The stream is an optimization. Calls are unary while it is not open, so connecting and signing
+//! in need no special handling. It opens after a few calls and closes when it is idle.
 
 use std::collections::HashMap;
 use std::mem::{replace, take};
@@ -30,7 +30,7 @@ pub(crate) const REQUEST_BYTES_MAX: usize = 32 << 10;
 const CALLS_BEFORE_OPENING: u32 = 4;
 /// The stream closes if it was not used for a whole period of this length.
 const IDLE_PERIOD: Duration = Duration::from_secs(1);
-/// How long to wait after the stream could not be opened, as on a node of an older version.
+/// How long to wait after the stream could not be opened.
 const REOPEN_AFTER: Duration = Duration::from_secs(10);
 
 /// The stream of calls to one node.

@@ -146,7 +146,7 @@ fn refused(code: Code, actor: Actor, status: Status) -> Error {
     }
     match code {
         Code::Refused => Error::Status(Box::new(status)),
-        // The server runs another version, or is not a Breccia node.
+        // The node's program lacks the method, or the server is not a Breccia node.
         Code::Other if status.code() == tonic::Code::Unimplemented => {
             Error::Refused { code: Code::UnknownMethod, actor, message }
         }

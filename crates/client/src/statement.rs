@@ -77,7 +77,6 @@ impl Client {
 
 impl Request<Execute> {
     /// Sets the value of the next placeholder: `$1`, `$2` and so on. A list is an array.
-    // A second `bind` would make the path `Request::bind` ambiguous in existing programs.
     pub fn param(mut self, value: impl Into<Parameter>) -> Self {
         self.operation.statement.parameters.push(value.into().0);
         self

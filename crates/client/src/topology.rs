@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use breccia_api::v1;
-use breccia_types::{ShardId, Slot};
+use breccia_types::Slot;
 
 /// The gRPC address of a node, as `host:port`.
 pub(crate) type Address = Arc<str>;
@@ -41,7 +41,7 @@ struct Shard {
 }
 
 impl Topology {
-    pub(crate) fn of_routes(routes: v1::RoutesResponse) -> Self {
+    pub(crate) fn new(routes: v1::RoutesResponse) -> Self {
         let nodes: Vec<Address> = routes.addresses.into_iter().map(Address::from).collect();
         let address_at = |index: u32| nodes.get(usize::try_from(index).ok()?).cloned();
         let shards = routes.shards.into_iter().map(|shard| Shard {
@@ -53,33 +53,6 @@ impl Topology {
         let mut shards: Vec<Shard> = shards.collect();
         shards.sort_by_key(|shard| shard.slot_first);
         Self { nodes, shards, digest: routes.digest }
-    }
-
-    /// Builds the topology from the lists of a node that is too old to provide routes.
-    pub(crate) fn new(nodes: v1::NodesResponse, shards: v1::ShardsResponse) -> Self {
-        let is_reachable =
-            |node: &v1::NodeSummary| node.unreachable.is_none() && !node.address.is_empty();
-        let reachable = nodes.nodes.into_iter().filter(is_reachable);
-        let nodes: Vec<(String, Address)> =
-            reachable.map(|node| (node.id, node.address.into())).collect();
-        let address_of = |id: &str| {
-            nodes.iter().find(|(node, _)| node == id).map(|(_, address)| Arc::clone(address))
-        };
-        let with_slots = shards.shards.iter().filter(|shard| shard.shard != ShardId::META.get());
-        let mut shards: Vec<Shard> = with_slots
-            .map(|shard| {
-                let in_service =
-                    shard.replicas.iter().filter(|it| !it.role.is_empty() && it.trouble.is_none());
-                Shard {
-                    slot_first: shard.slot_first,
-                    slot_last: shard.slot_last,
-                    leader: address_of(&shard.leader),
-                    replicas: in_service.filter_map(|it| address_of(&it.node)).collect(),
-                }
-            })
-            .collect();
-        shards.sort_by_key(|shard| shard.slot_first);
-        Self { nodes: nodes.into_iter().map(|(_, address)| address).collect(), shards, digest: 0 }
     }
 
     /// The node that leads the shard of a slot, if one is known.

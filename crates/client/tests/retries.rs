@@ -173,7 +173,7 @@ async fn a_call_that_the_node_did_not_start_becomes_unary_within_the_same_attemp
 }
 
 #[tokio::test]
-async fn an_older_node_is_asked_for_a_stream_once_and_gets_unary_calls() {
+async fn a_node_that_rejects_a_stream_is_asked_once_and_gets_unary_calls() {
     let (fake, _, table) = start().await;
     for _ in 0..50 {
         table.put("k", "v").await.expect("puts");

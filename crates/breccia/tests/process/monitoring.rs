@@ -13,7 +13,6 @@ use rand::{RngExt, SeedableRng};
 
 const MANUAL: &str = include_str!("../../../../docs/monitoring.md");
 const RESOURCES: &str = include_str!("../../../../docs/operate.md");
-const UPGRADE: &str = include_str!("../../../../docs/upgrade.md");
 const ALERTS: &str = include_str!("../../../../packaging/monitoring/alerts.yaml");
 const DASHBOARD: &str = include_str!("../../../../packaging/monitoring/dashboard.json");
 
@@ -30,7 +29,7 @@ fn every_metric_in_the_manual_the_alerts_and_the_dashboard_exists() {
     let scraped = node.metrics();
     let samples = scraped.lines().filter(|line| !line.starts_with('#'));
     let existing: BTreeSet<_> = samples.flat_map(metrics_in).collect();
-    let manual = [MANUAL, RESOURCES, UPGRADE].concat();
+    let manual = [MANUAL, RESOURCES].concat();
     for used in [manual.as_str(), ALERTS, DASHBOARD].map(metrics_in) {
         let missing: Vec<_> = used.difference(&existing).collect();
         assert!(used.len() > 15 && missing.is_empty(), "{missing:?} among {used:?}");

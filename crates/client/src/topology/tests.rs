@@ -1,43 +1,15 @@
 use super::*;
 
 fn topology() -> Topology {
-    let node = |id: &str, address: &str, unreachable: Option<&str>| v1::NodeSummary {
-        id: id.into(),
-        address: address.into(),
-        unreachable: unreachable.map(Into::into),
-        ..Default::default()
-    };
-    let replica = |node: &str, role: &str, trouble: Option<&str>| v1::Replica {
-        node: node.into(),
-        role: role.into(),
-        trouble: trouble.map(Into::into),
-        ..Default::default()
-    };
-    let shard = |shard, slot_first, slot_last, leader: &str| v1::Shard {
-        shard,
+    let shard = |slot_first, slot_last, leader| v1::ShardRoute {
         slot_first,
         slot_last,
-        leader: leader.into(),
-        replicas: vec![
-            replica("a", "follower", Some("damaged")),
-            replica("b", "leader", None),
-            replica("c", "", None),
-            replica("d", "learner", None),
-        ],
-        ..Default::default()
+        leader: Some(leader),
+        replicas: vec![1, 2, 9],
     };
-    let nodes = vec![
-        node("a", "a:1", None),
-        node("b", "b:1", None),
-        node("c", "", Some("gone")),
-        node("d", "d:1", None),
-    ];
-    let meta = shard(ShardId::META.get(), 0, 0, "c");
-    let shards = vec![shard(1, 8_192, 16_383, "b"), shard(0, 0, 8_191, "a"), meta];
-    Topology::new(
-        v1::NodesResponse { nodes, ..Default::default() },
-        v1::ShardsResponse { shards, epoch: 1 },
-    )
+    let addresses = ["a:1", "b:1", "d:1"].map(str::to_owned).to_vec();
+    let shards = vec![shard(8_192, 16_383, 1), shard(0, 8_191, 0)];
+    Topology::new(v1::RoutesResponse { digest: 7, addresses, shards })
 }
 
 fn slot(raw: u16) -> Slot {
@@ -51,21 +23,20 @@ fn choose(target: Target, doubtful: &[&str], draw: usize) -> String {
 }
 
 #[test]
-fn routes_describe_the_same_topology_as_the_lists_and_unknown_indexes_are_skipped() {
-    let shard = |slot_first, slot_last, leader| v1::ShardRoute {
+fn shards_are_sorted_and_unknown_indexes_are_skipped() {
+    let shard = |slot_first, slot_last, leader: &str| Shard {
         slot_first,
         slot_last,
-        leader: Some(leader),
-        replicas: vec![1, 2, 9],
+        leader: Some(leader.into()),
+        replicas: vec!["b:1".into(), "d:1".into()],
     };
-    let addresses = ["a:1", "b:1", "d:1"].map(str::to_owned).to_vec();
-    let shards = vec![shard(8_192, 16_383, 1), shard(0, 8_191, 0)];
-    let routes = v1::RoutesResponse { digest: 7, addresses, shards };
-    assert_eq!(Topology::of_routes(routes), Topology { digest: 7, ..topology() });
+    let nodes = vec!["a:1".into(), "b:1".into(), "d:1".into()];
+    let shards = vec![shard(0, 8_191, "a:1"), shard(8_192, 16_383, "b:1")];
+    assert_eq!(topology(), Topology { nodes, shards, digest: 7 });
 }
 
 #[test]
-fn each_slot_has_the_leader_of_its_shard_and_the_meta_shard_has_no_slots() {
+fn each_slot_has_the_leader_of_its_shard() {
     let topology = topology();
     for (raw, leader) in [(0, "a:1"), (8_191, "a:1"), (8_192, "b:1"), (16_383, "b:1")] {
         assert_eq!(topology.leader_of(slot(raw)).map(|it| &**it), Some(leader), "slot {raw}");

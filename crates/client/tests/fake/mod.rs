@@ -45,7 +45,7 @@ struct State {
     scans: VecDeque<Vec<Result<v1::ScanPage, Status>>>,
     /// The ids of the tables that the next multi-gets read.
     table_ids: VecDeque<u32>,
-    /// Whether the node accepts streams of calls, which older versions do not.
+    /// Whether the node accepts streams of calls.
     multiplexes: bool,
     /// How the stream of calls ends when its next message arrives.
     stream_end: Option<Status>,

@@ -44,7 +44,7 @@ impl Multiplex for Fake {
     ) -> Answer<Self::CallsStream> {
         self.state(|state| state.seen.openings += 1);
         if !self.state(|state| state.multiplexes) {
-            return Err(Status::unimplemented(""));
+            return Err(super::refused("busy", "retry"));
         }
         let fake = self.clone();
         let responses = request.into_inner().map(move |message| fake.on_message(message?.calls));

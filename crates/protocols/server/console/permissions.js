@@ -8,8 +8,7 @@ let permissions = [];
 /** @param {Schemas['Session']} session */
 export function setPermissions(session) {
   const isRestricted = session.user !== null && session.access !== 'open';
-  // Behind a load balancer, the response can come from an older node, which lists no permissions.
-  permissions = (isRestricted && session.permissions) || [{ right: 'admin' }];
+  permissions = isRestricted ? session.permissions : [{ right: 'admin' }];
 }
 
 /** The name of the table that a staged or previous copy belongs to. @param {string} name */

@@ -29,9 +29,6 @@ pub const SCAN_MESSAGE_BYTES: usize = 1 << 20;
 pub const STREAM_MESSAGES_WAITING_MAX: usize = 4;
 /// The maximum size of the rows that a multi-get returns. More must be requested in parts.
 pub const MULTI_GET_BYTES_MAX: usize = 64 << 20;
-/// The former limit on the request bodies in memory.
-#[deprecated = "requests share a pool whose size follows the memory budget"]
-pub const BODY_BYTES_IN_FLIGHT_MAX: usize = 512 << 20;
 /// Bytes of unread input that requests may hold while they wait for memory. Beyond this limit a
 /// request gets `busy` instead of waiting.
 pub(crate) const WAITING_BYTES_MAX: usize = 48 << 20;
@@ -53,8 +50,5 @@ pub const PIPELINE_BLOCKED_MAX: Duration = Duration::from_secs(10);
 pub const SCANS_OPEN_MAX: usize = 128;
 /// Bytes of rows in an SQL result that is one JSON document. Larger results must be streamed.
 pub const QUERY_JSON_BYTES_MAX: usize = 32 << 20;
-/// How long a connection may be idle, which is unlimited.
-#[deprecated = "silent connections stay open"]
-pub const CONNECTION_IDLE_MAX: Duration = Duration::MAX;
 /// How often a watch of the health service checks for changes.
 pub const HEALTH_WATCH_INTERVAL: Duration = Duration::from_millis(500);

@@ -95,7 +95,6 @@ async fn metrics_come_in_the_prometheus_format_on_request_and_show_write_stalls(
     for line in [
         "# TYPE breccia_log_commands_total counter",
         "# TYPE breccia_log_writer_busy_seconds_total counter",
-        "# TYPE breccia_log_writer_busy_microseconds_total counter",
         "breccia_storage_writes_stopped{database=\"data\"} 0",
         "breccia_storage_write_throttle_bytes_per_second{database=\"log\"} 0",
     ] {

@@ -234,12 +234,6 @@ fn encode_counters(encoder: &mut DescriptorEncoder<'_>, metrics: NodeMetrics) ->
         ("log_writes", "Batches written", None, metrics.writes),
         ("log_fsyncs", "Fsyncs of the log", None, metrics.fsyncs),
         (
-            "log_writer_busy_microseconds",
-            "Deprecated: use breccia_log_writer_busy_seconds_total",
-            None,
-            metrics.writer_busy_micros,
-        ),
-        (
             "snapshots_sent",
             "Shard snapshots that this node started to send to other nodes",
             None,

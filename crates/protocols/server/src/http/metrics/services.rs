@@ -28,11 +28,6 @@ impl Collector for ServicesCollector {
         let (metrics, effects) = (calls.metrics(), calls.effect_metrics());
         for (name, help, value) in [
             ("service_functions", "Executions of service write functions", metrics.functions),
-            (
-                "service_functions_busy_microseconds",
-                "Deprecated: use breccia_service_functions_busy_seconds_total",
-                metrics.function_micros,
-            ),
             ("service_commits", "Groups of calls that were committed together", metrics.commits),
             (
                 "service_overtaken",
