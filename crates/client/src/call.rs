@@ -196,7 +196,7 @@ impl<'a> Attempts<'a> {
     async fn wait_after(&mut self, node: &Node, failure: Failure) -> Result<(), Error> {
         self.cluster.note(node, &failure);
         self.avoid = Some(Arc::clone(&node.address)).filter(|_| !failure.is_busy());
-        let wait = self.tries.after(failure, rand::random())?;
+        let wait = self.tries.after(failure)?;
         let next = Instant::now() + wait;
         if next >= self.deadline {
             return Err(self.tries.out_of_time());

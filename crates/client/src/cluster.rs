@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
+use backon::{BackoffBuilder, ExponentialBackoff, ExponentialBuilder};
 use breccia_api::v1;
 use parking_lot::{Mutex, RwLock};
 use tokio::time::Instant;
@@ -26,9 +27,10 @@ const FRESH_FOR_IN_TROUBLE: Duration = Duration::from_secs(1);
 const LEARN_DEADLINE: Duration = Duration::from_secs(5);
 /// How long an unreachable node is used only as a last resort. The time doubles with each
 /// consecutive failure.
-const DOUBT_FIRST: Duration = Duration::from_secs(2);
-/// How many times `DOUBT_FIRST` doubles. The longest time is 32 s.
-const DOUBT_DOUBLINGS_MAX: u32 = 4;
+const DOUBT_PERIODS: ExponentialBuilder = ExponentialBuilder::new()
+    .with_min_delay(Duration::from_secs(2))
+    .with_max_delay(Duration::from_secs(32))
+    .without_max_times();
 
 #[derive(Debug)]
 pub(crate) struct Cluster {
@@ -56,29 +58,27 @@ struct Contact {
 }
 
 /// Records that a node could not be reached.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug)]
 struct Doubt {
-    since: Instant,
-    /// The number of consecutive failures.
-    failures: u32,
+    until: Instant,
+    /// The periods for the next consecutive failures.
+    periods: ExponentialBackoff,
 }
 
 impl Doubt {
-    fn holds(self) -> bool {
-        let doublings = self.failures.saturating_sub(1).min(DOUBT_DOUBLINGS_MAX);
-        self.since.elapsed() < DOUBT_FIRST * 2u32.pow(doublings)
+    fn holds(&self) -> bool {
+        Instant::now() < self.until
     }
 
     /// Returns the doubt after one more failure. Failures while a doubt holds have the same cause,
     /// so they do not count.
     fn after(earlier: Option<Self>) -> Self {
-        match earlier {
-            Some(doubt) if doubt.holds() => doubt,
-            earlier => {
-                let failures = earlier.map_or(0, |doubt| doubt.failures);
-                Self { since: Instant::now(), failures: failures.saturating_add(1) }
-            }
-        }
+        let mut periods = match earlier {
+            Some(doubt) if doubt.holds() => return doubt,
+            Some(doubt) => doubt.periods,
+            None => DOUBT_PERIODS.build(),
+        };
+        Self { until: Instant::now() + periods.next().unwrap_or_default(), periods }
     }
 }
 
@@ -126,7 +126,7 @@ impl Cluster {
         let topology = self.topology();
         let mut contacts = self.contacts.lock();
         let is_doubtful = |address: &Address| {
-            let doubt = contacts.get(address).and_then(|contact| contact.doubt);
+            let doubt = contacts.get(address).and_then(|contact| contact.doubt.as_ref());
             avoid == Some(address) || doubt.is_some_and(Doubt::holds)
         };
         let address = match &self.turn {
@@ -156,7 +156,7 @@ impl Cluster {
         if failure.is_of_the_node()
             && let Some(contact) = self.contacts.lock().get_mut(&node.address)
         {
-            contact.doubt = Some(Doubt::after(contact.doubt));
+            contact.doubt = Some(Doubt::after(contact.doubt.take()));
         }
         if failure.is_of_the_leader() {
             self.known.write().is_in_doubt = true;
@@ -243,8 +243,9 @@ mod tests {
         for seconds in [2, 4, 8, 16, 32, 32] {
             tokio::time::advance(Duration::from_secs(seconds - 1)).await;
             assert!(doubt.holds(), "{seconds}");
-            let meanwhile = Doubt::after(Some(doubt));
-            assert_eq!(meanwhile.failures, doubt.failures, "requests that failed together");
+            let until = doubt.until;
+            doubt = Doubt::after(Some(doubt));
+            assert_eq!(doubt.until, until, "requests that failed together");
             tokio::time::advance(Duration::from_secs(1)).await;
             assert!(!doubt.holds(), "{seconds}");
             doubt = Doubt::after(Some(doubt));

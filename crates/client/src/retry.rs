@@ -7,6 +7,7 @@
 
 use std::time::Duration;
 
+use backon::{BackoffBuilder, ExponentialBackoff, ExponentialBuilder};
 use breccia_api::SQLSTATE_METADATA;
 use breccia_types::limits::REQUEST_ID_REMEMBERED;
 use breccia_types::{Actor, RequestId};
@@ -23,10 +24,13 @@ const WRITE_DEADLINE_MAX: Duration = Duration::from_secs(5 * 60);
 
 const _: () = assert!(WRITE_DEADLINE_MAX.as_secs() * 2 < REQUEST_ID_REMEMBERED.as_secs());
 
-/// The wait before the first retry, without jitter.
-const WAIT_FIRST: Duration = Duration::from_millis(10);
-/// How many times the wait doubles. The longest wait is 640 ms.
-const DOUBLINGS_MAX: u32 = 6;
+/// The waits between attempts. Jitter lengthens each by up to its own length, so that clients that
+/// failed together do not retry together.
+const WAITS: ExponentialBuilder = ExponentialBuilder::new()
+    .with_min_delay(Duration::from_millis(5))
+    .with_max_delay(Duration::from_millis(320))
+    .with_jitter()
+    .without_max_times();
 
 /// The effect of executing a request twice.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -48,6 +52,7 @@ pub(crate) struct Tries {
     deadline: Duration,
     tries_max: u32,
     tries: u32,
+    waits: ExponentialBackoff,
     /// Whether an attempt may have written.
     is_uncertain: bool,
     last: Option<Box<Status>>,
@@ -64,6 +69,7 @@ impl Tries {
             deadline: deadline.min(deadline_max),
             tries_max,
             tries: 0,
+            waits: WAITS.build(),
             is_uncertain: false,
             last: None,
         }
@@ -74,12 +80,11 @@ impl Tries {
         self.deadline
     }
 
-    /// Records a failed attempt, and returns the wait before the next one. `draw` is a random
-    /// number that determines the jitter.
+    /// Records a failed attempt, and returns the wait before the next one.
     ///
     /// # Errors
     /// The request's final error, if it must not be retried.
-    pub(crate) fn after(&mut self, failure: Failure, draw: u16) -> Result<Duration, Error> {
+    pub(crate) fn after(&mut self, failure: Failure) -> Result<Duration, Error> {
         self.tries = self.tries.saturating_add(1);
         self.is_uncertain |= may_have_written(self.repetition, &failure);
         let is_safe = !self.is_uncertain || self.repetition != Repetition::Harmful;
@@ -91,7 +96,7 @@ impl Tries {
             Failure::Refused { status, .. } => Some(Box::new(status)),
             Failure::TimedOut => self.last.take(),
         };
-        Ok(wait(self.tries, draw))
+        self.waits.next().ok_or_else(|| self.out_of_time())
     }
 
     /// Returns the error for a request that has no time left for another attempt.
@@ -176,15 +181,6 @@ const fn may_help(failure: &Failure) -> bool {
         Failure::Refused { code: Code::ShardUnavailable, .. } => true,
         Failure::Refused { actor, .. } => matches!(actor, Actor::Retry),
     }
-}
-
-/// The wait after attempt number `tries`, counting from 1. The maximum doubles each time, and
-/// `draw` picks a point in its upper half, so that clients that failed together do not retry
-/// together.
-fn wait(tries: u32, draw: u16) -> Duration {
-    let longest = WAIT_FIRST * 2u32.pow(tries.saturating_sub(1).min(DOUBLINGS_MAX));
-    let share = f64::from(draw) / f64::from(u16::MAX);
-    longest.mul_f64(0.5 + share / 2.0)
 }
 
 #[cfg(test)]

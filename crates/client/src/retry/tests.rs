@@ -30,7 +30,7 @@ fn is_unknown(error: &Error) -> bool {
 #[test]
 fn what_surely_wrote_nothing_is_tried_again() {
     for repetition in ALL {
-        assert!(tries(repetition).after(not_sent(), 0).is_ok(), "{repetition:?}");
+        assert!(tries(repetition).after(not_sent()).is_ok(), "{repetition:?}");
     }
     for repetition in [Harmless, RECOGNISED] {
         let mut tries = tries(repetition);
@@ -40,7 +40,7 @@ fn what_surely_wrote_nothing_is_tried_again() {
             refused(Code::LockTimeout, Actor::Retry),
             refused(Code::ShardUnavailable, Actor::Operator),
         ] {
-            assert!(tries.after(failure, 0).is_ok(), "{repetition:?}");
+            assert!(tries.after(failure).is_ok(), "{repetition:?}");
         }
         assert!(!is_unknown(&tries.out_of_time()));
     }
@@ -54,9 +54,9 @@ fn what_may_have_written_is_tried_again_unless_that_does_harm() {
         || refused(Code::ShuttingDown, Actor::Retry),
         || refused(Code::DeadlineExceeded, Actor::Retry),
     ] {
-        assert!(tries(Harmless).after(failure(), 0).is_ok());
-        assert!(tries(RECOGNISED).after(failure(), 0).is_ok());
-        let error = tries(Harmful).after(failure(), 0).expect_err("harm");
+        assert!(tries(Harmless).after(failure()).is_ok());
+        assert!(tries(RECOGNISED).after(failure()).is_ok());
+        let error = tries(Harmful).after(failure()).expect_err("harm");
         assert!(is_unknown(&error), "{error}");
     }
 }
@@ -64,7 +64,7 @@ fn what_may_have_written_is_tried_again_unless_that_does_harm() {
 #[test]
 fn a_change_of_several_steps_that_a_node_cannot_finish_may_have_begun() {
     let leaderless = refused(Code::ShardUnavailable, Actor::Operator);
-    let error = tries(Harmful).after(leaderless, 0).expect_err("it may have begun");
+    let error = tries(Harmful).after(leaderless).expect_err("it may have begun");
     assert!(matches!(error, Error::OutcomeUnknown { request_id: None, .. }), "{error}");
 }
 
@@ -78,10 +78,10 @@ fn what_the_caller_or_an_operator_must_mend_is_not_tried_again() {
         (Code::Internal, Actor::Operator, true),
         (Code::Other, Actor::Fix, false),
     ] {
-        let error = tries(RECOGNISED).after(refused(code, actor), 0).expect_err("final");
+        let error = tries(RECOGNISED).after(refused(code, actor)).expect_err("final");
         assert!(!error.is_retryable(), "{error}");
         assert_eq!(is_unknown(&error), may_be_written, "{error}");
-        let error = tries(Harmless).after(refused(code, actor), 0).expect_err("final");
+        let error = tries(Harmless).after(refused(code, actor)).expect_err("final");
         assert_eq!(error.code(), Some(code), "a read writes nothing");
     }
 }
@@ -90,27 +90,27 @@ fn what_the_caller_or_an_operator_must_mend_is_not_tried_again() {
 fn after_a_try_that_may_have_written_no_error_claims_that_nothing_was_written() {
     let uncertain = || {
         let mut tries = tries(RECOGNISED);
-        assert!(tries.after(broken(), 0).is_ok());
+        assert!(tries.after(broken()).is_ok());
         tries
     };
     let dropped = refused(Code::TableDropped, Actor::Fix);
-    let error = uncertain().after(dropped, 0).expect_err("final");
+    let error = uncertain().after(dropped).expect_err("final");
     let Error::OutcomeUnknown { request_id, cause } = error else {
         panic!("{error}");
     };
     assert_eq!((request_id, cause.code()), (Some(ID), Some(Code::TableDropped)));
     let mut with_others = uncertain();
-    assert!(with_others.after(not_sent(), 0).is_ok());
+    assert!(with_others.after(not_sent()).is_ok());
     assert!(is_unknown(&with_others.out_of_time()));
     // The shard's own answer to the first try.
     let guard = refused(Code::GuardFailed, Actor::Fix);
-    assert!(!is_unknown(&uncertain().after(guard, 0).expect_err("final")));
+    assert!(!is_unknown(&uncertain().after(guard).expect_err("final")));
 }
 
 #[test]
 fn a_deadline_that_passes_under_way_leaves_writes_unknown_and_reads_not() {
     for repetition in ALL {
-        let error = tries(repetition).after(Failure::TimedOut, 0).expect_err("late");
+        let error = tries(repetition).after(Failure::TimedOut).expect_err("late");
         assert_eq!(is_unknown(&error), repetition != Harmless, "{repetition:?}");
         assert_eq!(error.is_retryable(), repetition == Harmless, "{repetition:?}");
     }
@@ -119,9 +119,9 @@ fn a_deadline_that_passes_under_way_leaves_writes_unknown_and_reads_not() {
 #[test]
 fn the_number_of_tries_is_bounded() {
     let mut tries = Tries::new(Harmless, DEADLINE, 3);
-    assert!(tries.after(not_sent(), 0).is_ok());
-    assert!(tries.after(not_sent(), 0).is_ok());
-    let error = tries.after(not_sent(), 0).expect_err("the third");
+    assert!(tries.after(not_sent()).is_ok());
+    assert!(tries.after(not_sent()).is_ok());
+    let error = tries.after(not_sent()).expect_err("the third");
     assert!(matches!(error, Error::Unreachable { tries: 3, .. }), "{error}");
 }
 
@@ -135,14 +135,11 @@ fn writes_stop_well_before_their_ids_are_forgotten() {
 
 #[test]
 fn the_wait_doubles_up_to_a_bound_and_lies_in_the_upper_half() {
-    let ms = Duration::from_millis;
-    for (tries, draw, expected) in [
-        (1, 0, ms(5)),
-        (1, u16::MAX, ms(10)),
-        (2, u16::MAX, ms(20)),
-        (7, 0, ms(320)),
-        (u32::MAX, u16::MAX, ms(640)),
-    ] {
-        assert_eq!(wait(tries, draw), expected, "try {tries}, draw {draw}");
+    let mut tries = tries(Harmless);
+    for longest in [10, 20, 40, 80, 160, 320, 640, 640, 640] {
+        let wait = tries.after(not_sent()).expect("a retry");
+        // The waits are computed in floating point, so they are rounded to microseconds.
+        let micros = (wait.as_nanos() + 500) / 1_000;
+        assert!((longest * 500..=longest * 1_000).contains(&micros), "{wait:?} of {longest} ms");
     }
 }

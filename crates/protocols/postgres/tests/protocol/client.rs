@@ -169,11 +169,7 @@ fn string(text: &str) -> Vec<u8> {
 }
 
 fn hex(text: &str) -> Option<Vec<u8>> {
-    let digits = text.strip_prefix("0x")?.replace('_', "");
-    (0..digits.len())
-        .step_by(2)
-        .map(|at| u8::from_str_radix(&digits[at..at + 2], 16).ok())
-        .collect()
+    hex::decode(text.strip_prefix("0x")?.replace('_', "")).ok()
 }
 
 fn describe(mut message: BytesMut) -> String {

@@ -66,7 +66,7 @@ const FILES: &[(&str, &str)] = files![
 
 pub(super) fn router() -> Router {
     FILES.iter().fold(Router::new().route("/console", get(redirect)), |router, (name, content)| {
-        let tag: String = digest(content.as_bytes()).iter().map(|it| format!("{it:02x}")).collect();
+        let tag = hex::encode(digest(content.as_bytes()));
         let path = format!("/console/{}", if *name == INDEX { "" } else { name });
         let respond = move |headers: HeaderMap| {
             std::future::ready(file(&headers, name, format!("\"{tag}\""), content))

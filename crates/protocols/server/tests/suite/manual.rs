@@ -256,11 +256,8 @@ fn the_limits_of_writes_and_schemas_are_those_of_the_code() {
 #[test]
 fn every_error_code_has_its_statuses_and_a_remedy() {
     let code = ERRORS.lines().map(|line| {
-        let (_, hex) = line.split_once(' ').expect("two words");
-        let bytes = hex.as_bytes().chunks(2).map(|pair| {
-            u8::from_str_radix(str::from_utf8(pair).expect("ASCII"), 16).expect("hexadecimal")
-        });
-        let bytes = bytes.collect::<Vec<_>>().into();
+        let (_, digits) = line.split_once(' ').expect("two words");
+        let bytes = hex::decode(digits).expect("hexadecimal").into();
         let error = RequestError::take(&mut Reader::new(bytes)).expect("an error");
         let codes = codes_of(&error);
         let actor = actor_name(error.actor());

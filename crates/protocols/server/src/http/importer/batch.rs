@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use backon::{BackoffBuilder, ExponentialBuilder};
 use breccia_node::Node;
 use breccia_node::route::slot_of;
 use breccia_redis::transfer::Continuity;
@@ -19,8 +20,11 @@ use super::{ImportOutcome, RowOrigin, redis, typed};
 use crate::http::command::RowCommand;
 use crate::http::limits::{IMPORT_BUSY_RETRIES_MAX, IMPORT_BUSY_WAIT_MAX};
 
-const BUSY_PAUSE_FIRST: Duration = Duration::from_millis(20);
-const BUSY_PAUSE_MAX: Duration = Duration::from_millis(2_560);
+/// The pauses between the attempts to write a batch.
+const PAUSES: ExponentialBuilder = ExponentialBuilder::new()
+    .with_min_delay(Duration::from_millis(20))
+    .with_max_delay(Duration::from_millis(2_560))
+    .without_max_times();
 
 /// The table that an import writes to.
 pub(super) struct Destination {
@@ -107,9 +111,8 @@ impl Destination {
         let name = &self.table.name;
         let started = Instant::now();
         let mut outcome = ImportOutcome::default();
-        let mut pause = BUSY_PAUSE_FIRST;
         let mut retries = 0;
-        loop {
+        for pause in PAUSES.build() {
             // A load that still runs when its copy is published must not write to the live table.
             if live_name(name).is_some() && self.node.table(name).await?.id != self.table.id {
                 return Err(RequestError::TableDropped { id: self.table.id });
@@ -139,7 +142,6 @@ impl Destination {
                 break;
             }
             tokio::time::sleep(pause).await;
-            pause = pause.saturating_mul(2).min(BUSY_PAUSE_MAX);
             retries += u32::from(uses_retry);
         }
         Ok(outcome)
