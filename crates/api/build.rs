@@ -116,7 +116,8 @@ const AS_JSON: [&str; 88] = [
     "TablePass",
 ];
 
-/// The fields whose JSON form differs from their protobuf form, each with its serializer.
+/// The fields whose JSON form differs from their protobuf form, each with its serializer. The
+/// server's `rest/openapi/messages.rs` describes these forms, and the flattened fields.
 const SERIALIZED_WITH: [(&str, &str); 9] = [
     ("TablePass.id", "digits"),
     ("StatementResult.rows", "documents"),

@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
-# Lints the console and its browser test, and checks the console's types against openapi.json.
+# Lints the console and its browser test, and checks the console's types against the /openapi.json of a
+# node. BINARY names the program; the default is the quick build, which `make start PROFILE=quick` makes.
 #
 #   tools/test/console.sh [--write]    --write also formats the files
 set -euo pipefail
@@ -10,7 +11,19 @@ modules=$(realpath "${CARGO_TARGET_DIR:-target}")/tmp/clients
 PATH=$modules/node_modules/.bin:$PATH
 biome check --error-on-warnings "$@" crates/protocols/server/console \
   crates/breccia/tests/clients/{browsers,console}.js examples/clients tools/clients/postgres-clients
-openapi-typescript crates/protocols/server/openapi.json --silent --output "$modules/openapi.d.ts" >/dev/null
+
+work=$(mktemp -d)
+: >"$work/log"
+"${BINARY:-${QUICK_DIR:-${CARGO_TARGET_DIR:-target}/quick}/breccia}" serve --data "$work/data" --shards 1 \
+  --http 127.0.0.1:0 --resp 127.0.0.1:0 --peer 127.0.0.1:0 --log warn >"$work/log" 2>&1 &
+pid=$!
+trap 'kill $pid 2>/dev/null || true; wait; rm -rf "$work"' EXIT
+until grep -qx ready "$work/log"; do
+  kill -0 $pid 2>/dev/null || { echo "console: the node did not start" >&2 && cat "$work/log" >&2 && exit 1; }
+  sleep 0.1
+done
+openapi-typescript "http://$(sed -n 's/^http //p' "$work/log")/openapi.json" --silent \
+  --output "$modules/openapi.d.ts" >/dev/null
 cat >"$modules/tsconfig.json" <<END
 {
   "compilerOptions": {

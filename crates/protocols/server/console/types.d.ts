@@ -1,4 +1,4 @@
-// The types of the REST API. `tools/test/console.sh` generates the module `openapi` from openapi.json.
+// The types of the REST API. `tools/test/console.sh` generates the module `openapi` from /openapi.json.
 
 type Schemas = import('openapi').components['schemas'];
 type Paths = import('openapi').paths;

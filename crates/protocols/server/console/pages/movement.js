@@ -92,7 +92,7 @@ async function splits({ signal }) {
 async function balance({ signal }) {
   /** @type {Schemas['Plan']} */
   const { load } = await (await send('POST', '/v1/plan', { signal, body: {} })).json();
-  if (!load) return [note('The load is reported once all nodes are upgraded.')];
+  if (!load) return [note('The load is not known.')];
   const { nodes } = await get('/v1/nodes', { signal });
   const addresses = new Map(nodes.map((node) => [node.id, node.address]));
   const busiestFirst = load.nodes.toSorted((one, other) => other.requests_per_second - one.requests_per_second);

@@ -52,5 +52,6 @@ mod rest;
 
 pub use backups::backup_list;
 pub use cors::{Origin, OriginError};
+pub use rest::openapi_document;
 pub use server::{Config, Server};
 pub use starting::{answer_while_starting, answer_while_starting_with_cors};

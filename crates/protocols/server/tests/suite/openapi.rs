@@ -1,10 +1,11 @@
-//! Checks REST responses against `openapi.json`. [`Answer::read_checked`] calls this for every
+//! Checks REST responses against `/openapi.json`. [`Answer::read_checked`] calls this for every
 //! response that a test receives.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::LazyLock;
 
 use boon::{Compiler, Draft, SchemaIndex, Schemas};
+use breccia_server::http::openapi_document;
 use serde_json::{Value, json};
 
 use crate::support::Answer;
@@ -47,8 +48,7 @@ pub(crate) fn check(method: &str, target: &str, answer: &Answer) -> Result<(), S
 
 impl Document {
     fn load() -> Self {
-        let text = include_str!("../../openapi.json");
-        let mut document: Value = serde_json::from_str(text).expect("openapi.json is JSON");
+        let mut document = openapi_document().expect("a document");
         forbid_undeclared_members(&mut document);
         let mut compiler = Compiler::new();
         compiler.set_default_draft(Draft::V2020_12);

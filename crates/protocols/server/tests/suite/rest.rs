@@ -295,6 +295,10 @@ async fn the_node_tells_how_it_stands() {
     assert!(server.get("/").await.text().contains("/openapi.json"));
     let described = server.get("/openapi.json").await.ok();
     assert_eq!(described["openapi"], "3.1.0");
+    assert_eq!(described, breccia_server::http::openapi_document().expect("a document"));
+    assert!(!described.to_string().contains("x-message"), "every message is expanded");
+    let url = &described["components"]["schemas"]["BackupStatus"]["properties"]["url"];
+    assert!(url["description"].as_str().is_some_and(|it| it.contains("store. Null if")), "{url}");
     // Where it was fetched from, whatever the address is.
     assert_eq!(described["servers"], json!([{ "url": "/" }]));
 }

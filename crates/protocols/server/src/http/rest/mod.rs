@@ -40,6 +40,7 @@ mod transactions;
 mod users;
 
 pub(crate) use self::events::{EventSource, access_token};
+pub use self::openapi::openapi_document;
 pub(crate) use self::pages::method_not_allowed;
 pub(crate) use self::preconditions::check_route as check_preconditions;
 pub(crate) use self::problem::{Problem, render_problems};

@@ -1,13 +1,13 @@
-//! Serves the OpenAPI document: `openapi.json`, and the public methods of the program's services.
+//! Serves the OpenAPI document: `openapi.json`, the protobuf messages that it names, and the public
+//! methods of the program's services.
 
+mod messages;
 mod operations;
 mod schemas;
 
 use std::collections::BTreeSet;
 
 use axum::Json;
-use axum::http::header;
-use axum::response::{IntoResponse, Response};
 use breccia_toolkit::Calls;
 use breccia_types::RequestError;
 use prost_reflect::MethodDescriptor;
@@ -16,9 +16,8 @@ use serde_json::{Map, Value, json};
 
 use self::schemas::{Schemas, comment, described};
 use super::extract::{Params, invalid};
-use super::pages::OPENAPI;
 use super::problem::Problem;
-use crate::http::app::App;
+use crate::http::app::{App, blocking};
 
 #[derive(Debug, Deserialize)]
 pub(super) struct DocumentParams {
@@ -29,18 +28,29 @@ pub(super) struct DocumentParams {
 pub(super) async fn document(
     app: App,
     Params(params): Params<DocumentParams>,
-) -> Result<Response, Problem> {
+) -> Result<Json<Value>, Problem> {
     let methods = public_methods(&app.services, params.service.as_deref())?;
+    let mut document = blocking(openapi_document).await??;
     if methods.is_empty() {
-        return Ok(([(header::CONTENT_TYPE, "application/json")], OPENAPI).into_response());
+        return Ok(Json(document));
     }
-    let mut document = serde_json::from_str(OPENAPI).map_err(RequestError::internal)?;
     merge(&mut document, options_of_services());
     if let Some(service) = params.service {
         document = without_routes(&document, &service);
     }
     merge(&mut document, describe(&app.services, &methods));
-    Ok(Json(document).into_response())
+    Ok(Json(document))
+}
+
+/// Returns the OpenAPI document of a program without services.
+///
+/// # Errors
+/// An internal error if `openapi.json` is malformed or names an unknown message.
+pub fn openapi_document() -> Result<Value, RequestError> {
+    let text = include_str!("../../../openapi.json");
+    let mut document = serde_json::from_str(text).map_err(RequestError::internal)?;
+    messages::expand(&mut document)?;
+    Ok(document)
 }
 
 /// The methods that clients can call with JSON, of all services or of the `only` one.

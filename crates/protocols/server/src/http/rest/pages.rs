@@ -1,4 +1,4 @@
-//! The REST routes for health checks, metrics, the welcome page and the OpenAPI document.
+//! The REST routes for health checks, metrics and the welcome page.
 
 use axum::Json;
 use axum::http::{HeaderMap, Method, Uri, header};
@@ -10,9 +10,6 @@ use super::problem::Problem;
 use crate::http::app::{App, blocking};
 use crate::http::console;
 use crate::http::metrics::Format;
-
-/// The OpenAPI document.
-pub(super) const OPENAPI: &str = include_str!("../../../openapi.json");
 
 const WELCOME: &str = "Breccia serves gRPC and REST here.\n\n\
     /console         shows the cluster in a browser\n\

@@ -213,7 +213,7 @@ mod tests {
     use super::*;
 
     fn described() -> BTreeSet<(String, String)> {
-        let document: Value = serde_json::from_str(pages::OPENAPI).expect("openapi.json is JSON");
+        let document = openapi::openapi_document().expect("a document");
         let paths = document["paths"].as_object().expect("paths");
         let methods = |item: &Value| item.as_object().expect("a path item").clone();
         let pairs = paths.iter().flat_map(|(path, item)| {
@@ -240,7 +240,7 @@ mod tests {
 
     #[test]
     fn the_openapi_document_says_how_to_sign_in_and_which_routes_need_it() {
-        let document: Value = serde_json::from_str(pages::OPENAPI).expect("openapi.json is JSON");
+        let document = openapi::openapi_document().expect("a document");
         for (index, scheme) in ["bearer", "basic"].into_iter().enumerate() {
             assert_eq!(document["components"]["securitySchemes"][scheme]["scheme"], scheme);
             assert!(document["security"][index][scheme].is_array(), "{scheme}");
@@ -265,7 +265,7 @@ mod tests {
             value.as_object().into_iter().flatten().for_each(|(_, member)| check(member));
             value.as_array().into_iter().flatten().for_each(check);
         }
-        check(&serde_json::from_str(pages::OPENAPI).expect("openapi.json is JSON"));
+        check(&openapi::openapi_document().expect("a document"));
     }
 
     #[test]
@@ -283,7 +283,7 @@ mod tests {
                 _ => {}
             }
         }
-        let document: Value = serde_json::from_str(pages::OPENAPI).expect("openapi.json is JSON");
+        let document = openapi::openapi_document().expect("a document");
         check(&document, &document);
     }
 }
