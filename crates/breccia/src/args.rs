@@ -1,12 +1,14 @@
 //! The top-level commands. The arguments of each command are defined in its own module.
 
+use breccia_command::bench::BenchArgs;
+use breccia_command::client::ServerArgs;
+use breccia_command::exit::EXIT_HELP;
+use breccia_import::ImportArgs;
 use clap::{Parser, Subcommand};
 
-use crate::client::ServerArgs;
 use crate::commands::access::{GrantArgs, SecureArgs, TokenArgs, UserArgs};
 use crate::commands::backup::BackupArgs;
 use crate::commands::balance::BalanceArgs;
-use crate::commands::bench::BenchArgs;
 use crate::commands::calls::CallsArgs;
 use crate::commands::cert::{CertArgs, JoinTokenArgs};
 use crate::commands::changes::ChangesArgs;
@@ -15,7 +17,6 @@ use crate::commands::compact::CompactArgs;
 use crate::commands::completions::CompletionsArgs;
 use crate::commands::export::ExportArgs;
 use crate::commands::function::FnArgs;
-use crate::commands::import::ImportArgs;
 use crate::commands::index::IndexArgs;
 use crate::commands::login::LoginArgs;
 use crate::commands::maintenance::MaintenanceArgs;
@@ -36,7 +37,6 @@ use crate::commands::stats::StatsArgs;
 use crate::commands::step_down::StepDownArgs;
 use crate::commands::table::TableArgs;
 use crate::commands::upgrade::UpgradeArgs;
-use crate::exit::EXIT_HELP;
 use crate::serve::ServeArgs;
 use crate::serve::dev::DevArgs;
 

@@ -6,27 +6,12 @@
 //! "API stability" in `docs/rust.md`.
 
 mod args;
-mod confirm;
-mod exit;
 mod help;
 mod program;
 
-mod collection;
 mod commands;
-mod serve;
-
-mod client;
 mod once;
-mod upload;
-
-mod exported;
-mod field;
-mod payload;
-mod units;
-
-mod output;
-mod progress;
-mod table_view;
+mod serve;
 
 pub mod testing;
 

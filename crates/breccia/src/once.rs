@@ -1,9 +1,8 @@
 //! `--request-id`, which makes a write safe to retry.
 
 use breccia_client::{Request, RequestId, WriteOperation};
+use breccia_command::client::set;
 use clap::Args;
-
-use crate::client::set;
 
 /// The request id of a write.
 #[derive(Debug, Clone, Copy, Args)]

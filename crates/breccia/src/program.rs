@@ -4,16 +4,16 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 use anyhow::Result;
+use breccia_command::exit::{Exit, exit_of};
 use breccia_toolkit::{AnyService, Services};
 use clap::{CommandFactory, FromArgMatches};
 
 use crate::args::{Cli, Command};
 use crate::commands::{
     access, backup, balance, bench, calls, cert, changes, check, cluster, compact, completions,
-    export, function, import, index, login, maintenance, manual, new, operate, plan, probe,
-    recover, reduce, rows, scan, service, slow, split, sql, stats, step_down, table, upgrade,
+    export, function, index, login, maintenance, manual, new, operate, plan, probe, recover,
+    reduce, rows, scan, service, slow, split, sql, stats, step_down, table, upgrade,
 };
-use crate::exit::{Exit, exit_of};
 use crate::serve::sample::{Sample, Samples};
 use crate::serve::{self, dev};
 
@@ -149,7 +149,7 @@ impl Program {
             Command::Sql(args) => wait(sql::run(args)),
             Command::Fn(args) => wait(function::run(args)),
             Command::History(args) => wait(scan::history(args)),
-            Command::Import(args) => wait(import::run(args)),
+            Command::Import(args) => wait(breccia_import::run(args)),
             Command::Export(args) => wait(export::run(args)),
             Command::Changes(args) => wait(changes::run(args)),
             Command::Bench(args) => bench::run(&args),

@@ -7,18 +7,17 @@ use std::time::Duration;
 use anyhow::Result;
 use breccia_client::access::{Token, User};
 use breccia_client::{AccessMode, Code, Grant, Right, Timestamp};
+use breccia_command::client::{Server, ServerArgs};
+use breccia_command::exit::{Exit, Failure};
+use breccia_command::output::write_line;
+use breccia_command::table_view::TableView;
+use breccia_command::units::{parse_duration, show_instant};
+use breccia_transfer::collection::is_redis;
 use breccia_types::RequestError;
 use breccia_types::table::{check_name, live_name};
 use clap::{Args, Subcommand};
 use console::Term;
 use serde::Serialize;
-
-use crate::client::{Server, ServerArgs};
-use crate::collection::is_redis;
-use crate::exit::{Exit, Failure};
-use crate::output::write_line;
-use crate::table_view::TableView;
-use crate::units::{parse_duration, show_instant};
 
 /// Arguments of `user`.
 #[derive(Debug, Args)]
@@ -365,15 +364,6 @@ pub(crate) async fn whoami(args: ServerArgs) -> Result<Exit> {
     }
     write_line(&view.to_string())?;
     Ok(Exit::Done)
-}
-
-/// The name and grants of the user whose permissions apply to this command. `None` if no
-/// permissions apply, or if the node does not say: it checks every request in any case.
-pub(crate) async fn signed_in_user(server: &Server) -> Option<breccia_types::User> {
-    let answer = server.who_am_i().await.ok()?;
-    let user = answer.user.filter(|_| answer.access != AccessMode::Open.name())?;
-    let grants = user.grants.into_iter().map(Grant::try_from).collect::<Result<_, _>>().ok()?;
-    Some(breccia_types::User { grants, ..breccia_types::User::new(user.name) })
 }
 
 impl TryFrom<User> for UserDocument {

@@ -4,13 +4,12 @@ use std::time::Duration;
 
 use anyhow::Result;
 use breccia_client::admin::LoadReport;
+use breccia_command::client::ServerArgs;
+use breccia_command::exit::{Exit, Failure};
+use breccia_command::output::{write_json, write_line};
+use breccia_command::table_view::TableView;
+use breccia_command::units::show_duration;
 use clap::{Args, ValueEnum};
-
-use crate::client::ServerArgs;
-use crate::exit::{Exit, Failure};
-use crate::output::{write_json, write_line};
-use crate::table_view::TableView;
-use crate::units::show_duration;
 
 /// Arguments of `balance`.
 #[derive(Debug, Args)]

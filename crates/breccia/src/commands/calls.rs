@@ -10,11 +10,10 @@ use breccia_client::service_admin::{
     FailedShard, ListCallsResponse, RetryMethodResponse,
 };
 use breccia_client::{Code, Error};
+use breccia_command::client::ServerArgs;
+use breccia_command::exit::{Exit, Failure};
+use breccia_command::output::{write_json, write_line};
 use clap::{Args, Subcommand};
-
-use crate::client::ServerArgs;
-use crate::exit::{Exit, Failure};
-use crate::output::{write_json, write_line};
 
 /// The default timeout for retrying or dropping calls. It exceeds the nodes' own limits, so that
 /// the command can report how many calls remain.

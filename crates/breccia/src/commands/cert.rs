@@ -6,16 +6,14 @@ use std::time::{Duration, Instant};
 use anyhow::Result;
 use breccia_client::Timestamp;
 use breccia_client::access::AuthorityResponse;
+use breccia_command::client::{Server, ServerArgs};
+use breccia_command::exit::{Exit, Failure};
+use breccia_command::output::write_line;
+use breccia_command::units::{parse_duration, show_instant};
+use breccia_command::{login, progress};
 use clap::{Args, Subcommand};
 use serde::Serialize;
 use tokio::time::sleep;
-
-use crate::client::{Server, ServerArgs};
-use crate::commands::login;
-use crate::exit::{Exit, Failure};
-use crate::output::write_line;
-use crate::progress;
-use crate::units::{parse_duration, show_instant};
 
 const POLL: Duration = Duration::from_millis(100);
 /// How long to wait for all nodes to receive a new CA.

@@ -12,7 +12,13 @@ use anyhow::Result;
 use breccia_client::{
     Change, ChangePage, Changes, Code, Error, Event, Part, Request, TableKind, Timestamp,
 };
+use breccia_command::client::{Server, ServerArgs, set};
+use breccia_command::exit::{Exit, Failure};
+use breccia_command::payload::{self, to_base64};
+use breccia_command::signals::Signals;
+use breccia_command::units::{parse_duration, parse_moment, show_duration, show_instant};
 use breccia_resources::atomic_file::{self, Readers};
+use breccia_transfer::exported::{Content, ExportedRow};
 use breccia_types::time::{Clock, SystemClock};
 use clap::Args;
 use futures::stream::{BoxStream, TryStreamExt};
@@ -20,12 +26,6 @@ use serde_json::{Map, json};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use self::lag::{LagWatch, STALL_TIMEOUT, Stall};
-use crate::client::{Server, ServerArgs, set};
-use crate::exit::{Exit, Failure};
-use crate::exported::{Content, ExportedRow};
-use crate::payload::{self, to_base64};
-use crate::serve::Signals;
-use crate::units::{parse_duration, parse_moment, show_duration, show_instant};
 
 /// The shortest interval between two cursors that are saved or printed.
 const CURSOR_EVERY: Duration = Duration::from_millis(200);

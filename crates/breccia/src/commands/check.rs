@@ -2,14 +2,13 @@
 
 use anyhow::Result;
 use breccia_client::admin::{CheckRequest, CheckResponse, CheckedReplica};
+use breccia_command::client::{Server, ServerArgs};
+use breccia_command::exit::Exit;
+use breccia_command::output::{write_json, write_line};
+use breccia_command::progress;
+use breccia_command::units::show_size;
 use clap::Args;
 use serde::Serialize;
-
-use crate::client::{Server, ServerArgs};
-use crate::exit::Exit;
-use crate::output::{write_json, write_line};
-use crate::progress;
-use crate::units::show_size;
 
 /// Arguments of `check`.
 #[derive(Debug, Args)]

@@ -5,15 +5,14 @@ use std::time::Duration;
 use anyhow::Result;
 use breccia_client::Timestamp;
 use breccia_client::admin::{NodeSummary, Severity, Shard};
+use breccia_command::client::ServerArgs;
+use breccia_command::exit::Exit;
+use breccia_command::output::{write_json, write_line};
+use breccia_command::table_view::TableView;
+use breccia_command::units::{show_duration, show_instant, show_second, show_size};
 use breccia_node::Weight;
 use breccia_types::NodeId;
 use serde::Serialize;
-
-use crate::client::ServerArgs;
-use crate::exit::Exit;
-use crate::output::{write_json, write_line};
-use crate::table_view::TableView;
-use crate::units::{show_duration, show_instant, show_second, show_size};
 
 /// Explains the empty columns that a user without the permission sees.
 const DETAILS_HIDDEN: &str = "versions, sizes and counters need the permission `observe`";

@@ -2,15 +2,15 @@
 
 use anyhow::Result;
 use breccia_client::statistics::{CompactRequest, CompactResponse};
+use breccia_command::client::ServerArgs;
+use breccia_command::exit::Exit;
+use breccia_command::output::{write_json, write_line};
+use breccia_command::payload::from_field;
+use breccia_command::progress;
+use breccia_command::units::show_size;
 use clap::Args;
 
 use super::stats::{WHOLE_TABLE_TIMEOUT, exit_for};
-use crate::client::ServerArgs;
-use crate::exit::Exit;
-use crate::output::{write_json, write_line};
-use crate::payload::from_field;
-use crate::progress;
-use crate::units::show_size;
 
 /// Arguments of `compact`.
 #[derive(Debug, Args)]

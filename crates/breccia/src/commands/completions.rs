@@ -3,10 +3,9 @@
 use std::io;
 
 use anyhow::Result;
+use breccia_command::exit::Exit;
 use clap::{Args, CommandFactory};
 use clap_complete::Shell;
-
-use crate::exit::Exit;
 
 /// Arguments of `completions`.
 #[derive(Debug, Args)]

@@ -7,19 +7,19 @@ use std::path::PathBuf;
 
 use anyhow::Result;
 use breccia_client::{Code, Members, Part, Request, Row, Scan, Table, TableKind, TableOptions};
+use breccia_command::client::{Server, ServerArgs, set};
+use breccia_command::exit::Exit;
+use breccia_command::{payload, progress};
+use breccia_transfer::collection::omits_members;
+use breccia_transfer::exported::csv::Versions;
+use breccia_transfer::exported::summary::Share;
+use breccia_transfer::index::definitions;
+use breccia_transfer::s3::S3Args;
 use bytes::Bytes;
 use clap::{Args, ValueEnum};
 
-use self::writer::Share;
-pub(crate) use self::writer::{RowWriter, Summary};
-use crate::client::{Server, ServerArgs, set};
-use crate::collection::omits_members;
-use crate::commands::index::definitions;
-use crate::commands::s3::S3Args;
+pub(crate) use self::writer::RowWriter;
 use crate::commands::scan::readable::{Range, ReadablePages};
-use crate::exit::Exit;
-use crate::exported::csv::Versions;
-use crate::{payload, progress};
 
 /// The number of rows requested per page.
 const PAGE_ROWS: u32 = 5_000;

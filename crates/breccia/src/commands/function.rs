@@ -6,17 +6,17 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use breccia_client::{CallFunction, Error, Function, FunctionKind, FunctionLimits, Request};
+use breccia_command::client::{Server, ServerArgs, StalenessArgs};
+use breccia_command::exit::{Exit, Failure};
+use breccia_command::output::write_line;
+use breccia_command::payload;
+use breccia_command::table_view::TableView;
+use breccia_command::units::{parse_duration, parse_size, show_duration, show_instant, show_size};
 use bytes::Bytes;
 use clap::{Args, Subcommand};
 use serde_json::{Map, Value, json};
 
-use crate::client::{Server, ServerArgs, StalenessArgs};
-use crate::exit::{Exit, Failure};
 use crate::once::OnceArgs;
-use crate::output::write_line;
-use crate::payload;
-use crate::table_view::TableView;
-use crate::units::{parse_duration, parse_size, show_duration, show_instant, show_size};
 
 /// The number of digits of a digest that `fn list` shows.
 const DIGEST_DIGITS_SHOWN: usize = 12;

@@ -1,21 +1,18 @@
 //! `index`: creates, lists and drops the indexes of tables.
 
-pub(super) mod builds;
-pub(super) mod definitions;
-
 use anyhow::Result;
 use breccia_api::v1;
 use breccia_client::{CreatedIndex, TableIndex};
+use breccia_command::client::{Server, ServerArgs, set};
+use breccia_command::exit::{Exit, Failure, exit_of};
+use breccia_command::output::{write_json, write_line};
+use breccia_command::signals::until_signal;
+use breccia_command::table_view::TableView;
+use breccia_command::units::show_size;
+use breccia_transfer::index::builds::{self, Awaited};
+use breccia_transfer::index::definitions;
 use breccia_types::table::live_name;
 use clap::{Args, Subcommand};
-
-use self::builds::Awaited;
-use crate::client::{Server, ServerArgs, set};
-use crate::commands::backup::store::until_signal;
-use crate::exit::{Exit, Failure, exit_of};
-use crate::output::{write_json, write_line};
-use crate::table_view::TableView;
-use crate::units::show_size;
 
 /// Arguments of `index`.
 #[derive(Debug, Args)]

@@ -4,12 +4,11 @@ use std::time::Duration;
 
 use anyhow::Result;
 use breccia_client::admin::{MaintenancePeriod, MaintenanceTarget};
+use breccia_command::client::ServerArgs;
+use breccia_command::exit::Exit;
+use breccia_command::output::{write_json, write_line};
+use breccia_command::units::{parse_duration, show_second};
 use clap::{Args, Subcommand};
-
-use crate::client::ServerArgs;
-use crate::exit::Exit;
-use crate::output::{write_json, write_line};
-use crate::units::{parse_duration, show_second};
 
 /// Arguments of `maintenance`.
 #[derive(Debug, Args)]

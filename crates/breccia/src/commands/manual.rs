@@ -3,9 +3,8 @@
 use std::path::PathBuf;
 
 use anyhow::{Context, Result};
+use breccia_command::exit::Exit;
 use clap::{Args, CommandFactory};
-
-use crate::exit::Exit;
 
 /// Arguments of `man`.
 #[derive(Debug, Args)]

@@ -8,10 +8,9 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result};
+use breccia_command::exit::{Exit, Failure};
+use breccia_command::output::write_line;
 use clap::Args;
-
-use crate::exit::{Exit, Failure};
-use crate::output::write_line;
 
 /// Embeds a file of the example `stock`, of which the project is a copy.
 macro_rules! example {

@@ -5,16 +5,15 @@ use std::time::Duration;
 use anyhow::Result;
 use breccia_client::admin::{NodeSummary, PlanRequest, Shard};
 use breccia_client::{Code, Error};
+use breccia_command::client::{Server, ServerArgs};
+use breccia_command::confirm::confirm;
+use breccia_command::exit::{Exit, Failure};
+use breccia_command::output::write_line;
+use breccia_command::progress;
 use clap::Args;
 use indicatif::ProgressBar;
 use serde_json::json;
 use tokio::time::{Instant, sleep};
-
-use crate::client::{Server, ServerArgs};
-use crate::confirm::confirm;
-use crate::exit::{Exit, Failure};
-use crate::output::write_line;
-use crate::progress;
 
 /// The interval at which the progress of a drain is polled.
 const POLL: Duration = Duration::from_millis(500);

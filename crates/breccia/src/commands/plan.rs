@@ -4,16 +4,16 @@ use std::time::Duration;
 
 use anyhow::Result;
 use breccia_client::admin::{MaintenanceTarget, PlanRequest, PlanResponse, SafeToStopResponse};
+use breccia_command::client::ServerArgs;
+use breccia_command::exit::Exit;
+use breccia_command::output::{write_json, write_line};
+use breccia_command::table_view::TableView;
+use breccia_command::units::{show_duration, show_size};
 use breccia_node::Snapshots;
 use clap::Args;
 
-use crate::client::ServerArgs;
 use crate::commands::balance;
 use crate::commands::maintenance::TargetArgs;
-use crate::exit::Exit;
-use crate::output::{write_json, write_line};
-use crate::table_view::TableView;
-use crate::units::{show_duration, show_size};
 
 /// The number of shards that a sentence names before it counts the rest.
 const SHARDS_NAMED_MAX: usize = 8;

@@ -4,6 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, ensure};
+use breccia_command::exit::Exit;
+use breccia_command::output::{write_json, write_line};
 use clap::Args;
 use futures::future::join_all;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
@@ -15,9 +17,6 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
-
-use crate::exit::Exit;
-use crate::output::{write_json, write_line};
 
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 const STATUS_LINE_BYTES_MAX: u64 = 256;

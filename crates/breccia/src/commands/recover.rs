@@ -4,14 +4,13 @@ use std::time::Duration;
 
 use anyhow::Result;
 use breccia_client::admin::{RecoverRequest, RecoverResponse, RecoveredShard};
+use breccia_command::client::ServerArgs;
+use breccia_command::exit::Exit;
+use breccia_command::output::{write_json, write_line};
+use breccia_command::progress;
+use breccia_command::table_view::TableView;
+use breccia_command::units::show_second;
 use clap::Args;
-
-use crate::client::ServerArgs;
-use crate::exit::Exit;
-use crate::output::{write_json, write_line};
-use crate::progress;
-use crate::table_view::TableView;
-use crate::units::show_second;
 
 /// The default timeout. Replicas may have a long log to apply.
 const RECOVER_WITHIN: Duration = Duration::from_secs(5 * 60);

@@ -4,17 +4,15 @@ use std::time::{Duration, Instant};
 
 use anyhow::Result;
 use breccia_client::{Reduce, ReduceEvent, ReduceProgress, ReduceResult, Request};
+use breccia_command::client::{Server, ServerArgs, StalenessArgs, set};
+use breccia_command::exit::{Exit, Failure};
+use breccia_command::output::{write_json, write_line};
+use breccia_command::{payload, progress};
 use bytes::Bytes;
 use clap::Args;
 use futures::TryStreamExt;
 use indicatif::{HumanBytes, HumanCount, ProgressBar};
 use serde_json::{Value, json};
-
-use crate::client::{Server, ServerArgs, StalenessArgs, set};
-use crate::exit::{Exit, Failure};
-use crate::output::{write_json, write_line};
-use crate::payload;
-use crate::progress;
 
 /// Arguments of `reduce`.
 #[derive(Debug, Args)]

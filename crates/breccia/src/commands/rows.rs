@@ -5,19 +5,19 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use breccia_client::{Delete, Get, Members, Put, Request, Row, Swap, Timestamp};
+use breccia_command::client::{Server, ServerArgs, StalenessArgs, set};
+use breccia_command::exit::{Exit, Failure};
+use breccia_command::output::write_line;
+use breccia_command::payload;
+use breccia_command::units::{parse_duration, parse_instant, show_instant};
+use breccia_transfer::collection::{Part, omits_members};
 use breccia_types::time::{Clock, SystemClock};
 use breccia_types::version::too_far_ahead;
 use bytes::Bytes;
 use clap::Args;
 use serde_json::{Map, Value, json};
 
-use crate::client::{Server, ServerArgs, StalenessArgs, set};
-use crate::collection::{Part, omits_members};
-use crate::exit::{Exit, Failure};
 use crate::once::OnceArgs;
-use crate::output::write_line;
-use crate::payload;
-use crate::units::{parse_duration, parse_instant, show_instant};
 
 /// A row as it is named on the command line.
 #[derive(Debug, Args)]

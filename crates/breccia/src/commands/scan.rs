@@ -8,6 +8,11 @@ use anyhow::Result;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use breccia_client::{Cursor, History, Request, Row, Scan, Timestamp, Version};
+use breccia_command::client::{ServerArgs, StalenessArgs, set};
+use breccia_command::exit::{Exit, Failure};
+use breccia_command::payload;
+use breccia_command::units::{parse_instant, show_instant};
+use breccia_transfer::collection::is_redis;
 use breccia_types::kv;
 use breccia_types::limits::PAGE_ROWS_MAX;
 use bytes::Bytes;
@@ -15,12 +20,7 @@ use clap::Args;
 use serde_json::{Map, Value};
 
 use self::readable::{Range, ReadablePages};
-use crate::client::{ServerArgs, StalenessArgs, set};
-use crate::collection::is_redis;
 use crate::commands::rows::{document, shown_value};
-use crate::exit::{Exit, Failure};
-use crate::payload;
-use crate::units::{parse_instant, show_instant};
 
 /// The default of `--limit`.
 const LIMIT_DEFAULT: u64 = 100;

@@ -2,12 +2,11 @@
 
 use anyhow::Result;
 use breccia_client::service_admin::SchemaConflict;
+use breccia_command::client::ServerArgs;
+use breccia_command::exit::{Exit, Failure};
+use breccia_command::output::{write_json, write_line};
 use breccia_toolkit::Services;
 use clap::{Args, Subcommand};
-
-use crate::client::ServerArgs;
-use crate::exit::{Exit, Failure};
-use crate::output::{write_json, write_line};
 
 /// Arguments of `service`.
 #[derive(Debug, Args)]

@@ -4,16 +4,16 @@ use std::time::Duration;
 
 use anyhow::Result;
 use breccia_client::statistics::{SlowRequest, SlowRequestsRequest, SlowRequestsResponse};
+use breccia_command::client::ServerArgs;
+use breccia_command::exit::Exit;
+use breccia_command::output::{write_json, write_line};
+use breccia_command::payload::show;
+use breccia_command::table_view::TableView;
+use breccia_command::units::show_instant;
 use breccia_types::Timestamp;
 use clap::Args;
 
 use super::stats::exit_for;
-use crate::client::ServerArgs;
-use crate::exit::Exit;
-use crate::output::{write_json, write_line};
-use crate::payload::show;
-use crate::table_view::TableView;
-use crate::units::show_instant;
 
 /// A stage is shown if it took at least the request's duration divided by this.
 const SHOWN_DIVISOR: u64 = 20;

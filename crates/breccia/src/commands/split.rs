@@ -4,15 +4,14 @@ use std::time::Duration;
 
 use anyhow::Result;
 use breccia_client::admin::{SplitPolicyRequest, SplitStatusResponse};
+use breccia_command::client::{Server, ServerArgs};
+use breccia_command::exit::{Exit, Failure};
+use breccia_command::output::{write_json, write_line};
+use breccia_command::progress;
+use breccia_command::units::{parse_size, show_size};
 use clap::Args;
 use indicatif::ProgressBar;
 use tokio::time::{Instant, sleep};
-
-use crate::client::{Server, ServerArgs};
-use crate::exit::{Exit, Failure};
-use crate::output::{write_json, write_line};
-use crate::progress;
-use crate::units::{parse_size, show_size};
 
 /// The interval at which the progress of splits is polled.
 const POLL: Duration = Duration::from_millis(500);

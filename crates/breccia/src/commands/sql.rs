@@ -10,11 +10,11 @@ use std::io::{IsTerminal, Read};
 use anyhow::{Context, Result};
 use breccia_api::v1::QueryParameter;
 use breccia_client::{Error, QueryEvent, QueryFormat, Request, RequestError};
+use breccia_command::client::{Server, ServerArgs, StalenessArgs};
+use breccia_command::exit::{Exit, Failure};
 use clap::{Args, ValueEnum};
 use futures::stream::BoxStream;
 
-use crate::client::{Server, ServerArgs, StalenessArgs};
-use crate::exit::{Exit, Failure};
 use crate::once::OnceArgs;
 
 /// Arguments of `sql`.

@@ -6,16 +6,15 @@ use anyhow::Result;
 use breccia_client::statistics::{
     BusyKey, BusyKeysRequest, Contents, MissingPart, StatsRequest, TableStats,
 };
+use breccia_command::client::ServerArgs;
+use breccia_command::exit::Exit;
+use breccia_command::output::{write_json, write_line};
+use breccia_command::payload::show;
+use breccia_command::progress;
+use breccia_command::table_view::TableView;
+use breccia_command::units::show_size;
 use clap::Args;
 use serde::Serialize;
-
-use crate::client::ServerArgs;
-use crate::exit::Exit;
-use crate::output::{write_json, write_line};
-use crate::payload::show;
-use crate::progress;
-use crate::table_view::TableView;
-use crate::units::show_size;
 
 /// The default timeout for work that reads or rewrites a whole table.
 pub(crate) const WHOLE_TABLE_TIMEOUT: Duration = Duration::from_secs(24 * 60 * 60);

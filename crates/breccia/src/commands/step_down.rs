@@ -4,14 +4,13 @@ use std::time::Duration;
 
 use anyhow::Result;
 use breccia_client::admin::Shard;
+use breccia_command::client::{Server, ServerArgs};
+use breccia_command::exit::{Exit, Failure};
+use breccia_command::output::{write_json, write_line};
+use breccia_command::progress;
 use clap::Args;
 use indicatif::ProgressBar;
 use tokio::time::{Instant, sleep};
-
-use crate::client::{Server, ServerArgs};
-use crate::exit::{Exit, Failure};
-use crate::output::{write_json, write_line};
-use crate::progress;
 
 const POLL: Duration = Duration::from_millis(250);
 /// How long the leaders may take to move. A failed transfer is retried within this time.

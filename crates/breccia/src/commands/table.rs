@@ -8,18 +8,18 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use breccia_client::{Column, ColumnType, Partition, Retention, TableKind, TableOptions};
+use breccia_command::client::{Server, ServerArgs};
+use breccia_command::exit::{Exit, Failure};
+use breccia_command::output::write_line;
+use breccia_command::units::parse_duration;
+use breccia_transfer::replace::{self, PublishArgs, switch_document};
+use breccia_transfer::table::{existing, fixed_columns, set_columns};
 use breccia_types::limits::{FEED_RETENTION_MIN, KEPT_FOR_MAX};
 use breccia_types::table::TableError;
 use clap::{Args, Subcommand, ValueEnum};
 
 use self::hidden_rows::Extent;
 pub(super) use self::show::document;
-use crate::client::{Server, ServerArgs};
-use crate::commands::import::{existing, fixed_columns, set_columns};
-use crate::commands::replace::{self, PublishArgs, switch_document};
-use crate::exit::{Exit, Failure};
-use crate::output::write_line;
-use crate::units::parse_duration;
 
 /// Arguments of `table`.
 #[derive(Debug, Args)]

@@ -2,12 +2,11 @@
 
 use anyhow::Result;
 use breccia_client::admin::{NodeVersion, UpgradeResponse};
+use breccia_command::client::ServerArgs;
+use breccia_command::exit::{Exit, Failure};
+use breccia_command::output::{write_json, write_line};
+use breccia_command::table_view::TableView;
 use clap::{Args, ValueEnum};
-
-use crate::client::ServerArgs;
-use crate::exit::{Exit, Failure};
-use crate::output::{write_json, write_line};
-use crate::table_view::TableView;
 
 /// Arguments of `upgrade`.
 #[derive(Debug, Args)]

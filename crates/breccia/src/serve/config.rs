@@ -16,6 +16,8 @@ use std::net::{SocketAddr, ToSocketAddrs};
 use std::path::PathBuf;
 use std::time::Duration;
 
+use breccia_command::exit::Failure;
+use breccia_command::units::{parse_bandwidth, parse_duration, parse_size, show_size};
 use breccia_node::{Discovery, FsyncPolicy, Weight, cores};
 use breccia_resources::budget;
 use breccia_server::http::Origin;
@@ -23,13 +25,11 @@ use breccia_types::limits::{
     MEMORY_BYTES_DEFAULT, MEMORY_BYTES_MIN, REPLICAS_MAX, SHARDS_MAX, THREADS_MAX,
 };
 
-pub(crate) use self::backup::{BackupSettings, NO_KEY, open_store, parse_bandwidth};
+pub(crate) use self::backup::{BackupSettings, NO_KEY, open_store};
 pub(crate) use self::join::{belongs_to_cluster, cluster_of};
-pub(crate) use self::settings::{HTTP_ADDRESS_DEFAULT, Settings};
+pub(crate) use self::settings::Settings;
 pub(crate) use self::value::LogFormat;
 use self::value::{MembershipChoice, RespKeys};
-use crate::exit::Failure;
-use crate::units::{parse_duration, parse_size, show_size};
 
 /// The complete and validated configuration of a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -252,6 +252,7 @@ fn address(name: &str, text: &str) -> Result<SocketAddr, Failure> {
 
 #[cfg(test)]
 mod tests {
+    use breccia_command::client::HTTP_ADDRESS_DEFAULT;
     use breccia_types::limits::REPLICAS_DEFAULT;
     use clap::Args;
 

@@ -6,21 +6,22 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use breccia_command::client::{HTTP_ADDRESS_DEFAULT, Server};
+use breccia_command::exit::{Exit, Failure};
+use breccia_command::signals::Signals;
+use breccia_transfer::table::existing;
 use breccia_types::limits::MEMORY_BYTES_MIN;
 use clap::Args;
 use futures::future::{join_all, select_all, try_join_all};
 use tempfile::NamedTempFile;
 use tokio::net::TcpSocket;
 
-use crate::client::Server;
-use crate::commands::import::{self, existing};
-use crate::exit::{Exit, Failure};
 use crate::program::Program;
-use crate::serve::config::{Config, HTTP_ADDRESS_DEFAULT, NO_KEY, Settings, cluster_of};
+use crate::serve::config::{Config, NO_KEY, Settings, cluster_of};
 use crate::serve::listeners::reserve;
 use crate::serve::logging;
 use crate::serve::restore::{self, RestoreArgs};
-use crate::serve::{Running, Signals, cannot_listen, exit_at_once, layered, runtime};
+use crate::serve::{Running, cannot_listen, exit_at_once, layered, runtime};
 
 /// The default data directory.
 const DATA_DEFAULT: &str = "breccia-data";
@@ -317,7 +318,7 @@ async fn load_flights(running: &Running, mut sample: PathBuf) -> Result<()> {
         file.write_all(SAMPLE)?;
         sample = file.path().to_owned();
     }
-    eprintln!("{}", import::with_key(&server, SAMPLE_TABLE, &sample, SAMPLE_KEY).await?);
+    eprintln!("{}", breccia_import::with_key(&server, SAMPLE_TABLE, &sample, SAMPLE_KEY).await?);
     Ok(())
 }
 

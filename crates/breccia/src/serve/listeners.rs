@@ -5,10 +5,10 @@ use std::io;
 use std::net::SocketAddr;
 
 use anyhow::Result;
+use breccia_command::exit::Failure;
 use breccia_server::Certificate;
 use tokio::net::{TcpListener, TcpSocket};
 
-use crate::exit::Failure;
 use crate::serve::config::Config;
 #[cfg(feature = "sql")]
 use crate::serve::postgres::PostgresPort;

@@ -5,9 +5,9 @@ use std::io::IsTerminal;
 use std::os::fd::AsFd;
 
 use anyhow::Result;
+use breccia_command::exit::Failure;
 use tracing_subscriber::EnvFilter;
 
-use crate::exit::Failure;
 use crate::serve::config::{Config, LogFormat};
 
 /// Silences verbose libraries unless the filter names them. The code that uses them logs the

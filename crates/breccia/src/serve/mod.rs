@@ -19,6 +19,8 @@ use std::process;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use breccia_command::exit::{Exit, Failure};
+use breccia_command::signals::Signals;
 use breccia_node::restore::ClusterRestore;
 use breccia_node::{Node, ShardRole, Snapshots};
 use breccia_resources::budget;
@@ -30,12 +32,10 @@ use futures::FutureExt;
 use sd_notify::NotifyState;
 use tokio::net::TcpListener;
 use tokio::runtime::{self, Runtime};
-use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-use crate::exit::{Exit, Failure};
 use crate::program::Program;
 use crate::serve::admin_socket::AdminSocket;
 use crate::serve::config::{Config, Settings};
@@ -136,30 +136,6 @@ pub(crate) fn layered(flags: Settings, file: Option<PathBuf>) -> Result<Settings
     let environment = Settings::from_environment(|name| std::env::var(name).ok())?;
     let file = Settings::from_file(file.as_deref())?;
     Ok(flags.or(environment).or(file))
-}
-
-/// SIGINT and SIGTERM.
-pub(crate) struct Signals {
-    interrupt: Signal,
-    terminate: Signal,
-}
-
-impl Signals {
-    /// Installs the handlers. From then on, the signals no longer terminate the process.
-    pub(crate) fn listen() -> io::Result<Self> {
-        Ok(Self {
-            interrupt: signal(SignalKind::interrupt())?,
-            terminate: signal(SignalKind::terminate())?,
-        })
-    }
-
-    /// Waits for the next signal. Cancel-safe.
-    pub(crate) async fn next(&mut self) {
-        tokio::select! {
-            _ = self.interrupt.recv() => {}
-            _ = self.terminate.recv() => {}
-        }
-    }
 }
 
 /// A running node and its front ends.

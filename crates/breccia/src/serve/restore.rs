@@ -3,6 +3,9 @@
 use std::fs;
 
 use anyhow::Result;
+use breccia_command::exit::Failure;
+use breccia_command::progress;
+use breccia_command::units::show_instant;
 use breccia_node::Node;
 use breccia_node::restore::{
     BackupSource, ClusterRestore, Repository, RestoreOptions, Restored, restore, was_restored,
@@ -12,10 +15,7 @@ use clap::Args;
 use super::config::{Config, open_store};
 use super::first_admin::save_restored_admin;
 use crate::commands::backup::store::{explained, show_progress};
-use crate::exit::Failure;
 use crate::program::Program;
-use crate::progress;
-use crate::units::show_instant;
 
 /// The file in the data directory that marks [`finish`] as done, so that a token file that the
 /// operator has removed is not created again.

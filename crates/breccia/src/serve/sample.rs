@@ -8,12 +8,11 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use breccia_client::Client;
+use breccia_command::progress;
 use breccia_resources::atomic_file::{self, Readers};
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt, stream};
 use tokio_util::task::AbortOnDropHandle;
-
-use crate::progress;
 
 /// The number of parts that are loaded concurrently.
 const AT_ONCE: usize = 8;

@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use anyhow::{Context, Result, ensure};
 use breccia_client::{Client, Code, Table, TableKind, TableOptions, Transaction};
+use breccia_command::bench::Workload;
 use bytes::Bytes;
 
-use crate::args::Workload;
 use crate::keys::key_of;
 use crate::target::{Done, Outcome};
 use crate::workload::{Operation, OperationKind};

@@ -6,9 +6,8 @@
 //! 2010). Ranks are scattered over the records by a hash, so that popular records are not
 //! neighbors.
 
+use breccia_command::bench::Distribution;
 use rand::{Rng, RngExt};
-
-use crate::args::Distribution;
 
 /// YCSB's skew.
 const THETA: f64 = 0.99;

@@ -6,18 +6,6 @@
 //!
 //! This crate is only for the development of Breccia. See "API stability" in `docs/rust.md`.
 
-// The command line's own: `breccia bench` has the same arguments, exit codes and tables.
-#[path = "../../../breccia/src/commands/bench/args.rs"]
-mod args;
-#[allow(dead_code, reason = "the command needs more")]
-#[path = "../../../breccia/src/exit.rs"]
-mod exit;
-#[allow(dead_code, reason = "the command needs more")]
-#[path = "../../../breccia/src/progress.rs"]
-mod progress;
-#[path = "../../../breccia/src/table_view.rs"]
-mod table_view;
-
 mod accounts;
 mod client;
 mod driver;
@@ -38,6 +26,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
+use breccia_command::bench::{BenchArgs, Target, Workload};
+use breccia_command::exit::{Exit, Failure, exit_of};
+use breccia_command::progress;
+use breccia_node::FsyncPolicy;
 use clap::{Parser, ValueEnum};
 use rand::SeedableRng;
 use rand::rngs::SmallRng;
@@ -45,9 +37,7 @@ use serde_json::Value;
 use tokio::runtime::{Builder, Runtime};
 
 use self::accounts::Accounts;
-use self::args::{BenchArgs, Distribution, Target, Workload};
 use self::driver::{Pace, load_records, run as run_workload};
-use self::exit::{Exit, exit_of};
 use self::in_process::InProcess;
 use self::keys::Chooser;
 use self::report::{Report, TargetReport};
@@ -68,53 +58,41 @@ static MALLOC_CONF: &[u8; 53] = b"thp:never,dirty_decay_ms:1000,background_threa
 /// The table that gRPC and in-process targets read and write. Redis targets have no tables.
 const BENCH_TABLE: &str = "bench";
 
-impl BenchArgs {
-    /// The threads that drive the connections, `None` for one per core.
-    fn threads(&self) -> Option<usize> {
-        let default = if self.target.contains(&Target::InProcess) { None } else { Some(1) };
-        self.threads.or(default)
+fn runtime(args: &BenchArgs) -> io::Result<Runtime> {
+    let mut runtime = match args.threads() {
+        Some(1) => Builder::new_current_thread(),
+        _ => Builder::new_multi_thread(),
+    };
+    if let Some(threads) = args.threads() {
+        runtime.worker_threads(threads);
     }
+    runtime.enable_all().build()
+}
 
-    fn runtime(&self) -> io::Result<Runtime> {
-        let mut runtime = match self.threads() {
-            Some(1) => Builder::new_current_thread(),
-            _ => Builder::new_multi_thread(),
-        };
-        if let Some(threads) = self.threads() {
-            runtime.worker_threads(threads);
-        }
-        runtime.enable_all().build()
+fn pace(args: &BenchArgs) -> Pace {
+    let connections = args.connections as f64;
+    Pace {
+        warmup: Duration::from_secs(args.warmup),
+        measured: Duration::from_secs(args.seconds),
+        pipeline: args.pipeline,
+        interval: args.rate.map(|rate| Duration::from_secs_f64(connections / rate)),
     }
+}
 
-    fn distribution(&self) -> Distribution {
-        self.distribution.unwrap_or(self.workload.distribution())
-    }
-
-    fn pace(&self) -> Pace {
-        let connections = self.connections as f64;
-        Pace {
-            warmup: Duration::from_secs(self.warmup),
-            measured: Duration::from_secs(self.seconds),
-            pipeline: self.pipeline,
-            interval: self.rate.map(|rate| Duration::from_secs_f64(connections / rate)),
-        }
-    }
-
-    fn parameters(&self) -> Vec<(&'static str, Value)> {
-        let rate = self.rate.map_or(Value::from("unlimited (closed loop)"), Value::from);
-        vec![
-            ("workload", name(&self.workload).into()),
-            ("distribution", name(&self.distribution()).into()),
-            ("records", self.records.into()),
-            ("value_bytes", self.value_bytes.into()),
-            ("connections", self.connections.into()),
-            ("pipeline", self.pipeline.into()),
-            ("threads", self.threads().map_or(Value::from("one per core"), Value::from)),
-            ("rate", rate),
-            ("seconds", self.seconds.into()),
-            ("rounds", self.rounds.into()),
-        ]
-    }
+fn parameters(args: &BenchArgs) -> Vec<(&'static str, Value)> {
+    let rate = args.rate.map_or(Value::from("unlimited (closed loop)"), Value::from);
+    vec![
+        ("workload", name(&args.workload).into()),
+        ("distribution", name(&args.distribution()).into()),
+        ("records", args.records.into()),
+        ("value_bytes", args.value_bytes.into()),
+        ("connections", args.connections.into()),
+        ("pipeline", args.pipeline.into()),
+        ("threads", args.threads().map_or(Value::from("one per core"), Value::from)),
+        ("rate", rate),
+        ("seconds", args.seconds.into()),
+        ("rounds", args.rounds.into()),
+    ]
 }
 
 /// What the command line calls a value.
@@ -153,13 +131,15 @@ pub fn main() -> ExitCode {
 
 fn run(args: BenchArgs) -> Result<Exit> {
     args.check()?;
-    args.runtime()?.block_on(measure(args))
+    runtime(&args)?.block_on(measure(args))
 }
 
 async fn measure(args: BenchArgs) -> Result<Exit> {
+    let fsync = args.fsync.parse::<FsyncPolicy>();
+    let fsync = fsync.map_err(|error| Failure::usage(format!("--fsync: {error}")))?;
     let inproc = args.target.contains(&Target::InProcess);
     let node = match inproc {
-        true => Some(InProcess::open(args.data.clone(), args.fsync).await?),
+        true => Some(InProcess::open(args.data.clone(), fsync).await?),
         false => None,
     };
     let values = Values::new(args.value_bytes);
@@ -183,9 +163,9 @@ async fn measure(args: BenchArgs) -> Result<Exit> {
         }
     }
     let targets = benches.into_iter().map(|bench| bench.report).collect();
-    let mut parameters = args.parameters();
+    let mut parameters = parameters(&args);
     if inproc {
-        parameters.push(("fsync", args.fsync.to_string().into()));
+        parameters.push(("fsync", fsync.to_string().into()));
     }
     let report = Report { parameters, records: args.records, targets };
     let mut out = std::io::stdout().lock();
@@ -276,7 +256,7 @@ async fn one_round(
         };
         (connection, generator)
     });
-    let (measured, connections) = run_workload(driven.collect(), args.pace()).await?;
+    let (measured, connections) = run_workload(driven.collect(), pace(args)).await?;
     bar.finish_and_clear();
     bench.connections = connections;
     bench.report.rounds.push(measured);

@@ -3,11 +3,11 @@
 use std::io::Write;
 
 use anyhow::Result;
+use breccia_command::table_view::TableView;
 use hdrhistogram::Histogram;
 use serde_json::{Value, json};
 
 use crate::driver::Measured;
-use crate::table_view::TableView;
 use crate::workload::OperationKind;
 
 /// The percentiles shown, with their names in JSON.

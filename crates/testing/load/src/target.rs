@@ -5,13 +5,13 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use anyhow::{Context, Result, anyhow};
+use breccia_command::bench::Target;
+use breccia_command::exit::{Exit, Failure};
 use futures::future::join_all;
 
 use crate::accounts::Accounts;
-use crate::args::Target;
 use crate::client::{ClientCaller, Clients};
 use crate::etcd::EtcdConnection;
-use crate::exit::{Exit, Failure};
 use crate::grpc::GrpcConnection;
 use crate::in_process::{InProcess, InProcessConnection};
 use crate::mongodb::MongoConnection;

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use breccia_command::bench::Workload;
 use bytes::Bytes;
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 
-use crate::args::{Distribution, Workload};
 use crate::keys::{Chooser, key_of};
 
 /// The longest scan of workload E, in rows.
@@ -17,29 +17,18 @@ const VALUE_POOL_BYTES: usize = 1 << 20;
 /// What values are made of.
 const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
 
-impl Workload {
-    /// The distribution that YCSB gives it.
-    pub(crate) const fn distribution(self) -> Distribution {
-        match self {
-            Self::D => Distribution::Latest,
-            Self::W | Self::Transfer | Self::MergeTransfer => Distribution::Uniform,
-            Self::A | Self::B | Self::C | Self::E | Self::F => Distribution::Zipfian,
-        }
-    }
-
-    /// What most operations are, how many of a hundred, and what the others are.
-    const fn mix(self) -> (OperationKind, u32, OperationKind) {
-        use OperationKind::{Insert, Read, ReadModifyWrite, Scan, Transfer, Update};
-        match self {
-            Self::A => (Read, 50, Update),
-            Self::B => (Read, 95, Update),
-            Self::C => (Read, 100, Read),
-            Self::D => (Read, 95, Insert),
-            Self::E => (Scan, 95, Insert),
-            Self::F => (Read, 50, ReadModifyWrite),
-            Self::W => (Update, 100, Update),
-            Self::Transfer | Self::MergeTransfer => (Transfer, 100, Transfer),
-        }
+/// What most operations are, how many of a hundred, and what the others are.
+const fn mix(workload: Workload) -> (OperationKind, u32, OperationKind) {
+    use OperationKind::{Insert, Read, ReadModifyWrite, Scan, Transfer, Update};
+    match workload {
+        Workload::A => (Read, 50, Update),
+        Workload::B => (Read, 95, Update),
+        Workload::C => (Read, 100, Read),
+        Workload::D => (Read, 95, Insert),
+        Workload::E => (Scan, 95, Insert),
+        Workload::F => (Read, 50, ReadModifyWrite),
+        Workload::W => (Update, 100, Update),
+        Workload::Transfer | Workload::MergeTransfer => (Transfer, 100, Transfer),
     }
 }
 
@@ -157,7 +146,7 @@ pub(crate) struct Generator {
 impl Generator {
     /// The next operation.
     pub(crate) fn next(&mut self) -> Operation {
-        let (common, percent, rare) = self.workload.mix();
+        let (common, percent, rare) = mix(self.workload);
         let kind = if self.random.random_range(0..100) < percent { common } else { rare };
         let record = match kind {
             OperationKind::Insert => self.records.reserve(self.connection),

@@ -6,12 +6,12 @@ use anyhow::Result;
 use breccia_client::backup::{
     BackupStatusResponse, CompletedBackup, FailedBackup, ListBackupsResponse,
 };
+use breccia_command::client::{Server, ServerArgs};
+use breccia_command::exit::{Exit, Failure};
+use breccia_command::progress;
 use indicatif::ProgressBar;
 
 use super::{print, report};
-use crate::client::{Server, ServerArgs};
-use crate::exit::{Exit, Failure};
-use crate::progress;
 
 const POLL_EVERY: Duration = Duration::from_millis(200);
 /// How long the status may be unavailable, for example during an election or a restart, before a

@@ -10,6 +10,9 @@ mod tables;
 use std::path::{Path, PathBuf};
 
 use anyhow::Result;
+use breccia_command::client::ServerArgs;
+use breccia_command::exit::{Exit, Failure};
+use breccia_command::output::{write_json, write_line};
 use breccia_node::backup::BackupKey;
 use clap::{Args, Subcommand};
 
@@ -17,9 +20,6 @@ use self::restore::RestoreArgs;
 use self::schedule::EveryArgs;
 use self::store::{ExportArgs, StoreArgs, VerifyArgs};
 use self::tables::TablesArgs;
-use crate::client::ServerArgs;
-use crate::exit::{Exit, Failure};
-use crate::output::{write_json, write_line};
 
 /// Arguments of `backup`.
 #[derive(Debug, Args)]

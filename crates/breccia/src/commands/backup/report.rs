@@ -6,9 +6,8 @@ use breccia_client::Timestamp;
 use breccia_client::backup::{
     BackupSchedule, BackupStatusResponse, CompletedBackup, ListBackupsResponse, RestoreDrill,
 };
-
-use crate::table_view::TableView;
-use crate::units::{show_duration, show_instant, show_second, show_size};
+use breccia_command::table_view::TableView;
+use breccia_command::units::{show_duration, show_instant, show_second, show_size};
 
 pub(super) fn completed(backup: &CompletedBackup) -> String {
     format!(

@@ -2,12 +2,12 @@
 
 use anyhow::Result;
 use breccia_client::backup::BackupSchedule;
+use breccia_command::client::ServerArgs;
+use breccia_command::exit::{Exit, Failure};
+use breccia_command::units::parse_duration;
 use clap::Args;
 
 use super::{print, report};
-use crate::client::ServerArgs;
-use crate::exit::{Exit, Failure};
-use crate::units::parse_duration;
 
 /// Arguments of `backup every`.
 #[derive(Debug, Args)]

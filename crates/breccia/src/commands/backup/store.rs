@@ -6,12 +6,19 @@ use std::sync::Arc;
 use anyhow::{Context, Result};
 use breccia_client::backup::ListBackupsResponse;
 use breccia_client::{Row, RowVersion};
+use breccia_command::client::Server;
+use breccia_command::exit::{Exit, Failure};
+use breccia_command::progress;
+use breccia_command::signals::until_signal;
+use breccia_command::units::{parse_moment, show_instant, show_size};
 use breccia_node::backup::BackupError;
 use breccia_node::restore::{
     self, BackupPages, BackupSource, BackupTable, FetchProgress, OnProgress, Repository,
     RestoreError, VerifyOptions,
 };
 use breccia_server::http::backup_list;
+use breccia_transfer::collection::omits_members;
+use breccia_transfer::exported::csv::Versions;
 use breccia_types::{TableKind, Timestamp, kv};
 use bytes::Bytes;
 use clap::Args;
@@ -19,15 +26,9 @@ use indicatif::ProgressBar;
 use serde_json::json;
 
 use super::print;
-use crate::client::Server;
-use crate::collection::omits_members;
 use crate::commands::export::{RowWriter, Selection};
-use crate::exit::{Exit, Failure};
-use crate::exported::csv::Versions;
-use crate::progress;
 use crate::serve::config::{Settings, open_store};
-use crate::serve::{Signals, layered};
-use crate::units::{parse_moment, show_instant, show_size};
+use crate::serve::layered;
 
 /// The options that select a store.
 #[derive(Debug, Args)]
@@ -284,16 +285,6 @@ async fn write_collection(
         next = page.cursor;
     }
     Ok(())
-}
-
-/// Cancels `work` at a signal. The signal would otherwise end the process and leave decrypted rows
-/// in the temporary directory.
-pub(crate) async fn until_signal<T>(work: impl Future<Output = Result<T>>) -> Result<T> {
-    let mut signals = Signals::listen()?;
-    tokio::select! {
-        result = work => result,
-        () = signals.next() => Err(Failure::new(Exit::Retry, "interrupted by a signal").into()),
-    }
 }
 
 /// Returns a callback that shows on `bar` how much of a backup has been fetched.

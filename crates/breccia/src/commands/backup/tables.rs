@@ -2,19 +2,19 @@
 
 use anyhow::Result;
 use breccia_api::v1;
+use breccia_command::exit::Exit;
+use breccia_command::progress;
+use breccia_command::signals::until_signal;
+use breccia_command::table_view::TableView;
+use breccia_command::units::{show_duration, show_instant};
 use breccia_node::restore::{BackupSource, BackupTable};
 use breccia_types::{Partition, Table, TableOptions};
 use clap::Args;
 use serde_json::{Value, json};
 
 use super::print;
-use super::store::{StoreArgs, explained, until_signal};
+use super::store::{StoreArgs, explained};
 use crate::commands::table;
-use crate::exit::Exit;
-use crate::progress;
-use crate::table_view::TableView;
-use crate::units::show_duration;
-use crate::units::show_instant;
 
 /// Arguments of `backup tables`.
 #[derive(Debug, Args)]

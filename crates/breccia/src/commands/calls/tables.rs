@@ -3,10 +3,10 @@
 use breccia_client::service_admin::{
     CallHistoryResponse, DescribeCallsResponse, FailedShard, WorkflowStep,
 };
+use breccia_command::table_view::TableView;
+use breccia_command::units::show_second;
 
 use super::counted;
-use crate::table_view::TableView;
-use crate::units::show_second;
 
 /// The number of digits of an id in the table.
 const ID_DIGITS_SHOWN: usize = 8;

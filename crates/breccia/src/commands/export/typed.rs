@@ -3,12 +3,11 @@
 use std::collections::HashMap;
 
 use breccia_client::TableSchema;
+use breccia_command::client::Server;
+use breccia_command::exit::Failure;
 use bytes::Bytes;
 use serde::de::IgnoredAny;
 use serde_json::json;
-
-use crate::client::Server;
-use crate::exit::Failure;
 
 /// Returns the schema of a typed table, unless its rows have different forms at the moment.
 pub(super) async fn settled_schema(

@@ -4,19 +4,19 @@ use std::io::{self, BufWriter, IsTerminal, Stdout, Write};
 
 use anyhow::Result;
 use breccia_client::{Row, RowVersion, TableKind, TableOptions, TableSchema, Timestamp};
+use breccia_command::exit::Failure;
 use breccia_files::{Part, Target, parquet};
+use breccia_transfer::collection::{self, is_redis};
+use breccia_transfer::exported::csv::Header;
+use breccia_transfer::exported::parquet::Layout;
+use breccia_transfer::exported::summary::{Share, Summary};
+use breccia_transfer::exported::{Content, ExportedRow};
+use breccia_transfer::index::definitions::IndexDefinition;
 use bytes::Bytes;
 use indicatif::ProgressBar;
-use serde::{Deserialize, Serialize};
 
 use super::typed::Defaulted;
 use super::{ExportFormat, Selection};
-use crate::collection::{self, is_redis};
-use crate::commands::index::definitions::IndexDefinition;
-use crate::exit::Failure;
-use crate::exported::csv::Header;
-use crate::exported::parquet::Layout;
-use crate::exported::{Content, ExportedRow};
 
 /// The size after which the next file is started.
 const PART_BYTES: usize = 256 << 20;
@@ -38,26 +38,6 @@ pub(crate) struct RowWriter {
     pub(crate) indexes: Vec<IndexDefinition>,
     /// The number of rows that the declared columns do not describe.
     irregular_rows: u64,
-}
-
-/// The contents of the file `_SUCCESS`.
-#[derive(Serialize, Deserialize)]
-pub(crate) struct Summary {
-    pub(crate) files: Vec<String>,
-    pub(crate) rows: u64,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) share: Option<Share>,
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(crate) indexes: Vec<IndexDefinition>,
-}
-
-/// One of the parts that together make up an export.
-#[derive(Serialize, Deserialize)]
-pub(crate) struct Share {
-    /// The value of `--part`.
-    pub(crate) part: String,
-    pub(crate) table_id: u32,
-    pub(crate) prefix_base64: String,
 }
 
 enum Form {

@@ -4,13 +4,11 @@
 //! The command line then scans the permitted prefixes one after another, and says so.
 
 use breccia_client::{Code, Error, Page, Right};
+use breccia_command::client::Server;
+use breccia_command::exit::Failure;
 use bytes::Bytes;
 use futures::TryStreamExt;
 use futures::stream::BoxStream;
-
-use crate::client::Server;
-use crate::commands::access::signed_in_user;
-use crate::exit::Failure;
 
 /// The keys that a command asks for.
 #[derive(Debug, Default)]
@@ -52,7 +50,7 @@ impl<'a, R> ReadablePages<'a, R> {
         let (mut pages, mut remaining) = (open(&range.prefix), Vec::new());
         let first = match pages.try_next().await {
             Err(denial) if denial.code() == Some(Code::NotPermitted) => {
-                let grants = signed_in_user(server).await.into_iter().flat_map(|user| user.grants);
+                let grants = server.signed_in_user().await.into_iter().flat_map(|user| user.grants);
                 let granted = grants
                     .filter(|grant| grant.right == Right::Read)
                     .filter(|grant| grant.applies_to(table))

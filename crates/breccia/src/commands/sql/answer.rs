@@ -6,15 +6,15 @@ use std::time::{Duration, Instant};
 
 use anyhow::Result;
 use breccia_client::{QueryColumn, QueryEnd, QueryEvent, ReduceProgress};
+use breccia_command::client::Server;
+use breccia_command::progress;
+use breccia_command::table_view::TableView;
 use futures::TryStreamExt;
 use indicatif::{HumanBytes, HumanCount, ProgressBar};
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
 use super::{Format, SqlArgs};
-use crate::client::Server;
-use crate::progress;
-use crate::table_view::TableView;
 
 /// The maximum number of rows in a formatted table.
 const ROWS_SHOWN_MAX: usize = 1_000;

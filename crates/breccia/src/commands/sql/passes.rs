@@ -2,13 +2,13 @@
 
 use anyhow::Result;
 use breccia_api::v1::ListPassesResponse;
+use breccia_command::client::Server;
+use breccia_command::exit::Exit;
+use breccia_command::output::{write_json, write_line};
+use breccia_command::table_view::TableView;
 use indicatif::HumanCount;
 
 use super::SqlArgs;
-use crate::client::Server;
-use crate::exit::Exit;
-use crate::output::{write_json, write_line};
-use crate::table_view::TableView;
 
 /// Prints all passes, or the one that it has canceled.
 pub(super) async fn run(server: &Server, args: &SqlArgs) -> Result<Exit> {

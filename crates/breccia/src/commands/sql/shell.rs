@@ -3,12 +3,12 @@
 use std::path::PathBuf;
 
 use anyhow::Result;
+use breccia_command::client::Server;
+use breccia_command::exit::Exit;
 use rustyline::DefaultEditor;
 use rustyline::error::ReadlineError;
 
 use super::{SqlArgs, answer, write};
-use crate::client::Server;
-use crate::exit::Exit;
 
 const HELP: &str = "\
 A query ends with a semicolon and may span several lines. Other commands:

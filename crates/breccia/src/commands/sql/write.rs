@@ -5,13 +5,13 @@ use std::future::pending;
 use anyhow::Result;
 use breccia_api::v1::StatementResult;
 use breccia_client::{Error, Executed, Request};
+use breccia_command::client::{Server, set};
+use breccia_command::exit::{Exit, Failure};
+use breccia_command::output::{write_json, write_line};
+use breccia_command::progress;
 use tokio_util::sync::CancellationToken;
 
 use super::{Format, SqlArgs, answer};
-use crate::client::{Server, set};
-use crate::exit::{Exit, Failure};
-use crate::output::{write_json, write_line};
-use crate::progress;
 
 /// The first Ctrl-C cancels the statement and waits for its outcome. The second stops waiting.
 pub(super) async fn run(server: &Server, args: &SqlArgs, sql: &str) -> Result<()> {

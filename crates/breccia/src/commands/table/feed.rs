@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use crate::client::Server;
-use crate::exit::Failure;
-use crate::units::show_duration;
+use breccia_command::client::Server;
+use breccia_command::exit::Failure;
+use breccia_command::units::show_duration;
 
 /// Sets the retention or turns the feed off, and warns if the retention has become shorter.
 pub(super) async fn alter(

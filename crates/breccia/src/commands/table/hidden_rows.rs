@@ -5,10 +5,9 @@
 use std::time::Duration;
 
 use breccia_client::{Code, Column, ColumnType};
+use breccia_command::client::Server;
 use futures::TryStreamExt;
 use serde::de::IgnoredAny;
-
-use crate::client::Server;
 
 const SAMPLE_ROWS: u32 = 100_000;
 const CHECK_TIMEOUT: Duration = Duration::from_secs(30);

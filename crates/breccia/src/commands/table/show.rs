@@ -7,14 +7,13 @@ use breccia_client::{
     Feed, IndexState, PreviousCopy, TableDescription, TableIndex, TableKind, TableOptions,
     TableSchema, Timestamp,
 };
+use breccia_command::client::Server;
+use breccia_command::output::write_line;
+use breccia_command::table_view::TableView;
+use breccia_command::units::{show_duration, show_second};
+use breccia_transfer::index::definitions::{self, IndexDefinition};
 use breccia_types::table::live_name;
 use serde_json::{Value, json};
-
-use crate::client::Server;
-use crate::commands::index::definitions::{self, IndexDefinition};
-use crate::output::write_line;
-use crate::table_view::TableView;
-use crate::units::{show_duration, show_second};
 
 /// The facts about tables that their descriptions lack.
 struct Details {

@@ -1,10 +1,10 @@
 //! The settings for backups.
 
+use breccia_command::exit::Failure;
+use breccia_command::units::parse_bandwidth;
 use breccia_node::backup::{BackupConfig, BackupKey, BackupLocation};
 
 use super::Settings;
-use crate::exit::Failure;
-use crate::units::parse_size;
 
 /// The value of `--backup-key` that turns encryption off.
 pub(crate) const NO_KEY: &str = "none";
@@ -53,29 +53,4 @@ pub(crate) fn open_store(
     let location = BackupLocation::parse(url).map_err(|error| Failure::usage(error.to_string()))?;
     let key = BackupKey::from_setting(key.unwrap_or(NO_KEY));
     Ok((location, key.map_err(|error| Failure::usage(format!("--backup-key: {error}")))?))
-}
-
-pub(crate) fn parse_bandwidth(flag: &str, text: &str) -> Result<Option<u64>, Failure> {
-    match parse_size(text.strip_suffix("/s").unwrap_or(text)) {
-        _ if text == "unlimited" => Ok(None),
-        Ok(bytes @ 1..) => Ok(Some(bytes)),
-        _ => Err(Failure::usage(format!(
-            "{flag} {text:?}: use a size per second, such as 64MiB/s, or unlimited"
-        ))),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_bandwidth_is_a_positive_size_per_second_or_unlimited() {
-        assert_eq!(parse_bandwidth("--rate", "64MiB/s").ok(), Some(Some(64 << 20)));
-        assert_eq!(parse_bandwidth("--rate", "1g").ok(), Some(Some(1 << 30)));
-        assert_eq!(parse_bandwidth("--rate", "unlimited").ok(), Some(None));
-        for text in ["0", "0MiB/s", "fast", "1g/h", ""] {
-            assert!(parse_bandwidth("--rate", text).is_err(), "{text}");
-        }
-    }
 }

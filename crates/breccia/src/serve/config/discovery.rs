@@ -3,9 +3,8 @@
 use std::collections::BTreeSet;
 use std::io::Read;
 
+use breccia_command::exit::Failure;
 use breccia_node::{Discovery, SharedSecret};
-
-use crate::exit::Failure;
 
 const CREATE: &str = "create one with `head -c 32 /dev/urandom | base64 > FILE`";
 /// A longer file is not a secret, and might be a device that never ends.

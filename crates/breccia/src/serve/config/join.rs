@@ -2,10 +2,9 @@
 
 use std::path::Path;
 
+use breccia_command::exit::Failure;
 use breccia_tls::Invitation;
 use breccia_tls::invitation::BEGINS;
-
-use crate::exit::Failure;
 
 /// Returns the valid addresses and tokens, and the errors for the other values. Only a node that
 /// already belongs to a cluster may ignore an invalid value: any other would bootstrap a new

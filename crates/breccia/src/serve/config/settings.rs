@@ -5,6 +5,8 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 use breccia_activity::SLOW_THRESHOLD_DEFAULT;
+use breccia_command::client::HTTP_ADDRESS_DEFAULT;
+use breccia_command::exit::Failure;
 use breccia_node::FsyncPolicy;
 use breccia_types::limits::{
     COPY_BYTES_PER_SECOND_DEFAULT, QUERY_DISK_BYTES_DEFAULT, REPLICAS_DEFAULT,
@@ -14,10 +16,7 @@ use serde::Deserialize;
 
 use super::join::without_tokens;
 use super::value::{Field, LogFormat, MembershipChoice, RespKeys, Value, parse};
-use crate::exit::Failure;
 
-/// The default address for gRPC and REST, and so the default server of client commands.
-pub(crate) const HTTP_ADDRESS_DEFAULT: &str = "127.0.0.1:7400";
 /// The file that is read if `--config` is not given.
 const FILE_DEFAULT: &str = "breccia.toml";
 

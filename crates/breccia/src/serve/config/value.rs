@@ -3,12 +3,11 @@
 use std::path::PathBuf;
 use std::str::FromStr;
 
+use breccia_command::exit::Failure;
 use breccia_node::MembershipKind;
 use breccia_server::resp::KeysOf;
 use clap::ValueEnum;
 use serde::Deserialize;
-
-use crate::exit::Failure;
 
 /// The type of a field of `Settings`: an `Option` for a single value, or a `Vec` for a list.
 pub(super) trait Field: Default {

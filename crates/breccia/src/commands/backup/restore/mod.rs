@@ -13,7 +13,16 @@ mod target;
 
 use anyhow::Result;
 use breccia_client::Table;
+use breccia_command::client::{Server, ServerArgs};
+use breccia_command::confirm::confirm;
+use breccia_command::exit::{Exit, Failure, exit_of};
+use breccia_command::progress;
+use breccia_command::signals::until_signal;
+use breccia_command::units::{parse_moment, show_instant};
 use breccia_node::restore::{BackupSource, BackupTable, Summary};
+use breccia_transfer::index::builds;
+use breccia_transfer::index::definitions::{self, IndexDefinition};
+use breccia_transfer::replace::{self, StagedLoad};
 use breccia_types::table::staged_name;
 use breccia_types::{Right, TableKind, Timestamp};
 use clap::Args;
@@ -24,16 +33,8 @@ use self::plan::{Definition, Plan, Preparation};
 use self::rows::Copied;
 use self::sender::Sender;
 use super::print;
-use super::store::{StoreArgs, open_table, show_progress, until_signal};
-use crate::client::{Server, ServerArgs};
-use crate::commands::index::builds;
-use crate::commands::index::definitions::{self, IndexDefinition};
-use crate::commands::replace::{self, StagedLoad};
+use super::store::{StoreArgs, open_table, show_progress};
 use crate::commands::table::hidden_rows::{self, Extent};
-use crate::confirm::confirm;
-use crate::exit::{Exit, Failure, exit_of};
-use crate::progress;
-use crate::units::{parse_moment, show_instant};
 
 /// Arguments of `backup restore`.
 #[derive(Debug, Args)]

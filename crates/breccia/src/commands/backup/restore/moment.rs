@@ -4,15 +4,15 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use breccia_client::Code;
+use breccia_command::client::Server;
+use breccia_command::exit::Failure;
+use breccia_command::units::show_instant;
 use breccia_node::restore::{BackupSource, Summary};
 use breccia_types::Timestamp;
 use breccia_types::time::{Clock, SystemClock};
 
 use super::plan::Definition;
-use crate::client::Server;
 use crate::commands::backup::cluster::make_backup;
-use crate::exit::Failure;
-use crate::units::show_instant;
 
 /// The time that is allowed for the new backup, after which retention runs.
 const BACKUP_MARGIN: Duration = Duration::from_secs(60 * 60);

@@ -1,10 +1,9 @@
 //! Decides whether a table can be restored under a name, and how the target is prepared.
 
+use breccia_command::exit::Failure;
+use breccia_transfer::collection::is_redis;
 use breccia_types::table::check_name;
 use breccia_types::{Partition, Right, TableKind, TableOptions};
-
-use crate::collection::is_redis;
-use crate::exit::Failure;
 
 /// A table in a backup or in the cluster.
 #[derive(Debug, Clone)]

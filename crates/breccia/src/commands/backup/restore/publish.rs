@@ -1,12 +1,12 @@
 //! Publishes the staged copy of a restore.
 
 use breccia_client::{Code, TableId};
+use breccia_command::client::Server;
+use breccia_command::exit::Failure;
+use breccia_transfer::replace::StagedLoad;
+use breccia_transfer::table::existing;
 
 use super::plan::{Plan, Preparation};
-use crate::client::Server;
-use crate::commands::import::existing;
-use crate::commands::replace::StagedLoad;
-use crate::exit::Failure;
 
 /// Publishes the copy. A table that was created during the restore is replaced only with
 /// `may_replace`, and the plan then says so.

@@ -2,6 +2,9 @@
 
 use anyhow::{Context, Result};
 use breccia_client::{Expiry, ImportRow};
+use breccia_command::client::set;
+use breccia_command::exit::Failure;
+use breccia_command::payload;
 use breccia_node::restore::{BackupPages, BackupTable};
 use breccia_node::typed::RestoredSchema;
 use breccia_store::collection::json::has_members;
@@ -12,10 +15,7 @@ use breccia_types::{TableKind, Timestamp};
 use bytes::Bytes;
 
 use super::sender::Sender;
-use crate::client::set;
 use crate::commands::backup::store::failure;
-use crate::exit::Failure;
-use crate::payload;
 
 /// The outcome of copying a table. In a versioned table, each version and deletion counts as a row.
 #[derive(Debug, Default)]

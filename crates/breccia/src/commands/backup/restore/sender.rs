@@ -4,13 +4,11 @@
 use std::mem::take;
 
 use breccia_client::{ImportRow, Table};
+use breccia_command::client::Server;
+use breccia_command::exit::Failure;
+use breccia_command::payload;
+use breccia_transfer::upload::{MESSAGE_BYTES, MESSAGE_ROWS_MAX, Upload, UploadOptions};
 use futures::stream;
-
-use crate::client::Server;
-use crate::commands::import::{MESSAGE_BYTES, MESSAGE_ROWS_MAX};
-use crate::exit::Failure;
-use crate::payload;
-use crate::upload::{Upload, UploadOptions};
 
 /// The maximum number of messages in one import.
 const IMPORT_MESSAGES_MAX: usize = 32;

@@ -2,16 +2,15 @@
 
 use anyhow::Result;
 use breccia_client::{ImportRow, Table};
+use breccia_command::client::Server;
+use breccia_command::exit::{Exit, Failure};
+use breccia_transfer::index::definitions;
+use breccia_transfer::table::{existing, fixed_columns, set_columns};
 use breccia_types::{RequestError, TableKind, TableOptions};
 use futures::TryStreamExt;
 
 use super::plan::{Definition, Existing, Plan, Preparation};
 use super::sender::Sender;
-use crate::client::Server;
-use crate::commands::access::signed_in_user;
-use crate::commands::import::{existing, fixed_columns, set_columns};
-use crate::commands::index::definitions;
-use crate::exit::{Exit, Failure};
 
 /// Describes the table with this name, if the cluster has one.
 pub(super) async fn inspect(server: &Server, name: &str) -> Result<Option<Existing>, Failure> {
@@ -31,7 +30,7 @@ pub(super) async fn inspect(server: &Server, name: &str) -> Result<Option<Existi
 
 /// Rejects a user who could drop the table, for example, but could not finish the restore.
 pub(super) async fn check_permissions(server: &Server, plan: &Plan) -> Result<(), Failure> {
-    let Some(user) = signed_in_user(server).await else { return Ok(()) };
+    let Some(user) = server.signed_in_user().await else { return Ok(()) };
     let lacking =
         plan.rights.iter().find(|right| !user.prefixes(**right, &plan.name).contains(&""));
     let Some(&right) = lacking else { return Ok(()) };

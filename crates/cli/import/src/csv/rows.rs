@@ -1,0 +1,299 @@
+//! Converts records to rows: typed JSON objects, or the rows of an export.
+
+use std::borrow::Cow;
+
+use anyhow::Result;
+use breccia_transfer::exported::csv::Header;
+use breccia_transfer::exported::{Content, ExportedRow};
+use breccia_transfer::field::{whole, write_declared, write_json};
+use breccia_types::{Column, ColumnType};
+use bytes::{Bytes, BytesMut};
+
+use super::column::Surveyed;
+use super::records::{Record, Records};
+use super::survey::{self, Survey};
+use crate::Rows;
+use crate::dates::DateFormat;
+use crate::inference::Members;
+use crate::keys::{Keys, Spelling};
+use crate::lines::Numbered;
+use crate::rule::Rule;
+use crate::table::RowForm;
+
+/// The size of an allocation that the keys and values of consecutive rows share.
+const BLOCK_BYTES: usize = 64 << 10;
+
+/// The rows of a file that has been surveyed.
+pub(super) struct Table {
+    records: Records,
+    keys: Keys,
+    survey: Survey,
+    spelling: Spelling,
+    /// The key and the value of the last row, whose memory is reused.
+    key: String,
+    value: Vec<u8>,
+    /// The unused rest of the current block.
+    block: BytesMut,
+}
+
+impl Rows for Table {
+    fn next(&mut self) -> Result<Option<Numbered<ExportedRow>>> {
+        while let Some((line, record)) = self.records.next()? {
+            let is_left_out = self.survey.left_out.iter().any(|(other, _)| *other == line);
+            let is_no_row = |record: &Record| record.is_blank() || self.survey.is_header(record);
+            if !is_left_out && !record.as_ref().is_ok_and(is_no_row) {
+                let row = record.and_then(|record| {
+                    let row = self.row(&record);
+                    self.records.recycle(record);
+                    row
+                });
+                return Ok(Some((line, row)));
+            }
+        }
+        Ok(None)
+    }
+
+    fn kind(&self) -> Option<RowForm> {
+        Some(RowForm { has_versions: self.keys.version.is_some(), has_states: false })
+    }
+
+    fn columns(&self) -> Option<Vec<Column>> {
+        let (all, rows) = (self.survey.columns.iter(), self.survey.rows);
+        Some(
+            all.filter_map(|own| own.evidence.column(&own.stored, own.column_type, rows)).collect(),
+        )
+    }
+
+    fn names(&self) -> Option<Vec<String>> {
+        Some(self.survey.columns.iter().map(|column| column.name.clone()).collect())
+    }
+
+    fn fields(&self) -> Vec<String> {
+        self.survey.columns.iter().map(|column| column.stored.clone()).collect()
+    }
+
+    fn notes(&self) -> Vec<String> {
+        let columns = &self.survey.columns;
+        let amounts = columns.iter().filter_map(|it| it.amounts.as_ref()?.note(&it.name));
+        let rules = columns.iter().flat_map(|column| &column.rule).flat_map(Rule::notes);
+        amounts.chain(rules).chain(self.spelling.warning()).collect()
+    }
+}
+
+impl Table {
+    pub(super) fn new(records: Records, keys: Keys, survey: Survey) -> Self {
+        Self {
+            records,
+            keys,
+            survey,
+            spelling: Spelling::default(),
+            key: String::new(),
+            value: Vec::new(),
+            block: BytesMut::new(),
+        }
+    }
+
+    fn row(&mut self, record: &Record) -> Result<ExportedRow, String> {
+        let field = |name: &str| self.survey.field(record, name).map(key_part);
+        let version = self.keys.write(&mut self.key, record.line, field)?;
+        let value = &mut self.value;
+        value.clear();
+        for (index, column) in self.survey.columns.iter_mut().enumerate() {
+            value.push(if index == 0 { b'{' } else { b',' });
+            value.extend_from_slice(column.label.as_bytes());
+            match survey::value(record, index, &self.survey.nulls)
+                .filter(|text| !column.is_null(text))
+            {
+                None => value.extend_from_slice(b"null"),
+                Some(field) if write(value, column, field)? => {}
+                Some(field) => {
+                    Err(format!("{field:?} does not fit the type of column {}", column.name))?
+                }
+            }
+        }
+        value.push(b'}');
+        let key = copy_into(&mut self.block, self.key.as_bytes());
+        self.spelling.compare(&self.keys, record.line, &key, |name| {
+            self.survey.field(record, name).map(other_key_part)
+        });
+        let content = Content::Value(copy_into(&mut self.block, value));
+        Ok(ExportedRow { key, content, version, expires_at: None })
+    }
+}
+
+/// Copies bytes into the block, which is replaced if they do not fit.
+fn copy_into(block: &mut BytesMut, bytes: &[u8]) -> Bytes {
+    if bytes.len() > BLOCK_BYTES / 16 {
+        return Bytes::copy_from_slice(bytes);
+    }
+    if block.capacity() < bytes.len() {
+        *block = BytesMut::with_capacity(BLOCK_BYTES);
+    }
+    block.extend_from_slice(bytes);
+    block.split().freeze()
+}
+
+/// The text of a field in a key. Numbers are normalized, so the key does not depend on their
+/// format.
+fn key_part<'r>((column, field): (&Surveyed, &'r str)) -> Cow<'r, str> {
+    if column.is_verbatim() && !field.as_bytes().contains(&b'.') {
+        return field.into();
+    }
+    if column.rule.as_ref().is_some_and(Rule::is_temporal) {
+        return column.in_given_format(field);
+    }
+    let text = column.plain(field).unwrap_or(field.into());
+    // What else the column holds does not change the keys of whole numbers.
+    let types = [Some(column.column_type), column.evidence.declared];
+    match whole(&text).filter(|_| types.contains(&Some(ColumnType::Integer))) {
+        Some(digits) if digits.len() < text.len() => digits.to_owned().into(),
+        _ => text,
+    }
+}
+
+/// The text of a field in a key, without the conversions that only the table's types cause, and as
+/// an integer if it is a whole number.
+fn other_key_part<'r>((column, field): (&Surveyed, &'r str)) -> Cow<'r, str> {
+    let is_implied = |rule: &Rule| rule.is_temporal() && rule.format == DateFormat::Unambiguous;
+    let is_converted = column.amounts.is_some() || column.rule.as_ref().is_some_and(is_implied);
+    if is_converted {
+        return field.into();
+    }
+    let text = key_part((column, field));
+    match (column.column_type, whole(&text)) {
+        (ColumnType::Float | ColumnType::Decimal(_), Some(digits)) => digits.to_owned().into(),
+        _ => text,
+    }
+}
+
+/// Writes a field as JSON, if its column holds it.
+fn write(out: &mut Vec<u8>, column: &mut Surveyed, field: &str) -> Result<bool, String> {
+    if column.is_verbatim() {
+        return Ok(match column.evidence.declared {
+            Some(_) => write_declared(out, column.column_type, field),
+            None => write_json(out, column.column_type, field),
+        });
+    }
+    let plain = column.plain(field)?;
+    let text = match &mut column.rule {
+        Some(rule) => rule.fit(&plain)?,
+        None => Cow::Borrowed(&*plain),
+    };
+    if let Some(amounts) = column.amounts.as_mut().filter(|_| plain != field) {
+        amounts.record(field, &text);
+        // The survey could not tell whether an ambiguous amount has a fraction.
+        if column.column_type == ColumnType::Integer && whole(&text).is_none() {
+            column.column_type = ColumnType::Float;
+        }
+    }
+    if let Some(rule) = &column.rule {
+        column.column_type = rule.column_type;
+        return Ok(write_json(out, rule.column_type, &text));
+    }
+    Ok(match (column.evidence.declared, column.column_type) {
+        // Other fields of the column did not fit what the table declares.
+        (Some(declared), ColumnType::Json) => {
+            write_declared(out, declared, &text) || write_json(out, ColumnType::Json, &text)
+        }
+        (Some(_), found) => write_declared(out, found, &text),
+        (None, found) => write_json(out, found, &text),
+    })
+}
+
+/// The rows of an export.
+pub(super) struct Exported {
+    pub(super) records: Records,
+    pub(super) header: Header,
+    pub(super) members: Members,
+    /// Whether a record was read.
+    pub(super) has_begun: bool,
+}
+
+impl Rows for Exported {
+    fn next(&mut self) -> Result<Option<Numbered<ExportedRow>>> {
+        // Spreadsheets add blank records below a table. An empty key is in quotes, except in the
+        // exports of the first release; as the smallest key, it is in the first record.
+        let is_blank = |record: &Record| record.is_blank() && record.fields().all(|f| !f.quoted);
+        while let Some((line, record)) = self.records.next()? {
+            let is_first = !std::mem::replace(&mut self.has_begun, true);
+            if is_first || !record.as_ref().is_ok_and(is_blank) {
+                let mut row = record.and_then(|record| self.header.row_of(record.fields()));
+                row.iter_mut().for_each(|row| self.members.observe_content(&mut row.content));
+                return Ok(Some((line, row)));
+            }
+        }
+        Ok(None)
+    }
+
+    fn kind(&self) -> Option<RowForm> {
+        let (has_versions, has_states) = (self.header.has_versions(), self.header.has_states());
+        Some(RowForm { has_versions, has_states })
+    }
+
+    fn columns(&self) -> Option<Vec<Column>> {
+        self.members.columns()
+    }
+
+    fn fields(&self) -> Vec<String> {
+        self.members.names()
+    }
+
+    fn notes(&self) -> Vec<String> {
+        self.members.rules.notes()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use breccia_types::Timestamp;
+
+    use super::*;
+    use crate::tests::{Asked, all};
+
+    #[test]
+    fn rows_of_a_csv_file_are_typed_objects_and_bad_lines_are_numbered() {
+        const TEXT: &str = "a,b\n1,x\n2\n,y\n3,NA\n";
+        let rows = all(&mut *Asked::key("{a}").open("a.csv", TEXT).expect("valid"));
+        assert_eq!(rows[0], Ok(("1".into(), r#"{"a":1,"b":"x"}"#.into())));
+        assert_eq!(rows[1].as_ref().expect_err("short").0, 3);
+        assert_eq!(rows[2].as_ref().expect_err("no key").0, 4);
+        assert_eq!(rows[3], Ok(("3".into(), r#"{"a":3,"b":null}"#.into())));
+    }
+
+    #[test]
+    fn a_total_of_several_lines_is_left_out_whole() {
+        const TEXT: &str = "a,b,note\n1,2,x\n2,3,y\nTotal,5,\"two\nlines\"\n";
+        let rows = all(&mut *Asked::key("{a}").open("a.csv", TEXT).expect("valid"));
+        assert!(matches!(rows[..], [Ok(_), Ok(_)]), "{rows:?}");
+    }
+
+    #[test]
+    fn a_version_column_gives_each_row_its_instant() {
+        const TEXT: &str = "k,at\na,1970-01-01T00:00:01Z\na,never\na,\n";
+        let mut rows = Asked::key("{k}").version("at").open("a.csv", TEXT).expect("valid");
+        let first = rows.next().expect("reads").expect("a row").1.expect("good");
+        assert_eq!(first.version, Some(Timestamp::from_micros(1_000_000)));
+        let bad: Vec<u64> =
+            all(&mut *rows).into_iter().filter_map(|row| row.err().map(|bad| bad.0)).collect();
+        assert_eq!(bad, [3, 4]);
+    }
+
+    #[test]
+    fn values_that_do_not_fit_what_the_table_declares_are_kept() {
+        const TEXT: &str = "zip;n\n1;2,0\n2;x\n3;4\n";
+        let column =
+            |name: &str, column_type| Column { name: name.to_owned(), column_type, nullable: true };
+        let declared = [column("zip", ColumnType::Text), column("n", ColumnType::Integer)];
+
+        let rows =
+            all(&mut *Asked::key("{n}").declared(&declared).open("a.csv", TEXT).expect("valid"));
+        assert_eq!(rows[0], Ok(("2".into(), r#"{"zip":"1","n":2}"#.into())));
+        assert_eq!(rows[1], Ok(("x".into(), r#"{"zip":"2","n":"x"}"#.into())));
+        assert_eq!(rows[2], Ok(("4".into(), r#"{"zip":"3","n":4}"#.into())));
+
+        let text = "{\"zip\":\"1\",\"n\":2.5}\n{\"zip\":\"1\",\"n\":[1]}\n";
+        let rows =
+            all(&mut *Asked::key("{zip}").declared(&declared).open("a.json", text).expect("valid"));
+        assert!(rows.iter().all(Result::is_ok), "{rows:?}");
+    }
+}

@@ -1,0 +1,337 @@
+//! Converts values to the type of one column, or rejects them, in the same way for every format.
+
+use std::borrow::Cow;
+
+use breccia_transfer::exported::parquet::text_of;
+use breccia_transfer::field::{boolean, fits, integer, write_json};
+use breccia_types::decimal::DecimalError;
+use breccia_types::{ColumnType, DecimalType, date, instant};
+use serde_json::Value;
+
+use super::amounts::{Amounts, amount, decimal_type, is_ambiguous, round};
+use super::conversions::{Conversions, without_padding};
+use super::dates::{DateFormat, advice};
+use super::local_days;
+
+/// A decimal type that holds every integer.
+const INTEGERS: Option<DecimalType> = DecimalType::new(19, 0);
+
+/// The rule for a column that a user declared, or that holds dates, timestamps or decimals.
+#[derive(Debug, Clone)]
+pub(super) struct Rule {
+    pub(super) name: String,
+    /// The type, as far as the values have widened it.
+    pub(super) column_type: ColumnType,
+    /// Whether a user declared the type, so that it cannot be widened.
+    pub(super) is_fixed: bool,
+    pub(super) rounds: bool,
+    /// Whether the file is an export, whose values are changed only as an option requests.
+    pub(super) is_export: bool,
+    pub(super) strictness: Strictness,
+    pub(super) format: DateFormat,
+    pub(super) changes: Changes,
+}
+
+/// The values that a rule rejects.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum Strictness {
+    /// None, because the import has only guessed that a new column holds dates.
+    GuessedDates,
+    /// Those that cannot be converted.
+    #[default]
+    Converting,
+    /// Also those that would lose leading zeros, or that have another type in their file.
+    Strict,
+}
+
+/// What a rule has done that the user must be told.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Changes {
+    amounts: Amounts,
+    rounded: u64,
+    /// The numbers that have lost leading zeros or a plus sign.
+    unpadded: Conversions,
+    /// The values that have another type in their file.
+    retyped: Conversions,
+    guessed_dates: Conversions,
+    /// The first value that contradicts the guess that the column holds dates.
+    not_a_date: Option<String>,
+    /// The note on the first date whose year did not have four digits.
+    implied_year: Option<String>,
+    /// The first value of an export that does not fit, and the number of such values.
+    misfits: Option<(String, u64)>,
+}
+
+impl Rule {
+    pub(super) const fn is_temporal(&self) -> bool {
+        matches!(self.column_type, ColumnType::Date | ColumnType::Timestamp)
+    }
+
+    /// Whether a parsed value certainly fits as it is. A decimal must be checked by its digits.
+    pub(super) fn accepts(&self, value: &Value) -> bool {
+        match (value, self.column_type) {
+            (Value::Number(number), ColumnType::Integer) => number.is_i64(),
+            (Value::String(text), _) if self.is_temporal() => self.is_iso(text),
+            (Value::Null, _)
+            | (Value::Bool(_), ColumnType::Boolean)
+            | (Value::Number(_), ColumnType::Float)
+            | (Value::String(_), ColumnType::Text) => true,
+            _ => false,
+        }
+    }
+
+    fn is_iso(&self, text: &str) -> bool {
+        // A pattern such as %Y-%d-%m gives ISO dates another meaning.
+        !matches!(self.format, DateFormat::Pattern(_)) && fits(text, self.column_type)
+    }
+
+    /// Returns the JSON that must replace a value, if any, or the reason to reject its row.
+    pub(super) fn fit_json(&mut self, json: &[u8]) -> Result<Option<Vec<u8>>, String> {
+        // Any 18 digits fit an integer, and a typed file has little else.
+        if self.column_type == ColumnType::Integer
+            && json.len() <= 18
+            && json.iter().all(u8::is_ascii_digit)
+        {
+            return Ok(None);
+        } else if self.strictness == Strictness::GuessedDates && json != b"null" {
+            let text = text_of(json).unwrap_or_else(|| String::from_utf8_lossy(json));
+            return Ok(self.guess_date(&text).map(|iso| format!("\"{iso}\"").into()));
+        } else if !self.is_export {
+            return self.convert_json(json);
+        }
+        let has_format = self.format != DateFormat::Unambiguous;
+        let may_change = if self.is_temporal() { has_format } else { self.rounds };
+        match self.convert_json(json) {
+            Ok(changed) if may_change || changed.is_none() => Ok(changed),
+            _ => {
+                let first = || (format!("{:.60}", String::from_utf8_lossy(json)), 0);
+                self.changes.misfits.get_or_insert_with(first).1 += 1;
+                Ok(None)
+            }
+        }
+    }
+
+    fn convert_json(&mut self, json: &[u8]) -> Result<Option<Vec<u8>>, String> {
+        let (is_string, is_text) = (json.starts_with(b"\""), self.column_type == ColumnType::Text);
+        if json == b"null" || is_string && is_text {
+            return Ok(None);
+        } else if json == b"\"\"" {
+            self.retype(json, b"null")?;
+            return Ok(Some(b"null".into()));
+        }
+        let text = text_of(json).unwrap_or_else(|| String::from_utf8_lossy(json));
+        let needs_string = is_text || self.is_temporal();
+        let may_be_amount = is_string && !needs_string && !self.is_export;
+        let plain = may_be_amount.then(|| amount(&text)).flatten().map(|(plain, _)| plain);
+        if plain.as_deref().is_some_and(is_ambiguous) {
+            let remedy = "write it as a plain number, or import it from CSV with --decimal";
+            return Err(self.misfit(&text, "is ambiguous", remedy));
+        }
+        let spelling = plain.as_deref().unwrap_or(&text);
+        let fitted = self.fit(spelling)?;
+        if plain.is_some() {
+            self.changes.amounts.record(&text, &fitted);
+        }
+        let takes_both = matches!(self.column_type, ColumnType::Decimal(_));
+        if fitted == text && (takes_both || is_string == needs_string) {
+            return Ok(None);
+        }
+        let mut out = Vec::new();
+        if !write_json(&mut out, self.column_type, &fitted) {
+            return Err(self.misfit(&text, "is not valid", ""));
+        }
+        let is_retyped = match self.column_type {
+            // A padded number already has a warning of its own.
+            ColumnType::Integer | ColumnType::Float => {
+                is_string && without_padding(spelling).is_none()
+            }
+            ColumnType::Boolean | ColumnType::Text => true,
+            // JSON has no type of its own for dates and decimals.
+            _ => false,
+        };
+        if is_retyped {
+            self.retype(json, &out)?;
+        }
+        Ok(Some(out))
+    }
+
+    /// Records that a value is stored with another JSON type, or returns the reason to reject it.
+    fn retype(&mut self, original: &[u8], converted: &[u8]) -> Result<(), String> {
+        let original = String::from_utf8_lossy(original);
+        if self.strictness == Strictness::Strict {
+            return Err(self.misfit(&original, "has another type", ""));
+        }
+        if !self.is_export {
+            self.changes.retyped.record(&original, &String::from_utf8_lossy(converted));
+        }
+        Ok(())
+    }
+
+    /// Returns the ISO form of a date that has another spelling.
+    fn guess_date(&mut self, text: &str) -> Option<String> {
+        let iso = local_days::read(text);
+        if let Some(iso) = &iso {
+            self.changes.guessed_dates.record(text, iso);
+        } else if date::parse(text).is_none() {
+            self.changes.not_a_date.get_or_insert_with(|| format!("{text:.40}"));
+        }
+        iso
+    }
+
+    /// Returns the spelling of a value in the column's type, or the reason to reject its row.
+    pub(super) fn fit<'t>(&mut self, text: &'t str) -> Result<Cow<'t, str>, String> {
+        use ColumnType::{Decimal, Float, Integer};
+        if self.strictness == Strictness::GuessedDates {
+            return Ok(self.guess_date(text).map_or(text.into(), Cow::Owned));
+        }
+        let fitted = self.convert(text)?;
+        if matches!(self.column_type, Integer | Float | Decimal(_))
+            && !self.is_export
+            && let Some(number) = without_padding(text)
+        {
+            if self.strictness == Strictness::Strict {
+                return Err(self.misfit(text, &format!("would become {number:.60}"), ""));
+            }
+            self.changes.unpadded.record(text, &number);
+        }
+        Ok(fitted)
+    }
+
+    fn convert<'t>(&mut self, text: &'t str) -> Result<Cow<'t, str>, String> {
+        match self.column_type {
+            ColumnType::Text | ColumnType::Json => Ok(text.into()),
+            ColumnType::Date | ColumnType::Timestamp => self.fit_date(text),
+            ColumnType::Decimal(decimal) => Ok(self.fit_decimal(text, decimal)?.0),
+            ColumnType::Integer if integer(text).is_some() => Ok(text.into()),
+            ColumnType::Integer => {
+                let fitted = INTEGERS.map(|all| self.fit_decimal(text, all)).transpose()?;
+                let whole = fitted.and_then(|(_, units)| i64::try_from(units).ok());
+                Ok(whole.ok_or_else(|| self.misfit(text, "is too large", ""))?.to_string().into())
+            }
+            ColumnType::Float if fits(text, ColumnType::Float) => Ok(text.into()),
+            ColumnType::Float => match text.parse::<f64>() {
+                Ok(number) if number.is_finite() => Ok(number.to_string().into()),
+                _ => Err(self.misfit(text, "is not a number", "")),
+            },
+            ColumnType::Boolean if boolean(text).is_some() => Ok(text.into()),
+            ColumnType::Boolean => match text.to_lowercase().as_str() {
+                "1" | "t" | "y" | "yes" => Ok("true".into()),
+                "0" | "f" | "n" | "no" => Ok("false".into()),
+                _ => Err(self.misfit(text, "is neither true nor false", "")),
+            },
+        }
+    }
+
+    /// Returns the spelling of a number, and its value in units of the last decimal place.
+    fn fit_decimal<'t>(
+        &mut self,
+        text: &'t str,
+        decimal: DecimalType,
+    ) -> Result<(Cow<'t, str>, i128), String> {
+        let error = match decimal.parse(text) {
+            Ok(units) => return Ok((text.into(), units)),
+            Err(error) => error,
+        };
+        let is_inexact = error == DecimalError::Inexact;
+        if is_inexact
+            && self.rounds
+            && let Some(rounded) = round(text, decimal.scale())
+        {
+            let (_, units) = self.fit_decimal(&rounded, decimal)?;
+            self.changes.rounded += 1;
+            return Ok((rounded.into(), units));
+        }
+        if !self.is_fixed
+            && let Some(wider) = decimal_type(text).and_then(|own| own.union(decimal))
+            && let Ok(units) = wider.parse(text)
+        {
+            self.column_type = ColumnType::Decimal(wider);
+            return Ok((text.into(), units));
+        }
+        let remedy = if is_inexact && !self.rounds { "to round it, use --round" } else { "" };
+        Err(self.misfit(text, &error.to_string(), remedy))
+    }
+
+    fn fit_date<'t>(&mut self, text: &'t str) -> Result<Cow<'t, str>, String> {
+        if self.is_iso(text) {
+            return Ok(text.into());
+        }
+        let Some(iso) = self.iso(text) else {
+            return Err(self.misfit(text, "is ambiguous or not a valid date", &advice(text)));
+        };
+        if self.column_type == ColumnType::Date && date::parse(&iso).is_none() {
+            if self.is_fixed {
+                return Err(self.misfit(text, "has a time or a zone", ""));
+            }
+            self.column_type = ColumnType::Timestamp;
+        }
+        if iso.get(..4).is_some_and(|year| !text.contains(year)) {
+            let note = || format!("{text:?} in column {} is read as {iso}", self.name);
+            self.changes.implied_year.get_or_insert_with(note);
+        }
+        Ok(iso)
+    }
+
+    /// Returns the ISO form of a date or a timestamp.
+    pub(super) fn iso<'t>(&self, text: &'t str) -> Option<Cow<'t, str>> {
+        let is_timestamp = || text.contains(':') && instant::parse(text).is_some();
+        let iso = match self.format {
+            _ if self.is_iso(text) => return Some(text.into()),
+            DateFormat::Pattern(_) => Cow::Owned(self.format.read(text)?),
+            _ if is_timestamp() => text.into(),
+            _ => self.format.read(text)?.into(),
+        };
+        // pandas and spreadsheets write a date as its midnight.
+        if self.is_fixed
+            && self.column_type == ColumnType::Date
+            && let Some((day, time)) = iso.split_at_checked(10)
+            && time.chars().all(|c| "T 0:.+Z".contains(c))
+        {
+            return Some(day.to_owned().into());
+        }
+        Some(iso)
+    }
+
+    fn misfit(&self, text: &str, problem: &str, remedy: &str) -> String {
+        let Self { name, column_type, .. } = self;
+        let general = "correct it, or change the type with `breccia table alter`";
+        let remedy = if remedy.is_empty() { general } else { remedy };
+        let shown = format!("{text:.60}").replace(char::is_control, " ");
+        format!(
+            "{shown} {problem}, so it does not fit column {name}, which is {column_type}; {remedy}"
+        )
+    }
+
+    pub(super) fn notes(&self) -> impl Iterator<Item = String> {
+        let Self { name, column_type, changes, .. } = self;
+        let rounded = Some(changes.rounded).filter(|count| *count > 0).map(|count| {
+            format!("rounded the values of column {name} to {column_type} ({count} in total)")
+        });
+        let misfits = changes.misfits.as_ref().map(|(first, count)| {
+            format!(
+                "warning: {first} does not fit column {name}, which is {column_type} ({count} in \
+                 total); the rows are written, but queries on that column skip them: import them \
+                 again with --round or --date-format, or change the type with `breccia table alter`"
+            )
+        });
+        let notes = [changes.amounts.note(name), changes.implied_year.clone(), rounded, misfits];
+        notes.into_iter().chain(self.conversion_notes()).flatten()
+    }
+
+    fn conversion_notes(&self) -> [Option<String>; 3] {
+        const KEEP: &str = "to keep such values as written, declare the column as text with \
+                            `breccia table alter`, and import the file again";
+        const REJECT: &str = "to reject their lines, use --strict-types";
+        let Self { name, column_type, changes, .. } = self;
+        let unpadded =
+            changes.unpadded.describe(name).map(|it| format!("warning: {it}; {KEEP}; {REJECT}"));
+        let retyped = changes.retyped.describe(name).map(|conversion| {
+            format!("warning: {conversion}, because the column is {column_type}; {REJECT}")
+        });
+        let dates = changes.guessed_dates.describe(name).map(|it| match &changes.not_a_date {
+            Some(other) => format!("warning: {it}, but {other:?} is not read as a date; {KEEP}"),
+            None => format!("{it}; {KEEP}"),
+        });
+        [unpadded, retyped, dates]
+    }
+}

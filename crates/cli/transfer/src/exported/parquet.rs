@@ -1,0 +1,195 @@
+//! The Parquet form of rows, which `export --format parquet` writes and `import` reads back.
+//!
+//! A file has `_key`, the declared columns with their types, and those of `_version`, `_deleted`,
+//! `_expires_at`, `_value` and `_state` that apply to the table. `_value` holds the whole value of
+//! each row that the declared columns do not describe completely, so that nothing is lost.
+
+use std::borrow::Cow;
+use std::collections::{HashMap, HashSet};
+
+use breccia_command::payload::{from_base64, from_field, to_base64, to_field};
+use breccia_command::units::parse_instant;
+use breccia_files::parquet::{Cell, FieldType};
+use breccia_types::{ColumnType, TableKind, TableOptions, Timestamp};
+use bytes::Bytes;
+use serde_json::value::RawValue;
+
+use super::csv::{DELETED, EXPIRES_AT, KEY, NO_VALUE, STATE, VALUE, VERSION, Versions};
+use super::{Content, ExportedRow};
+
+const RESERVED: [&str; 6] = [KEY, VERSION, DELETED, EXPIRES_AT, VALUE, STATE];
+
+/// The columns of an export.
+#[derive(Debug, Clone)]
+pub struct Layout {
+    /// The types are known only when the export is written.
+    pub columns: Vec<FieldType>,
+    /// Whether every row has `_value`.
+    has_all_values: bool,
+    /// Whether a row with a version is a Redis collection, which columns do not describe.
+    has_collections: bool,
+    /// Whether a column of text takes the digits of a number, as for a `numeric` of any precision.
+    pub spells_numbers: bool,
+}
+
+impl Layout {
+    /// The columns for the rows of a table. With `has_all_values`, every row has its whole value.
+    pub fn of(options: &TableOptions, versions: Versions, has_all_values: bool) -> Self {
+        let own = |name: &str, column_type| (name.to_owned(), column_type);
+        let mut columns = vec![own(KEY, ColumnType::Text)];
+        match options.kind {
+            TableKind::Monoid(_) => columns.push(own(STATE, ColumnType::Text)),
+            TableKind::Versioned => columns.push(own(VERSION, ColumnType::Timestamp)),
+            _ => columns.push(own(EXPIRES_AT, ColumnType::Timestamp)),
+        }
+        columns.extend((versions == Versions::All).then(|| own(DELETED, ColumnType::Boolean)));
+        // A table can declare a name twice, but a file cannot.
+        let mut taken = HashSet::from(RESERVED);
+        let declared = options.columns.iter().filter(|column| taken.insert(&column.name));
+        let declared: Vec<_> = declared.map(|it| own(&it.name, it.column_type)).collect();
+        let has_all_values = has_all_values || declared.is_empty();
+        columns.extend(declared.into_iter().chain([own(VALUE, ColumnType::Text)]));
+        Self { columns, has_all_values, has_collections: false, spells_numbers: false }
+    }
+
+    /// Adds the column that distinguishes the collections of a Redis database from its strings.
+    pub fn with_collections(mut self) -> Self {
+        self.columns.insert(1, (VERSION.to_owned(), ColumnType::Timestamp));
+        Self { has_collections: true, ..self }
+    }
+
+    /// Returns the layout of a file with these columns, unless it is not an export.
+    pub fn of_names(names: &[String]) -> Option<Self> {
+        let columns = names.iter().map(|name| (name.clone(), ColumnType::Json)).collect();
+        let layout =
+            Self { columns, has_all_values: false, has_collections: false, spells_numbers: false };
+        names.iter().any(|name| name == KEY).then_some(layout)
+    }
+
+    /// Whether a column holds a member of the values.
+    pub fn is_member(name: &str) -> bool {
+        !RESERVED.contains(&name)
+    }
+
+    /// Whether the rows have versions.
+    pub fn has_versions(&self) -> bool {
+        self.columns.iter().any(|(name, _)| name == VERSION)
+    }
+
+    /// Whether the rows are states of a monoid.
+    pub fn has_states(&self) -> bool {
+        self.columns.iter().any(|(name, _)| name == STATE)
+    }
+
+    fn has_only_deletions(&self) -> bool {
+        let names = || self.columns.iter().map(|(name, _)| name);
+        !names().any(|name| name == VALUE || Self::is_member(name))
+            && names().any(|name| name == DELETED)
+    }
+
+    /// Returns two names that differ only in case, which Spark rejects.
+    pub fn names_alike(&self) -> Option<(&str, &str)> {
+        let mut seen = HashMap::new();
+        let mut names = self.columns.iter().map(|(name, _)| name.as_str());
+        names.find_map(|name| Some((seen.insert(name.to_lowercase(), name)?, name)))
+    }
+
+    /// Returns the cells of a row, and whether it needs `_value` although the table has columns.
+    /// `presented` is the readable form of a state.
+    pub fn cells<'r>(
+        &self,
+        row: &'r ExportedRow,
+        presented: Option<&'r str>,
+    ) -> (Vec<Cell<'r>>, bool) {
+        let mut members = match &row.content {
+            Content::Value(_) if self.has_collections && row.version.is_some() => None,
+            Content::Value(value) => {
+                serde_json::from_slice::<HashMap<String, &RawValue>>(value).ok()
+            }
+            Content::State(_) | Content::Deleted => None,
+        };
+        let mut is_irregular = members.is_none();
+        let timestamp =
+            |at: Option<Timestamp>| at.map_or(Cell::Null, |at| Cell::Integer(at.as_micros()));
+        let mut cell = |(name, column_type): &FieldType| match (name.as_str(), &row.content) {
+            (KEY, _) => Cell::Text(to_field(&row.key)),
+            (VERSION, _) => timestamp(row.version),
+            (EXPIRES_AT, _) => timestamp(row.expires_at),
+            (DELETED, content) => Cell::Boolean(*content == Content::Deleted),
+            (STATE, Content::State(state)) => Cell::Text(to_base64(state).into()),
+            (VALUE, Content::State(_)) => presented.map_or(Cell::Null, |it| Cell::Text(it.into())),
+            // This is the last column, so all declared members have been removed.
+            (VALUE, Content::Value(value)) => {
+                is_irregular |= members.iter().flatten().any(|(_, other)| other.get() != "null");
+                if is_irregular || self.has_all_values {
+                    Cell::Text(to_field(value))
+                } else {
+                    Cell::Null
+                }
+            }
+            _ => {
+                let member = members.as_mut().and_then(|members| members.remove(name));
+                let cell = member.map_or(Some(Cell::Null), |it| Cell::of_json(it, *column_type));
+                let spelled =
+                    member.filter(|_| self.spells_numbers && *column_type == ColumnType::Text);
+                let cell = cell.or_else(|| Some(Cell::Text(spelled?.get().into())));
+                is_irregular |= cell.is_none();
+                cell.unwrap_or_default()
+            }
+        };
+        let cells = self.columns.iter().map(&mut cell).collect();
+        (cells, is_irregular && !self.has_all_values && matches!(row.content, Content::Value(_)))
+    }
+
+    /// Converts the JSON values of a row's columns. `labels` has each name as JSON, and a colon.
+    pub fn row_of(&self, labels: &[String], values: &[&[u8]]) -> Result<ExportedRow, String> {
+        let text = |wanted: &str| {
+            text_of(values.get(self.columns.iter().position(|(name, _)| name == wanted)?)?)
+        };
+        let timestamp = |name| {
+            text(name)
+                .map(|it| parse_instant(&it).map_err(|error| format!("{name}: {error}")))
+                .transpose()
+        };
+        let key = text(KEY).ok_or_else(|| format!("{KEY} has no value"))?;
+        let content = match (text(DELETED).as_deref(), text(STATE), text(VALUE)) {
+            (Some("true"), ..) => Ok(Content::Deleted),
+            (_, Some(state), _) => from_base64(&state).map(Content::State),
+            (.., Some(value)) => from_field(&value).map(Content::Value),
+            (.., None) if self.has_only_deletions() => return Err(NO_VALUE.to_owned()),
+            (.., None) => {
+                let all = self.columns.iter().zip(labels.iter().zip(values));
+                let members = all.filter(|((name, _), _)| Self::is_member(name));
+                Ok(Content::Value(object(members.map(|(_, member)| member))))
+            }
+        };
+        Ok(ExportedRow {
+            key: from_field(&key).map_err(|error| error.to_string())?,
+            content: content.map_err(|error| error.to_string())?,
+            version: timestamp(VERSION)?,
+            expires_at: timestamp(EXPIRES_AT)?,
+        })
+    }
+}
+
+/// Builds an object from the labels and the JSON values of its members.
+pub fn object<'a>(members: impl Iterator<Item = (&'a String, &'a &'a [u8])>) -> Bytes {
+    let mut object = Vec::with_capacity(512);
+    object.push(b'{');
+    for (label, value) in members {
+        object.extend_from_slice(if object.len() > 1 { b"," } else { b"" });
+        object.extend_from_slice(label.as_bytes());
+        object.extend_from_slice(value);
+    }
+    object.push(b'}');
+    Bytes::copy_from_slice(&object)
+}
+
+/// Returns the text of a JSON scalar, or `None` for null, an array or an object.
+pub fn text_of(json: &[u8]) -> Option<Cow<'_, str>> {
+    match json {
+        b"null" | [b'[' | b'{', ..] => None,
+        [b'"', ..] => serde_json::from_slice::<String>(json).ok().map(Cow::Owned),
+        _ => str::from_utf8(json).ok().map(Cow::Borrowed),
+    }
+}

@@ -1,0 +1,31 @@
+//! The file `_SUCCESS`, which marks an export as complete.
+
+use serde::{Deserialize, Serialize};
+
+use crate::index::definitions::IndexDefinition;
+
+/// The contents of the file `_SUCCESS`.
+#[derive(Serialize, Deserialize)]
+pub struct Summary {
+    /// The names of the files.
+    pub files: Vec<String>,
+    /// The number of rows in all files.
+    pub rows: u64,
+    /// The share of the table that is exported, unless that is all of it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub share: Option<Share>,
+    /// The indexes of the table.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub indexes: Vec<IndexDefinition>,
+}
+
+/// One of the parts that together make up an export.
+#[derive(Serialize, Deserialize)]
+pub struct Share {
+    /// The value of `--part`.
+    pub part: String,
+    /// The ID of the table, which changes when the table is replaced.
+    pub table_id: u32,
+    /// The value of `--prefix`.
+    pub prefix_base64: String,
+}

@@ -1,0 +1,61 @@
+//! The options and columns of a table, for the commands that load its rows or alter it.
+
+use std::collections::HashSet;
+
+use breccia_client::{Code, Column, ColumnType, Error, TableOptions};
+use breccia_command::client::Server;
+use breccia_command::exit::Failure;
+
+use crate::index::definitions;
+
+/// The options of the table, if it is there.
+pub async fn existing(server: &Server, name: &str) -> Result<Option<TableOptions>, Failure> {
+    match server.table(name).await {
+        Ok(table) => Ok(Some(table.description().options.clone())),
+        Err(error) if error.code() == Some(Code::UnknownTable) => Ok(None),
+        Err(error) => Err(server.failed(error)),
+    }
+}
+
+/// The names of the columns that a user declared, whose types an import must not change.
+pub async fn fixed_columns(
+    server: &Server,
+    name: &str,
+    options: &TableOptions,
+) -> Result<HashSet<String>, Failure> {
+    if options.columns.is_empty() {
+        return Ok(HashSet::new());
+    }
+    let inferred = server.ask_if_offered(server.inferred_columns(name)).await?;
+    let is_fixed = |column: &&Column| match inferred.recorded {
+        true => !inferred.names.contains(&column.name),
+        // Earlier releases left only the key template as the sign of an import.
+        false => {
+            options.key_template.is_none() || matches!(column.column_type, ColumnType::Decimal(_))
+        }
+    };
+    Ok(options.columns.iter().filter(is_fixed).map(|column| column.name.clone()).collect())
+}
+
+/// Replaces the columns of a table, records which of them a user declared, and reports the effects
+/// on its indexes.
+pub async fn set_columns(
+    server: &Server,
+    name: &str,
+    columns: &[Column],
+    fixed: &HashSet<String>,
+    key: Option<String>,
+) -> Result<(), Error> {
+    let names = columns.iter().map(|column| column.name.clone());
+    let inferred = names.filter(|name| !fixed.contains(name)).collect();
+    // A failure here must not keep an import from declaring the columns of its rows.
+    let indexes = definitions::of(server, name).await.unwrap_or_default();
+    match server.set_inferred_columns(name, columns, key.clone(), inferred).await {
+        Err(error) if error.code() == Some(Code::UnknownMethod) => {
+            server.set_columns(name, columns, key).await?;
+        }
+        result => result.map(drop)?,
+    }
+    definitions::report_changes(server, name, &indexes).await;
+    Ok(())
+}
