@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::Result;
 use breccia_client::admin::LoadReport;
 use breccia_command::client::ServerArgs;
-use breccia_command::exit::{Exit, Failure};
+use breccia_command::exit::Exit;
 use breccia_command::output::{write_json, write_line};
 use breccia_command::table_view::TableView;
 use breccia_command::units::show_duration;
@@ -30,10 +30,7 @@ enum Setting {
 pub(crate) async fn run(args: BalanceArgs) -> Result<Exit> {
     let server = args.server.connect().await?;
     let change = args.setting.map(|setting| setting == Setting::On);
-    let Some(is_enabled) = server.ask(server.balance_load(change)).await?.balance_load else {
-        let message = "the server runs an older version, which cannot balance by load; upgrade it";
-        return Err(Failure::new(Exit::Operator, message).into());
-    };
+    let is_enabled = server.ask(server.balance_load(change)).await?.balance_load();
     if args.server.json {
         write_json(&serde_json::json!({ "balance_load": is_enabled }))?;
     } else if is_enabled {

@@ -6,10 +6,8 @@ use std::time::Duration;
 
 use anyhow::Result;
 use breccia_client::service_admin::{
-    CallFilter, CallHistoryRequest, ChangeCallsResponse, DescribeCallsResponse, DescribedCall,
-    FailedShard, ListCallsResponse, RetryMethodResponse,
+    CallFilter, CallHistoryRequest, ChangeCallsResponse, FailedShard,
 };
-use breccia_client::{Code, Error};
 use breccia_command::client::ServerArgs;
 use breccia_command::exit::{Exit, Failure};
 use breccia_command::output::{write_json, write_line};
@@ -171,16 +169,7 @@ pub(crate) async fn run(args: CallsArgs) -> Result<Exit> {
 
 async fn list(args: &ServerArgs, filter: CallFilter, limit: Option<u32>) -> Result<Exit> {
     let server = args.connect().await?;
-    let listed = match server.describe_calls(filter.clone(), limit).await {
-        Err(error) if is_older_node(&error) => {
-            let ListCallsResponse { calls, total, failed_shards } =
-                server.ask(server.list_calls(filter, limit)).await?;
-            let describe = |call| DescribedCall { call: Some(call), ..DescribedCall::default() };
-            let calls = calls.into_iter().map(describe).collect();
-            DescribeCallsResponse { calls, total, failed_shards }
-        }
-        listed => listed.map_err(|error| server.failed(error))?,
-    };
+    let listed = server.ask(server.describe_calls(filter, limit)).await?;
     if args.json { write_json(&listed) } else { write_line(&tables::pending(&listed)) }?;
     Ok(exit_after(&listed.failed_shards, "its calls are not listed"))
 }
@@ -194,24 +183,13 @@ async fn history(args: &ServerArgs, request: CallHistoryRequest) -> Result<Exit>
 
 async fn retry(args: &ServerArgs, filter: CallFilter, within: Duration) -> Result<Exit> {
     let server = args.connect().await?;
-    let retried = match server.retry_method(filter.clone()).deadline(within).await {
-        Err(error) if is_older_node(&error) => {
-            let calls = server.ask(server.retry_calls(filter).deadline(within)).await?;
-            RetryMethodResponse { calls: Some(calls), enabled_methods: Vec::new() }
-        }
-        retried => retried.map_err(|error| server.failed(error))?,
-    };
+    let retried = server.ask(server.retry_method(filter).deadline(within)).await?;
     if args.json {
         write_json(&retried)?;
     } else {
         retried.enabled_methods.iter().try_for_each(|it| write_line(&format!("enabled {it}")))?;
     }
     report("retried", &retried.calls.unwrap_or_default(), args.json)
-}
-
-/// Whether a node has rejected a request because it lacks the gRPC service `ServiceCalls`.
-const fn is_older_node(error: &Error) -> bool {
-    matches!(error, Error::Refused { code: Code::Other, .. })
 }
 
 /// Summarizes a change, unless its JSON has been written, and returns the exit code.

@@ -88,8 +88,10 @@ pub(crate) async fn status(args: ServerArgs) -> Result<Exit> {
 /// Lists the nodes.
 pub(crate) async fn nodes(args: ServerArgs) -> Result<Exit> {
     let server = args.connect().await?;
-    let (nodes, details) =
-        tokio::try_join!(server.ask(server.nodes()), server.ask_if_offered(server.node_details()))?;
+    let (nodes, details) = tokio::try_join!(
+        server.ask(server.nodes()),
+        server.ask_if_permitted(server.node_details())
+    )?;
     let nodes = nodes.nodes.into_iter().map(|node| {
         let detail = details.nodes.iter().find(|it| it.id == node.id).cloned().unwrap_or_default();
         let (release, weight, stepped_down) = (detail.release, detail.weight, detail.stepped_down);

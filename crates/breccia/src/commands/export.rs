@@ -129,10 +129,6 @@ pub(crate) async fn run(args: ExportArgs) -> Result<Exit> {
     let server = args.server.connect().await?;
     let schema = typed::settled_schema(&server, &args.table).await?;
     let table = server.ask(server.table(&args.table)).await?;
-    if args.part.is_some() {
-        // A node that does not know this call would ignore the part, and return all rows.
-        server.ask(server.feeds()).await?;
-    }
     let indexes = definitions::of(&server, &args.table).await?;
     let options = &table.description().options;
     let scan = |prefix: &[u8]| {

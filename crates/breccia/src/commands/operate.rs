@@ -165,9 +165,9 @@ async fn backup_needing(server: &Server, node: &str) -> Result<Option<u64>, Fail
     }
 }
 
-/// Whether the node has just been removed, or the server is too old to make backups.
+/// Whether the node has just been removed.
 const fn rules_out_backup(error: &Error) -> bool {
-    matches!(error, Error::Refused { code: Code::InvalidArgument | Code::UnknownMethod, .. })
+    matches!(error, Error::Refused { code: Code::InvalidArgument, .. })
 }
 
 async fn what_is_left(server: &Server, node: &str) -> Result<Left> {
@@ -221,6 +221,6 @@ mod tests {
         let source = Box::new(tonic::Status::unavailable("reset"));
         assert!(!rules_out_backup(&Error::Unreachable { tries: 1, source }));
         assert!(!rules_out_backup(&refused(Code::ShardUnavailable, Actor::Operator)));
-        assert!(rules_out_backup(&refused(Code::UnknownMethod, Actor::Fix)));
+        assert!(rules_out_backup(&refused(Code::InvalidArgument, Actor::Fix)));
     }
 }

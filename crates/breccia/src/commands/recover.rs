@@ -118,12 +118,6 @@ fn conclusion(recovery: &RecoverResponse) -> Vec<String> {
         ];
     }
     let mut lines = vec![format!("Nothing was changed. A recovery permanently bans {lost}.")];
-    lines.extend(recovery.raised_level.map(|level| {
-        format!(
-            "It also raises the cluster to feature level {level}. Nodes of older versions are then \
-             rejected, but cannot be told of their ban."
-        )
-    }));
     let has_gap = recovery.shards.iter().any(|shard| shard.source.is_none());
     let options = if has_gap { "--yes --empty" } else { "--yes" };
     lines.push(format!("Make sure that the lost nodes stay off, then add {options} to proceed."));

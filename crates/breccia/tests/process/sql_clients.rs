@@ -3,11 +3,11 @@
 use std::process::Command;
 
 use breccia_client::{Client, Code, Parameter};
-use breccia_testkit::process::{self, Cluster, Node, Signal, in_folder, serve};
+use breccia_testkit::process::{self, Cluster, Node};
 use futures::TryStreamExt;
 use serde_json::{Value, json};
 
-use crate::{interop, released};
+use crate::interop;
 
 #[test]
 fn parameters_reach_the_shards_of_all_nodes() {
@@ -94,20 +94,6 @@ fn sorting_a_counter_as_text_gets_a_note_in_every_interface() {
     }
     let said = node.run(&["sql", "select sum(_value) from n"]);
     assert!(said.code != 0 && said.err.contains("use _number"), "{said:?}");
-}
-
-#[test]
-fn parameters_are_rejected_by_an_older_node_and_until_its_upgrade_is_finished() {
-    let (folder, arguments) = (tempfile::tempdir().expect("a folder"), ["--log", "warn"]);
-    let command = in_folder(Command::new(&released::binaries()[0]), folder.path());
-    let old = Node::launch(folder.path(), serve(command, &arguments));
-    let query = ["sql", "select $1", "--param", "a"];
-    old.run(&["sql", "select 1"]).ok();
-    let said = old.run(&query);
-    assert!(said.code == 4 && said.err.contains("does not know this call"), "{said:?}");
-    assert!(old.end_by(Signal::TERM).success());
-    let said = Node::start_with(folder.path(), &arguments).run(&query);
-    assert!(said.code == 4 && said.err.contains("finish upgrading"), "{said:?}");
 }
 
 #[test]

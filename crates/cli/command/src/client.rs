@@ -214,13 +214,13 @@ impl Server {
     }
 
     /// Like [`Server::ask`], for details that a command can do without. The response is empty if
-    /// the node is too old for the request, or the user lacks the permission.
-    pub async fn ask_if_offered<T: Default>(
+    /// the user lacks the permission.
+    pub async fn ask_if_permitted<T: Default>(
         &self,
         request: impl IntoFuture<Output = Result<T, Error>>,
     ) -> Result<T, Failure> {
         request.await.or_else(|error| match error.code() {
-            Some(Code::UnknownMethod | Code::NotPermitted) => Ok(T::default()),
+            Some(Code::NotPermitted) => Ok(T::default()),
             _ => Err(self.failed(error)),
         })
     }

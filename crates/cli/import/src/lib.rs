@@ -422,7 +422,7 @@ impl Import {
         let mut schema = self.schema(options.columns.clone());
         if is_checked {
             schema.fixed = fixed_columns(server, &self.table, options).await?;
-            if let Some(typed) = server.ask_if_offered(server.table_schema(&self.table)).await? {
+            if let Some(typed) = server.ask_if_permitted(server.table_schema(&self.table)).await? {
                 schema = self.typed_schema(options, &typed)?;
             } else if self.replace {
                 schema.forget_widened_types();

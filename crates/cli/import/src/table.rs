@@ -38,12 +38,7 @@ pub(super) async fn has_service(
     if !options.partition.has_components() {
         return Ok(false);
     }
-    match server.table_owner(name).await {
-        Ok(owner) => Ok(owner.service.is_some()),
-        // A node that lacks the method also rejects every row for a service's table.
-        Err(error) if error.code() == Some(Code::UnknownMethod) => Ok(false),
-        Err(error) => Err(server.failed(error)),
-    }
+    Ok(server.ask(server.table_owner(name)).await?.service.is_some())
 }
 
 /// The options of the table to create for these rows; `None` if the existing table can hold them.
@@ -125,7 +120,7 @@ pub(super) async fn declare(
     key: Option<String>,
     load: Load,
 ) -> Result<(), Failure> {
-    if server.ask_if_offered(server.table_schema(name)).await?.is_some() {
+    if server.ask_if_permitted(server.table_schema(name)).await?.is_some() {
         return Ok(());
     }
     // A user or another import may have changed the columns in the meantime.
@@ -142,19 +137,8 @@ pub(super) async fn declare(
             new.column_type = found.column_type;
         }
     }
-    let mut declared = set_columns(server, name, &columns, &fixed, key.clone()).await;
-    // A cluster whose upgrade is not finished cannot store the newer types.
-    let is_newer = |column: &Column| column.column_type != column.column_type.basic();
-    if let Err(error) = &declared
-        && error.code() == Some(Code::InvalidArgument)
-        && columns.iter().any(is_newer)
-    {
-        eprintln!("dates are declared as text, and decimals as float: {error}");
-        columns.iter_mut().for_each(|column| column.column_type = column.column_type.basic());
-        declared = set_columns(server, name, &columns, &fixed, key).await;
-    }
-    match declared {
-        Ok(_) => {}
+    match set_columns(server, name, &columns, &fixed, key).await {
+        Ok(()) => {}
         Err(error) if error.code() == Some(Code::NotPermitted) => {
             if let Some(command) = alter_command(name, &old.columns, &columns) {
                 eprintln!(

@@ -26,7 +26,7 @@ pub async fn fixed_columns(
     if options.columns.is_empty() {
         return Ok(HashSet::new());
     }
-    let inferred = server.ask_if_offered(server.inferred_columns(name)).await?;
+    let inferred = server.ask_if_permitted(server.inferred_columns(name)).await?;
     let is_fixed = |column: &&Column| match inferred.recorded {
         true => !inferred.names.contains(&column.name),
         // Earlier releases left only the key template as the sign of an import.
@@ -50,12 +50,7 @@ pub async fn set_columns(
     let inferred = names.filter(|name| !fixed.contains(name)).collect();
     // A failure here must not keep an import from declaring the columns of its rows.
     let indexes = definitions::of(server, name).await.unwrap_or_default();
-    match server.set_inferred_columns(name, columns, key.clone(), inferred).await {
-        Err(error) if error.code() == Some(Code::UnknownMethod) => {
-            server.set_columns(name, columns, key).await?;
-        }
-        result => result.map(drop)?,
-    }
+    server.set_inferred_columns(name, columns, key, inferred).await?;
     definitions::report_changes(server, name, &indexes).await;
     Ok(())
 }

@@ -42,8 +42,7 @@ struct Arguments {
     /// Also buy seats in the `tickets` example, and audit the orders; --binary must be that example
     #[arg(long, conflicts_with_all = ["service", "wallet"])]
     tickets: bool,
-    /// Omit the queues, transfers, counters, feeds and publishes, for an older binary that lacks
-    /// them
+    /// Omit the queues, transfers, counters, feeds and publishes
     #[arg(long)]
     strings_only: bool,
     /// Also look up written rows by value, while an index is created and dropped

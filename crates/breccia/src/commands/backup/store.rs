@@ -100,7 +100,7 @@ impl StoreArgs {
     pub(super) async fn open_for(self, server: &Server) -> Result<Repository> {
         let mut settings = self.settings()?;
         if settings.backup_url.is_none()
-            && let Some(url) = server.ask_if_offered(server.backup_status()).await?.url
+            && let Some(url) = server.ask_if_permitted(server.backup_status()).await?.url
         {
             eprintln!("using the cluster's backup store, {url}; --backup-url names another");
             // The store may also hold the backups of other clusters.

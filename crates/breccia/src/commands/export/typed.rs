@@ -14,7 +14,7 @@ pub(super) async fn settled_schema(
     server: &Server,
     table: &str,
 ) -> Result<Option<TableSchema>, Failure> {
-    let schema = server.ask_if_offered(server.table_schema(table)).await?;
+    let schema = server.ask_if_permitted(server.table_schema(table)).await?;
     if schema.as_ref().is_some_and(|schema| schema.change == "rewrite") {
         return Err(altered(table));
     }

@@ -12,7 +12,7 @@ pub(super) async fn alter(
     table: &str,
     retention: Option<Duration>,
 ) -> Result<(), Failure> {
-    let feeds = server.ask_if_offered(server.feeds()).await?;
+    let feeds = server.ask_if_permitted(server.feeds()).await?;
     server.ask(server.set_feed(table, retention)).await?;
     if let Some(new) = retention
         && let Some(old) = feeds.iter().find(|feed| feed.table == table)

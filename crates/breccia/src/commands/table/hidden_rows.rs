@@ -1,6 +1,6 @@
 //! Warns of rows that queries skip, because their values do not fit the types of their columns.
 //!
-//! The check is a strict query, so it agrees with what the nodes accept, whatever their release.
+//! The check is a strict query, so it agrees with what the nodes accept.
 
 use std::time::Duration;
 

@@ -50,7 +50,7 @@ pub(super) async fn describe(server: &Server, name: &str, count: bool, json: boo
     let rows = if count { Some(server.ask(table.count()).await?) } else { None };
     let table = table.description();
     let details = Details::of(server).await?;
-    let schema = server.ask_if_offered(server.table_schema(name)).await?;
+    let schema = server.ask_if_permitted(server.table_schema(name)).await?;
     if json {
         let mut document = details.document(table);
         if let Some(members) = document.as_object_mut() {
@@ -121,10 +121,10 @@ fn describe_typed(mut facts: TableView, schema: TableSchema) -> Result<()> {
 impl Details {
     async fn of(server: &Server) -> Result<Self> {
         Ok(Self {
-            service_indexes: server.ask_if_offered(server.indexes()).await?.names,
-            indexes: server.ask_if_offered(server.all_table_indexes().definitions_only()).await?,
-            feeds: server.ask_if_offered(server.feeds()).await?,
-            previous: server.ask_if_offered(server.previous_copies()).await?.unwrap_or_default(),
+            service_indexes: server.ask_if_permitted(server.indexes()).await?.names,
+            indexes: server.ask_if_permitted(server.all_table_indexes().definitions_only()).await?,
+            feeds: server.ask_if_permitted(server.feeds()).await?,
+            previous: server.ask_if_permitted(server.previous_copies()).await?.unwrap_or_default(),
         })
     }
 

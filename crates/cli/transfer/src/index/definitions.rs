@@ -26,9 +26,9 @@ impl From<&Index> for IndexDefinition {
     }
 }
 
-/// Lists the indexes of a table without asking its shards. A node of an earlier release has none.
+/// Lists the indexes of a table without asking its shards.
 pub async fn of(server: &Server, table: &str) -> Result<Vec<TableIndex>, Failure> {
-    server.ask_if_offered(server.table_indexes(table).definitions_only()).await
+    server.ask_if_permitted(server.table_indexes(table).definitions_only()).await
 }
 
 /// Creates the indexes of a backup or an export. A failure causes only a warning, because the rows

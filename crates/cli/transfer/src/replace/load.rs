@@ -3,7 +3,7 @@
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::path::PathBuf;
 
-use breccia_client::{Table, TableId};
+use breccia_client::{Code, Table, TableId};
 use breccia_command::client::Server;
 use breccia_command::exit::Failure;
 use breccia_types::table::STAGED_SUFFIX;
@@ -13,7 +13,7 @@ const SHOWN_BYTES_MAX: usize = 96;
 
 /// A load that the cluster regards as unfinished until [`StagedLoad::finish`] is called.
 pub struct StagedLoad {
-    /// `None` if the table is no staged copy, or the cluster is too old to record loads.
+    /// `None` if the table is no staged copy, or the user may not record loads.
     end: Option<End>,
 }
 
@@ -47,20 +47,12 @@ impl StagedLoad {
         };
         let begin = server.record_load(live, table.id, name);
         let begin = if is_whole { begin.whole() } else { begin };
-        let is_recorded = server.ask_if_offered(begin).await?;
-        Ok(Self {
-            end: is_recorded.then(|| End {
-                table: live.to_owned(),
-                staged: table.id,
-                load: name.to_owned(),
-            }),
-        })
-    }
-
-    /// Whether the cluster has recorded the load, which implies that it supports the conditions of
-    /// a publish.
-    pub const fn is_recorded(&self) -> bool {
-        self.end.is_some()
+        let end = End { table: live.to_owned(), staged: table.id, load: name.to_owned() };
+        match begin.await {
+            Ok(_) => Ok(Self { end: Some(end) }),
+            Err(error) if error.code() == Some(Code::NotPermitted) => Ok(Self { end: None }),
+            Err(error) => Err(server.failed(error)),
+        }
     }
 
     /// Records that the load has reached the end of its source.

@@ -1,10 +1,9 @@
 //! Checks that the Redis collections which were sent in several parts have kept all of them.
 //!
-//! A node detects a loss only within one import, and only after its cluster has been upgraded. A
-//! disturbed collection loses *all* earlier parts, so it suffices to look for one *witness*: a
-//! member of the earliest part that has not wholly expired. Counting would not work, because fields
-//! expire and a scan of Redis may repeat members. Only lists, whose elements have no names, are
-//! counted.
+//! A node detects a loss only within one import. A disturbed collection loses *all* earlier parts,
+//! so it suffices to look for one *witness*: a member of the earliest part that has not wholly
+//! expired. Counting would not work, because fields expire and a scan of Redis may repeat members.
+//! Only lists, whose elements have no names, are counted.
 
 use std::collections::HashMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -112,8 +111,7 @@ impl Collections {
         let Some(first) = disturbed.iter().min() else { return Ok(()) };
         let message = format!(
             "{} collections, such as {}, were changed while they were copied, and may be \
-             incomplete: stop the clients that write to them, finish any upgrade of the cluster, \
-             and copy them again",
+             incomplete: stop the clients that write to them, and copy them again",
             disturbed.len(),
             payload::show(first)
         );

@@ -142,10 +142,7 @@ impl<'a> Running<'a> {
         let targets = cluster.targets(workload.deadline);
         match RedisWorkloads::start(targets, workload, patience.writable).await {
             Ok(redis) => self.redis = Some(redis),
-            Err(error) => self.trouble(format!(
-                "{error:#}; if the binary lacks Redis collections, transactions or scripts, pass \
-                 --strings-only"
-            )),
+            Err(error) => self.trouble(format!("{error:#}")),
         }
     }
 

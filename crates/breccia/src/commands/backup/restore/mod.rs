@@ -46,8 +46,8 @@ The command reads the store itself, one shard at a time, so the directory TMPDIR
 the largest shard.
 
 The rows are loaded into the copy NAME:next, which then replaces the table at once. A Redis \
-database, a service's table, an existing empty table, and any table during an upgrade are written \
-directly instead, so stop their clients first.
+database, a service's table and an existing empty table are written directly instead, so stop \
+their clients first.
 
 With --at, the table is restored from the last backup before that moment, and the changes in the \
 next one. The table must have had a change feed since the earlier backup: see `breccia table alter \
@@ -92,7 +92,7 @@ pub(super) async fn run(args: RestoreArgs, server_args: &ServerArgs) -> Result<E
     let restored = until_signal(async {
         let (table, mut plan) = prepare(args, &server).await?;
         let (backup, name) = (table.backup().clone(), &plan.name.clone());
-        if !plan.is_staged {
+        if !plan.is_staged() {
             let same = at.map_or(format!("the backup number {}", backup.number), |moment| {
                 format!("--at {}", show_instant(moment))
             });
@@ -124,7 +124,7 @@ pub(super) async fn run(args: RestoreArgs, server_args: &ServerArgs) -> Result<E
         );
         staged = None;
         builds::wait_for_all(&server, &staged_name(name)).await?;
-        publish::publish(&server, &mut plan, id, &load, may_replace).await?;
+        publish::publish(&server, &mut plan, id, may_replace).await?;
         if retention.is_some() && plan.preparation == Preparation::Create {
             advice = "the table was restored, but has no change feed".to_owned();
             server.ask(server.set_feed(name, retention)).await?;
@@ -174,15 +174,6 @@ async fn prepare(args: RestoreArgs, server: &Server) -> Result<(BackupTable, Pla
     }
     let existing = target::inspect(server, name).await?;
     let mut plan = Plan::new(&original, name, existing.as_ref(), args.replace)?;
-    if server.ask_if_offered(server.previous_copies()).await?.is_some() {
-        plan.stage_if_possible();
-    }
-    if table.is_typed() && !plan.is_staged {
-        return Err(Failure::fix(
-            "a typed table cannot be restored into this cluster before its upgrade",
-        )
-        .into());
-    }
     target::check_permissions(server, &plan).await?;
     if args.at.is_some() && !table.is_typed() {
         plan.notes.extend(moment::note_on_columns(server, &original).await);
@@ -191,17 +182,11 @@ async fn prepare(args: RestoreArgs, server: &Server) -> Result<(BackupTable, Pla
     if !plan.is_destructive() {
         return Ok((table, plan));
     }
-    if plan.preparation == Preparation::Recreate && !plan.is_staged {
-        eprintln!(
-            "warning: until the cluster's upgrade is finished, a restore drops the table first, \
-             and cannot be rolled back"
-        );
-    }
     if !args.yes {
         let origin = show_origin(table.backup(), args.at);
         confirm(&format!("Replace all rows of {name} with those {origin}?")).await?;
     }
-    if plan.is_staged {
+    if plan.is_staged() {
         return Ok((table, plan));
     }
     // A newer backup may complete while this one is being checked.
@@ -224,11 +209,11 @@ async fn copy_into(
     let inferred = table.inferred_columns().await?;
     // A staged copy starts with the inferred columns of the live table.
     let inferred =
-        inferred.or((plan.is_staged && plan.options.key_template.is_none()).then(Vec::new));
+        inferred.or((plan.is_staged() && plan.options.key_template.is_none()).then(Vec::new));
     if let Some(names) = inferred.filter(|_| plan.rights.contains(&Right::Manage)) {
         let (columns, key) = (&plan.options.columns, plan.options.key_template.clone());
         let name = &target.description().name;
-        server.ask_if_offered(server.set_inferred_columns(name, columns, key, names)).await?;
+        server.ask_if_permitted(server.set_inferred_columns(name, columns, key, names)).await?;
     }
     table.report_to(show_progress(&bar, "restoring from"));
     let copied = rows::copy(table, &mut Sender::new(server, target)).await?;

@@ -44,8 +44,6 @@ pub(super) struct Plan {
     /// The options that the target has after the restore.
     pub(super) options: TableOptions,
     pub(super) preparation: Preparation,
-    /// Whether the rows are loaded into a staged copy, which is then published.
-    pub(super) is_staged: bool,
     /// The permissions that the user needs on the whole target.
     pub(super) rights: Vec<Right>,
     /// The ways in which the result differs from the original.
@@ -63,7 +61,7 @@ impl Plan {
         check_names(original, name).map_err(Failure::fix)?;
         check_services(original, name, existing).map_err(Failure::fix)?;
         let has_service = current.is_some_and(|current| current.service.is_some());
-        let (options, notes) = target_options(original, current);
+        let (options, mut notes) = target_options(original, current);
         // Only a staged copy can be given a schema.
         let has_options = !original.is_typed && current.is_some_and(|it| it.options == options);
         let preparation = match existing {
@@ -77,15 +75,15 @@ impl Plan {
         if !has_options || preparation == Preparation::Recreate {
             rights.push(Right::Manage);
         }
-        Ok(Self { name: name.to_owned(), options, preparation, is_staged: false, rights, notes })
+        if preparation == Preparation::Recreate {
+            notes.push("for one day, `breccia table rollback` brings back the replaced rows");
+        }
+        Ok(Self { name: name.to_owned(), options, preparation, rights, notes })
     }
 
-    /// Uses a staged copy if the target is a new table.
-    pub(super) fn stage_if_possible(&mut self) {
-        self.is_staged = matches!(self.preparation, Preparation::Create | Preparation::Recreate);
-        if self.preparation == Preparation::Recreate {
-            self.notes.push("for one day, `breccia table rollback` brings back the replaced rows");
-        }
+    /// Whether the rows are loaded into a staged copy, which is then published.
+    pub(super) const fn is_staged(&self) -> bool {
+        matches!(self.preparation, Preparation::Create | Preparation::Recreate)
     }
 
     pub(super) const fn is_destructive(&self) -> bool {

@@ -38,15 +38,9 @@ pub(super) async fn check_permissions(server: &Server, plan: &Plan) -> Result<()
     Err(Failure::fix(RequestError::NotPermitted { user: user.name, right, table }.to_string()))
 }
 
-/// Returns the target, empty and with the planned options.
+/// Returns the existing target of a restore that is not staged, empty and with the planned options.
 pub(super) async fn prepare(server: &Server, plan: &Plan) -> Result<Table, Failure> {
     let Plan { name, options, preparation, .. } = plan;
-    if *preparation == Preparation::Recreate {
-        server.ask(server.drop_table(name)).await?;
-    }
-    if matches!(preparation, Preparation::Create | Preparation::Recreate) {
-        return server.ask(server.create_table(name, options.clone())).await;
-    }
     let table = server.ask(server.table(name)).await?;
     if table.description().options != *options {
         let TableOptions { columns, key_template, .. } = options;
@@ -74,7 +68,7 @@ pub(super) async fn remove_schema(
     staged: &Table,
 ) -> Result<(), Failure> {
     let staged = staged.description();
-    server.ask_if_offered(server.restore_schema(&plan.name, staged.id, None)).await?;
+    server.ask_if_permitted(server.restore_schema(&plan.name, staged.id, None)).await?;
     if staged.options != plan.options {
         let key = Some(plan.options.key_template.clone().unwrap_or_default());
         server.ask(server.set_columns(&staged.name, &plan.options.columns, key)).await?;
