@@ -101,12 +101,15 @@ pub(crate) fn run(args: &NewArgs) -> Result<Exit> {
             manifest.display()
         ))?;
     }
-    let path = args.path.display().to_string();
-    write_line(&format!(
-        "created {path}; to run its service on three nodes:\n  cd {}\n  cargo run -- dev --nodes 3",
-        shell_word(&path)
-    ))?;
+    write_line(&next_steps(&args.path.display().to_string())?)?;
     Ok(Exit::Done)
+}
+
+fn next_steps(path: &str) -> Result<String> {
+    Ok(format!(
+        "created {path}; to run its service on three nodes:\n  cd {}\n  cargo run -- dev --nodes 3",
+        shlex::try_quote(path)?
+    ))
 }
 
 fn project_name(path: &Path) -> Result<&str, Failure> {
@@ -146,14 +149,6 @@ fn enclosing_workspace(project: &Path) -> Option<PathBuf> {
     let project = project.canonicalize().ok()?;
     let mut manifests = project.ancestors().skip(1).map(|directory| directory.join("Cargo.toml"));
     manifests.find(|manifest| has_pattern(manifest) == Some(true))
-}
-
-/// Quotes a path for a POSIX shell, if necessary.
-fn shell_word(path: &str) -> String {
-    match path.chars().all(|c| c.is_alphanumeric() || "/._-".contains(c)) {
-        true => path.to_owned(),
-        false => format!("'{}'", path.replace('\'', r"'\''")),
-    }
 }
 
 fn write(path: &Path, content: &str) -> Result<()> {
@@ -388,7 +383,8 @@ mod tests {
         let manifest = create(&folder.path().join("shop"), &folder.path().join(name), false);
         let path = manifest["dependencies"]["breccia"]["path"].as_str().expect("a path");
         assert!(path.ends_with(&format!("{name}/crates/breccia")), "{path}");
-        let script = format!("printf %s {}", shell_word(name));
+        let steps = next_steps(name).expect("quotes");
+        let script = steps.lines().nth(1).expect("a command").replacen("cd", "printf %s", 1);
         let printed = Command::new("sh").args(["-c", &script]).output().expect("runs");
         assert_eq!(printed.stdout, name.as_bytes());
     }

@@ -1,4 +1,7 @@
 //! The replies of a Redis server, in RESP2 and the part of RESP3 that tracking uses.
+//!
+//! This reader takes each byte once, and limits the depth. The crate `redis-protocol` parses an
+//! incomplete reply again from its start, which is quadratic for a large one, and limits nothing.
 
 use std::io;
 use std::str::FromStr;

@@ -75,8 +75,7 @@ impl Driver for RestDriver {
             request = request.header(CONSISTENCY_METADATA, consistency);
         }
         if let Some(RequestId(id)) = id {
-            let text: String = id.iter().map(|byte| format!("{byte:02x}")).collect();
-            request = request.header("idempotency-key", text);
+            request = request.header("idempotency-key", hex::encode(id));
         }
         let request = match request.body(Full::from(body)) {
             Ok(request) => request,

@@ -191,8 +191,7 @@ impl ServiceDriver {
         request.set_timeout(self.targets.deadline);
         let metadata = request.metadata_mut();
         if let Some(RequestId(id)) = id {
-            let name: String = id.iter().map(|byte| format!("{byte:02x}")).collect();
-            metadata.insert(REQUEST_ID_METADATA, text(&name)?);
+            metadata.insert(REQUEST_ID_METADATA, text(&hex::encode(id))?);
         }
         if let Some(staleness) = self.targets.staleness {
             metadata.insert(CONSISTENCY, text(&format!("stale:{}", staleness.as_millis()))?);
