@@ -112,6 +112,9 @@ pub struct NodeConfig {
     /// How long a node may be silent before its replicas are rebuilt on other nodes, if there are
     /// any.
     pub replace_after: Duration,
+    /// Whether the cluster keeps its feature level after every node has been upgraded, until
+    /// `breccia upgrade finish`. It is held for as long as any node has this setting.
+    pub holds_upgrade: bool,
     /// The memory budget for the block cache, the write buffers and everything else, in bytes.
     pub memory_bytes: usize,
     /// The number of threads of each kind: for applying writes, for compactions and for reductions.
@@ -169,6 +172,7 @@ impl NodeConfig {
             tls_names: Vec::new(),
             replicas: None,
             replace_after: REPLACE_AFTER_DEFAULT,
+            holds_upgrade: false,
             memory_bytes: MEMORY_BYTES_DEFAULT,
             threads: cores(),
             fsync: FsyncPolicy::Always,

@@ -135,7 +135,6 @@ pub use report::overview::{ClusterOverview, NodeOverview, ReplicaOverview, Shard
 pub use report::programs::NodeDetails;
 pub use report::status::DAMAGE_PREFIX;
 pub use report::status::{NodeMetrics, NodeStatus, ShardRole, ShardStatus};
-pub use requests::conditions::ConditionalWrites;
 pub use requests::functions::{ModuleStore, NewFunction};
 pub use requests::members::ImportedPart;
 pub use requests::named::Named;

@@ -56,6 +56,7 @@ impl Node {
             let node = Self::of(Arc::new(start(config).await?));
             node.run_tasks();
             node.wait_for_leaders().await;
+            cluster::upgrade::finish_at_start(&node).await;
             node.resume_drops().await;
             Ok(node)
         })
@@ -135,6 +136,7 @@ async fn start(config: NodeConfig) -> Result<NodeInner, OpenError> {
         discovery: config.discovery,
         restore: config.restore,
         weight: config.weight,
+        holds_upgrade: config.holds_upgrade,
         shards,
         shards_default: config.shards_default,
         replicas,

@@ -49,7 +49,7 @@ pub fn build_id() -> &'static str {
 
 fn identify(file: &File) -> io::Result<String> {
     let id = linker_id(file).map_or_else(|| content_digest(file), Ok)?;
-    Ok(id.iter().map(|byte| format!("{byte:02x}")).collect())
+    Ok(hex::encode(id))
 }
 
 /// Searches the note segments, which remain when an executable is stripped.

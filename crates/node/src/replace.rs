@@ -11,7 +11,7 @@ use breccia_shard::rules::TableRules;
 use breccia_types::limits::{KEPT_FOR_MAX, PREVIOUS_KEPT_DEFAULT};
 use breccia_types::redis::Database;
 use breccia_types::table::{PREVIOUS_SUFFIX, check_name, staged_name};
-use breccia_types::{Level, RequestError, Table, TableId, TableOptions, Timestamp};
+use breccia_types::{RequestError, Table, TableId, TableOptions, Timestamp};
 use tokio::time::Instant;
 
 use crate::base::catalog::Catalog;
@@ -111,29 +111,26 @@ impl Replacer {
         }
     }
 
-    /// Records a step of a load. Returns `false` if the cluster's feature level is too low.
+    /// Records a step of a load.
     pub(crate) async fn record_load(
         &self,
         name: &str,
         staged: TableId,
         load: String,
         step: LoadStep,
-    ) -> Result<bool, RequestError> {
+    ) -> Result<(), RequestError> {
         self.catalog.check_rules_change(name).await?;
         if !(1..=LOAD_NAME_BYTES_MAX).contains(&load.len()) || load.contains(char::is_control) {
             let reason =
                 format!("it must have 1 to {LOAD_NAME_BYTES_MAX} bytes, and no control characters");
             return Err(RequestError::InvalidArgument { argument: "load", reason });
         }
-        if !self.has_guards()? {
-            return Ok(false);
-        }
         let change = RulesChange::RecordLoad { name: name.to_owned(), staged, load, step };
         match self.catalog.change_table(name, &MetaWrite::Rules { change }).await {
             Err(RequestError::UnknownTable { .. }) => {
                 Err(RequestError::TableDropped { id: staged })
             }
-            recorded => recorded.map(|_| true),
+            recorded => recorded.map(drop),
         }
     }
 
@@ -147,11 +144,6 @@ impl Replacer {
         if options.keep_previous > KEPT_FOR_MAX {
             let reason = "it must be at most ten years".to_owned();
             return Err(RequestError::InvalidArgument { argument: "keep_previous", reason });
-        }
-        if (options.if_absent || options.require_finished) && !self.has_guards()? {
-            return Err(RequestError::rejected(
-                "a publish cannot have this condition until you run `breccia upgrade finish`",
-            ));
         }
         let live = self.view.table(name).ok();
         let staged = match live.filter(|live| Some(live.id) == options.staged) {
@@ -219,10 +211,6 @@ impl Replacer {
         let staged_at = *state.rules.staged_at.get(&table)?;
         let unfinished_loads = state.rules.loads.get(&table).map_or(0, |loads| loads.names.len());
         Some(StagedStatus { staged_at, unfinished_loads })
-    }
-
-    fn has_guards(&self) -> Result<bool, RequestError> {
-        Ok(self.view.known_state()?.level >= Level::GUARDED_LOADS)
     }
 
     async fn check_replaceable(&self, name: &str) -> Result<(), RequestError> {

@@ -18,7 +18,6 @@ mod subject;
 mod traffic;
 mod waits;
 
-use std::sync::LazyLock;
 use std::time::{Duration, SystemTime};
 
 pub use busy::BusyKey;
@@ -39,16 +38,6 @@ pub struct Activity {
     pub sampler: Sampler,
     /// The requests for each slot.
     pub slots: slots::SlotSampler,
-}
-
-/// Whether requests are traced and counted. A measurement can turn this off to find what it costs,
-/// because two different builds also differ in speed by the layout of their code.
-#[inline]
-#[must_use]
-pub fn is_enabled() -> bool {
-    static IS_ENABLED: LazyLock<bool> =
-        LazyLock::new(|| std::env::var_os("BRECCIA_BENCH_WITHOUT_STATISTICS").is_none());
-    *IS_ENABLED
 }
 
 /// The time since 1970 by the system clock, as in the machine's logs.

@@ -70,10 +70,6 @@ impl SlotSampler {
 
     #[cold]
     fn sample(&self, slot: u16) {
-        if !crate::is_enabled() {
-            REMAINING.set(usize::MAX);
-            return;
-        }
         let second = self.second();
         let weight = WEIGHT.get();
         let mut samples = self.samples.lock();

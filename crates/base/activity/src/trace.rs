@@ -10,10 +10,10 @@ use std::future::poll_fn;
 use std::pin::Pin;
 use std::time::{Duration, Instant};
 
+use crate::micros;
 use crate::stages::{Stage, Stages};
 use crate::subject::{Subject, truncated};
 use crate::waits::{Wait, Waits};
-use crate::{is_enabled, micros};
 
 /// The length of the start of a forwarded request, by which two nodes recognize it.
 const FINGERPRINT_BYTES: usize = 128;
@@ -124,7 +124,7 @@ pub fn on_blocked() {
 
 /// Begins a wait in one stage.
 pub fn wait(stage: Stage) -> Waiting {
-    Waiting { stage, began: is_enabled().then(Instant::now) }
+    Waiting { stage, began: Some(Instant::now()) }
 }
 
 /// Begins a wait for the node to which a request is forwarded.
@@ -157,10 +157,8 @@ pub fn fingerprint(request: &[u8]) -> u64 {
 
 #[inline]
 fn change(change: impl FnOnce(&mut Trace)) {
-    if is_enabled() {
-        // A future can be dropped while its thread is exiting.
-        let _ = CURRENT.try_with(|trace| change(&mut trace.borrow_mut()));
-    }
+    // A future can be dropped while its thread is exiting.
+    let _ = CURRENT.try_with(|trace| change(&mut trace.borrow_mut()));
 }
 
 impl Trace {

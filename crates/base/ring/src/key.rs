@@ -210,7 +210,7 @@ pub fn show_component(component: &[u8]) -> String {
             (Ok(text), None) => text,
             (Ok(text), Some(_)) if !text.contains(char::is_control) => text,
             (_, Some(number)) => number.to_string(),
-            (Err(_), None) => raw.iter().map(|byte| format!("{byte:02x}")).collect(),
+            (Err(_), None) => hex::encode(raw),
         }
     });
     parts.collect::<Vec<_>>().join(",")

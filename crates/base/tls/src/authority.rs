@@ -181,7 +181,7 @@ pub(crate) fn id_of(certificate: &CertificateDer<'_>) -> AuthorityId {
 /// The parameters of a CA certificate, which depend only on its key.
 fn params(key: &KeyPair) -> CertificateParams {
     let digest = digest::digest(&digest::SHA256, key.public_key_raw());
-    let short: String = digest.as_ref().iter().take(4).map(|byte| format!("{byte:02x}")).collect();
+    let short = hex::encode(digest.as_ref().get(..4).unwrap_or_default());
     let mut params = dated(Validity::ALWAYS);
     params.distinguished_name.push(DnType::CommonName, format!("Breccia cluster CA {short}"));
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);

@@ -6,7 +6,6 @@ use std::str::FromStr;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use crate::Level;
 use crate::decimal::{DecimalType, PRECISION_MAX};
 
 /// A column of a table's JSON values.
@@ -60,12 +59,6 @@ impl ColumnType {
             Self::Decimal(_) => Self::Float,
             other => other,
         }
-    }
-
-    /// Returns the feature level from which a cluster can store a column of this type.
-    #[must_use]
-    pub fn level(self) -> Level {
-        if self == self.basic() { Level::INITIAL } else { Level::EXACT_QUERIES }
     }
 }
 

@@ -50,7 +50,7 @@ pub struct Entry {
     pub index: LogIndex,
     /// The timestamp that the leader assigned to the first command. Each further command is one
     /// microsecond later, and the next entry's timestamp is later than all of them.
-    pub stamp: Timestamp,
+    pub timestamp: Timestamp,
     /// The commands.
     pub commands: Vec<Command>,
 }

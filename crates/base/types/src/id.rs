@@ -178,7 +178,7 @@ impl ClusterId {
 
 impl fmt::Display for ClusterId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.iter().try_for_each(|byte| write!(f, "{byte:02x}"))
+        f.write_str(&hex::encode(self.0))
     }
 }
 
@@ -269,19 +269,12 @@ pub fn digest(bytes: &[u8]) -> [u8; 16] {
 }
 
 fn sixteen_bytes(text: &str) -> Option<[u8; 16]> {
-    let mut bytes = [0u8; 16];
-    let mut digits = text.chars().filter(|c| *c != '-');
-    for byte in &mut bytes {
-        let high = digits.next()?.to_digit(16)?;
-        let low = digits.next()?.to_digit(16)?;
-        *byte = u8::try_from(high * 16 + low).ok()?;
-    }
-    digits.next().is_none().then_some(bytes)
+    hex::FromHex::from_hex(text.replace('-', "")).ok()
 }
 
 impl fmt::Display for RequestId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.iter().try_for_each(|byte| write!(f, "{byte:02x}"))
+        f.write_str(&hex::encode(self.0))
     }
 }
 

@@ -15,6 +15,9 @@ use serde::{Deserialize, Serialize};
 /// Add a constant that is named after what it enables, and make it [`Level::KNOWN`], which is also
 /// the highest version of the protocol between nodes. Never add behavior to a level that is already
 /// on the main branch: a node of an earlier build would wrongly claim to support it.
+///
+/// After a release, advance [`Level::PREVIOUS_RELEASE`], and delete the checks of levels up to it
+/// everywhere but in the code that applies commands.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Level(u16);
@@ -82,8 +85,14 @@ impl Level {
     pub const TYPED_TABLES: Self = Self(25);
     /// Level 26: tables can have unique constraints, and transaction blocks can define tables.
     pub const SQL_TRANSACTIONS: Self = Self(26);
+    /// Level 27: the level rises by itself, and SQL is available only at the highest level.
+    pub const AUTOMATIC_UPGRADES: Self = Self(27);
+
+    /// The level of the previous release, beside which this build can run. Lower levels occur only
+    /// in stored data: their logs are replayed, but nothing is added to them before they are raised.
+    pub const PREVIOUS_RELEASE: Self = Self::SQL_TRANSACTIONS;
     /// The highest level that this build supports.
-    pub const KNOWN: Self = Self::SQL_TRANSACTIONS;
+    pub const KNOWN: Self = Self::AUTOMATIC_UPGRADES;
 
     /// Creates a level from its number.
     #[must_use]
@@ -102,17 +111,6 @@ impl Level {
     pub const fn next(self) -> Self {
         Self(self.0.saturating_add(1))
     }
-}
-
-/// The names of the levels in version 0.1.0.
-#[doc(hidden)]
-impl Level {
-    pub const FIRST: Self = Self::INITIAL;
-    pub const SECOND: Self = Self::STRICT_COMMANDS;
-    pub const THIRD: Self = Self::BIT_OPERATIONS;
-    pub const FOURTH: Self = Self::SERVICES;
-    pub const FIFTH: Self = Self::ACCESS_CONTROL;
-    pub const SIXTH: Self = Self::SINGLE_POSITION_RECORD;
 }
 
 impl Default for Level {

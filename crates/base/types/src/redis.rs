@@ -6,7 +6,6 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::id::{Slot, TableId};
-use crate::level::Level;
 use crate::table::{Partition, REDIS_TABLE, REDIS_TABLE_ID, Table, TableOptions};
 
 /// The ids of the tables `redis:0` to `redis:15` are this number plus the id of the database. They
@@ -107,16 +106,6 @@ impl Database {
     #[must_use]
     pub const fn number(self) -> u8 {
         self.0 % Self::COUNT
-    }
-
-    /// Returns the feature level from which the database exists.
-    #[must_use]
-    pub const fn level(self) -> Level {
-        match self {
-            Self::SPREAD => Level::INITIAL,
-            Self::STANDALONE => Level::STANDALONE_REDIS,
-            _ => Level::REDIS_COLLECTIONS,
-        }
     }
 
     /// Returns the slot of all keys of the database, or `None` for [`Database::SPREAD`].

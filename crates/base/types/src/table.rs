@@ -11,7 +11,6 @@ use thiserror::Error;
 use crate::RequestError;
 pub use crate::column::{Column, ColumnType};
 use crate::id::{Slot, TableId};
-use crate::level::Level;
 use crate::limits::{KEY_BYTES_MAX, TABLE_NAME_BYTES_MAX};
 use crate::wire::{DecodeError, Reader, Writer};
 
@@ -105,15 +104,6 @@ impl TableKind {
             Self::Plain => RowKind::Plain,
             Self::Versioned => RowKind::Versioned,
             Self::Monoid(_) => RowKind::Monoid,
-        }
-    }
-
-    /// Returns the feature level from which a table can have this kind.
-    #[must_use]
-    pub const fn level(&self) -> Level {
-        match self {
-            Self::Monoid(Monoid::CountMin(_)) => Level::COUNT_MIN,
-            _ => Level::INITIAL,
         }
     }
 

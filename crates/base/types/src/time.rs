@@ -310,12 +310,6 @@ impl NodeClock {
             }
         }
     }
-
-    /// The former name of [`Self::timestamp`].
-    #[doc(hidden)]
-    pub fn stamp(&self, reserved: u32) -> Timestamp {
-        self.timestamp(reserved)
-    }
 }
 
 impl fmt::Debug for NodeClock {

@@ -11,8 +11,8 @@ use clap::{Args, ValueEnum};
 /// Arguments of `upgrade`.
 #[derive(Debug, Args)]
 pub(crate) struct UpgradeArgs {
-    /// Pass `finish` to enable the new features once all nodes run the new version. After that,
-    /// older versions cannot join, and you cannot roll back
+    /// Pass `finish` to end an upgrade that --hold-upgrade has held. After that, older versions
+    /// cannot join, and you cannot roll back
     step: Option<Step>,
     #[command(flatten)]
     server: ServerArgs,
@@ -80,16 +80,23 @@ fn old_nodes(status: &UpgradeResponse) -> Vec<&NodeVersion> {
 fn what_next(status: &UpgradeResponse) -> String {
     let level = status.level;
     if let Some(next) = status.next_level {
-        return format!(
-            "feature level {level}; every node supports level {next}: run `breccia upgrade finish` \
-             to enable it, after which older versions are rejected"
-        );
+        let step = if status.nodes.iter().any(|node| node.holds_upgrade) {
+            "but the upgrade is held: run `breccia upgrade finish` to enable it and SQL, after which \
+             you cannot roll back"
+        } else {
+            "to which the cluster is about to rise"
+        };
+        return format!("feature level {level}; every node supports level {next}, {step}");
     }
     let old = old_nodes(status);
     // An unreachable node counts as old only if something else shows that an upgrade has begun.
     let has_begun = status.nodes.iter().any(|node| node.level_known > Some(level))
         || old.iter().any(|node| release(node).is_some());
     match old.iter().find(|node| node.needed_by.is_empty()).or(old.first()) {
+        Some(next) if has_begun && next.version.is_none() => format!(
+            "feature level {level}; {} does not respond: start it with the new version, or drain it",
+            next.peer
+        ),
         Some(next) if has_begun => {
             let many = status.nodes.len();
             format!(
@@ -116,6 +123,32 @@ mod tests {
         };
         let nodes = ["a", "b", "c"].into_iter().zip(versions).map(node).collect();
         what_next(&UpgradeResponse { level: 11, nodes, ..UpgradeResponse::default() })
+    }
+
+    #[test]
+    fn an_upgrade_that_cannot_finish_by_itself_says_what_it_waits_for() {
+        let node = |peer: &str, level_known: Option<u32>, holds_upgrade| NodeVersion {
+            peer: peer.to_owned(),
+            version: level_known.map(|_| "0.5.0".to_owned()),
+            level_known,
+            holds_upgrade,
+            ..NodeVersion::default()
+        };
+        for (other, expected) in [
+            (node("b", Some(27), false), "about to rise"),
+            (node("b", Some(27), true), "run `breccia upgrade finish`"),
+            (node("b", None, false), "b does not respond"),
+        ] {
+            let next_level = other.level_known;
+            let nodes = vec![node("a", Some(27), false), other];
+            let advice = what_next(&UpgradeResponse {
+                level: 26,
+                next_level,
+                nodes,
+                ..UpgradeResponse::default()
+            });
+            assert!(advice.contains(expected), "{advice}");
+        }
     }
 
     #[test]

@@ -61,6 +61,7 @@ pub(crate) struct Config {
     /// The failure domain; may be empty.
     pub(crate) zone: String,
     pub(crate) weight: Weight,
+    pub(crate) holds_upgrade: bool,
     /// How the node detects which other nodes are alive.
     pub(crate) membership: MembershipChoice,
     /// The shard count, if it was given.
@@ -189,6 +190,7 @@ impl Settings {
             shards: self.shards,
             replicas: self.replicas,
             weight: self.weight.and_then(Weight::new).unwrap_or_default(),
+            holds_upgrade: self.hold_upgrade()?,
             memory_bytes: memory_bytes(self.memory.as_deref())?,
             threads,
             disk_reserve_bytes: disk_reserve_bytes

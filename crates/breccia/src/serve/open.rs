@@ -86,6 +86,7 @@ fn node_config(config: &Config) -> NodeConfig {
     chosen.shards = config.shards;
     chosen.shards_default = shards_for(config.threads);
     chosen.weight = config.weight;
+    chosen.holds_upgrade = config.holds_upgrade;
     chosen.replicas = config.replicas;
     chosen.peering = Some(Peering {
         listen: config.peer.to_string(),

@@ -305,26 +305,6 @@ fn an_import_of_absent_collections_writes_all_parts_or_none_or_says_so() {
 }
 
 #[test]
-fn conditions_fail_on_a_released_node_and_until_the_upgrade_is_finished() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let binary = crate::released::binaries().pop().expect("a binary");
-    let command = serve(in_folder(Command::new(binary), folder.path()), &[]);
-    let old = Node::launch(folder.path(), command);
-    run_all(&old, &["table create t", "put t k old"]);
-    let line = r#"{"key":"k","value":"new"}"#;
-    let assert_rejects = |node: &Node| {
-        let said = node.run_with(&["import", "t", "-", "--if-absent"], line.as_bytes());
-        assert!(said.code != 0 && said.err.contains("upgrade finish"), "{said:?}");
-    };
-    assert_rejects(&old);
-    old.end_by(Signal::TERM);
-    let node = Node::start(folder.path());
-    assert_rejects(&node);
-    send(&node, "PUT t/rows/k", &[IF_ABSENT], "new").assert_has(400, "upgrade finish");
-    assert_eq!(run(&node, "get t k").ok().trim(), "old");
-}
-
-#[test]
 fn a_grant_without_effect_gets_a_warning_and_a_tag_needs_the_permission_read() {
     let (_folder, node) = Node::alone();
     run_all(&node, &["table create offers", "user create batch"]);

@@ -11,6 +11,7 @@ use breccia_testkit::faults::set_wall_clock;
 use breccia_testkit::process::{Node, Signal, breccia, in_folder, program, run, serve};
 use breccia_testkit::redis::blocking::Connection;
 use breccia_testkit::waiting::wait_for;
+use breccia_types::Level;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
@@ -21,19 +22,28 @@ const FIRST: &str = "testdata/released-1";
 const SECOND: &str = "testdata/released-2";
 const THIRD: &str = "testdata/released-3";
 const FOURTH: &str = "testdata/released-4";
+const FIFTH: &str = "testdata/released-5";
 const PIPELINES: &str = "testdata/pipelines-v1";
 const ARGS: [&str; 4] = ["--memory", "64MiB", "--log", "warn"];
 const STANDALONE: [&str; 2] = ["--resp-standalone", "127.0.0.1:0"];
+const POSTGRES: [&str; 2] = ["--postgres", "127.0.0.1:0"];
 /// A Unix time shortly after the files of the newest release were written.
-const WRITTEN_BY: Duration = Duration::from_secs(1_798_738_800);
+const WRITTEN_BY: Duration = Duration::from_secs(1_799_150_400);
 
-/// The binaries of released versions that `BRECCIA_RELEASED` lists. There is at least one.
-pub(crate) fn binaries() -> Vec<PathBuf> {
+/// The release beside which this version can run.
+pub(crate) const PREVIOUS: &str = "0.4.0";
+/// The release before that one.
+pub(crate) const OLDER: &str = "0.3.0";
+
+/// Finds the binary of a released version among those that `BRECCIA_RELEASED` lists.
+pub(crate) fn binary(version: &str) -> PathBuf {
     let listed = std::env::var_os("BRECCIA_RELEASED").unwrap_or_default();
-    let paths = std::env::split_paths(&listed).filter(|path| !path.as_os_str().is_empty());
-    let binaries: Vec<PathBuf> = paths.collect();
-    assert!(!binaries.is_empty(), "BRECCIA_RELEASED lists no binary; see CONTRIBUTING.md");
-    binaries
+    let mut paths = std::env::split_paths(&listed).filter(|path| !path.as_os_str().is_empty());
+    let found = paths.find(|path| {
+        run(Command::new(path).arg("--version"), b"").ok().trim() == format!("breccia {version}")
+    });
+    assert!(found.is_some(), "BRECCIA_RELEASED lacks version {version}; see CONTRIBUTING.md");
+    found.unwrap_or_default()
 }
 
 /// Unpacks an archive of a version into a new folder.
@@ -85,8 +95,8 @@ fn json(text: &str) -> Value {
     serde_json::from_str(text).expect("JSON")
 }
 
-/// Compares all tables with the version's exports, except for the rows with the keys in `absent`.
-fn assert_tables_and_rows(node: &Node, version: &Path, absent: &[&str]) {
+/// Compares all tables with the version's exports, after `stored` has changed or omitted their rows.
+fn assert_tables_and_rows(node: &Node, version: &Path, stored: fn(&str) -> Option<String>) {
     let tables = json(&node.run(&["table", "list", "--json"]).ok());
     assert_includes(&tables, &json(&expected(version, "expected-tables.json")));
     let mut exports = 0;
@@ -106,11 +116,11 @@ fn assert_tables_and_rows(node: &Node, version: &Path, absent: &[&str]) {
         let mut rows: Vec<&str> = exported.lines().collect();
         rows.sort_unstable();
         let expected = expected(version, &name);
-        let is_present = |row: &&str| !absent.iter().any(|key| json(row)["key"] == *key);
-        assert_eq!(rows, expected.lines().filter(is_present).collect::<Vec<_>>(), "{table}");
+        assert_eq!(rows, expected.lines().filter_map(stored).collect::<Vec<_>>(), "{table}");
         exports += 1;
     }
     let exports_expected = match version.to_str() {
+        Some(FIFTH) => 17,
         Some(FOURTH) => 15,
         Some(THIRD) => 11,
         _ => 9,
@@ -124,7 +134,7 @@ fn open_twice(version: &Path, check_more: impl Fn(&Node)) -> (TempDir, Node) {
     let folder = unpack(version, "data.tar.zst");
     let open = |hours| {
         let node = launch_after(hours, folder.path(), serve(breccia(folder.path()), &ARGS));
-        assert_tables_and_rows(&node, version, &[]);
+        assert_tables_and_rows(&node, version, |row| Some(row.to_owned()));
         check_more(&node);
         node
     };
@@ -184,6 +194,36 @@ fn all_that_version_four_stored_is_read_as_it_was_written_and_its_grants_apply()
     assert_rows_and_grants(Path::new(FOURTH));
 }
 
+#[test]
+fn all_that_version_five_stored_is_read_as_it_was_written_and_its_grants_apply() {
+    assert_rows_and_grants(Path::new(FIFTH));
+}
+
+#[test]
+fn the_typed_tables_of_version_five_keep_their_rows_constraints_and_identities() {
+    let version = Path::new(FIFTH);
+    let folder = unpack(version, "data.tar.zst");
+    let mut command = serve(breccia(folder.path()), &ARGS);
+    command.args(POSTGRES);
+    let node = launch_after(1, folder.path(), command);
+    let url = format!("postgres://{}/breccia", node.postgres.as_ref().expect("an address"));
+    let printed =
+        run(Command::new("psql").args(["-qAtX", &url]), &read_fixture(version, "typed.sql"));
+    assert_eq!(printed.ok(), expected(version, "expected-typed.txt.zst"));
+    assert_constraints_of_version_five(&node);
+}
+
+fn assert_constraints_of_version_five(node: &Node) {
+    for (statement, expected) in [
+        ("insert into accounts (email) values ('u7@example.org')", "C23505\0"),
+        ("update accounts set balance = -1 where email = 'u7@example.org'", "C23514\0"),
+        ("insert into accounts (email) values ('new') returning (id > 200) || plan", "truefree"),
+    ] {
+        let response = response_to(node, statement);
+        assert!(response.contains(expected), "{statement}: {response:?}");
+    }
+}
+
 fn assert_rows_and_grants(version: &Path) {
     let (folder, node) = open_twice(version, |node| {
         let users = json(&node.run(&["user", "list", "--json"]).ok());
@@ -204,7 +244,15 @@ fn assert_rows_and_grants(version: &Path) {
 
 #[test]
 fn the_cursor_the_copies_and_the_lua_library_of_version_four_keep_working() {
-    let version = Path::new(FOURTH);
+    assert_cursor_copies_and_library(Path::new(FOURTH));
+}
+
+#[test]
+fn the_cursor_the_copies_and_the_lua_library_of_version_five_keep_working() {
+    assert_cursor_copies_and_library(Path::new(FIFTH));
+}
+
+fn assert_cursor_copies_and_library(version: &Path) {
     let folder = unpack(version, "data.tar.zst");
     let mut command = serve(breccia(folder.path()), &ARGS);
     command.args(STANDALONE);
@@ -221,25 +269,29 @@ fn the_cursor_the_copies_and_the_lua_library_of_version_four_keep_working() {
     node.run(&["put", "followed", "new", "upgraded"]).ok();
     assert_eq!(json(&follow())["value"], "upgraded");
 
-    assert_copies_of_version_four(&node);
-    assert_standalone_redis_of_version_four(&node);
+    assert_copies(&node);
+    assert_standalone_redis(&node);
 }
 
 #[test]
-fn the_postgres_port_reads_the_tables_of_version_four_only_after_the_upgrade_is_finished() {
+fn a_held_upgrade_of_old_data_serves_keys_but_no_sql_until_it_is_finished() {
     let folder = unpack(Path::new(FOURTH), "data.tar.zst");
     let mut command = serve(breccia(folder.path()), &ARGS);
-    command.args(["--postgres", "127.0.0.1:0"]);
+    command.args(POSTGRES).arg("--hold-upgrade");
     let node = launch_after(1, folder.path(), command);
+    node.run(&["put", "plain", "new", "written"]).ok();
+    assert_eq!(json(&node.run(&["upgrade", "--json"]).ok())["next_level"], Level::KNOWN.get());
     let query = "select upper(name) from goods";
-    let early = response_to(&node, query);
-    assert!(early.contains("C55000\0") && early.contains("breccia upgrade finish"), "{early:?}");
+    for statement in [query, "create table t (id int primary key)", "delete from goods"] {
+        let early = response_to(&node, statement);
+        assert!(early.contains("C55000\0") && early.contains("breccia upgrade"), "{early:?}");
+    }
     node.run(&["upgrade", "finish"]).ok();
-    wait_for("the table can be read", || response_to(&node, query).contains("SHOE, RED"));
+    assert!(response_to(&node, query).contains("SHOE, RED"));
 }
 
 /// Switches the table `daily` to its previous copy, and then to its staged copy.
-fn assert_copies_of_version_four(node: &Node) {
+fn assert_copies(node: &Node) {
     let rows = || node.run(&["sql", "--format", "csv", "select id, day from daily order by id"]);
     assert_eq!(json(&node.run(&["get", "daily:next", "c"]).ok()), json!({"id": "c", "day": 3}));
     node.run(&["table", "rollback", "daily"]).ok();
@@ -249,7 +301,7 @@ fn assert_copies_of_version_four(node: &Node) {
 }
 
 /// Calls the Lua library, and reads the bitmap, the geo set and the expiring field of `redis:0`.
-fn assert_standalone_redis_of_version_four(node: &Node) {
+fn assert_standalone_redis(node: &Node) {
     let mut redis = Connection::open(node.resp_standalone.as_ref().expect("an address"));
     assert_eq!(redis.ask(&["FCALL", "twice", "0", "21"]), ":42");
     assert_eq!(redis.ask(&["BITPOS", "paged", "1"]), ":9000000");
@@ -262,7 +314,9 @@ fn assert_standalone_redis_of_version_four(node: &Node) {
 #[test]
 fn exports_of_released_versions_are_imported_whole() {
     let (_folder, node) = Node::alone();
-    for (number, version) in [FIRST, SECOND, THIRD, FOURTH].map(Path::new).into_iter().enumerate() {
+    for (number, version) in
+        [FIRST, SECOND, THIRD, FOURTH, FIFTH].map(Path::new).into_iter().enumerate()
+    {
         for format in ["csv", "ndjson"] {
             let table = format!("{format}-{number}");
             let export = expected(version, &format!("export.{format}"));
@@ -282,11 +336,20 @@ fn an_encrypted_backup_of_version_three_is_restored() {
 fn an_encrypted_backup_of_version_four_is_restored_with_its_copies_and_rejects_old_cursors() {
     let version = Path::new(FOURTH);
     assert_restored(version, &STANDALONE, |node| {
-        assert_copies_of_version_four(node);
-        assert_standalone_redis_of_version_four(node);
+        assert_copies(node);
+        assert_standalone_redis(node);
         let cursor = expected(version, "followed.cursor");
         let said = node.run(&["changes", "followed", "--cursor", cursor.trim(), "--until-current"]);
         assert_fails(&said, 4, &["before this one was restored"]);
+    });
+}
+
+#[test]
+fn an_encrypted_backup_of_version_five_is_restored_with_its_constraints() {
+    assert_restored(Path::new(FIFTH), &[STANDALONE, POSTGRES].concat(), |node| {
+        assert_copies(node);
+        assert_standalone_redis(node);
+        assert_constraints_of_version_five(node);
     });
 }
 
@@ -295,9 +358,19 @@ fn assert_restored(version: &Path, more_args: &[&str], check_more: impl Fn(&Node
     let mut command = serve(breccia(folder.path()), &ARGS);
     command.args(["--restore", "backup", "--backup-key", "backup.key"]).args(more_args);
     let node = launch_after(1, folder.path(), command);
-    // These two rows were written after the backup.
-    assert_tables_and_rows(&node, version, &["scripted", "large"]);
+    assert_tables_and_rows(&node, version, as_backed_up);
     check_more(&node);
+}
+
+/// Undoes in a row what was written after the backup: three rows, and a transfer between two others.
+fn as_backed_up(row: &str) -> Option<String> {
+    let key = json(row)["key"].clone();
+    match key.as_str() {
+        Some("scripted" | "large" | "0000000000000000099/0000000000000000001") => None,
+        Some("0000000000000000001") => Some(row.replace(":70.00,", ":100.00,")),
+        Some("0000000000000000002") => Some(row.replace(":130.00,", ":100.00,")),
+        _ => Some(row.to_owned()),
+    }
 }
 
 /// Starts a bank that accepts all orders. Returns its address, and the requests that it receives.

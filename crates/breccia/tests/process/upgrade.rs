@@ -1,103 +1,132 @@
-//! From each released version to this one, node by node, while clients write.
-//!
-//! `BRECCIA_RELEASED` lists the binaries of those versions, separated by colons.
+//! Upgrades of clusters of released versions, whose binaries `BRECCIA_RELEASED` lists.
 
 mod feed;
+mod load;
 mod transactions;
 mod typed;
 
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::time::Duration;
+use std::sync::atomic::Ordering;
 
 use breccia_store::key as raw;
-use breccia_testkit::effort::repetitions;
 use breccia_testkit::process::{
-    Cluster, Node, Process, Signal, in_folder, run, serve, wait_until_whole,
+    Cluster, Node, Process, Said, Signal, breccia, in_folder, run, serve, wait_until_whole,
 };
 use breccia_testkit::redis::blocking::Connection;
 use breccia_testkit::stored;
 use breccia_testkit::waiting::wait_for;
+use breccia_types::Level;
 use serde_json::Value;
 use tempfile::TempDir;
 
 use self::feed::Consumer;
-use crate::released;
+use self::load::{COUNTERS, Load};
+use crate::lines::assert_fails;
+use crate::released::{self, OLDER, PREVIOUS};
 
 const NODES: usize = 3;
-/// The level of this version.
-const LEVEL: u8 = breccia_types::Level::KNOWN.get().to_le_bytes()[0];
-const DELIFEQ: [&str; 3] = ["DELIFEQ", "lock", "mine"];
-/// The level that introduced that command.
-const DELIFEQ_LEVEL: u64 = 5;
 const ARGS: [&str; 4] = ["--memory", "64MiB", "--log", "warn"];
-/// The orders in which nodes are upgraded. The released versions take turns, so that a further
-/// release does not lengthen the tests.
-const ORDERS: [[usize; NODES]; 6] =
-    [[0, 1, 2], [0, 2, 1], [1, 0, 2], [1, 2, 0], [2, 0, 1], [2, 1, 0]];
 
-/// Adds one to counters, through any node, until told to stop.
-struct Load {
-    stop: Arc<AtomicBool>,
-    acknowledged: Arc<AtomicU64>,
-    unknown: Arc<AtomicU64>,
-    thread: std::thread::JoinHandle<()>,
+/// Three nodes that were started with a released version.
+struct Upgrade {
+    released: PathBuf,
+    nodes: BTreeMap<usize, Node>,
+    /// The peer address of each node, which it keeps when it restarts.
+    peers: Vec<String>,
+    folders: Vec<TempDir>,
 }
 
-const COUNTERS: u64 = 32;
+impl Upgrade {
+    fn from(version: &str) -> Self {
+        let released = released::binary(version);
+        let folders: Vec<_> = (0..NODES).map(|_| tempfile::tempdir().expect("a folder")).collect();
+        let mut nodes: BTreeMap<usize, Node> = BTreeMap::new();
+        for (at, folder) in folders.iter().enumerate() {
+            let mut command = released_node(&released, folder.path());
+            match nodes.get(&0) {
+                Some(first) => command.args(["--join", &first.peer]),
+                None => command.args(["--shards", "4"]),
+            };
+            nodes.insert(at, Node::launch(folder.path(), command));
+        }
+        wait_until_whole(&nodes[&0]);
+        let peers = nodes.values().map(|node| node.peer.clone()).collect();
+        Self { released, nodes, peers, folders }
+    }
 
-impl Load {
-    fn start(addresses: Arc<parking_lot::Mutex<Vec<String>>>) -> Self {
-        let (stop, acknowledged, unknown) = (
-            Arc::<AtomicBool>::default(),
-            Arc::<AtomicU64>::default(),
-            Arc::<AtomicU64>::default(),
-        );
-        let (stopped, done, lost) = (stop.clone(), acknowledged.clone(), unknown.clone());
-        let thread = std::thread::spawn(move || {
-            let mut connection = None;
-            for round in 0_usize.. {
-                if stopped.load(Ordering::SeqCst) {
-                    return;
-                }
-                let open = || {
-                    let addresses = addresses.lock();
-                    let address = addresses.get(round % addresses.len().max(1))?;
-                    std::net::TcpStream::connect(address).ok()?;
-                    Some(Connection::open(address))
-                };
-                let Some(mut open) = connection.take().or_else(open) else {
-                    std::thread::park_timeout(Duration::from_millis(5));
-                    continue;
-                };
-                let counter = format!("counter-{}", round as u64 % COUNTERS);
-                let command = ["INCR", &counter].map(str::to_owned).to_vec();
-                let reply = open.send(&[command]).and_then(|()| open.reply());
-                match reply {
-                    Some(reply) if reply.starts_with(':') => {
-                        done.fetch_add(1, Ordering::SeqCst);
-                        connection = Some(open);
-                        std::thread::park_timeout(Duration::from_millis(repetitions(10, 0)));
-                    }
-                    // The node is gone, or says why it did not; it may have been done.
-                    _ => {
-                        lost.fetch_add(1, Ordering::SeqCst);
-                    }
-                }
-            }
+    fn stop(&mut self, at: usize) {
+        assert!(self.nodes.remove(&at).expect("a node").end_by(Signal::TERM).success());
+    }
+
+    /// The command that restarts a node with a binary.
+    fn command(&self, at: usize, binary: Command) -> Command {
+        let mut command = in_folder(binary, self.folders[at].path());
+        command.args(["serve", "--data", "data", "--peer", &self.peers[at]]);
+        command.args(["--http", "127.0.0.1:0", "--resp", "127.0.0.1:0"]).args(ARGS);
+        command
+    }
+
+    fn new_version(&self, at: usize) -> Command {
+        self.command(at, breccia(self.folders[at].path()))
+    }
+
+    fn old_version(&self, at: usize) -> Command {
+        self.command(at, Command::new(&self.released))
+    }
+
+    fn start(&mut self, at: usize, command: Command) {
+        self.nodes.insert(at, Node::launch(self.folders[at].path(), command));
+    }
+
+    /// Restarts a node as soon as the others can do without it.
+    fn restart(&mut self, at: usize, command: Command) {
+        wait_for("it may stop", || may_stop(&self.nodes[&at], &self.peers[at]));
+        self.stop(at);
+        self.start(at, command);
+    }
+
+    fn wait_for_level(&self, expected: Level) {
+        wait_for("every shard has the level", || {
+            self.nodes.values().all(|node| level(node)["level"] == expected.get())
         });
-        Self { stop, acknowledged, unknown, thread }
     }
 
-    /// How many were acknowledged, and of how many the outcome is not known.
-    fn end(self) -> (u64, u64) {
-        self.stop.store(true, Ordering::SeqCst);
-        self.thread.join().expect("the clients end");
-        (self.acknowledged.load(Ordering::SeqCst), self.unknown.load(Ordering::SeqCst))
+    /// Asserts that the released version opens no upgraded directory, and that the other nodes
+    /// reject it with a new directory and say why.
+    fn assert_no_way_back(&mut self) {
+        self.stop(0);
+        let said = run(&mut self.old_version(0), b"");
+        assert!(said.code != 0 && said.err.contains("level"), "{said:?}");
+        let new = tempfile::tempdir().expect("a folder");
+        let mut command = released_node(&self.released, new.path());
+        command.args(["--join", &self.peers[1]]).stdout(Stdio::null());
+        let _old = Process::start(&mut command).expect("the binary starts");
+        wait_for("the old version is refused by name", || {
+            let said = self.nodes[&1].run(&["doctor", "--json"]).out;
+            said.contains("of the protocol") && said.contains("update the older node")
+        });
+        self.start(0, self.new_version(0));
     }
+
+    /// Stops the nodes, and asserts that their replicas are equal and have this version's level.
+    fn assert_replicas_are_equal(mut self) {
+        wait_until_registered(&self.nodes[&0], &self.nodes[&1]);
+        wait_until_whole(&self.nodes[&0]);
+        for node in std::mem::take(&mut self.nodes).into_values() {
+            node.end_by(Signal::TERM);
+        }
+        let read = |folder: &TempDir| stored::read(&folder.path().join("data"));
+        let held = stored::assert_equal(self.folders.iter().map(read));
+        let level = Level::KNOWN.get().to_be_bytes().to_vec();
+        assert_eq!(held.get(&(0, raw::own(b"level"))), Some(&level), "the shard has followed");
+    }
+}
+
+fn released_node(released: &Path, folder: &Path) -> Command {
+    serve(in_folder(Command::new(released), folder), &ARGS)
 }
 
 fn level(node: &Node) -> Value {
@@ -121,157 +150,7 @@ fn wait_until_registered(restarted: &Node, other: &Node) {
     });
 }
 
-fn released_node(released: &Path, folder: &Path, more: &[&str]) -> Command {
-    serve(in_folder(Command::new(released), folder), more)
-}
-
-/// Starts a version of a lower level after the upgrade. It does not open a node's data directory,
-/// and with a new directory the other nodes reject it and say why.
-fn assert_no_way_back(released: &Path, folder: &Path, other: &Node, old_level: u64) {
-    let said = run(&mut released_node(released, folder, &ARGS), b"");
-    // The first version does not know levels.
-    let reason = if old_level == 1 { "the applied position" } else { "level" };
-    assert!(said.code != 0 && said.err.contains(reason), "{said:?}");
-    let new = tempfile::tempdir().expect("a folder");
-    let mut command = released_node(released, new.path(), &["--join", &other.peer]);
-    let _old = Process::start(command.stdout(Stdio::null())).expect("the binary starts");
-    wait_for("the old version is refused by name", || {
-        let said = other.run(&["doctor", "--json"]).out;
-        said.contains("of the protocol") && said.contains("update the older node")
-    });
-}
-
-/// Starts a version of the same level after the upgrade: it serves as a member again.
-fn assert_way_back(released: &Path, folder: &Path, other: &Node) {
-    let old = Node::launch(folder, released_node(released, folder, &ARGS));
-    wait_until_whole(other);
-    wait_for("it serves the rows", || old.run(&["get", "redis", "counter-0"]).code == 0);
-    assert!(old.end_by(Signal::TERM).success());
-}
-
-/// Starts a cluster of a released version, and returns its nodes and its level.
-fn start_released(released: &Path, folders: &[TempDir]) -> (BTreeMap<usize, Node>, u64) {
-    let mut nodes: BTreeMap<usize, Node> = BTreeMap::new();
-    for (at, folder) in folders.iter().enumerate() {
-        let first = nodes.get(&0).map(|node| node.peer.clone());
-        let mut args = ARGS.to_vec();
-        match &first {
-            Some(peer) => args.extend(["--join", peer]),
-            None => args.extend(["--shards", "4"]),
-        }
-        nodes
-            .insert(at, Node::launch(folder.path(), released_node(released, folder.path(), &args)));
-    }
-    wait_until_whole(&nodes[&0]);
-    let has_levels = !nodes[&0].run(&["upgrade"]).err.contains("does not know this call");
-    let old_level = if has_levels { level(&nodes[&0])["level"].as_u64() } else { Some(1) };
-    (nodes, old_level.expect("a level"))
-}
-
-/// Checks that the first upgraded node rejects what the old nodes could not apply.
-fn assert_new_features_wait(node: &Node, old_level: u64) {
-    if old_level < breccia_types::Level::TRANSACTIONS.get().into() {
-        transactions::assert_rejected(node);
-        let has_snapshots = old_level >= breccia_types::Level::SQL_PARAMETERS.get().into();
-        transactions::assert_query_needs_no_gate(node, has_snapshots);
-    }
-    typed::import(node);
-    if old_level < breccia_types::Level::TYPED_TABLES.get().into() {
-        typed::assert_rejected(node);
-    }
-}
-
-/// Checks that the level stays as it was until the upgrade is finished, and finishes it.
-fn finish(nodes: &BTreeMap<usize, Node>, old_level: u64) {
-    let next_level = if old_level < LEVEL.into() { LEVEL.into() } else { Value::Null };
-    wait_for("all know the new level", || level(&nodes[&0])["next_level"] == next_level);
-    let status = level(&nodes[&0]);
-    assert_eq!(status["level"], old_level, "{status}");
-    if old_level < DELIFEQ_LEVEL {
-        let refused = Connection::open(&nodes[&2].resp).ask(&DELIFEQ);
-        assert!(refused.contains("the cluster's upgrade is not finished"), "{refused}");
-    }
-    nodes[&1].run(&["upgrade", "finish"]).ok();
-    wait_for("every shard uses the new level", || {
-        nodes.values().all(|node| level(node)["level"] == LEVEL)
-    });
-    transactions::assert_accepted(&nodes[&2]);
-    typed::assert_accepted(&nodes[&1], &nodes[&2]);
-}
-
-fn upgrade_in(order: [usize; NODES], released: &Path) {
-    let folders: Vec<_> = (0..NODES).map(|_| tempfile::tempdir().expect("a folder")).collect();
-    let (mut nodes, old_level) = start_released(released, &folders);
-    let has_decimals = old_level >= breccia_types::Level::EXACT_QUERIES.get().into();
-    let old_results = has_decimals.then(|| prepare_queries(&nodes[&0]));
-    let has_feeds = old_level >= breccia_types::Level::TABLE_RULES.get().into();
-    let mut consumer = has_feeds.then(|| Consumer::start(released, &nodes[&0]));
-    let addresses = Arc::new(parking_lot::Mutex::new(Vec::new()));
-    let tell = |nodes: &BTreeMap<usize, Node>| {
-        *addresses.lock() = nodes.values().map(|node| node.resp.clone()).collect();
-    };
-    tell(&nodes);
-    let load = Load::start(Arc::clone(&addresses));
-    for (step, at) in order.into_iter().enumerate() {
-        if let Some(asked) = step.checked_sub(1).and_then(|before| nodes.get(&order[before])) {
-            wait_for("it may stop", || may_stop(asked, &nodes[&at].peer));
-            if step == 1 {
-                let early = asked.run(&["upgrade", "finish"]);
-                assert!(early.code == 4 && early.err.contains(&nodes[&at].peer), "{early:?}");
-            }
-        }
-        let old = nodes.remove(&at).expect("a node");
-        tell(&nodes);
-        assert!(old.end_by(Signal::TERM).success());
-        nodes.insert(at, Node::start_with(folders[at].path(), &ARGS));
-        tell(&nodes);
-        let enough = 40 * (step as u64 + 1);
-        wait_for("the load keeps up", || load.acknowledged.load(Ordering::SeqCst) >= enough);
-        if step == 0 {
-            assert_new_features_wait(&nodes[&at], old_level);
-        }
-        // Old and new nodes must run each other's stages, with the results of the old version.
-        if let Some(expected) = old_results.as_ref().filter(|_| step < NODES - 1) {
-            nodes.values().for_each(|node| assert_eq!(query_results(node), *expected));
-        }
-        // Old and new nodes must continue each other's cursors.
-        if let Some(consumer) = &mut consumer {
-            nodes.values().for_each(|node| consumer.catch_up(node));
-        }
-    }
-    finish(&nodes, old_level);
-    let (acknowledged, unknown) = load.end();
-    assert!(acknowledged > 100, "{acknowledged} were acknowledged");
-    let mut client = Connection::open(&nodes[&2].resp);
-    assert_eq!(client.ask(&DELIFEQ), ":0");
-    let read = |counter: u64| client.ask(&["GET", &format!("counter-{counter}")]).parse::<u64>();
-    let counted: u64 = (0..COUNTERS).map(read).map(|found| found.unwrap_or(0)).sum();
-    let possible = acknowledged..=acknowledged + unknown;
-    assert!(possible.contains(&counted), "{counted} of {possible:?}");
-    if let Some(consumer) = consumer {
-        consumer.assert_complete(&nodes[&2]);
-    }
-    wait_until_whole(&nodes[&0]);
-    let [late, other, _] = order;
-    assert!(nodes.remove(&late).expect("a node").end_by(Signal::TERM).success());
-    if old_level < LEVEL.into() {
-        assert_no_way_back(released, folders[late].path(), &nodes[&other], old_level);
-    } else {
-        assert_way_back(released, folders[late].path(), &nodes[&other]);
-    }
-    // It has done no harm.
-    nodes.insert(late, Node::start_with(folders[late].path(), &ARGS));
-    wait_until_registered(&nodes[&late], &nodes[&other]);
-    wait_until_whole(&nodes[&0]);
-    for node in std::mem::take(&mut nodes).into_values() {
-        node.end_by(Signal::TERM);
-    }
-    let held = stored::assert_equal(folders.iter().map(|it| stored::read(&it.path().join("data"))));
-    assert_eq!(held.get(&(0, raw::own(b"level"))), Some(&vec![0, LEVEL]), "the shard has followed");
-    assert_eq!(held.get(&(0, raw::own(b"position"))), None, "one record says how far it is");
-}
-
-/// Queries whose plans or results depend on the feature level.
+/// Queries whose results an upgrade must not change.
 const QUERIES: [&str; 6] = [
     "select count(*) from t where price = paid",
     "select id, round(1.19 * qty * price, 2), coalesce(paid, price), qty * 0.1 from t order by id",
@@ -295,44 +174,137 @@ fn query_results(node: &Node) -> Vec<String> {
     QUERIES.iter().map(|query| node.run(&["sql", "--format", "csv", query]).ok()).collect()
 }
 
-/// Upgrades in one of the orders, from each released version whose turn it is.
-fn upgrade_in_turn(turn: usize) {
-    let binaries = released::binaries();
-    let turns = binaries.iter().cycle().take(ORDERS.len().max(binaries.len()));
-    for released in turns.skip(turn).step_by(ORDERS.len()) {
-        println!("upgrading from {}", released.display());
-        upgrade_in(ORDERS[turn], released);
+#[test]
+fn a_rolling_upgrade_under_load_finishes_by_itself_and_keeps_replicas_equal() {
+    let mut cluster = Upgrade::from(PREVIOUS);
+    let old_results = prepare_queries(&cluster.nodes[&0]);
+    typed::import(&cluster.nodes[&0]);
+    let mut consumer = Consumer::start(&cluster.released, &cluster.nodes[&0]);
+    let addresses = Arc::new(parking_lot::Mutex::new(Vec::new()));
+    let tell = |cluster: &Upgrade| {
+        *addresses.lock() = cluster.nodes.values().map(|node| node.resp.clone()).collect();
+    };
+    tell(&cluster);
+    let load = Load::start(Arc::clone(&addresses));
+    for (step, at) in [1, 0, 2].into_iter().enumerate() {
+        cluster.restart(at, cluster.new_version(at));
+        tell(&cluster);
+        let enough = load.acknowledged.load(Ordering::SeqCst) + 40;
+        wait_for("the load keeps up", || load.acknowledged.load(Ordering::SeqCst) >= enough);
+        // Old and new nodes must continue each other's cursors and transactions.
+        for (via, node) in &cluster.nodes {
+            consumer.catch_up(node);
+            transactions::assert_accepted(node, &format!("step_{step}_{via}"));
+        }
+        if step + 1 < NODES {
+            let upgraded = &cluster.nodes[&at];
+            typed::assert_rejected(upgraded);
+            assert_fails(&upgraded.run(&["upgrade", "finish"]), 4, &[&cluster.peers[2]]);
+            assert_eq!(level(upgraded)["level"], Level::PREVIOUS_RELEASE.get());
+        }
     }
+    cluster.wait_for_level(Level::KNOWN);
+    assert_eq!(query_results(&cluster.nodes[&0]), old_results);
+    typed::assert_accepted(&cluster.nodes[&1], &cluster.nodes[&2]);
+
+    let (acknowledged, unknown) = load.end();
+    let mut client = Connection::open(&cluster.nodes[&2].resp);
+    let read = |counter: u64| client.ask(&["GET", &format!("counter-{counter}")]).parse::<u64>();
+    let counted: u64 = (0..COUNTERS).map(read).map(|found| found.unwrap_or(0)).sum();
+    let possible = acknowledged..=acknowledged + unknown;
+    assert!(possible.contains(&counted), "{counted} of {possible:?}");
+    consumer.assert_complete(&cluster.nodes[&2]);
+    wait_until_whole(&cluster.nodes[&0]);
+    cluster.assert_no_way_back();
+    cluster.assert_replicas_are_equal();
 }
 
 #[test]
-fn a_rolling_upgrade_under_load_keeps_replicas_equal_in_the_order_012() {
-    upgrade_in_turn(0);
+fn a_held_upgrade_can_be_rolled_back_until_it_is_finished() {
+    let mut cluster = Upgrade::from(PREVIOUS);
+    typed::import(&cluster.nodes[&0]);
+    // One node suffices to hold the upgrade, also against the last node that starts.
+    let mut holding = cluster.new_version(0);
+    holding.arg("--hold-upgrade");
+    cluster.restart(0, holding);
+    for at in [1, 2] {
+        cluster.restart(at, cluster.new_version(at));
+    }
+    wait_for("every node runs the new version", || {
+        cluster.nodes[&2].run(&["upgrade"]).ok().contains("the upgrade is held")
+    });
+    assert!(cluster.nodes[&1].run(&["doctor"]).out.contains("breccia upgrade finish"));
+    typed::assert_rejected(&cluster.nodes[&2]);
+    cluster.nodes[&2].run(&["put", "redis", "held", "written"]).ok();
+
+    cluster.restart(2, cluster.old_version(2));
+    assert_eq!(Connection::open(&cluster.nodes[&2].resp).ask(&["GET", "held"]), "written");
+    cluster.restart(2, cluster.new_version(2));
+    wait_for("the upgrade is finished", || cluster.nodes[&1].run(&["upgrade", "finish"]).code == 0);
+    typed::assert_accepted(&cluster.nodes[&0], &cluster.nodes[&2]);
+}
+
+fn assert_refused(said: &Said, peers: &[String]) {
+    assert!(peers.iter().any(|peer| said.err.contains(peer)), "{said:?}");
+    assert_fails(said, 4, &["stop all nodes", "to 0.4.0"]);
 }
 
 #[test]
-fn a_rolling_upgrade_under_load_keeps_replicas_equal_in_the_order_021() {
-    upgrade_in_turn(1);
+fn an_older_cluster_is_upgraded_only_with_all_nodes_stopped_and_serves_keys_with_a_majority() {
+    let mut cluster = Upgrade::from(OLDER);
+    let old_results = prepare_queries(&cluster.nodes[&0]);
+    let new = tempfile::tempdir().expect("a folder");
+    let mut joining = serve(breccia(new.path()), &["--join", &cluster.peers[0]]);
+    assert_refused(&run(&mut joining, b""), &cluster.peers);
+    cluster.stop(2);
+    assert_refused(&run(&mut cluster.new_version(2), b""), &cluster.peers);
+    // The attempt has done no harm.
+    cluster.start(2, cluster.old_version(2));
+    wait_until_whole(&cluster.nodes[&0]);
+    assert_eq!(Connection::open(&cluster.nodes[&2].resp).ask(&["INCR", "counter"]), ":1");
+
+    // The last writes are only in the logs, which the new version replays.
+    for node in std::mem::take(&mut cluster.nodes).into_values() {
+        node.end_by(Signal::KILL);
+    }
+    let started = std::thread::scope(|scope| {
+        let launch = |at: usize| {
+            let folder = cluster.folders[at].path();
+            let command = cluster.new_version(at);
+            scope.spawn(move || (at, Node::launch(folder, command)))
+        };
+        [0, 1].map(launch).map(|starting| starting.join().expect("starts"))
+    });
+    cluster.nodes.extend(started);
+    assert_eq!(Connection::open(&cluster.nodes[&1].resp).ask(&["INCR", "counter"]), ":2");
+    cluster.wait_for_level(Level::PREVIOUS_RELEASE);
+    assert_fails(&cluster.nodes[&0].run(&["sql", QUERIES[0]]), 4, &["breccia upgrade"]);
+    assert!(cluster.nodes[&0].run(&["upgrade"]).ok().contains("does not respond"));
+
+    cluster.start(2, cluster.new_version(2));
+    cluster.wait_for_level(Level::KNOWN);
+    assert_eq!(query_results(&cluster.nodes[&2]), old_results);
+    wait_until_whole(&cluster.nodes[&0]);
+    cluster.assert_no_way_back();
+    cluster.assert_replicas_are_equal();
 }
 
 #[test]
-fn a_rolling_upgrade_under_load_keeps_replicas_equal_in_the_order_102() {
-    upgrade_in_turn(2);
-}
+fn a_node_of_this_version_joins_the_previous_release_only_if_its_upgrade_is_finished() {
+    let [old, new] = [(); 2].map(|()| tempfile::tempdir().expect("a folder"));
+    let older = Node::launch(old.path(), released_node(&released::binary(OLDER), old.path()));
+    older.run(&["put", "redis", "key", "old"]).ok();
+    assert!(older.end_by(Signal::TERM).success());
+    let previous = Node::launch(old.path(), released_node(&released::binary(PREVIOUS), old.path()));
+    let joining = || serve(breccia(new.path()), &["--join", &previous.peer, "--memory", "64MiB"]);
+    assert_refused(&run(&mut joining(), b""), std::slice::from_ref(&previous.peer));
 
-#[test]
-fn a_rolling_upgrade_under_load_keeps_replicas_equal_in_the_order_120() {
-    upgrade_in_turn(3);
-}
-
-#[test]
-fn a_rolling_upgrade_under_load_keeps_replicas_equal_in_the_order_201() {
-    upgrade_in_turn(4);
-}
-
-#[test]
-fn a_rolling_upgrade_under_load_keeps_replicas_equal_in_the_order_210() {
-    upgrade_in_turn(5);
+    previous.run(&["upgrade", "finish"]).ok();
+    wait_for("the shards have followed", || {
+        level(&previous)["level"] == Level::PREVIOUS_RELEASE.get()
+    });
+    let joined = Node::launch(new.path(), joining());
+    assert_eq!(Connection::open(&joined.resp).ask(&["GET", "key"]), "old");
 }
 
 #[test]
@@ -341,7 +313,7 @@ fn a_new_cluster_has_nothing_to_upgrade() {
     let status = level(&cluster.nodes[1]);
     assert_eq!(
         (&status["level"], &status["next_level"]),
-        (&LEVEL.into(), &Value::Null),
+        (&Level::KNOWN.get().into(), &Value::Null),
         "{status}"
     );
     let said = cluster.nodes[0].run(&["upgrade", "finish"]).ok();

@@ -64,7 +64,3 @@ pub use raft::{Entries, Output, Raft, Restored, Role};
 pub use reading::ReadMode;
 pub use recovering::ForcedMembership;
 pub use writes::{Change, Write, WriteNumber};
-
-mod former;
-#[doc(hidden)]
-pub use former::{Trust, Why};

@@ -2,21 +2,22 @@
 
 use std::time::Duration;
 
+use backon::{BackoffBuilder, ExponentialBuilder};
+
 /// The longest margin of [`without_margin`].
 const MARGIN_MAX: Duration = Duration::from_millis(500);
 
-/// The first pause, before jitter.
-const FIRST: Duration = Duration::from_millis(10);
-/// The maximum number of times that the pause doubles, which limits it to 320 ms.
-const DOUBLINGS_MAX: u32 = 5;
+/// The pauses between rounds. The jitter at most doubles each, so that requests that failed together
+/// do not retry together.
+const PAUSES: ExponentialBuilder = ExponentialBuilder::new()
+    .with_min_delay(Duration::from_millis(5))
+    .with_max_times(6)
+    .with_jitter();
 
-/// The pause after round `round`, counted from 1. The upper bound doubles with each round, and
-/// `draw` selects a value in its upper half, so that requests that failed together do not retry
-/// together.
-pub(crate) fn backoff(round: u32, draw: u16) -> Duration {
-    let longest = FIRST * 2u32.pow(round.saturating_sub(1).min(DOUBLINGS_MAX));
-    let share = f64::from(draw) / f64::from(u16::MAX);
-    longest.mul_f64(0.5 + share / 2.0)
+/// The pause after round `round`, counted from 1, with the jitter that `seed` selects.
+pub(crate) fn backoff(round: u32, seed: u16) -> Duration {
+    let pauses = PAUSES.with_jitter_seed(seed.into()).build();
+    pauses.take(round as usize).last().unwrap_or_default()
 }
 
 /// The part of the remaining time that a step may use, so that its result or the reason for its
@@ -29,20 +30,17 @@ pub fn without_margin(left: Duration) -> Duration {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+
     use super::*;
 
     #[test]
     fn the_wait_doubles_up_to_a_bound_and_lies_in_the_upper_half() {
         let ms = Duration::from_millis;
-        for (round, draw, wait) in [
-            (1, 0, ms(5)),
-            (1, u16::MAX, ms(10)),
-            (2, u16::MAX, ms(20)),
-            (6, 0, ms(160)),
-            (6, u16::MAX, ms(320)),
-            (u32::MAX, u16::MAX, ms(320)),
-        ] {
-            assert_eq!(backoff(round, draw), wait, "round {round}, draw {draw}");
+        for (round, longest) in [(1, ms(10)), (2, ms(20)), (6, ms(320)), (u32::MAX, ms(320))] {
+            let waits: BTreeSet<_> = (0..100).map(|seed| backoff(round, seed)).collect();
+            assert!(waits.len() > 50, "round {round}: {waits:?}");
+            assert!(waits.iter().all(|wait| (longest / 2..=longest).contains(wait)), "{waits:?}");
         }
     }
 }

@@ -36,5 +36,5 @@ pub use metrics::RouterMetrics;
 pub use receive::METHOD;
 pub use reduce::{LocalReduce, Reduced, Reducer, Work};
 pub use route::{Consistency, Hint, Journey, LocalRole, Reason, Route, View, decide};
-pub use router::{Followed, Placed, PlacementWatch, Placements, Router, StartedWrite, Written};
+pub use router::{Followed, PlacementWatch, Placements, Router, StartedWrite, Written};
 pub use scatter::Scatter;

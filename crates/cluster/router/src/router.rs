@@ -41,10 +41,6 @@ pub struct Placements {
     pub meta: Arc<Placement>,
 }
 
-/// The former name of [`Placements`].
-#[doc(hidden)]
-pub type Placed = Placements;
-
 impl Placements {
     /// The replicas of a shard.
     #[must_use]

@@ -227,6 +227,7 @@ impl Sql {
             if sql.len() > QUERY_BYTES_MAX {
                 return Err(SqlError::TooLong { bytes: sql.len() });
             }
+            self.node.check_sql_available().await?;
             let account = self.memory.account(Role::Query, asked.within);
             let (asked, meter) = (asked.clone(), Arc::clone(meter));
             let this = self.clone();

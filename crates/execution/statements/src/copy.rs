@@ -42,6 +42,7 @@ impl Statements {
         request: Request<'a>,
     ) -> BoxFuture<'a, Result<u64>> {
         Box::pin(async move {
+            self.sql.check_available().await?;
             let name = &target.table.name;
             // A user who may write only some keys is checked row by row.
             if self.node.signed_in().is_none_or(|user| user.prefixes(Right::Write, name).is_empty())

@@ -66,6 +66,7 @@ impl Statements {
         types: &[Option<Type>],
         request: Request<'_>,
     ) -> Result<Defined> {
+        self.sql.check_available().await?;
         let done = Defined::Done { tag: syntax.tag().to_owned(), count: 0 };
         if syntax.tag() != "ALTER TABLE" {
             reject_id(request, syntax.tag())?;

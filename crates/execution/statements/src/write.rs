@@ -80,6 +80,7 @@ impl Statements {
         request: Request<'a>,
     ) -> BoxFuture<'a, Result<Outcome>> {
         Box::pin(request.context().scope(async move {
+            self.sql.check_available().await?;
             let table = match self.node.table(&write.table.name).await {
                 Ok(table) if self.is_described(write, &table) => table,
                 Ok(_) | Err(RequestError::UnknownTable { .. }) => return Ok(Outcome::Outdated),

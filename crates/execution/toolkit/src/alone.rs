@@ -162,7 +162,7 @@ impl<S: Send + Sync + 'static> Alone<S> {
 
     fn apply(&mut self, commit: &Commit) -> Result<()> {
         let index = LogIndex::new(self.machine.applied().index.get() + 1);
-        let entry = Entry { index, stamp: self.now, commands: vec![commit.command()] };
+        let entry = Entry { index, timestamp: self.now, commands: vec![commit.command()] };
         let mut prepared = self.machine.prepare(&[entry]).map_err(broken)?;
         let batch = std::mem::take(&mut prepared.batch);
         self.engine.write(&[(SHARD, batch)], Durability::Volatile).map_err(broken)?;

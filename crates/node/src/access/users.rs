@@ -6,7 +6,7 @@ use std::time::Duration;
 use breccia_meta::{ClusterState, MetaRefusal, MetaReply, MetaWrite};
 use breccia_types::access::{PasswordHash, Token, TokenId, check_user_name};
 use breccia_types::digest::SecretDigest;
-use breccia_types::{AccessMode, Grant, Level, RequestError, Right, Timestamp, User, UserChange};
+use breccia_types::{AccessMode, Grant, RequestError, Right, Timestamp, User, UserChange};
 use futures::future::BoxFuture;
 use sha2::{Digest, Sha256};
 
@@ -128,7 +128,7 @@ impl Node {
             let digest = SecretDigest::new(Sha256::digest(secret).into());
             let token = Token { id, digest, created_at, expires_at };
             self.change_user(name, UserChange::AddToken { token }).await?;
-            let secret: String = secret.iter().map(|byte| format!("{byte:02x}")).collect();
+            let secret = hex::encode(secret);
             Ok(NewToken { id, secret: format!("{TOKEN_BEGINS}{id}{secret}"), expires_at })
         })
     }
@@ -270,11 +270,6 @@ impl Node {
         self.check_right(Right::Admin)?;
         let refused = |argument, reason: String| RequestError::InvalidArgument { argument, reason };
         self.refresh().await?;
-        if self.cluster_level() < Level::ACCESS_CONTROL {
-            let reason =
-                "users are not available until you run `breccia upgrade finish`".to_owned();
-            return Err(refused("users", reason));
-        }
         self.check_given(&write)?;
         let reply = self.change_audited(&write).await?;
         let MetaReply::Refused { refusal } = &reply else { return Ok(()) };

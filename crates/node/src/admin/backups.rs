@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use breccia_meta::backups::BackupChange;
 use breccia_meta::{ClusterState, MetaReply, MetaWrite};
-use breccia_types::{Level, RequestError, Right, ShardId};
+use breccia_types::{RequestError, Right, ShardId};
 use futures::future::BoxFuture;
 
 use crate::backup::{
@@ -14,7 +14,6 @@ use crate::backup::{
 };
 use crate::base::context;
 use crate::base::meta::unexpected;
-use crate::cluster::upgrade::upgrade_unfinished;
 use crate::node::Node;
 use crate::restore::{BackupSource, RestoreError, Verified, verify};
 
@@ -39,13 +38,13 @@ impl Node {
     /// `operate` permission.
     ///
     /// # Errors
-    /// [`RequestError::InvalidArgument`] if this node has no backup settings or the cluster's
-    /// upgrade is unfinished, or any error of writing to the meta shard.
+    /// [`RequestError::InvalidArgument`] if this node has no backup settings , or any
+    /// error of writing to the meta shard.
     pub fn start_backup(&self) -> BoxFuture<'_, Result<u64, RequestError>> {
         Box::pin(async move {
             self.check_right(Right::Operate)?;
             self.backup_store()?;
-            self.state_for_backups().await?;
+            self.inner.cluster.meta.current_state().await?;
             self.request_number(BackupChange::Request).await
         })
     }
@@ -91,8 +90,8 @@ impl Node {
     /// the exemption, which requires `admin`.
     ///
     /// # Errors
-    /// [`RequestError::InvalidArgument`] if this node has no backup settings, the backup does not
-    /// exist or the cluster's upgrade is unfinished; [`RequestError::Storage`] if the store fails.
+    /// [`RequestError::InvalidArgument`] if this node has no backup settings or the backup does not
+    /// exist; [`RequestError::Storage`] if the store fails.
     pub fn pin_backup(
         &self,
         number: u64,
@@ -102,10 +101,6 @@ impl Node {
             self.check_right(if is_pinned { Right::Operate } else { Right::Admin })?;
             let (store, view) = (self.backup_store()?, &self.inner.shared.view);
             let state = view.known_state()?;
-            // A coordinator of an older version would ignore the pin.
-            if is_pinned && state.level < Level::NODE_PREFERENCES {
-                return Err(upgrade_unfinished());
-            }
             let repository = &store.repository;
             in_time(&store, repository.fence(state.id, view.bans())).await?;
             let (verb, changing) = match is_pinned {
@@ -129,7 +124,7 @@ impl Node {
         Box::pin(async move {
             self.check_right(Right::Operate)?;
             self.backup_store()?;
-            if self.state_for_backups().await?.backups.complete.is_none() {
+            if self.inner.cluster.meta.current_state().await?.backups.complete.is_none() {
                 return Err(RequestError::rejected(
                     "the cluster has no backup yet; run `breccia backup now`",
                 ));
@@ -154,7 +149,7 @@ impl Node {
                 check_schedule(schedule)?;
                 self.backup_store()?;
             }
-            self.state_for_backups().await?;
+            self.inner.cluster.meta.current_state().await?;
             let change =
                 BackupChange::Schedule { schedule: schedule.map(BackupSchedule::to_record) };
             match self.change_audited(&MetaWrite::Backup { change }).await? {
@@ -253,9 +248,6 @@ impl Node {
     /// Keeps later backups from reusing any object, since backups share them.
     async fn suspect_store(&self) -> Result<(), RequestError> {
         let meta = &self.inner.cluster.meta;
-        if meta.current_state().await?.level < Level::WORKFLOWS {
-            return Err(RequestError::rejected("run `breccia upgrade finish`".to_owned()));
-        }
         meta.change(&MetaWrite::Backup { change: BackupChange::Suspect }).await.map(drop)
     }
 
@@ -264,19 +256,6 @@ impl Node {
             .backups
             .store()
             .map_err(|reason| RequestError::rejected(format!("this node has {reason}")))
-    }
-
-    async fn state_for_backups(&self) -> Result<Arc<ClusterState>, RequestError> {
-        let state = self.inner.cluster.meta.current_state().await?;
-        if state.level < Level::RECOVERY {
-            return Err(RequestError::rejected(format!(
-                "backups need feature level {}, but the cluster uses level {}; run `breccia \
-                 upgrade finish`",
-                Level::RECOVERY,
-                state.level
-            )));
-        }
-        Ok(state)
     }
 
     async fn request_number(&self, change: BackupChange) -> Result<u64, RequestError> {

@@ -10,14 +10,11 @@ use breccia_types::access::Keys;
 use breccia_types::index::IndexError;
 use breccia_types::kv::Scan;
 use breccia_types::limits::INDEX_NAME_BYTES_MAX;
-use breccia_types::{
-    AccessMode, Index, Level, RequestError, Right, ShardId, Table, TableId, TableKind,
-};
+use breccia_types::{AccessMode, Index, RequestError, Right, ShardId, Table, TableId, TableKind};
 use futures::future::BoxFuture;
 
 use crate::base::catalog::Catalog;
 use crate::base::outcome::applied;
-use crate::cluster::upgrade::upgrade_unfinished;
 use crate::node::Node;
 
 /// A catalog with the identity and read consistency of a node handle. It keeps the node open.
@@ -80,10 +77,9 @@ impl Catalog for NodeCatalog {
         crate::transactions::Caller::check_writer(&self.node, name)
     }
 
-    fn check_level(&self, level: Level) -> Result<(), RequestError> {
+    fn check_changeable(&self) -> Result<(), RequestError> {
         self.node.check_open()?;
-        self.node.check_not_recovering()?;
-        if self.node.cluster_level() < level { Err(upgrade_unfinished()) } else { Ok(()) }
+        self.node.check_not_recovering()
     }
 
     fn stores_nothing<'a>(&'a self, table: &'a Table) -> BoxFuture<'a, Result<bool, RequestError>> {
@@ -145,9 +141,6 @@ impl Catalog for NodeCatalog {
             self.node.check_open()?;
             self.node.check_not_recovering()?;
             let table = self.node.table_now(name).await?;
-            if self.node.cluster_level() < Level::TABLE_INDEXES {
-                return Err(upgrade_unfinished());
-            }
             // The meta shard checks again, but an oversized request must not reach its log.
             match &change {
                 RulesChange::CreateIndex { .. } if self.node.service_of(&table).is_some() => {

@@ -142,8 +142,7 @@ impl Node {
 }
 
 /// Records a step of a load into the staged copy with the id `staged`, so that a publish notices if
-/// the load does not finish. Returns `false`, and records nothing, while an upgrade from a release
-/// without such records is unfinished.
+/// the load does not finish.
 ///
 /// # Errors
 /// [`RequestError::TableDropped`] if the copy was dropped or published, or as
@@ -154,6 +153,6 @@ pub fn record_load<'a>(
     staged: TableId,
     load: String,
     step: LoadStep,
-) -> BoxFuture<'a, Result<bool, RequestError>> {
+) -> BoxFuture<'a, Result<(), RequestError>> {
     Box::pin(async move { node.replacer().record_load(name, staged, load, step).await })
 }

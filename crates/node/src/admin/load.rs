@@ -1,11 +1,10 @@
 //! The setting that turns balancing by load on and off.
 
 use breccia_meta::{MetaReply, MetaWrite};
-use breccia_types::{Level, RequestError, Right};
+use breccia_types::{RequestError, Right};
 use futures::future::BoxFuture;
 
 use crate::base::meta::unexpected;
-use crate::cluster::upgrade::upgrade_unfinished;
 use crate::node::Node;
 
 impl Node {
@@ -18,14 +17,10 @@ impl Node {
     /// Turns balancing by load on or off for the cluster. [`Node::plan`] reports the load either way.
     ///
     /// # Errors
-    /// [`RequestError::InvalidArgument`] until the cluster's upgrade is finished, or any error of
-    /// writing to the meta shard.
+    /// Any error of writing to the meta shard.
     pub fn set_load_balancing(&self, is_enabled: bool) -> BoxFuture<'_, Result<(), RequestError>> {
         Box::pin(async move {
             self.check_right(Right::Operate)?;
-            if self.inner.cluster.meta.current_state().await?.level < Level::ZONES {
-                return Err(upgrade_unfinished());
-            }
             match self.change_audited(&MetaWrite::SetLoadBalancing { is_enabled }).await? {
                 MetaReply::Done => Ok(()),
                 other => Err(unexpected(&other)),

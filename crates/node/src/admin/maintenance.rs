@@ -6,13 +6,12 @@ use std::time::Duration;
 use breccia_meta::maintenance::{MaintenancePeriod, MaintenanceScope};
 use breccia_meta::{ClusterState, MetaReply, MetaWrite};
 use breccia_types::limits::MAINTENANCE_MAX;
-use breccia_types::{Level, Member, RequestError, Right, Timestamp};
+use breccia_types::{Member, RequestError, Right, Timestamp};
 use futures::future::BoxFuture;
 
 use crate::base::meta::unexpected;
 use crate::cluster::probe::Probes;
 use crate::cluster::stopping::GroupStopCheck;
-use crate::cluster::upgrade::upgrade_unfinished;
 use crate::node::Node;
 
 /// Declares the periods during which the replicas of a node or a zone are not rebuilt, and checks
@@ -42,9 +41,8 @@ impl<'a> Maintenance<'a> {
     /// `duration` is rounded down to whole seconds.
     ///
     /// # Errors
-    /// [`RequestError::InvalidArgument`] if there is no such target, the duration is not between one
-    /// second and [`MAINTENANCE_MAX`], or the cluster's upgrade is unfinished; any error of writing
-    /// to the meta shard.
+    /// [`RequestError::InvalidArgument`] if there is no such target or the duration is not between
+    /// one second and [`MAINTENANCE_MAX`]; any error of writing to the meta shard.
     pub fn start(
         self,
         target: MaintenanceTarget,
@@ -122,9 +120,6 @@ impl<'a> Maintenance<'a> {
 
     async fn resolve(self, target: MaintenanceTarget) -> Result<MaintenanceScope, RequestError> {
         let state = self.node.inner.cluster.meta.current_state().await?;
-        if state.level < Level::ZONES {
-            return Err(upgrade_unfinished());
-        }
         match target {
             MaintenanceTarget::Node(name) => {
                 Ok(MaintenanceScope::Node(self.node.member_called(&name)?.node))

@@ -6,12 +6,11 @@ use breccia_meta::rules::{PassStep, RulesChange};
 use breccia_meta::{MetaReply, MetaWrite};
 use breccia_types::access::Keys;
 use breccia_types::redis::Database;
-use breccia_types::{Level, RequestError, Right, Table};
+use breccia_types::{RequestError, Right, Table};
 use futures::future::BoxFuture;
 use tokio::sync::Semaphore;
 
 use super::catalog::NodeCatalog;
-use crate::cluster::upgrade::upgrade_unfinished;
 use crate::node::{Node, WeakNode};
 use crate::passes::{Caller, Driver, Passes, Worker};
 
@@ -80,9 +79,6 @@ impl Caller for NodeCatalog {
     fn check_start(&self, table: &Table) -> Result<(), RequestError> {
         self.node.check_open()?;
         self.node.check_not_recovering()?;
-        if self.node.cluster_level() < Level::TYPED_TABLES {
-            return Err(upgrade_unfinished());
-        }
         let kind = match self.node.service_of(table) {
             Some(service) => format!("belongs to the service {service}"),
             None if Database::of_table(table.id).is_some() => "is a Redis database".to_owned(),

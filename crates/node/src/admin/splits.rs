@@ -5,13 +5,12 @@ use std::time::Duration;
 use breccia_meta::{MetaReply, MetaWrite};
 use breccia_types::id::SLOT_COUNT;
 use breccia_types::limits::SPLIT_ABOVE_BYTES_MIN;
-use breccia_types::{Level, RequestError, Right, ShardId};
+use breccia_types::{RequestError, Right, ShardId};
 use futures::future::BoxFuture;
 use tokio::time::{Instant, sleep};
 
 use crate::base::meta::unexpected;
 use crate::cluster::control::{Answer, Ask};
-use crate::cluster::upgrade::upgrade_unfinished;
 use crate::node::Node;
 use crate::report::doctor::{Finding, Severity};
 use crate::split::{BlockedSplit, SPLIT_WITHIN, SplitAt, SplitOutcome, SplitPolicy, SplitStatus};
@@ -37,7 +36,7 @@ impl Node {
     ) -> BoxFuture<'_, Result<SplitOutcome, RequestError>> {
         Box::pin(async move {
             self.check_right(Right::Operate)?;
-            self.check_split_level().await?;
+            self.refresh().await?;
             let request = Ask::Split { shard, at: at.map_or(SplitAt::Half, SplitAt::Slot) };
             let deadline = Instant::now() + OBSTACLE_PATIENCE;
             let blocked = loop {
@@ -73,8 +72,8 @@ impl Node {
     /// Sets the conditions under which shards are split automatically.
     ///
     /// # Errors
-    /// [`RequestError::InvalidArgument`] for a value that is out of range, or until the cluster's
-    /// upgrade is finished; any error of writing to the meta shard.
+    /// [`RequestError::InvalidArgument`] for a value that is out of range; any error of writing to
+    /// the meta shard.
     pub fn set_split_policy(&self, policy: SplitPolicy) -> BoxFuture<'_, Result<(), RequestError>> {
         Box::pin(async move {
             self.check_right(Right::Operate)?;
@@ -86,7 +85,7 @@ impl Node {
                 let reason = format!("a cluster has at most {SLOT_COUNT} shards");
                 return Err(RequestError::InvalidArgument { argument: "to", reason });
             }
-            self.check_split_level().await?;
+            self.refresh().await?;
             match self.change_audited(&MetaWrite::SetSplitPolicy { policy }).await? {
                 MetaReply::Done => Ok(()),
                 other => Err(unexpected(&other)),
@@ -97,12 +96,11 @@ impl Node {
     /// Returns the progress of splits, and the shards that cannot be split although they are due.
     ///
     /// # Errors
-    /// [`RequestError::InvalidArgument`] until the cluster's upgrade is finished;
     /// [`RequestError::ShardUnavailable`] if the leader of the meta shard does not respond.
     pub fn split_status(&self) -> BoxFuture<'_, Result<SplitStatus, RequestError>> {
         Box::pin(async move {
             self.check_right(Right::Observe)?;
-            self.check_split_level().await?;
+            self.refresh().await?;
             let deadline = Instant::now() + OBSTACLE_PATIENCE;
             loop {
                 match self.ask_driver(Ask::SplitStatus, STATUS_WITHIN).await {
@@ -159,14 +157,6 @@ impl Node {
                 result => return result,
             }
         }
-    }
-
-    async fn check_split_level(&self) -> Result<(), RequestError> {
-        self.refresh().await?;
-        if self.cluster_level() >= Level::SPLITS {
-            return Ok(());
-        }
-        Err(upgrade_unfinished())
     }
 
     async fn ask_driver(&self, request: Ask, within: Duration) -> Result<Answer, String> {

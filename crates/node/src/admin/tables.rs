@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use breccia_store::RangeStats;
 use breccia_types::table::PREVIOUS_SUFFIX;
-use breccia_types::{Level, RequestError, Right, ShardId, Table};
+use breccia_types::{RequestError, Right, ShardId, Table};
 use futures::future::{BoxFuture, FutureExt};
 use futures::stream::{self, StreamExt};
 
@@ -120,10 +120,7 @@ async fn tables_to_count(node: &Node, name: Option<&str>) -> Result<Vec<Arc<Tabl
         return Ok(vec![node.table(name).await?]);
     }
     let mut tables = node.tables().await?;
-    // An older node would report a previous copy as empty.
-    if node.cluster_level() >= Level::GUARDED_LOADS {
-        tables.extend(node.previous_tables().into_iter().map(|(copy, _)| Arc::new(copy)));
-    }
+    tables.extend(node.previous_tables().into_iter().map(|(copy, _)| Arc::new(copy)));
     if let Some(name) = name {
         tables.retain(|table| table.name == name);
         if tables.is_empty() {

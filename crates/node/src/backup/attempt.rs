@@ -10,7 +10,7 @@ use std::time::Duration;
 use breccia_backup::{Attempt, Completion, Receipt, Summary};
 use breccia_meta::ClusterState;
 use breccia_meta::backups::{AttemptRecord, BackupChange, CompleteRecord};
-use breccia_types::{Level, NodeId, ShardId};
+use breccia_types::{NodeId, ShardId};
 use futures::future::{join_all, try_join_all};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
@@ -33,7 +33,7 @@ const CHOICE_PAUSE_MIN: Duration = Duration::from_millis(250);
 /// The node that sends each shard.
 type Senders = BTreeMap<ShardId, NodeId>;
 
-/// The random id of the process of each sender. Stopping nodes and older versions report none.
+/// The random id of the process of each sender. Stopping nodes report none.
 type Processes = BTreeMap<NodeId, Option<u64>>;
 
 /// An attempt at the running backup.
@@ -73,11 +73,6 @@ impl BackupAttempt<'_> {
         })
     }
 
-    /// Whether the cluster records attempts, so that another one can follow this one.
-    pub(super) fn is_recorded(&self) -> bool {
-        self.state.level >= Level::ZONES
-    }
-
     const fn is_resuming(&self) -> bool {
         self.ordinal > 1
     }
@@ -115,8 +110,7 @@ impl BackupAttempt<'_> {
     async fn record(&self, senders: &Senders) -> Result<(), String> {
         let senders = senders.iter().map(|(shard, node)| (*shard, *node)).collect();
         let attempt = AttemptRecord { number: self.number, ordinal: self.ordinal, senders };
-        if self.is_recorded() && !self.coordinator.record(BackupChange::Attempt { attempt }).await?
-        {
+        if !self.coordinator.record(BackupChange::Attempt { attempt }).await? {
             return Err(INTERRUPTED.to_owned());
         }
         Ok(())

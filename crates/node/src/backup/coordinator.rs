@@ -6,7 +6,6 @@ use std::time::Duration;
 use breccia_backup::Retention;
 use breccia_meta::ClusterState;
 use breccia_meta::backups::{BackupChange, CompleteRecord};
-use breccia_types::Level;
 use tokio::time::{sleep, timeout};
 
 use super::BackupSchedule;
@@ -32,7 +31,7 @@ impl Coordinator {
     /// Continues a backup that a sender or a coordinator has interrupted.
     pub(super) async fn resume(&self, state: &ClusterState, number: u64) -> Result<(), String> {
         let attempts = state.backups.attempts();
-        if state.level < Level::ZONES || attempts >= ATTEMPTS_MAX {
+        if attempts >= ATTEMPTS_MAX {
             return self.give_up(number, INTERRUPTED.to_owned()).await;
         }
         if attempts == 0 {
@@ -60,7 +59,7 @@ impl Coordinator {
             None => WorkError::Interrupted(INTERRUPTED.to_owned()),
         };
         let after = self.current_state().await?;
-        if attempt.is_recorded() && is_running(&after) {
+        if is_running(&after) {
             let has_successor = after.backups.attempts() > ordinal;
             let may_resume = matches!(error, WorkError::Interrupted(_)) && ordinal < ATTEMPTS_MAX;
             if has_successor || may_resume {

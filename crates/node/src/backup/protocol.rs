@@ -44,8 +44,7 @@ pub(crate) enum Job {
         attempt: Attempt,
         cut: CutId,
         shards: Vec<ShardToUpload>,
-        /// The position among the attempts at the backup, from 1; 0 from older versions.
-        #[serde(default)]
+        /// The position among the attempts at the backup, from 1.
         ordinal: u32,
     },
     /// Restore one shard of a backup, and read it.
@@ -86,7 +85,7 @@ pub(crate) struct Probe {
     pub(super) key_fingerprint: Option<String>,
     /// The disk space that a drill may use.
     pub(super) spare_bytes: u64,
-    /// The random id of the node's process; `None` while it stops, and from older versions.
+    /// The random id of the node's process; `None` while it stops.
     pub(super) process: Option<u64>,
 }
 

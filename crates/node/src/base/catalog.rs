@@ -5,7 +5,7 @@ use std::sync::Arc;
 use breccia_meta::rules::RulesChange;
 use breccia_meta::{MetaReply, MetaWrite};
 use breccia_shard::rules::TableRules;
-use breccia_types::{Level, RequestError, ShardId, Table, TableId};
+use breccia_types::{RequestError, ShardId, Table, TableId};
 use futures::future::BoxFuture;
 
 /// The cluster's tables, accessed with the permissions of one caller.
@@ -45,8 +45,8 @@ pub(crate) trait Catalog: Send + Sync {
     /// Checks that the caller may write at least some keys of a table.
     fn check_writer(&self, name: &str) -> Result<(), RequestError>;
 
-    /// Checks that the catalog may be changed now with a command of this feature level.
-    fn check_level(&self, level: Level) -> Result<(), RequestError>;
+    /// Checks that the catalog may be changed now.
+    fn check_changeable(&self) -> Result<(), RequestError>;
 
     /// Like [`Catalog::is_empty`], but old versions and deletions also count.
     fn stores_nothing<'a>(&'a self, table: &'a Table) -> BoxFuture<'a, Result<bool, RequestError>>;

@@ -94,7 +94,7 @@ impl<'a> ShardView<'a> {
         timestamp: Timestamp,
     ) -> Result<Self, StoreError> {
         // A shard that began with existing data has applied later timestamps than its log knows of.
-        let now = timestamp.max(read_applied(engine)?.stamp);
+        let now = timestamp.max(read_applied(engine)?.timestamp);
         Ok(Self { cursor: RefCell::new(engine.uncached_cursor(Bounds::all())), now })
     }
 

@@ -58,7 +58,7 @@ pub(crate) enum Ask {
     Join {
         /// The joining node.
         member: Member,
-        /// The keys that a new node has. Earlier versions neither send nor check them.
+        /// The keys that a new node has. A member that rejoins sends none.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         keys: Option<KeysHeld>,
     },

@@ -112,7 +112,7 @@ impl Discovery {
         let question = self.secret.question();
         let answer = inquire(peer, &question).await.map_err(|error| error.to_string())?;
         let content = self.secret.read(&question, &answer);
-        let content = content.ok_or("it has another --secret, or runs an older version")?;
+        let content = content.ok_or("it has another --secret")?;
         serde_json::from_slice(&content).map_err(|_| "its answer cannot be read".to_owned())
     }
 

@@ -32,10 +32,6 @@ pub enum FoundingError {
     /// The cluster state in the meta shard cannot be read.
     #[error(transparent)]
     Meta(#[from] MetaError),
-    /// Never returned. Kept because programs written for 0.1.0 may refer to it.
-    #[doc(hidden)]
-    #[error("the catalog cannot be read: {reason}")]
-    Catalog { reason: String },
     /// The keys of the cluster cannot be created.
     #[error(transparent)]
     Keys(#[from] KeysError),

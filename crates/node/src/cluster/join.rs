@@ -25,7 +25,7 @@ use breccia_meta::ClusterState;
 use breccia_tls::InvitationError;
 use breccia_transport::tcp::{DialError, Dialed, HandshakeError, Rejection};
 use breccia_transport::{TcpTransport, Transport};
-use breccia_types::{ClusterId, KeysHeld, Member, NodeId, ReplicaId, ShardId};
+use breccia_types::{ClusterId, KeysHeld, Level, Member, NodeId, ReplicaId, ShardId};
 use futures::future::join_all;
 use thiserror::Error;
 use tokio::sync::watch;
@@ -158,6 +158,19 @@ pub enum JoinError {
         /// The cluster.
         cluster: ClusterId,
     },
+    /// Another node runs an older version, at a feature level that rules out a rolling upgrade.
+    #[error(
+        "the node at {address} runs an older version at feature level {level}, and this version \
+         runs only beside version 0.4.0 at level {}. Either stop all nodes and start them with \
+         this version, or first upgrade them one at a time to 0.4.0 and run `breccia upgrade finish`",
+        Level::PREVIOUS_RELEASE
+    )]
+    OlderCluster {
+        /// The address of the other node.
+        address: String,
+        /// The feature level of its cluster.
+        level: Level,
+    },
     /// A recovery has declared this node lost.
     #[error("{}", Rejection::Banned { node: *node })]
     Banned {
@@ -222,6 +235,32 @@ pub(crate) async fn check(
             Err(error) => refused(address, error)?,
         }
     }
+    Ok(())
+}
+
+/// If this node's data is below the level of the previous release, checks that no member still runs
+/// an older version at that level.
+pub(crate) async fn check_level(
+    transport: &TcpTransport,
+    node: NodeId,
+    state: &ClusterState,
+) -> Result<(), JoinError> {
+    if state.level >= Level::PREVIOUS_RELEASE {
+        return Ok(());
+    }
+    let others = state.members.values().filter(|member| member.node != node);
+    let checks = others.map(|member| check_level_at(transport, &member.peer));
+    join_all(checks).await.into_iter().collect()
+}
+
+/// Checks that this version may run beside the node at an address, if that node is reachable.
+async fn check_level_at(transport: &TcpTransport, address: &str) -> Result<(), JoinError> {
+    let Some(level) = transport.level_of_older_node(address).await else { return Ok(()) };
+    if level < Level::PREVIOUS_RELEASE {
+        return Err(JoinError::OlderCluster { address: address.to_owned(), level });
+    }
+    // The cluster may have reached this level after this node last stored the cluster's state.
+    transport.require_level(level);
     Ok(())
 }
 
@@ -311,6 +350,11 @@ async fn ask_one(
                 let reason = rejection.to_string();
                 return Err(Setback::ForGood(JoinError::NotInvited { reason }));
             }
+            if let DialError::Handshake { source: HandshakeError::Rejected(rejection), .. } = &error
+                && matches!(rejection, Rejection::NoCommonVersion { .. })
+            {
+                check_level_at(transport, address).await.map_err(Setback::ForGood)?;
+            }
             refused(address, error).map_err(Setback::ForGood)?;
             return Err(Setback::ForNow(reason));
         }
@@ -320,8 +364,9 @@ async fn ask_one(
         let reason = format!("the node at {address} does not belong to a cluster yet");
         return Err(Setback::ForNow(reason));
     }
-    if let Some(begun) = begun {
-        same_cluster(address, begun, cluster).map_err(Setback::ForGood)?;
+    match begun {
+        Some(begun) => same_cluster(address, begun, cluster).map_err(Setback::ForGood)?,
+        None => check_level_at(transport, address).await.map_err(Setback::ForGood)?,
     }
     transport.peers().set(peer.node, address);
     let question = Ask::Join { member: member.clone(), keys: Some(keys) };

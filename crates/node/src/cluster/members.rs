@@ -9,7 +9,7 @@ use breccia_membership::View;
 use breccia_meta::{ClusterState, MetaRefusal, MetaReply, MetaWrite};
 use breccia_ring::Weight;
 use breccia_transport::tcp::Peers;
-use breccia_types::{Level, Member, NodeId};
+use breccia_types::{Member, NodeId};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -141,9 +141,7 @@ pub(crate) async fn report_weight(
     let is_due = |state: &ClusterState| {
         // A restore waits for every weight, including the default, before it places the shards.
         let default = state.pending_restore().is_none().then(Weight::default);
-        state.level >= Level::NODE_PREFERENCES
-            && state.members.contains_key(&node)
-            && state.weight(node).or(default) != Some(weight)
+        state.members.contains_key(&node) && state.weight(node).or(default) != Some(weight)
     };
     let reporting = async {
         while meta.cluster.wait_until(Duration::MAX, is_due).await {

@@ -3,12 +3,11 @@
 
 use breccia_meta::{MetaRefusal, MetaReply, MetaWrite, Settings};
 use breccia_types::limits::REPLICAS_MAX;
-use breccia_types::{Level, Member, MemberStatus, RequestError, Right};
+use breccia_types::{Member, MemberStatus, RequestError, Right};
 use futures::future::BoxFuture;
 
 use crate::base::meta::unexpected;
 use crate::base::view::is_called;
-use crate::cluster::upgrade::upgrade_unfinished;
 use crate::node::Node;
 
 impl Node {
@@ -46,8 +45,8 @@ impl Node {
     /// keeps its replicas, and still leads the shards that no other node can lead.
     ///
     /// # Errors
-    /// [`RequestError::InvalidArgument`] if there is no such node, no other node could lead, or the
-    /// cluster's upgrade is unfinished; any error of writing to the meta shard.
+    /// [`RequestError::InvalidArgument`] if there is no such node or no other node could lead;
+    /// any error of writing to the meta shard.
     pub fn step_down<'a>(
         &'a self,
         name: &'a str,
@@ -57,9 +56,6 @@ impl Node {
             self.check_right(Right::Operate)?;
             let state = self.inner.cluster.meta.current_state().await?;
             let member = self.member_called(name)?;
-            if state.level < Level::NODE_PREFERENCES {
-                return Err(upgrade_unfinished());
-            }
             let mut others = state.members.keys().filter(|other| **other != member.node);
             if !undo && others.all(|other| state.has_stepped_down(*other)) {
                 return Err(RequestError::rejected(format!(

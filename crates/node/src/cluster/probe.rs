@@ -50,7 +50,7 @@ pub(crate) struct Probe {
     pub(crate) is_silent: bool,
 }
 
-/// The reports of the nodes. A node of version 0.2.0 or earlier has none.
+/// The reports of the nodes.
 #[derive(Debug, Default)]
 pub(crate) struct Probes(pub(crate) BTreeMap<NodeId, Probe>);
 

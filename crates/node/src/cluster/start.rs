@@ -27,7 +27,7 @@ use super::formation::Formation;
 use super::join::JoinError;
 use super::membership::{FailureDetector, Views};
 use super::route_table::CachedRoutes;
-use super::upgrade::require_level_of;
+use super::upgrade::level_required_of_peers;
 use crate::access::audit::Audit;
 use crate::access::key_exchange::{FollowKeys, Joining, KeyIssuer};
 use crate::access::sessions::TokenUses;
@@ -49,6 +49,7 @@ pub(crate) struct Options {
     pub(crate) discovery: Discovery,
     pub(crate) restore: Option<ClusterRestore>,
     pub(crate) weight: Weight,
+    pub(crate) holds_upgrade: bool,
     pub(crate) shards: Option<u32>,
     pub(crate) shards_default: u32,
     pub(crate) replicas: Option<u8>,
@@ -153,7 +154,7 @@ impl Starting {
             timing: Timing::default(),
         });
         if let Some(state) = self.cluster.state() {
-            require_level_of(&tcp, state.level);
+            tcp.require_level(level_required_of_peers(state.level));
         }
         self.cluster.bans().into_iter().for_each(|node| tcp.peers().ban(node));
         tcp

@@ -6,7 +6,7 @@ use crate::access::permission_sync;
 use crate::cluster::disk_monitor::DiskMonitor;
 use crate::cluster::driver::Driver;
 use crate::cluster::join::Rejoin;
-use crate::cluster::upgrade::follow_level;
+use crate::cluster::upgrade::{finish_when_ready, follow_level};
 use crate::cluster::{Handle, members, membership};
 use crate::node::{Node, NodeInner, WeakNode};
 use crate::recovery::bans;
@@ -37,6 +37,7 @@ pub(crate) fn run(inner: &Arc<NodeInner>) {
     tasks.spawn("placement-driver", driver.run(stop()));
     tasks.spawn("split-switch", switch_sealed(node.splitter(), stop()));
     tasks.spawn("feature-level", follow_level(shards(), cluster(), shared.network.clone(), stop()));
+    tasks.spawn("upgrade", finish_when_ready(WeakNode::new(inner), stop()));
     tasks.spawn("key-sync", Arc::clone(&own.follow_keys).run(stop()));
     tasks.spawn("permission-sync", permission_sync::keep_current(meta.clone(), shards(), stop()));
     tasks.spawn("backup-scheduler", node.backup_coordinator().run(stop()));

@@ -1,9 +1,12 @@
-//! Rolling upgrades: the nodes are upgraded one at a time, and then the feature level is raised.
+//! Upgrades: the nodes get a new version, and then the cluster's feature level is raised.
 //!
-//! Until then, nodes of both versions serve requests and use only the features of the older
-//! version. An operator raises the feature level of the meta shard, and the leader of every other
-//! shard then raises that shard's level. From then on, nodes that do not support the level are
-//! rejected.
+//! The level of the meta shard rises first, and the leader of every other shard follows it. It
+//! rises in up to two steps:
+//!
+//! 1. Data below [`Level::PREVIOUS_RELEASE`] is raised to that level as soon as the meta shard has a
+//!    leader. Until then, nodes connect only to their own version, and shards accept no commands.
+//! 2. Once every node supports [`Level::KNOWN`], the cluster is raised to it, unless a node holds
+//!    the upgrade. From then on, nodes of the previous release are rejected.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,12 +26,18 @@ use crate::base::outcome::applied;
 use crate::base::view::ClusterView;
 use crate::cluster::probe::Probes;
 pub use crate::cluster::stopping::StopCheck;
-use crate::node::Node;
+use crate::node::{Node, WeakNode};
 use crate::report::overview::ClusterOverview;
 use crate::storage::replicas::ShardMap;
 
 /// How often a node checks whether the shards that it leads are below the cluster's feature level.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// How often it checks while the cluster accepts no commands because of its level.
+const LOOK_AT_OLD_DATA_EVERY: Duration = Duration::from_millis(50);
+/// How often the leader of the meta shard asks the nodes for their versions during an upgrade.
+const ASK_EVERY: Duration = Duration::from_secs(2);
+/// How long a starting node waits for the level to rise, before it leaves that to the background.
+const START_DELAY_MAX: Duration = Duration::from_secs(5);
 /// How long raising a shard's feature level may take before it is retried.
 const RAISED_WITHIN: Duration = Duration::from_secs(10);
 /// How often finishing an upgrade is attempted while the members change. A restarted node registers
@@ -55,6 +64,8 @@ pub struct NodeVersion {
     pub version: Option<String>,
     /// The highest feature level that the node supports; `None` if the node does not respond.
     pub level_known: Option<Level>,
+    /// Whether the node keeps the level from rising by itself.
+    pub holds_upgrade: bool,
     /// The shards that would have no majority if the node were stopped now, followed by `backup N`
     /// if the running backup would fail.
     pub needed_by: Vec<String>,
@@ -71,6 +82,7 @@ impl UpgradeStatus {
             NodeVersion {
                 version: status.map(|status| status.version.clone()),
                 level_known: status.map(|status| status.level_known),
+                holds_upgrade: status.is_some_and(|status| status.holds_upgrade),
                 needed_by: needed_by.iter().map(ToString::to_string).chain(backup).collect(),
                 member,
             }
@@ -87,6 +99,12 @@ impl UpgradeStatus {
     pub fn next_level(&self) -> Option<Level> {
         self.level_known.filter(|known| *known > self.level)
     }
+
+    /// Whether a node keeps the level from rising by itself.
+    #[must_use]
+    pub fn is_held(&self) -> bool {
+        self.nodes.iter().any(|node| node.holds_upgrade)
+    }
 }
 
 impl Node {
@@ -94,6 +112,30 @@ impl Node {
     #[must_use]
     pub fn cluster_level(&self) -> Level {
         self.inner.shared.view.state().map(|state| state.level).unwrap_or_default()
+    }
+
+    /// Whether this node knows that the cluster has the highest feature level of this version.
+    #[must_use]
+    pub fn is_upgraded(&self) -> bool {
+        self.inner.shared.view.present().as_ref().is_some_and(|state| state.level == Level::KNOWN)
+    }
+
+    /// Checks that SQL is available, which it is only once the cluster is upgraded.
+    ///
+    /// # Errors
+    /// [`RequestError::InvalidArgument`] during an upgrade, or any error of reading the meta shard.
+    pub async fn check_sql_available(&self) -> Result<(), RequestError> {
+        if !self.is_upgraded() {
+            // The upgrade may just have been finished through another node.
+            Box::pin(self.refresh()).await?;
+        }
+        if self.is_upgraded() {
+            return Ok(());
+        }
+        Err(RequestError::rejected(
+            "SQL is unavailable until the cluster's upgrade is finished; `breccia upgrade` shows \
+             the next step",
+        ))
     }
 
     /// Returns the progress of the cluster's upgrade.
@@ -108,9 +150,9 @@ impl Node {
         })
     }
 
-    /// Raises the cluster to the highest feature level that all nodes support, and returns the new
-    /// status. This cannot be undone: from then on, older versions are rejected. Nothing
-    /// changes while the nodes support different levels.
+    /// Raises the cluster to the highest feature level that all nodes support, even if the upgrade
+    /// is held, and returns the new status. This cannot be undone: from then on, older versions are
+    /// rejected. Nothing changes while the nodes support different levels.
     ///
     /// # Errors
     /// [`RequestError::InvalidArgument`] if a node does not respond or nodes keep starting during
@@ -118,21 +160,71 @@ impl Node {
     pub fn finish_upgrade(&self) -> BoxFuture<'_, Result<UpgradeStatus, RequestError>> {
         Box::pin(async move {
             self.check_right(Right::Operate)?;
-            for _ in 0..FINISH_ATTEMPTS {
-                if let Some(status) = try_finish(self).await? {
-                    return Ok(status);
-                }
-            }
-            Err(RequestError::rejected(
-                "a node was started in the meantime; run `breccia upgrade finish` again",
-            ))
+            finish(self, Holds::Override).await
         })
     }
 }
 
+/// Whether an attempt to finish an upgrade yields to the nodes that hold it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Holds {
+    Respect,
+    Override,
+}
+
+/// Raises the level before a node serves clients, so that the upgrade is finished by the time that
+/// the last node has started.
+pub(crate) async fn finish_at_start(node: &Node) {
+    if node.is_upgraded() || node.leader(ShardId::META).is_none() {
+        return;
+    }
+    let raising = async {
+        let view = &node.inner.shared.view;
+        view.wait_until(START_DELAY_MAX, |state| state.level >= Level::PREVIOUS_RELEASE).await;
+        finish_unless_held(node).await;
+    };
+    // `finish_when_ready` takes over.
+    let _ = tokio::time::timeout(START_DELAY_MAX, raising).await;
+}
+
+/// While this node leads the meta shard, finishes an upgrade once every node is ready for that.
+pub(crate) async fn finish_when_ready(node: WeakNode, stop: CancellationToken) {
+    let finishing = async {
+        loop {
+            tokio::time::sleep(ASK_EVERY).await;
+            let Some(node) = node.upgrade().map(Node::of) else { return };
+            if !node.is_upgraded() && node.leads(ShardId::META) {
+                finish_unless_held(&node).await;
+            }
+        }
+    };
+    stop.run_until_cancelled(finishing).await;
+}
+
+async fn finish_unless_held(node: &Node) {
+    if !node.inner.cluster.options.holds_upgrade
+        && let Err(error) = finish(node, Holds::Respect).await
+    {
+        tracing::debug!(%error, "cannot finish the upgrade yet");
+    }
+}
+
+fn finish(node: &Node, holds: Holds) -> BoxFuture<'_, Result<UpgradeStatus, RequestError>> {
+    Box::pin(async move {
+        for _ in 0..FINISH_ATTEMPTS {
+            if let Some(status) = try_finish(node, holds).await? {
+                return Ok(status);
+            }
+        }
+        Err(RequestError::rejected(
+            "a node was started in the meantime; run `breccia upgrade finish` again",
+        ))
+    })
+}
+
 /// Checks the version of every node, and raises the cluster's feature level if all support the next
 /// one. Returns `None`, having changed nothing, if the members changed after they were checked.
-async fn try_finish(node: &Node) -> Result<Option<UpgradeStatus>, RequestError> {
+async fn try_finish(node: &Node, holds: Holds) -> Result<Option<UpgradeStatus>, RequestError> {
     node.refresh().await?;
     let state = node.inner.shared.view.state();
     let mut status = node.upgrade_status().await?;
@@ -143,22 +235,26 @@ async fn try_finish(node: &Node) -> Result<Option<UpgradeStatus>, RequestError> 
     if status.nodes.iter().any(|version| version.level_known != status.level_known) {
         return Ok(Some(status));
     }
+    if holds == Holds::Respect && status.is_held() {
+        return Ok(Some(status));
+    }
     let Some((next, state)) = status.next_level().zip(state) else { return Ok(Some(status)) };
+    // Only the other shards are behind, and their leaders follow by themselves.
+    if state.level >= next {
+        status.level = next;
+        return Ok(Some(status));
+    }
     let deadline = context::write_deadline();
     let raise = raise_cluster_to(next, state.members_digest);
     let outcomes = node.inner.requests.router.write(ShardId::META, vec![raise], deadline).await?;
     if has_changed(&applied(ShardId::META, outcomes.into_iter().next())?) {
         return Ok(None);
     }
+    tracing::info!(level = %next, "finished the upgrade; older versions are now rejected");
     node.audit(format!("finish the upgrade to level {next}")).await;
     node.refresh().await?;
     status.level = next;
     Ok(Some(status))
-}
-
-/// The error for a request that needs a higher feature level than the cluster has.
-pub(crate) fn upgrade_unfinished() -> RequestError {
-    RequestError::rejected("the cluster's upgrade is not finished; run `breccia upgrade finish`")
 }
 
 /// The error for nodes that do not respond, whose supported feature level is therefore unknown.
@@ -185,19 +281,27 @@ pub(crate) async fn follow_level(
     let mut followed = BTreeMap::new();
     let mut changes = cluster.changes();
     let mut next = async || {
+        let is_old = cluster.state().is_some_and(|state| state.level < Level::PREVIOUS_RELEASE);
+        let pause = if is_old { LOOK_AT_OLD_DATA_EVERY } else { LOOK_EVERY };
         // A change and a timeout both start the next check.
-        let _ = tokio::time::timeout(LOOK_EVERY, changes.changed()).await;
+        let _ = tokio::time::timeout(pause, changes.changed()).await;
     };
     while stop.run_until_cancelled(next()).await.is_some() {
         let Some(level) = cluster.state().map(|state| state.level) else { continue };
         // Reject older nodes first, so that none of them receives the new level.
-        if let Some(network) = &network {
-            require_level_of(network, level);
+        if let Some(network) = network.as_ref().filter(|_| level >= Level::PREVIOUS_RELEASE) {
+            network.require_level(level);
         }
         let shards = shards.load_full();
         let led = shards.values().filter(|shard| shard.group.leadership() == Leadership::Own);
         let mut behind = Vec::new();
         for shard in led {
+            // No connected node lacks the level of the previous release.
+            let level = if shard.id() == ShardId::META {
+                level.max(Level::PREVIOUS_RELEASE)
+            } else {
+                level
+            };
             let reached = (shard.group.replica(), level);
             if followed.get(&shard.id()) == Some(&reached) {
                 continue;
@@ -217,8 +321,7 @@ pub(crate) async fn follow_level(
     }
 }
 
-/// Rejects connections from nodes that do not support a feature level. A node that supports a level
-/// speaks the protocol version with the same number.
-pub(crate) fn require_level_of(network: &TcpTransport, level: Level) {
-    network.require_version(u8::try_from(level.get()).unwrap_or(u8::MAX));
+/// The level that other nodes must support, in a cluster at `level`.
+pub(crate) fn level_required_of_peers(level: Level) -> Level {
+    if level < Level::PREVIOUS_RELEASE { Level::KNOWN } else { level }
 }

@@ -141,7 +141,7 @@ impl CutCoordinator {
         // The chosen replicas are not at fault if a leader fails.
         let of_leaders = |void: Void| timed(Void::new(void.reason));
 
-        let close = |shards| CutRequest::Close { cut, shards, limit: Some(limit) };
+        let close = |shards| CutRequest::Close { cut, shards, limit };
         let closed = |response| match response {
             CutResponse::Closed(results) => Some(results),
             _ => None,
@@ -175,7 +175,7 @@ impl CutCoordinator {
 
     /// Closes the gate for a backup, if possible. The exports do not rely on it for their validity.
     async fn close_gate(&self, action: &Action) -> Option<ClosedGate> {
-        if *action != Action::Export || !self.gate.is_supported() {
+        if *action != Action::Export {
             return None;
         }
         let closed = self.gate.close(tokio::time::Instant::now() + GATE_CLOSED_WITHIN).await;

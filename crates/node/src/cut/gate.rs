@@ -18,7 +18,7 @@ use std::time::Duration;
 use breccia_router::{Consistency, Reducer, Work};
 use breccia_types::redis::Database;
 use breccia_types::reduce::{Gaps, KeyRange, Misfits, Order};
-use breccia_types::{Level, NodeClock, RequestError, ShardId, Timestamp};
+use breccia_types::{NodeClock, RequestError, ShardId, Timestamp};
 use futures::future::BoxFuture;
 use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep_until};
@@ -64,11 +64,6 @@ struct Allowance {
 }
 
 impl Gate {
-    /// Whether this node knows that the cluster accepts transactions. Older nodes have no gate.
-    pub(crate) fn is_supported(&self) -> bool {
-        self.view.state().is_some_and(|state| state.level >= Level::TRANSACTIONS)
-    }
-
     /// Holds back decisions, and returns once all earlier ones are finished. Cancel-safe.
     pub(crate) async fn close(&self, deadline: Instant) -> Result<ClosedGate, RequestError> {
         let mut period = PERIOD_MIN;

@@ -4,7 +4,7 @@ use std::num::NonZeroU64;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use breccia_replication::raft::{CutError, HOLD_MAX, Leadership};
+use breccia_replication::raft::{CutError, Leadership};
 use breccia_store::StoreError;
 use breccia_types::{LogIndex, NodeId, ReplicaId, ShardId, Timestamp};
 use futures::future::{BoxFuture, join_all};
@@ -24,8 +24,8 @@ use crate::storage::space::Disk;
 pub(crate) enum CutRequest {
     /// Report the leaders of the replicas, after flushing them if `flush` is set.
     Prepare { shards: Vec<ShardId>, flush: bool },
-    /// Hold back proposals for at most `limit`, which older versions omit and ignore.
-    Close { cut: CutId, shards: Vec<ShardId>, limit: Option<Duration> },
+    /// Hold back proposals for at most `limit`.
+    Close { cut: CutId, shards: Vec<ShardId>, limit: Duration },
     /// Run the action at the end of each log.
     Pin { cut: CutId, ends: Vec<LogEnd>, action: Action },
     /// Confirm and end the holds.
@@ -155,7 +155,7 @@ impl CutParticipant {
                     CutResponse::Prepared(self.prepare_replicas(&shards, flush).await)
                 }
                 CutRequest::Close { cut, shards, limit } => {
-                    let limit = limit.unwrap_or(HOLD_MAX).min(HOLD_LIMIT_MAX);
+                    let limit = limit.min(HOLD_LIMIT_MAX);
                     let closing = shards.into_iter().map(|shard| self.close_log(cut, shard, limit));
                     CutResponse::Closed(join_all(closing).await)
                 }

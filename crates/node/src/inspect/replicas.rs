@@ -163,7 +163,8 @@ async fn catch_up(replica: &LocalShard, time: Timestamp) {
     }
     loop {
         let engine = replica.data.engine();
-        if on_disk(move || read_applied(engine.as_ref())).await.is_ok_and(|it| it.stamp >= time) {
+        if on_disk(move || read_applied(engine.as_ref())).await.is_ok_and(|it| it.timestamp >= time)
+        {
             return;
         }
         tokio::time::sleep(CAUGHT_UP_POLL).await;

@@ -22,7 +22,7 @@ use breccia_shard::passes::{Definition, Work};
 use breccia_shard::rules::TableRules;
 use breccia_types::access::Keys;
 use breccia_types::id::digest;
-use breccia_types::{Level, NodeClock, RequestError, RequestId, Right, ShardId, Table};
+use breccia_types::{NodeClock, RequestError, RequestId, Right, ShardId, Table};
 use futures::future::BoxFuture;
 
 pub(crate) use self::driver::Driver;
@@ -152,9 +152,6 @@ impl Passes {
             self.caller.check_rules_change(&table.name).await?;
             to.validate().map_err(|error| rejection(table, error.state(), error.to_string()))?;
             check_schema_size(&to)?;
-            if to.last_unique_id.is_some() {
-                self.caller.check_level(Level::SQL_TRANSACTIONS)?;
-            }
             if matches!(to.change, Some(Change::Rekey { .. })) {
                 return Err(RequestError::internal("a pass cannot change the keys of rows"));
             }

@@ -7,9 +7,8 @@ use breccia_backup::Repository;
 use breccia_meta::rules::RulesChange;
 use breccia_meta::{MetaWrite, PlacementOf};
 use breccia_ring::Placement;
-use breccia_shard::upgrade::raise_cluster_to;
 use breccia_transport::{TcpTransport, TransportError};
-use breccia_types::{Level, Member, NodeId, RequestError, ShardId, Table};
+use breccia_types::{Member, NodeId, RequestError, ShardId, Table};
 use futures::future::{BoxFuture, join_all};
 use tokio::time::Instant;
 
@@ -71,11 +70,9 @@ impl Coordinator {
         let banned = census.responses.values().flatten().flat_map(|survey| &survey.bans);
         let lost = named.iter().chain(banned).copied().collect();
         let survey = census.survey(&lost)?;
-        let newest = survey.survivors.values().map(|node| node.level).max();
         let mut recovery = Recovery {
             lost: named.iter().map(|node| census.member(*node)).collect(),
             shards: survey.shards().filter_map(|shard| census.describe(&survey, shard)).collect(),
-            raised_level: (newest < Some(Level::RECOVERY)).then_some(Level::RECOVERY),
             backup: None,
             backup_failure: None,
             aborted_transactions: Vec::new(),
@@ -195,28 +192,20 @@ impl Coordinator {
     /// Restarts the feeds, and has the unique constraints verified again. The verification cannot
     /// end before the shards that lose rows have leaders.
     async fn prepare_for_lost_rows(&self) -> Result<(), RequestError> {
-        if self.meta.current_state().await?.level >= Level::SQL_TRANSACTIONS {
-            self.meta.change(&MetaWrite::Rules { change: RulesChange::Recover }).await?;
-        }
-        Ok(())
+        self.meta.change(&MetaWrite::Rules { change: RulesChange::Recover }).await.map(drop)
     }
 
-    /// Records the ban in the meta shard, after raising the feature level if that is necessary.
+    /// Records the ban in the meta shard.
     async fn record_ban(
         &self,
         census: &Census,
         survey: &ClusterSurvey,
     ) -> Result<(), RequestError> {
         self.meta.refresh().await?;
-        // The end of the log may have added members, whose versions must be checked first.
+        // The end of the log may have added members, which must be surveyed first.
         let state = self.meta.cluster.state();
         let state = state.filter(|it| it.members.keys().all(|id| census.members.contains_key(id)));
         let state = state.ok_or_else(|| unfinished(ShardId::META, "its members are changing"))?;
-        if state.level < Level::RECOVERY {
-            let raise = vec![raise_cluster_to(Level::RECOVERY, state.members_digest)];
-            self.meta.router.write(ShardId::META, raise, context::deadline()).await?;
-            return Ok(());
-        }
         // A node that had only just rejoined may not find its own replica in the placement.
         let placement = &state.meta_placement;
         if let Some((node, replica)) = survey.meta_leader()
@@ -344,8 +333,8 @@ impl Census {
                          older version"
                     ),
                     AskError::NotDone { reason } => format!(
-                        "{name} cannot take part in a recovery; wait until it has started, or \
-                         upgrade it if it runs an older version ({reason:.120})"
+                        "{name} cannot take part in a recovery; wait until it has started \
+                         ({reason:.120})"
                     ),
                 })
             })?;

@@ -26,7 +26,7 @@ pub(crate) mod protocol;
 mod tables;
 mod transactions;
 
-use breccia_types::{Level, Member, ShardId, Timestamp};
+use breccia_types::{Member, ShardId, Timestamp};
 
 pub(crate) use coordinator::{Caller, Coordinator};
 pub(crate) use protocol::Survivor;
@@ -51,8 +51,6 @@ pub struct Recovery {
     pub lost: Vec<Member>,
     /// The shards that have lost their majority, the meta shard first.
     pub shards: Vec<RecoveredShard>,
-    /// The feature level to which the recovery raises the cluster, if it was lower.
-    pub raised_level: Option<Level>,
     /// The newest backup, if there is one and it could be read.
     pub backup: Option<RecoveryBackup>,
     /// Why the backup store could not be read or, after a recovery, could not be protected.

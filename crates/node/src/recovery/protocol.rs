@@ -58,6 +58,7 @@ pub(crate) struct Force {
 pub(crate) struct NodeSurvey {
     /// The last entry of the meta shard that the view reflects.
     pub(super) applied: LogIndex,
+    /// Read only by a coordinator of version 0.4.0.
     pub(super) level: Level,
     /// The members, and the nodes that the meta shard records as banned.
     pub(super) members: Vec<Member>,
@@ -203,7 +204,8 @@ impl Survivor {
         let caught_up = group.staleness().map(|age| self.clock.now().saturating_sub(age));
         // Timestamps increase along the log, so no earlier write can be missing.
         let applied = read_applied(shard.data.engine().as_ref()).ok();
-        let last_write = applied.map(|applied| applied.stamp).filter(|at| *at != Timestamp::MIN);
+        let last_write =
+            applied.map(|applied| applied.timestamp).filter(|at| *at != Timestamp::MIN);
         ReplicaSurvey {
             shard: shard.id(),
             replica: group.replica(),

@@ -3,7 +3,7 @@
 //! The home of a transaction may have lost its decision with the end of its log. The remaining parts
 //! are then aborted although others were applied, so the operator must learn of them.
 
-use breccia_types::{Level, NodeId, RequestError};
+use breccia_types::{NodeId, RequestError};
 
 use super::Coordinator;
 use super::protocol::{RecoveryRequest, RecoveryResponse};
@@ -15,10 +15,6 @@ impl Coordinator {
         survivors: Vec<NodeId>,
     ) -> Result<Vec<String>, RequestError> {
         let mut aborted = Vec::new();
-        // Below this level, a survivor may not know the request.
-        if self.meta.cluster.known_state()?.level < Level::TRANSACTIONS {
-            return Ok(aborted);
-        }
         let requests = survivors.into_iter().map(|node| (node, RecoveryRequest::Transactions));
         for response in self.ask_survivors(requests.collect()).await? {
             if let RecoveryResponse::Transactions { aborted: parts } = response {

@@ -12,7 +12,7 @@ use breccia_transport::{Call, Duplex, Handler, Method, Peer, Refusal, Transport}
 use breccia_types::redis::{CommandList, Database};
 use breccia_types::strings::StringReply;
 use breccia_types::wire::{Reader, Writer};
-use breccia_types::{Level, NodeId, RequestError};
+use breccia_types::{NodeId, RequestError};
 use bytes::Bytes;
 use futures::future::{BoxFuture, FutureExt, join_all, ready};
 use parking_lot::Mutex;
@@ -59,7 +59,6 @@ impl Peers for Node {
     fn ask(&self, request: Bytes) -> BoxFuture<'static, Vec<Bytes>> {
         let shared = &self.inner.shared;
         let state = shared.view.present();
-        let state = state.as_ref().filter(|state| state.level >= Level::REDIS_COLLECTIONS);
         let others = state.iter().flat_map(|it| it.members.keys()).filter(|id| **id != shared.id);
         let send = |to: &NodeId| shared.messenger.send(&shared.transport, *to, request.clone());
         let responses: Vec<_> = others.filter_map(send).collect();

@@ -20,7 +20,7 @@ use breccia_store::Reader;
 use breccia_types::redis::{CommandList, Database, Expiring, Libraries};
 use breccia_types::reduce::Scope;
 use breccia_types::strings::StringReply;
-use breccia_types::{Level, RequestError, Right, Slot, Table, Timestamp};
+use breccia_types::{RequestError, Right, Slot, Table, Timestamp};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 
@@ -34,8 +34,7 @@ impl Node {
     /// Returns the table of a Redis database, and adds it to the catalog when it is first used.
     ///
     /// # Errors
-    /// [`RequestError::InvalidArgument`] until the cluster's upgrade is finished, or any error of
-    /// writing to the meta shard.
+    /// Any error of writing to the meta shard.
     pub fn open_database(
         &self,
         database: Database,
@@ -49,7 +48,6 @@ impl Node {
                 return Ok(table);
             }
             self.refresh().await?;
-            self.check_redis_level(database.level())?;
             let write = MetaWrite::OpenDatabase { number: database.get() };
             match self.inner.cluster.meta.change(&write).await.map_err(definite)? {
                 MetaReply::Table { table } => Ok(Arc::new(table)),
@@ -67,15 +65,13 @@ impl Node {
     /// Counts the rows of a table that have an expiry time. Every row is visited.
     ///
     /// # Errors
-    /// As [`Node::count_within`], or [`RequestError::InvalidArgument`] until the cluster's upgrade
-    /// is finished.
+    /// As [`Node::count_within`].
     pub fn count_expiring<'a>(
         &'a self,
         table: &'a Table,
         within: Duration,
     ) -> BoxFuture<'a, Result<Expiring, RequestError>> {
         Box::pin(async move {
-            self.check_redis_level(Level::STANDALONE_REDIS)?;
             let scope = Scope { within, ..Scope::default() };
             let (found, _) =
                 self.reduce_with(table, &CountExpiring, &scope, &Arc::default()).await?;
@@ -98,8 +94,7 @@ impl Node {
     /// Runs Redis commands on one state of their shard, and discards their writes.
     ///
     /// # Errors
-    /// [`RequestError::InvalidArgument`] until the cluster's upgrade is finished, or any error of
-    /// reading the shard. The errors of the commands are part of the reply.
+    /// Any error of reading the shard. The errors of the commands are part of the reply.
     pub fn read_commands(
         &self,
         list: CommandList,
@@ -147,7 +142,6 @@ impl Node {
     ) -> BoxFuture<'_, Result<(), RequestError>> {
         Box::pin(async move {
             self.check_right(Right::Operate)?;
-            self.check_redis_level(Level::REDIS_COLLECTIONS)?;
             self.change_audited(&MetaWrite::SetKeyspaceEvents { events: events.0 }).await?;
             self.refresh().await
         })
@@ -172,7 +166,6 @@ impl Node {
     ) -> BoxFuture<'_, Result<bool, RequestError>> {
         Box::pin(async move {
             self.check_right_on(Right::Manage, Database::SPREAD.name())?;
-            self.check_redis_level(Level::REDIS_FUNCTIONS)?;
             let reply = self.change_audited(&MetaWrite::SetLibraries { libraries }).await?;
             self.refresh().await.map(|()| reply == MetaReply::Done)
         })
@@ -187,20 +180,7 @@ impl Node {
     /// Encodes a command list together with the caller's permissions.
     pub(crate) fn encode_commands(&self, list: &CommandList) -> Result<Bytes, RequestError> {
         let prefixes = self.key_prefixes(list.database)?;
-        self.check_redis_level(list.database.level().max(Level::REDIS_COLLECTIONS))?;
         let conditions = Conditions { events: self.keyspace_events(), prefixes };
         Ok(batch::encode(list, &conditions))
-    }
-
-    /// Rejects a command that needs a feature level which the cluster has not reached.
-    ///
-    /// # Errors
-    /// [`RequestError::InvalidArgument`] until the cluster's upgrade is finished.
-    pub fn check_redis_level(&self, level: Level) -> Result<(), RequestError> {
-        if self.inner.shared.view.present().as_ref().is_some_and(|state| state.level >= level) {
-            return Ok(());
-        }
-        let reason = "the cluster's upgrade is not finished; see `breccia upgrade`".to_owned();
-        Err(RequestError::InvalidArgument { argument: "the command", reason })
     }
 }

@@ -9,7 +9,7 @@ use breccia_redis::upkeep::{self, Pass, Sweep};
 use breccia_store::{Reader, StoreError};
 use breccia_types::redis::{CommandList, Database};
 use breccia_types::strings::{StringReply, StringWrite};
-use breccia_types::{Level, RequestError, ShardId, Slot, Timestamp};
+use breccia_types::{RequestError, ShardId, Slot, Timestamp};
 use bytes::Bytes;
 use tokio::time::{Instant, sleep};
 
@@ -167,9 +167,7 @@ async fn step(
 }
 
 fn led_shards(node: &Node) -> Vec<LocalShard> {
-    let is_due =
-        |it: &LocalShard| it.led_in().is_some() && it.data.level() >= Level::REDIS_COLLECTIONS;
-    node.shards().into_iter().filter(is_due).collect()
+    node.shards().into_iter().filter(|shard| shard.led_in().is_some()).collect()
 }
 
 /// Reads a replica on a thread that may block.

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use breccia_meta::backups::{BackupRecord, DrillResult};
-use breccia_types::{Level, Timestamp};
+use breccia_types::Timestamp;
 
 use crate::backup::decision::DRILL_INTERVAL;
 use crate::backup::{CANCELED, RENUMBERED};
@@ -17,12 +17,6 @@ const LATENESS_MIN: Duration = Duration::from_secs(10 * 60);
 impl Node {
     pub(crate) fn backup_findings(&self) -> Vec<Finding> {
         let Some(state) = self.inner.shared.view.state() else { return Vec::new() };
-        if state.level < Level::RECOVERY {
-            let advice = "copy the data with `breccia export` before `breccia upgrade finish`, \
-                          which enables backups";
-            let finding = warning("cannot make backups at its feature level".to_owned(), advice);
-            return vec![Finding { severity: Severity::Info, ..finding }];
-        }
         findings(&state.backups, self.inner.backups.store().is_ok(), self.clock().now())
     }
 }

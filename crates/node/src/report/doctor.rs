@@ -83,7 +83,7 @@ impl Node {
             findings.extend(
                 self.inner.shared.network.iter().flat_map(|it| connection_findings(it, &state)),
             );
-            findings.extend(setting_findings(&overview, &state, self.inner.cluster.options.weight));
+            findings.extend(setting_findings(&overview, &state));
             findings.extend(self.service_findings(&overview).await);
             findings.extend(transaction_findings(self, &overview).await);
             let (splits, space) = tokio::join!(self.split_findings(), space_findings(self));
@@ -329,25 +329,33 @@ fn wrong_clock(node: &NodeOverview) -> Option<Finding> {
     })
 }
 
-/// Reports an upgrade that is in progress or ready to be finished.
+/// Reports an upgrade that is in progress or held.
 fn upgrade_finding(status: &UpgradeStatus) -> Option<Finding> {
     let newest = status.nodes.iter().filter_map(|node| node.level_known).max()?;
-    let (message, advice) = match status.next_level() {
-        Some(next) => (
-            format!(
-                "every node supports feature level {next}, but the cluster still uses level {}",
-                status.level
-            ),
-            "when you are sure that you will not roll back, run `breccia upgrade finish`",
-        ),
-        None if newest > status.level => (
-            "is being upgraded: some nodes still run the older version".to_owned(),
+    if newest <= status.level {
+        return None;
+    }
+    let (state, advice) = if status.level_known.is_none() {
+        ("a node does not respond", "start that node with the new version, or drain it")
+    } else if status.next_level().is_none() {
+        (
+            "some nodes still run the older version",
             "upgrade the remaining nodes one at a time: `breccia upgrade` shows which is next",
-        ),
-        None => return None,
+        )
+    } else if status.is_held() {
+        (
+            "every node runs the new version, but --hold-upgrade keeps the old feature level",
+            "when you are sure that you will not roll back, run `breccia upgrade finish`",
+        )
+    } else {
+        ("every node runs the new version", "wait a few seconds for the feature level to rise")
     };
-    let (severity, subject) = (Severity::Info, "cluster".to_owned());
-    Some(Finding { severity, subject, message, advice: advice.to_owned() })
+    Some(Finding {
+        severity: Severity::Info,
+        subject: "cluster".to_owned(),
+        message: format!("is being upgraded, so SQL is unavailable: {state}"),
+        advice: advice.to_owned(),
+    })
 }
 
 fn leaving_node(overview: &ClusterOverview, node: &NodeOverview) -> Finding {

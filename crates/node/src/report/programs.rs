@@ -84,7 +84,7 @@ impl Node {
         findings
     }
 
-    /// A node of an earlier version rejects the request, and so has no report.
+    /// A node that does not respond has no report.
     async fn program_reports(&self, nodes: &[NodeId]) -> Vec<Option<ProgramReport>> {
         let asking: Vec<_> =
             nodes.iter().map(|node| self.ask_node(*node, Ask::Program, RESPONSE_WITHIN)).collect();

@@ -1,18 +1,11 @@
-//! Reports settings that an operator may have forgotten, or that have no effect yet.
+//! Reports settings that an operator may have forgotten.
 
 use breccia_meta::ClusterState;
-use breccia_ring::Weight;
-use breccia_types::Level;
 
 use crate::report::doctor::{Finding, Severity, name_of};
 use crate::report::overview::ClusterOverview;
 
-/// `weight` is the weight with which this node was started.
-pub(super) fn setting_findings(
-    overview: &ClusterOverview,
-    state: &ClusterState,
-    weight: Weight,
-) -> Vec<Finding> {
+pub(super) fn setting_findings(overview: &ClusterOverview, state: &ClusterState) -> Vec<Finding> {
     let mut findings = Vec::new();
     for node in overview.nodes.iter().filter(|node| state.has_stepped_down(node.member.node)) {
         findings.push(Finding {
@@ -31,14 +24,6 @@ pub(super) fn setting_findings(
                 overview.replicas_wanted
             ),
             advice: "unless the data can be recreated, run `breccia replicas 3`".into(),
-        });
-    }
-    if weight != Weight::default() && state.level < Level::NODE_PREFERENCES {
-        findings.push(Finding {
-            severity: Severity::Warning,
-            subject: "node".into(),
-            message: "its --weight has no effect until the cluster's upgrade is finished".into(),
-            advice: "upgrade every node, then run `breccia upgrade finish`".into(),
         });
     }
     findings

@@ -12,7 +12,7 @@ use crate::report::doctor::{Finding, Severity};
 /// How long the leader of the meta shard may take to respond.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Asks the placement driver what does not fit. A driver of an older version reports nothing.
+/// Asks the placement driver what does not fit.
 pub(super) async fn space_findings(node: &Node) -> Vec<Finding> {
     let Some(leader) = node.leader(ShardId::META) else { return Vec::new() };
     let answer = node.ask_node(leader, Ask::Shortages, RESPONSE_TIMEOUT).await;

@@ -58,8 +58,10 @@ pub struct NodeStatus {
     #[serde(default)]
     pub stranded: Vec<StrandedShard>,
     /// The highest feature level that the node's version supports.
-    #[serde(default)]
     pub level_known: Level,
+    /// Whether the node keeps the cluster's feature level from rising by itself.
+    #[serde(default)]
+    pub holds_upgrade: bool,
     /// The correction that the node adds to its wall clock to match the other nodes, in
     /// milliseconds.
     #[serde(default)]
@@ -242,6 +244,7 @@ impl Node {
             shards: self.shards().iter().map(|shard| self.shard_status(shard)).collect(),
             stranded: self.stranded(),
             level_known: Level::KNOWN,
+            holds_upgrade: inner.cluster.options.holds_upgrade,
             clock_correction_millis: inner.shared.clock.correction_micros() / 1_000,
         }
     }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use breccia_meta::inferred::{self, InferColumns};
 use breccia_meta::{MetaError, MetaReply, MetaWrite};
-use breccia_types::{Column, Level, RequestError, Right, ShardId, Table};
+use breccia_types::{Column, RequestError, Right, ShardId, Table};
 use futures::future::BoxFuture;
 
 use crate::base::meta::{table_error, unexpected};
@@ -40,7 +40,7 @@ impl Node {
     }
 
     /// Like [`Node::describe_columns`], and also records the names of the columns whose types an
-    /// import chose. The names are not recorded while an upgrade is unfinished. The key template is
+    /// import chose.  The key template is
     /// always replaced.
     ///
     /// # Errors
@@ -57,10 +57,6 @@ impl Node {
             self.check_open()?;
             self.check_not_recovering()?;
             self.refresh().await?;
-            if self.cluster_level() < Level::SQL_PARAMETERS {
-                let key_template = Some(key_template.unwrap_or_default());
-                return self.describe_columns(name, columns, key_template).await;
-            }
             let write = InferColumns { name: name.to_owned(), columns, key_template, inferred };
             let meta = self.inner.cluster.meta.clone();
             let writing: BoxFuture<'static, _> = Box::pin(async move {

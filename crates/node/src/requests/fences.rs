@@ -11,7 +11,7 @@ use breccia_meta::rules::RulesChange;
 use breccia_shard::rules::TableRules;
 use breccia_types::kv::KvWrite;
 use breccia_types::table::live_name;
-use breccia_types::{Level, Outcome, Rejected, RequestError, Right, ShardId, Table, TableId};
+use breccia_types::{Outcome, Rejected, RequestError, Right, ShardId, Table, TableId};
 use futures::future::BoxFuture;
 use tokio::time::{sleep, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
@@ -19,7 +19,6 @@ use tokio_util::sync::CancellationToken;
 use crate::base::context;
 use crate::base::outcome::{applied, retry_step};
 use crate::base::view::Fence;
-use crate::cluster::upgrade::upgrade_unfinished;
 use crate::node::{Node, NodeInner};
 
 /// How long a change may be in progress before the leader of the meta shard finishes it.
@@ -35,12 +34,6 @@ struct Unfinished {
 }
 
 impl Node {
-    /// Whether the cluster's feature level allows change feeds and the replacement of tables.
-    #[must_use]
-    pub fn has_table_rules(&self) -> bool {
-        self.cluster_level() >= Level::TABLE_RULES
-    }
-
     /// Checks that the caller may change the rules of a live table now, and catches up with the
     /// meta shard.
     pub(crate) async fn check_rules_change(&self, name: &str) -> Result<(), RequestError> {
@@ -50,8 +43,7 @@ impl Node {
             let reason = format!("{name:?} is a copy; name the table itself, {live:?}");
             return Err(RequestError::InvalidArgument { argument: "table", reason });
         }
-        self.refresh().await?;
-        if self.has_table_rules() { Ok(()) } else { Err(upgrade_unfinished()) }
+        self.refresh().await
     }
 
     /// Ensures that no shard accepts or returns rows of an earlier table that had this name.

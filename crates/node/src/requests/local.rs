@@ -15,7 +15,9 @@ use breccia_store::{CachedView, LazySnapshot, Lookup, Reader, key, row};
 use breccia_types::kv::Row;
 use breccia_types::read::{KvRead, KvReadReply, ReadOperation};
 use breccia_types::table::RowKind;
-use breccia_types::{Command, NodeClock, Rejected, RequestError, ShardId, TableView, Timestamp};
+use breccia_types::{
+    Command, Level, NodeClock, Rejected, RequestError, ShardId, TableView, Timestamp,
+};
 use bytes::Bytes;
 use futures::future::{BoxFuture, FutureExt, TryFutureExt};
 use tokio::time::Instant;
@@ -176,9 +178,9 @@ impl LocalExecutor {
             self.health.check_write(frees_space)?;
         }
         let found = self.get(shard)?;
-        let needed = commands.iter().map(|command| self.services.level(command)).max();
-        if found.data.level() < needed.unwrap_or_default() {
-            let reason = "the shard has not reached the cluster's feature level yet".to_owned();
+        // The rest of the node relies on this: only replay sees the rules of earlier levels.
+        if found.data.level() < Level::PREVIOUS_RELEASE {
+            let reason = "its data is from an older version, and is being upgraded".to_owned();
             return Err(LocalError::NotNow { reason });
         }
         Ok(found)

@@ -1,6 +1,7 @@
 //! The members of Redis collections, read and imported in JSON parts.
 
 use breccia_redis::reply::Reply;
+use breccia_redis::transfer::absent::{PartOutcome, import_if_absent_command};
 use breccia_redis::transfer::{Continuity, PART_MEMBERS_MAX, export_command, import_command};
 use breccia_types::access::Keys;
 use breccia_types::redis::{CommandList, Database};
@@ -64,6 +65,21 @@ impl Node {
         parts: &'a [ImportedPart],
     ) -> BoxFuture<'a, Vec<Result<(), RequestError>>> {
         Box::pin(async move { self.import_more_parts(table, parts, &Continuity::default()).await })
+    }
+
+    /// Like [`Node::import_parts`], but never replaces a value.
+    #[doc(hidden)]
+    pub async fn import_absent_parts(
+        &self,
+        table: &Table,
+        parts: &[ImportedPart],
+    ) -> Vec<Result<PartOutcome, RequestError>> {
+        let replies = self.write_parts(table, parts, import_if_absent_command).await;
+        let outcome = |reply| match reply {
+            Reply::Integer(number) => PartOutcome::of(number).ok_or_else(no_reply),
+            _ => Err(no_reply()),
+        };
+        replies.into_iter().map(|reply| reply.and_then(outcome)).collect()
     }
 
     /// Like [`Node::import_parts`], for one of several batches. A part fails if its collection has

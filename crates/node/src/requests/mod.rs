@@ -2,7 +2,6 @@
 
 pub(crate) mod check;
 mod columns;
-pub(crate) mod conditions;
 mod disabled;
 mod feeds;
 mod fences;

@@ -83,9 +83,7 @@ impl Node {
             }
             match request(Named { table: Arc::clone(&table), is_refused: false }).await {
                 // Some shards have applied a range deletion to the earlier table under this id.
-                Err(RequestError::RequestIdReused)
-                    if is_dropped(&first) && self.has_table_rules() =>
-                {
+                Err(RequestError::RequestIdReused) if is_dropped(&first) => {
                     return request(Named { table, is_refused: true }).await;
                 }
                 Err(error) if is_dropped(&error) => {}

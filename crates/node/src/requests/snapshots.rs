@@ -55,8 +55,7 @@ impl Snapshots {
     pub const DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
 
     /// Takes snapshots of shards, or of their successors, for reading these tables. Only the time
-    /// limit and the policy for gaps of `scope` apply. The cluster must have the feature level
-    /// [`SQL_PARAMETERS`](breccia_types::Level::SQL_PARAMETERS).
+    /// limit and the policy for gaps of `scope` apply.
     ///
     /// # Errors
     /// [`RequestError::ShardUnavailable`], unless the scope allows gaps.

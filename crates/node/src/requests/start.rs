@@ -49,9 +49,7 @@ pub(crate) fn start(shared: &NodeShared, options: Options) -> Handle {
         shared.view.placements(),
         rand::random(),
     );
-    if breccia_activity::is_enabled() {
-        router.record_activity_in(Arc::clone(&shared.activity));
-    }
+    router.record_activity_in(Arc::clone(&shared.activity));
     let ReduceConfig { reductions, threads, fan_in } = options.reduce;
     let threads = threads.unwrap_or(options.threads);
     let leases = Arc::new(Leases::new(shared.id, shared.tasks.stop.clone()));

@@ -11,7 +11,7 @@ use breccia_router::{Followed, Router, StartedWrite};
 use breccia_shard::strings;
 use breccia_types::limits::{BATCH_BYTES_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use breccia_types::strings::{StringReply, StringWrite};
-use breccia_types::{Command, Level, Outcome, RequestError, RequestId, ShardId, join_parts};
+use breccia_types::{Command, Outcome, RequestError, RequestId, ShardId, join_parts};
 use futures::future::{BoxFuture, FutureExt, join_all};
 use tokio::time::{Instant, timeout_at};
 
@@ -108,10 +108,6 @@ impl Node {
         self.check_strings(write)?;
         let payload = codec::encode_write(write);
         let command = Command { service: strings::SERVICE_ID, request_id: None, payload };
-        let level = self.inner.requests.local.services.level(&command);
-        if level > Level::INITIAL {
-            self.check_redis_level(level)?;
-        }
         match write.first_key() {
             Some(key) => {
                 let partition = self.redis_table().options.partition;

@@ -10,7 +10,7 @@ use breccia_router::{Consistency, LocalShards};
 use breccia_types::kv::KvWrite;
 use breccia_types::redis::Database;
 use breccia_types::table::{PREVIOUS_SUFFIX, STAGED_SUFFIX, check_name};
-use breccia_types::{Level, Partition, RequestError, Right, ShardId, Table, TableOptions};
+use breccia_types::{Partition, RequestError, Right, ShardId, Table, TableOptions};
 use futures::future::BoxFuture;
 use tokio::time::timeout;
 
@@ -18,7 +18,6 @@ use crate::base::context;
 use crate::base::meta::{table_error, unexpected};
 use crate::base::names::TableNames;
 use crate::base::outcome::after_change;
-use crate::cluster::upgrade::upgrade_unfinished;
 use crate::node::Node;
 use crate::requests::check::check;
 
@@ -213,8 +212,7 @@ impl Node {
     ///
     /// # Errors
     /// [`RequestError::InvalidArgument`] if the table does not belong to the service, or has
-    /// another kind or partitioning; [`RequestError::ShardUnavailable`] until the cluster's upgrade
-    /// is finished; otherwise as [`Node::create_table`].
+    /// another kind or partitioning; otherwise as [`Node::create_table`].
     pub fn service_table<'a>(
         &'a self,
         service: &'a str,
@@ -232,12 +230,6 @@ impl Node {
             TableOptions { partition, ..options.clone() }.check()?;
             self.check_open()?;
             self.refresh().await?;
-            if self.cluster_level() < Level::SERVICES {
-                let reason =
-                    "service tables are not available until you run `breccia upgrade finish`"
-                        .to_owned();
-                return Err(RequestError::ShardUnavailable { shard: ShardId::META, reason });
-            }
             self.fence_predecessors(name).await?;
             let write = MetaWrite::CreateServiceTable {
                 name: name.to_owned(),
@@ -374,20 +366,6 @@ impl Node {
         write: &MetaWrite,
     ) -> Result<Arc<Table>, RequestError> {
         self.check_not_recovering()?;
-        if self.cluster_level() < write.column_level().max(write.kind_level()) {
-            self.refresh().await?;
-        }
-        if self.cluster_level() < write.kind_level() {
-            return Err(upgrade_unfinished());
-        }
-        if self.cluster_level() < write.column_level() {
-            let reason = "date and decimal columns are not available until you run `breccia \
-                          upgrade finish`";
-            return Err(RequestError::InvalidArgument {
-                argument: "columns",
-                reason: reason.into(),
-            });
-        }
         match self.change_audited(write).await? {
             MetaReply::Table { table } => Ok(Arc::new(table)),
             MetaReply::Refused { refusal } => Err(table_error(name, refusal)),

@@ -19,7 +19,6 @@ use crate::base::context;
 use crate::base::outcome::{applied, no_reply};
 use crate::node::Node;
 use crate::requests::check::{check, slot_of_write};
-use crate::requests::conditions::check_level;
 use crate::requests::unique;
 
 /// The commands for one shard, and the slot of each, by which it follows a split. A command without
@@ -53,7 +52,7 @@ impl Node {
         Box::pin(async move {
             self.inner.shared.view.spelling(table.id).write(&mut write);
             self.check_write(table, &write)?;
-            check_command(self, table, &write)?;
+            check(table, &write, self.clock())?;
             self.check_owner(table)?;
             let _subject = trace::name_later(&table.name, write.key().map(|key| &key[..]), true);
             if let KvWrite::DeleteRange { .. } = write {
@@ -105,7 +104,7 @@ impl Node {
                     may_write_all =
                         checked.is_ok() && write.key().is_some() && self.identity.user().is_none();
                 }
-                let checked = checked.and_then(|()| check_command(self, table, write));
+                let checked = checked.and_then(|()| check(table, write, self.clock()));
                 match checked.and_then(|()| slot_of_write(table, write)) {
                     Ok(slot) => {
                         let share = by_shard.entry(placement.shard_of(slot)).or_default();
@@ -289,13 +288,6 @@ fn reply_of(
         }
         reply => Ok(reply),
     }
-}
-
-fn check_command(node: &Node, table: &Table, write: &KvWrite) -> Result<(), RequestError> {
-    if matches!(write, KvWrite::Conditional { .. }) {
-        check_level(node)?;
-    }
-    check(table, write, node.clock())
 }
 
 fn set<T>(results: &mut [Option<T>], at: usize, result: T) {

@@ -12,7 +12,7 @@ use breccia_shard::commit::hold;
 use breccia_shard::upgrade::{level_of, put_level};
 use breccia_store::{Durability, Engine, Reader, RocksEngine, ShardBatch, StoreError};
 use breccia_types::{
-    AccessMode, Authorities, ClusterId, Epoch, Level, Member, NodeId, ReplicaId, ShardId,
+    AccessMode, Authorities, ClusterId, Epoch, Member, NodeId, ReplicaId, ShardId,
 };
 
 use super::directory::{Claim, Record};
@@ -85,15 +85,10 @@ impl Layout {
         let copied = copy_catalog(original.as_ref(), |batch| Ok(write(batch)?));
         copied.map_err(|error| of.meta_error(error))?;
         let mut batch = new.into_batch(original.as_ref()).map_err(|error| of.meta_error(error))?;
-        let mut level = state.level;
         if let Some(record) = pending {
             record.put(&mut batch);
-            // A node of an older version would open its shards empty.
-            level = level.max(Level::NODE_PREFERENCES);
         }
-        if level > Level::INITIAL {
-            put_level(&mut batch, level);
-        }
+        put_level(&mut batch, state.level);
         let begun = begin_log(&mut batch, original.as_ref(), replica, node);
         begun.map_err(|error| of.store_error(error))?;
         Ok(write(batch)?)
@@ -153,7 +148,7 @@ impl Unfinished {
 /// for a cluster that is not in `open` mode, but any node could join until then.
 pub(super) fn needs_authority(original: &ClusterState, is_secured: bool) -> bool {
     let was_secured = original.authorities.is_some() || original.access != AccessMode::Open;
-    (was_secured || is_secured) && original.level >= Level::ACCESS_CONTROL
+    was_secured || is_secured
 }
 
 /// Gives an imported data shard a new position, and makes it hold its effects.
@@ -178,7 +173,7 @@ fn begin_log(
     node: NodeId,
 ) -> Result<(), StoreError> {
     let (level, after) = (level_of(original)?, read_applied(original)?);
-    let position = restored_position(replica, node, after.index, after.stamp);
+    let position = restored_position(replica, node, after.index, after.timestamp);
     applied::put(batch, after, Some(&position), [level; 2]);
     Ok(())
 }

@@ -123,7 +123,7 @@ impl Replay {
         let is_last = self.load_base(into, earlier, shard).await?;
         self.scratch.load(&mut self.later, shard).await?;
         let applied = into.run(move |it| Ok(read_applied(it.engine.open_shard(shard)?.as_ref())?));
-        let applied = applied.await?.stamp;
+        let applied = applied.await?.timestamp;
         self.check_feed(shard, applied).await?;
         let of = self.later.shard(shard);
         let mut selection = Selection::new(self.table.id, applied, self.interval.moment);
@@ -194,7 +194,7 @@ impl Replay {
         let table = self.table.id;
         let reading = self.scratch.run(move |scratch| {
             let data = scratch.engine.open_shard(shard)?;
-            Ok((Feed::read(data.as_ref(), table)?, read_applied(data.as_ref())?.stamp))
+            Ok((Feed::read(data.as_ref(), table)?, read_applied(data.as_ref())?.timestamp))
         });
         let (feed, now) = reading.await?;
         // An idle shard has an old timestamp, but no commands between that and the backup.

@@ -56,7 +56,7 @@ impl RecordedSchema {
                 family,
                 schema,
                 counters,
-                applied: read_applied(meta.as_ref())?.stamp,
+                applied: read_applied(meta.as_ref())?.timestamp,
             })
         });
         reading.await

@@ -25,8 +25,6 @@ use serde::{Deserialize, Serialize};
 /// How long a split may take, most of which is for preparing the children.
 pub(crate) const SPLIT_WITHIN: Duration = Duration::from_secs(90);
 
-pub(crate) const UPGRADE_UNFINISHED: &str = "the cluster's upgrade is not finished";
-
 /// A completed split.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]

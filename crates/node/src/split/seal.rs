@@ -100,7 +100,7 @@ impl Splitter {
 
     async fn seal(&self, local: &LocalShard, at: u16) -> Result<(), String> {
         self.replicas.machines.health.check_write(false).map_err(|error| error.to_string())?;
-        if local.data.level() < Level::SPLITS {
+        if local.data.level() < Level::PREVIOUS_RELEASE {
             return Err("it has not reached the cluster's feature level yet".to_owned());
         }
         // A write that were queued behind the seal could not be retried in its client's order.

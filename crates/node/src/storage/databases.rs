@@ -150,7 +150,7 @@ pub(crate) fn latest_timestamp(engine: &dyn Engine) -> Result<Timestamp, StoreEr
     let mut latest = Timestamp::MIN;
     for shard in engine.shards() {
         if let Ok(applied) = read_applied(engine.open_shard(shard)?.as_ref()) {
-            latest = latest.max(applied.stamp);
+            latest = latest.max(applied.timestamp);
         }
     }
     Ok(latest)

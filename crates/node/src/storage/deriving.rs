@@ -58,10 +58,10 @@ impl LocalMachines {
             };
             let filter = SlotFilter::new(slots.clone(), slot_rules(state));
             let child = Child { parent: split.parent, is_lower: shard == split.children[0], slots };
-            let records = child.records(rows.as_ref(), |Applied { index, stamp }| {
+            let records = child.records(rows.as_ref(), |Applied { index, timestamp }| {
                 let voters = founders.iter().filter(|it| it.role == Role::Voter);
                 let nodes = founders.iter().map(|it| (it.replica, it.node)).collect();
-                founding_position(voters.map(|it| it.replica).collect(), nodes, index, stamp)
+                founding_position(voters.map(|it| it.replica).collect(), nodes, index, timestamp)
             })?;
             self.engine.derive_shard((split.parent, shard), filter, records)?;
             tracing::info!(%shard, parent = %split.parent, "derived a replica from its parent");

@@ -14,7 +14,7 @@ use breccia_replication::{Proposal, ShardConsensus, SharedLog};
 use breccia_shard::machine::{read_applied, read_durable_applied};
 use breccia_store::{Bounds, Engine, Scratch, ShardEngine, StoreError};
 use breccia_types::limits::{DISK_RESERVE_BYTES_MAX, DISK_RESERVE_BYTES_MIN, DISK_RESERVE_DIVISOR};
-use breccia_types::{Level, NodeClock, ShardId, Timestamp};
+use breccia_types::{NodeClock, ShardId, Timestamp};
 use futures::FutureExt;
 use parking_lot::{Condvar, Mutex};
 
@@ -148,9 +148,6 @@ impl Watch {
     /// Adapts the retention of the log to the free disk space and the sizes of the shards.
     fn limit_log(&self) {
         let Some(spare_bytes) = self.health.spare_bytes() else { return };
-        if self.machines.cluster.state().is_none_or(|state| state.level < Level::ZONES) {
-            return;
-        }
         let space = LogSpace {
             // An exhausted quota does not show in the free space.
             spare_bytes: if self.health.is_disk_full() { 0 } else { spare_bytes },
@@ -378,10 +375,10 @@ impl Watch {
     /// since, the leader advances it on all replicas with an empty entry.
     fn log_time(&self, shard: &LocalShard, stop: &Stop) -> Result<Timestamp, StoreError> {
         let engine = shard.data.engine();
-        if engine.expires_between(read_applied(engine.as_ref())?.stamp, self.clock.now()) {
+        if engine.expires_between(read_applied(engine.as_ref())?.timestamp, self.clock.now()) {
             self.wait_for(shard.group.propose(Vec::new()), stop);
         }
-        Ok(read_applied(engine.as_ref())?.stamp)
+        Ok(read_applied(engine.as_ref())?.timestamp)
     }
 
     /// Waits a limited time for an entry to be applied. After a timeout, the compaction merely
@@ -407,7 +404,7 @@ pub(crate) fn reclaim(shard: &dyn ShardEngine, ranges: &[Bounds]) -> Result<(), 
 
 /// Allows compactions to drop rows that had expired when the last flush began.
 fn advance_horizon(shard: &dyn ShardEngine) -> Result<(), StoreError> {
-    shard.advance_horizon(read_durable_applied(shard)?.stamp);
+    shard.advance_horizon(read_durable_applied(shard)?.timestamp);
     Ok(())
 }
 

@@ -7,7 +7,7 @@ use breccia_shard::transactions::Identity;
 use breccia_transactions::{Transaction, recall};
 use breccia_types::edit::{Edit, Edited, RETURNED_BYTES_MAX, Report};
 use breccia_types::transaction::Step;
-use breccia_types::{Level, Partition, RequestError, RequestId, Slot, Table};
+use breccia_types::{Partition, RequestError, RequestId, Slot, Table};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use tokio::time::Instant;
@@ -93,8 +93,7 @@ impl<'a> Transactions<'a> {
             self.caller.check_permission(table, &step)?;
             self.caller.check_row(table, &step)?;
         }
-        validation::check_table(&self.handle.cluster.view, table)?;
-        self.check_edit_level().await
+        validation::check_table(&self.handle.cluster.view, table)
     }
 
     /// Returns the result of a statement that has committed, once all its rows are readable. This
@@ -105,7 +104,6 @@ impl<'a> Transactions<'a> {
     /// of a write.
     pub fn recall(self, id: StatementId) -> BoxFuture<'a, Result<Option<Edited>, RequestError>> {
         Box::pin(async move {
-            self.check_edit_level().await?;
             recall(self.handle.cluster.as_ref(), self.statement(Vec::new(), Some(id))).await
         })
     }
@@ -154,7 +152,6 @@ impl<'a> Transactions<'a> {
             }
         }
         validation::check_edits(self.caller, view, &steps, action_bytes)?;
-        self.check_edit_level().await?;
         if let Some(TableStep { table, step }) = steps.first() {
             trace::name(&table.name, step.key().map(Bytes::as_ref), true);
         }
@@ -184,18 +181,5 @@ impl<'a> Transactions<'a> {
             timeout,
             lock_timeout: context::lock_timeout().filter(|limit| *limit < timeout),
         }
-    }
-
-    async fn check_edit_level(self) -> Result<(), RequestError> {
-        let view = &self.handle.cluster.view;
-        let has_level =
-            || view.present().as_ref().is_some_and(|it| it.level >= Level::TYPED_TABLES);
-        if has_level() {
-            return Ok(());
-        }
-        // The upgrade may just have been finished through another node.
-        self.caller.refresh().await?;
-        let reason = "SQL writes are not available until you run `breccia upgrade finish`";
-        if has_level() { Ok(()) } else { Err(RequestError::rejected(reason)) }
     }
 }

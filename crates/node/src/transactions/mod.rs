@@ -174,11 +174,6 @@ impl<'a> Transactions<'a> {
             view.spelling(table.id).step(step);
         }
         validation::check(self.caller, view, &steps)?;
-        if validation::check_level(view).is_err() {
-            // The upgrade may just have been finished through another node.
-            self.caller.refresh().await?;
-            validation::check_level(view)?;
-        }
         if let Some(TableStep { table, step }) = steps.first() {
             trace::name(&table.name, step.key().map(Bytes::as_ref), true);
         }

@@ -6,7 +6,7 @@ use breccia_types::limits::{TRANSACTION_BYTES_MAX, TRANSACTION_COMMANDS_MAX};
 use breccia_types::redis::Database;
 use breccia_types::table::FIRST_USER_TABLE_ID;
 use breccia_types::transaction::Step;
-use breccia_types::{Level, RequestError, Table};
+use breccia_types::{RequestError, Table};
 
 use super::{Caller, TableStep};
 use crate::base::view::ClusterView;
@@ -99,14 +99,6 @@ pub(super) fn check_name(name: &str) -> Result<(), RequestError> {
         "{name:?} is a Redis database, which a transaction cannot use; use MULTI or a script instead"
     );
     Err(invalid("table", reason))
-}
-
-pub(super) fn check_level(view: &ClusterView) -> Result<(), RequestError> {
-    if view.present().as_ref().is_some_and(|state| state.level >= Level::TRANSACTIONS) {
-        return Ok(());
-    }
-    let reason = "transactions are not available until you run `breccia upgrade finish`";
-    Err(RequestError::rejected(reason))
 }
 
 /// Adds the position of a command to an error that does not identify it, and keeps its code.

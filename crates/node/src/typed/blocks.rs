@@ -7,7 +7,7 @@ use breccia_meta::MetaReply;
 use breccia_meta::rules::typed::{BlockChange, COPY_LEASE, Switch, TypedChange};
 use breccia_schema::Schema;
 use breccia_types::table::check_name;
-use breccia_types::{Level, RequestError, Table, TableId};
+use breccia_types::{RequestError, Table, TableId};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::time::sleep;
@@ -126,7 +126,7 @@ impl BlockTables {
     ) -> BoxFuture<'a, Result<(), RequestError>> {
         Box::pin(async move {
             self.check_removal(names, &table.name).await?;
-            self.tables.catalog.check_level(Level::SQL_TRANSACTIONS)?;
+            self.tables.catalog.check_changeable()?;
             let live = binding_of(names, table).live;
             if live.is_some() {
                 names.0.insert(table.name.clone(), Binding { live, ..Binding::default() });
@@ -202,7 +202,7 @@ impl BlockTables {
 
     async fn stage(&self, name: &str, change: BlockChange) -> Result<Arc<TableId>, RequestError> {
         let catalog = &self.tables.catalog;
-        catalog.check_level(Level::SQL_TRANSACTIONS)?;
+        catalog.check_changeable()?;
         self.tables.check_ready().await?;
         let write = write_of(TypedChange::Block(change));
         let reply = catalog.change_audited(&write).await.map_err(definite)?;

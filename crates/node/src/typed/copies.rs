@@ -14,7 +14,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use super::{BUSY, Definition, TypedTables, table_of, write_of};
+use super::{BUSY, Definition, TypedTables, check_schema, table_of, write_of};
 use crate::base::context;
 use crate::base::outcome::definite;
 
@@ -83,7 +83,7 @@ impl TypedTables {
     ) -> BoxFuture<'a, Result<PrivateCopy, RequestError>> {
         Box::pin(async move {
             self.catalog.check_rules_change(&live.name).await?;
-            self.check_schema(&live.options, &schema)?;
+            check_schema(&live.options, &schema)?;
             let schema = Some(Box::new(schema));
             let source = CopySource::Live { table: live.id, revision: Some(from), schema };
             let copy = self.stage(&live.name, source).await?;

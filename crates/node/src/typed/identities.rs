@@ -8,7 +8,7 @@ use std::time::Duration;
 use breccia_meta::rules::typed::TypedChange;
 use breccia_meta::rules::typed::identities::{CounterChange, value_max};
 use breccia_meta::{ClusterState, MetaReply, MetaWrite};
-use breccia_types::{Level, RequestError, Table, TableId, Violation};
+use breccia_types::{RequestError, Table, TableId, Violation};
 use futures::future::BoxFuture;
 use tokio::sync::{Mutex, OwnedMutexGuard};
 use tokio::time::{Instant, sleep, timeout_at};
@@ -102,7 +102,7 @@ impl TypedTables {
     ) -> BoxFuture<'a, Result<(), RequestError>> {
         Box::pin(async move {
             self.catalog.check_rules_change(&table.name).await?;
-            self.catalog.check_level(Level::TYPED_TABLES)?;
+            self.catalog.check_changeable()?;
             let write = self.sequence(table, column).await?.write(CounterChange::Restart(next));
             if self.catalog.change_audited(&write).await.map_err(after_change)? != MetaReply::Done {
                 return Err(outdated(table));
@@ -178,7 +178,7 @@ impl TypedTables {
         missing: usize,
     ) -> Result<(), RequestError> {
         // A recovery must first skip the values whose reservations it has lost.
-        self.catalog.check_level(Level::TYPED_TABLES)?;
+        self.catalog.check_changeable()?;
         let size = sequence.next_size();
         let count = u32::try_from(missing).unwrap_or(u32::MAX).max(size);
         let write = sequence.write(CounterChange::Reserve(count));

@@ -16,7 +16,7 @@ use breccia_shard::rules::TableRules;
 use breccia_types::limits::{FEED_RETENTION_MIN, KEPT_FOR_MAX};
 use breccia_types::redis::Database;
 use breccia_types::table::{RowKind, check_name, staged_name};
-use breccia_types::{Level, RequestError, ShardId, Table, TableId, TableOptions};
+use breccia_types::{RequestError, ShardId, Table, TableId, TableOptions};
 use futures::future::BoxFuture;
 
 pub use self::blocks::{BlockTables, CopyPurpose};
@@ -128,7 +128,7 @@ impl TypedTables {
                         "the schema has more counters than columns",
                     ));
                 }
-                Some(it) => self.check_schema(&copy.options, &it.schema)?,
+                Some(it) => check_schema(&copy.options, &it.schema)?,
                 None if live.or(state.schema(staged)).is_none() => return Ok(()),
                 None => {}
             }
@@ -154,20 +154,12 @@ impl TypedTables {
         self.catalog.check_rules_change(name).await?;
         check_name(name)?;
         definition.options.check()?;
-        self.check_schema(&definition.options, &definition.schema)?;
+        check_schema(&definition.options, &definition.schema)?;
         if definition.feed.is_some_and(|it| !(FEED_RETENTION_MIN..=KEPT_FOR_MAX).contains(&it)) {
             let reason = "it must be between one second and ten years".to_owned();
             return Err(RequestError::InvalidArgument { argument: "changes", reason });
         }
         Ok(())
-    }
-
-    /// Checks a schema, and that every node understands it.
-    fn check_schema(&self, options: &TableOptions, schema: &Schema) -> Result<(), RequestError> {
-        if schema.last_unique_id.is_some() {
-            self.catalog.check_level(Level::SQL_TRANSACTIONS)?;
-        }
-        check_schema(options, schema)
     }
 
     /// Checks that the caller may empty or drop these tables, and returns each name once.
@@ -189,7 +181,7 @@ impl TypedTables {
 
     /// Checks that a change can be finished. Otherwise, it would make its tables unavailable.
     async fn check_ready(&self) -> Result<(), RequestError> {
-        self.catalog.check_level(Level::TYPED_TABLES)?;
+        self.catalog.check_changeable()?;
         // Every shard ignores these empty rules, but must commit them.
         self.catalog.send_rules(&TableRules::default()).await.map_err(definite)
     }

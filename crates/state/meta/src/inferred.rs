@@ -74,18 +74,17 @@ pub fn read(shard: &dyn Reader, table: &Table) -> Result<Option<Vec<String>>, Me
 #[cfg(test)]
 mod tests {
     use breccia_store::{Durability, Engine, MemoryEngine, ShardBatch};
-    use breccia_types::{Level, ShardId, TableId, TableOptions};
+    use breccia_types::{ShardId, TableId, TableOptions};
 
     use super::*;
     use crate::MetaService;
     use breccia_shard::service::Service;
 
     #[test]
-    fn the_command_has_a_stable_format_and_needs_its_feature_level() {
+    fn the_command_has_a_stable_format() {
         let json = r#"{"op":"infer_columns","name":"t","columns":[],"key_template":null,"inferred":["a"]}"#;
         let command = Bytes::from(format!("\x01{json}"));
         assert!(MetaService.knows(&command));
-        assert_eq!(MetaService.level(&command), Level::SQL_PARAMETERS);
         assert!(!MetaService.knows(&format!("\x01{}", json.replace("infer_", "other_")).into()));
     }
 

@@ -14,7 +14,7 @@ use breccia_types::redis::Database;
 use breccia_types::table::PREVIOUS_SUFFIX;
 use breccia_types::{
     Column, Function, FunctionKind, FunctionLimits, Level, LogIndex, Member, MemberStatus,
-    ModuleDigest, NodeId, Partition, ServiceId, Table, TableId, TableOptions, Timestamp,
+    ModuleDigest, NodeId, ServiceId, Table, TableId, TableOptions, Timestamp,
 };
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -85,47 +85,6 @@ impl Service for MetaService {
     fn knows(&self, command: &Bytes) -> bool {
         decode::<MetaWrite>(command).is_ok_and(|write| encode(&write) == *command)
             || InferColumns::decode(command).is_some()
-    }
-
-    fn level(&self, command: &Bytes) -> Level {
-        match decode(command) {
-            Ok(write) if write.kind_level() > Level::INITIAL => write.kind_level(),
-            Ok(MetaWrite::Rules { change }) => change.level(),
-            Ok(write) if write.column_level() > Level::INITIAL => write.column_level(),
-            Ok(MetaWrite::RecordSchema { .. }) => Level::DURABLE_CALLS,
-            Ok(
-                MetaWrite::CreateTable { options, .. }
-                | MetaWrite::CreateServiceTable { options, .. },
-            ) if options.partition == Partition::SECOND_COMPONENT => Level::DURABLE_CALLS,
-            Ok(MetaWrite::CreateServiceTable { .. }) => Level::SERVICES,
-            Ok(
-                MetaWrite::CreateUser { .. }
-                | MetaWrite::RemoveUser { .. }
-                | MetaWrite::ChangeUser { .. }
-                | MetaWrite::SetUser { .. }
-                | MetaWrite::SetAccess { .. }
-                | MetaWrite::SetAuthorities { .. },
-            ) => Level::ACCESS_CONTROL,
-            Ok(MetaWrite::OpenDatabase { number }) if number == Database::STANDALONE.get() => {
-                Level::STANDALONE_REDIS
-            }
-            Ok(MetaWrite::OpenDatabase { .. } | MetaWrite::SetKeyspaceEvents { .. }) => {
-                Level::REDIS_COLLECTIONS
-            }
-            Ok(
-                MetaWrite::SetWeight { .. } | MetaWrite::StepDown { .. } | MetaWrite::FinishRestore,
-            ) => Level::NODE_PREFERENCES,
-            Ok(MetaWrite::SetMaintenance { .. }) => Level::ZONES,
-            Ok(MetaWrite::SetLibraries { .. }) => Level::REDIS_FUNCTIONS,
-            Ok(MetaWrite::DisableMethod { .. }) => Level::WORKFLOWS,
-            Ok(MetaWrite::SetLoadBalancing { .. }) => Level::ZONES,
-            Ok(MetaWrite::SetSplitPolicy { .. }) => Level::SPLITS,
-            Ok(MetaWrite::Backup { change: backups::BackupChange::Attempt { .. } }) => Level::ZONES,
-            Ok(MetaWrite::Backup { change: backups::BackupChange::Suspect }) => Level::WORKFLOWS,
-            Ok(MetaWrite::Ban { .. } | MetaWrite::Backup { .. }) => Level::RECOVERY,
-            Err(_) if InferColumns::decode(command).is_some() => Level::SQL_PARAMETERS,
-            _ => Level::INITIAL,
-        }
     }
 
     /// Changes to the cluster's state are small, and must be possible when the disk is full.

@@ -85,11 +85,9 @@ impl fmt::Display for MaintenanceScope {
 
 #[cfg(test)]
 mod tests {
-    use breccia_types::Level;
 
     use super::*;
-    use crate::{MetaService, MetaWrite, decode, encode};
-    use breccia_shard::service::Service;
+    use crate::{MetaWrite, decode, encode};
 
     fn at(seconds: i64) -> Timestamp {
         Timestamp::from_micros(seconds * 1_000_000)
@@ -138,6 +136,5 @@ mod tests {
         let command = encode(&MetaWrite::SetMaintenance { scope: zone(), seconds: Some(5) });
         let logged = b"\x01{\"op\":\"set_maintenance\",\"scope\":{\"zone\":\"a\"},\"seconds\":5}";
         assert_eq!(command, logged[..]);
-        assert_eq!(MetaService.level(&command), Level::ZONES);
     }
 }

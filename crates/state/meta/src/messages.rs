@@ -2,8 +2,8 @@
 
 use breccia_types::index::IndexError;
 use breccia_types::{
-    AccessMode, Authorities, Column, Function, FunctionKind, FunctionLimits, Level, Member,
-    MemberStatus, ModuleDigest, NodeId, Table, TableId, TableOptions, UserChange,
+    AccessMode, Authorities, Column, Function, FunctionKind, FunctionLimits, Member, MemberStatus,
+    ModuleDigest, NodeId, Table, TableId, TableOptions, UserChange,
 };
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -215,34 +215,6 @@ pub enum MetaWrite {
         /// The change.
         change: RulesChange,
     },
-}
-
-impl MetaWrite {
-    /// Returns the feature level that the types of the columns in this change require.
-    #[must_use]
-    pub fn column_level(&self) -> Level {
-        let columns = match self {
-            Self::DescribeColumns { columns, .. } => columns.as_slice(),
-            _ => self.new_table().map_or(&[][..], |options| &options.columns),
-        };
-        columns.iter().map(|column| column.column_type.level()).max().unwrap_or_default()
-    }
-
-    /// Returns the feature level that the kind of the table which this change creates requires.
-    #[must_use]
-    pub fn kind_level(&self) -> Level {
-        self.new_table().map(|options| options.kind.level()).unwrap_or_default()
-    }
-
-    const fn new_table(&self) -> Option<&TableOptions> {
-        match self {
-            Self::CreateTable { options, .. } | Self::CreateServiceTable { options, .. } => {
-                Some(options)
-            }
-            Self::Rules { change: RulesChange::Stage { options, .. } } => options.as_ref(),
-            _ => None,
-        }
-    }
 }
 
 /// Selects one of the two placements.

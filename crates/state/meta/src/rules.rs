@@ -122,19 +122,7 @@ pub enum RulesChange {
     Recover,
 }
 
-impl RulesChange {
-    /// Returns the feature level that this change requires.
-    pub(crate) const fn level(&self) -> Level {
-        match self {
-            Self::PublishIfAbsent { .. } | Self::RecordLoad { .. } => Level::GUARDED_LOADS,
-            Self::CreateIndex { .. } | Self::DropIndex { .. } => Level::TABLE_INDEXES,
-            Self::Pass { step: PassStep::Claim { .. } } | Self::Recover => Level::SQL_TRANSACTIONS,
-            Self::Typed { typed: TypedChange::Block(_) } => Level::SQL_TRANSACTIONS,
-            Self::Typed { .. } | Self::Pass { .. } => Level::TYPED_TABLES,
-            _ => Level::TABLE_RULES,
-        }
-    }
-}
+impl RulesChange {}
 
 /// The wanted table rules, and the progress of their installation.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -316,11 +316,10 @@ impl ClusterState {
         TableRules { schemas: schemas.collect(), ..wanted.clone() }
     }
 
-    /// Whether leaders are moved and shards are split because of load. Nodes of earlier releases
-    /// report no load, and would move the leaders back.
+    /// Whether leaders are moved and shards are split because of load.
     #[must_use]
     pub fn balances_load(&self) -> bool {
-        self.level >= Level::ZONES && !self.ignores_load
+        !self.ignores_load
     }
 
     /// The tables whose rows must be kept: the live and staged ones, and the previous copies.

@@ -67,7 +67,7 @@ impl Shard {
         let timestamp = Timestamp::from_micros(i64::try_from(index.get()).expect("small"));
         let request_id: Option<RequestId> = None;
         let command = Command { service: SERVICE_ID, request_id, payload: encode_write(write) };
-        let entry = Entry { index, stamp: timestamp, commands: vec![command] };
+        let entry = Entry { index, timestamp, commands: vec![command] };
         let mut prepared = self.machine.prepare(&[entry]).expect("prepares");
         let batch = std::mem::take(&mut prepared.batch);
         self.engine.write(&[(ShardId::META, batch)], Durability::Synced).expect("writes");

@@ -7,10 +7,10 @@
 mod bits;
 mod reply;
 
+use breccia_types::Timestamp;
 use breccia_types::kv::Expiry;
 use breccia_types::strings::{ExpireCondition, ExpiryChange, SetCondition, StringWrite};
 use breccia_types::wire::{DecodeError, Reader, Writer};
-use breccia_types::{Level, Timestamp};
 use bytes::Bytes;
 
 use crate::batch::{self, Batch, Conditions};
@@ -64,22 +64,6 @@ pub fn encode_write(command: &StringWrite) -> Bytes {
     to.put_u8(operation_of(command));
     put_fields(&mut to, command);
     out.into()
-}
-
-/// The feature level that a shard must have before a command can enter its log.
-#[must_use]
-pub fn level_of(command: &Bytes) -> Level {
-    match command.get(1) {
-        Some(&(COMBINE_BITS | BIT_FIELDS)) => Level::BIT_OPERATIONS,
-        Some(&COMMANDS) => Batch::decode(command.clone()).map_or(Level::KNOWN, |it| it.level),
-        Some(&RUN) => match decode_write(command.clone()) {
-            Ok(StringWrite::Run { command, .. }) => {
-                table::applied(&command).map_or(Level::KNOWN, |(since, _)| since)
-            }
-            _ => Level::KNOWN,
-        },
-        _ => Level::INITIAL,
-    }
 }
 
 /// Whether a command may be executed on a full disk.

@@ -28,7 +28,7 @@ pub fn put(batch: &mut ShardBatch, applied: Applied, position: Option<&[u8]>, le
         Some(position) if is_joined => (WITH_POSITION, position),
         _ => (WITHOUT_POSITION, [].as_slice()),
     };
-    let (index, micros) = (applied.index.get(), applied.stamp.as_micros());
+    let (index, micros) = (applied.index.get(), applied.timestamp.as_micros());
     let record = [&[format][..], &index.to_be_bytes(), &micros.to_be_bytes(), tail].concat();
     batch.put(key::own(APPLIED), record);
     match position {
@@ -83,14 +83,15 @@ fn position_by(
 
 fn decode(stored: Option<Bytes>) -> Result<(Applied, Option<Bytes>), StoreError> {
     let Some(stored) = stored else {
-        return Ok((Applied { index: LogIndex::default(), stamp: Timestamp::MIN }, None));
+        return Ok((Applied { index: LogIndex::default(), timestamp: Timestamp::MIN }, None));
     };
     let fields = || {
         let (&format, rest) = stored.split_first()?;
         let (index, rest) = rest.split_first_chunk::<8>()?;
         let (micros, rest) = rest.split_first_chunk::<8>()?;
         let index = LogIndex::new(u64::from_be_bytes(*index));
-        let applied = Applied { index, stamp: Timestamp::from_micros(i64::from_be_bytes(*micros)) };
+        let applied =
+            Applied { index, timestamp: Timestamp::from_micros(i64::from_be_bytes(*micros)) };
         match format {
             WITHOUT_POSITION => Some((applied, None)),
             WITH_POSITION => Some((applied, Some(stored.slice_ref(rest)))),

@@ -8,8 +8,8 @@
 //! therefore has no effect, even if the node wrongly assumed that it was still the leader or that
 //! an earlier commit was lost.
 //!
-//! Version 3 requires [`Level::DURABLE_CALLS`]. Version 4 has the same layout, but operations that
-//! require [`Level::WORKFLOWS`]. A commit is encoded in the lowest version that can hold it.
+//! Version 3 requires [`Level::DURABLE_CALLS`](breccia_types::Level::DURABLE_CALLS). Version 4 has the same layout, but operations that
+//! require [`Level::WORKFLOWS`](breccia_types::Level::WORKFLOWS). A commit is encoded in the lowest version that can hold it.
 //!
 //! ```text
 //! commit   version u8 = 2 to 4 | lanes: count, each varint and its commit count varint
@@ -41,7 +41,7 @@ pub mod workflow;
 use breccia_store::{StoreError, Transaction};
 use breccia_types::kv::KvWrite;
 use breccia_types::wire::{DecodeError, Reader, Writer};
-use breccia_types::{Command, Level, ServiceId, Slot, TableId};
+use breccia_types::{Command, ServiceId, Slot, TableId};
 use bytes::Bytes;
 
 use crate::kv;
@@ -94,7 +94,7 @@ pub struct Call {
     pub writes: Vec<KvWrite>,
     /// The call's reply.
     pub reply: Bytes,
-    /// The calls that this call schedules below [`Level::DURABLE_CALLS`].
+    /// The calls that this call schedules below [`Level::DURABLE_CALLS`](breccia_types::Level::DURABLE_CALLS).
     pub later: Vec<LaterCall>,
     /// The scheduled call that this call executed, which the commit removes.
     pub was: Option<LaterId>,
@@ -212,14 +212,6 @@ impl Service for CommitService {
 
     fn knows(&self, command: &Bytes) -> bool {
         Commit::decode(command.clone()).is_ok()
-    }
-
-    fn level(&self, command: &Bytes) -> Level {
-        match command.first() {
-            Some(&WITH_OPERATIONS) => Level::DURABLE_CALLS,
-            Some(&WITH_WORKFLOWS) => Level::WORKFLOWS,
-            _ => Level::SERVICES,
-        }
     }
 
     fn frees_space(&self, command: &Bytes) -> bool {

@@ -208,7 +208,8 @@ impl ShardMachine {
             }
             let done = self.run_entry(&mut state, entry)?;
             outcomes.push(done.outcomes);
-            applied = Applied { index: entry.index, stamp: applied.stamp.max(done.timestamp) };
+            applied =
+                Applied { index: entry.index, timestamp: applied.timestamp.max(done.timestamp) };
             fuel_used += done.fuel_used;
             is_sealed = done.is_sealed;
         }
@@ -238,7 +239,7 @@ impl ShardMachine {
         entry: &Entry,
     ) -> Result<EntryResult, StoreError> {
         let mut outcomes = Vec::with_capacity(entry.commands.len());
-        let mut timestamp = entry.stamp;
+        let mut timestamp = entry.timestamp;
         let mut written_bytes = 0;
         let mut reply_bytes = 0;
         let mut typed_cost = 0;

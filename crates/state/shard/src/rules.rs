@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use breccia_store::{StoreError, Transaction};
 use breccia_types::table::{RowKind, TableRef, as_text};
-use breccia_types::{Command, Index, Level, Partition, ServiceId, TableId};
+use breccia_types::{Command, Index, Partition, ServiceId, TableId};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -125,20 +125,6 @@ impl Service for RulesService {
         frozen::probed(command).is_some() || decode(command).is_some()
     }
 
-    fn level(&self, command: &Bytes) -> Level {
-        let rules = decode(command).unwrap_or_default();
-        let is_older = rules.typed.is_empty() && rules.frozen.is_empty() && rules.passes.is_empty();
-        if rules.schemas.values().any(|rule| rule.schema.last_unique_id.is_some()) {
-            Level::SQL_TRANSACTIONS
-        } else if !is_older || frozen::probed(command).is_some() {
-            Level::TYPED_TABLES
-        } else if rules.indexes.is_empty() {
-            Level::TABLE_RULES
-        } else {
-            Level::TABLE_INDEXES
-        }
-    }
-
     /// Rules are small, and removing a feed or an index must be possible when the disk is full.
     fn frees_space(&self, _: &Bytes) -> bool {
         true
@@ -225,12 +211,9 @@ mod tests {
     }
 
     #[test]
-    fn only_rules_with_indexes_need_their_feature_level() {
+    fn rules_with_indexes_have_a_stable_format() {
         let json = r#"{"revision":7,"retired":[],"feeds":{},"indexes":{"16":{"partition":"key","is_versioned":false,"indexes":[{"id":17,"name":"a","columns":[{"name":"a","column_type":"text"}]}]}}}"#;
         let command = Bytes::from(format!("\x01{json}"));
         assert_eq!(decode(&command).expect("decodes").command().payload, command);
-        assert_eq!(RulesService.level(&command), Level::TABLE_INDEXES);
-        let without = TableRules::default().command().payload;
-        assert_eq!(RulesService.level(&without), Level::TABLE_RULES);
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use breccia_store::transaction::own_records;
 use breccia_store::{Reader, StoreError, Transaction};
-use breccia_types::{Command, Level, RequestError, ServiceId, TableId, Timestamp};
+use breccia_types::{Command, RequestError, ServiceId, TableId, Timestamp};
 use bytes::Bytes;
 use thiserror::Error;
 
@@ -91,12 +91,6 @@ pub trait Service: Send + Sync + 'static {
     /// that finds one in the log stops, because other replicas may apply it.
     fn knows(&self, _command: &Bytes) -> bool {
         true
-    }
-
-    /// The feature level that a shard must have before a write command may enter its log. From that
-    /// level on, every replica supports the command.
-    fn level(&self, _command: &Bytes) -> Level {
-        Level::INITIAL
     }
 
     /// Whether a write command may run when the disk is full, because it only removes rows or
@@ -312,16 +306,6 @@ impl Services {
             transactions::SERVICE_ID => Request::decode(command.payload.clone()).is_ok(),
             service => self.get(service).is_some_and(|service| service.knows(&command.payload)),
         }
-    }
-
-    /// The feature level that a shard must have for a write command.
-    #[must_use]
-    pub fn level(&self, command: &Command) -> Level {
-        if command.service == transactions::SERVICE_ID {
-            return transactions::level_of(&command.payload);
-        }
-        let service = self.get(command.service);
-        service.map_or(Level::INITIAL, |service| service.level(&command.payload))
     }
 
     /// Whether a write command may run when the disk is full.

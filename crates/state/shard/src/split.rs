@@ -62,10 +62,6 @@ impl Service for SealService {
     fn knows(&self, command: &Bytes) -> bool {
         decode(command).is_some()
     }
-
-    fn level(&self, _: &Bytes) -> Level {
-        Level::SPLITS
-    }
 }
 
 /// The command that seals a shard. `at` becomes the first slot of the upper child.
@@ -118,7 +114,7 @@ impl Child {
     ) -> Result<ShardBatch, StoreError> {
         let mut transaction = Transaction::new(parent);
         let sealed = applied::read_applied(parent)?;
-        transaction.begin(sealed.stamp);
+        transaction.begin(sealed.timestamp);
         transaction.delete_own(SEALED);
         commit::keep_pending_calls(&mut transaction, &self.slots)?;
         BuildState::halve_counts(&mut transaction, self.is_lower)?;

@@ -7,7 +7,7 @@ use breccia_redis::batch::{self, Batch};
 pub use breccia_redis::hyperloglog::sketch;
 pub use breccia_redis::{apply, codec, number};
 use breccia_store::Reader;
-use breccia_types::{Level, ServiceId, Timestamp};
+use breccia_types::{ServiceId, Timestamp};
 use bytes::Bytes;
 
 use crate::service::{ReadError, Service, ServiceContext, WriteError};
@@ -41,10 +41,6 @@ impl Service for StringService {
 
     fn knows(&self, command: &Bytes) -> bool {
         codec::decode_write(command.clone()).is_ok()
-    }
-
-    fn level(&self, command: &Bytes) -> Level {
-        codec::level_of(command)
     }
 
     fn frees_space(&self, command: &Bytes) -> bool {

@@ -132,7 +132,7 @@ impl Bed {
                 let shard = self.engine().open_shard(SHARD).expect("a shard");
                 shard.flush().expect("flushes");
                 let durable = read_durable_applied(shard.as_ref()).expect("reads");
-                shard.advance_horizon(durable.stamp);
+                shard.advance_horizon(durable.timestamp);
                 shard.compact(&Bounds::all());
             }
         }
@@ -182,7 +182,7 @@ impl Bed {
             }
         }
         assert_eq!(outcomes.len(), entries.len());
-        Ended { outcomes, rows: self.rows(machine.applied().stamp) }
+        Ended { outcomes, rows: self.rows(machine.applied().timestamp) }
     }
 
     /// The shard's bytes, but for rows that a compaction may have dropped.
@@ -396,7 +396,7 @@ fn entries() -> impl Strategy<Value = Vec<Entry>> {
         let numbered = (1..).zip(entries).map(|(index, (pause, commands))| {
             seconds += pause;
             let timestamp = Timestamp::from_micros(seconds * 1_000_000);
-            Entry { index: LogIndex::new(index), stamp: timestamp, commands }
+            Entry { index: LogIndex::new(index), timestamp, commands }
         });
         numbered.collect()
     })
@@ -460,7 +460,7 @@ fn an_entry_that_grows_too_much_is_cut_at_the_same_command_by_every_replica() {
         .zip(portions)
         .map(|(at, commands)| Entry {
             index: LogIndex::new(at),
-            stamp: Timestamp::from_micros(i64::try_from(at).expect("small") * 1_000_000),
+            timestamp: Timestamp::from_micros(i64::try_from(at).expect("small") * 1_000_000),
             commands,
         })
         .collect();

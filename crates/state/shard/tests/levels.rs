@@ -42,7 +42,7 @@ impl Replica {
     fn apply(&mut self, command: Command) -> Result<Outcome, StoreError> {
         let index = LogIndex::new(self.applied + 1);
         let timestamp = Timestamp::from_micros(i64::try_from(index.get()).expect("small") * 1_000);
-        let entry = Entry { index, stamp: timestamp, commands: vec![command] };
+        let entry = Entry { index, timestamp, commands: vec![command] };
         let mut prepared =
             self.machine.prepare_up_to(&[entry], Some(format!("at {}", index.get()).as_bytes()))?;
         let batch = std::mem::take(&mut prepared.batch);

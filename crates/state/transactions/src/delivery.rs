@@ -3,6 +3,7 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
+use backon::{BackoffBuilder, ExponentialBackoff, ExponentialBuilder};
 use breccia_shard::transactions::{Finish, Reply, Request};
 use breccia_types::{Command, Outcome, Rejected, RequestError, ShardId, Slot};
 
@@ -12,17 +13,25 @@ const BACKOFF_MIN: Duration = Duration::from_millis(2);
 const BACKOFF_MAX: Duration = Duration::from_millis(200);
 
 /// Random pauses between retries, which grow exponentially.
-#[derive(Default)]
-pub(crate) struct Backoff(Duration);
+pub(crate) struct Backoff(ExponentialBackoff);
+
+impl Default for Backoff {
+    fn default() -> Self {
+        let pauses =
+            ExponentialBuilder::new().with_min_delay(BACKOFF_MIN).with_max_delay(BACKOFF_MAX);
+        Self(pauses.without_max_times().build())
+    }
+}
 
 impl Backoff {
     /// Pauses, or returns `false` at once if no time would remain for a retry.
     pub(crate) async fn pause(&mut self, cluster: &impl Cluster, deadline: Duration) -> bool {
-        self.0 = (self.0 * 2).clamp(BACKOFF_MIN, BACKOFF_MAX);
+        let pause = self.0.next().unwrap_or(BACKOFF_MAX);
+        // The jitter comes from the cluster, so that a seed reproduces a simulation.
         let percent = u32::try_from(50 + cluster.random() % 50).unwrap_or(100);
-        let has_time = cluster.elapsed() + self.0 < deadline;
+        let has_time = cluster.elapsed() + pause < deadline;
         if has_time {
-            cluster.sleep(self.0 * percent / 100).await;
+            cluster.sleep(pause * percent / 100).await;
         }
         has_time
     }

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::done::{ABANDONED, Done, DoneShard};
 use crate::limits::FORMAT;
-use crate::{Backup, Error, Receipt, Repository, Summary, hex, layout};
+use crate::{Backup, Error, Receipt, Repository, Summary, hashes, layout};
 
 /// One attempt to make a backup, which the coordinator sends to the nodes that upload its shards.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -54,7 +54,7 @@ impl Repository {
             if number == 0 {
                 return Err(Error::Invalid { reason: "backups are numbered from 1".into() });
             }
-            let (id, key_fingerprint) = (hex::random()?, self.key_fingerprint());
+            let (id, key_fingerprint) = (hashes::random()?, self.key_fingerprint());
             let mut attempt = Attempt { cluster, number, id, key_fingerprint, base: 0 };
             self.store.create_root().await?;
             // Racing coordinators write before they list, so at least one sees the other.

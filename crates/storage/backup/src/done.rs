@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::limits::FORMAT;
 use crate::list::ListReference;
-use crate::{Damage, Error, Key, ShardSummary, Summary, hex, layout};
+use crate::{Damage, Error, Key, ShardSummary, Summary, hashes, layout};
 
 /// What a later backup stores in place of `done`, so that a late coordinator cannot create it.
 pub(crate) const ABANDONED: &[u8] = b"abandoned\n";
@@ -57,7 +57,7 @@ impl Done {
     pub(crate) fn encode(&self, key: Option<&Key>) -> Result<Vec<u8>, Error> {
         let json = serde_json::to_string(self).map_err(Error::internal)?;
         let code = key.map_or_else(|| "none".to_owned(), |key| key.sign(&json));
-        Ok(format!("{json}\n{}\n{code}\n", hex::sha256(json.as_bytes())).into_bytes())
+        Ok(format!("{json}\n{}\n{code}\n", hashes::sha256(json.as_bytes())).into_bytes())
     }
 
     /// Decodes the object that was found under the name for `cluster` and `number`.
@@ -77,7 +77,7 @@ impl Done {
             return Err(altered());
         };
         let done: Self = serde_json::from_str(json).map_err(|_| altered())?;
-        let valid = checksum == hex::sha256(json.as_bytes())
+        let valid = checksum == hashes::sha256(json.as_bytes())
             && (done.format, done.number) == (FORMAT, number)
             && done.cluster == cluster.to_string()
             && done.check_shards().is_ok();

@@ -8,10 +8,11 @@ use std::path::Path;
 
 use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use aws_lc_rs::hmac;
+use hex::FromHex;
 
+use crate::Error;
 use crate::limits::KEY_FILE_BYTES_MAX;
 use crate::store::sync_parent;
-use crate::{Error, hex};
 
 /// How many bytes encryption adds to an object: the tag and the nonce.
 pub(crate) const OVERHEAD_BYTES: usize = 16 + NONCE_LEN;
@@ -59,13 +60,13 @@ impl Key {
     /// Parses 64 hexadecimal digits, ignoring a byte order mark and surrounding white space.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
-        hex::decode(text.trim_start_matches('\u{feff}').trim()).map(Self)
+        FromHex::from_hex(text.trim_start_matches('\u{feff}').trim()).ok().map(Self)
     }
 
     /// Returns the secret as 64 hexadecimal digits.
     #[must_use]
     pub fn to_text(&self) -> String {
-        hex::encode(&self.0)
+        hex::encode(self.0)
     }
 
     /// Writes the key durably to a new file that only its owner can read. This function blocks.
@@ -128,7 +129,8 @@ impl Key {
 
     /// Checks an authentication code in constant time.
     pub(crate) fn has_signed(&self, text: &str, code: &str) -> bool {
-        hex::decode::<32>(code)
+        <[u8; 32]>::from_hex(code)
+            .ok()
             .is_some_and(|code| hmac::verify(&self.signer(), text.as_bytes(), &code).is_ok())
     }
 

@@ -2,7 +2,7 @@
 
 use breccia_types::{ClusterId, ShardId};
 
-use crate::{Error, hex};
+use crate::{Error, hashes};
 
 /// How the name of an attempt's marker begins.
 pub(crate) const MARKER_PREFIX: &str = "begun.";
@@ -51,7 +51,7 @@ pub(crate) fn piece(cluster: ClusterId, number: u64, name: &str) -> String {
 
 /// Returns a new name for a list. Even a duplicated upload therefore never overwrites a list.
 pub(crate) fn new_list_name(shard: ShardId) -> Result<String, Error> {
-    Ok(format!("{shard}.{}", hex::random()?))
+    Ok(format!("{shard}.{}", hashes::random()?))
 }
 
 /// Parses a cluster's id, but only in the form that names its folder.

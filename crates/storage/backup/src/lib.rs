@@ -33,7 +33,7 @@ mod pruning;
 mod retention;
 
 mod done;
-mod hex;
+mod hashes;
 mod layout;
 mod limits;
 mod list;

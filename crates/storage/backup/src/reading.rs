@@ -14,7 +14,7 @@ use crate::done::{Done, DoneShard};
 use crate::limits::{PIECES_IN_FLIGHT_MAX, RECORD_BYTES_MAX, REQUESTS_IN_FLIGHT_MAX};
 use crate::list::{List, ListedFile, Piece};
 use crate::store::{Found, blocking, create_directory};
-use crate::{Damage, Error, Progress, Repository, Summary, hex, key, layout};
+use crate::{Damage, Error, Progress, Repository, Summary, hashes, key, layout};
 
 /// A complete backup whose `done` object has been authenticated.
 #[derive(Debug, Clone)]
@@ -211,7 +211,7 @@ impl Backup {
         blocking(move || {
             let (partial, offset) = destination;
             let contents = unseal(key.as_ref(), &object, stored.into())
-                .filter(|contents| hex::sha256(contents) == piece.sha256)
+                .filter(|contents| hashes::sha256(contents) == piece.sha256)
                 .ok_or_else(|| Error::damaged(&object, Damage::Altered, Some(shard)))?;
             let written = partial.file.write_all_at(&contents, offset);
             written.map_err(|error| Error::local(&partial.path, &error))
@@ -233,7 +233,7 @@ impl Backup {
         let key = self.repository.key.clone();
         blocking(move || {
             Some(stored)
-                .filter(|stored| hex::sha256(stored) == reference.sha256)
+                .filter(|stored| hashes::sha256(stored) == reference.sha256)
                 .and_then(|stored| unseal(key.as_ref(), &object, stored.into()))
                 .and_then(|json| List::decode(&json, shard, number))
                 .ok_or_else(|| Error::damaged(&object, Damage::Altered, Some(shard)))

@@ -22,7 +22,7 @@ use crate::limits::{
 use crate::list::{List, ListReference, ListedFile, Piece};
 use crate::store::blocking;
 use crate::throttle::Throttle;
-use crate::{Attempt, Backup, Error, Progress, Repository, hex, key, layout};
+use crate::{Attempt, Backup, Error, Progress, Repository, hashes, key, layout};
 
 /// The length of the name of a piece, in hexadecimal digits.
 const PIECE_NAME_DIGITS: usize = 32;
@@ -329,7 +329,7 @@ impl Sending<'_> {
         let text = format!("{}/{shard}/{file}/{offset}/{sha256}", attempt.number);
         let mut name = match &self.shared.repository.key {
             Some(key) => key.hash_name(&text),
-            None => hex::sha256(text.as_bytes()),
+            None => hashes::sha256(text.as_bytes()),
         };
         name.truncate(PIECE_NAME_DIGITS);
         name
@@ -344,7 +344,7 @@ impl Sending<'_> {
     ) -> Result<(Vec<u8>, String), Error> {
         let length = usize::try_from(bytes).map_err(Error::internal)?;
         let mut contents = Vec::with_capacity(length + key::OVERHEAD_BYTES);
-        let mut hasher = hex::Hasher::new();
+        let mut hasher = hashes::Hasher::new();
         while contents.len() < length {
             let (path, start) = (path.clone(), contents.len());
             let slice_bytes = self.shared.sending.slice_bytes().min(bytes - start as u64);
@@ -392,7 +392,7 @@ impl Sending<'_> {
         if bytes > RECORD_BYTES_MAX {
             return Err(Error::Invalid { reason: format!("shard {shard} has too many pieces") });
         }
-        let (sha256, sealed) = blocking(move || Ok((hex::sha256(&sealed), sealed))).await?;
+        let (sha256, sealed) = blocking(move || Ok((hashes::sha256(&sealed), sealed))).await?;
         self.put(&object, sealed).await?;
         let list = ListReference { name, bytes, sha256 };
         Ok(Receipt { shard: *shard, size_bytes, new_bytes, attempt: attempt.id.clone(), list })

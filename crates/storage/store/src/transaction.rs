@@ -59,13 +59,6 @@ impl<'a> Transaction<'a> {
         self.timestamp
     }
 
-    /// The former name of [`Transaction::timestamp`], which applications' services may still use.
-    #[doc(hidden)]
-    #[must_use]
-    pub const fn stamp(&self) -> Timestamp {
-        self.timestamp
-    }
-
     /// Returns the time at which a row written by the current command expires.
     #[must_use]
     pub fn resolve(&self, expiry: Expiry) -> Option<Timestamp> {

@@ -109,7 +109,7 @@ fn put_bytes(bytes: &(impl AsRef<[u8]> + ?Sized), to: &mut Vec<u8>) {
 fn show_bytes(bytes: &(impl AsRef<[u8]> + ?Sized)) -> String {
     match std::str::from_utf8(bytes.as_ref()) {
         Ok(text) if !text.contains(char::is_control) => text.to_owned(),
-        _ => bytes.as_ref().iter().map(|byte| format!("{byte:02x}")).collect(),
+        _ => hex::encode(bytes),
     }
 }
 

@@ -11,7 +11,7 @@
 //! ```
 //!
 //! Version 4 is used once a shard has been split. Otherwise, version 2 is used whenever the id of
-//! every shard is its position, so that nodes of earlier releases can read it.
+//! every shard is its position.
 //!
 //! Shards are sorted by slot, starting at slot 0, and replicas are sorted by id. A placement
 //! therefore has exactly one encoding, and placements can be compared as bytes.

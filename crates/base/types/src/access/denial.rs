@@ -102,10 +102,7 @@ fn shared_prefix(keys: Keys<'_>) -> &str {
 
 /// A text as one argument of a shell command.
 fn shell_word(text: &str) -> Cow<'_, str> {
-    if text.chars().all(|c| c.is_ascii_alphanumeric() || "/:._-@+,".contains(c)) {
-        return text.into();
-    }
-    format!("'{}'", text.replace('\'', r"'\''")).into()
+    shlex::Quoter::new().allow_nul(true).quote(text).unwrap_or_default()
 }
 
 #[cfg(test)]

@@ -209,6 +209,11 @@ settings! {
     #[arg(value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
     allow_remote: Option<bool>, default = "false";
 
+    /// After a rolling upgrade, keep the cluster's feature level until `breccia upgrade finish`, so
+    /// that you can roll back. SQL is unavailable until then
+    #[arg(value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
+    hold_upgrade: Option<bool>, default = "false";
+
     /// Where backups are stored: s3://BUCKET/PREFIX, or a directory that all nodes share. S3
     /// credentials come from the AWS_ environment variables
     #[arg(value_name = "URL")]

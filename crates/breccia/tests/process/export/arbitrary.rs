@@ -51,9 +51,6 @@ const TYPES: [ColumnType; 8] = [
 
 struct Generator {
     random: StdRng,
-    /// Whether a version before 0.3 exports the rows. Its CSV may not keep a column name that is
-    /// empty or has spaces around it, and it may fail at a member with half of a surrogate pair.
-    is_early: bool,
 }
 
 impl Generator {
@@ -62,7 +59,7 @@ impl Generator {
     }
 
     fn column_type(&mut self) -> ColumnType {
-        self.pick(if self.is_early { &TYPES[..6] } else { &TYPES })
+        self.pick(&TYPES)
     }
 
     fn text(&mut self) -> String {
@@ -94,7 +91,7 @@ impl Generator {
             ColumnType::Json => match self.random.random_range(0..8) {
                 0 => self.pick(&UNUSUAL_JSON).to_owned(),
                 1 => format!("{}{}", "[".repeat(200), "]".repeat(200)),
-                2 if !self.is_early => r#""\ud800""#.to_owned(),
+                2 => r#""\ud800""#.to_owned(),
                 _ => {
                     let column_type = self.column_type();
                     self.json(column_type)
@@ -107,7 +104,6 @@ impl Generator {
         let mut columns: Vec<Column> = Vec::new();
         for _ in 0..self.random.random_range(1..6) {
             let name: String = self.text().chars().take(20).collect();
-            let name = if self.is_early { format!("<{name}>") } else { name };
             // CSV reserves `_key`.
             if name != "_key" && columns.iter().all(|column| column.name != name) {
                 columns.push(Column { name, column_type: self.column_type(), nullable: true });
@@ -215,7 +211,7 @@ impl Trial<'_> {
     }
 }
 
-fn check_exports_of(exporter: &Path, is_early: bool, seeds: Range<u64>) {
+fn check_exports_of(exporter: &Path, seeds: Range<u64>) {
     let count = std::env::var("BRECCIA_EXPORT_SEEDS").map(|seeds| seeds.parse().expect("a number"));
     let folder = tempfile::tempdir().expect("a folder");
     let node = Node::start_with(folder.path(), &["--shards", "2", "--log", "warn"]);
@@ -223,7 +219,7 @@ fn check_exports_of(exporter: &Path, is_early: bool, seeds: Range<u64>) {
         let client = Client::connect([&node.http]).await.expect("connects");
         let trial = Trial { node: &node, folder: folder.path(), client, exporter };
         for seed in count.map_or(seeds, |count| 0..count) {
-            let mut generator = Generator { random: StdRng::seed_from_u64(seed), is_early };
+            let mut generator = Generator { random: StdRng::seed_from_u64(seed) };
             let monoid = generator.pick(&["monoid:max:bytes", "monoid:hll"]);
             for (kind, has_columns) in [
                 ("plain", false),
@@ -243,14 +239,10 @@ fn check_exports_of(exporter: &Path, is_early: bool, seeds: Range<u64>) {
 
 #[test]
 fn arbitrary_rows_come_back_from_every_format() {
-    check_exports_of(&program("breccia"), false, 0..repetitions(2, 4));
+    check_exports_of(&program("breccia"), 0..repetitions(2, 4));
 }
 
 #[test]
-fn arbitrary_rows_come_back_from_the_exports_of_released_versions() {
-    for (seed, binary) in (0..).zip(released::binaries()) {
-        let version = run(Command::new(&binary).arg("--version"), b"").ok();
-        let is_early = version.starts_with("breccia 0.1.") || version.starts_with("breccia 0.2.");
-        check_exports_of(&binary, is_early, repetitions(seed..seed + 1, 0..4));
-    }
+fn arbitrary_rows_come_back_from_the_exports_of_the_previous_release() {
+    check_exports_of(&released::binary(released::PREVIOUS), 0..repetitions(1, 4));
 }

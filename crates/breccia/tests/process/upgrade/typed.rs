@@ -16,9 +16,11 @@ pub(super) fn import(node: &Node) {
     node.run_with(&arguments, b"id,n\n1,10\n2,20\n3,30\n").ok();
 }
 
-/// Asserts that an upgraded node changes nothing through SQL while old nodes still run.
+/// Asserts that an upgraded node rejects SQL until the upgrade is finished.
 pub(super) fn assert_rejected(node: &Node) {
-    for sql in STATEMENTS.into_iter().chain(["truncate shops", "drop table shops"]) {
+    for sql in
+        STATEMENTS.into_iter().chain(["truncate shops", "drop table shops", "select * from shops"])
+    {
         let said = node.run(&["sql", "--write", sql]);
         assert!(said.code != 0 && said.err.contains("upgrade"), "{sql}: {said:?}");
     }

@@ -228,7 +228,7 @@ impl ApplyBatch {
             Content::Commands(payload) => {
                 let decoded = codec::decode_payload(entry.id.index, &payload)?;
                 let commands = u64::try_from(decoded.commands.len()).unwrap_or(u64::MAX);
-                let last = decoded.stamp.saturating_add(Duration::from_micros(commands));
+                let last = decoded.timestamp.saturating_add(Duration::from_micros(commands));
                 self.position.timestamp = self.position.timestamp.max(last);
                 self.entries.push(decoded);
                 HasCommands::Yes

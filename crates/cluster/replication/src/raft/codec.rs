@@ -141,7 +141,7 @@ pub fn decode_payload(index: LogIndex, payload: &Bytes) -> Result<Entry, DecodeE
     let timestamp = Timestamp::from_micros(from.take_zigzag()?);
     let commands = from.take_many(Command::BYTES_MIN, Command::take)?;
     from.finish()?;
-    Ok(Entry { index, stamp: timestamp, commands })
+    Ok(Entry { index, timestamp, commands })
 }
 
 fn put_membership(to: &mut Writer<'_>, membership: &Membership) {
@@ -220,10 +220,7 @@ mod tests {
         let timestamp = Timestamp::from_micros(1_700_000_000_000_000);
         let index = LogIndex::new(12);
         let payload = encode_payload(timestamp, &commands);
-        assert_eq!(
-            decode_payload(index, &payload),
-            Ok(Entry { index, stamp: timestamp, commands })
-        );
+        assert_eq!(decode_payload(index, &payload), Ok(Entry { index, timestamp, commands }));
     }
 
     #[test]

@@ -12,6 +12,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
+use backon::{BackoffBuilder, ExponentialBuilder};
 use breccia_raft::{LONG_MESSAGE_BYTES, LogEntry, Message};
 use breccia_resources::tasks::TaskMonitor;
 use breccia_transport::{Duplex, Lane, Open, Transport};
@@ -25,9 +26,11 @@ use super::freshness::{FreshnessProof, ReplicaStamp};
 use super::receive::PeerReceiver;
 use super::wire::{self, MessageAddress};
 
-/// Initial delay between attempts to reach a node. The delay doubles up to [`PAUSE_MAX`].
-const PAUSE_MIN: Duration = Duration::from_millis(50);
-const PAUSE_MAX: Duration = Duration::from_secs(1);
+/// The pauses between attempts to reach a node.
+const PAUSES: ExponentialBuilder = ExponentialBuilder::new()
+    .with_min_delay(Duration::from_millis(50))
+    .with_max_delay(Duration::from_secs(1))
+    .without_max_times();
 /// Timeout for opening a stream.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(2);
 /// Bytes of messages after which a frame is closed.
@@ -255,13 +258,13 @@ impl PeerSender {
     }
 
     async fn run(self) {
-        let mut pause = PAUSE_MIN;
+        let mut pauses = PAUSES.build();
         while self.queue.arrived().await {
             let open = Open { method: wire::MESSAGES, header: Bytes::new(), lane: self.lane };
             let opening = self.transport.open(self.node, open);
             match tokio::time::timeout(OPEN_TIMEOUT, opening).await {
                 Ok(Ok(duplex)) => {
-                    pause = PAUSE_MIN;
+                    pauses = PAUSES.build();
                     if self.lane == Lane::Control {
                         self.report_loss();
                     }
@@ -272,8 +275,7 @@ impl PeerSender {
                 }
                 Err(_) => tracing::debug!(node = %self.node, "timed out connecting to the node"),
             }
-            self.queue.back_off(pause).await;
-            pause = (pause * 2).min(PAUSE_MAX);
+            self.queue.back_off(pauses.next().unwrap_or_default()).await;
             // The loss of short messages is detected quickly, and resending them now would only
             // lose them again.
             if self.lane == Lane::Bulk {

@@ -100,7 +100,7 @@ impl ProposalQueue {
         if !has_room || !self.budget.take(bytes) {
             return Proposal::refused(ProposeError::Busy);
         }
-        if state.waiting.is_empty() && breccia_activity::is_enabled() {
+        if state.waiting.is_empty() {
             state.since = clock::now();
         }
         state.commands += commands.len();

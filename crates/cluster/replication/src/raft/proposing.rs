@@ -233,7 +233,7 @@ pub(crate) fn reply_to_proposals(
     now: Moment,
 ) {
     for entry in proposed {
-        let wait = breccia_activity::is_enabled().then(|| entry.wait(now));
+        let wait = Some(entry.wait(now));
         let ProposedEntry { id, replies, .. } = entry;
         let found = applied.binary_search_by_key(&id.index, |(applied, _)| applied.index);
         let found = found.ok().and_then(|at| applied.get_mut(at));

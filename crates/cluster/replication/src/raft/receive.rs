@@ -113,7 +113,7 @@ impl PeerReceiver {
         hosted.replica.inspect(ReplicaState::log_floor).map(wire::encode_floor)
     }
 
-    async fn on_snapshot(&self, header: Bytes, duplex: Duplex, is_offer: bool) {
+    async fn on_snapshot(&self, header: Bytes, duplex: Duplex) {
         let address = match MessageAddress::decode(header) {
             Ok(address) => address,
             Err(error) => return transfer::refuse(&error.to_string(), &duplex).await,
@@ -130,7 +130,7 @@ impl PeerReceiver {
         };
         let number = self.count.fetch_add(1, Ordering::Relaxed);
         let name = format!("{}-{}-{number}", address.shard, address.to);
-        transfer::receive(&replica, address.from, self.incoming.join(name), duplex, is_offer).await;
+        transfer::receive(&replica, address.from, self.incoming.join(name), duplex).await;
     }
 }
 
@@ -169,8 +169,7 @@ impl Handler for ReceiverHandler {
                         receiver.on_frame(from.node, frame);
                     }
                 }
-                wire::SNAPSHOT => receiver.on_snapshot(header, duplex, false).await,
-                wire::SNAPSHOT_OFFER => receiver.on_snapshot(header, duplex, true).await,
+                wire::SNAPSHOT => receiver.on_snapshot(header, duplex).await,
                 _ => tracing::warn!(
                     from = %from.node,
                     %method,

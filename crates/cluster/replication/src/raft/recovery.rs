@@ -53,7 +53,7 @@ pub(super) fn logged_until(shared: &ReplicaShared) -> Option<Timestamp> {
         if let Content::Commands(payload) = &entry.content {
             // A deposed leader appends entries for this long before it steps down.
             let margin = shared.timing.reply_timeout();
-            return Some(decode_payload(index, payload).ok()?.stamp.saturating_sub(margin));
+            return Some(decode_payload(index, payload).ok()?.timestamp.saturating_sub(margin));
         }
     }
     None

@@ -66,7 +66,7 @@ pub struct Replicas {
 
 impl Replicas {
     /// The transport methods that must be routed to [`Replicas::handler`].
-    pub const METHODS: std::ops::RangeInclusive<u8> = 1..=6;
+    pub const METHODS: std::ops::RangeInclusive<u8> = 1..=5;
 
     /// Creates an empty set of replicas on the node's shared log. Must be called within a Tokio
     /// runtime.

@@ -42,11 +42,8 @@ const TAKE_OVER: u8 = 5;
 
 /// The one-way stream that carries the messages from all replicas on one node to those on another.
 pub(crate) const MESSAGES: Method = Method(1);
-/// The stream that carries a snapshot.
-pub(crate) const SNAPSHOT: Method = Method(6);
-/// Like [`SNAPSHOT`], but the sender waits until the receiver is ready. Earlier versions close such
-/// a stream without a response.
-pub(crate) const SNAPSHOT_OFFER: Method = Method(5);
+/// The stream that carries a snapshot, once the receiver has responded that it is ready.
+pub(crate) const SNAPSHOT: Method = Method(5);
 /// The call in which a follower sends a [`MessageAddress`], and its leader responds with the frame
 /// version and the floor of the log as a varint.
 pub(crate) const LOG_FLOOR: Method = Method(4);

@@ -55,20 +55,15 @@ fn written() -> Vec<LogEntry> {
     ]
 }
 
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
-}
-
 fn unhex(text: &str) -> Vec<u8> {
-    let digits = |at| u8::from_str_radix(&text[at..at + 2], 16).expect("hexadecimal");
-    (0..text.len()).step_by(2).map(digits).collect()
+    hex::decode(text).expect("hexadecimal")
 }
 
 fn rows(store: &MemoryLog) -> Vec<(String, String)> {
     let all = Bounds { lower: vec![], upper: vec![0xff; 32] };
     let limits = ScanLimits { rows_max: usize::MAX, bytes_max: usize::MAX };
     let rows = store.scan(&all, limits).expect("scans");
-    rows.iter().map(|row| (hex(&row.key), hex(&row.value))).collect()
+    rows.iter().map(|row| (hex::encode(&row.key), hex::encode(&row.value))).collect()
 }
 
 fn put(store: &MemoryLog, rows: &[(&str, &str)]) {

@@ -66,25 +66,20 @@ fn replies() -> Vec<(&'static str, ForwardedReply)> {
 
 fn fixture(name: &str) -> Bytes {
     let hex = FIXTURE.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
-    let pairs = hex.expect(name).as_bytes().chunks(2).map(|pair| str::from_utf8(pair).unwrap());
-    pairs.map(|pair| u8::from_str_radix(pair, 16).unwrap()).collect()
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+    hex::decode(hex.expect(name)).unwrap().into()
 }
 
 #[test]
 fn what_an_earlier_build_sent_is_read_and_sent_the_same() {
     for (name, request) in requests() {
-        assert_eq!(hex(&request.encode()), hex(&fixture(name)), "{name}");
+        assert_eq!(hex::encode(request.encode()), hex::encode(fixture(name)), "{name}");
         assert_eq!(ForwardedRequest::decode(fixture(name)), Ok(request));
     }
     for (name, reply) in replies() {
         assert_eq!(ForwardedReply::decode(fixture(name)), Ok(reply.clone()));
         // The text of an error may change.
         if name != "failed" {
-            assert_eq!(hex(&reply.encode()), hex(&fixture(name)), "{name}");
+            assert_eq!(hex::encode(reply.encode()), hex::encode(fixture(name)), "{name}");
         }
     }
 }

@@ -41,7 +41,7 @@ use super::limits::ADDRESS_BYTES_MAX;
 use crate::transport::Peer;
 
 /// The lowest protocol version that this build supports.
-pub(crate) const PROTOCOL_VERSION_MIN: u8 = 1;
+pub(crate) const PROTOCOL_VERSION_MIN: u8 = Level::PREVIOUS_RELEASE.get().to_le_bytes()[0];
 /// The highest protocol version that this build supports. All versions use the same messages; a
 /// node's version only announces that it supports the feature level with the same number.
 pub(crate) const PROTOCOL_VERSION_MAX: u8 = Level::KNOWN.get().to_le_bytes()[0];
@@ -100,7 +100,7 @@ pub enum Rejection {
     /// The two builds have no protocol version in common. Update the older one.
     #[error(
         "the connecting node supports versions {} to {} of the protocol, but the accepting node \
-         supports {} to {}; update the older node",
+         supports {} to {}; update the older node, as \"Upgrade\" in the manual describes",
         dialing.0, dialing.1, accepting.0, accepting.1
     )]
     NoCommonVersion {

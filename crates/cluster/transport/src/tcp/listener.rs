@@ -161,7 +161,8 @@ async fn greet_within(
     let (mut socket, evidence) = secured.accept(socket, on_asked).await?;
     let spares_members = !secured.asks_for_proof();
     let asked = secured.is_required().then_some(RequiredProof { shown: &evidence, spares_members });
-    let judge = HandshakeJudge { sightings: &shared.sightings, found_at, asked };
+    let version_min = shared.sightings.version_min();
+    let judge = HandshakeJudge { sightings: &shared.sightings, found_at, asked, version_min };
     let (established, purpose) = handshake::accept(&mut socket, ours, &judge).await?;
     Ok((socket, Established { evidence, ..established }, purpose))
 }

@@ -249,6 +249,27 @@ impl TransportState {
         purpose: Purpose,
         expects: Option<NodeId>,
     ) -> Result<(Socket, Established), DialError> {
+        let version_min = self.sightings.version_min();
+        match self.greet_requiring(version_min, address, ours, purpose, expects).await {
+            Err(DialError::Handshake { address, source }) => {
+                if matches!(source, HandshakeError::Rejected(Rejection::Unproved { .. })) {
+                    self.secured.lock().is_behind = true;
+                }
+                Err(self.handshake_failed(address, source))
+            }
+            greeted => greeted,
+        }
+    }
+
+    /// Like [`Self::greet`], with a given lowest protocol version. A rejection is not recorded.
+    pub(crate) async fn greet_requiring(
+        &self,
+        version_min: u8,
+        address: &str,
+        ours: &Identity,
+        purpose: Purpose,
+        expects: Option<NodeId>,
+    ) -> Result<(Socket, Established), DialError> {
         if self.closing.is_cancelled() {
             return Err(DialError::ShutDown);
         }
@@ -264,7 +285,12 @@ impl TransportState {
             Err(error) => return Err(DialError::Connect { address, kind: error.kind() }),
         };
         // The peer has either proved its identity through TLS, or is not required to.
-        let judge = HandshakeJudge { sightings: &self.sightings, found_at: &address, asked: None };
+        let judge = HandshakeJudge {
+            sightings: &self.sightings,
+            found_at: &address,
+            asked: None,
+            version_min,
+        };
         let secured = self.secured();
         let greeting = async {
             let mut socket = secured.dial(socket, ours.cluster, expects).await?;
@@ -272,15 +298,8 @@ impl TransportState {
             greeted.map(|established| (socket, established))
         };
         let greeted = tokio::time::timeout(timing.handshake_max, greeting).await;
-        match greeted.unwrap_or(Err(HandshakeError::TimedOut)) {
-            Ok(greeted) => Ok(greeted),
-            Err(source) => {
-                if matches!(source, HandshakeError::Rejected(Rejection::Unproved { .. })) {
-                    self.secured.lock().is_behind = true;
-                }
-                Err(self.handshake_failed(address, source))
-            }
-        }
+        let greeted = greeted.unwrap_or(Err(HandshakeError::TimedOut));
+        greeted.map_err(|source| DialError::Handshake { address, source })
     }
 
     /// Registers a connection and starts its task. `room` is the permit that an incoming connection

@@ -63,6 +63,8 @@ pub(crate) struct HandshakeJudge<'a> {
     pub(crate) found_at: &'a str,
     /// The peer's TLS evidence, if proof of identity is required.
     pub(crate) asked: Option<RequiredProof<'a>>,
+    /// The lowest protocol version to accept.
+    pub(crate) version_min: u8,
 }
 
 /// The evidence with which a peer must prove its identity.
@@ -103,7 +105,7 @@ impl Judge for HandshakeJudge<'_> {
     }
 
     fn version_min(&self) -> u8 {
-        self.sightings.version_min.load(Ordering::Relaxed)
+        self.version_min
     }
 }
 
@@ -180,9 +182,9 @@ impl Sightings {
         if self.banned.lock().contains(&node) { Err(Rejection::Banned { node }) } else { Ok(()) }
     }
 
-    /// Raises the minimum protocol version. Returns whether it changed.
+    /// Sets the minimum protocol version. Returns whether it has risen.
     pub(crate) fn require_version(&self, version: u8) -> bool {
-        self.version_min.fetch_max(version, Ordering::SeqCst) < version
+        self.version_min.swap(version.max(PROTOCOL_VERSION_MIN), Ordering::SeqCst) < version
     }
 
     pub(crate) fn version_min(&self) -> u8 {

@@ -242,8 +242,8 @@ async fn frames_of_streams_and_calls_that_are_over_are_ignored() {
 async fn greetings_that_were_recorded_cannot_be_played_back() {
     let honest = honest().await;
     let hello = Hello {
-        version_min: 1,
-        version_max: 1,
+        version_min: greeting::PROTOCOL_VERSION_MIN,
+        version_max: greeting::PROTOCOL_VERSION_MAX,
         purpose: Purpose::Control,
         identity: hostile(Some(CLUSTER)),
         expects: None,
@@ -265,21 +265,21 @@ async fn greetings_that_were_recorded_cannot_be_played_back() {
 #[tokio::test]
 async fn versions_without_overlap_are_refused_by_name() {
     let honest = honest().await;
-    let dialing = (greeting::PROTOCOL_VERSION_MAX + 1, greeting::PROTOCOL_VERSION_MAX + 2);
-    let hello = Hello {
-        version_min: dialing.0,
-        version_max: dialing.1,
-        purpose: Purpose::Control,
-        identity: hostile(Some(CLUSTER)),
-        expects: None,
-        nonce: 5,
-    };
-    let mut socket = TcpStream::connect(&honest.address).await.unwrap();
-    handshake::write(&mut socket, &hello.encode()).await.unwrap();
-    let welcome = Welcome::decode(handshake::read(&mut socket).await.unwrap()).unwrap();
     let accepting = (greeting::PROTOCOL_VERSION_MIN, greeting::PROTOCOL_VERSION_MAX);
-    let rejection = Rejection::NoCommonVersion { dialing, accepting };
-    assert_eq!(welcome.rejection, Some(rejection));
+    for dialing in [(accepting.1 + 1, accepting.1 + 2), (1, accepting.0 - 1)] {
+        let hello = Hello {
+            version_min: dialing.0,
+            version_max: dialing.1,
+            purpose: Purpose::Control,
+            identity: hostile(Some(CLUSTER)),
+            expects: None,
+            nonce: 5,
+        };
+        let mut socket = TcpStream::connect(&honest.address).await.unwrap();
+        handshake::write(&mut socket, &hello.encode()).await.unwrap();
+        let welcome = Welcome::decode(handshake::read(&mut socket).await.unwrap()).unwrap();
+        assert_eq!(welcome.rejection, Some(Rejection::NoCommonVersion { dialing, accepting }));
+    }
 }
 
 #[tokio::test]
@@ -291,7 +291,8 @@ async fn a_welcome_that_answers_another_hello_is_not_believed() {
         let hello = Hello::decode(handshake::read(&mut socket).await.unwrap()).unwrap();
         let identity = hostile(Some(CLUSTER));
         let echo = hello.nonce ^ 1;
-        let welcome = Welcome { version: 1, identity, echo, nonce: 1, epoch: 1, rejection: None };
+        let version = greeting::PROTOCOL_VERSION_MAX;
+        let welcome = Welcome { version, identity, echo, nonce: 1, epoch: 1, rejection: None };
         handshake::write(&mut socket, &welcome.encode()).await.unwrap();
     });
     let mut socket = TcpStream::connect(address).await.unwrap();

@@ -4,7 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use breccia_types::NodeId;
+use breccia_types::{ClusterId, Level, NodeId};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use thiserror::Error;
@@ -12,11 +12,11 @@ use tokio::time::Instant;
 
 use crate::stream::Duplex;
 use crate::transport::{Call, Handler, Lane, Open, Peer, Transport, TransportError};
-use breccia_types::ClusterId;
 
 use super::config::Config;
 use super::connection::CloseReason;
-use super::greeting::Purpose;
+use super::greeting::{PROTOCOL_VERSION_MAX, Purpose, Rejection};
+use super::handshake::HandshakeError;
 use super::limits::{CONNECTIONS_PER_CALL_MAX, CONTROL_CALL_BYTES_MAX, FRAME_BODY_BYTES_MAX};
 use super::listener::{ListenError, Listener};
 use super::peers::{Peers, RemoteNode};
@@ -103,6 +103,23 @@ impl TcpTransport {
         })
     }
 
+    /// If the node at an address runs an older version, returns the lowest protocol version that it
+    /// accepts, which is the feature level of its cluster. Takes as long as [`Self::dial`].
+    pub async fn level_of_older_node(&self, address: &str) -> Option<Level> {
+        let ours = self.shared.identity();
+        let greeting =
+            self.shared.greet_requiring(PROTOCOL_VERSION_MAX, address, &ours, Purpose::Probe, None);
+        let Err(DialError::Handshake { source, .. }) = greeting.await else { return None };
+        match source {
+            HandshakeError::Rejected(Rejection::NoCommonVersion { accepting, .. })
+                if accepting.1 < PROTOCOL_VERSION_MAX =>
+            {
+                Some(Level::new(accepting.0.into()))
+            }
+            _ => None,
+        }
+    }
+
     /// Answers the questions that other nodes send with [`inquire`](super::inquire). `respond` must
     /// not block. Only the first call has an effect.
     pub fn answer_inquiries(&self, respond: impl Fn(&[u8]) -> Vec<u8> + Send + Sync + 'static) {
@@ -130,9 +147,10 @@ impl TcpTransport {
         self.shared.secure(SecurityState::new(security, without_proof_for));
     }
 
-    /// From now on, rejects nodes that do not support this protocol version.
-    pub fn require_version(&self, version: u8) {
-        self.shared.require_version(version);
+    /// From now on, rejects nodes that do not support this feature level. A node that supports a
+    /// level speaks the protocol version with the same number.
+    pub fn require_level(&self, level: Level) {
+        self.shared.require_version(u8::try_from(level.get()).unwrap_or(u8::MAX));
     }
 
     /// The transport's current status.

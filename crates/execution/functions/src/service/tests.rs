@@ -87,8 +87,9 @@ fn assert_second_row_is_rejected(row: &str) {
     let services = Services::new([functions, Arc::new(RulesService)]);
     let machine = ShardMachine::open(Arc::clone(&shard), services).unwrap();
     let index = machine.applied().index.next();
-    let prepared =
-        machine.prepare(&[Entry { index, stamp: Timestamp::from_micros(1), commands }]).unwrap();
+    let prepared = machine
+        .prepare(&[Entry { index, timestamp: Timestamp::from_micros(1), commands }])
+        .unwrap();
     let reply = accepted(prepared.outcomes[0][3].clone().unwrap());
     assert!(matches!(&reply, Err(RequestError::Violation(it)) if it.key == "a/2"), "{reply:?}");
     engine.write(&[(ShardId::new(1), prepared.batch)], Durability::Buffered).unwrap();

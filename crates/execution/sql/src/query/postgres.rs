@@ -5,6 +5,7 @@ use std::sync::Arc;
 use breccia_postgres_dialect::Translation;
 use breccia_postgres_dialect::translate::Argument;
 use breccia_postgres_values::{Error, Result, SqlState};
+use breccia_types::RequestError;
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 
 use super::{Asked, Sql};
@@ -36,12 +37,26 @@ impl Sql {
         events.map_err(with_advice).boxed()
     }
 
+    /// Rejects a statement until the cluster's upgrade is finished.
+    ///
+    /// # Errors
+    /// SQLSTATE 55000, or the error of reading the cluster's feature level.
+    pub async fn check_available(&self) -> Result<()> {
+        self.node.check_sql_available().await.map_err(|error| match error {
+            RequestError::InvalidArgument { reason, .. } => {
+                Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, reason)
+            }
+            error => error_of(error.into()),
+        })
+    }
+
     async fn start_translated(
         self,
         translation: Translation,
         mut asked: Asked,
         mode: Mode,
     ) -> Result<Results> {
+        self.check_available().await?;
         let parameters = translation.arguments.iter().map(parameter);
         let parameters = parameters.collect::<Result<Vec<_>, _>>().map_err(Error::internal)?;
         let locker =

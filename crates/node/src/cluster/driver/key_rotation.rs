@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use breccia_meta::{MetaReply, MetaWrite};
-use breccia_types::{AccessMode, Authorities, Level, RequestError};
+use breccia_types::{AccessMode, Authorities, RequestError};
 
 use super::Driver;
 use super::look::Look;
@@ -15,9 +15,6 @@ impl Driver {
     /// Takes the next step of creating or rotating the CA. Returns whether there was one.
     pub(super) async fn renew_keys(&self, look: &Look) -> Result<bool, RequestError> {
         let state = &look.state;
-        if state.level < Level::ACCESS_CONTROL {
-            return Ok(false);
-        }
         let (cluster, is_alone) = (state.id, state.members.len() == 1);
         let make = async |is_required| {
             let made = Arc::clone(&self.keys).on_disk(move |keys| keys.make(cluster)).await;

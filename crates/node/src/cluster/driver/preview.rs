@@ -53,9 +53,7 @@ pub struct MovePlan {
     pub copied_bytes: u64,
     /// The time that the busiest sender needs for its copies at this node's rate limit.
     pub duration_min: Duration,
-    /// The current load; `None` in the plan for a change, or if the leader of the meta shard runs an
-    /// older version.
-    #[serde(default)]
+    /// The current load; `None` in the plan for a change.
     pub load: Option<LoadReport>,
 }
 
@@ -261,9 +259,7 @@ impl Node {
             match answer {
                 Answer::Plan { plan } => return Ok(plan),
                 Answer::NotDone { reason } if Instant::now() >= deadline => {
-                    let reason = format!(
-                        "its leader provides no plan, or runs an older version ({reason:.120})"
-                    );
+                    let reason = format!("its leader provides no plan ({reason:.120})");
                     return Err(RequestError::ShardUnavailable { shard: ShardId::META, reason });
                 }
                 _ => tokio::time::sleep(PAUSE).await,

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use breccia_ring::hash_ring::assume_zones;
 use breccia_ring::{Assignment, Disks, HashRing, Intake, Placement, RingError, RingNode, Role};
-use breccia_types::{Level, NodeId, ReplicaId, ShardId};
+use breccia_types::{NodeId, ReplicaId, ShardId};
 use tokio::time::Instant;
 
 use super::look::Look;
@@ -148,8 +148,7 @@ impl Look {
         // The ring would make a repair wait for a node that is down for maintenance.
         let has_leavers = !self.lost.is_empty() || !self.draining.is_empty();
         let would_wait = has_leavers && !self.maintained.is_disjoint(&self.absent);
-        // Nodes of earlier releases report no sizes, and would move the replicas back.
-        self.state.level >= Level::SPLITS && (is_large || would_wait || self.space.is_scarce)
+        is_large || would_wait || self.space.is_scarce
     }
 }
 

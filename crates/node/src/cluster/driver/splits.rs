@@ -8,16 +8,14 @@ use std::time::Duration;
 
 use breccia_meta::PlacementOf;
 use breccia_ring::{Role, Split, SplitError};
-use breccia_types::{Level, NodeId, RequestError, ShardId};
+use breccia_types::{NodeId, RequestError, ShardId};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::Driver;
 use super::look::{Look, Watch};
 use crate::cluster::control::{Answer, Ask, Control};
-use crate::split::{
-    BlockedSplit, SPLIT_WITHIN, SplitAt, SplitOutcome, SplitStatus, UPGRADE_UNFINISHED,
-};
+use crate::split::{BlockedSplit, SPLIT_WITHIN, SplitAt, SplitOutcome, SplitStatus};
 
 /// The largest shard is split while there are fewer shards per node than this.
 pub(super) const SHARDS_PER_NODE: usize = 4;
@@ -210,9 +208,6 @@ impl Look {
         let (state, placement) = (&self.state, &self.state.placement);
         let for_now = |reason: String| Err(BlockedSplit::for_now(shard, reason));
         let until = |reason: String, advice| Err(BlockedSplit::until(shard, reason, advice));
-        if state.level < Level::SPLITS {
-            return until(UPGRADE_UNFINISHED.to_owned(), "run `breccia upgrade finish`");
-        }
         match placement.check_split(shard, if let SplitAt::Slot(at) = at { Some(at) } else { None })
         {
             Ok(_) => {}

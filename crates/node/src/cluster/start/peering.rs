@@ -105,6 +105,7 @@ impl Starting {
         self.get_keys(tcp).await?;
         if let Some(state) = self.cluster.state() {
             members::set_addresses(self.member.node, &state, None, &tcp.peers());
+            join::check_level(tcp, self.member.node, &state).await?;
             if let Some(known) = state.members.get(&self.member.node)
                 && known.peer != self.member.peer
             {

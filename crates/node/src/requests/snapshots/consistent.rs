@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use breccia_types::reduce::{Gaps, Scope};
-use breccia_types::{Level, RequestError, ShardId, Table};
-use tokio::time::{Instant, sleep_until, timeout_at};
+use breccia_types::{RequestError, ShardId, Table};
+use tokio::time::{Instant, sleep_until};
 
 use super::Snapshots;
 use crate::node::Node;
@@ -25,15 +25,6 @@ impl Snapshots {
         check_options(node, scope)?;
         let deadline = Instant::now() + scope.within;
         let gate = &node.inner.requests.gate;
-        if !gate.is_supported() {
-            let taken = Self::take(node, tables, shards, scope).await?;
-            // Transactions may have begun under a level that this node does not know yet.
-            let refreshed = timeout_at(deadline, node.inner.cluster.meta.refresh()).await;
-            refreshed.map_err(|_| RequestError::DeadlineExceeded)??;
-            if !gate.is_supported() {
-                return Ok(taken);
-            }
-        }
         loop {
             let closed = gate.close(deadline).await?;
             let began = Instant::now();
@@ -58,8 +49,6 @@ fn check_options(node: &Node, scope: &Scope) -> Result<(), RequestError> {
         "a consistent query cannot return a partial result"
     } else if matches!(node.consistency(), breccia_router::Consistency::Stale { .. }) {
         "a consistent query cannot read stale rows"
-    } else if node.cluster_level() < Level::SQL_PARAMETERS {
-        "consistent queries require a higher feature level; finish upgrading the cluster"
     } else {
         return Ok(());
     };

@@ -78,7 +78,7 @@ impl MachineSource for LocalMachines {
         let mut machine = opened.map_err(|error| on_read_error(&data, &error))?;
         machine.share_locks(&data.locks);
         data.publish(&machine);
-        data.feeds.reset(machine.applied().stamp);
+        data.feeds.reset(machine.applied().timestamp);
         let (engine, health) = (Arc::clone(&self.engine), Arc::clone(&self.health));
         let replica = LocalMachine {
             store: Arc::new(LocalStore { data, engine, health }),
@@ -172,8 +172,8 @@ impl ReplicaMachine for LocalMachine {
         }
         match self.machine.is_sealed() {
             // Readers that wait here must move on to the children.
-            true => data.feeds.reset(self.machine.applied().stamp),
-            false => data.feeds.on_applied(changed, self.machine.applied().stamp),
+            true => data.feeds.reset(self.machine.applied().timestamp),
+            false => data.feeds.on_applied(changed, self.machine.applied().timestamp),
         }
         let commands: usize = outcomes.iter().map(Vec::len).sum();
         let commands = u64::try_from(commands).unwrap_or(u64::MAX);
@@ -209,7 +209,7 @@ impl ReplicaMachine for LocalMachine {
         data.marks.around_replacement(|| data.engine.store(Arc::new(imported)));
         self.machine = machine?;
         self.machine.share_locks(&data.locks);
-        data.feeds.reset(self.machine.applied().stamp);
+        data.feeds.reset(self.machine.applied().timestamp);
         self.publish();
         Ok(())
     }

@@ -53,6 +53,7 @@ pub(super) fn upgrade(status: UpgradeStatus) -> v1::UpgradeResponse {
         version: node.version,
         level_known: node.level_known.map(number),
         needed_by: node.needed_by,
+        holds_upgrade: node.holds_upgrade,
     });
     v1::UpgradeResponse { level, next_level, nodes: nodes.collect() }
 }

@@ -124,7 +124,7 @@ impl Importer {
                 reason: reason.into(),
             });
         }
-        let if_absent = if options.if_absent { Some(IfAbsent::start(&node).await?) } else { None };
+        let if_absent = options.if_absent.then(|| IfAbsent::new(&node));
         let mut service = None;
         if let Some(owner) = owner {
             node.check_right(Right::Admin)?;

@@ -153,7 +153,7 @@ pub(super) async fn recover(
         recovered: request.confirm,
         lost: recovery.lost.iter().map(name).collect(),
         shards: shards.collect(),
-        raised_level: recovery.raised_level.map(|level| u32::from(level.get())),
+        raised_level: None,
         backup: recovery.backup.map(|backup| v1::RecoveryBackup {
             number: backup.number,
             taken_at_micros: backup.taken_at.as_micros(),

@@ -9,7 +9,7 @@
 
 use breccia_store::{StoreError, Transaction};
 use breccia_types::wire::{DecodeError, Reader, Writer};
-use breccia_types::{Command, IndexId, Level, ServiceId, TableId};
+use breccia_types::{Command, IndexId, ServiceId, TableId};
 use bytes::Bytes;
 
 use super::rows::{IndexedRows, STEP_ROWS_MAX};
@@ -64,10 +64,6 @@ impl Service for BuildService {
 
     fn knows(&self, command: &Bytes) -> bool {
         Step::decode(command.clone()).is_ok()
-    }
-
-    fn level(&self, _: &Bytes) -> Level {
-        Level::TABLE_INDEXES
     }
 
     fn frees_space(&self, command: &Bytes) -> bool {

@@ -50,7 +50,7 @@ impl Replica {
             [Arc::new(KvService), Arc::new(RulesService), Arc::new(BuildService)];
         let machine = ShardMachine::open(Arc::clone(&self.shard), Services::new(services));
         let machine = machine.expect("opens");
-        let entry = Entry { index: machine.applied().index.next(), stamp: self.now, commands };
+        let entry = Entry { index: machine.applied().index.next(), timestamp: self.now, commands };
         let prepared = machine.prepare_up_to(&[entry], Some(b"position")).expect("applies");
         assert!(prepared.outcomes.iter().flatten().all(Result::is_ok));
         self.write(prepared.batch);

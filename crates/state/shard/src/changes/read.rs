@@ -149,7 +149,7 @@ impl PageRequest {
         let feed = Feed::read(shard, self.table.id)?.filter(|feed| feed.rule.id == self.feed);
         let Some(feed) = feed else { return Err(self.missing_feed(id, shard)?) };
         // The next leader's clock may be behind this one's, but not behind the applied timestamp.
-        let end = Sequence::first_at(read_applied(shard)?.stamp);
+        let end = Sequence::first_at(read_applied(shard)?.timestamp);
         let (mut page, mut position) = (Filling::default(), self.position.clone());
         let mut unread = None;
         if let Some(from) = position.next {
@@ -332,13 +332,13 @@ mod tests {
     fn a_new_consumer_waits_for_a_shard_that_has_been_idle_for_longer_than_the_retention() {
         let (engine, id, table) = (MemoryEngine::default(), ShardId::new(1), TableId::new(16));
         let shard = engine.open_shard(id).expect("opens");
-        let (stamp, retention) = (Timestamp::from_micros(1_000_000), Duration::from_secs(10));
+        let (timestamp, retention) = (Timestamp::from_micros(1_000_000), Duration::from_secs(10));
         let rule =
             FeedRule { id: 1, retention, partition: Partition::WholeKey, is_versioned: false };
         let mut transaction = Transaction::new(shard.as_ref());
-        Feed::new(rule, stamp).put(&mut transaction, table);
+        Feed::new(rule, timestamp).put(&mut transaction, table);
         let (mut batch, index) = (transaction.into_batch(), LogIndex::new(1));
-        applied::put(&mut batch, Applied { index, stamp }, None, [Level::TABLE_RULES; 2]);
+        applied::put(&mut batch, Applied { index, timestamp }, None, [Level::TABLE_RULES; 2]);
         engine.write(&[(id, batch)], Durability::Buffered).expect("writes");
 
         let request = PageRequest {
@@ -348,8 +348,8 @@ mod tests {
             slots: 0..=0,
             position: Position { next: None, copied: Copied::All },
         };
-        let read = |idle| request.read((id, shard.as_ref()), || stamp.saturating_add(idle));
-        assert_eq!(read(retention / 2).expect("reads").end, stamp);
+        let read = |idle| request.read((id, shard.as_ref()), || timestamp.saturating_add(idle));
+        assert_eq!(read(retention / 2).expect("reads").end, timestamp);
         let late = read(retention * 2);
         assert!(matches!(late, Err(ReadError::Refused(RequestError::ShardUnavailable { .. }))));
     }

@@ -28,7 +28,7 @@ use breccia_store::{Reader as Shard, StoreError, Transaction, key};
 use breccia_types::id::digest;
 use breccia_types::table::{RowKind, TableRef};
 use breccia_types::wire::{DecodeError, Reader, Writer};
-use breccia_types::{Command, Level, ServiceId, TableId, Timestamp};
+use breccia_types::{Command, ServiceId, TableId, Timestamp};
 use bytes::Bytes;
 
 use crate::service::{ReadError, Service, ServiceContext, WriteError};
@@ -234,10 +234,6 @@ impl Service for IndexService {
 
     fn knows(&self, command: &Bytes) -> bool {
         Repair::decode(command.clone()).is_ok()
-    }
-
-    fn level(&self, _command: &Bytes) -> Level {
-        Level::DURABLE_CALLS
     }
 
     fn frees_space(&self, command: &Bytes) -> bool {

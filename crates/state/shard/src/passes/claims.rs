@@ -40,7 +40,7 @@ impl Page {
         }
         let mut snapshot = Transaction::new(shard);
         // By this node's clock, a row may have expired that the log can still renew.
-        snapshot.begin(read_applied(shard)?.stamp);
+        snapshot.begin(read_applied(shard)?.timestamp);
         let Some(rule) = schema_rules::installed(&snapshot, self.table)? else {
             return Ok(Ok(None));
         };

@@ -11,7 +11,7 @@ use breccia_schema::{Value, put_values};
 use breccia_store::{Reader as Shard, Transaction};
 use breccia_types::id::digest;
 use breccia_types::wire::{DecodeError, Reader, Writer};
-use breccia_types::{Command, Level, ServiceId, TableId, Timestamp, Violation};
+use breccia_types::{Command, ServiceId, TableId, Timestamp, Violation};
 use bytes::Bytes;
 
 use super::apply::apply;
@@ -67,10 +67,6 @@ impl Service for PassService {
 
     fn knows(&self, command: &Bytes) -> bool {
         Page::decode(command.clone()).is_ok()
-    }
-
-    fn level(&self, _: &Bytes) -> Level {
-        Level::TYPED_TABLES
     }
 
     fn frees_space(&self, command: &Bytes) -> bool {

@@ -87,7 +87,7 @@ impl Replica {
         let machine = ShardMachine::open(Arc::clone(&self.shard), Services::new(services));
         let machine = machine.expect("opens");
         self.now = self.now.saturating_add(Duration::from_secs(1));
-        let entry = Entry { index: machine.applied().index.next(), stamp: self.now, commands };
+        let entry = Entry { index: machine.applied().index.next(), timestamp: self.now, commands };
         let mut prepared = machine.prepare_up_to(&[entry], Some(b"position")).expect("applies");
         let outcome = prepared.outcomes[0].pop().expect("an outcome");
         let batch = [(self.shard.shard(), prepared.batch)];

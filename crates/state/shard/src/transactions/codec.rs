@@ -9,9 +9,7 @@ use breccia_types::kv::KvWrite;
 use breccia_types::table::TableRef;
 use breccia_types::transaction::Step;
 use breccia_types::wire::{DecodeError, Reader, Writer};
-use breccia_types::{
-    Command, Level, NodeId, RequestId, ShardId, Slot, TableId, Timestamp, Violation,
-};
+use breccia_types::{Command, NodeId, RequestId, ShardId, Slot, TableId, Timestamp, Violation};
 use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -91,11 +89,6 @@ fn without_table_id(mut step: Step) -> Step {
 pub(crate) fn is_cleanup(command: &Command) -> bool {
     command.service == SERVICE_ID
         && matches!(*command.payload, [VERSION, RESOLVE | FINISH | SETTLE, ..])
-}
-
-/// Returns the feature level that a command needs, without decoding it.
-pub(crate) const fn level_of(payload: &[u8]) -> Level {
-    if matches!(payload, [VERSION, TYPED, ..]) { Level::TYPED_TABLES } else { Level::TRANSACTIONS }
 }
 
 /// Limits how long the leader lets a command with edits wait for locks. An earlier deadline would

@@ -29,8 +29,8 @@ use breccia_types::ServiceId;
 pub(crate) use apply::Applier;
 pub(crate) use claims::claims_of_write;
 pub use claims::{Claim, LockMode};
+pub(crate) use codec::is_cleanup;
 pub use codec::{Identity, lock_timeout_of, with_lock_timeout};
-pub(crate) use codec::{is_cleanup, level_of};
 pub use locks::{LockTable, Locks, Part};
 pub use messages::{
     Attempt, Decide, Decision, Finish, Intent, Participant, PlacedStep, Prepare, Reply, Request,

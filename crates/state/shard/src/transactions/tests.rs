@@ -69,7 +69,7 @@ impl Replica {
     fn apply(&mut self, commands: Vec<Command>) -> Vec<Outcome> {
         self.seconds += 1;
         let index = self.machine.applied().index.next();
-        let entry = Entry { index, stamp: at(self.seconds), commands };
+        let entry = Entry { index, timestamp: at(self.seconds), commands };
         let mut prepared = self.machine.prepare(&[entry]).expect("applies");
         let batch = std::mem::take(&mut prepared.batch);
         self.engine.write(&[(self.rows.shard(), batch)], Durability::Buffered).expect("writes");

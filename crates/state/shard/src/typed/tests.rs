@@ -243,8 +243,8 @@ fn a_rejection_has_a_stable_format() {
 fn apply(engine: &MemoryEngine, commands: Vec<Command>) -> Vec<String> {
     let services = Services::new([Arc::new(KvService) as Arc<dyn Service>, Arc::new(RulesService)]);
     let machine = ShardMachine::open(engine.open_shard(SHARD).unwrap(), services).unwrap();
-    let stamp = machine.applied().stamp.max(Timestamp::from_micros(1));
-    let entry = Entry { index: machine.applied().index.next(), stamp, commands };
+    let timestamp = machine.applied().timestamp.max(Timestamp::from_micros(1));
+    let entry = Entry { index: machine.applied().index.next(), timestamp, commands };
     let mut prepared = machine.prepare(&[entry]).unwrap();
     engine.write(&[(SHARD, prepared.batch)], Durability::Buffered).unwrap();
     let states = prepared.outcomes.remove(0).into_iter().map(|it| match accepted(it.unwrap()) {

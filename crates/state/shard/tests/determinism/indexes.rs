@@ -59,7 +59,7 @@ fn log(entries: impl IntoIterator<Item = Vec<Command>>) -> Vec<Entry> {
     let first = vec![upgrade::raise_to(Level::TABLE_INDEXES), rules.command()];
     let entry = |(at, commands): (u32, _)| Entry {
         index: LogIndex::new(at.into()),
-        stamp: Timestamp::from_micros(i64::from(at) * 5_000_000),
+        timestamp: Timestamp::from_micros(i64::from(at) * 5_000_000),
         commands,
     };
     (1..).zip(std::iter::once(first).chain(entries)).map(entry).collect()
@@ -144,14 +144,14 @@ fn check(log: &[Entry]) -> Vec<(Vec<u8>, Bytes)> {
         let batch = std::mem::take(&mut prepared.batch);
         bed.engine().write(&[(SHARD, batch)], Durability::Volatile).expect("writes");
         machine.commit(prepared);
-        let now = machine.applied().stamp;
+        let now = machine.applied().timestamp;
         let expected = expected_entries(&bed, now);
         stored = entries_among(bed.rows(now));
         surplus = &stored - &expected;
         assert_eq!(&expected - &stored, Entries::new(), "missing after {entry:?}");
         assert_eq!(&surplus - &may_remain, Entries::new(), "surplus after {entry:?}");
     }
-    bed.rows(machine.applied().stamp)
+    bed.rows(machine.applied().timestamp)
 }
 
 #[test]

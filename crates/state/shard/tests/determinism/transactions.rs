@@ -75,10 +75,10 @@ fn event() -> impl Strategy<Value = Event> {
 
 /// A log with three events every ten seconds.
 fn log(events: Vec<Event>) -> Vec<Entry> {
-    let stamp = |at: i64| Timestamp::from_micros(at / 3 * 10_000_000 + at % 3);
+    let timestamp = |at: i64| Timestamp::from_micros(at / 3 * 10_000_000 + at % 3);
     let mut verdicts = BTreeMap::new();
     let mut commands = vec![upgrade::raise_to(Level::TYPED_TABLES), edits::rules(1)];
-    for (now, event) in (2..).map(stamp).zip(events) {
+    for (now, event) in (2..).map(timestamp).zip(events) {
         commands.push(match event {
             Event::Command(command) => command,
             Event::Prepare(prepare) => {
@@ -94,7 +94,7 @@ fn log(events: Vec<Event>) -> Vec<Entry> {
     }
     let entry = |(at, commands): (i64, &[Command])| Entry {
         index: LogIndex::new(at.unsigned_abs() + 1),
-        stamp: stamp(3 * at),
+        timestamp: timestamp(3 * at),
         commands: commands.to_vec(),
     };
     (0..).zip(commands.chunks(3)).map(entry).collect()

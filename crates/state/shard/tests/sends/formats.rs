@@ -8,7 +8,7 @@ use breccia_shard::commit::indexes::IndexRef;
 use breccia_shard::commit::pending::{CallId, Failure, Queue, Timer, TimerName};
 use breccia_shard::commit::receipts::Receipt;
 use breccia_shard::commit::{Call, Commit, CommitService, Operation};
-use breccia_types::{Level, Slot, TableId, Timestamp};
+use breccia_types::{Slot, TableId, Timestamp};
 use bytes::Bytes;
 
 use crate::application::envelope;
@@ -50,8 +50,6 @@ fn a_commit_with_operations_keeps_its_bytes_and_needs_the_new_level() {
     assert_eq!(format!("{payload:x}"), expected);
     assert_eq!(Commit::decode(payload.clone()), Ok(commit));
     assert!((0..payload.len()).all(|end| !CommitService.knows(&payload.slice(..end))));
-    assert_eq!(CommitService.level(&payload), Level::DURABLE_CALLS);
-    assert_eq!(CommitService.level(&Commit::default().command().payload), Level::SERVICES);
 }
 
 #[test]

@@ -52,7 +52,7 @@ impl Shard {
 
     pub(crate) fn apply(&mut self, commit: &Commit, now: Timestamp) -> Committed {
         let index = LogIndex::new(self.machine.applied().index.get() + 1);
-        self.apply_entries(&[Entry { index, stamp: now, commands: vec![commit.command()] }])
+        self.apply_entries(&[Entry { index, timestamp: now, commands: vec![commit.command()] }])
     }
 
     fn apply_entries(&mut self, entries: &[Entry]) -> Committed {

@@ -10,7 +10,7 @@ use breccia_shard::commit::{
     Call, CallName, Commit, CommitService, Committed, Operation, Remembered,
 };
 use breccia_types::id::digest;
-use breccia_types::{Level, RequestId, Timestamp, Trace};
+use breccia_types::{RequestId, Timestamp, Trace};
 use bytes::Bytes;
 
 use crate::application::{CANCELED, COMPENSATED, RAN, envelope, target};
@@ -78,7 +78,6 @@ fn workflows_keep_their_bytes_and_need_their_level() {
     let commit = commit(Operation::Start(Box::new(workflow(&[0, 1]))));
     let payload = commit.command().payload;
     assert_eq!(Commit::decode(payload.clone()), Ok(commit));
-    assert_eq!(CommitService.level(&payload), Level::WORKFLOWS);
     assert!((0..payload.len()).all(|end| !CommitService.knows(&payload.slice(..end))));
 
     let mut shard = start(workflow(&[0, 1]));

@@ -61,7 +61,7 @@ impl Replica {
 
     /// The earliest timestamp that the next command can have.
     pub(crate) fn time(&self) -> Timestamp {
-        self.machine.applied().stamp
+        self.machine.applied().timestamp
     }
 
     pub(crate) fn get(&self, row: Row) -> Option<i64> {
@@ -79,8 +79,12 @@ impl Replica {
         self.machine.prepare(&[self.entry(command, at)]).unwrap().outcomes[0][0].clone()
     }
 
-    fn entry(&self, command: &Command, stamp: Timestamp) -> Entry {
-        Entry { index: self.machine.applied().index.next(), stamp, commands: vec![command.clone()] }
+    fn entry(&self, command: &Command, timestamp: Timestamp) -> Entry {
+        Entry {
+            index: self.machine.applied().index.next(),
+            timestamp,
+            commands: vec![command.clone()],
+        }
     }
 
     fn apply_entries(&mut self, entries: &[Entry]) {

@@ -29,7 +29,7 @@ pub struct Applied {
     /// The last entry whose effects the shard holds.
     pub index: LogIndex,
     /// The latest timestamp among the commands applied.
-    pub stamp: Timestamp,
+    pub timestamp: Timestamp,
 }
 
 /// The size of a shard, as estimated by the engine.

@@ -120,9 +120,7 @@ fn every_error_comes_back_and_no_prefix_of_it_does() {
 fn errors_that_an_earlier_build_wrote_are_still_read() {
     let read = FIXTURE.lines().map(|line| {
         let (code, hex) = line.split_once(' ').expect("two words");
-        let pairs = hex.as_bytes().chunks(2).map(|pair| str::from_utf8(pair).expect("ASCII"));
-        let bytes: Bytes =
-            pairs.map(|pair| u8::from_str_radix(pair, 16).expect("hexadecimal")).collect();
+        let bytes = Bytes::from(hex::decode(hex).expect("hexadecimal"));
         let error = decoded(bytes).expect(code);
         assert_eq!(error.code(), code);
         error

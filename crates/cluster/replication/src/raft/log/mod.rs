@@ -198,13 +198,6 @@ impl SharedLog {
         self.shared.store.synced_sequence()
     }
 
-    /// The former name of [`Self::disk_full`].
-    #[doc(hidden)]
-    #[must_use]
-    pub fn no_room(&self) -> Option<String> {
-        self.disk_full()
-    }
-
     /// The transient error, such as a full disk, that the log is waiting out, if any.
     #[must_use]
     pub fn disk_full(&self) -> Option<String> {

@@ -49,10 +49,9 @@ pub(crate) async fn receive(
     from: ReplicaId,
     folder: PathBuf,
     duplex: Duplex,
-    is_offer: bool,
 ) {
     let Duplex { sender, mut receiver } = duplex;
-    if is_offer && sender.send(Verdict::Done.encode()).await.is_err() {
+    if sender.send(Verdict::Done.encode()).await.is_err() {
         return;
     }
     let verdict = match receive_all(replica, from, folder, &mut receiver).await {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use breccia_raft::Ballot;
-use breccia_transport::{Duplex, Lane, MessageSender, Method, Open, Transport, TransportError};
+use breccia_transport::{Duplex, Lane, MessageSender, Open, Transport, TransportError};
 use breccia_types::NodeId;
 use breccia_types::wire::DecodeError;
 use bytes::Bytes;
@@ -63,8 +63,7 @@ pub(crate) enum SendError {
 /// A transfer for which both nodes have capacity.
 pub(crate) struct Accepted<'r> {
     route: &'r Route,
-    /// `None` if the receiver runs an earlier version, which takes no offers.
-    stream: Option<Duplex>,
+    stream: Duplex,
     _permit: Option<OwnedSemaphorePermit>,
 }
 
@@ -72,12 +71,11 @@ pub(crate) struct Accepted<'r> {
 /// reads the whole shard, so it is made only afterward.
 pub(crate) async fn offer(route: &Route) -> Result<Accepted<'_>, SendError> {
     let _permit = route.traffic.start_sending(route.address.shard).await;
-    let mut stream = open(route, wire::SNAPSHOT_OFFER).await?;
+    let open = Open { method: wire::SNAPSHOT, header: route.address.encode(), lane: Lane::Bulk };
+    let opening = tokio::time::timeout(OPEN_TIMEOUT, route.transport.open(route.node, open));
+    let mut stream = opening.await.map_err(|_| SendError::Silent)??;
     let verdict = tokio::time::timeout(OPEN_TIMEOUT, stream.receiver.receive()).await;
-    let stream = match verdict.map_err(|_| SendError::Silent)? {
-        Some(Ok(verdict)) => check(verdict).map(|()| Some(stream))?,
-        None | Some(Err(_)) => None,
-    };
+    check(verdict.map_err(|_| SendError::Silent)?.ok_or(SendError::Gone)??)?;
     Ok(Accepted { route, stream, _permit })
 }
 
@@ -85,10 +83,7 @@ impl Accepted<'_> {
     /// Sends an export and waits until it is installed.
     pub(crate) async fn send(self, ballot: Ballot, export: &Export) -> Result<(), SendError> {
         let (route, files) = (self.route, list(export).await?);
-        let Duplex { sender, mut receiver } = match self.stream {
-            Some(stream) => stream,
-            None => open(route, wire::SNAPSHOT).await?,
-        };
+        let Duplex { sender, mut receiver } = self.stream;
         route.traffic.on_begun();
         let bytes: u64 = files.iter().map(|file| file.size).sum();
         let timeout = INSTALL_TIMEOUT + Duration::from_secs(bytes / READ_BYTES_PER_SECOND_MIN);
@@ -105,12 +100,6 @@ impl Accepted<'_> {
         };
         check(verdict.ok_or(SendError::Gone)??)
     }
-}
-
-async fn open(route: &Route, method: Method) -> Result<Duplex, SendError> {
-    let open = Open { method, header: route.address.encode(), lane: Lane::Bulk };
-    let opening = tokio::time::timeout(OPEN_TIMEOUT, route.transport.open(route.node, open));
-    Ok(opening.await.map_err(|_| SendError::Silent)??)
 }
 
 fn check(verdict: Bytes) -> Result<(), SendError> {

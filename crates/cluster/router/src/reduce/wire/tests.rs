@@ -52,23 +52,18 @@ fn messages() -> Vec<(&'static str, Message)> {
 
 fn fixture(name: &str) -> Bytes {
     let hex = FIXTURE.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
-    let pairs = hex.expect(name).as_bytes().chunks(2).map(|pair| str::from_utf8(pair).unwrap());
-    pairs.map(|pair| u8::from_str_radix(pair, 16).unwrap()).collect()
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+    hex::decode(hex.expect(name)).unwrap().into()
 }
 
 #[test]
 fn what_an_earlier_build_sent_is_read_and_sent_the_same() {
-    assert_eq!(hex(&request().encode()), hex(&fixture("request")));
+    assert_eq!(hex::encode(request().encode()), hex::encode(fixture("request")));
     assert_eq!(Request::decode(fixture("request")), Ok(request()));
     for (name, message) in messages() {
         assert_eq!(Message::decode(fixture(name)), Ok(message.clone()), "{name}");
         // The text of an error may change.
         if name != "failed" {
-            assert_eq!(hex(&message.encode()), hex(&fixture(name)), "{name}");
+            assert_eq!(hex::encode(message.encode()), hex::encode(fixture(name)), "{name}");
         }
     }
 }

@@ -32,7 +32,7 @@ impl Replica {
 
     fn apply(&mut self, command: Command) -> Bytes {
         let index = LogIndex::new(self.machine.applied().index.get() + 1);
-        let entry = Entry { index, stamp: Timestamp::from_micros(1), commands: vec![command] };
+        let entry = Entry { index, timestamp: Timestamp::from_micros(1), commands: vec![command] };
         let mut prepared = self.machine.prepare(&[entry]).expect("applies");
         let batch = std::mem::take(&mut prepared.batch);
         self.engine.write(&[(SHARD, batch)], Durability::Volatile).expect("writes");

@@ -71,8 +71,8 @@ async fn record_load(
         LoadStep::BeginPart
     };
     let staged = TableId::new(staged_id);
-    let recorded = breccia_node::record_load(&app.node, &table, staged, load, step).await?;
-    Ok(v1::RecordLoadResponse { recorded })
+    breccia_node::record_load(&app.node, &table, staged, load, step).await?;
+    Ok(v1::RecordLoadResponse { recorded: true })
 }
 
 async fn restore_schema(
@@ -109,5 +109,5 @@ async fn list_previous(
         let table = Some(v1::Table::from(&table));
         v1::PreviousCopy { table, kept_until_micros: kept_until.as_micros() }
     });
-    Ok(v1::ListPreviousResponse { copies: copies.collect(), available: app.node.has_table_rules() })
+    Ok(v1::ListPreviousResponse { copies: copies.collect(), available: true })
 }

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
 
-use breccia_node::{ConditionalWrites, ImportedPart, Node};
+use breccia_node::{ImportedPart, Node};
 use breccia_redis::transfer::absent::PartOutcome;
 use breccia_types::condition::Condition;
 use breccia_types::kv::KvWrite;
@@ -18,16 +18,15 @@ const COLLECTIONS_REMEMBERED_MAX: usize = 200_000;
 /// The state of an import of absent rows. A row that exists fails with
 /// [`RequestError::GuardFailed`].
 pub(super) struct IfAbsent {
-    writes: ConditionalWrites,
+    node: Node,
     /// The outcome of the first part of each Redis collection, by a digest of its key.
     first_parts: Mutex<HashMap<u64, PartOutcome>>,
     digester: RandomState,
 }
 
 impl IfAbsent {
-    pub(super) async fn start(node: &Node) -> Result<Self, RequestError> {
-        let writes = ConditionalWrites::open(node).await?;
-        Ok(Self { writes, first_parts: Mutex::default(), digester: RandomState::new() })
+    pub(super) fn new(node: &Node) -> Self {
+        Self { node: node.clone(), first_parts: Mutex::default(), digester: RandomState::new() }
     }
 
     /// Adds the condition to a write. A part of a Redis collection is left to
@@ -51,7 +50,7 @@ impl IfAbsent {
         table: &Table,
         parts: &[ImportedPart],
     ) -> Vec<Result<(), RequestError>> {
-        let outcomes = self.writes.import_parts(table, parts).await;
+        let outcomes = self.node.import_absent_parts(table, parts).await;
         parts.iter().zip(outcomes).map(|(part, outcome)| self.judge(part, outcome?)).collect()
     }
 

@@ -7,7 +7,7 @@ use axum::Json;
 use axum::extract::Request;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use breccia_node::{ConditionalWrites, Named, Node};
+use breccia_node::{Named, Node};
 use breccia_shard::RowFormats;
 use breccia_shard::kv::condition::tag_of;
 use breccia_types::condition::{Condition, RowTag};
@@ -225,9 +225,6 @@ async fn write(
     condition: Option<Condition>,
     request_id: Option<RequestId>,
 ) -> Result<(KvReply, Arc<Table>), Problem> {
-    if condition.is_some() {
-        ConditionalWrites::open(node).await?;
-    }
     let command = &command;
     let condition = &condition;
     let writing = node.on_table(table, async |on: Named| {

@@ -273,7 +273,6 @@ fn edits_and_their_replies_have_a_stable_format_and_need_their_feature_level() {
         assert!(Request::decode(hex(&fixture.replacen("0106", "01", 1))).is_err());
         let fixture = hex(fixture);
         assert_eq!(request.encode(), fixture);
-        assert_eq!(services().level(&request.command(None)), Level::TYPED_TABLES);
         assert!((0..fixture.len()).all(|end| Request::decode(fixture.slice(..end)).is_err()));
         assert_eq!(Request::decode(fixture), Ok(request));
     }

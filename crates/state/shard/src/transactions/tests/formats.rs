@@ -10,8 +10,7 @@ pub(super) fn bytes(fixture: &str) -> Bytes {
         .replace('P', "807d ff7f T")
         .replace('T', "80000000000f4240")
         .replace(' ', "");
-    let byte = |at| u8::from_str_radix(&hex[at..at + 2], 16).expect("hexadecimal");
-    (0..hex.len()).step_by(2).map(byte).collect()
+    hex::decode(hex).expect("hexadecimal").into()
 }
 
 #[test]
@@ -36,7 +35,6 @@ fn commands_have_a_stable_format_and_need_their_feature_level() {
     for (request, fixture) in fixtures {
         let fixture = bytes(fixture);
         assert_eq!(request.encode(), fixture);
-        assert_eq!(services().level(&request.command(None)), Level::TRANSACTIONS);
         assert!((0..fixture.len()).all(|end| Request::decode(fixture.slice(..end)).is_err()));
         assert_eq!(Request::decode(fixture), Ok(request));
     }

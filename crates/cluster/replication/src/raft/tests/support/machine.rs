@@ -156,7 +156,7 @@ impl ReplicaMachine for ToyMachine {
             disk.visible.position = Some(position);
             let mut outcomes = Vec::new();
             for entry in entries {
-                disk.visible.timestamps.push(entry.stamp);
+                disk.visible.timestamps.push(entry.timestamp);
                 outcomes.push(entry.commands.iter().map(|c| Ok(c.payload.clone())).collect());
                 disk.visible.commands.extend(entry.commands.into_iter().map(|c| c.payload));
             }
