@@ -285,12 +285,12 @@ mod tests {
         let node = cluster.nodes.first().ok_or_else(|| failed("there is none"))?.node();
         let write = Grant { on: Some("test.Visits".to_owned()), ..Grant::everywhere(Right::Write) };
         for (name, grant) in [("root", Grant::everywhere(Right::Admin)), ("app", write.clone())] {
-            node.create_user(name).await.map_err(failed)?;
-            node.set_grant(name, grant, true).await.map_err(failed)?;
+            node.access().create_user(name).await.map_err(failed)?;
+            node.access().set_grant(name, grant, true).await.map_err(failed)?;
         }
-        node.create_token("root", None).await.map_err(failed)?;
-        let token = node.create_token("app", None).await.map_err(failed)?.secret;
-        node.set_access_mode(AccessMode::Required).await.map_err(failed)?;
+        node.access().create_token("root", None).await.map_err(failed)?;
+        let token = node.access().create_token("app", None).await.map_err(failed)?.secret;
+        node.access().set_access_mode(AccessMode::Required).await.map_err(failed)?;
         sleep(WITHIN).await;
 
         let mut streams = Vec::new();
@@ -311,7 +311,7 @@ mod tests {
         }
         sleep(WITHIN).await;
         assert!(streams.iter().all(|(_, calling)| !calling.is_finished()), "they go on so far");
-        node.set_grant("app", write, false).await.map_err(failed)?;
+        node.access().set_grant("app", write, false).await.map_err(failed)?;
         sleep(WITHIN).await;
         for (pages, calling) in streams {
             pages.unbounded_send("home".to_owned()).map_err(failed)?;

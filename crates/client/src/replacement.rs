@@ -108,9 +108,6 @@ impl Client {
     /// Records that a load into the staged copy of the table `name` begins. A publish lists the
     /// load in [`Switched::unfinished_loads`], unless the request is repeated with `finished`.
     /// `load` names the load in at most 256 bytes.
-    ///
-    /// The result is `false` until the cluster's upgrade from a release that does not record loads
-    /// is finished.
     pub fn record_load(&self, name: &str, staged: TableId, load: &str) -> Request<RecordLoad> {
         self.request(RecordLoad(v1::RecordLoadRequest {
             table: name.to_owned(),
@@ -126,8 +123,7 @@ impl Client {
         self.request(RollBackTable(v1::RollbackRequest { table, previous_id: None }))
     }
 
-    /// Lists the previous copies that the caller may see, sorted by name. The result is `None`
-    /// until the cluster's upgrade from a release that cannot replace tables is finished.
+    /// Lists the previous copies that the caller may see, sorted by name.
     pub fn previous_copies(&self) -> Request<ListPrevious> {
         self.request(ListPrevious)
     }
@@ -235,14 +231,13 @@ impl Operation for PublishTable {
 }
 
 impl Operation for RecordLoad {
-    type Answer = bool;
+    type Answer = ();
 
-    async fn run(self, caller: Caller) -> Result<bool, Error> {
+    async fn run(self, caller: Caller) -> Result<(), Error> {
         let response = caller.ask(Repetition::Harmless, self.0, |node, request| async move {
             node.unary("/breccia.v1.Replacement/RecordLoad", request).await
         });
-        let v1::RecordLoadResponse { recorded } = response.await?;
-        Ok(recorded)
+        response.await.map(|_: v1::RecordLoadResponse| ())
     }
 }
 
@@ -288,18 +283,18 @@ async fn switch(
 }
 
 impl Operation for ListPrevious {
-    type Answer = Option<Vec<PreviousCopy>>;
+    type Answer = Vec<PreviousCopy>;
 
     async fn run(self, caller: Caller) -> Result<Self::Answer, Error> {
         let message = v1::ListPreviousRequest {};
         let listed = caller.ask(Repetition::Harmless, message, |node, request| async move {
             node.unary("/breccia.v1.Replacement/ListPrevious", request).await
         });
-        let v1::ListPreviousResponse { copies, available } = listed.await?;
+        let v1::ListPreviousResponse { copies, .. } = listed.await?;
         let copies = copies.into_iter().map(|copy| {
             let kept_until = Timestamp::from_micros(copy.kept_until_micros);
             Ok(PreviousCopy { table: described(copy.table.unwrap_or_default())?, kept_until })
         });
-        available.then(|| copies.collect()).transpose()
+        copies.collect()
     }
 }

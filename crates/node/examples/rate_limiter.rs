@@ -35,7 +35,7 @@ impl Route for Limiter {
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
     let first = open(Vec::new()).await?;
-    let second = open(vec![first.peer_address()]).await?;
+    let second = open(vec![first.cluster().peer_address()]).await?;
     for attempt in 1..=4 {
         for (name, node) in [("first", &first), ("second", &second)] {
             let slot = slot_of(Partition::WholeKey, b"alice");

@@ -12,6 +12,7 @@ use futures::future::{BoxFuture, join_all};
 
 use crate::access::identity::Identity;
 use crate::base::names::TableNames;
+use crate::handles::ClusterHandle;
 use crate::shared::NodeShared;
 use crate::storage::local::LocalShard;
 use crate::{cluster, requests, storage};
@@ -92,7 +93,7 @@ impl Node {
     pub fn shutdown(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             self.inner.transactions.coordinators.drain().await;
-            if tokio::time::timeout(HAND_OVER_WITHIN, self.hand_over()).await.is_err() {
+            if tokio::time::timeout(HAND_OVER_WITHIN, self.cluster().hand_over()).await.is_err() {
                 tracing::info!(
                     "leadership transfer timed out: some shards have no leader until the next \
                      election"
@@ -114,48 +115,6 @@ impl Node {
                 Err(error) => tracing::error!(%error, "cannot close the node"),
             }
         })
-    }
-
-    /// Transfers leadership of each shard that this node leads to the most up-to-date voter that
-    /// responds, if there is one. The node may become the leader again later.
-    pub fn hand_over(&self) -> BoxFuture<'_, ()> {
-        Box::pin(async move {
-            let shards = self.inner.shared.shards.load_full();
-            let handing = shards.values().map(async |shard| {
-                let status = shard.group.group_status();
-                let is_heir = |peer: &&PeerStatus| {
-                    peer.since_heard.is_some() && status.members.voters.contains_key(&peer.replica)
-                };
-                let heir = status
-                    .peers
-                    .iter()
-                    .filter(is_heir)
-                    .min_by_key(|peer| (peer.lag, peer.since_heard));
-                if let (Leadership::Own, Some(heir)) = (shard.group.leadership(), heir)
-                    && let Err(error) = shard.group.transfer_leader(heir.replica).await
-                {
-                    tracing::debug!(shard = %shard.id(), %error, "cannot transfer leadership");
-                }
-            });
-            join_all(handing).await;
-        })
-    }
-
-    /// Announces to the cluster the `host:port` addresses at which clients reach this node.
-    pub fn announce(&self, http: String, resp: String) {
-        self.inner.cluster.member.send_if_modified(|member| {
-            let is_new = member.http != http || member.resp != resp;
-            member.http = http;
-            member.resp = resp;
-            is_new
-        });
-    }
-
-    /// Returns the `host:port` address at which other nodes reach this node; empty for a standalone
-    /// node.
-    #[must_use]
-    pub fn peer_address(&self) -> String {
-        self.inner.cluster.member.borrow().peer.clone()
     }
 
     /// Returns the members of the cluster, including this node, sorted by id.
@@ -188,19 +147,6 @@ impl Node {
         self.inner.shared.shards.load().get(&shard).is_some_and(LocalShard::is_led_here)
     }
 
-    /// Returns the shards that this node leads. A new shard that has no leader yet counts as led by
-    /// the leader of its parent.
-    #[must_use]
-    pub fn led_shards(&self) -> Vec<ShardId> {
-        let placement = self.placement();
-        let inherits = |shard| {
-            placement.split_into(shard).is_some_and(|split| self.leads(split.parent))
-                && self.leader(shard).is_none_or(|leader| leader == self.id())
-        };
-        let shards = placement.shards().map(|(shard, _)| shard);
-        shards.filter(|shard| self.leads(*shard) || inherits(*shard)).collect()
-    }
-
     /// Returns a handle to the same node whose reads have the given consistency.
     #[must_use]
     pub fn reading(&self, consistency: Consistency) -> Self {
@@ -219,14 +165,6 @@ impl Node {
         self.inner.shared.id
     }
 
-    /// Whether the node belongs to the cluster with this id, in hexadecimal.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn is_in_cluster(&self, id: &str) -> bool {
-        let state = self.inner.shared.view.present();
-        state.as_ref().is_some_and(|state| state.id.to_string() == id)
-    }
-
     /// Returns the node's clock.
     #[must_use]
     pub fn clock(&self) -> &NodeClock {
@@ -237,14 +175,6 @@ impl Node {
     #[must_use]
     pub fn placement(&self) -> Arc<Placement> {
         self.inner.shared.view.placement()
-    }
-
-    /// Whether the node can serve any requests: it is not shutting down, and it knows the leader of
-    /// at least one shard.
-    #[must_use]
-    pub fn answers(&self) -> bool {
-        !self.inner.shared.health.is_closing()
-            && self.inner.shared.shards.load().values().any(LocalShard::has_leader)
     }
 
     /// Whether the node is ready for reads and writes. A ready node accepts writes, and each of its
@@ -261,9 +191,9 @@ impl Node {
         };
         !self.inner.shared.health.is_closing()
             && self.inner.shared.health.read_only().is_none()
-            && !self.is_disk_hung()
-            && self.task_failure().is_none()
-            && self.check_services().is_ok()
+            && !self.reports().is_disk_hung()
+            && self.reports().task_failure().is_none()
+            && self.reports().check_services().is_ok()
             && self
                 .inner
                 .shared
@@ -337,5 +267,78 @@ impl Node {
     pub(crate) fn shards(&self) -> Vec<LocalShard> {
         let shards = self.inner.shared.shards.load();
         shards.iter().filter(|(id, _)| **id != ShardId::META).map(|(_, s)| s.clone()).collect()
+    }
+}
+
+impl ClusterHandle {
+    /// Transfers leadership of each shard that this node leads to the most up-to-date voter that
+    /// responds, if there is one. The node may become the leader again later.
+    pub fn hand_over(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let shards = self.node.inner.shared.shards.load_full();
+            let handing = shards.values().map(async |shard| {
+                let status = shard.group.group_status();
+                let is_heir = |peer: &&PeerStatus| {
+                    peer.since_heard.is_some() && status.members.voters.contains_key(&peer.replica)
+                };
+                let heir = status
+                    .peers
+                    .iter()
+                    .filter(is_heir)
+                    .min_by_key(|peer| (peer.lag, peer.since_heard));
+                if let (Leadership::Own, Some(heir)) = (shard.group.leadership(), heir)
+                    && let Err(error) = shard.group.transfer_leader(heir.replica).await
+                {
+                    tracing::debug!(shard = %shard.id(), %error, "cannot transfer leadership");
+                }
+            });
+            join_all(handing).await;
+        })
+    }
+
+    /// Announces to the cluster the `host:port` addresses at which clients reach this node.
+    pub fn announce(&self, http: String, resp: String) {
+        self.node.inner.cluster.member.send_if_modified(|member| {
+            let is_new = member.http != http || member.resp != resp;
+            member.http = http;
+            member.resp = resp;
+            is_new
+        });
+    }
+
+    /// Returns the `host:port` address at which other nodes reach this node; empty for a standalone
+    /// node.
+    #[must_use]
+    pub fn peer_address(&self) -> String {
+        self.node.inner.cluster.member.borrow().peer.clone()
+    }
+
+    /// Returns the shards that this node leads. A new shard that has no leader yet counts as led by
+    /// the leader of its parent.
+    #[must_use]
+    pub fn led_shards(&self) -> Vec<ShardId> {
+        let placement = self.node.placement();
+        let inherits = |shard| {
+            placement.split_into(shard).is_some_and(|split| self.node.leads(split.parent))
+                && self.node.leader(shard).is_none_or(|leader| leader == self.node.id())
+        };
+        let shards = placement.shards().map(|(shard, _)| shard);
+        shards.filter(|shard| self.node.leads(*shard) || inherits(*shard)).collect()
+    }
+
+    /// Whether the node belongs to the cluster with this id, in hexadecimal.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_in_cluster(&self, id: &str) -> bool {
+        let state = self.node.inner.shared.view.present();
+        state.as_ref().is_some_and(|state| state.id.to_string() == id)
+    }
+
+    /// Whether the node can serve any requests: it is not shutting down, and it knows the leader of
+    /// at least one shard.
+    #[must_use]
+    pub fn answers(&self) -> bool {
+        !self.node.inner.shared.health.is_closing()
+            && self.node.inner.shared.shards.load().values().any(LocalShard::has_leader)
     }
 }

@@ -28,6 +28,7 @@ use futures::future::BoxFuture;
 use crate::base::view::ClusterView;
 use crate::cluster::join::JoinError;
 use crate::config::NodeConfig;
+use crate::handles::CatalogHandle;
 use crate::node::{Node, NodeInner, WeakNode};
 use crate::recovery::bans;
 use crate::shared::NodeShared;
@@ -71,9 +72,9 @@ impl Node {
         tasks.spawn("leadership-watch", routing.watch(Arc::clone(shards), tasks.stop.clone()));
         cluster::run(&self.inner);
         crate::redis::upkeep::run(&self.inner);
-        tasks.spawn("index-builds", self.index_builder().run(tasks.stop.clone()));
-        tasks.spawn("pass-pages", self.pass_worker().run(tasks.stop.clone()));
-        tasks.spawn("pass-driver", self.pass_driver().run(tasks.stop.clone()));
+        tasks.spawn("index-builds", self.wiring().index_builder().run(tasks.stop.clone()));
+        tasks.spawn("pass-pages", self.wiring().pass_worker().run(tasks.stop.clone()));
+        tasks.spawn("pass-driver", self.wiring().pass_driver().run(tasks.stop.clone()));
     }
 
     /// Waits until every shard that can have a leader has one, but no longer than
@@ -102,13 +103,13 @@ impl Node {
         let is_restoring =
             self.inner.shared.view.state().is_some_and(|it| it.pending_restore().is_some());
         if self.stands_alone() && !is_restoring && self.refresh().await.is_ok() {
-            self.finish_changes().await;
+            self.catalog().finish_changes().await;
         }
         // In a cluster, the shards may be led by other nodes or have no leader yet.
         let tasks = &self.inner.shared.tasks;
         tasks.spawn(
             "table-drops",
-            Self::keep_finishing_changes(Arc::downgrade(&self.inner), tasks.stop.clone()),
+            CatalogHandle::keep_finishing_changes(Arc::downgrade(&self.inner), tasks.stop.clone()),
         );
     }
 }
@@ -171,7 +172,6 @@ async fn start(config: NodeConfig) -> Result<NodeInner, OpenError> {
 
     let redis = shared.view.table(REDIS_TABLE).map_err(|_| MetaError::NotFounded)?;
     let (started, started_at) = (Instant::now(), shared.clock.now());
-    let (cuts, backups, inspections) = Default::default();
     Ok(NodeInner {
         started,
         started_at,
@@ -181,9 +181,9 @@ async fn start(config: NodeConfig) -> Result<NodeInner, OpenError> {
         cluster,
         requests,
         storage,
-        cuts,
-        backups,
-        inspections,
+        cuts: Default::default(),
+        backups: Arc::default(),
+        inspections: Default::default(),
         feed_watches: Arc::default(),
         index_builds: Arc::default(),
         identities: Arc::default(),

@@ -12,6 +12,7 @@ use breccia_types::limits::{KEPT_FOR_MAX, PREVIOUS_KEPT_DEFAULT};
 use breccia_types::redis::Database;
 use breccia_types::table::{PREVIOUS_SUFFIX, check_name, staged_name};
 use breccia_types::{RequestError, Table, TableId, TableOptions, Timestamp};
+use futures::future::BoxFuture;
 use tokio::time::Instant;
 
 use crate::base::catalog::Catalog;
@@ -19,7 +20,7 @@ use crate::base::context;
 use crate::base::outcome::after_change;
 use crate::base::view::ClusterView;
 
-/// The options of [`Node::publish_table`](crate::Node::publish_table).
+/// The options of [`Replacer::publish`](crate::Replacer::publish).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct PublishOptions {
@@ -78,138 +79,174 @@ pub struct StagedStatus {
 
 /// Stages, publishes and rolls back tables on behalf of one caller.
 #[derive(Clone)]
-pub(crate) struct Replacer {
+pub struct Replacer {
     pub(crate) view: Arc<ClusterView>,
     pub(crate) catalog: Arc<dyn Catalog>,
 }
 
 impl Replacer {
-    /// Creates the empty staged copy of a table. With `discard`, an existing one is dropped.
-    pub(crate) async fn stage(
-        &self,
-        name: &str,
+    /// Creates the empty table `NAME:next`, which [`Self::publish`] makes live. Without
+    /// `options`, it has those of the live table, which need not exist. With `discard`, an existing
+    /// staged copy is dropped.
+    ///
+    /// # Errors
+    /// [`RequestError::InvalidArgument`] if a staged copy exists or the table cannot be replaced,
+    /// or as [`Node::create_table`](crate::Node::create_table).
+    pub fn stage<'a>(
+        &'a self,
+        name: &'a str,
         options: Option<TableOptions>,
         discard: bool,
-    ) -> Result<Arc<Table>, RequestError> {
-        self.check_replaceable(name).await?;
-        options.as_ref().map(TableOptions::check).transpose()?;
-        let change = RulesChange::Stage { name: name.to_owned(), options, discard };
-        match self.catalog.change_table(name, &MetaWrite::Rules { change }).await {
-            Err(RequestError::TableExists { .. }) => Err(RequestError::rejected(format!(
-                "table {name:?} already has a staged copy, from a load that was interrupted or \
+    ) -> BoxFuture<'a, Result<Arc<Table>, RequestError>> {
+        Box::pin(async move {
+            self.check_replaceable(name).await?;
+            options.as_ref().map(TableOptions::check).transpose()?;
+            let change = RulesChange::Stage { name: name.to_owned(), options, discard };
+            match self.catalog.change_table(name, &MetaWrite::Rules { change }).await {
+                Err(RequestError::TableExists { .. }) => Err(RequestError::rejected(format!(
+                    "table {name:?} already has a staged copy, from a load that was interrupted or \
                  is still running; use --discard to drop it"
-            ))),
-            staged => {
-                let staged = staged?;
-                if !self.view.known_state()?.rules.indexes(staged.id).is_empty() {
-                    // While the copy is empty, its indexes need no build.
-                    self.catalog.try_install_rules().await;
+                ))),
+                staged => {
+                    let staged = staged?;
+                    if !self.view.known_state()?.rules.indexes(staged.id).is_empty() {
+                        // While the copy is empty, its indexes need no build.
+                        self.catalog.try_install_rules().await;
+                    }
+                    self.catalog.fence_predecessors(&staged.name).await.map_err(after_change)?;
+                    Ok(staged)
                 }
-                self.catalog.fence_predecessors(&staged.name).await.map_err(after_change)?;
-                Ok(staged)
             }
-        }
+        })
     }
 
-    /// Records a step of a load.
-    pub(crate) async fn record_load(
-        &self,
-        name: &str,
+    /// Records a step of a load into the staged copy with the id `staged`, so that a publish
+    /// notices if the load does not finish.
+    ///
+    /// # Errors
+    /// [`RequestError::TableDropped`] if the copy was dropped or published, or as
+    /// [`Self::stage`].
+    pub fn record_load<'a>(
+        &'a self,
+        name: &'a str,
         staged: TableId,
         load: String,
         step: LoadStep,
-    ) -> Result<(), RequestError> {
-        self.catalog.check_rules_change(name).await?;
-        if !(1..=LOAD_NAME_BYTES_MAX).contains(&load.len()) || load.contains(char::is_control) {
-            let reason =
-                format!("it must have 1 to {LOAD_NAME_BYTES_MAX} bytes, and no control characters");
-            return Err(RequestError::InvalidArgument { argument: "load", reason });
-        }
-        let change = RulesChange::RecordLoad { name: name.to_owned(), staged, load, step };
-        match self.catalog.change_table(name, &MetaWrite::Rules { change }).await {
-            Err(RequestError::UnknownTable { .. }) => {
-                Err(RequestError::TableDropped { id: staged })
+    ) -> BoxFuture<'a, Result<(), RequestError>> {
+        Box::pin(async move {
+            self.catalog.check_rules_change(name).await?;
+            if !(1..=LOAD_NAME_BYTES_MAX).contains(&load.len()) || load.contains(char::is_control) {
+                let reason = format!(
+                    "it must have 1 to {LOAD_NAME_BYTES_MAX} bytes, and no control characters"
+                );
+                return Err(RequestError::InvalidArgument { argument: "load", reason });
             }
-            recorded => recorded.map(drop),
-        }
+            let change = RulesChange::RecordLoad { name: name.to_owned(), staged, load, step };
+            match self.catalog.change_table(name, &MetaWrite::Rules { change }).await {
+                Err(RequestError::UnknownTable { .. }) => {
+                    Err(RequestError::TableDropped { id: staged })
+                }
+                recorded => recorded.map(drop),
+            }
+        })
     }
 
-    /// Gives a table's name to its staged copy, and keeps the old rows as the previous copy.
-    pub(crate) async fn publish(
-        &self,
-        name: &str,
+    /// Gives a table's name to its staged copy. Every request sees either the old rows or the new
+    /// ones. The old rows are kept as `NAME:previous`, in place of any earlier ones.
+    ///
+    /// # Errors
+    /// [`RequestError::UnknownTable`] if there is no staged copy; [`RequestError::InvalidArgument`]
+    /// if it is empty or has another id. After [`RequestError::OutcomeUnknown`] or
+    /// [`RequestError::DeadlineExceeded`], the switch may have happened, and the table is then
+    /// available again as soon as all shards are.
+    pub fn publish<'a>(
+        &'a self,
+        name: &'a str,
         options: PublishOptions,
-    ) -> Result<Switched, RequestError> {
-        self.check_replaceable(name).await?;
-        if options.keep_previous > KEPT_FOR_MAX {
-            let reason = "it must be at most ten years".to_owned();
-            return Err(RequestError::InvalidArgument { argument: "keep_previous", reason });
-        }
-        let live = self.view.table(name).ok();
-        let staged = match live.filter(|live| Some(live.id) == options.staged) {
-            Some(published) => published.id,
-            None => self.check_staged(name, options).await?,
-        };
-        let unfinished_loads = self.check_loads(name, staged, options)?;
-        let publish = if options.if_absent {
-            RulesChange::PublishIfAbsent { name: name.to_owned(), staged }
-        } else {
-            RulesChange::Publish { name: name.to_owned(), staged, keep: options.keep_previous }
-        };
-        match self.switch(name, publish, staged_name(name)).await {
-            Err(RequestError::TableExists { .. }) => {
-                Err(RequestError::TableExists { name: name.to_owned() })
+    ) -> BoxFuture<'a, Result<Switched, RequestError>> {
+        Box::pin(async move {
+            self.check_replaceable(name).await?;
+            if options.keep_previous > KEPT_FOR_MAX {
+                let reason = "it must be at most ten years".to_owned();
+                return Err(RequestError::InvalidArgument { argument: "keep_previous", reason });
             }
-            switched => Ok(Switched { unfinished_loads, ..switched? }),
-        }
+            let live = self.view.table(name).ok();
+            let staged = match live.filter(|live| Some(live.id) == options.staged) {
+                Some(published) => published.id,
+                None => self.check_staged(name, options).await?,
+            };
+            let unfinished_loads = self.check_loads(name, staged, options)?;
+            let publish = if options.if_absent {
+                RulesChange::PublishIfAbsent { name: name.to_owned(), staged }
+            } else {
+                RulesChange::Publish { name: name.to_owned(), staged, keep: options.keep_previous }
+            };
+            match self.switch(name, publish, staged_name(name)).await {
+                Err(RequestError::TableExists { .. }) => {
+                    Err(RequestError::TableExists { name: name.to_owned() })
+                }
+                switched => Ok(Switched { unfinished_loads, ..switched? }),
+            }
+        })
     }
 
-    /// Makes the previous copy of a table live again, and drops the live rows.
-    pub(crate) async fn roll_back(
-        &self,
-        name: &str,
+    /// Brings back the rows that the last publish replaced, and drops the live ones. If `previous`
+    /// is set, the previous copy must have that id, and a retry succeeds if it is live already.
+    ///
+    /// # Errors
+    /// [`RequestError::InvalidArgument`] if there is no such copy, or as [`Self::publish`].
+    pub fn roll_back<'a>(
+        &'a self,
+        name: &'a str,
         previous: Option<TableId>,
-    ) -> Result<Switched, RequestError> {
-        self.check_replaceable(name).await?;
-        let missing = || {
-            RequestError::rejected(format!(
-                "table {name:?} has no previous copy: it was never replaced, is rolled back \
+    ) -> BoxFuture<'a, Result<Switched, RequestError>> {
+        Box::pin(async move {
+            self.check_replaceable(name).await?;
+            let missing = || {
+                RequestError::rejected(format!(
+                    "table {name:?} has no previous copy: it was never replaced, is rolled back \
                  already, or the copy has expired; `breccia backup restore {name}` restores it \
                  from a backup"
-            ))
-        };
-        let kept = self.previous_copy(name).map(|(copy, _)| copy.id);
-        if kept.is_none() {
-            self.view.table(name)?;
-        }
-        let previous = previous.or(kept).ok_or_else(missing)?;
-        let rollback = RulesChange::Rollback { name: name.to_owned(), previous };
-        match self.switch(name, rollback, name.to_owned()).await {
-            Err(RequestError::UnknownTable { .. }) => Err(missing()),
-            switched => switched,
-        }
+                ))
+            };
+            let kept = self.previous_copy(name).map(|(copy, _)| copy.id);
+            if kept.is_none() {
+                self.view.table(name)?;
+            }
+            let previous = previous.or(kept).ok_or_else(missing)?;
+            let rollback = RulesChange::Rollback { name: name.to_owned(), previous };
+            match self.switch(name, rollback, name.to_owned()).await {
+                Err(RequestError::UnknownTable { .. }) => Err(missing()),
+                switched => switched,
+            }
+        })
     }
 
-    /// Returns the previous copies that the caller may see, each with its expiry time.
-    pub(crate) fn previous_copies(&self) -> Vec<(Table, Timestamp)> {
+    /// Returns the previous copies that this node knows and the caller may see, sorted by name,
+    /// each with the time at which it will be dropped.
+    #[must_use]
+    pub fn previous_copies(&self) -> Vec<(Table, Timestamp)> {
         let state = self.view.state();
         let copies = state.iter().flat_map(|state| state.previous.values());
         let seen = copies.filter(|copy| self.catalog.sees(&copy.table.name));
         seen.map(|copy| (copy.table.clone(), copy.kept_until)).collect()
     }
 
-    /// Returns the previous copy of a table and its expiry time, if the caller may see it.
-    pub(crate) fn previous_copy(&self, name: &str) -> Option<(Table, Timestamp)> {
+    /// Returns the previous copy of the table with this name, as [`Self::previous_copies`] would.
+    #[must_use]
+    pub fn previous_copy(&self, name: &str) -> Option<(Table, Timestamp)> {
         let state = self.view.state().filter(|_| self.catalog.sees(name))?;
         let copy = state.previous.get(&format!("{name}{PREVIOUS_SUFFIX}"))?;
         Some((copy.table.clone(), copy.kept_until))
     }
 
-    /// Returns the status of a table, if it is a staged copy.
-    pub(crate) fn staged_status(&self, table: TableId) -> Option<StagedStatus> {
+    /// Returns the status of a table, or `None` if it is not a staged copy.
+    #[must_use]
+    pub fn staged_status(&self, table: &Table) -> Option<StagedStatus> {
         let state = self.view.state()?;
-        let staged_at = *state.rules.staged_at.get(&table)?;
-        let unfinished_loads = state.rules.loads.get(&table).map_or(0, |loads| loads.names.len());
+        let staged_at = *state.rules.staged_at.get(&table.id)?;
+        let unfinished_loads =
+            state.rules.loads.get(&table.id).map_or(0, |loads| loads.names.len());
         Some(StagedStatus { staged_at, unfinished_loads })
     }
 

@@ -89,7 +89,8 @@ impl Level {
     pub const AUTOMATIC_UPGRADES: Self = Self(27);
 
     /// The level of the previous release, beside which this build can run. Lower levels occur only
-    /// in stored data: their logs are replayed, but nothing is added to them before they are raised.
+    /// in stored data: their logs are replayed, but nothing is added to them before they are
+    /// raised.
     pub const PREVIOUS_RELEASE: Self = Self::SQL_TRANSACTIONS;
     /// The highest level that this build supports.
     pub const KNOWN: Self = Self::AUTOMATIC_UPGRADES;

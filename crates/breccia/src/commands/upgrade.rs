@@ -141,12 +141,7 @@ mod tests {
         ] {
             let next_level = other.level_known;
             let nodes = vec![node("a", Some(27), false), other];
-            let advice = what_next(&UpgradeResponse {
-                level: 26,
-                next_level,
-                nodes,
-                ..UpgradeResponse::default()
-            });
+            let advice = what_next(&UpgradeResponse { level: 26, next_level, nodes });
             assert!(advice.contains(expected), "{advice}");
         }
     }

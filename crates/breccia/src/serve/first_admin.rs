@@ -25,11 +25,11 @@ pub(crate) async fn require_users(node: &Node, data: &Path) -> Result<()> {
     let secured = async {
         // A mode that is already committed needs no majority. The other nodes may start after this
         // one.
-        if node.access_mode() == AccessMode::Required {
+        if node.access().access_mode() == AccessMode::Required {
             return Ok(());
         }
-        let users = node.users().await?;
-        if node.access_mode() == AccessMode::Required {
+        let users = node.access().users().await?;
+        if node.access().access_mode() == AccessMode::Required {
             return Ok(());
         }
         // One node must not lock out the clients of all others.
@@ -46,9 +46,9 @@ pub(crate) async fn require_users(node: &Node, data: &Path) -> Result<()> {
                 "created the user admin; its token is in this file"
             );
         }
-        node.set_access_mode(AccessMode::Required).await?;
+        node.access().set_access_mode(AccessMode::Required).await?;
         let began = Instant::now();
-        while node.cluster_keys().is_none() && began.elapsed() < CA_WITHIN {
+        while node.access().cluster_keys().is_none() && began.elapsed() < CA_WITHIN {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
         tracing::warn!(
@@ -70,11 +70,11 @@ pub(crate) async fn require_users(node: &Node, data: &Path) -> Result<()> {
 /// If the token cannot be created or saved.
 pub(crate) async fn save_restored_admin(node: &Node, data: &Path) -> Result<()> {
     let path = data.join(FILE);
-    if node.access_mode() != AccessMode::Required || path.exists() {
+    if node.access().access_mode() != AccessMode::Required || path.exists() {
         return Ok(());
     }
-    if node.users().await?.iter().any(|user| user.name == NAME && user.is_admin()) {
-        let token = node.create_token(NAME, None).await?.secret;
+    if node.access().users().await?.iter().any(|user| user.name == NAME && user.is_admin()) {
+        let token = node.access().create_token(NAME, None).await?.secret;
         keep(&token, &path).with_context(|| format!("cannot write {}", path.display()))?;
         tracing::warn!(path = %path.display(), "a new token of the user admin is in this file");
     }
@@ -90,12 +90,12 @@ async fn make_admin(
     let is_admin = known.is_some_and(|known| known.has(Right::Admin) && !known.is_disabled);
     if !is_admin {
         if known.is_some() {
-            node.remove_user(NAME).await?;
+            node.access().remove_user(NAME).await?;
         }
-        node.create_user(NAME).await?;
+        node.access().create_user(NAME).await?;
     }
-    node.set_grant(NAME, Grant::everywhere(Right::Admin), true).await?;
-    Ok(node.create_token(NAME, None).await?.secret)
+    node.access().set_grant(NAME, Grant::everywhere(Right::Admin), true).await?;
+    Ok(node.access().create_token(NAME, None).await?.secret)
 }
 
 /// Atomically writes a file that only its owner can read.

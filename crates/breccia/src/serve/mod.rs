@@ -224,7 +224,7 @@ impl Running {
         for _ in 0..SERVICES_WAITS_MAX {
             match tokio::time::timeout(SERVICES_AWAITED, &mut opened).await {
                 Ok(Err(_closed)) => return self.ended().await,
-                Err(_) if self.node.reaches_majority() => {}
+                Err(_) if self.node.reports().reaches_majority() => {}
                 Ok(Ok(())) | Err(_) => break,
             }
         }
@@ -281,8 +281,8 @@ impl Running {
         let (resp_address, http_address) = (resp.local_addr(), http.local_addr());
         let resp_standalone = resp.standalone_addr();
         let told = |address: SocketAddr| advertised(config, address);
-        node.announce(told(http_address), told(resp_address));
-        let peer = node.peer_address();
+        node.cluster().announce(told(http_address), told(resp_address));
+        let peer = node.cluster().peer_address();
         front_ends.spawn(resp.run(stop.clone()).map(|ended| ended.context(FRONT_END_FAILED)));
         front_ends.spawn(http.run(stop.clone()).map(|ended| ended.context(FRONT_END_FAILED)));
         Ok(Self {
@@ -301,8 +301,8 @@ impl Running {
 
     /// Whether every shard has a leader and as many voters as it should have with `nodes` nodes.
     pub(crate) async fn is_whole(&self, nodes: usize) -> Result<bool, RequestError> {
-        let overview = self.node.overview().await?;
-        let replicas = usize::from(self.node.replicas_wanted().unwrap_or(1)).min(nodes);
+        let overview = self.node.reports().overview().await?;
+        let replicas = usize::from(self.node.cluster().replicas_wanted().unwrap_or(1)).min(nodes);
         // With an even number of replicas, one does not vote.
         let wanted = replicas.saturating_sub(1) | 1;
         let votes = |role| matches!(role, Some(ShardRole::Leader | ShardRole::Follower));
@@ -458,7 +458,7 @@ fn warn_if_memory_is_short(config: &Config) {
 fn warn_if_open(config: &Config, node: &Node) {
     let optional = config.resp_standalone.into_iter().chain(config.postgres);
     for address in [config.http, config.resp, config.peer].into_iter().chain(optional) {
-        if node.access_mode() != AccessMode::Required && !address.ip().is_loopback() {
+        if node.access().access_mode() != AccessMode::Required && !address.ip().is_loopback() {
             tracing::warn!(
                 %address,
                 "other machines can connect to this address, and --allow-remote gives them full \

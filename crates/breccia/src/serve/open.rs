@@ -53,9 +53,9 @@ async fn open(
         node => node.with_context(|| format!("cannot open {}", config.data.display()))?,
     };
     if let Some(backups) = backups {
-        node.enable_backups(backups);
+        node.backups().enable_backups(backups);
     }
-    if let (Some(asked), Some(wanted)) = (config.replicas, node.replicas_wanted())
+    if let (Some(asked), Some(wanted)) = (config.replicas, node.cluster().replicas_wanted())
         && asked != wanted
     {
         tracing::warn!(

@@ -3,10 +3,9 @@
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
-use std::process::Command;
 use std::time::Duration;
 
-use breccia_testkit::process::{Node, Signal, in_folder, serve};
+use breccia_testkit::process::{Node, Signal};
 use breccia_testkit::redis::blocking::Connection;
 use breccia_testkit::waiting::wait_for;
 use serde_json::{Value, json};

@@ -95,7 +95,8 @@ fn json(text: &str) -> Value {
     serde_json::from_str(text).expect("JSON")
 }
 
-/// Compares all tables with the version's exports, after `stored` has changed or omitted their rows.
+/// Compares all tables with the version's exports, after `stored` has changed or omitted their
+/// rows.
 fn assert_tables_and_rows(node: &Node, version: &Path, stored: fn(&str) -> Option<String>) {
     let tables = json(&node.run(&["table", "list", "--json"]).ok());
     assert_includes(&tables, &json(&expected(version, "expected-tables.json")));
@@ -362,7 +363,8 @@ fn assert_restored(version: &Path, more_args: &[&str], check_more: impl Fn(&Node
     check_more(&node);
 }
 
-/// Undoes in a row what was written after the backup: three rows, and a transfer between two others.
+/// Undoes in a row what was written after the backup: three rows, and a transfer between two
+/// others.
 fn as_backed_up(row: &str) -> Option<String> {
     let key = json(row)["key"].clone();
     match key.as_str() {

@@ -7,8 +7,8 @@ use backon::{BackoffBuilder, ExponentialBuilder};
 /// The longest margin of [`without_margin`].
 const MARGIN_MAX: Duration = Duration::from_millis(500);
 
-/// The pauses between rounds. The jitter at most doubles each, so that requests that failed together
-/// do not retry together.
+/// The pauses between rounds. The jitter at most doubles each, so that requests that failed
+/// together do not retry together.
 const PAUSES: ExponentialBuilder = ExponentialBuilder::new()
     .with_min_delay(Duration::from_millis(5))
     .with_max_times(6)

@@ -72,7 +72,7 @@ impl Functions {
     /// The current versions of the reduce functions that this node knows.
     #[must_use]
     pub fn reduce_functions(&self) -> Vec<FunctionVersion> {
-        let known = self.node.known_functions();
+        let known = self.node.functions().known_functions();
         let reduce = known.iter().filter(|function| function.kind == FunctionKind::Reduce);
         reduce.map(|function| FunctionVersion::from(function.as_ref())).collect()
     }
@@ -82,7 +82,7 @@ impl Functions {
     ///
     /// # Errors
     /// [`RequestError::InvalidModule`] if the module cannot run, or any error of
-    /// [`Node::deploy_function`].
+    /// [`FunctionsHandle::deploy_function`](breccia_node::handles::FunctionsHandle::deploy_function).
     pub fn deploy<'a>(
         &'a self,
         name: &'a str,
@@ -91,7 +91,7 @@ impl Functions {
     ) -> BoxFuture<'a, Result<Arc<Function>, RequestError>> {
         Box::pin(async move {
             // Check first, because compiling occupies a core and an entry in the module cache.
-            self.node.check_right_on(Right::Manage, name)?;
+            self.node.access().check_right_on(Right::Manage, name)?;
             limits.check()?;
             let (modules, bytes) = (Arc::clone(&self.modules), module.clone());
             let compiled = blocking(move || {
@@ -100,9 +100,9 @@ impl Functions {
             });
             let (digest, compiled) = compiled.await?.map_err(|error| invalid(&error))?;
             let (name, kind) = (name.to_owned(), compiled.kind());
-            let before = self.node.function(&name).await.ok();
+            let before = self.node.functions().function(&name).await.ok();
             let new = NewFunction { name, kind, limits, digest, module };
-            let deployed = self.node.deploy_function(new).await?;
+            let deployed = self.node.functions().deploy_function(new).await?;
             if let Some(before) = before.filter(|before| before.digest != deployed.digest) {
                 self.uninstall(before);
             }
@@ -115,7 +115,7 @@ impl Functions {
     /// # Errors
     /// Any error from querying the cluster.
     pub fn list(&self) -> BoxFuture<'_, Result<Vec<Arc<Function>>, RequestError>> {
-        Box::pin(async move { self.node.functions().await })
+        Box::pin(async move { self.node.functions().list().await })
     }
 
     /// Removes a function and returns its description. Calls in progress may still complete.
@@ -127,7 +127,7 @@ impl Functions {
         name: &'a str,
     ) -> BoxFuture<'a, Result<Arc<Function>, RequestError>> {
         Box::pin(async move {
-            let removed = self.node.remove_function(name).await?;
+            let removed = self.node.functions().remove_function(name).await?;
             self.uninstall(Arc::clone(&removed));
             Ok(removed)
         })
@@ -146,7 +146,7 @@ impl Functions {
     ) -> BoxFuture<'a, Result<Bytes, RequestError>> {
         Box::pin(async move {
             let may_write = matches!(asked.kind, None | Some(FunctionKind::Write));
-            let function = match self.node.function(&asked.function).await {
+            let function = match self.node.functions().function(&asked.function).await {
                 // The shard may still remember the call and its reply.
                 Err(RequestError::UnknownFunction { name })
                     if may_write && asked.request_id.is_some() =>
@@ -174,7 +174,7 @@ impl Functions {
                 );
                 return Err(RequestError::InvalidArgument { argument: "args", reason });
             }
-            let spelling = Spelling::new(self.node.schema_of(table.id));
+            let spelling = Spelling::new(self.node.catalog().schema_of(table.id));
             let mut keys = asked.keys;
             keys.iter_mut().for_each(|key| spelling.key(key));
             if let Some(long) = keys.iter().find(|key| key.len() > KEY_BYTES_MAX) {
@@ -193,11 +193,11 @@ impl Functions {
                 return Err(RequestError::CrossSlot);
             }
             // A function can read all rows of its slot.
-            self.node.check_right_on(Right::Read, &table.name)?;
+            self.node.access().check_right_on(Right::Read, &table.name)?;
             match wanted {
                 FunctionKind::Write => {
-                    self.node.check_right_on(Right::Write, &table.name)?;
-                    self.node.check_owner(table)?;
+                    self.node.access().check_right_on(Right::Write, &table.name)?;
+                    self.node.services().check_owner(table)?;
                     self.write(&function, slot, call, asked.request_id).await
                 }
                 _ => self.node.ask(slot, SERVICE_ID, call.encode()).await,
@@ -217,9 +217,9 @@ impl Functions {
         scope: &Scope,
         meter: &Arc<Meter>,
     ) -> Result<Reduction, RequestError> {
-        let function = self.node.function(function).await?;
+        let function = self.node.functions().function(function).await?;
         let request = Request::new(&function, table, arg)?.encode();
-        self.node.reduce_encoded(table, (REDUCTION_ID, request), scope, meter).await
+        self.node.reductions().reduce_encoded(table, (REDUCTION_ID, request), scope, meter).await
     }
 }
 
@@ -296,7 +296,8 @@ impl Functions {
     }
 
     async fn module_of(&self, function: &Function) -> Result<Bytes, RequestError> {
-        let (store, name, version) = (self.node.modules(), function.name.clone(), function.version);
+        let (store, name, version) =
+            (self.node.functions().modules(), function.name.clone(), function.version);
         let module = blocking(move || store.read(&name, version)).await??;
         // The name may have been removed, and deployed again, starting from version 1.
         match digest_of(&module) == function.digest {

@@ -50,7 +50,7 @@ impl Modules {
     /// Lets the cache load modules from this node's replica of the meta shard. Only the first call
     /// has an effect.
     pub fn attach(&self, node: &Node) {
-        let _ = self.store.set(node.modules());
+        let _ = self.store.set(node.functions().modules());
     }
 
     /// Loads the module of a function's version from the meta shard. May wait for the replica to

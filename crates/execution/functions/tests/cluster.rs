@@ -193,7 +193,7 @@ async fn every_acknowledged_call_counts_once_while_leaders_move() {
     let moving = tokio::spawn(async move {
         let mut moves = 0;
         while !stopped.load(Ordering::Relaxed) {
-            nodes[moves % nodes.len()].hand_over().await;
+            nodes[moves % nodes.len()].cluster().hand_over().await;
             moves += 1;
         }
     });
@@ -222,7 +222,7 @@ async fn a_replica_that_comes_later_and_one_that_starts_again_run_what_was_insta
     join(&mut members).await;
     settled(&members).await;
     // The shards are led by nodes that were not there when the module was installed.
-    members[0].node.hand_over().await;
+    members[0].node.cluster().hand_over().await;
     let reply = call(&members[2].functions, &table, asked("visits", "alice")).await;
     assert_eq!(reply.map(|reply| number(&reply)), Ok(2));
     shut_down(members).await;
@@ -297,7 +297,7 @@ async fn replicas_hold_the_same_bytes_after_calls_that_were_repeated_failed_and_
             call(&member.functions, &table, once).await.expect("calls");
             call(&member.functions, &table, asked("stops", key)).await.expect_err("fails");
         }
-        members[round as usize].node.hand_over().await;
+        members[round as usize].node.cluster().hand_over().await;
         // Another module under the same name, and one that starts again meanwhile.
         let wider =
             VISITS.replace("(memory (export \"memory\") 1)", "(memory (export \"memory\") 2)");
@@ -358,7 +358,7 @@ async fn a_reduce_function_counts_every_row_once_while_leaders_move() {
     for round in 0..12 {
         let member = &members[round % members.len()];
         let moving = members[(round + 1) % members.len()].node.clone();
-        let moved = tokio::spawn(async move { moving.hand_over().await });
+        let moved = tokio::spawn(async move { moving.cluster().hand_over().await });
         let (scope, meter) = (Scope::default(), Arc::default());
         let reduced = member.functions.reduce(&table, ("total", Bytes::new()), &scope, &meter);
         match reduced.await {
@@ -478,7 +478,8 @@ async fn what_took_functions_long_survives_a_crash_soon() {
     deploy(functions, "visits", VISITS).await;
     deploy(functions, "spins", &spins()).await;
     call(functions, &table, asked("visits", "alice")).await.expect("calls");
-    let is_flushed = || members[0].node.status().shards.iter().any(|shard| shard.disk_bytes > 0);
+    let is_flushed =
+        || members[0].node.reports().status().shards.iter().any(|shard| shard.disk_bytes > 0);
     assert!(!is_flushed(), "what is quick need not be");
     for _ in 0..3 {
         functions.call(&table, asked("spins", "alice")).await.expect_err("fails");

@@ -115,9 +115,10 @@ impl Gatherer {
         if ranges.is_empty() || !scan.has_plain_keys() {
             ranges = vec![scan.keys.clone()];
         }
-        let stored = ranges.into_iter().map(|range| self.node.stored_keys(table, range));
+        let stored =
+            ranges.into_iter().map(|range| self.node.reductions().stored_keys(table, range));
         let ranges = stored.collect::<Result<Vec<_>, _>>().map_err(external)?;
-        let groups = self.node.readable_groups(table, &ranges).map_err(external)?;
+        let groups = self.node.reductions().readable_groups(table, &ranges).map_err(external)?;
         let shard_count = self.shards_of(table, &[KeyRange::default()]).len();
         let (mut targets, mut asked) = (Vec::new(), BTreeSet::new());
         for group in groups {
@@ -181,7 +182,7 @@ impl Gatherer {
         context: Arc<TaskContext>,
     ) -> Result<Batches> {
         // A sort with a limit holds fewer rows, but cannot spill.
-        let fetch = sort.fetch().filter(|_| self.node.scratch().is_none());
+        let fetch = sort.fetch().filter(|_| self.node.reductions().scratch().is_none());
         let pages = Leaf::of(Gather { stage, gatherer: self }, sort.schema(), 1);
         let sorted = Arc::new(SortExec::new(sort.expr().clone(), pages).with_fetch(fetch));
         let top: Arc<dyn ExecutionPlan> =

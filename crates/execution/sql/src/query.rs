@@ -148,7 +148,7 @@ impl Sql {
         let memory = Memory::of(functions.modules());
         memory.set_capacity(limits.shared_bytes());
         Self {
-            disk: node.scratch().map(|scratch| Arc::new(Disk(Arc::clone(scratch)))),
+            disk: node.reductions().scratch().map(|scratch| Arc::new(Disk(Arc::clone(scratch)))),
             has_deadline: true,
             short_path: Arc::new(ShortPath::new(Arc::clone(&memory))),
             tries_short_path: true,
@@ -171,7 +171,7 @@ impl Sql {
     /// Rebuilds the cached columns that queries have recently used, whenever the node becomes the
     /// leader of a shard. Runs until the node closes, unless queries may not use the disk.
     pub async fn keep_columns_warm(&self) {
-        let Some(scratch) = self.node.scratch() else { return };
+        let Some(scratch) = self.node.reductions().scratch() else { return };
         let recent = RecentColumns::of(self.functions.modules());
         warm::run(&self.node, &recent, scratch.budget_bytes() / 2).await;
     }
@@ -227,7 +227,7 @@ impl Sql {
             if sql.len() > QUERY_BYTES_MAX {
                 return Err(SqlError::TooLong { bytes: sql.len() });
             }
-            self.node.check_sql_available().await?;
+            self.node.cluster().check_sql_available().await?;
             let account = self.memory.account(Role::Query, asked.within);
             let (asked, meter) = (asked.clone(), Arc::clone(meter));
             let this = self.clone();
@@ -263,7 +263,7 @@ impl Sql {
         let is_named = |name: &str| words.contains(&name.to_lowercase());
         let tables = copies::with_previous(&self.node, tables, is_named)?;
         request.schemas = schemas_of(&self.node, &tables);
-        context.scope(self.node.settle_tables(&tables, &is_named)).await?;
+        context.scope(self.node.catalog().settle_tables(&tables, &is_named)).await?;
         copies::check_live(&self.node, &tables, is_named)?;
         // The stages must end in time to report why a shard could not be read.
         if self.has_deadline {
@@ -301,7 +301,7 @@ impl Sql {
             Ok(Ok(tables)) => Ok(tables),
             Ok(Err(error)) if needs_all => Err(error),
             Err(_) if needs_all => Err(RequestError::DeadlineExceeded),
-            Ok(Err(_)) | Err(_) => Ok(self.node.known_tables()),
+            Ok(Err(_)) | Err(_) => Ok(self.node.catalog().known_tables()),
         }
     }
 

@@ -140,10 +140,10 @@ impl ShortPath {
             Route::Index { .. } => false,
         });
         // Like any query, this one sees all earlier changes of columns, made through any node.
-        if !is_buffered && !node.knows_current_tables() {
+        if !is_buffered && !node.catalog().knows_current_tables() {
             node.tables().await.ok()?;
         }
-        let current = node.settled_table(&table.name)?;
+        let current = node.catalog().settled_table(&table.name)?;
         if !Arc::ptr_eq(&current, &table) && current != table {
             return None;
         }
@@ -205,7 +205,8 @@ impl Route {
         }
         let selection = bind::bind(statement, parameters, node.clock())?;
         // The reads check permissions themselves, but a denial there would be audited twice.
-        let user = node.signed_in().filter(|_| node.access_mode() != AccessMode::Open);
+        let user =
+            node.access().signed_in().filter(|_| node.access().access_mode() != AccessMode::Open);
         let may_read =
             |keys: Keys<'_>| user.as_ref().is_none_or(|it| it.may(Right::Read, &table.name, keys));
         let typed = statement.typed.as_ref();
@@ -233,7 +234,7 @@ impl Route {
         {
             return None;
         }
-        let indexes = node.indexes_of(table.id);
+        let indexes = node.catalog().indexes_of(table.id);
         let request = IndexedSelection::choose(selection, statement, &indexes, by_key)?;
         Some(Self::Index { request: Box::new(request), keys })
     }
@@ -291,7 +292,9 @@ async fn get(
         read.rows += 1;
         read.bytes += (row.key.len() + row.value.len()) as u64;
     }
-    let shards = keys.iter().flat_map(|key| node.shards_of(table, &KeyRange::only(key.clone())));
+    let shards = keys
+        .iter()
+        .flat_map(|key| node.reductions().shards_of(table, &KeyRange::only(key.clone())));
     let shards_asked = if keys.len() == 1 { 1 } else { BTreeSet::from_iter(shards).len() };
     let coverage = Coverage { shards_asked, missing: Vec::new(), read };
     Some(Found { matches: collector.finish()?, coverage })

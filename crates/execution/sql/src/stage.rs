@@ -176,8 +176,9 @@ impl Stage {
     /// The same stage, which uses an index of its table if any serves it.
     pub(crate) fn with_lookup(mut self, node: &Node, misfits: Misfits) -> Self {
         let stage = self.plan().ok();
-        match stage.and_then(|it| Choice::of_stage(it, &node.indexes_of(it.scan.table.id), misfits))
-        {
+        match stage.and_then(|it| {
+            Choice::of_stage(it, &node.catalog().indexes_of(it.scan.table.id), misfits)
+        }) {
             Some(Ok(lookup)) => self.request.lookup = Some(Box::new(lookup)),
             Some(Err(reason)) => self.no_index = Some(reason),
             None => {}

@@ -60,7 +60,10 @@ impl TypedRelations {
 
 /// Returns the schemas that a node knows for these tables.
 pub(crate) fn schemas_of(node: &Node, tables: &[Arc<Table>]) -> Schemas {
-    tables.iter().filter_map(|table| Some((table.id, node.schema_of(table.id)?))).collect()
+    tables
+        .iter()
+        .filter_map(|table| Some((table.id, node.catalog().schema_of(table.id)?)))
+        .collect()
 }
 
 /// Whether every stored row is known to fit the schema, and to have the right key.

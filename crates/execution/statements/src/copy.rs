@@ -45,9 +45,13 @@ impl Statements {
             self.sql.check_available().await?;
             let name = &target.table.name;
             // A user who may write only some keys is checked row by row.
-            if self.node.signed_in().is_none_or(|user| user.prefixes(Right::Write, name).is_empty())
+            if self
+                .node
+                .access()
+                .signed_in()
+                .is_none_or(|user| user.prefixes(Right::Write, name).is_empty())
             {
-                self.node.check_right_on(Right::Write, name).map_err(definite)?;
+                self.node.access().check_right_on(Right::Write, name).map_err(definite)?;
             }
             target.table.check_insertable()?;
             let own = self.within(request);

@@ -95,7 +95,7 @@ impl Statements {
             Ok(Some(count)) => Ok(Defined::Done { tag: format!("SELECT {count}"), count }),
             Err(Failure::Error(error)) => Err(error),
             Err(Failure::Outdated) => {
-                self.node.refresh_tables().await.map_err(definite)?;
+                self.node.catalog().refresh_tables().await.map_err(definite)?;
                 return Ok(Defined::Outdated);
             }
         };

@@ -47,7 +47,10 @@ pub(crate) async fn describe_edits(
     edits: &[Edit],
 ) -> Option<String> {
     let edit = edits.iter().rfind(|edit| edit.key == violation.key)?;
-    let schema = node.schema_of(table.id).filter(|it| edit.action.revision == Some(it.revision))?;
+    let schema = node
+        .catalog()
+        .schema_of(table.id)
+        .filter(|it| edit.action.revision == Some(it.revision))?;
     visible_constraint(node, table, &schema, violation)?;
     let mut codec = RowCodec::new(schema);
     let mut row = edit.row.clone();
@@ -71,12 +74,12 @@ fn visible_constraint<'s>(
 ) -> Option<&'s Unique> {
     let name = violation.constraint.as_deref()?;
     let unique = schema.uniques.iter().find(|unique| unique.name == name)?;
-    let may_read = match node.signed_in() {
+    let may_read = match node.access().signed_in() {
         // The node's own check would record a denial in the audit log.
-        Some(user) if node.access_mode() != AccessMode::Open => {
+        Some(user) if node.access().access_mode() != AccessMode::Open => {
             user.prefixes(Right::Read, &table.name).contains(&"")
         }
-        _ => node.check_right_on(Right::Read, &table.name).is_ok(),
+        _ => node.access().check_right_on(Right::Read, &table.name).is_ok(),
     };
     may_read.then_some(unique)
 }

@@ -106,17 +106,23 @@ impl Statements {
 
     fn is_described(&self, write: &Write, table: &Table) -> bool {
         table.id.get() == write.table.id
-            && self.node.schema_of(table.id).map(|schema| schema.revision) == revision(write)
+            && self.node.catalog().schema_of(table.id).map(|schema| schema.revision)
+                == revision(write)
     }
 
     /// Rejects a user who may write no key at all, even if no row matches. The commit checks each
     /// key.
     fn check_may_write(&self, write: &Write) -> Result<()> {
         let name = &write.table.name;
-        if self.node.signed_in().is_some_and(|it| !it.prefixes(Right::Write, name).is_empty()) {
+        if self
+            .node
+            .access()
+            .signed_in()
+            .is_some_and(|it| !it.prefixes(Right::Write, name).is_empty())
+        {
             return Ok(());
         }
-        self.node.check_right_on(Right::Write, name).map_err(definite)
+        self.node.access().check_right_on(Right::Write, name).map_err(definite)
     }
 }
 
@@ -283,7 +289,9 @@ impl Execution<'_> {
 
     /// Asks the meta shard whether the table or its schema differs from that of the plan.
     async fn has_changed(&self) -> bool {
-        match timeout(CONFIRM_TIMEOUT, self.statements.node.table_now(&self.table.name)).await {
+        match timeout(CONFIRM_TIMEOUT, self.statements.node.catalog().table_now(&self.table.name))
+            .await
+        {
             Ok(Ok(table)) => !self.statements.is_described(self.write, &table),
             Ok(Err(RequestError::UnknownTable { .. })) => true,
             _ => false,

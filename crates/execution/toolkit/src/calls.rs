@@ -366,7 +366,8 @@ impl Calls {
         // The table does not matter, because the method knows its own tables.
         let table = Arc::clone(node.redis_table());
         let asked = (REDUCTION_ID, call.encode());
-        let reduced = node.reduce_encoded(&table, asked, &scope, &Arc::default()).await?;
+        let reduced =
+            node.reductions().reduce_encoded(&table, asked, &scope, &Arc::default()).await?;
         let whole = reduced.partial.ok_or_else(opening)?;
         let internal = |reason: String| RequestError::Internal { reason };
         let Answer::Reply(whole) =

@@ -89,7 +89,11 @@ impl Calls {
     ) -> Result<ServiceImport, RequestError> {
         let name = &table.name;
         let Some(declared) = self.declaration(&table).await? else {
-            let owner = self.node().service_of(&table).unwrap_or_else(|| "no service".to_owned());
+            let owner = self
+                .node()
+                .services()
+                .service_of(&table)
+                .unwrap_or_else(|| "no service".to_owned());
             return Err(invalid(
                 "table",
                 format!(
@@ -132,7 +136,7 @@ impl Calls {
 
     /// Returns this node's declaration of a table, waiting for the table's service to open.
     async fn declaration(&self, table: &Table) -> Result<Option<Arc<Declared>>, RequestError> {
-        let (registry, owner) = (self.registry(), self.node().service_of(table));
+        let (registry, owner) = (self.registry(), self.node().services().service_of(table));
         if !owner.is_some_and(|owner| registry.services.contains_key(owner.as_str())) {
             return Ok(None);
         }
@@ -198,7 +202,7 @@ impl ServiceImport {
         };
         *key = self.form.stored_key(key).map_err(|reason| invalid("key", reason.to_owned()))?;
         let slot = slot_of(self.table.options.partition, key);
-        self.calls.node().check_imported(&self.table, &write)?;
+        self.calls.node().catalog().check_imported(&self.table, &write)?;
 
         let mut request = vec![VERSION];
         let mut to = Writer::new(&mut request);

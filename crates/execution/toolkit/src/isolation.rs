@@ -254,7 +254,7 @@ impl Registry {
         compartments.get_or_init(|| all);
         crash::install_handlers();
         let supervising = supervisor::run(Arc::clone(self), Arc::clone(threads), node.while_open());
-        tokio::spawn(node.task_monitor().watch("service-supervisor", supervising));
+        tokio::spawn(node.reports().task_monitor().watch("service-supervisor", supervising));
     }
 
     /// Returns the executor that runs a job of the node on the threads of a method.

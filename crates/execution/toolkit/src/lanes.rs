@@ -228,7 +228,7 @@ impl LaneState {
     /// Starts a background task whose panic makes the node unhealthy, unless the node has closed.
     fn spawn_monitored(&self, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
         if let Ok(node) = self.lead.node() {
-            tokio::spawn(node.task_monitor().watch(name, task));
+            tokio::spawn(node.reports().task_monitor().watch(name, task));
         }
     }
 

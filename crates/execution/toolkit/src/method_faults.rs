@@ -9,7 +9,7 @@ use crate::registry::Registry;
 
 pub(crate) fn register(node: &Node, registry: &Arc<Registry>) {
     let registry = Arc::downgrade(registry);
-    node.monitor_methods(Box::new(move || {
+    node.reports().monitor_methods(Box::new(move || {
         let faults = registry.upgrade().map(|registry| registry.isolation.faults());
         faults.into_iter().flatten().map(health_of).collect()
     }));

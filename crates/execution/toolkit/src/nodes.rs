@@ -74,8 +74,8 @@ impl Services {
     /// another owner or is of a different kind, or if there are too many tables.
     pub async fn open(&self, node: &Node) -> Result<(), RequestError> {
         crate::method_faults::register(node, &self.registry);
-        for table in node.known_tables() {
-            let service = node.service_of(&table);
+        for table in node.catalog().known_tables() {
+            let service = node.services().service_of(&table);
             if service.is_some_and(|name| self.registry.services.contains_key(name.as_str())) {
                 node.row_formats().expect(table.id);
             }
@@ -168,19 +168,19 @@ async fn register(node: &Node, registry: &Registry, catalog: &Catalog) -> Result
 async fn open_table(node: &Node, declared: &Declared) -> Result<Arc<Table>, RequestError> {
     let mut options = declared.options.lock().clone();
     if declared.indexed_table().is_none() {
-        return node.service_table(declared.service, &declared.name, &options).await;
+        return node.services().service_table(declared.service, &declared.name, &options).await;
     }
     // An index from before stored schemas has the rule of other tables until it is first recorded.
     // Another node can record it at any time, which is why that rule is tried first.
-    let exists = node.known_tables().iter().any(|table| table.name == declared.name);
+    let exists = node.catalog().known_tables().iter().any(|table| table.name == declared.name);
     if exists {
-        match node.service_table(declared.service, &declared.name, &options).await {
+        match node.services().service_table(declared.service, &declared.name, &options).await {
             Err(RequestError::InvalidArgument { .. }) => {}
             opened => return opened,
         }
     }
     options.partition = Partition::SECOND_COMPONENT;
-    node.service_table(declared.service, &declared.name, &options).await
+    node.services().service_table(declared.service, &declared.name, &options).await
 }
 
 /// Whether an index was created before shards recorded the states of indexes.
@@ -188,7 +188,7 @@ async fn is_inherited(node: &Node, index: &Declared, table: &Table) -> Result<bo
     if table.options.partition != Partition::SECOND_COMPONENT {
         return Ok(true);
     }
-    let schemas = node.stored_schemas().await?;
+    let schemas = node.services().stored_schemas().await?;
     let mut stored = schemas.get(index.service).into_iter().flat_map(|schema| &schema.indexes);
     Ok(stored.any(|stored| stored.is_inherited && Some(stored.to_ref()) == index.to_ref()))
 }
@@ -220,7 +220,9 @@ async fn describe(
         }
     }
     if all != table.options.columns {
-        node.describe_columns(&table.name, all, table.options.key_template.clone()).await?;
+        node.catalog()
+            .describe_columns(&table.name, all, table.options.key_template.clone())
+            .await?;
     }
     Ok(())
 }

@@ -55,7 +55,7 @@ impl Calls {
             let mut report = format!("the index {index:?} is incomplete");
             for pause in pauses.by_ref() {
                 sleep_until(until.min(Instant::now() + pause)).await;
-                let all = timeout_at(until, self.node().index_progress(left())).await;
+                let all = timeout_at(until, self.node().services().index_progress(left())).await;
                 let mut progress = all.into_iter().flatten().find(|it| it.index == index);
                 if let Some(progress) = &mut progress {
                     // The problem names a row, which the caller may not be permitted to read.

@@ -135,9 +135,10 @@ impl Release {
     /// the tables.
     fn taken_names(&self, node: &Node) -> Vec<Conflict> {
         let mut conflicts = Vec::new();
-        for table in node.known_tables() {
+        for table in node.catalog().known_tables() {
             let (name, kind) = (&table.name, table.options.kind.to_string());
-            let owner = node.service_of(&table).unwrap_or_else(|| "no service".to_owned());
+            let owner =
+                node.services().service_of(&table).unwrap_or_else(|| "no service".to_owned());
             for (service, description) in &self.services {
                 let problem = match description.tables.get(name) {
                     Some(_) if owner != *service => {
@@ -162,8 +163,9 @@ impl Review {
         release: &Release,
         keys: RowKeys,
     ) -> Result<Self, RequestError> {
-        let schemas = node.stored_schemas().await?;
-        let live: BTreeSet<_> = node.known_tables().iter().map(|table| table.id).collect();
+        let schemas = node.services().stored_schemas().await?;
+        let live: BTreeSet<_> =
+            node.catalog().known_tables().iter().map(|table| table.id).collect();
         let names: BTreeSet<_> = schemas.keys().chain(release.services.keys()).collect();
         let (mut evidence, mut services) = (Evidence::new(node, keys), Vec::new());
         for name in names {
@@ -258,7 +260,7 @@ async fn store(
         return Err(RequestError::InvalidArgument { argument: "release", reason });
     }
     let revision = stored.revision.saturating_add(1);
-    node.record_schema(StoredSchema { service, revision, indexes, description }).await
+    node.services().record_schema(StoredSchema { service, revision, indexes, description }).await
 }
 
 impl Conflict {

@@ -27,7 +27,7 @@ use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 
 use crate::base::context;
-use crate::node::Node;
+use crate::handles::AccessHandle;
 
 const CHANGES: &str = "changes.ndjson";
 const REFUSALS: &str = "refusals.ndjson";
@@ -174,7 +174,7 @@ fn append(folder: &Path, name: &str, line: &Line, bytes_max: u64) -> io::Result<
     if name == CHANGES { file.sync_data() } else { Ok(()) }
 }
 
-impl Node {
+impl AccessHandle {
     /// Changes the cluster state on behalf of the caller, and records the change even if the caller
     /// stops waiting.
     pub(crate) async fn change_audited(
@@ -182,8 +182,8 @@ impl Node {
         write: &MetaWrite,
     ) -> Result<MetaReply, RequestError> {
         let (meta, audit) =
-            (self.inner.cluster.meta.clone(), Arc::clone(&self.inner.cluster.audit));
-        let (author, write) = (self.identity.author(), write.clone());
+            (self.node.inner.cluster.meta.clone(), Arc::clone(&self.node.inner.cluster.audit));
+        let (author, write) = (self.node.identity.author(), write.clone());
         let changing = tokio::spawn(context::detached(async move {
             let reply = meta.change(&write).await;
             let outcome = match &reply {
@@ -208,7 +208,8 @@ impl Node {
         action: String,
         work: impl Future<Output = Result<T, RequestError>> + Send + 'static,
     ) -> Result<T, RequestError> {
-        let (audit, author) = (Arc::clone(&self.inner.cluster.audit), self.identity.author());
+        let (audit, author) =
+            (Arc::clone(&self.node.inner.cluster.audit), self.node.identity.author());
         let working = tokio::spawn(context::detached(async move {
             let result = work.await;
             let outcome = match &result {
@@ -224,7 +225,12 @@ impl Node {
 
     /// Records an action that was performed for the caller without `change_audited`.
     pub(crate) async fn audit(&self, action: String) {
-        self.inner.cluster.audit.changed(self.identity.author(), action, Outcome::Done).await;
+        self.node
+            .inner
+            .cluster
+            .audit
+            .changed(self.node.identity.author(), action, Outcome::Done)
+            .await;
     }
 }
 

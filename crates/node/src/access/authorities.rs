@@ -11,7 +11,7 @@ use futures::future::BoxFuture;
 use rustls::sign::CertifiedKey;
 
 use crate::base::meta::unexpected;
-use crate::node::Node;
+use crate::handles::AccessHandle;
 
 /// How many nodes a join token names: enough to find one that is running.
 const NAMED_MAX: usize = 3;
@@ -36,13 +36,13 @@ pub struct ClusterKeys {
     pub certificates: String,
 }
 
-impl Node {
+impl AccessHandle {
     /// Returns the cluster's CA; `None` if the cluster has none or this node has not received it
     /// yet.
     #[must_use]
     pub fn cluster_keys(&self) -> Option<ClusterKeys> {
-        let agreed = self.inner.shared.view.state()?.authorities.clone()?;
-        let used = self.inner.cluster.keys.used()?;
+        let agreed = self.node.inner.shared.view.state()?.authorities.clone()?;
+        let used = self.node.inner.cluster.keys.used()?;
         let certificates = used.agreed(None, &agreed).as_ref().unwrap_or(&used).certificates();
         Some(ClusterKeys { agreed, certificates })
     }
@@ -52,7 +52,12 @@ impl Node {
     /// permissions.
     #[must_use]
     pub fn certificate_at(&self, address: IpAddr) -> Option<Arc<CertifiedKey>> {
-        let made = self.inner.cluster.keys.certificate_at(address, self.inner.shared.clock.now());
+        let made = self
+            .node
+            .inner
+            .cluster
+            .keys
+            .certificate_at(address, self.node.inner.shared.clock.now());
         made.inspect_err(|error| tracing::error!(%error, "cannot issue a certificate")).ok()?
     }
 
@@ -67,20 +72,20 @@ impl Node {
     ) -> BoxFuture<'_, Result<JoinToken, RequestError>> {
         Box::pin(async move {
             self.check_right(Right::Admin)?;
-            self.refresh().await?;
+            self.node.refresh().await?;
             // A token is valid only if the newest key signs it. A key that no node can supply is
             // effectively lost.
-            self.inner.cluster.follow_keys.catch_up().await;
-            let own = self.peer_address();
+            self.node.inner.cluster.follow_keys.catch_up().await;
+            let own = self.node.cluster().peer_address();
             let agreed = self.cluster_keys().map(|keys| keys.agreed).filter(|it| it.is_required);
-            let Some((agreed, used)) = agreed.zip(self.inner.cluster.keys.used()) else {
+            let Some((agreed, used)) = agreed.zip(self.node.inner.cluster.keys.used()) else {
                 let reason = format!("this cluster does not use join tokens; use --join {own}");
                 return Err(RequestError::InvalidArgument { argument: "join token", reason });
             };
-            let others = self.members().into_iter().map(|member| member.peer);
+            let others = self.node.members().into_iter().map(|member| member.peer);
             let others = others.filter(|peer| *peer != own && !peer.is_empty());
             let addresses = [own.clone()].into_iter().chain(others).take(NAMED_MAX).collect();
-            let expires_at = self.inner.shared.clock.now().saturating_add(lasts);
+            let expires_at = self.node.inner.shared.clock.now().saturating_add(lasts);
             let newer = used.agreed(None, &agreed);
             let token = Invitation::new(newer.as_ref().unwrap_or(&used), addresses, expires_at);
             let token = token.map_err(RequestError::internal)?;
@@ -94,16 +99,16 @@ impl Node {
     ///
     /// # Errors
     /// [`RequestError::InvalidArgument`] if the cluster has no CA or a rotation is in progress;
-    /// otherwise as [`Node::create_join_token`].
+    /// otherwise as [`AccessHandle::create_join_token`].
     pub fn replace_cluster_keys(&self) -> BoxFuture<'_, Result<(), RequestError>> {
         Box::pin(async move {
             self.check_right(Right::Admin)?;
-            self.refresh().await?;
+            self.node.refresh().await?;
             let refused = |reason: &str| RequestError::InvalidArgument {
                 argument: "CA",
                 reason: reason.to_owned(),
             };
-            let state = self.inner.shared.view.state();
+            let state = self.node.inner.shared.view.state();
             let found = state.and_then(|state| Some((state.id, state.authorities.clone()?)));
             let (cluster, present) = found.ok_or_else(|| refused(NO_CA))?;
             if !present.is_settled() {
@@ -112,8 +117,9 @@ impl Node {
                      running",
                 ));
             }
-            let made =
-                Arc::clone(&self.inner.cluster.keys).on_disk(move |keys| keys.make(cluster)).await;
+            let made = Arc::clone(&self.node.inner.cluster.keys)
+                .on_disk(move |keys| keys.make(cluster))
+                .await;
             let to = present.with_successor(made.map_err(RequestError::internal)?);
             match self
                 .change_audited(&MetaWrite::SetAuthorities { from: Some(present), to })
@@ -121,7 +127,7 @@ impl Node {
             {
                 MetaReply::Done => {
                     // From now on, this node gives the new key to the others.
-                    self.inner.cluster.follow_keys.catch_up().await;
+                    self.node.inner.cluster.follow_keys.catch_up().await;
                     Ok(())
                 }
                 MetaReply::Refused { .. } => Err(refused("a rotation was started concurrently")),

@@ -18,6 +18,7 @@ use breccia_types::{AccessMode, RequestError, Right, ShardId, Table, Timestamp, 
 use bytes::Bytes;
 
 use crate::access::audit::Author;
+use crate::handles::AccessHandle;
 use crate::node::Node;
 
 /// The caller on whose behalf a node handle makes requests.
@@ -102,7 +103,9 @@ impl Node {
     pub const fn identity(&self) -> &Identity {
         &self.identity
     }
+}
 
+impl AccessHandle {
     /// Checks that the caller has a permission, in any scope.
     ///
     /// # Errors
@@ -122,7 +125,7 @@ impl Node {
     /// Checks that the caller has a permission on all keys of the table or service with this name.
     ///
     /// # Errors
-    /// As [`Node::check_right`], or [`RequestError::KeysNotPermitted`].
+    /// As [`AccessHandle::check_right`], or [`RequestError::KeysNotPermitted`].
     pub fn check_right_on(&self, right: Right, name: &str) -> Result<(), RequestError> {
         self.judge(&[right], Some((name, Keys::ALL)))
     }
@@ -139,7 +142,7 @@ impl Node {
     /// Checks that the caller may write these rows. A write that reveals the previous value also
     /// needs the `read` permission.
     pub(crate) fn check_write(&self, table: &Table, write: &KvWrite) -> Result<(), RequestError> {
-        if matches!(self.identity, Identity::Internal) {
+        if matches!(self.node.identity, Identity::Internal) {
             return Ok(());
         }
         let check = |right, keys| self.check_keys(right, table, keys);
@@ -170,15 +173,15 @@ impl Node {
     /// Checks that the caller may perform a write to Redis strings.
     ///
     /// # Errors
-    /// As [`Node::check_right`].
+    /// As [`AccessHandle::check_right`].
     pub fn check_strings(&self, write: &StringWrite) -> Result<(), RequestError> {
-        if matches!(self.identity, Identity::Internal) {
+        if matches!(self.node.identity, Identity::Internal) {
             return Ok(());
         }
         if let StringWrite::Commands(list) = write {
             return self.key_prefixes(list.database).map(drop);
         }
-        let table = self.redis_table();
+        let table = self.node.redis_table();
         let rights: &[Right] =
             if write.tells_values() { &[Right::Write, Right::Read] } else { &[Right::Write] };
         for right in rights {
@@ -193,15 +196,15 @@ impl Node {
     /// Checks that the caller may read the Redis string with this key.
     ///
     /// # Errors
-    /// As [`Node::check_right`].
+    /// As [`AccessHandle::check_right`].
     pub fn check_string(&self, key: &[u8]) -> Result<(), RequestError> {
-        self.check_keys(Right::Read, self.redis_table(), Keys::One(key))
+        self.check_keys(Right::Read, self.node.redis_table(), Keys::One(key))
     }
 
     /// Checks that the caller has a permission on one key of a Redis database, or on all its keys.
     ///
     /// # Errors
-    /// As [`Node::check_right_on`].
+    /// As [`AccessHandle::check_right_on`].
     #[doc(hidden)]
     pub fn check_redis_key(
         &self,
@@ -216,16 +219,16 @@ impl Node {
     /// all of them. Command lists carry these prefixes, because scripts choose keys as they run.
     ///
     /// # Errors
-    /// As [`Node::check_right_on`], if the caller may access no key of the database.
+    /// As [`AccessHandle::check_right_on`], if the caller may access no key of the database.
     #[doc(hidden)]
     pub fn key_prefixes(&self, database: Database) -> Result<Option<KeyPrefixes>, RequestError> {
-        let state = self.inner.shared.view.present();
-        let user = match (&self.identity, state.as_ref()) {
+        let state = self.node.inner.shared.view.present();
+        let user = match (&self.node.identity, state.as_ref()) {
             (Identity::User(signed_in), Some(state))
                 if state.access != AccessMode::Open
-                    && !self.inner.shared.view.is_outdated(state) =>
+                    && !self.node.inner.shared.view.is_outdated(state) =>
             {
-                signed_in.user_in(state, self.inner.shared.clock.now())
+                signed_in.user_in(state, self.node.inner.shared.clock.now())
             }
             _ => None,
         };
@@ -257,10 +260,10 @@ impl Node {
 
     /// Whether the caller may know that a table exists.
     pub(crate) fn sees(&self, table: &str) -> bool {
-        let Identity::User(signed_in) = &self.identity else { return true };
-        let state = self.inner.shared.view.state();
+        let Identity::User(signed_in) = &self.node.identity else { return true };
+        let state = self.node.inner.shared.view.state();
         state.is_none_or(|state| {
-            let user = signed_in.user_in(&state, self.inner.shared.clock.now());
+            let user = signed_in.user_in(&state, self.node.inner.shared.clock.now());
             state.access == AccessMode::Open || user.is_some_and(|user| user.sees(table))
         })
     }
@@ -268,7 +271,7 @@ impl Node {
     /// Whether the caller may read a key of a table or service. Unlike a check, this records no
     /// denial in the audit log.
     pub(crate) fn sees_key(&self, table: &str, key: &[u8]) -> bool {
-        match &self.identity {
+        match &self.node.identity {
             Identity::User(_) if self.access_mode() != AccessMode::Open => {
                 self.signed_in().is_some_and(|user| user.may(Right::Read, table, Keys::One(key)))
             }
@@ -279,7 +282,7 @@ impl Node {
     /// Rejects a caller who is not signed in where that is required, or is missing one of `rights`.
     /// The copies of a table have its permissions, and also need `manage`.
     fn judge(&self, rights: &[Right], on: Option<(&str, Keys<'_>)>) -> Result<(), RequestError> {
-        if matches!(self.identity, Identity::Internal) {
+        if matches!(self.node.identity, Identity::Internal) {
             return Ok(());
         }
         if let Some((copy, keys)) = on
@@ -294,7 +297,7 @@ impl Node {
             };
         }
         let only_observes = matches!(rights, [] | [Right::Observe]);
-        let state = self.inner.shared.view.present();
+        let state = self.node.inner.shared.view.present();
         let Some(state) = state.as_ref() else {
             let reason = "this node has not received the cluster state yet; try again".to_owned();
             return match only_observes {
@@ -302,19 +305,21 @@ impl Node {
                 false => Err(RequestError::ShardUnavailable { shard: ShardId::META, reason }),
             };
         };
-        if self.inner.shared.view.is_outdated(state) && !only_observes {
+        if self.node.inner.shared.view.is_outdated(state) && !only_observes {
             let reason =
                 "this node cannot keep its permissions up to date; use another node".to_owned();
             return Err(RequestError::ShardUnavailable { shard: ShardId::META, reason });
         }
-        let user = match &self.identity {
+        let user = match &self.node.identity {
             _ if state.access == AccessMode::Open => return Ok(()),
             Identity::Anonymous if state.access == AccessMode::Mixed => return Ok(()),
-            Identity::User(signed_in) => signed_in.user_in(state, self.inner.shared.clock.now()),
+            Identity::User(signed_in) => {
+                signed_in.user_in(state, self.node.inner.shared.clock.now())
+            }
             Identity::Internal | Identity::Anonymous => None,
         };
         let Some(user) = user else {
-            let reason = match self.identity.user() {
+            let reason = match self.node.identity.user() {
                 Some(name) => format!("{name} has been signed out; sign in again"),
                 None => "this cluster requires authentication: send a token, or sign in with a \
                          user name and password; `breccia token USER` creates a token"
@@ -330,7 +335,7 @@ impl Node {
         let table = on.map(|(table, _)| table.to_owned());
         let action =
             table.as_ref().map_or_else(|| right.to_string(), |on| format!("{right} {on:.200}"));
-        self.inner.cluster.audit.refused(self.identity.author(), action);
+        self.node.inner.cluster.audit.refused(self.node.identity.author(), action);
         // `manage` has no prefixes, and the keys of a user who cannot see the table are not known
         // yet.
         let on = on.filter(|(table, _)| right != Right::Manage && user.sees(table));

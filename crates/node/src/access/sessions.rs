@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
 use crate::access::identity::{Identity, Proof, SignedIn};
-use crate::node::Node;
+use crate::handles::AccessHandle;
 
 /// The number of tokens whose last use is remembered. Beyond it, all are forgotten.
 const TOKEN_USES_MAX: usize = 100_000;
@@ -37,7 +37,7 @@ enum Credential {
 #[derive(Default)]
 pub(crate) struct TokenUses(Mutex<HashMap<TokenId, Timestamp>>);
 
-impl Node {
+impl AccessHandle {
     /// Returns a secret with which the signed-in caller can resume its identity on any node, for the
     /// duration `lasts` or until its password or token is no longer valid.
     ///
@@ -45,7 +45,7 @@ impl Node {
     /// [`RequestError::Unauthenticated`] unless the caller is a user of a cluster that has a CA.
     pub fn begin_session(&self, lasts: Duration) -> Result<String, RequestError> {
         let (Identity::User(signed_in), Some(keys)) =
-            (&self.identity, self.inner.cluster.keys.used())
+            (&self.node.identity, self.node.inner.cluster.keys.used())
         else {
             let reason = "a session needs a token, or a user name and a password".to_owned();
             return Err(RequestError::Unauthenticated { reason });
@@ -56,20 +56,20 @@ impl Node {
                 Proof::Token(id) => Credential::Token(id.to_string()),
                 Proof::Password(hash) => credential_of(hash),
             },
-            expires_at_micros: self.clock().now().saturating_add(lasts).as_micros(),
+            expires_at_micros: self.node.clock().now().saturating_add(lasts).as_micros(),
         };
         let claims = serde_json::to_vec(&claims).map_err(RequestError::internal)?;
         session::sign(&keys, &claims).map_err(RequestError::internal)
     }
 
-    /// Returns the identity of a secret from [`Node::begin_session`]; `None` if the session has
-    /// ended or is not genuine.
+    /// Returns the identity of a secret from [`AccessHandle::begin_session`]; `None` if the session
+    /// has ended or is not genuine.
     #[must_use]
     pub fn resume_session(&self, secret: &str, from: Option<IpAddr>) -> Option<Identity> {
-        let claims = session::verify(&*self.inner.cluster.keys.used()?, secret)?;
+        let claims = session::verify(&*self.node.inner.cluster.keys.used()?, secret)?;
         let Claims { user, credential, expires_at_micros } =
             serde_json::from_slice(&claims).ok()?;
-        let (state, now) = (self.inner.shared.view.state()?, self.clock().now());
+        let (state, now) = (self.node.inner.shared.view.state()?, self.node.clock().now());
         let by = match &credential {
             Credential::Token(id) => Proof::Token(TokenId::parse(id)?),
             Credential::Password(_) => {
@@ -80,7 +80,7 @@ impl Node {
         let signed_in = SignedIn { user, by, from };
         signed_in.user_in(&state, now).filter(|_| now.as_micros() < expires_at_micros)?;
         if let Proof::Token(id) = signed_in.by {
-            self.inner.cluster.token_uses.note(id, now);
+            self.node.inner.cluster.token_uses.note(id, now);
         }
         Some(Identity::User(Arc::new(signed_in)))
     }

@@ -17,7 +17,7 @@ use tokio::sync::Semaphore;
 
 use crate::access::audit::Author;
 use crate::access::identity::{Identity, Proof, SignedIn};
-use crate::node::Node;
+use crate::handles::AccessHandle;
 
 /// The prefix of every token, by which people and secret scanners can recognize one.
 pub(super) const TOKEN_BEGINS: &str = "brc_";
@@ -66,7 +66,7 @@ pub struct Credentials {
     pub from: Option<IpAddr>,
 }
 
-impl Node {
+impl AccessHandle {
     /// Verifies credentials, and returns the identity of their user.
     ///
     /// # Errors
@@ -91,10 +91,10 @@ impl Node {
                 && self.access_mode() != AccessMode::Open
             {
                 // Do not log an unknown user name: it may be a secret entered in the wrong field.
-                let state = self.inner.shared.view.state();
+                let state = self.node.inner.shared.view.state();
                 let user = named.filter(|name| state.is_some_and(|s| s.users.contains_key(name)));
                 let user = user.unwrap_or_else(|| Identity::Anonymous.to_string());
-                self.inner.cluster.audit.refused(Author { user, from }, "sign in".to_owned());
+                self.node.inner.cluster.audit.refused(Author { user, from }, "sign in".to_owned());
                 tokio::time::sleep_until(began + FAILURE_TAKES).await;
             }
             signed_in.map(|signed_in| Identity::User(Arc::new(SignedIn { from, ..signed_in })))
@@ -102,15 +102,15 @@ impl Node {
     }
 
     fn by_token(&self, id: TokenId, digest: &SecretDigest, name: Option<&str>) -> Option<SignedIn> {
-        let state = self.inner.shared.view.state()?;
+        let state = self.node.inner.shared.view.state()?;
         let user = state.tokens.get(&id)?;
         let token = user.tokens.iter().find(|token| token.id == id)?;
         // Both are digests, so the duration of the comparison reveals nothing about the secret.
         let is_right = token.digest == *digest && name.is_none_or(|name| name == user.name);
         let signed_in = SignedIn { user: user.name.clone(), by: Proof::Token(id), from: None };
-        let now = self.inner.shared.clock.now();
+        let now = self.node.inner.shared.clock.now();
         signed_in.user_in(&state, now).filter(|_| is_right)?;
-        self.inner.cluster.token_uses.note(id, now);
+        self.node.inner.cluster.token_uses.note(id, now);
         Some(signed_in)
     }
 
@@ -119,10 +119,10 @@ impl Node {
         guesser: Guesser,
         password: String,
     ) -> Result<Option<SignedIn>, RequestError> {
-        let (state, name) = (self.inner.shared.view.state(), guesser.0.clone());
+        let (state, name) = (self.node.inner.shared.view.state(), guesser.0.clone());
         let user = state.as_ref().and_then(|state| state.users.get(&name));
         let known = user.filter(|user| !user.is_disabled).and_then(|user| user.password.clone());
-        let passwords = &self.inner.cluster.passwords;
+        let passwords = &self.node.inner.cluster.passwords;
         let Some(hash) = known.filter(|_| PASSWORD_BYTES.contains(&password.len())) else {
             return Ok(None);
         };
@@ -141,7 +141,7 @@ impl Node {
         if passwords.right.lock().contains(&remembered) {
             return Ok(Some(signed_in));
         }
-        let node = self.clone();
+        let node = self.node.clone();
         // The attempt counts, and holds its permit, even if the client stops waiting.
         let checking = tokio::task::spawn_blocking(move || {
             let is_right = verify(&hash, &password);

@@ -13,7 +13,7 @@ use sha2::{Digest, Sha256};
 use crate::access::identity::Identity;
 use crate::access::sign_in::{PASSWORD_BYTES, TOKEN_BEGINS, hash, verify};
 use crate::base::meta::unexpected;
-use crate::node::Node;
+use crate::handles::AccessHandle;
 
 /// How long to wait for all nodes to have a new CA.
 const CA_WITHIN: Duration = Duration::from_secs(20);
@@ -28,21 +28,21 @@ pub struct NewToken {
     pub expires_at: Option<Timestamp>,
 }
 
-impl Node {
+impl AccessHandle {
     /// Returns the current record of this handle's user; `None` if the caller is not a signed-in
     /// user.
     #[must_use]
     pub fn signed_in(&self) -> Option<User> {
-        let Identity::User(signed_in) = self.identity() else { return None };
-        let state = self.inner.shared.view.state()?;
-        signed_in.user_in(&state, self.inner.shared.clock.now()).cloned()
+        let Identity::User(signed_in) = self.node.identity() else { return None };
+        let state = self.node.inner.shared.view.state()?;
+        signed_in.user_in(&state, self.node.inner.shared.clock.now()).cloned()
     }
 
     /// Whether the caller may see sizes, versions and other details of the cluster. Unlike
-    /// [`Node::check_right`], it records no denial in the audit log.
+    /// [`AccessHandle::check_right`], it records no denial in the audit log.
     #[must_use]
     pub fn may_observe(&self) -> bool {
-        match self.identity() {
+        match self.node.identity() {
             Identity::User(_) if self.access_mode() != AccessMode::Open => {
                 self.signed_in().is_some_and(|user| user.has(Right::Observe))
             }
@@ -53,7 +53,7 @@ impl Node {
     /// Returns the cluster's security mode, which determines whether clients must sign in.
     #[must_use]
     pub fn access_mode(&self) -> AccessMode {
-        self.inner.shared.view.present().as_ref().map(|state| state.access).unwrap_or_default()
+        self.node.inner.shared.view.present().as_ref().map(|state| state.access).unwrap_or_default()
     }
 
     /// Returns all users, sorted by name.
@@ -63,8 +63,8 @@ impl Node {
     pub fn users(&self) -> BoxFuture<'_, Result<Vec<Arc<User>>, RequestError>> {
         Box::pin(async move {
             self.check_right(Right::Admin)?;
-            self.refresh().await?;
-            let state = self.inner.shared.view.state();
+            self.node.refresh().await?;
+            let state = self.node.inner.shared.view.state();
             Ok(state.map(|state| state.users.values().cloned().collect()).unwrap_or_default())
         })
     }
@@ -73,7 +73,7 @@ impl Node {
     ///
     /// # Errors
     /// [`RequestError::InvalidArgument`] if the name is taken or is not valid, or as
-    /// [`Node::users`].
+    /// [`AccessHandle::users`].
     pub fn create_user<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<(), RequestError>> {
         Box::pin(async move {
             check_user_name(name)?;
@@ -85,7 +85,7 @@ impl Node {
     ///
     /// # Errors
     /// [`RequestError::InvalidArgument`] if there is no such user or no other admin would remain,
-    /// or as [`Node::users`].
+    /// or as [`AccessHandle::users`].
     pub fn remove_user<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<(), RequestError>> {
         Box::pin(async move {
             self.change_access(name, MetaWrite::RemoveUser { name: name.to_owned() }).await
@@ -95,7 +95,7 @@ impl Node {
     /// Grants a permission to a user or, if `is_given` is false, revokes exactly that grant.
     ///
     /// # Errors
-    /// As [`Node::remove_user`].
+    /// As [`AccessHandle::remove_user`].
     pub fn set_grant<'a>(
         &'a self,
         name: &'a str,
@@ -115,7 +115,7 @@ impl Node {
     /// Creates a token for a user. The token expires after `lasts`, or never if that is `None`.
     ///
     /// # Errors
-    /// As [`Node::remove_user`].
+    /// As [`AccessHandle::remove_user`].
     pub fn create_token<'a>(
         &'a self,
         name: &'a str,
@@ -123,7 +123,7 @@ impl Node {
     ) -> BoxFuture<'a, Result<NewToken, RequestError>> {
         Box::pin(async move {
             let (id, secret) = (TokenId::new(rand::random()), rand::random::<[u8; 32]>());
-            let created_at = self.inner.shared.clock.now();
+            let created_at = self.node.inner.shared.clock.now();
             let expires_at = lasts.map(|lasts| created_at.saturating_add(lasts));
             let digest = SecretDigest::new(Sha256::digest(secret).into());
             let token = Token { id, digest, created_at, expires_at };
@@ -136,7 +136,7 @@ impl Node {
     /// Revokes a token.
     ///
     /// # Errors
-    /// As [`Node::remove_user`].
+    /// As [`AccessHandle::remove_user`].
     pub fn remove_token<'a>(
         &'a self,
         name: &'a str,
@@ -149,7 +149,7 @@ impl Node {
     ///
     /// # Errors
     /// [`RequestError::InvalidArgument`] if the password is too short or too long, or as
-    /// [`Node::remove_user`].
+    /// [`AccessHandle::remove_user`].
     pub fn set_password<'a>(
         &'a self,
         name: &'a str,
@@ -168,7 +168,7 @@ impl Node {
     /// hash.
     ///
     /// # Errors
-    /// As [`Node::set_password`].
+    /// As [`AccessHandle::set_password`].
     pub fn hash_password<'a>(
         &'a self,
         name: &'a str,
@@ -180,7 +180,7 @@ impl Node {
                 let reason = "it must be 8 to 1024 bytes long".to_owned();
                 return Err(RequestError::InvalidArgument { argument: "password", reason });
             }
-            let state = self.inner.shared.view.state();
+            let state = self.node.inner.shared.view.state();
             let present = state.and_then(|state| state.users.get(name)?.password.clone());
             let hashing = tokio::task::spawn_blocking(move || {
                 let same = present.filter(|present| verify(present, &password));
@@ -193,7 +193,7 @@ impl Node {
     /// Applies changes to a user atomically, and creates the user first if necessary.
     ///
     /// # Errors
-    /// As [`Node::create_user`] and [`Node::remove_user`].
+    /// As [`AccessHandle::create_user`] and [`AccessHandle::remove_user`].
     pub fn set_user<'a>(
         &'a self,
         name: &'a str,
@@ -215,7 +215,7 @@ impl Node {
     ///
     /// # Errors
     /// [`RequestError::InvalidArgument`] if the mode is `required` and no admin could sign in, or
-    /// if a node does not receive the CA in time; otherwise as [`Node::users`].
+    /// if a node does not receive the CA in time; otherwise as [`AccessHandle::users`].
     pub fn set_access_mode(&self, mode: AccessMode) -> BoxFuture<'_, Result<(), RequestError>> {
         Box::pin(async move {
             let set = |mode| self.change_access("", MetaWrite::SetAccess { mode });
@@ -224,9 +224,10 @@ impl Node {
                 |state: &ClusterState| state.authorities.as_ref().is_some_and(|it| it.is_required);
             // Without an admin, `required` is rejected, and the rejection must change nothing.
             let needs_ca = mode == AccessMode::Mixed || mode == AccessMode::Required && has_admin;
-            if needs_ca && !self.inner.shared.view.state().is_some_and(|state| has_ca(&state)) {
+            if needs_ca && !self.node.inner.shared.view.state().is_some_and(|state| has_ca(&state))
+            {
                 set(AccessMode::Mixed).await?;
-                if !self.inner.shared.view.wait_until(CA_WITHIN, has_ca).await {
+                if !self.node.inner.shared.view.wait_until(CA_WITHIN, has_ca).await {
                     let reason = "not every node has the CA yet, so the cluster is in `mixed` mode \
                                   and does not restrict access; start or drain the nodes that are \
                                   down, and then retry";
@@ -248,7 +249,7 @@ impl Node {
     /// mistake.
     fn check_given(&self, write: &MetaWrite) -> Result<(), RequestError> {
         let MetaWrite::ChangeUser { name, change } = write else { return Ok(()) };
-        let state = self.inner.shared.view.state();
+        let state = self.node.inner.shared.view.state();
         let Some(user) = state.as_ref().and_then(|state| state.users.get(name)) else {
             return Ok(());
         };
@@ -269,7 +270,7 @@ impl Node {
     async fn change_access(&self, name: &str, write: MetaWrite) -> Result<(), RequestError> {
         self.check_right(Right::Admin)?;
         let refused = |argument, reason: String| RequestError::InvalidArgument { argument, reason };
-        self.refresh().await?;
+        self.node.refresh().await?;
         self.check_given(&write)?;
         let reply = self.change_audited(&write).await?;
         let MetaReply::Refused { refusal } = &reply else { return Ok(()) };

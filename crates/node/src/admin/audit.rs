@@ -6,11 +6,11 @@ use std::sync::Arc;
 use breccia_types::{RequestError, Right};
 use futures::future::BoxFuture;
 
+use crate::handles::AccessHandle;
 use crate::inspect::protocol::{InspectRequest, InspectResponse};
 use crate::inspect::{AuditRecord, Gathered};
-use crate::node::Node;
 
-impl Node {
+impl AccessHandle {
     /// Returns up to `limit` of the latest changes and rejections on all nodes, newest first.
     ///
     /// # Errors
@@ -22,7 +22,7 @@ impl Node {
         Box::pin(async move {
             self.check_right(Right::Admin)?;
             let Gathered { items, missing } =
-                self.collector().inspect_all(InspectRequest::Audit { limit }).await;
+                self.node.wiring().collector().inspect_all(InspectRequest::Audit { limit }).await;
             let mut records = Vec::new();
             for (member, response) in items {
                 let InspectResponse::Audit(some) = response else { continue };
@@ -42,7 +42,7 @@ impl Node {
         Box::pin(async move {
             self.check_right(Right::Admin)?;
             let Gathered { items, missing } =
-                self.collector().inspect_all(InspectRequest::TokenUses).await;
+                self.node.wiring().collector().inspect_all(InspectRequest::TokenUses).await;
             let mut latest = BTreeMap::new();
             for (_, response) in items {
                 let InspectResponse::TokenUses(uses) = response else { continue };
@@ -56,7 +56,7 @@ impl Node {
     }
 
     pub(super) async fn audit_tail(&self, limit: usize) -> Result<Vec<AuditRecord>, String> {
-        let audit = Arc::clone(&self.inner.cluster.audit);
+        let audit = Arc::clone(&self.node.inner.cluster.audit);
         let reading = tokio::task::spawn_blocking(move || audit.tail()).await;
         let text =
             reading.map_err(|error| error.to_string())?.map_err(|error| error.to_string())?;

@@ -14,7 +14,7 @@ use crate::backup::{
 };
 use crate::base::context;
 use crate::base::meta::unexpected;
-use crate::node::Node;
+use crate::handles::BackupsHandle;
 use crate::restore::{BackupSource, RestoreError, Verified, verify};
 
 /// How long the coordinator may take to report its progress.
@@ -22,19 +22,20 @@ const PROGRESS_WITHIN: Duration = Duration::from_secs(2);
 /// How long a cancellation waits for the store, which may be the reason for it.
 const CANCEL_WITHIN: Duration = Duration::from_secs(5);
 
-impl Node {
+impl BackupsHandle {
     /// Lets this node take part in backups and drills. Call this right after [`Node::open`].
     ///
     /// The call does not contact the store, so an unreachable store cannot keep a node from
     /// starting. Another call replaces the settings for the backups that begin after it.
     pub fn enable_backups(&self, config: BackupConfig) {
-        self.inner.backups.enable(config);
+        self.node.inner.backups.enable(config);
     }
 
     /// Requests a backup, and returns its number. The backup runs in the background, after any
     /// backup or drill that is running, and has every write that was acknowledged before the call.
     ///
-    /// Poll [`Node::backup_status`] until [`BackupStatus::outcome`] has the result. Requires the
+    /// Poll [`BackupsHandle::backup_status`] until [`BackupStatus::outcome`] has the result.
+    /// Requires the
     /// `operate` permission.
     ///
     /// # Errors
@@ -42,9 +43,9 @@ impl Node {
     /// error of writing to the meta shard.
     pub fn start_backup(&self) -> BoxFuture<'_, Result<u64, RequestError>> {
         Box::pin(async move {
-            self.check_right(Right::Operate)?;
+            self.node.access().check_right(Right::Operate)?;
             self.backup_store()?;
-            self.inner.cluster.meta.current_state().await?;
+            self.node.inner.cluster.meta.current_state().await?;
             self.request_number(BackupChange::Request).await
         })
     }
@@ -58,8 +59,8 @@ impl Node {
     /// Any error of writing to the meta shard.
     pub fn cancel_backup(&self) -> BoxFuture<'_, Result<Option<u64>, RequestError>> {
         Box::pin(async move {
-            self.check_right(Right::Operate)?;
-            let state = self.inner.cluster.meta.current_state().await?;
+            self.node.access().check_right(Right::Operate)?;
+            let state = self.node.inner.cluster.meta.current_state().await?;
             let number = state.backups.latest;
             if !state.backups.is_running(number) {
                 return Ok(None);
@@ -69,7 +70,7 @@ impl Node {
                 return Ok(None);
             }
             let change = BackupChange::Fail { number, reason: CANCELED.to_owned() };
-            let reply = self.change_audited(&MetaWrite::Backup { change }).await?;
+            let reply = self.node.access().change_audited(&MetaWrite::Backup { change }).await?;
             // The coordinator may have found the cancellation in the store, and recorded it first.
             Ok((reply == MetaReply::Done || in_store == Some(true)).then_some(number))
         })
@@ -80,7 +81,7 @@ impl Node {
     async fn cancel_in_store(&self, state: &ClusterState) -> Option<bool> {
         let store = self.backup_store().ok()?;
         let canceling = async {
-            store.repository.fence(state.id, self.inner.shared.view.bans()).await?;
+            store.repository.fence(state.id, self.node.inner.shared.view.bans()).await?;
             store.repository.cancel(state.id, state.backups.latest).await
         };
         tokio::time::timeout(CANCEL_WITHIN, canceling).await.ok()?.ok()
@@ -98,8 +99,12 @@ impl Node {
         is_pinned: bool,
     ) -> BoxFuture<'_, Result<(), RequestError>> {
         Box::pin(async move {
-            self.check_right(if is_pinned { Right::Operate } else { Right::Admin })?;
-            let (store, view) = (self.backup_store()?, &self.inner.shared.view);
+            self.node.access().check_right(if is_pinned {
+                Right::Operate
+            } else {
+                Right::Admin
+            })?;
+            let (store, view) = (self.backup_store()?, &self.node.inner.shared.view);
             let state = view.known_state()?;
             let repository = &store.repository;
             in_time(&store, repository.fence(state.id, view.bans())).await?;
@@ -108,23 +113,25 @@ impl Node {
                 false => ("unpin", repository.unpin(state.id, number)),
             };
             in_time(&store, changing).await?;
-            self.audit(format!("{verb} backup {number}")).await;
+            self.node.access().audit(format!("{verb} backup {number}")).await;
             Ok(())
         })
     }
 
     /// Requests a restore drill of one shard of the newest backup, and returns the drill's number.
     ///
-    /// Poll [`Node::backup_status`] until [`BackupStatus::drill`] has the result. Requires the
+    /// Poll [`BackupsHandle::backup_status`] until [`BackupStatus::drill`] has the result. Requires
+    /// the
     /// `operate` permission.
     ///
     /// # Errors
-    /// As [`Node::start_backup`], or [`RequestError::InvalidArgument`] if there is no backup yet.
+    /// As [`BackupsHandle::start_backup`], or [`RequestError::InvalidArgument`] if there is no
+    /// backup yet.
     pub fn start_drill(&self) -> BoxFuture<'_, Result<u64, RequestError>> {
         Box::pin(async move {
-            self.check_right(Right::Operate)?;
+            self.node.access().check_right(Right::Operate)?;
             self.backup_store()?;
-            if self.inner.cluster.meta.current_state().await?.backups.complete.is_none() {
+            if self.node.inner.cluster.meta.current_state().await?.backups.complete.is_none() {
                 return Err(RequestError::rejected(
                     "the cluster has no backup yet; run `breccia backup now`",
                 ));
@@ -137,22 +144,22 @@ impl Node {
     /// deleted after each backup, even a failed one. Requires the `admin` permission.
     ///
     /// # Errors
-    /// As [`Node::start_backup`], except that removing the schedule needs no backup settings; or
-    /// [`RequestError::InvalidArgument`] if the schedule is invalid.
+    /// As [`BackupsHandle::start_backup`], except that removing the schedule needs no backup
+    /// settings; or [`RequestError::InvalidArgument`] if the schedule is invalid.
     pub fn set_backup_schedule(
         &self,
         schedule: Option<BackupSchedule>,
     ) -> BoxFuture<'_, Result<(), RequestError>> {
         Box::pin(async move {
-            self.check_right(Right::Admin)?;
+            self.node.access().check_right(Right::Admin)?;
             if let Some(schedule) = &schedule {
                 check_schedule(schedule)?;
                 self.backup_store()?;
             }
-            self.inner.cluster.meta.current_state().await?;
+            self.node.inner.cluster.meta.current_state().await?;
             let change =
                 BackupChange::Schedule { schedule: schedule.map(BackupSchedule::to_record) };
-            match self.change_audited(&MetaWrite::Backup { change }).await? {
+            match self.node.access().change_audited(&MetaWrite::Backup { change }).await? {
                 MetaReply::Done => Ok(()),
                 other => Err(unexpected(&other)),
             }
@@ -166,13 +173,13 @@ impl Node {
     /// Any error of reading from the meta shard.
     pub fn backup_status(&self) -> BoxFuture<'_, Result<BackupStatus, RequestError>> {
         Box::pin(async move {
-            self.check_right(Right::Observe)?;
-            let state = self.inner.cluster.meta.current_state().await?;
+            self.node.access().check_right(Right::Observe)?;
+            let state = self.node.inner.cluster.meta.current_state().await?;
             let progress = match state.backups.running_since {
                 Some(_) => self.progress_of(state.backups.latest).await,
                 None => None,
             };
-            let url = self.inner.backups.store().ok().map(|store| store.url());
+            let url = self.node.inner.backups.store().ok().map(|store| store.url());
             Ok(BackupStatus::of(&state.backups, url, progress.unwrap_or_default()))
         })
     }
@@ -185,8 +192,9 @@ impl Node {
     /// [`RequestError::Storage`] if the store cannot be read.
     pub fn list_backups(&self) -> BoxFuture<'_, Result<BackupListing, RequestError>> {
         Box::pin(async move {
-            self.check_right(Right::Observe)?;
-            let (store, cluster) = (self.backup_store()?, self.inner.shared.view.known_state()?.id);
+            self.node.access().check_right(Right::Observe)?;
+            let (store, cluster) =
+                (self.backup_store()?, self.node.inner.shared.view.known_state()?.id);
             in_time(&store, store.repository.list(cluster)).await
         })
     }
@@ -205,9 +213,9 @@ impl Node {
         number: Option<u64>,
     ) -> BoxFuture<'_, Result<Verified, RequestError>> {
         Box::pin(async move {
-            self.check_right(Right::Operate)?;
+            self.node.access().check_right(Right::Operate)?;
             let mut source = BackupSource::new(self.backup_store()?.repository.clone(), number);
-            source.cluster = Some(self.inner.shared.view.known_state()?.id);
+            source.cluster = Some(self.node.inner.shared.view.known_state()?.id);
             let verifying = self.verify_in_turn(source);
             let verified = tokio::time::timeout_at(context::deadline(), verifying).await;
             verified.map_err(|_| RequestError::DeadlineExceeded)?
@@ -215,8 +223,8 @@ impl Node {
     }
 
     async fn verify_in_turn(&self, source: BackupSource) -> Result<Verified, RequestError> {
-        let _turn = self.inner.backups.verifying.lock().await;
-        let Worker { disk, verify_options, .. } = self.backup_worker();
+        let _turn = self.node.inner.backups.verifying.lock().await;
+        let Worker { disk, verify_options, .. } = self.node.wiring().backup_worker();
         tokio::select! {
             verified = verify(source, verify_options) => {
                 if verified.as_ref().is_err_and(RestoreError::is_damage)
@@ -238,7 +246,7 @@ impl Node {
     /// knows them. The call never waits.
     #[must_use]
     pub fn backup_times(&self) -> BackupTimes {
-        let state = self.inner.shared.view.state();
+        let state = self.node.inner.shared.view.state();
         state.map_or_else(BackupTimes::default, |state| BackupTimes {
             last_backup: state.backups.complete.as_ref().map(|backup| backup.taken_at),
             last_drill: state.backups.drill_passed_at,
@@ -247,19 +255,20 @@ impl Node {
 
     /// Keeps later backups from reusing any object, since backups share them.
     async fn suspect_store(&self) -> Result<(), RequestError> {
-        let meta = &self.inner.cluster.meta;
+        let meta = &self.node.inner.cluster.meta;
         meta.change(&MetaWrite::Backup { change: BackupChange::Suspect }).await.map(drop)
     }
 
     fn backup_store(&self) -> Result<Arc<Store>, RequestError> {
-        self.inner
+        self.node
+            .inner
             .backups
             .store()
             .map_err(|reason| RequestError::rejected(format!("this node has {reason}")))
     }
 
     async fn request_number(&self, change: BackupChange) -> Result<u64, RequestError> {
-        match self.change_audited(&MetaWrite::Backup { change }).await? {
+        match self.node.access().change_audited(&MetaWrite::Backup { change }).await? {
             MetaReply::Number { number } => Ok(number),
             other => Err(unexpected(&other)),
         }
@@ -267,8 +276,8 @@ impl Node {
 
     async fn progress_of(&self, number: u64) -> Option<BackupProgress> {
         let (coordinator, request) =
-            (self.leader(ShardId::META)?, BackupRequest::Progress { number });
-        match self.backup_rpc()(coordinator, request, PROGRESS_WITHIN).await {
+            (self.node.leader(ShardId::META)?, BackupRequest::Progress { number });
+        match self.node.wiring().backup_rpc()(coordinator, request, PROGRESS_WITHIN).await {
             Ok(BackupResponse::Progress { progress }) => Some(progress),
             _ => None,
         }

@@ -16,6 +16,7 @@ use futures::future::BoxFuture;
 use crate::base::catalog::Catalog;
 use crate::base::outcome::applied;
 use crate::node::Node;
+use crate::requests::check::check_key;
 
 /// A catalog with the identity and read consistency of a node handle. It keeps the node open.
 pub(super) struct NodeCatalog {
@@ -28,28 +29,38 @@ impl Catalog for NodeCatalog {
     }
 
     fn sees(&self, name: &str) -> bool {
-        self.node.sees(name)
+        self.node.access().sees(name)
     }
 
     fn sees_size(&self, name: &str) -> bool {
         let rights = [Right::Read, Right::Manage, Right::Observe];
-        match self.node.signed_in().filter(|_| self.node.access_mode() != AccessMode::Open) {
+        match self
+            .node
+            .access()
+            .signed_in()
+            .filter(|_| self.node.access().access_mode() != AccessMode::Open)
+        {
             Some(user) => rights.into_iter().any(|right| user.may(right, name, Keys::ALL)),
             // A token may have expired or been revoked while the shards were being asked.
-            None => self.node.may_observe(),
+            None => self.node.access().may_observe(),
         }
     }
 
     fn check_prefix(&self, table: &Table, prefix: &[u8]) -> Result<(), RequestError> {
-        self.node.check_keys(Right::Read, table, Keys::Range { prefix, from: None, to: None })
+        check_key(prefix)?;
+        self.node.access().check_keys(
+            Right::Read,
+            table,
+            Keys::Range { prefix, from: None, to: None },
+        )
     }
 
     fn check_rules_change<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<(), RequestError>> {
-        Box::pin(self.node.check_rules_change(name))
+        Box::pin(self.node.catalog().check_rules_change(name))
     }
 
     fn table_now<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Arc<Table>, RequestError>> {
-        self.node.table_now(name)
+        self.node.catalog().table_now(name)
     }
 
     fn tables(&self) -> BoxFuture<'_, Result<Vec<Arc<Table>>, RequestError>> {
@@ -60,7 +71,7 @@ impl Catalog for NodeCatalog {
         Box::pin(async move {
             let owner = Node::of(Arc::clone(&self.node.inner));
             let first = Scan { limit: 1, ..Scan::default() };
-            let (_, page) = owner.scan_part(table, first, None).await?;
+            let (_, page) = owner.scans().scan_part(table, first, None).await?;
             Ok(page.rows.is_empty())
         })
     }
@@ -70,7 +81,7 @@ impl Catalog for NodeCatalog {
         name: &'a str,
         write: &'a MetaWrite,
     ) -> BoxFuture<'a, Result<Arc<Table>, RequestError>> {
-        Box::pin(self.node.change_table(name, write))
+        Box::pin(self.node.catalog().change_table(name, write))
     }
 
     fn check_writer(&self, name: &str) -> Result<(), RequestError> {
@@ -79,7 +90,7 @@ impl Catalog for NodeCatalog {
 
     fn check_changeable(&self) -> Result<(), RequestError> {
         self.node.check_open()?;
-        self.node.check_not_recovering()
+        self.node.cluster().check_not_recovering()
     }
 
     fn stores_nothing<'a>(&'a self, table: &'a Table) -> BoxFuture<'a, Result<bool, RequestError>> {
@@ -89,7 +100,7 @@ impl Catalog for NodeCatalog {
         Box::pin(async move {
             let owner = Node::of(Arc::clone(&self.node.inner));
             let first = Scan { limit: 1, ..Scan::default() };
-            let (_, page) = owner.scan_versions_part(table, first, None).await?;
+            let (_, page) = owner.scans().scan_versions_part(table, first, None).await?;
             Ok(page.rows.is_empty())
         })
     }
@@ -112,23 +123,23 @@ impl Catalog for NodeCatalog {
         &'a self,
         write: &'a MetaWrite,
     ) -> BoxFuture<'a, Result<MetaReply, RequestError>> {
-        Box::pin(self.node.change_audited(write))
+        Box::pin(self.node.access().change_audited(write))
     }
 
     fn fence_predecessors<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<(), RequestError>> {
-        Box::pin(self.node.fence_predecessors(name))
+        Box::pin(self.node.catalog().fence_predecessors(name))
     }
 
     fn send_rules<'a>(&'a self, rules: &'a TableRules) -> BoxFuture<'a, Result<(), RequestError>> {
-        Box::pin(self.node.send_rules(rules))
+        Box::pin(self.node.catalog().send_rules(rules))
     }
 
     fn install_rules(&self) -> BoxFuture<'_, Result<(), RequestError>> {
-        Box::pin(self.node.install_rules())
+        Box::pin(self.node.catalog().install_rules())
     }
 
     fn try_install_rules(&self) -> BoxFuture<'_, ()> {
-        Box::pin(self.node.try_install_rules())
+        Box::pin(self.node.catalog().try_install_rules())
     }
 
     fn change_indexes<'a>(
@@ -137,13 +148,15 @@ impl Catalog for NodeCatalog {
         mut change: RulesChange,
     ) -> BoxFuture<'a, Result<MetaReply, RequestError>> {
         Box::pin(async move {
-            self.node.check_right_on(Right::Manage, name)?;
+            self.node.access().check_right_on(Right::Manage, name)?;
             self.node.check_open()?;
-            self.node.check_not_recovering()?;
-            let table = self.node.table_now(name).await?;
+            self.node.cluster().check_not_recovering()?;
+            let table = self.node.catalog().table_now(name).await?;
             // The meta shard checks again, but an oversized request must not reach its log.
             match &change {
-                RulesChange::CreateIndex { .. } if self.node.service_of(&table).is_some() => {
+                RulesChange::CreateIndex { .. }
+                    if self.node.services().service_of(&table).is_some() =>
+                {
                     return Err(IndexError::Owned.into());
                 }
                 RulesChange::CreateIndex { columns, index, .. } => {
@@ -157,9 +170,9 @@ impl Catalog for NodeCatalog {
             if let RulesChange::CreateIndex { name: stored, .. }
             | RulesChange::DropIndex { name: stored, .. } = &mut change
             {
-                *stored = self.node.stored_name(name).into_owned();
+                *stored = self.node.catalog().stored_name(name).into_owned();
             }
-            self.node.change_audited(&MetaWrite::Rules { change }).await
+            self.node.access().change_audited(&MetaWrite::Rules { change }).await
         })
     }
 
@@ -168,7 +181,7 @@ impl Catalog for NodeCatalog {
     }
 
     fn finish_changes(&self) -> BoxFuture<'_, ()> {
-        Box::pin(self.node.finish_changes())
+        Box::pin(self.node.catalog().finish_changes())
     }
 }
 

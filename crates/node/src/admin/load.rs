@@ -5,23 +5,29 @@ use breccia_types::{RequestError, Right};
 use futures::future::BoxFuture;
 
 use crate::base::meta::unexpected;
-use crate::node::Node;
+use crate::handles::ClusterHandle;
 
-impl Node {
+impl ClusterHandle {
     /// Whether leaders are moved and shards are split because of load, as far as this node knows.
     #[must_use]
     pub fn balances_load(&self) -> bool {
-        self.inner.shared.view.state().is_some_and(|state| state.balances_load())
+        self.node.inner.shared.view.state().is_some_and(|state| state.balances_load())
     }
 
-    /// Turns balancing by load on or off for the cluster. [`Node::plan`] reports the load either way.
+    /// Turns balancing by load on or off for the cluster. [`ClusterHandle::plan`] reports the load
+    /// either way.
     ///
     /// # Errors
     /// Any error of writing to the meta shard.
     pub fn set_load_balancing(&self, is_enabled: bool) -> BoxFuture<'_, Result<(), RequestError>> {
         Box::pin(async move {
-            self.check_right(Right::Operate)?;
-            match self.change_audited(&MetaWrite::SetLoadBalancing { is_enabled }).await? {
+            self.node.access().check_right(Right::Operate)?;
+            match self
+                .node
+                .access()
+                .change_audited(&MetaWrite::SetLoadBalancing { is_enabled })
+                .await?
+            {
                 MetaReply::Done => Ok(()),
                 other => Err(unexpected(&other)),
             }

@@ -49,7 +49,7 @@ impl<'a> Maintenance<'a> {
         duration: Duration,
     ) -> BoxFuture<'a, Result<Vec<MaintenancePeriod>, RequestError>> {
         Box::pin(async move {
-            self.node.check_right(Right::Operate)?;
+            self.node.access().check_right(Right::Operate)?;
             if duration.as_secs() == 0 || duration > MAINTENANCE_MAX {
                 return Err(RequestError::rejected(format!(
                     "a maintenance period lasts from 1 second to {} hours; to extend one, start \
@@ -72,7 +72,7 @@ impl<'a> Maintenance<'a> {
         target: MaintenanceTarget,
     ) -> BoxFuture<'a, Result<Vec<MaintenancePeriod>, RequestError>> {
         Box::pin(async move {
-            self.node.check_right(Right::Operate)?;
+            self.node.access().check_right(Right::Operate)?;
             let scope = self.resolve(target).await?;
             self.set(scope, None).await
         })
@@ -85,7 +85,7 @@ impl<'a> Maintenance<'a> {
     /// meta shard.
     pub fn periods(self) -> BoxFuture<'a, Result<Vec<MaintenancePeriod>, RequestError>> {
         Box::pin(async move {
-            self.node.check_right(Right::Observe)?;
+            self.node.access().check_right(Right::Observe)?;
             let state = self.node.inner.cluster.meta.current_state().await?;
             Ok(self.active(&state))
         })
@@ -96,20 +96,24 @@ impl<'a> Maintenance<'a> {
     #[must_use]
     pub fn until(self, member: &Member) -> Option<Timestamp> {
         let state = self.node.inner.shared.view.state()?;
-        state.maintenance.until(member, self.node.clock().now()).filter(|_| self.node.may_observe())
+        state
+            .maintenance
+            .until(member, self.node.clock().now())
+            .filter(|_| self.node.access().may_observe())
     }
 
     /// Checks whether every shard would keep its majority if all nodes of a zone were stopped now.
     ///
     /// # Errors
-    /// [`RequestError::InvalidArgument`] if there is no such zone, or as [`Node::overview`].
+    /// [`RequestError::InvalidArgument`] if there is no such zone, or as
+    /// [`ReportsHandle::overview`](crate::handles::ReportsHandle::overview).
     pub fn check_zone_stop(
         self,
         zone: &'a str,
     ) -> BoxFuture<'a, Result<GroupStopCheck, RequestError>> {
         Box::pin(async move {
-            self.node.check_right(Right::Observe)?;
-            let overview = self.node.overview().await?;
+            self.node.access().check_right(Right::Observe)?;
+            let overview = self.node.reports().overview().await?;
             let mut members: Vec<_> = overview.nodes.iter().map(|it| it.member.clone()).collect();
             check_zone(&members, zone)?;
             members.retain(|member| member.zone == zone);
@@ -122,7 +126,7 @@ impl<'a> Maintenance<'a> {
         let state = self.node.inner.cluster.meta.current_state().await?;
         match target {
             MaintenanceTarget::Node(name) => {
-                Ok(MaintenanceScope::Node(self.node.member_called(&name)?.node))
+                Ok(MaintenanceScope::Node(self.node.cluster().member_called(&name)?.node))
             }
             MaintenanceTarget::Zone(zone) => {
                 let scope = MaintenanceScope::Zone(zone.clone());
@@ -140,7 +144,11 @@ impl<'a> Maintenance<'a> {
         scope: MaintenanceScope,
         seconds: Option<u64>,
     ) -> Result<Vec<MaintenancePeriod>, RequestError> {
-        let reply = self.node.change_audited(&MetaWrite::SetMaintenance { scope, seconds }).await?;
+        let reply = self
+            .node
+            .access()
+            .change_audited(&MetaWrite::SetMaintenance { scope, seconds })
+            .await?;
         if reply != MetaReply::Done {
             return Err(unexpected(&reply));
         }

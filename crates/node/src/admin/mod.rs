@@ -8,7 +8,6 @@ mod audit;
 mod backup_sources;
 mod backups;
 mod catalog;
-pub(crate) mod delegations;
 mod load;
 pub(crate) mod maintenance;
 mod passes;

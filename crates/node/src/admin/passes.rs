@@ -11,6 +11,7 @@ use futures::future::BoxFuture;
 use tokio::sync::Semaphore;
 
 use super::catalog::NodeCatalog;
+use crate::handles::Wiring;
 use crate::node::{Node, WeakNode};
 use crate::passes::{Caller, Driver, Passes, Worker};
 
@@ -23,35 +24,37 @@ impl Node {
             caller: Arc::new(NodeCatalog { node: self.clone() }),
             meta: self.inner.cluster.meta.clone(),
             clock: Arc::clone(&self.inner.shared.clock),
-            collector: Arc::new(self.collector()),
+            collector: Arc::new(self.wiring().collector()),
             monitor: Arc::clone(&self.inner.passes),
         }
     }
+}
 
+impl Wiring {
     pub(crate) fn pass_worker(&self) -> Worker {
         Worker {
-            node: self.id(),
-            shards: Arc::clone(&self.inner.shared.shards),
-            clock: Arc::clone(&self.inner.shared.clock),
+            node: self.node.id(),
+            shards: Arc::clone(&self.node.inner.shared.shards),
+            clock: Arc::clone(&self.node.inner.shared.clock),
             collector: self.collector(),
-            cluster: Arc::clone(&self.inner.transactions.cluster),
-            meta: self.inner.cluster.meta.clone(),
-            memory: self.request_memory().clone(),
-            monitor: Arc::clone(&self.inner.passes),
-            pages: Semaphore::new(self.inner.storage.options.threads.max(4)),
+            cluster: Arc::clone(&self.node.inner.transactions.cluster),
+            meta: self.node.inner.cluster.meta.clone(),
+            memory: self.node.request_memory().clone(),
+            monitor: Arc::clone(&self.node.inner.passes),
+            pages: Semaphore::new(self.node.inner.storage.options.threads.max(4)),
         }
     }
 
     pub(crate) fn pass_driver(&self) -> Driver {
-        let weak = WeakNode::new(&self.inner);
+        let weak = WeakNode::new(&self.node.inner);
         Driver {
-            meta: self.inner.cluster.meta.clone(),
-            shards: Arc::clone(&self.inner.shared.shards),
+            meta: self.node.inner.cluster.meta.clone(),
+            shards: Arc::clone(&self.node.inner.shared.shards),
             install_rules: Box::new(move || {
-                let node = weak.upgrade().map(Self::of);
+                let node = weak.upgrade().map(Node::of);
                 Box::pin(async move {
                     if let Some(node) = node {
-                        node.try_install_rules().await;
+                        node.catalog().try_install_rules().await;
                     }
                 })
             }),
@@ -65,21 +68,21 @@ impl Caller for NodeCatalog {
     }
 
     fn check_keys(&self, right: Right, table: &Table, keys: Keys<'_>) -> Result<(), RequestError> {
-        self.node.check_keys(right, table, keys)
+        self.node.access().check_keys(right, table, keys)
     }
 
     fn check_manage(&self, table: &str) -> Result<(), RequestError> {
-        self.node.check_right_on(Right::Manage, table)
+        self.node.access().check_right_on(Right::Manage, table)
     }
 
     fn sees_key(&self, table: &str, key: &[u8]) -> bool {
-        self.node.sees_key(table, key)
+        self.node.access().sees_key(table, key)
     }
 
     fn check_start(&self, table: &Table) -> Result<(), RequestError> {
         self.node.check_open()?;
-        self.node.check_not_recovering()?;
-        let kind = match self.node.service_of(table) {
+        self.node.cluster().check_not_recovering()?;
+        let kind = match self.node.services().service_of(table) {
             Some(service) => format!("belongs to the service {service}"),
             None if Database::of_table(table.id).is_some() => "is a Redis database".to_owned(),
             None => return Ok(()),
@@ -92,8 +95,11 @@ impl Caller for NodeCatalog {
 
     fn record(&self, step: PassStep) -> BoxFuture<'_, Result<MetaReply, RequestError>> {
         Box::pin(async move {
-            self.node.check_signed_in()?;
-            self.node.change_audited(&MetaWrite::Rules { change: RulesChange::Pass { step } }).await
+            self.node.access().check_signed_in()?;
+            self.node
+                .access()
+                .change_audited(&MetaWrite::Rules { change: RulesChange::Pass { step } })
+                .await
         })
     }
 }

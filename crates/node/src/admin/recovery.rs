@@ -4,10 +4,11 @@ use breccia_meta::MetaWrite;
 use breccia_types::{RequestError, Right, ShardId, Table};
 use futures::future::BoxFuture;
 
+use crate::handles::ClusterHandle;
 use crate::node::Node;
 use crate::recovery::{Caller, RecoverOptions, Recovery};
 
-impl Node {
+impl ClusterHandle {
     /// Continues from the surviving replicas after nodes were lost for good, and bans those nodes.
     ///
     /// Acknowledged writes that only the lost nodes had are lost. The call returns when every shard
@@ -23,19 +24,19 @@ impl Node {
         options: RecoverOptions,
     ) -> BoxFuture<'_, Result<Recovery, RequestError>> {
         Box::pin(async move {
-            self.check_right(Right::Admin)?;
-            if self.inner.shared.health.is_banned() {
+            self.node.access().check_right(Right::Admin)?;
+            if self.node.inner.shared.health.is_banned() {
                 // Reports the ban.
-                self.inner.shared.health.check_write(true)?;
+                self.node.inner.shared.health.check_write(true)?;
             }
-            self.recovery_coordinator().recover(options).await
+            self.node.wiring().recovery_coordinator().recover(options).await
         })
     }
 
     /// Rejects a change of the catalog before a recovery has skipped the table ids that the lost
     /// nodes may have assigned.
     pub(crate) fn check_not_recovering(&self) -> Result<(), RequestError> {
-        if !self.inner.shared.view.is_recovering() {
+        if !self.node.inner.shared.view.is_recovering() {
             return Ok(());
         }
         let reason =
@@ -46,19 +47,19 @@ impl Node {
 
 impl Caller for Node {
     fn audit(&self, action: String) -> BoxFuture<'_, ()> {
-        Box::pin(Self::audit(self, action))
+        Box::pin(self.access().audit(action))
     }
 
     fn begin_drop<'a>(&'a self, table: &'a Table) -> BoxFuture<'a, Result<(), RequestError>> {
         let write = MetaWrite::BeginDrop { name: table.name.clone() };
-        Box::pin(async move { self.change_audited(&write).await.map(drop) })
+        Box::pin(async move { self.access().change_audited(&write).await.map(drop) })
     }
 
     fn remove_rows<'a>(&'a self, table: &'a Table) -> BoxFuture<'a, Result<(), RequestError>> {
-        Box::pin(Self::remove_rows(self, table))
+        Box::pin(self.catalog().remove_rows(table))
     }
 
     fn install_rules(&self) -> BoxFuture<'_, Result<(), RequestError>> {
-        Box::pin(Self::install_rules(self))
+        Box::pin(self.catalog().install_rules())
     }
 }

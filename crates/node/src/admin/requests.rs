@@ -7,15 +7,15 @@ use breccia_activity::{BusyKey, Period, Span, Stages};
 use breccia_types::{RequestError, Right};
 use futures::future::BoxFuture;
 
+use crate::handles::StatisticsHandle;
 use crate::inspect::protocol::{InspectRequest, InspectResponse, ReplicaIndexes};
 use crate::inspect::{Gathered, SlowEntry};
-use crate::node::Node;
 use crate::storage::space::Disk;
 
 /// The number of busy keys that each node reports.
 const BUSY_KEYS_MAX: usize = 200;
 
-impl Node {
+impl StatisticsHandle {
     /// Returns up to `limit` of the latest slow requests of all nodes, newest first. Tables that the
     /// caller may not see, and keys that it may not read, are removed from them.
     ///
@@ -26,9 +26,9 @@ impl Node {
         limit: usize,
     ) -> BoxFuture<'_, Result<Gathered<SlowEntry>, RequestError>> {
         Box::pin(async move {
-            self.check_right(Right::Observe)?;
+            self.node.access().check_right(Right::Observe)?;
             let Gathered { items, missing } =
-                self.collector().inspect_all(InspectRequest::Slow { limit }).await;
+                self.node.wiring().collector().inspect_all(InspectRequest::Slow { limit }).await;
             let (mut entries, mut remote) = (Vec::new(), HashMap::<u64, Vec<Stages>>::new());
             for (member, response) in items {
                 let InspectResponse::Slow { requests, forwarded } = response else { continue };
@@ -45,9 +45,9 @@ impl Node {
                 if let Some(stages) = request.forward.and_then(|it| remote.get_mut(&it)?.pop()) {
                     request.stages = request.stages.with_remote(stages);
                 }
-                request.subject.take_if(|subject| !self.sees(&subject.table));
+                request.subject.take_if(|subject| !self.node.access().sees(&subject.table));
                 if let Some(subject) = &mut request.subject {
-                    subject.key.take_if(|key| !self.sees_key(&subject.table, key));
+                    subject.key.take_if(|key| !self.node.access().sees_key(&subject.table, key));
                 }
             }
             Ok(Gathered { items: entries, missing })
@@ -65,9 +65,9 @@ impl Node {
         limit: usize,
     ) -> BoxFuture<'_, Result<Gathered<BusyKey>, RequestError>> {
         Box::pin(async move {
-            self.check_right(Right::Observe)?;
+            self.node.access().check_right(Right::Observe)?;
             let Gathered { items, missing } =
-                self.collector().inspect_all(InspectRequest::Busy { table }).await;
+                self.node.wiring().collector().inspect_all(InspectRequest::Busy { table }).await;
             let mut sums = BTreeMap::<_, (u64, u64)>::new();
             for (_, response) in items {
                 let InspectResponse::Busy(keys) = response else { continue };
@@ -76,7 +76,9 @@ impl Node {
                     *sum = (sum.0 + reads, sum.1 + writes);
                 }
             }
-            let visible = sums.into_iter().filter(|((table, key), _)| self.sees_key(table, key));
+            let visible = sums
+                .into_iter()
+                .filter(|((table, key), _)| self.node.access().sees_key(table, key));
             let mut keys: Vec<_> = visible
                 .map(|((table, key), (reads, writes))| BusyKey { table, key, reads, writes })
                 .collect();
@@ -97,11 +99,15 @@ impl Node {
         node: Option<String>,
     ) -> BoxFuture<'_, Result<Gathered<Period>, RequestError>> {
         Box::pin(async move {
-            self.check_right(Right::Observe)?;
-            let mut members = self.members();
+            self.node.access().check_right(Right::Observe)?;
+            let mut members = self.node.members();
             members.retain(|it| node.as_ref().is_none_or(|id| *id == it.node.to_cluster_name()));
-            let Gathered { items, missing } =
-                self.collector().inspect_members(members, InspectRequest::Traffic { span }).await;
+            let Gathered { items, missing } = self
+                .node
+                .wiring()
+                .collector()
+                .inspect_members(members, InspectRequest::Traffic { span })
+                .await;
             let periods = items.into_iter().flat_map(|(_, response)| match response {
                 InspectResponse::Traffic(periods) => periods,
                 _ => Vec::new(),
@@ -114,7 +120,7 @@ impl Node {
         &self,
         request: InspectRequest,
     ) -> Result<InspectResponse, String> {
-        let activity = self.activity();
+        let activity = self.node.activity();
         Ok(match request {
             InspectRequest::Slow { limit } => {
                 let mut requests = activity.slow.requests();
@@ -132,30 +138,35 @@ impl Node {
                 InspectResponse::Traffic(activity.sampler.traffic(span))
             }
             InspectRequest::TokenUses => {
-                InspectResponse::TokenUses(self.inner.cluster.token_uses.list())
+                InspectResponse::TokenUses(self.node.inner.cluster.token_uses.list())
             }
             InspectRequest::Audit { limit } => {
-                InspectResponse::Audit(self.audit_tail(limit).await?)
+                InspectResponse::Audit(self.node.access().audit_tail(limit).await?)
             }
             InspectRequest::Stats { shard, tables, is_exact } => InspectResponse::Stats(
-                self.inspector().count_replica(shard, &tables, is_exact).await?,
+                self.node.wiring().inspector().count_replica(shard, &tables, is_exact).await?,
             ),
             InspectRequest::Indexes { shard, indexes } => {
-                let indexes = self.inspector().measure_indexes(shard, indexes).await?;
-                let obstacle = self.inner.index_builds.obstacle(shard);
+                let indexes =
+                    self.node.wiring().inspector().measure_indexes(shard, indexes).await?;
+                let obstacle = self.node.inner.index_builds.obstacle(shard);
                 InspectResponse::Indexes(ReplicaIndexes { indexes, obstacle })
             }
             InspectRequest::PausedPasses => {
-                InspectResponse::PausedPasses(self.inner.passes.paused())
+                InspectResponse::PausedPasses(self.node.inner.passes.paused())
             }
             InspectRequest::DiskReserve => {
-                let options = &self.inner.storage.options;
+                let options = &self.node.inner.storage.options;
                 let disk = Disk::new(options.data_dir.clone(), options.disk_reserve_bytes);
                 let is_near = options.data_dir.is_some() && disk.spare_bytes().await? == 0;
                 InspectResponse::DiskReserve { is_near }
             }
             InspectRequest::Compact { shard, table, prefix, after_micros } => {
-                self.inspector().compact_replica(shard, table, &prefix, after_micros).await?
+                self.node
+                    .wiring()
+                    .inspector()
+                    .compact_replica(shard, table, &prefix, after_micros)
+                    .await?
             }
         })
     }

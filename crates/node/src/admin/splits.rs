@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::base::meta::unexpected;
 use crate::cluster::control::{Answer, Ask};
-use crate::node::Node;
+use crate::handles::SplitsHandle;
 use crate::report::doctor::{Finding, Severity};
 use crate::split::{BlockedSplit, SPLIT_WITHIN, SplitAt, SplitOutcome, SplitPolicy, SplitStatus};
 
@@ -22,7 +22,7 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// How long the leader of the meta shard may take to report on splits.
 const STATUS_WITHIN: Duration = Duration::from_secs(2);
 
-impl Node {
+impl SplitsHandle {
     /// Splits a shard into two while it serves requests. `at` becomes the first slot of the upper
     /// one; by default, each gets half of the data.
     ///
@@ -35,15 +35,15 @@ impl Node {
         at: Option<u16>,
     ) -> BoxFuture<'_, Result<SplitOutcome, RequestError>> {
         Box::pin(async move {
-            self.check_right(Right::Operate)?;
-            self.refresh().await?;
+            self.node.access().check_right(Right::Operate)?;
+            self.node.refresh().await?;
             let request = Ask::Split { shard, at: at.map_or(SplitAt::Half, SplitAt::Slot) };
             let deadline = Instant::now() + OBSTACLE_PATIENCE;
             let blocked = loop {
                 let blocked = match self.ask_driver(request.clone(), SPLIT_WITHIN).await {
                     Ok(Answer::Split { result: Ok(outcome) }) => {
-                        self.audit(format!("split shard {shard}")).await;
-                        return self.refresh().await.map(|()| outcome);
+                        self.node.access().audit(format!("split shard {shard}")).await;
+                        return self.node.refresh().await.map(|()| outcome);
                     }
                     Ok(Answer::Split { result: Err(blocked) }) => blocked,
                     Ok(other) => return Err(unexpected(&other)),
@@ -65,8 +65,8 @@ impl Node {
     /// # Errors
     /// Any error of reading the meta shard.
     pub async fn split_policy(&self) -> Result<SplitPolicy, RequestError> {
-        self.refresh().await?;
-        Ok(self.inner.shared.view.state().map(|state| state.split_policy).unwrap_or_default())
+        self.node.refresh().await?;
+        Ok(self.node.inner.shared.view.state().map(|state| state.split_policy).unwrap_or_default())
     }
 
     /// Sets the conditions under which shards are split automatically.
@@ -76,7 +76,7 @@ impl Node {
     /// the meta shard.
     pub fn set_split_policy(&self, policy: SplitPolicy) -> BoxFuture<'_, Result<(), RequestError>> {
         Box::pin(async move {
-            self.check_right(Right::Operate)?;
+            self.node.access().check_right(Right::Operate)?;
             if policy.above_bytes.is_some_and(|bytes| bytes < SPLIT_ABOVE_BYTES_MIN) {
                 let reason = "the size must be at least 1 MiB".to_owned();
                 return Err(RequestError::InvalidArgument { argument: "above", reason });
@@ -85,8 +85,8 @@ impl Node {
                 let reason = format!("a cluster has at most {SLOT_COUNT} shards");
                 return Err(RequestError::InvalidArgument { argument: "to", reason });
             }
-            self.refresh().await?;
-            match self.change_audited(&MetaWrite::SetSplitPolicy { policy }).await? {
+            self.node.refresh().await?;
+            match self.node.access().change_audited(&MetaWrite::SetSplitPolicy { policy }).await? {
                 MetaReply::Done => Ok(()),
                 other => Err(unexpected(&other)),
             }
@@ -99,8 +99,8 @@ impl Node {
     /// [`RequestError::ShardUnavailable`] if the leader of the meta shard does not respond.
     pub fn split_status(&self) -> BoxFuture<'_, Result<SplitStatus, RequestError>> {
         Box::pin(async move {
-            self.check_right(Right::Observe)?;
-            self.refresh().await?;
+            self.node.access().check_right(Right::Observe)?;
+            self.node.refresh().await?;
             let deadline = Instant::now() + OBSTACLE_PATIENCE;
             loop {
                 match self.ask_driver(Ask::SplitStatus, STATUS_WITHIN).await {
@@ -122,7 +122,7 @@ impl Node {
     /// of the meta shard knows of them, so the result is 0 on every other node.
     #[must_use]
     pub fn blocked_splits(&self) -> usize {
-        let blocked = self.inner.cluster.control.split_status().map(|status| status.blocked);
+        let blocked = self.node.inner.cluster.control.split_status().map(|status| status.blocked);
         blocked.unwrap_or_default().iter().filter(|blocked| blocked.advice.is_some()).count()
     }
 
@@ -150,7 +150,7 @@ impl Node {
         loop {
             match read().await {
                 Err(RequestError::ShardUnavailable { shard, .. })
-                    if ended != Some(shard) && self.placement().has_ended(shard) =>
+                    if ended != Some(shard) && self.node.placement().has_ended(shard) =>
                 {
                     ended = Some(shard);
                 }
@@ -160,7 +160,11 @@ impl Node {
     }
 
     async fn ask_driver(&self, request: Ask, within: Duration) -> Result<Answer, String> {
-        let leader = self.leader(ShardId::META).ok_or("the meta shard has no leader")?;
-        self.ask_node(leader, request, within).await.map_err(|error| error.to_string())
+        let leader = self.node.leader(ShardId::META).ok_or("the meta shard has no leader")?;
+        self.node
+            .cluster()
+            .ask_node(leader, request, within)
+            .await
+            .map_err(|error| error.to_string())
     }
 }

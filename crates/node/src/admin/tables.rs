@@ -10,6 +10,7 @@ use futures::future::{BoxFuture, FutureExt};
 use futures::stream::{self, StreamExt};
 
 use crate::base::context;
+use crate::handles::StatisticsHandle;
 use crate::inspect::protocol::{InspectRequest, InspectResponse};
 use crate::inspect::{CompactedReplica, Gathered, Missing, TableStats};
 use crate::node::Node;
@@ -17,7 +18,7 @@ use crate::node::Node;
 /// The number of shards that are counted at a time.
 const SHARDS_AT_ONCE: usize = 8;
 
-impl Node {
+impl StatisticsHandle {
     /// Counts the rows and bytes of the named table, or of all tables that the caller may see,
     /// largest first. Large tables are sampled unless `is_exact` is set; reading all their rows may
     /// need a [`RequestContext`](crate::RequestContext) with a long deadline.
@@ -30,15 +31,15 @@ impl Node {
         is_exact: bool,
     ) -> BoxFuture<'a, Result<Gathered<TableStats>, RequestError>> {
         Box::pin(async move {
-            self.check_right(Right::Observe)?;
-            let mut tables = tables_to_count(self, name).await?;
-            tables.retain(|table| self.sees(&table.name));
+            self.node.access().check_right(Right::Observe)?;
+            let mut tables = tables_to_count(&self.node, name).await?;
+            tables.retain(|table| self.node.access().sees(&table.name));
             let ids: Vec<_> = tables.iter().map(|table| table.id).collect();
-            let collector = self.collector();
+            let collector = self.node.wiring().collector();
             let count =
                 |shard| collector.count_shard(shard, &ids, is_exact).map(move |it| (shard, it));
             let counting: Vec<_> =
-                self.all_shards().into_iter().map(|it| count(it).boxed()).collect();
+                self.node.all_shards().into_iter().map(|it| count(it).boxed()).collect();
             let counted: Vec<_> = stream::iter(counting).buffered(SHARDS_AT_ONCE).collect().await;
 
             let empty =
@@ -60,9 +61,9 @@ impl Node {
 
     fn add(&self, to: &mut TableStats, shard: ShardId, mut stats: RangeStats) {
         to.shards.push((shard, RangeStats { largest: Vec::new(), ..stats }));
-        stats.largest.retain(|(_, key)| self.sees_key(&to.table.name, key));
+        stats.largest.retain(|(_, key)| self.node.access().sees_key(&to.table.name, key));
         for (_, key) in &mut stats.largest {
-            *key = self.row_formats().show_key(&to.table, std::mem::take(key).into()).into();
+            *key = self.node.row_formats().show_key(&to.table, std::mem::take(key).into()).into();
         }
         to.total.add(stats);
     }
@@ -81,26 +82,33 @@ impl Node {
         shard: Option<ShardId>,
     ) -> BoxFuture<'a, Result<Gathered<CompactedReplica>, RequestError>> {
         Box::pin(async move {
-            self.check_right(Right::Operate)?;
-            let table = self.table(name).await?.id;
-            let mut shards = self.all_shards();
+            self.node.access().check_right(Right::Operate)?;
+            let table = self.node.table(name).await?.id;
+            let mut shards = self.node.all_shards();
             shards.retain(|it| shard.is_none_or(|shard| shard == *it));
             if let (Some(shard), []) = (shard, shards.as_slice()) {
                 let reason = format!("the cluster has no shard {shard}; it may have been split");
                 return Err(RequestError::InvalidArgument { argument: "shard", reason });
             }
             let scope = shard.map(|shard| format!(" in shard {shard}")).unwrap_or_default();
-            self.audit(format!("start to compact table {name}{scope}")).await;
+            self.node.access().audit(format!("start to compact table {name}{scope}")).await;
             let (mut items, mut missing) = (Vec::new(), Vec::new());
             for shard in shards {
-                let after_micros = self.clock().now().as_micros();
+                let after_micros = self.node.clock().now().as_micros();
                 let request =
                     InspectRequest::Compact { shard, table, prefix: prefix.to_vec(), after_micros };
-                for holder in self.collector().holders(shard) {
-                    let node = self.member(holder).map(|member| member.peer).unwrap_or_default();
+                for holder in self.node.wiring().collector().holders(shard) {
+                    let node =
+                        self.node.member(holder).map(|member| member.peer).unwrap_or_default();
                     let part = format!("{shard} on {node}");
                     let within = context::time_left().mul_f32(0.9);
-                    match self.collector().inspect(holder, request.clone(), within).await {
+                    match self
+                        .node
+                        .wiring()
+                        .collector()
+                        .inspect(holder, request.clone(), within)
+                        .await
+                    {
                         Ok(InspectResponse::Compacted { before_bytes, after_bytes }) => {
                             items.push(CompactedReplica { shard, node, before_bytes, after_bytes });
                         }
@@ -120,7 +128,8 @@ async fn tables_to_count(node: &Node, name: Option<&str>) -> Result<Vec<Arc<Tabl
         return Ok(vec![node.table(name).await?]);
     }
     let mut tables = node.tables().await?;
-    tables.extend(node.previous_tables().into_iter().map(|(copy, _)| Arc::new(copy)));
+    tables
+        .extend(node.replacements().previous_copies().into_iter().map(|(copy, _)| Arc::new(copy)));
     if let Some(name) = name {
         tables.retain(|table| table.name == name);
         if tables.is_empty() {

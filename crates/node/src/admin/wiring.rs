@@ -9,6 +9,7 @@ use crate::backup::{self, BackupRequest, BackupResponse};
 use crate::cluster::control::{Answer, Ask};
 use crate::cut::{CutCoordinator, CutParticipant};
 use crate::feeds::ChangeFeeds;
+use crate::handles::Wiring;
 use crate::indexes::{Builder, TableIndexes};
 use crate::inspect::{Collector, Inspector};
 use crate::node::{Node, WeakNode};
@@ -24,10 +25,52 @@ use crate::typed::TypedTables;
 const CLOSED: &str = "the node is shutting down";
 
 impl Node {
+    /// Returns the interface for configuring and reading change feeds.
+    #[must_use]
+    pub fn feeds(&self) -> ChangeFeeds {
+        ChangeFeeds {
+            view: Arc::clone(&self.inner.shared.view),
+            router: self.inner.requests.router.clone(),
+            watches: Arc::clone(&self.inner.feed_watches),
+            catalog: Arc::new(NodeCatalog { node: self.clone() }),
+        }
+    }
+
+    /// Returns the interface for creating, listing and dropping the indexes of tables.
+    #[must_use]
+    pub fn indexes(&self) -> TableIndexes {
+        TableIndexes {
+            catalog: Arc::new(NodeCatalog { node: self.clone() }),
+            collector: self.wiring().collector(),
+            monitor: Arc::clone(&self.inner.index_builds),
+        }
+    }
+
+    /// Returns the interface for creating, truncating and loading typed tables.
+    #[must_use]
+    pub fn typed_tables(&self) -> TypedTables {
+        TypedTables {
+            catalog: Arc::new(NodeCatalog { node: self.clone() }),
+            meta: self.inner.cluster.meta.clone(),
+            reservations: Arc::clone(&self.inner.identities),
+        }
+    }
+
+    /// Returns the interface for staging, publishing and rolling back tables.
+    #[must_use]
+    pub fn replacements(&self) -> Replacer {
+        Replacer {
+            view: Arc::clone(&self.inner.shared.view),
+            catalog: Arc::new(NodeCatalog { node: self.clone() }),
+        }
+    }
+}
+
+impl Wiring {
     pub(crate) fn backup_coordinator(&self) -> backup::Coordinator {
-        let (inner, weak) = (&self.inner, WeakNode::new(&self.inner));
+        let (inner, weak) = (&self.node.inner, WeakNode::new(&self.node.inner));
         backup::Coordinator {
-            node: self.id(),
+            node: self.node.id(),
             started: inner.started,
             backups: Arc::clone(&inner.backups),
             meta: inner.cluster.meta.clone(),
@@ -36,9 +79,9 @@ impl Node {
             cuts: self.cut_coordinator(),
             rpc: self.backup_rpc(),
             choose_sources: Box::new(move |last| {
-                let node = weak.upgrade().map(Self::of);
+                let node = weak.upgrade().map(Node::of);
                 Box::pin(async move {
-                    let overview = node.ok_or(CLOSED)?.overview().await;
+                    let overview = node.ok_or(CLOSED)?.reports().overview().await;
                     choose_replicas(&overview.map_err(|error| error.to_string())?.shards, &last)
                 })
             }),
@@ -46,13 +89,13 @@ impl Node {
     }
 
     pub(crate) fn backup_worker(&self) -> backup::Worker {
-        let (storage, cuts) = (&self.inner.storage.options, self.cut_participant());
+        let (storage, cuts) = (&self.node.inner.storage.options, self.cut_participant());
         let scratch = storage.data_dir.as_ref().map(|data| data.join(TEMPORARY_DIRECTORY));
         let mut verify_options = VerifyOptions::new(scratch.unwrap_or_else(std::env::temp_dir));
         verify_options.disk_reserve_bytes = storage.disk_reserve_bytes;
         backup::Worker {
-            backups: Arc::clone(&self.inner.backups),
-            view: Arc::clone(&self.inner.shared.view),
+            backups: Arc::clone(&self.node.inner.backups),
+            view: Arc::clone(&self.node.inner.shared.view),
             disk: cuts.disk.clone(),
             cuts,
             verify_options,
@@ -71,9 +114,9 @@ impl Node {
 
     pub(crate) fn cut_coordinator(&self) -> CutCoordinator {
         CutCoordinator {
-            gate: self.inner.requests.gate.clone(),
-            view: Arc::clone(&self.inner.shared.view),
-            clock: Arc::clone(&self.inner.shared.clock),
+            gate: self.node.inner.requests.gate.clone(),
+            view: Arc::clone(&self.node.inner.shared.view),
+            clock: Arc::clone(&self.node.inner.shared.clock),
             rpc: self.rpc(
                 |request| Ask::Cut { request },
                 |answer| match answer {
@@ -85,9 +128,9 @@ impl Node {
     }
 
     pub(crate) fn cut_participant(&self) -> CutParticipant {
-        let (inner, options) = (&self.inner, &self.inner.storage.options);
+        let (inner, options) = (&self.node.inner, &self.node.inner.storage.options);
         CutParticipant {
-            node: self.id(),
+            node: self.node.id(),
             shards: Arc::clone(&inner.shared.shards),
             cuts: inner.cuts.clone(),
             exports_directory: inner.storage.replicas.groups.exports_directory().to_owned(),
@@ -99,9 +142,9 @@ impl Node {
 
     pub(crate) fn recovery_coordinator(&self) -> recovery::Coordinator {
         recovery::Coordinator {
-            member: self.inner.cluster.member.borrow().clone(),
-            meta: self.inner.cluster.meta.clone(),
-            network: self.inner.shared.network.clone(),
+            member: self.node.inner.cluster.member.borrow().clone(),
+            meta: self.node.inner.cluster.meta.clone(),
+            network: self.node.inner.shared.network.clone(),
             rpc: self.rpc(
                 |request| Ask::Recover { request },
                 |answer| match answer {
@@ -109,24 +152,24 @@ impl Node {
                     _ => None,
                 },
             ),
-            backups: self.inner.backups.store().ok().map(|store| store.repository.clone()),
-            caller: Box::new(self.clone()),
+            backups: self.node.inner.backups.store().ok().map(|store| store.repository.clone()),
+            caller: Box::new(self.node.clone()),
         }
     }
 
     pub(crate) fn survivor(&self) -> Survivor {
         Survivor {
-            resolver: self.inner.transactions.resolver(),
-            replicas: Arc::clone(&self.inner.storage.replicas),
-            clock: Arc::clone(&self.inner.shared.clock),
-            network: self.inner.shared.network.clone(),
+            resolver: self.node.inner.transactions.resolver(),
+            replicas: Arc::clone(&self.node.inner.storage.replicas),
+            clock: Arc::clone(&self.node.inner.shared.clock),
+            network: self.node.inner.shared.network.clone(),
         }
     }
 
     pub(crate) fn splitter(&self) -> Splitter {
         Splitter {
-            replicas: Arc::clone(&self.inner.storage.replicas),
-            meta: self.inner.cluster.meta.clone(),
+            replicas: Arc::clone(&self.node.inner.storage.replicas),
+            meta: self.node.inner.cluster.meta.clone(),
             prepare_on: self
                 .rpc(|(shard, children)| Ask::PrepareSplit { shard, children }, |_| Some(())),
         }
@@ -134,9 +177,9 @@ impl Node {
 
     pub(super) fn collector(&self) -> Collector {
         Collector {
-            members: self.members(),
-            view: Arc::clone(&self.inner.shared.view),
-            router: self.inner.requests.router.clone(),
+            members: self.node.members(),
+            view: Arc::clone(&self.node.inner.shared.view),
+            router: self.node.inner.requests.router.clone(),
             rpc: self.rpc(
                 |request| Ask::Inspect { request },
                 |answer| match answer {
@@ -149,57 +192,21 @@ impl Node {
 
     pub(super) fn inspector(&self) -> Inspector {
         Inspector {
-            shards: Arc::clone(&self.inner.shared.shards),
-            view: Arc::clone(&self.inner.shared.view),
-            clock: Arc::clone(&self.inner.shared.clock),
-            turns: self.inner.inspections.clone(),
-        }
-    }
-
-    pub(super) fn change_feeds(&self) -> ChangeFeeds {
-        ChangeFeeds {
-            view: Arc::clone(&self.inner.shared.view),
-            router: self.inner.requests.router.clone(),
-            watches: Arc::clone(&self.inner.feed_watches),
-            catalog: Arc::new(NodeCatalog { node: self.clone() }),
-        }
-    }
-
-    /// Returns the interface for creating, listing and dropping the indexes of tables.
-    #[must_use]
-    pub fn indexes(&self) -> TableIndexes {
-        TableIndexes {
-            catalog: Arc::new(NodeCatalog { node: self.clone() }),
-            collector: self.collector(),
-            monitor: Arc::clone(&self.inner.index_builds),
+            shards: Arc::clone(&self.node.inner.shared.shards),
+            view: Arc::clone(&self.node.inner.shared.view),
+            clock: Arc::clone(&self.node.inner.shared.clock),
+            turns: self.node.inner.inspections.clone(),
         }
     }
 
     pub(crate) fn index_builder(&self) -> Builder {
         Builder {
-            node: self.id(),
-            shards: Arc::clone(&self.inner.shared.shards),
-            clock: Arc::clone(&self.inner.shared.clock),
+            node: self.node.id(),
+            shards: Arc::clone(&self.node.inner.shared.shards),
+            clock: Arc::clone(&self.node.inner.shared.clock),
             collector: self.collector(),
-            monitor: Arc::clone(&self.inner.index_builds),
-            shards_at_once: (self.inner.storage.options.threads / 4).max(2),
-        }
-    }
-
-    /// Returns the interface for creating, truncating and loading typed tables.
-    #[must_use]
-    pub fn typed_tables(&self) -> TypedTables {
-        TypedTables {
-            catalog: Arc::new(NodeCatalog { node: self.clone() }),
-            meta: self.inner.cluster.meta.clone(),
-            reservations: Arc::clone(&self.inner.identities),
-        }
-    }
-
-    pub(super) fn replacer(&self) -> Replacer {
-        Replacer {
-            view: Arc::clone(&self.inner.shared.view),
-            catalog: Arc::new(NodeCatalog { node: self.clone() }),
+            monitor: Arc::clone(&self.node.inner.index_builds),
+            shards_at_once: (self.node.inner.storage.options.threads / 4).max(2),
         }
     }
 
@@ -209,12 +216,13 @@ impl Node {
         wrap: fn(Q) -> Ask,
         unwrap: fn(Answer) -> Option<A>,
     ) -> Rpc<Q, A> {
-        let weak = WeakNode::new(&self.inner);
+        let weak = WeakNode::new(&self.node.inner);
         Arc::new(move |to, request, timeout| {
-            let (node, request) = (weak.upgrade().map(Self::of), wrap(request));
+            let (node, request) = (weak.upgrade().map(Node::of), wrap(request));
             Box::pin(async move {
                 let node = node.ok_or_else(|| AskError::NotDone { reason: CLOSED.to_owned() })?;
-                unwrap(node.ask_node(to, request, timeout).await?).ok_or_else(AskError::unexpected)
+                unwrap(node.cluster().ask_node(to, request, timeout).await?)
+                    .ok_or_else(AskError::unexpected)
             })
         })
     }

@@ -1,7 +1,8 @@
 //! Online backups of the whole cluster, their schedule and retention, and restore drills.
 //!
-//! Call [`Node::enable_backups`](crate::Node::enable_backups) on every node, with the same location
-//! and key. No request can name a destination. To read a backup, see [`restore`](crate::restore).
+//! Call [`BackupsHandle::enable_backups`](crate::handles::BackupsHandle::enable_backups) on every
+//! node, with the same location and key. No request can name a destination. To read a backup, see
+//! [`restore`](crate::restore).
 //!
 //! # Source layout
 //!

@@ -22,7 +22,8 @@ pub struct BackupSchedule {
     pub keep_daily: Option<Duration>,
 }
 
-/// The state of the cluster's backups; see [`Node::backup_status`](crate::Node::backup_status).
+/// The state of the cluster's backups; see
+/// [`BackupsHandle::backup_status`](crate::handles::BackupsHandle::backup_status).
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct BackupStatus {
@@ -106,7 +107,8 @@ pub struct FailedBackup {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Drill {
-    /// The drill's own number, as [`Node::start_drill`](crate::Node::start_drill) returns it.
+    /// The drill's own number, as
+    /// [`BackupsHandle::start_drill`](crate::handles::BackupsHandle::start_drill) returns it.
     pub number: u64,
     /// The number of the backup that was tested.
     pub backup: u64,
@@ -118,7 +120,8 @@ pub struct Drill {
     pub outcome: Result<u64, String>,
 }
 
-/// The times that metrics report; see [`Node::backup_times`](crate::Node::backup_times).
+/// The times that metrics report; see
+/// [`BackupsHandle::backup_times`](crate::handles::BackupsHandle::backup_times).
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct BackupTimes {
@@ -154,8 +157,9 @@ impl BackupSchedule {
 
 impl BackupStatus {
     /// Returns the result of the request for which
-    /// [`Node::start_backup`](crate::Node::start_backup) returned `number`, or `None` while it is
-    /// pending. A backup with a higher number also satisfies the request.
+    /// [`BackupsHandle::start_backup`](crate::handles::BackupsHandle::start_backup) returned
+    /// `number`, or `None` while it is pending. A backup with a higher number also satisfies the
+    /// request.
     #[must_use]
     pub fn outcome(&self, number: u64) -> Option<Result<&CompletedBackup, &FailedBackup>> {
         let complete = self.last_complete.as_ref().filter(|backup| backup.number >= number);
@@ -163,7 +167,8 @@ impl BackupStatus {
         complete.map(Ok).or(failed.map(Err))
     }
 
-    /// Returns the drill for which [`Node::start_drill`](crate::Node::start_drill) returned
+    /// Returns the drill for which
+    /// [`BackupsHandle::start_drill`](crate::handles::BackupsHandle::start_drill) returned
     /// `number`, or a later one; `None` while it is pending.
     #[must_use]
     pub fn drill(&self, number: u64) -> Option<&Drill> {

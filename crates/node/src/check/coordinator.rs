@@ -19,6 +19,7 @@ use crate::base::context;
 use crate::base::digest::{OWN_RECORDS_ID, TableLayout};
 use crate::base::outcome::applied;
 use crate::cut::{Action, CutPlan, Target};
+use crate::handles::ClusterHandle;
 use crate::node::Node;
 
 /// The tables that are not in the catalog, and the names under which a check lists them.
@@ -41,7 +42,7 @@ struct Holder {
     is_voter: bool,
 }
 
-impl Node {
+impl ClusterHandle {
     /// Compares the contents of all replicas of a shard at the same point of its log, while they
     /// serve. `shard` is a shard of [`Node::placement`], or [`ShardId::META`].
     ///
@@ -61,7 +62,7 @@ impl Node {
         repair: bool,
     ) -> BoxFuture<'_, Result<ShardCheck, RequestError>> {
         Box::pin(async move {
-            self.check_right(Right::Operate)?;
+            self.node.access().check_right(Right::Operate)?;
             let checking = self.compare_replicas(shard, repair);
             let checked = tokio::time::timeout_at(context::deadline(), checking).await;
             checked.map_err(|_| RequestError::DeadlineExceeded)?
@@ -73,12 +74,12 @@ impl Node {
         shard: ShardId,
         repair: bool,
     ) -> Result<ShardCheck, RequestError> {
-        self.refresh().await?;
-        let state = self.inner.shared.view.state().ok_or(RequestError::ShuttingDown)?;
+        self.node.refresh().await?;
+        let state = self.node.inner.shared.view.state().ok_or(RequestError::ShuttingDown)?;
         let mut holders = holders_of(&state, shard)?;
         if holders.iter().any(|holder| !holder.is_voter) {
             // A learner that is still receiving its copy has nothing to compare yet.
-            let overview = self.overview().await?;
+            let overview = self.node.reports().overview().await?;
             let found = overview.shards.iter().filter(|found| found.shard == shard.get());
             let replicas: Vec<_> = found.flat_map(|found| &found.replicas).collect();
             let is_behind = |holder: &Holder| {
@@ -90,7 +91,7 @@ impl Node {
         let (tables, mut names) = tables_of(&state);
         let targets = holders.iter().map(|it| Target { shard, node: it.member.node }).collect();
         let plan = CutPlan { targets, action: Action::Digest { tables }, needs_all: false };
-        let made = self.cut_coordinator().make_cut(&plan).await;
+        let made = self.node.wiring().cut_coordinator().make_cut(&plan).await;
         let made = made.map_err(|reason| RequestError::ShardUnavailable { shard, reason })?;
         let mut reading = Vec::with_capacity(holders.len());
         for holder in &holders {
@@ -99,7 +100,7 @@ impl Node {
             let left_out = made.left_out.get(&target).cloned();
             reading.push(async move {
                 let digests = match left_out {
-                    None => self.cut_coordinator().collect_digests(cut, target).await,
+                    None => self.node.wiring().cut_coordinator().collect_digests(cut, target).await,
                     Some(failure) => Err(failure),
                 };
                 Reading { is_voter, digests }
@@ -109,7 +110,7 @@ impl Node {
         let comparison = Comparison::of(&readings);
         let incomplete = comparison.tables_missing_entries();
         if repair {
-            rebuild_indexes(self, &state, shard, &incomplete).await?;
+            rebuild_indexes(&self.node, &state, shard, &incomplete).await?;
         }
         let tables_missing_entries =
             incomplete.iter().filter_map(|table| names.get(table).cloned()).collect();
@@ -133,10 +134,10 @@ impl Node {
     /// Takes a replica out of service, and records that even if the caller stops waiting. Returns
     /// whether the replica's node confirmed it.
     async fn quarantine_audited(&self, target: Target, replica: ReplicaId) -> bool {
-        let node = self.clone();
+        let node = self.node.clone();
         let repairing = tokio::spawn(async move {
             let Target { shard, node: holder } = target;
-            let result = node.cut_coordinator().request_quarantine(target, replica).await;
+            let result = node.wiring().cut_coordinator().request_quarantine(target, replica).await;
             if let Err(failure) = &result {
                 tracing::warn!(%shard, %holder, reason = failure.reason, "cannot start a repair");
             }
@@ -168,7 +169,7 @@ async fn rebuild_indexes(
     for outcome in node.write_shard(shard, (commands, slots)).await? {
         applied(shard, Some(outcome))?;
     }
-    node.audit(format!("rebuild the incomplete indexes of shard {shard}")).await;
+    node.access().audit(format!("rebuild the incomplete indexes of shard {shard}")).await;
     Ok(())
 }
 

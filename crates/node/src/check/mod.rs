@@ -1,5 +1,5 @@
 //! Compares the replicas of a shard by content while they serve; see
-//! [`Node::check`](crate::Node::check).
+//! [`ClusterHandle::check`](crate::handles::ClusterHandle::check).
 //!
 //! All replicas of the shard are pinned at the same log index. Each computes a digest per table of
 //! what a reader would see there, and the node that received the request compares the digests.

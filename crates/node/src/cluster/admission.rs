@@ -143,7 +143,7 @@ mod tests {
         let node = secured().await;
         let cluster = &node.inner.cluster;
         let before = cluster.keys.told();
-        node.replace_cluster_keys().await.expect("begins");
+        node.access().replace_cluster_keys().await.expect("begins");
         wait_until(|| cluster.keys.told().shown != before.shown).await;
         let member = Member { node: NodeId::new(7), ..cluster.member.borrow().clone() };
         for keys in [before, KeysHeld::default()] {
@@ -163,9 +163,9 @@ mod tests {
     async fn a_rotation_waits_for_a_registration_in_progress() {
         let node = secured().await;
         let cluster = &node.inner.cluster;
-        let trusted = || node.cluster_keys().expect("keys").agreed.trusted.len();
+        let trusted = || node.access().cluster_keys().expect("keys").agreed.trusted.len();
         let registering = Registering::begin(&cluster.control.admission.registering);
-        node.replace_cluster_keys().await.expect("begins");
+        node.access().replace_cluster_keys().await.expect("begins");
         // Longer than the driver needs for the remaining steps.
         let ended = tokio::time::timeout(Duration::from_secs(3), wait_until(|| trusted() == 1));
         assert!(ended.await.is_err(), "the old CA was dropped");

@@ -34,7 +34,9 @@ impl Cancellations {
     /// Sends a key to a member, at most once. The result does not reveal whether the key is valid.
     pub fn forward(&self, to: NodeId, key: u64) -> BoxFuture<'_, ()> {
         Box::pin(async move {
-            if let Err(error) = self.node.ask_node(to, Ask::Cancel { key }, FORWARD_TIMEOUT).await {
+            if let Err(error) =
+                self.node.cluster().ask_node(to, Ask::Cancel { key }, FORWARD_TIMEOUT).await
+            {
                 tracing::debug!(node = %to, %error, "cannot forward a cancellation");
             }
         })

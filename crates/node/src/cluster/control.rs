@@ -23,8 +23,8 @@ use crate::cluster::driver::shortages::SpaceShortage;
 use crate::cluster::leaders::LeaderReport;
 use crate::cluster::probe::Probe;
 use crate::cut::{CutRequest, CutResponse};
+use crate::handles::ClusterHandle;
 use crate::inspect::protocol::{InspectRequest, InspectResponse};
-use crate::node::Node;
 use crate::recovery::protocol::{RecoveryRequest, RecoveryResponse};
 use crate::report::backlog::ShardBacklog;
 use crate::report::methods::MethodHealth;
@@ -381,7 +381,7 @@ impl Ask {
     }
 }
 
-impl Node {
+impl ClusterHandle {
     /// Sends a control request to a member, which may be this node.
     pub(crate) fn ask_node(
         &self,
@@ -390,10 +390,10 @@ impl Node {
         timeout: Duration,
     ) -> BoxFuture<'_, Result<Answer, AskError>> {
         Box::pin(async move {
-            if to != self.id() {
-                return ask(self.inner.shared.transport.as_ref(), to, &request, timeout).await;
+            if to != self.node.id() {
+                return ask(self.node.inner.shared.transport.as_ref(), to, &request, timeout).await;
             }
-            let answering = self.inner.cluster.control.answer(request);
+            let answering = self.node.inner.cluster.control.answer(request);
             match tokio::time::timeout(timeout, answering).await {
                 Ok(Answer::NotDone { reason }) => Err(AskError::NotDone { reason }),
                 Ok(answer) => Ok(answer),

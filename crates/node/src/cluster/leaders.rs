@@ -17,6 +17,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use crate::cluster::control::{Answer, Ask, AskError};
+use crate::handles::ClusterHandle;
 use crate::node::Node;
 use crate::storage::led::ANSWERED_WITHIN;
 
@@ -25,42 +26,42 @@ const ANSWER_WITHIN: Duration = Duration::from_millis(500);
 /// The minimum interval between two rounds of queries.
 const ASKED_EVERY: Duration = Duration::from_millis(250);
 
-impl Node {
+impl ClusterHandle {
     /// Returns the leader of a shard if it is certain enough for redirecting clients: the leader
     /// was heard from within the last second, and has not been unreachable since. Otherwise this
     /// node should forward the request.
     #[must_use]
     pub fn certain_leader(&self, shard: ShardId) -> Option<NodeId> {
-        self.inner.requests.router.certain_leader(shard)
+        self.node.inner.requests.router.certain_leader(shard)
     }
 
     /// Queries other nodes for the leaders that are uncertain, and waits up to half a second for
     /// the responses. Concurrent calls share one round of queries. Cancel-safe.
     pub async fn find_leaders(&self) {
-        if self.stands_alone() || self.holders_to_ask().is_empty() {
+        if self.node.stands_alone() || self.holders_to_ask().is_empty() {
             return;
         }
-        let mut asked = self.inner.cluster.finding.lock().await;
+        let mut asked = self.node.inner.cluster.finding.lock().await;
         if asked.is_some_and(|at| at.elapsed() < ASKED_EVERY) {
             return;
         }
         let holders = self.holders_to_ask().into_iter();
-        let asking = holders.map(|holder| LeaderReport::fetch(self, holder, ANSWER_WITHIN));
+        let asking = holders.map(|holder| LeaderReport::fetch(&self.node, holder, ANSWER_WITHIN));
         let reports: Vec<_> = join_all(asking).await.into_iter().flatten().collect();
         for (shard, node) in latest_leaders(&reports) {
-            self.inner.requests.router.on_leader(shard, node);
+            self.node.inner.requests.router.on_leader(shard, node);
         }
         *asked = Some(Instant::now());
     }
 
     /// The other nodes that are voters in a shard whose leader is uncertain.
     fn holders_to_ask(&self) -> BTreeSet<NodeId> {
-        let placement = self.placement();
+        let placement = self.node.placement();
         let uncertain = placement.shards().map(|(shard, _)| shard);
         let uncertain = uncertain.filter(|shard| self.certain_leader(*shard).is_none());
         let places = uncertain.flat_map(|shard| placement.replicas(shard));
         let voters = places.filter(|place| place.role == Role::Voter).map(|place| place.node);
-        voters.filter(|node| *node != self.inner.shared.id).collect()
+        voters.filter(|node| *node != self.node.inner.shared.id).collect()
     }
 }
 
@@ -93,9 +94,9 @@ impl LeaderReport {
 
     /// Requests the report of `member`. Returns `None` if it does not respond in time.
     pub(super) async fn fetch(own: &Node, member: NodeId, within: Duration) -> Option<Self> {
-        let mut answer = own.ask_node(member, Ask::Leaders, within).await;
+        let mut answer = own.cluster().ask_node(member, Ask::Leaders, within).await;
         if matches!(answer, Err(AskError::Unsupported)) {
-            answer = own.ask_node(member, Ask::Led, within).await;
+            answer = own.cluster().ask_node(member, Ask::Led, within).await;
         }
         match answer {
             Ok(Answer::Leaders { report }) => Some(report),

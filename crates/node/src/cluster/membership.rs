@@ -29,7 +29,7 @@ use tokio_util::sync::CancellationToken;
 use crate::base::view::ClusterView;
 use crate::cluster::control::{Ask, ask};
 use crate::config::MembershipKind;
-use crate::node::Node;
+use crate::handles::ClusterHandle;
 use crate::storage::maintenance::disk_space;
 use crate::storage::replicas::ShardMap;
 
@@ -174,7 +174,7 @@ pub struct Watched {
     pub load: Load,
 }
 
-impl Node {
+impl ClusterHandle {
     /// Returns the failure detector's information about the other members, without contacting them.
     /// The result is empty if no failure detector is running.
     ///
@@ -182,11 +182,11 @@ impl Node {
     /// nothing of a member that has been down since this node started.
     #[must_use]
     pub fn watched(&self) -> Vec<Watched> {
-        let Some(views) = &self.inner.cluster.views else { return Vec::new() };
+        let Some(views) = &self.node.inner.cluster.views else { return Vec::new() };
         let view = Arc::clone(&views.borrow());
-        let Some(state) = self.inner.shared.view.state() else { return Vec::new() };
-        let never = Heard::Nothing { seconds: self.inner.started.elapsed().as_secs() };
-        let others = state.members.keys().filter(|node| **node != self.id());
+        let Some(state) = self.node.inner.shared.view.state() else { return Vec::new() };
+        let never = Heard::Nothing { seconds: self.node.inner.started.elapsed().as_secs() };
+        let others = state.members.keys().filter(|node| **node != self.node.id());
         others
             .map(|node| {
                 let seen = view.members.get(node);
@@ -201,7 +201,7 @@ impl Node {
 
     /// The liveness of another node, if the failure detector knows it.
     pub(crate) fn heard(&self, node: NodeId) -> Option<Heard> {
-        let view = Arc::clone(&self.inner.cluster.views.as_ref()?.borrow());
+        let view = Arc::clone(&self.node.inner.cluster.views.as_ref()?.borrow());
         Some(Heard::new(view.members.get(&node)?.state))
     }
 }

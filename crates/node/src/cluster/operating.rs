@@ -8,9 +8,9 @@ use futures::future::BoxFuture;
 
 use crate::base::meta::unexpected;
 use crate::base::view::is_called;
-use crate::node::Node;
+use crate::handles::ClusterHandle;
 
-impl Node {
+impl ClusterHandle {
     /// Starts or cancels the draining of a node, and returns that member. `name` is the node's id,
     /// in its short or its 40-digit form, or one of its addresses.
     ///
@@ -27,10 +27,15 @@ impl Node {
         status: MemberStatus,
     ) -> BoxFuture<'a, Result<Member, RequestError>> {
         Box::pin(async move {
-            self.check_right(Right::Operate)?;
-            self.refresh().await?;
+            self.node.access().check_right(Right::Operate)?;
+            self.node.refresh().await?;
             let member = self.member_called(name)?;
-            match self.change_audited(&MetaWrite::Mark { node: member.node, status }).await? {
+            match self
+                .node
+                .access()
+                .change_audited(&MetaWrite::Mark { node: member.node, status })
+                .await?
+            {
                 MetaReply::Done => Ok(Member { status, ..member }),
                 MetaReply::Refused { refusal: MetaRefusal::UnknownNode } => Err(unknown_node(name)),
                 MetaReply::Refused { refusal: MetaRefusal::LastNode } => {
@@ -53,8 +58,8 @@ impl Node {
         undo: bool,
     ) -> BoxFuture<'a, Result<Member, RequestError>> {
         Box::pin(async move {
-            self.check_right(Right::Operate)?;
-            let state = self.inner.cluster.meta.current_state().await?;
+            self.node.access().check_right(Right::Operate)?;
+            let state = self.node.inner.cluster.meta.current_state().await?;
             let member = self.member_called(name)?;
             let mut others = state.members.keys().filter(|other| **other != member.node);
             if !undo && others.all(|other| state.has_stepped_down(*other)) {
@@ -63,7 +68,12 @@ impl Node {
                      --undo` for another one"
                 )));
             }
-            match self.change_audited(&MetaWrite::StepDown { node: member.node, undo }).await? {
+            match self
+                .node
+                .access()
+                .change_audited(&MetaWrite::StepDown { node: member.node, undo })
+                .await?
+            {
                 MetaReply::Done => Ok(member),
                 MetaReply::Refused { .. } => Err(unknown_node(name)),
                 other => Err(unexpected(&other)),
@@ -78,10 +88,10 @@ impl Node {
     /// of writing to the meta shard.
     pub fn set_replicas(&self, replicas: u8) -> BoxFuture<'_, Result<(), RequestError>> {
         Box::pin(async move {
-            self.check_right(Right::Operate)?;
+            self.node.access().check_right(Right::Operate)?;
             check_replica_count(replicas)?;
             let settings = Settings { replicas };
-            match self.change_audited(&MetaWrite::Configure { settings }).await? {
+            match self.node.access().change_audited(&MetaWrite::Configure { settings }).await? {
                 MetaReply::Done => Ok(()),
                 other => Err(unexpected(&other)),
             }
@@ -92,12 +102,12 @@ impl Node {
     /// received the cluster state yet.
     #[must_use]
     pub fn replicas_wanted(&self) -> Option<u8> {
-        Some(self.inner.shared.view.state()?.settings.replicas)
+        Some(self.node.inner.shared.view.state()?.settings.replicas)
     }
 
     /// Finds a member by its id or one of its addresses.
     pub(crate) fn member_called(&self, name: &str) -> Result<Member, RequestError> {
-        let members = self.members();
+        let members = self.node.members();
         if let Some(member) = members.iter().find(|member| is_called(member, name)) {
             return Ok(member.clone());
         }

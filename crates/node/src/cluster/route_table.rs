@@ -171,7 +171,7 @@ mod tests {
         let first = RouteTable::current(&node).await.expect("a table");
         let second = RouteTable::current(&node).await.expect("a table");
         assert!(Arc::ptr_eq(&first, &second) || began.elapsed() >= REUSED_FOR);
-        node.announce("host:1".to_owned(), String::new());
+        node.cluster().announce("host:1".to_owned(), String::new());
         assert_eq!(RouteTable::current(&node).await.expect("a table").addresses, ["host:1"]);
         node.shutdown().await;
     }

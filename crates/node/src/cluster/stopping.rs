@@ -7,7 +7,7 @@ use futures::future::BoxFuture;
 
 use crate::cluster::probe::Probes;
 use crate::cluster::replica_health::ReplicaHealth;
-use crate::node::Node;
+use crate::handles::ClusterHandle;
 use crate::report::overview::{ClusterOverview, ReplicaOverview, ShardOverview};
 
 /// Whether a node can be stopped without making a shard unavailable.
@@ -44,21 +44,22 @@ pub struct GroupStopCheck {
     pub longest_query_seconds: Option<u64>,
 }
 
-impl Node {
+impl ClusterHandle {
     /// Checks whether every shard would keep its majority if a node were stopped now. `name` is the
     /// node's id or one of its addresses.
     ///
     /// # Errors
-    /// [`RequestError::InvalidArgument`] if there is no such node, or as [`Node::overview`].
+    /// [`RequestError::InvalidArgument`] if there is no such node, or as
+    /// [`ReportsHandle::overview`](crate::handles::ReportsHandle::overview).
     pub fn check_stop<'a>(
         &'a self,
         name: &'a str,
     ) -> BoxFuture<'a, Result<StopCheck, RequestError>> {
         Box::pin(async move {
-            self.check_right(Right::Observe)?;
+            self.node.access().check_right(Right::Observe)?;
             let member = self.member_called(name)?;
-            let overview = self.overview().await?;
-            let probes = Probes::collect(&self.inner, &overview).await;
+            let overview = self.node.reports().overview().await?;
+            let probes = Probes::collect(&self.node.inner, &overview).await;
             Ok(StopCheck::new(member, &overview, &probes))
         })
     }

@@ -8,6 +8,7 @@ use crate::cluster::driver::Driver;
 use crate::cluster::join::Rejoin;
 use crate::cluster::upgrade::{finish_when_ready, follow_level};
 use crate::cluster::{Handle, members, membership};
+use crate::handles::ReportsHandle;
 use crate::node::{Node, NodeInner, WeakNode};
 use crate::recovery::bans;
 use crate::split::seal::switch_sealed;
@@ -35,12 +36,12 @@ pub(crate) fn run(inner: &Arc<NodeInner>) {
         replace_after: own.options.replace_after,
     };
     tasks.spawn("placement-driver", driver.run(stop()));
-    tasks.spawn("split-switch", switch_sealed(node.splitter(), stop()));
+    tasks.spawn("split-switch", switch_sealed(node.wiring().splitter(), stop()));
     tasks.spawn("feature-level", follow_level(shards(), cluster(), shared.network.clone(), stop()));
     tasks.spawn("upgrade", finish_when_ready(WeakNode::new(inner), stop()));
     tasks.spawn("key-sync", Arc::clone(&own.follow_keys).run(stop()));
     tasks.spawn("permission-sync", permission_sync::keep_current(meta.clone(), shards(), stop()));
-    tasks.spawn("backup-scheduler", node.backup_coordinator().run(stop()));
+    tasks.spawn("backup-scheduler", node.wiring().backup_coordinator().run(stop()));
     let health = Arc::clone(&shared.health);
     tasks
         .spawn("registration", members::register(member.subscribe(), meta.clone(), health, stop()));
@@ -55,7 +56,7 @@ pub(crate) fn run(inner: &Arc<NodeInner>) {
     }
     let reporting = members::report_weight(shared.id, own.options.weight, meta.clone(), stop());
     tasks.spawn("weight", reporting);
-    tasks.spawn("catch-up-watch", Node::watch_catch_up(WeakNode::new(inner), stop()));
+    tasks.spawn("catch-up-watch", ReportsHandle::watch_catch_up(WeakNode::new(inner), stop()));
     run_networked(inner);
 }
 

@@ -3,7 +3,8 @@
 //! The level of the meta shard rises first, and the leader of every other shard follows it. It
 //! rises in up to two steps:
 //!
-//! 1. Data below [`Level::PREVIOUS_RELEASE`] is raised to that level as soon as the meta shard has a
+//! 1. Data below [`Level::PREVIOUS_RELEASE`] is raised to that level as soon as the meta shard has
+//! a
 //!    leader. Until then, nodes connect only to their own version, and shards accept no commands.
 //! 2. Once every node supports [`Level::KNOWN`], the cluster is raised to it, unless a node holds
 //!    the upgrade. From then on, nodes of the previous release are rejected.
@@ -26,6 +27,7 @@ use crate::base::outcome::applied;
 use crate::base::view::ClusterView;
 use crate::cluster::probe::Probes;
 pub use crate::cluster::stopping::StopCheck;
+use crate::handles::ClusterHandle;
 use crate::node::{Node, WeakNode};
 use crate::report::overview::ClusterOverview;
 use crate::storage::replicas::ShardMap;
@@ -107,17 +109,23 @@ impl UpgradeStatus {
     }
 }
 
-impl Node {
+impl ClusterHandle {
     /// Returns the cluster's feature level, as far as this node knows.
     #[must_use]
     pub fn cluster_level(&self) -> Level {
-        self.inner.shared.view.state().map(|state| state.level).unwrap_or_default()
+        self.node.inner.shared.view.state().map(|state| state.level).unwrap_or_default()
     }
 
     /// Whether this node knows that the cluster has the highest feature level of this version.
     #[must_use]
     pub fn is_upgraded(&self) -> bool {
-        self.inner.shared.view.present().as_ref().is_some_and(|state| state.level == Level::KNOWN)
+        self.node
+            .inner
+            .shared
+            .view
+            .present()
+            .as_ref()
+            .is_some_and(|state| state.level == Level::KNOWN)
     }
 
     /// Checks that SQL is available, which it is only once the cluster is upgraded.
@@ -127,7 +135,7 @@ impl Node {
     pub async fn check_sql_available(&self) -> Result<(), RequestError> {
         if !self.is_upgraded() {
             // The upgrade may just have been finished through another node.
-            Box::pin(self.refresh()).await?;
+            Box::pin(self.node.refresh()).await?;
         }
         if self.is_upgraded() {
             return Ok(());
@@ -141,11 +149,11 @@ impl Node {
     /// Returns the progress of the cluster's upgrade.
     ///
     /// # Errors
-    /// As [`Node::overview`].
+    /// As [`ReportsHandle::overview`](crate::handles::ReportsHandle::overview).
     pub fn upgrade_status(&self) -> BoxFuture<'_, Result<UpgradeStatus, RequestError>> {
         Box::pin(async move {
-            let overview = self.overview().await?;
-            let probes = Probes::collect(&self.inner, &overview).await;
+            let overview = self.node.reports().overview().await?;
+            let probes = Probes::collect(&self.node.inner, &overview).await;
             Ok(UpgradeStatus::new(&overview, &probes))
         })
     }
@@ -159,8 +167,8 @@ impl Node {
     /// the call, or any error of writing to the meta shard.
     pub fn finish_upgrade(&self) -> BoxFuture<'_, Result<UpgradeStatus, RequestError>> {
         Box::pin(async move {
-            self.check_right(Right::Operate)?;
-            finish(self, Holds::Override).await
+            self.node.access().check_right(Right::Operate)?;
+            finish(&self.node, Holds::Override).await
         })
     }
 }
@@ -175,7 +183,7 @@ enum Holds {
 /// Raises the level before a node serves clients, so that the upgrade is finished by the time that
 /// the last node has started.
 pub(crate) async fn finish_at_start(node: &Node) {
-    if node.is_upgraded() || node.leader(ShardId::META).is_none() {
+    if node.cluster().is_upgraded() || node.leader(ShardId::META).is_none() {
         return;
     }
     let raising = async {
@@ -193,7 +201,7 @@ pub(crate) async fn finish_when_ready(node: WeakNode, stop: CancellationToken) {
         loop {
             tokio::time::sleep(ASK_EVERY).await;
             let Some(node) = node.upgrade().map(Node::of) else { return };
-            if !node.is_upgraded() && node.leads(ShardId::META) {
+            if !node.cluster().is_upgraded() && node.leads(ShardId::META) {
                 finish_unless_held(&node).await;
             }
         }
@@ -227,7 +235,7 @@ fn finish(node: &Node, holds: Holds) -> BoxFuture<'_, Result<UpgradeStatus, Requ
 async fn try_finish(node: &Node, holds: Holds) -> Result<Option<UpgradeStatus>, RequestError> {
     node.refresh().await?;
     let state = node.inner.shared.view.state();
-    let mut status = node.upgrade_status().await?;
+    let mut status = node.cluster().upgrade_status().await?;
     if status.level_known.is_none() {
         return Err(unanswered(&status));
     }
@@ -251,7 +259,7 @@ async fn try_finish(node: &Node, holds: Holds) -> Result<Option<UpgradeStatus>, 
         return Ok(None);
     }
     tracing::info!(level = %next, "finished the upgrade; older versions are now rejected");
-    node.audit(format!("finish the upgrade to level {next}")).await;
+    node.access().audit(format!("finish the upgrade to level {next}")).await;
     node.refresh().await?;
     status.level = next;
     Ok(Some(status))

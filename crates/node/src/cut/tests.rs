@@ -23,7 +23,7 @@ async fn open(path: &Path, first: Option<&Node>) -> Node {
     let peering = Peering {
         listen: "127.0.0.1:0".to_owned(),
         advertise: None,
-        join: first.iter().map(|node| node.peer_address()).collect(),
+        join: first.iter().map(|node| node.cluster().peer_address()).collect(),
         zone: String::new(),
         membership: MembershipKind::default(),
     };
@@ -52,7 +52,7 @@ async fn count_up(node: Node, table: Arc<Table>, keys: [Bytes; 2], rounds: watch
 
 /// A coordinator whose requests and responses are each delayed by half of `round_trip`.
 fn coordinator_at(node: &Node, round_trip: Duration) -> CutCoordinator {
-    let mut coordinator = node.cut_coordinator();
+    let mut coordinator = node.wiring().cut_coordinator();
     let direct = Arc::clone(&coordinator.rpc);
     coordinator.rpc = Arc::new(move |to, request, within| {
         let asking = direct(to, request, within);
@@ -106,12 +106,16 @@ async fn a_cut_never_has_the_second_of_two_dependent_writes_without_the_first() 
             coordinator_at(first, round_trip).cut_for_backup(chosen).await.expect("cuts");
         let mut counters = Vec::new();
         for ((shard, holder), key) in shards.into_iter().zip(holders).zip(&keys) {
-            let export =
-                holder.cut_participant().take_export(cut.id, shard).await.expect("exports");
+            let export = holder
+                .wiring()
+                .cut_participant()
+                .take_export(cut.id, shard)
+                .await
+                .expect("exports");
             let path = export.path().to_owned();
             counters.push(counter_in(&engine, shard, &path, &key::row(table.id, key)));
             assert!(
-                holder.cut_participant().take_export(cut.id, shard).await.is_err(),
+                holder.wiring().cut_participant().take_export(cut.id, shard).await.is_err(),
                 "it is taken only once"
             );
             drop(export);
@@ -130,8 +134,8 @@ async fn an_export_that_was_not_taken_is_removed_when_the_guard_is_dropped() {
     let directory = tempfile::tempdir().expect("a directory");
     let node = open(&directory.path().join("a"), None).await;
     let chosen = BTreeMap::from([(ShardId::META, node.id())]);
-    let (cut, guard) = node.cut_coordinator().cut_for_backup(chosen).await.expect("cuts");
-    let path = node.cut_participant().export_path(cut.id, ShardId::META);
+    let (cut, guard) = node.wiring().cut_coordinator().cut_for_backup(chosen).await.expect("cuts");
+    let path = node.wiring().cut_participant().export_path(cut.id, ShardId::META);
     assert!(path.exists());
     drop(guard);
     wait_until("the export is removed", async || !path.exists()).await;
@@ -161,7 +165,7 @@ async fn a_cut_is_repeated_if_a_commit_has_passed_its_expired_gate() {
     let node = open(&directory.path().join("a"), None).await;
     node.transactions().pause_resolver(true);
     let [home, participant] = [0, 1].map(ShardId::new);
-    let mut coordinator = node.cut_coordinator();
+    let mut coordinator = node.wiring().cut_coordinator();
     let direct = Arc::clone(&coordinator.rpc);
     let deciding = node.clone();
     let is_first = AtomicBool::new(true);

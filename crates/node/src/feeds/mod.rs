@@ -19,6 +19,8 @@ use breccia_types::{RequestError, Table};
 
 pub use self::reader::ChangeReader;
 pub(crate) use self::watch::FeedWatches;
+use futures::future::BoxFuture;
+
 use crate::base::catalog::Catalog;
 use crate::base::context;
 use crate::base::view::ClusterView;
@@ -30,7 +32,7 @@ pub(crate) const WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// Configures and opens change feeds on behalf of one caller.
 #[derive(Clone)]
-pub(crate) struct ChangeFeeds {
+pub struct ChangeFeeds {
     pub(crate) view: Arc<ClusterView>,
     pub(crate) router: Router,
     pub(crate) watches: Arc<FeedWatches>,
@@ -38,30 +40,39 @@ pub(crate) struct ChangeFeeds {
 }
 
 impl ChangeFeeds {
-    /// Turns a table's feed on or changes its retention. `None` turns the feed off.
-    pub(crate) async fn set_retention(
-        &self,
-        name: &str,
+    /// Turns on the change feed of a table, or changes how long it keeps changes. `None` turns the
+    /// feed off, deletes its changes and invalidates its cursors.
+    ///
+    /// # Errors
+    /// [`RequestError::InvalidArgument`] for a retention outside one second to ten years, or as
+    /// [`Node::drop_table`](crate::Node::drop_table). After [`RequestError::ShardUnavailable`], the
+    /// setting may still take effect once all shards are available.
+    pub fn set_retention<'a>(
+        &'a self,
+        name: &'a str,
         retention: Option<Duration>,
-    ) -> Result<(), RequestError> {
-        self.catalog.check_rules_change(name).await?;
-        if retention.is_some_and(|it| !(FEED_RETENTION_MIN..=KEPT_FOR_MAX).contains(&it)) {
-            let reason = "it must be between one second and ten years".to_owned();
-            return Err(RequestError::InvalidArgument { argument: "retention", reason });
-        }
-        self.catalog.table_now(name).await?;
-        let catalog = Arc::clone(&self.catalog);
-        let name = name.to_owned();
-        let setting = tokio::spawn(context::detached(async move {
-            let change = RulesChange::SetFeed { name: name.clone(), retention };
-            catalog.change_table(&name, &MetaWrite::Rules { change }).await?;
-            catalog.install_rules().await
-        }));
-        setting.await.map_err(RequestError::internal)?
+    ) -> BoxFuture<'a, Result<(), RequestError>> {
+        Box::pin(async move {
+            self.catalog.check_rules_change(name).await?;
+            if retention.is_some_and(|it| !(FEED_RETENTION_MIN..=KEPT_FOR_MAX).contains(&it)) {
+                let reason = "it must be between one second and ten years".to_owned();
+                return Err(RequestError::InvalidArgument { argument: "retention", reason });
+            }
+            self.catalog.table_now(name).await?;
+            let catalog = Arc::clone(&self.catalog);
+            let name = name.to_owned();
+            let setting = tokio::spawn(context::detached(async move {
+                let change = RulesChange::SetFeed { name: name.clone(), retention };
+                catalog.change_table(&name, &MetaWrite::Rules { change }).await?;
+                catalog.install_rules().await
+            }));
+            setting.await.map_err(RequestError::internal)?
+        })
     }
 
-    /// Returns how long a table's feed keeps changes, or `None` if it has no feed.
-    pub(crate) fn retention(&self, table: &Table) -> Option<Duration> {
+    /// Returns how long a table's change feed keeps changes, or `None` if it has no feed.
+    #[must_use]
+    pub fn retention(&self, table: &Table) -> Option<Duration> {
         self.view.feed(table.id).map(|feed| feed.retention)
     }
 }

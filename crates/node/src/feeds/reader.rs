@@ -73,49 +73,56 @@ struct Range {
 }
 
 impl ChangeFeeds {
-    /// Opens a table's feed for the keys in `part` that have `prefix`, which must be a valid key.
-    pub(crate) async fn open(
-        &self,
-        name: &str,
+    /// Opens the change feed of a table, for the keys that have this prefix and are in this part.
+    ///
+    /// # Errors
+    /// [`RequestError::InvalidArgument`] if the table has no feed or the cursor is garbled,
+    /// [`RequestError::FeedChanged`] if the cursor belongs to another feed, or as
+    /// [`Node::scan`](crate::Node::scan).
+    pub fn open<'a>(
+        &'a self,
+        name: &'a str,
         prefix: Bytes,
         part: Part,
         start: Start,
-    ) -> Result<ChangeReader, RequestError> {
-        let table = self.catalog.table_now(name).await?;
-        self.catalog.check_prefix(&table, &prefix)?;
-        let state = self.view.known_state()?;
-        let feed = state.rules.wanted.feeds.get(&table.id).copied();
-        let feed = feed.ok_or_else(|| no_feed(name, &start))?;
-        let subject = Subject::new(state.id, table.id, feed.id, &prefix);
-        let at = |next, copied| vec![(part.slots(), Position { next, copied })];
-        let positions = match &start {
-            Start::Now => at(None, Copied::All),
-            Start::Since(since) => at(Some(Sequence::first_at(*since)), Copied::All),
-            Start::Initial => at(None, Copied::Nothing),
-            Start::After(cursor) => subject.resume(cursor, &part.slots())?,
-        };
-        if feed.id > state.rules.installed {
-            retry_step(|| self.catalog.install_rules()).await?;
-        }
-        let is_start_new = positions.iter().any(|(_, position)| position.next.is_none());
-        let watch = self.watch(table.id);
-        let mut reader = ChangeReader {
-            feeds: self.clone(),
-            table,
-            feed,
-            prefix,
-            subject,
-            ranges: positions.into_iter().map(Range::new).collect(),
-            epoch: None,
-            shards: watch.shards.clone(),
-            _watch: watch,
-            reported: None,
-            is_start_new,
-        };
-        if is_start_new {
-            reader.find_ends().await?;
-        }
-        Ok(reader)
+    ) -> BoxFuture<'a, Result<ChangeReader, RequestError>> {
+        Box::pin(async move {
+            let table = self.catalog.table_now(name).await?;
+            self.catalog.check_prefix(&table, &prefix)?;
+            let state = self.view.known_state()?;
+            let feed = state.rules.wanted.feeds.get(&table.id).copied();
+            let feed = feed.ok_or_else(|| no_feed(name, &start))?;
+            let subject = Subject::new(state.id, table.id, feed.id, &prefix);
+            let at = |next, copied| vec![(part.slots(), Position { next, copied })];
+            let positions = match &start {
+                Start::Now => at(None, Copied::All),
+                Start::Since(since) => at(Some(Sequence::first_at(*since)), Copied::All),
+                Start::Initial => at(None, Copied::Nothing),
+                Start::After(cursor) => subject.resume(cursor, &part.slots())?,
+            };
+            if feed.id > state.rules.installed {
+                retry_step(|| self.catalog.install_rules()).await?;
+            }
+            let is_start_new = positions.iter().any(|(_, position)| position.next.is_none());
+            let watch = self.watch(table.id);
+            let mut reader = ChangeReader {
+                feeds: self.clone(),
+                table,
+                feed,
+                prefix,
+                subject,
+                ranges: positions.into_iter().map(Range::new).collect(),
+                epoch: None,
+                shards: watch.shards.clone(),
+                _watch: watch,
+                reported: None,
+                is_start_new,
+            };
+            if is_start_new {
+                reader.find_ends().await?;
+            }
+            Ok(reader)
+        })
     }
 }
 

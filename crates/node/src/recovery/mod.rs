@@ -31,7 +31,8 @@ use breccia_types::{Member, ShardId, Timestamp};
 pub(crate) use coordinator::{Caller, Coordinator};
 pub(crate) use protocol::Survivor;
 
-/// A request to recover from the loss of nodes; see [`Node::recover`](crate::Node::recover).
+/// A request to recover from the loss of nodes; see
+/// [`ClusterHandle::recover`](crate::handles::ClusterHandle::recover).
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct RecoverOptions {

@@ -117,8 +117,13 @@ mod tests {
         let drop = KvWrite::DropTable { table: dropped.to_ref() };
         node.write_everywhere(&dropped, &drop, None).await.expect("drops");
 
-        node.recovery_coordinator().reconcile_tables(vec![node.id()]).await.expect("reconciles");
-        let names: Vec<_> = node.known_tables().iter().map(|table| table.name.clone()).collect();
+        node.wiring()
+            .recovery_coordinator()
+            .reconcile_tables(vec![node.id()])
+            .await
+            .expect("reconciles");
+        let names: Vec<_> =
+            node.catalog().known_tables().iter().map(|table| table.name.clone()).collect();
         assert_eq!(names, ["kept", "redis"]);
         let shards = node.shards();
         let with_rows = shards.iter().map(|it| tables_with_rows(it.data.engine().as_ref()));

@@ -75,7 +75,7 @@ impl Peers for Node {
 
     fn read(&self, list: CommandList) -> BoxFuture<'static, Result<StringReply, RequestError>> {
         let node = Self::of(Arc::clone(&self.inner));
-        async move { node.read_commands(list).await }.boxed()
+        async move { node.redis().read_commands(list).await }.boxed()
     }
 }
 

@@ -26,11 +26,11 @@ use futures::future::BoxFuture;
 
 use crate::base::meta::unexpected;
 use crate::base::outcome::definite;
-use crate::node::Node;
+use crate::handles::RedisHandle;
 
 /// These methods serve the Redis front end, and are not part of the supported API.
 #[doc(hidden)]
-impl Node {
+impl RedisHandle {
     /// Returns the table of a Redis database, and adds it to the catalog when it is first used.
     ///
     /// # Errors
@@ -42,14 +42,14 @@ impl Node {
         Box::pin(async move {
             // Every connection starts in database 0, so any user may return to it.
             if database != Database::SPREAD {
-                self.key_prefixes(database)?;
+                self.node.access().key_prefixes(database)?;
             }
-            if let Ok(table) = self.inner.shared.view.table(database.name()) {
+            if let Ok(table) = self.node.inner.shared.view.table(database.name()) {
                 return Ok(table);
             }
-            self.refresh().await?;
+            self.node.refresh().await?;
             let write = MetaWrite::OpenDatabase { number: database.get() };
-            match self.inner.cluster.meta.change(&write).await.map_err(definite)? {
+            match self.node.inner.cluster.meta.change(&write).await.map_err(definite)? {
                 MetaReply::Table { table } => Ok(Arc::new(table)),
                 other => Err(unexpected(&other)),
             }
@@ -59,13 +59,13 @@ impl Node {
     /// Returns the table of a Redis database if this node knows that it has been used.
     #[must_use]
     pub fn known_database(&self, database: Database) -> Option<Arc<Table>> {
-        self.inner.shared.view.table(database.name()).ok()
+        self.node.inner.shared.view.table(database.name()).ok()
     }
 
     /// Counts the rows of a table that have an expiry time. Every row is visited.
     ///
     /// # Errors
-    /// As [`Node::count_within`].
+    /// As [`ScansHandle::count_within`](crate::handles::ScansHandle::count_within).
     pub fn count_expiring<'a>(
         &'a self,
         table: &'a Table,
@@ -74,7 +74,7 @@ impl Node {
         Box::pin(async move {
             let scope = Scope { within, ..Scope::default() };
             let (found, _) =
-                self.reduce_with(table, &CountExpiring, &scope, &Arc::default()).await?;
+                self.node.reduce_with(table, &CountExpiring, &scope, &Arc::default()).await?;
             Ok(found.unwrap_or_default())
         })
     }
@@ -85,7 +85,7 @@ impl Node {
     /// Any error of reading the meta shard.
     pub fn used_databases(&self) -> BoxFuture<'_, Result<Vec<Database>, RequestError>> {
         Box::pin(async move {
-            self.refresh().await?;
+            self.node.refresh().await?;
             let is_used = |database: &Database| self.known_database(*database).is_some();
             Ok(Database::of_both_endpoints().skip(1).filter(is_used).collect())
         })
@@ -100,8 +100,8 @@ impl Node {
         list: CommandList,
     ) -> BoxFuture<'_, Result<StringReply, RequestError>> {
         Box::pin(async move {
-            let (shard, request) = (self.shard_of(list.slot), self.encode_commands(&list)?);
-            let reading = || self.ask(list.slot, strings::SERVICE_ID, request.clone());
+            let (shard, request) = (self.node.shard_of(list.slot), self.encode_commands(&list)?);
+            let reading = || self.node.ask(list.slot, strings::SERVICE_ID, request.clone());
             let reply = read_within_current(reading, Bytes::len).await;
             codec::decode_reply(reply.or(Err(RequestError::Busy { shard }))??)
                 .map_err(RequestError::internal)
@@ -116,10 +116,10 @@ impl Node {
         slot: Slot,
         read: &mut dyn FnMut(&dyn Reader, Timestamp) -> bool,
     ) -> bool {
-        let is_read = self.consistency != Consistency::Strict
-            && self.inner.requests.local.read_at_once(self.shard_of(slot), read);
+        let is_read = self.node.consistency != Consistency::Strict
+            && self.node.inner.requests.local.read_at_once(self.node.shard_of(slot), read);
         if is_read {
-            self.count_read(slot);
+            self.node.count_read(slot);
         }
         is_read
     }
@@ -127,30 +127,33 @@ impl Node {
     /// Returns the keyspace notifications that are enabled in the cluster.
     #[must_use]
     pub fn keyspace_events(&self) -> KeyspaceEvents {
-        let state = self.inner.shared.view.present();
+        let state = self.node.inner.shared.view.present();
         KeyspaceEvents(state.as_ref().map_or(0, |state| state.keyspace_events))
     }
 
     /// Changes the keyspace notifications of the cluster.
     ///
     /// # Errors
-    /// As [`Node::open_database`], or [`RequestError::NotPermitted`] without the `operate`
+    /// As [`RedisHandle::open_database`], or [`RequestError::NotPermitted`] without the `operate`
     /// permission.
     pub fn set_keyspace_events(
         &self,
         events: KeyspaceEvents,
     ) -> BoxFuture<'_, Result<(), RequestError>> {
         Box::pin(async move {
-            self.check_right(Right::Operate)?;
-            self.change_audited(&MetaWrite::SetKeyspaceEvents { events: events.0 }).await?;
-            self.refresh().await
+            self.node.access().check_right(Right::Operate)?;
+            self.node
+                .access()
+                .change_audited(&MetaWrite::SetKeyspaceEvents { events: events.0 })
+                .await?;
+            self.node.refresh().await
         })
     }
 
     /// Returns the Lua libraries that this node knows.
     #[must_use]
     pub fn redis_libraries(&self) -> Arc<Libraries> {
-        let state = self.inner.shared.view.present();
+        let state = self.node.inner.shared.view.present();
         state.as_ref().map(|state| Arc::clone(&state.libraries)).unwrap_or_default()
     }
 
@@ -158,28 +161,29 @@ impl Node {
     /// stored that version first.
     ///
     /// # Errors
-    /// As [`Node::open_database`], or [`RequestError::NotPermitted`] without the `manage` permission
-    /// on the table `redis`.
+    /// As [`RedisHandle::open_database`], or [`RequestError::NotPermitted`] without the `manage`
+    /// permission on the table `redis`.
     pub fn set_redis_libraries(
         &self,
         libraries: Libraries,
     ) -> BoxFuture<'_, Result<bool, RequestError>> {
         Box::pin(async move {
-            self.check_right_on(Right::Manage, Database::SPREAD.name())?;
-            let reply = self.change_audited(&MetaWrite::SetLibraries { libraries }).await?;
-            self.refresh().await.map(|()| reply == MetaReply::Done)
+            self.node.access().check_right_on(Right::Manage, Database::SPREAD.name())?;
+            let reply =
+                self.node.access().change_audited(&MetaWrite::SetLibraries { libraries }).await?;
+            self.node.refresh().await.map(|()| reply == MetaReply::Done)
         })
     }
 
     /// Returns the subscribers and blocked clients of this node.
     #[must_use]
     pub fn redis_hub(&self) -> Arc<Hub> {
-        Arc::clone(&self.inner.shared.messenger.hub)
+        Arc::clone(&self.node.inner.shared.messenger.hub)
     }
 
     /// Encodes a command list together with the caller's permissions.
     pub(crate) fn encode_commands(&self, list: &CommandList) -> Result<Bytes, RequestError> {
-        let prefixes = self.key_prefixes(list.database)?;
+        let prefixes = self.node.access().key_prefixes(list.database)?;
         let conditions = Conditions { events: self.keyspace_events(), prefixes };
         Ok(batch::encode(list, &conditions))
     }

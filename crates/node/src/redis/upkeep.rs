@@ -86,7 +86,7 @@ async fn keep_expiring(node: WeakNode) {
     loop {
         sleep(EXPIRE_EVERY).await;
         let Some(node) = node.upgrade().map(Node::of) else { return };
-        if !node.keyspace_events().include_expiry() {
+        if !node.redis().keyspace_events().include_expiry() {
             continue;
         }
         let placement = node.placement();
@@ -156,10 +156,11 @@ async fn step(
 ) -> Result<Vec<StringReply>, RequestError> {
     let began = Instant::now();
     let writes = lists.into_iter().map(StringWrite::Commands).collect();
-    let replies = node.write_strings(writes).await.into_iter().collect::<Result<Vec<_>, _>>()?;
+    let replies =
+        node.redis().write_strings(writes).await.into_iter().collect::<Result<Vec<_>, _>>()?;
     for reply in &replies {
         if let StringReply::Encoded { signals, .. } = reply {
-            node.redis_hub().signal(signals.clone(), node);
+            node.redis().redis_hub().signal(signals.clone(), node);
         }
     }
     sleep(began.elapsed().min(EXPIRE_EVERY)).await;

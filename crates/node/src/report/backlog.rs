@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::methods::MethodHealth;
 use super::overdue::{self, OverdueCall};
-use crate::node::Node;
+use crate::handles::ReportsHandle;
 
 /// The stored calls and the incomplete indexes of services, summed over some shards.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -46,7 +46,7 @@ pub(crate) struct ShardBacklog {
     pub(crate) overdue: Option<OverdueCall>,
 }
 
-impl Node {
+impl ReportsHandle {
     /// Returns the backlog of the shards that this node leads. May block on the disk.
     #[must_use]
     pub fn backlog(&self) -> Backlog {
@@ -57,12 +57,14 @@ impl Node {
     /// Serves another node's request for the backlog of each shard that this node leads, and for
     /// its stuck and crashed methods.
     pub(crate) async fn serve_backlog(
-        self,
+        &self,
     ) -> Result<(Vec<ShardBacklog>, Vec<MethodHealth>), String> {
         let methods = self.method_health();
+        let node = self.node.clone();
         let reading = tokio::task::spawn_blocking(move || {
-            let (indexes, now) = (self.service_indexes(), self.inner.shared.clock.now());
-            self.read_led(|id, shard| {
+            let indexes = node.reports().service_indexes();
+            let now = node.clock().now();
+            node.reports().read_led(|id, shard| {
                 let overdue = overdue::find(&Transaction::new(shard), now)?;
                 Ok(ShardBacklog { shard: id, backlog: Backlog::read(shard, &indexes)?, overdue })
             })
@@ -73,7 +75,7 @@ impl Node {
     /// Reads a snapshot of each data shard that this node leads. A shard that cannot be read is
     /// omitted, because its status reports that.
     fn read_led<T>(&self, read: impl Fn(ShardId, &dyn Reader) -> Result<T, StoreError>) -> Vec<T> {
-        let led = self.shards().into_iter().filter(|shard| shard.led_in().is_some());
+        let led = self.node.shards().into_iter().filter(|shard| shard.led_in().is_some());
         led.filter_map(|shard| {
             let engine = shard.data.engine();
             let snapshot = engine.snapshot();
@@ -84,7 +86,7 @@ impl Node {
 
     /// The indexes of services whose tables still exist.
     fn service_indexes(&self) -> Vec<IndexRef> {
-        let Some(state) = self.inner.shared.view.state() else { return Vec::new() };
+        let Some(state) = self.node.inner.shared.view.state() else { return Vec::new() };
         let exists = |id| state.tables.values().any(|table| table.id == id);
         let indexes = state.schemas.values().flat_map(|schema| &schema.indexes);
         indexes.filter(|it| exists(it.id) && exists(it.table)).map(|it| it.to_ref()).collect()

@@ -7,17 +7,17 @@ use breccia_types::Timestamp;
 
 use crate::backup::decision::DRILL_INTERVAL;
 use crate::backup::{CANCELED, RENUMBERED};
-use crate::node::Node;
+use crate::handles::ReportsHandle;
 use crate::report::doctor::{Finding, Severity};
 
 /// The least time by which a backup must be late to be overdue. A backup with a longer interval may
 /// be late by that interval.
 const LATENESS_MIN: Duration = Duration::from_secs(10 * 60);
 
-impl Node {
+impl ReportsHandle {
     pub(crate) fn backup_findings(&self) -> Vec<Finding> {
-        let Some(state) = self.inner.shared.view.state() else { return Vec::new() };
-        findings(&state.backups, self.inner.backups.store().is_ok(), self.clock().now())
+        let Some(state) = self.node.inner.shared.view.state() else { return Vec::new() };
+        findings(&state.backups, self.node.inner.backups.store().is_ok(), self.node.clock().now())
     }
 }
 

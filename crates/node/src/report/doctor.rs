@@ -14,7 +14,7 @@ use crate::cluster::membership::Heard;
 use crate::cluster::probe::Probes;
 use crate::cluster::replica_health::ReplicaHealth;
 use crate::cluster::upgrade::UpgradeStatus;
-use crate::node::Node;
+use crate::handles::ReportsHandle;
 use crate::report::certificates::certificate_findings;
 use crate::report::faults::{
     DIVERGENCE_ADVICE, connection_findings, damage_findings, damage_of, disk_findings,
@@ -58,14 +58,14 @@ pub struct Finding {
     pub advice: String,
 }
 
-impl Node {
+impl ReportsHandle {
     /// Checks this node and the cluster, and returns the findings, the most severe first.
     ///
     /// # Errors
     /// Fails if this node cannot determine its own status.
     pub fn doctor(&self) -> BoxFuture<'_, Result<Vec<Finding>, RequestError>> {
         Box::pin(async move {
-            let (mut overview, view) = (self.overview().await?, &self.inner.shared.view);
+            let (mut overview, view) = (self.overview().await?, &self.node.inner.shared.view);
             // Banned nodes remain members for a while, but need no attention.
             overview.nodes.retain(|node| !view.is_banned(node.member.node));
             let status = self.blocking_status().await?;
@@ -74,25 +74,31 @@ impl Node {
             findings.extend(self.recovery_finding());
             findings.extend(self.backup_findings());
             findings.extend(self.table_findings());
-            findings.extend(index_findings(self).await);
-            findings.extend(pass_findings(self).await);
+            findings.extend(index_findings(&self.node).await);
+            findings.extend(pass_findings(&self.node).await);
             findings.extend(self.access_finding());
             findings.extend(self.authority_finding());
             findings.extend(self.clock_findings());
             let state = view.known_state()?;
             findings.extend(
-                self.inner.shared.network.iter().flat_map(|it| connection_findings(it, &state)),
+                self.node
+                    .inner
+                    .shared
+                    .network
+                    .iter()
+                    .flat_map(|it| connection_findings(it, &state)),
             );
             findings.extend(setting_findings(&overview, &state));
             findings.extend(self.service_findings(&overview).await);
-            findings.extend(transaction_findings(self, &overview).await);
-            let (splits, space) = tokio::join!(self.split_findings(), space_findings(self));
+            findings.extend(transaction_findings(&self.node, &overview).await);
+            let (splits, space) =
+                tokio::join!(self.node.splits().split_findings(), space_findings(&self.node));
             findings.extend(splits.into_iter().chain(space));
             findings.extend(node_list_findings(&overview));
             findings.extend(zone_findings(&overview, |it| state.weight(it).unwrap_or_default()));
-            let now = self.clock().now();
+            let now = self.node.clock().now();
             findings.extend(maintenance_findings(&overview, &state.maintenance, now));
-            let probes = Probes::collect(&self.inner, &overview).await;
+            let probes = Probes::collect(&self.node.inner, &overview).await;
             findings.extend(certificate_findings(&overview, &probes, now));
             findings.extend(link_findings(&overview, &probes));
             findings.extend(disk_findings(&overview, &probes));
@@ -130,16 +136,16 @@ impl Node {
                 severity: Severity::Critical,
                 subject: "node".into(),
                 message: format!("rejects writes: {reason}"),
-                advice: match self.inner.shared.health.failed() {
+                advice: match self.node.inner.shared.health.failed() {
                     None => read_only_advice(reason).into(),
-                    Some(_) if self.inner.shared.health.is_banned() => "stop this node".into(),
+                    Some(_) if self.node.inner.shared.health.is_banned() => "stop this node".into(),
                     Some(_) => RESTART.into(),
                 },
             });
         }
         let stalls = self.write_stalls().into_iter();
         findings.extend(stalls.filter_map(|(database, stall)| stall_finding(database, stall)));
-        if self.inner.storage.options.fsync != crate::FsyncPolicy::Always {
+        if self.node.inner.storage.options.fsync != crate::FsyncPolicy::Always {
             findings.push(Finding {
                 severity: Severity::Warning,
                 subject: "node".into(),
@@ -159,7 +165,7 @@ impl Node {
     }
 
     fn recovery_finding(&self) -> Option<Finding> {
-        self.inner.shared.view.is_recovering().then(|| Finding {
+        self.node.inner.shared.view.is_recovering().then(|| Finding {
             severity: Severity::Critical,
             subject: "cluster".into(),
             message: "has an unfinished recovery: replicas do not move, and tables cannot change"
@@ -170,7 +176,7 @@ impl Node {
 
     /// Reports unrestricted access, if the node may be reachable from other machines.
     fn access_finding(&self) -> Option<Finding> {
-        let own = self.inner.cluster.member.borrow().clone();
+        let own = self.node.inner.cluster.member.borrow().clone();
         let is_near = |address: &String| {
             address.is_empty()
                 || address.parse::<SocketAddr>().is_ok_and(|at| at.ip().is_loopback())
@@ -178,7 +184,7 @@ impl Node {
         if [own.http, own.resp, own.peer].iter().all(is_near) {
             return None;
         }
-        let (severity, message) = match self.access_mode() {
+        let (severity, message) = match self.node.access().access_mode() {
             AccessMode::Open => {
                 (Severity::Warning, "any client that can reach a node has full access")
             }
@@ -197,7 +203,7 @@ impl Node {
 
     /// Reports a CA that is still being distributed. That takes seconds if all nodes are running.
     fn authority_finding(&self) -> Option<Finding> {
-        let state = self.inner.shared.view.state()?;
+        let state = self.node.inner.shared.view.state()?;
         let message = match &state.authorities {
             None if state.access == AccessMode::Open => return None,
             Some(agreed) if agreed.is_settled() => return None,
@@ -216,7 +222,7 @@ impl Node {
 
     fn clock_findings(&self) -> Vec<Finding> {
         let mut findings = Vec::new();
-        let jump = self.inner.shared.clock.refused_jump_micros() / 1_000_000;
+        let jump = self.node.inner.shared.clock.refused_jump_micros() / 1_000_000;
         if jump != 0 {
             findings.push(Finding {
                 severity: Severity::Critical,
@@ -225,7 +231,7 @@ impl Node {
                 advice: "correct the clock; if it is correct now, restart the node".into(),
             });
         }
-        let lead = self.inner.shared.clock.lead();
+        let lead = self.node.inner.shared.clock.lead();
         if lead > CLOCK_JUMP_MAX {
             findings.push(Finding {
                 severity: Severity::Critical,
@@ -541,10 +547,10 @@ mod tests {
 
     #[tokio::test(flavor = "multi_thread")]
     async fn the_advice_for_a_stopped_replica_does_not_depend_on_the_words_of_its_error() {
-        let node = Node::open(NodeConfig::in_memory()).await.expect("opens");
+        let node = crate::Node::open(NodeConfig::in_memory()).await.expect("opens");
         let local = node.shards().remove(0);
         local.data.health.quarantine(local.id(), "IO error: 9.sst is missing".to_owned());
-        let overview = node.overview().await.expect("an overview");
+        let overview = node.reports().overview().await.expect("an overview");
         let shard = overview.shards.iter().find(|it| it.shard == local.id().get()).expect("listed");
         let advice = |probes: &Probes| shard_findings(&overview, shard, probes).remove(0).advice;
         let probes = Probes::collect(&node.inner, &overview).await;

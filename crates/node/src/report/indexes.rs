@@ -14,7 +14,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(4);
 
 pub(super) async fn index_findings(node: &Node) -> Vec<Finding> {
     let indexes = node.indexes();
-    let tables = node.known_tables();
+    let tables = node.catalog().known_tables();
     let context = RequestContext::current().with_deadline(Instant::now() + RESPONSE_TIMEOUT);
     let statuses = context.scope(indexes.statuses(&tables)).await;
     statuses.into_iter().flatten().filter_map(finding).collect()

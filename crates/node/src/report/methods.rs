@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::doctor::{Finding, Severity};
 use crate::cluster::control::{Answer, Ask};
-use crate::node::Node;
+use crate::handles::ReportsHandle;
 
 /// How long a node may take to respond.
 const RESPONSE_WITHIN: Duration = Duration::from_secs(2);
@@ -50,7 +50,7 @@ pub struct MethodFault {
     pub finding: Finding,
 }
 
-/// The result of [`Node::method_faults`].
+/// The result of [`ReportsHandle::method_faults`].
 #[doc(hidden)]
 #[derive(Debug, Clone, Default)]
 pub struct MethodFaults {
@@ -60,28 +60,28 @@ pub struct MethodFaults {
     pub missing: Vec<(String, String)>,
 }
 
-impl Node {
-    /// Sets the source of [`Node::method_health`]. Only the first call has an effect.
+impl ReportsHandle {
+    /// Sets the source of [`ReportsHandle::method_health`]. Only the first call has an effect.
     #[doc(hidden)]
     pub fn monitor_methods(&self, monitor: MethodMonitor) {
-        self.inner.shared.method_monitor.get_or_init(|| monitor);
+        self.node.inner.shared.method_monitor.get_or_init(|| monitor);
     }
 
     /// The methods that have a problem on this node.
     #[doc(hidden)]
     #[must_use]
     pub fn method_health(&self) -> Vec<MethodHealth> {
-        self.inner.shared.method_monitor.get().map(|monitor| monitor()).unwrap_or_default()
+        self.node.inner.shared.method_monitor.get().map(|monitor| monitor()).unwrap_or_default()
     }
 
     /// Asks every node for its stuck and crashed methods.
     #[doc(hidden)]
     pub fn method_faults(&self) -> BoxFuture<'_, MethodFaults> {
         Box::pin(async move {
-            let members = self.members();
+            let members = self.node.members();
             let asking: Vec<_> = members
                 .iter()
-                .map(|it| self.ask_node(it.node, Ask::Backlog, RESPONSE_WITHIN))
+                .map(|it| self.node.cluster().ask_node(it.node, Ask::Backlog, RESPONSE_WITHIN))
                 .collect();
             let mut all = MethodFaults::default();
             for (member, answer) in members.into_iter().zip(join_all(asking).await) {

@@ -10,7 +10,7 @@ use serde::Serialize;
 
 use crate::cluster::control::{Answer, Ask, AskError, ask};
 use crate::cluster::membership::Heard;
-use crate::node::Node;
+use crate::handles::ReportsHandle;
 use crate::report::status::{NodeStatus, ShardRole, ShardStatus};
 use crate::storage::local::LEADERLESS_AFTER;
 
@@ -91,7 +91,7 @@ enum Silence {
     Other(String),
 }
 
-impl Node {
+impl ReportsHandle {
     /// Returns an overview of the cluster, based on the status of every node that responds within
     /// two seconds.
     ///
@@ -99,11 +99,12 @@ impl Node {
     /// [`RequestError::ShardUnavailable`] if this node has not received the cluster state yet.
     pub fn overview(&self) -> BoxFuture<'_, Result<ClusterOverview, RequestError>> {
         Box::pin(async move {
-            let state =
-                self.inner.shared.view.state().ok_or_else(|| RequestError::ShardUnavailable {
+            let state = self.node.inner.shared.view.state().ok_or_else(|| {
+                RequestError::ShardUnavailable {
                     shard: ShardId::META,
                     reason: "this node has not received the cluster state yet".to_owned(),
-                })?;
+                }
+            })?;
             let members = state.members.values().cloned();
             let asked: Vec<_> = members.map(|member| self.ask_member(member).boxed()).collect();
             let mut nodes = join_all(asked).await;
@@ -161,7 +162,7 @@ impl Node {
             });
             Ok(ClusterOverview {
                 cluster: state.id.to_string(),
-                node: self.inner.shared.id,
+                node: self.node.inner.shared.id,
                 epoch: state.placement.epoch().get(),
                 replicas_wanted: state.settings.replicas,
                 shards: shards.collect(),
@@ -171,10 +172,10 @@ impl Node {
     }
 
     async fn ask_member(&self, mut member: Member) -> NodeOverview {
-        if member.node == self.id() {
+        if member.node == self.node.id() {
             // The meta shard learns a node's client addresses only after the node has begun to
             // serve.
-            let own = self.inner.cluster.member.borrow();
+            let own = self.node.inner.cluster.member.borrow();
             (member.http, member.resp) = (own.http.clone(), own.resp.clone());
         }
         let (status, unreachable, is_joining) = match self.ask_status(member.node).await {
@@ -184,16 +185,16 @@ impl Node {
             }
             Err(Silence::Other(reason)) => (None, Some(reason), false),
         };
-        let heard = self.heard(member.node);
+        let heard = self.node.cluster().heard(member.node);
         NodeOverview { member, status, unreachable, is_joining, heard }
     }
 
     async fn ask_status(&self, node: NodeId) -> Result<NodeStatus, Silence> {
-        if node == self.inner.shared.id {
+        if node == self.node.inner.shared.id {
             let status = self.blocking_status().await;
             return status.map_err(|error| Silence::Other(error.to_string()));
         }
-        let transport = self.inner.shared.transport.as_ref();
+        let transport = self.node.inner.shared.transport.as_ref();
         match ask(transport, node, &Ask::Status, STATUS_WITHIN).await {
             Ok(Answer::Status { status }) => Ok(*status),
             Ok(_) => Err(Silence::Other("unexpected response".to_owned())),
@@ -206,8 +207,8 @@ impl Node {
     }
 
     pub(crate) async fn blocking_status(&self) -> Result<NodeStatus, RequestError> {
-        let node = self.clone();
-        let status = tokio::task::spawn_blocking(move || node.status()).await;
+        let node = self.node.clone();
+        let status = tokio::task::spawn_blocking(move || node.reports().status()).await;
         status.map_err(RequestError::internal)
     }
 }

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::doctor::{Finding, Severity, name_of};
 use super::overview::ClusterOverview;
 use crate::cluster::control::{Answer, Ask};
-use crate::node::Node;
+use crate::handles::ReportsHandle;
 use crate::program;
 
 const RESPONSE_WITHIN: Duration = Duration::from_secs(2);
@@ -38,27 +38,27 @@ pub(crate) struct ProgramReport {
     warnings: Vec<(String, String)>,
 }
 
-impl Node {
+impl ReportsHandle {
     /// Checks that the program's services accept calls on this node.
     ///
     /// # Errors
     /// The reason why they do not.
     pub fn check_services(&self) -> Result<(), &'static str> {
-        self.inner.requests.local.services.check_ready()
+        self.node.inner.requests.local.services.check_ready()
     }
 
     /// Whether this node's replica of the meta shard has heard from a leader or a majority lately.
     #[doc(hidden)]
     #[must_use]
     pub fn reaches_majority(&self) -> bool {
-        let shards = self.inner.shared.shards.load();
+        let shards = self.node.inner.shared.shards.load();
         shards.get(&breccia_types::ShardId::META).is_some_and(|meta| meta.is_in_contact())
     }
 
     /// Returns the details of every node, sorted by id. No permission is checked.
     pub fn node_details(&self) -> BoxFuture<'_, Vec<NodeDetails>> {
         Box::pin(async move {
-            let Some(state) = self.inner.shared.view.state() else { return Vec::new() };
+            let Some(state) = self.node.inner.shared.view.state() else { return Vec::new() };
             let nodes: Vec<_> = state.members.keys().copied().collect();
             let reports = self.program_reports(&nodes).await;
             let details = nodes.into_iter().zip(reports).map(|(node, report)| NodeDetails {
@@ -86,8 +86,10 @@ impl Node {
 
     /// A node that does not respond has no report.
     async fn program_reports(&self, nodes: &[NodeId]) -> Vec<Option<ProgramReport>> {
-        let asking: Vec<_> =
-            nodes.iter().map(|node| self.ask_node(*node, Ask::Program, RESPONSE_WITHIN)).collect();
+        let asking: Vec<_> = nodes
+            .iter()
+            .map(|node| self.node.cluster().ask_node(*node, Ask::Program, RESPONSE_WITHIN))
+            .collect();
         let reports = join_all(asking).await.into_iter().map(|answer| match answer {
             Ok(Answer::Program { report }) => Some(report),
             _ => None,
@@ -95,9 +97,9 @@ impl Node {
         reports.collect()
     }
 
-    pub(crate) async fn serve_program_report(self) -> Result<ProgramReport, String> {
+    pub(crate) async fn serve_program_report(&self) -> Result<ProgramReport, String> {
         let release = tokio::task::spawn_blocking(program::release).await;
         let release = release.map_err(|error| error.to_string())?;
-        Ok(ProgramReport { release, warnings: self.inner.requests.local.services.warnings() })
+        Ok(ProgramReport { release, warnings: self.node.inner.requests.local.services.warnings() })
     }
 }

@@ -12,20 +12,21 @@ use super::overdue::OverdueCall;
 use super::overview::ClusterOverview;
 use crate::IndexProgress;
 use crate::cluster::control::{Answer, Ask};
-use crate::node::Node;
+use crate::handles::ReportsHandle;
 
 /// How long a node or a shard may take to respond.
 const RESPONSE_WITHIN: Duration = Duration::from_secs(2);
 
-impl Node {
+impl ReportsHandle {
     /// Checks the shards whose leaders respond. Other findings report the remaining ones.
     pub(super) async fn service_findings(&self, overview: &ClusterOverview) -> Vec<Finding> {
         let nodes: Vec<_> = overview.nodes.iter().filter(|node| node.status.is_some()).collect();
         let asking: Vec<_> = nodes
             .iter()
-            .map(|it| self.ask_node(it.member.node, Ask::Backlog, RESPONSE_WITHIN))
+            .map(|it| self.node.cluster().ask_node(it.member.node, Ask::Backlog, RESPONSE_WITHIN))
             .collect();
-        let (answers, indexes) = join(join_all(asking), self.index_progress(RESPONSE_WITHIN)).await;
+        let (answers, indexes) =
+            join(join_all(asking), self.node.services().index_progress(RESPONSE_WITHIN)).await;
         // Two nodes report the same shard if its leader has just changed.
         let mut reported = BTreeMap::new();
         let mut faults = MethodFaults::default();
@@ -36,7 +37,7 @@ impl Node {
             }
         }
         let backlog = reported.values().map(|shard| shard.backlog).sum();
-        let state = self.inner.shared.view.state();
+        let state = self.node.inner.shared.view.state();
         let has_services = state.is_some_and(|state| !state.schemas.is_empty());
         let mut findings = call_findings(&backlog);
         findings.extend(faults.faults.into_iter().map(|fault| fault.finding));

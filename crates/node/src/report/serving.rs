@@ -6,6 +6,7 @@ use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
 use crate::cluster::replica_health::ReplicaHealth;
+use crate::handles::ReportsHandle;
 use crate::node::{Node, WeakNode};
 use crate::storage::local::LocalShard;
 
@@ -14,7 +15,7 @@ const STARTUP_PATIENCE: Duration = Duration::from_secs(30);
 /// How often a node that has just started checks whether it has caught up.
 const CATCH_UP_POLL: Duration = Duration::from_millis(500);
 
-impl Node {
+impl ReportsHandle {
     /// Checks that the node has caught up since its start, and can serve some requests. Unlike
     /// [`Node::is_ready`], this tolerates what tends to affect all nodes at once: a shard without a
     /// leader, a full disk, and disks that are all slow.
@@ -22,7 +23,8 @@ impl Node {
     /// # Errors
     /// The reason why clients should use another node.
     pub fn check_serving(&self) -> Result<(), &'static str> {
-        let (health, shards) = (&self.inner.shared.health, self.inner.shared.shards.load());
+        let (health, shards) =
+            (&self.node.inner.shared.health, self.node.inner.shared.shards.load());
         let disk = health.disk.report();
         if health.is_closing() {
             Err("the node is shutting down")
@@ -47,12 +49,13 @@ impl Node {
     /// Records when the node has first caught up. Without this task, a first health check during a
     /// later copy of a replica would take the node out of service.
     pub(crate) async fn watch_catch_up(node: WeakNode, stop: CancellationToken) {
-        let is_pending = |node: Self| {
+        let is_pending = |node: Node| {
             let state = node.inner.shared.view.state();
-            state.is_some_and(|it| it.pending_restore().is_some()) || node.check_serving().is_err()
+            state.is_some_and(|it| it.pending_restore().is_some())
+                || node.reports().check_serving().is_err()
         };
         while stop.run_until_cancelled(tokio::time::sleep(CATCH_UP_POLL)).await.is_some() {
-            if !node.upgrade().map(Self::of).is_some_and(is_pending) {
+            if !node.upgrade().map(Node::of).is_some_and(is_pending) {
                 return;
             }
         }
@@ -60,10 +63,10 @@ impl Node {
 
     /// Whether a rollout may continue with the next node.
     fn has_caught_up(&self) -> bool {
-        let shared = &self.inner.shared;
+        let shared = &self.node.inner.shared;
         let Some(state) = shared.view.state() else { return false };
         let (disk, is_late) =
-            (shared.health.disk.report(), self.inner.started.elapsed() > STARTUP_PATIENCE);
+            (shared.health.disk.report(), self.node.inner.started.elapsed() > STARTUP_PATIENCE);
         let is_settled = |local: &LocalShard| {
             let can_progress = local.is_in_contact()
                 && local.data.health.quarantined().is_none()
@@ -73,7 +76,7 @@ impl Node {
                 || (is_late && !can_progress)
         };
         // A node that was restarted with an empty disk must first take over from its predecessor.
-        let address = self.peer_address();
+        let address = self.node.cluster().peer_address();
         let mut predecessors =
             state.members.values().filter(|it| it.peer == address && it.node != shared.id);
         shared.shards.load().values().all(is_settled)

@@ -15,7 +15,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Asks the placement driver what does not fit.
 pub(super) async fn space_findings(node: &Node) -> Vec<Finding> {
     let Some(leader) = node.leader(ShardId::META) else { return Vec::new() };
-    let answer = node.ask_node(leader, Ask::Shortages, RESPONSE_TIMEOUT).await;
+    let answer = node.cluster().ask_node(leader, Ask::Shortages, RESPONSE_TIMEOUT).await;
     let Ok(Answer::Shortages { shortages }) = answer else { return Vec::new() };
     let finding = |SpaceShortage { is_degraded, message, advice }| {
         let severity = if is_degraded { Severity::Critical } else { Severity::Warning };

@@ -12,6 +12,7 @@ use breccia_store::is_out_of_space;
 use breccia_types::{Level, NodeId, ShardId};
 use serde::{Deserialize, Serialize};
 
+use crate::handles::ReportsHandle;
 use crate::node::{Node, WeakNode};
 use crate::storage::local::LocalShard;
 use crate::storage::maintenance::{DiskSpace, disk_space};
@@ -179,7 +180,7 @@ impl Reporter {
 
     /// Returns the node's status, or `None` if the node is not open. May block on the disk.
     pub(crate) fn status(&self) -> Option<NodeStatus> {
-        self.node().map(|node| node.status())
+        self.node().map(|node| node.reports().status())
     }
 
     /// Returns the node, or `None` if it is not open.
@@ -211,11 +212,11 @@ pub struct NodeMetrics {
     pub splits: u64,
 }
 
-impl Node {
+impl ReportsHandle {
     /// Returns the node's status. May block on the disk.
     #[must_use]
     pub fn status(&self) -> NodeStatus {
-        let inner = &self.inner;
+        let inner = &self.node.inner;
         let memory = inner.storage.engine.memory();
         let shards = inner.shared.shards.load_full();
         NodeStatus {
@@ -232,7 +233,7 @@ impl Node {
                 .as_ref()
                 .map(|path| path.display().to_string()),
             fsync: inner.storage.options.fsync.to_string(),
-            ready: self.is_ready(),
+            ready: self.node.is_ready(),
             read_only: inner.shared.health.read_only(),
             tables: inner.shared.view.tables().len(),
             memory: MemoryStatus {
@@ -241,7 +242,7 @@ impl Node {
                 write_buffer_bytes: memory.write_buffers,
             },
             meta: shards.get(&ShardId::META).map(|meta| self.shard_status(meta)),
-            shards: self.shards().iter().map(|shard| self.shard_status(shard)).collect(),
+            shards: self.node.shards().iter().map(|shard| self.shard_status(shard)).collect(),
             stranded: self.stranded(),
             level_known: Level::KNOWN,
             holds_upgrade: inner.cluster.options.holds_upgrade,
@@ -250,7 +251,7 @@ impl Node {
     }
 
     fn stranded(&self) -> Vec<StrandedShard> {
-        let stuck = self.inner.cluster.stuck_shards.lock();
+        let stuck = self.node.inner.cluster.stuck_shards.lock();
         let stuck = stuck.iter();
         let told = |(shard, stuck): (&ShardId, &breccia_ring::Stuck)| StrandedShard {
             shard: shard.get(),
@@ -262,7 +263,7 @@ impl Node {
     fn shard_status(&self, shard: &LocalShard) -> ShardStatus {
         let usage = shard.data.engine().usage();
         let group = shard.group.group_status();
-        let slots = self.inner.shared.view.placement().slots_ever(shard.id()).unwrap_or(0..=0);
+        let slots = self.node.inner.shared.view.placement().slots_ever(shard.id()).unwrap_or(0..=0);
         let millis = |age: std::time::Duration| u64::try_from(age.as_millis()).unwrap_or(u64::MAX);
         let damage =
             shard.data.health.damage().filter(|_| shard.data.health.quarantined().is_none());
@@ -303,19 +304,19 @@ impl Node {
     /// Returns the node's counters since it was opened.
     #[must_use]
     pub fn metrics(&self) -> NodeMetrics {
-        let counters = self.inner.storage.log.counters();
+        let counters = self.node.inner.storage.log.counters();
         let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
-        let snapshots = self.inner.storage.replicas.groups.snapshots_sent();
+        let snapshots = self.node.inner.storage.replicas.groups.snapshots_sent();
         NodeMetrics {
             entries: read(&counters.entries),
-            commands: read(&self.inner.storage.commands_applied),
+            commands: read(&self.node.inner.storage.commands_applied),
             bytes: read(&counters.bytes),
             writes: read(&counters.writes),
             fsyncs: read(&counters.fsyncs),
             writer_busy_micros: read(&counters.busy_micros),
             snapshots_sent: snapshots.count,
             snapshot_bytes_sent: snapshots.bytes,
-            splits: self.placement().split_count() as u64,
+            splits: self.node.placement().split_count() as u64,
         }
     }
 
@@ -323,38 +324,38 @@ impl Node {
     /// data is in memory or the file system cannot be queried.
     #[must_use]
     pub fn disk_space(&self) -> Option<DiskSpace> {
-        disk_space(self.inner.storage.options.data_dir.as_ref()?).ok()
+        disk_space(self.node.inner.storage.options.data_dir.as_ref()?).ok()
     }
 
     /// Whether a write or sync has been waiting for this node's disk for two seconds or more.
     #[must_use]
     pub fn is_disk_hung(&self) -> bool {
-        self.inner.shared.health.disk.report().is_hung
+        self.node.inner.shared.health.disk.report().is_hung
     }
 
     /// Returns the durations of the log's syncs since the node was opened.
     #[must_use]
     pub fn sync_times(&self) -> SyncTimes {
-        self.inner.storage.log.sync_times()
+        self.node.inner.storage.log.sync_times()
     }
 
     /// The bytes of log entries that the node retains for replicas that are behind.
     #[must_use]
     pub fn retained_log_bytes(&self) -> u64 {
-        self.inner.shared.health.retained_log_bytes()
+        self.node.inner.shared.health.retained_log_bytes()
     }
 
     /// Whether RocksDB is holding writes back, for each of the databases `data` and `log`.
     #[must_use]
     pub fn write_stalls(&self) -> [(&'static str, WriteStall); 2] {
-        let storage = &self.inner.storage;
+        let storage = &self.node.inner.storage;
         [("data", storage.engine.write_stall()), ("log", storage.log.write_stall())]
     }
 
     /// Returns counters of where the node's requests have run since it was opened.
     #[must_use]
     pub fn router_metrics(&self) -> RouterMetrics {
-        self.inner.requests.router.metrics()
+        self.node.inner.requests.router.metrics()
     }
 }
 

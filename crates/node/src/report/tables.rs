@@ -4,21 +4,21 @@ use std::time::Duration;
 
 use breccia_types::table::live_name;
 
-use crate::node::Node;
+use crate::handles::ReportsHandle;
 use crate::report::doctor::{Finding, Severity};
 
 /// The age after which a staged copy is probably left over from a failed load.
 const STAGED_AGE_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 
-impl Node {
+impl ReportsHandle {
     pub(crate) fn table_findings(&self) -> Vec<Finding> {
-        let Some(state) = self.inner.shared.view.state() else { return Vec::new() };
-        let (now, mut findings) = (self.clock().now(), Vec::new());
+        let Some(state) = self.node.inner.shared.view.state() else { return Vec::new() };
+        let (now, mut findings) = (self.node.clock().now(), Vec::new());
         let mut warn = |message, advice| {
             let (severity, subject) = (Severity::Warning, "cluster".to_owned());
             findings.push(Finding { severity, subject, message, advice });
         };
-        for (name, table) in state.tables.iter().filter(|(name, _)| self.sees(name)) {
+        for (name, table) in state.tables.iter().filter(|(name, _)| self.node.access().sees(name)) {
             let staged_at = state.rules.staged_at.get(&table.id);
             if let Some(live) = live_name(name)
                 && staged_at.is_some_and(|at| at.saturating_add(STAGED_AGE_MAX) < now)

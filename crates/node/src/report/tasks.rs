@@ -6,13 +6,13 @@ use breccia_resources::tasks::TaskMonitor;
 use futures::future::join_all;
 
 use crate::cluster::control::{Answer, Ask, ask};
-use crate::node::Node;
+use crate::handles::ReportsHandle;
 use crate::report::doctor::{Finding, Severity, name_of};
 use crate::{ClusterOverview, NodeOverview};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
-impl Node {
+impl ReportsHandle {
     /// Describes the first background task that has panicked, if any has. From then on the node is
     /// not ready, and must be restarted. It still serves the requests that do not need that task.
     #[must_use]
@@ -24,7 +24,7 @@ impl Node {
     #[doc(hidden)]
     #[must_use]
     pub fn task_monitor(&self) -> &TaskMonitor {
-        &self.inner.shared.health.tasks
+        &self.node.inner.shared.health.tasks
     }
 
     pub(super) async fn task_findings(&self, overview: &ClusterOverview) -> Vec<Finding> {
@@ -34,10 +34,10 @@ impl Node {
     }
 
     async fn task_finding(&self, node: &NodeOverview) -> Option<Finding> {
-        let (subject, failure) = if node.member.node == self.id() {
+        let (subject, failure) = if node.member.node == self.node.id() {
             ("node".to_owned(), self.task_failure()?.to_owned())
         } else {
-            let transport = self.inner.shared.transport.as_ref();
+            let transport = self.node.inner.shared.transport.as_ref();
             let response = ask(transport, node.member.node, &Ask::Led, REQUEST_TIMEOUT).await;
             let Ok(Answer::Led { task_failure, .. }) = response else { return None };
             (name_of(node), task_failure?)
@@ -58,17 +58,17 @@ mod tests {
 
     #[tokio::test(flavor = "multi_thread")]
     async fn a_panic_in_a_task_of_the_node_fails_its_health_before_shutdown() {
-        let node = Node::open(NodeConfig::in_memory()).await.expect("opens");
-        assert_eq!(node.task_failure(), None);
+        let node = crate::Node::open(NodeConfig::in_memory()).await.expect("opens");
+        assert_eq!(node.reports().task_failure(), None);
         node.inner.shared.tasks.spawn("backup-scheduler", async { panic!("overflow") });
         let noticed = async {
-            while node.task_failure().is_none() {
+            while node.reports().task_failure().is_none() {
                 tokio::task::yield_now().await;
             }
         };
         tokio::time::timeout(Duration::from_secs(60), noticed).await.expect("the panic is noticed");
         assert!(!node.is_ready());
-        let findings = node.doctor().await.expect("findings");
+        let findings = node.reports().doctor().await.expect("findings");
         let expected = "is unhealthy: the background task `backup-scheduler` panicked: overflow";
         assert_eq!((findings[0].severity, &*findings[0].message), (Severity::Critical, expected));
         node.shutdown().await;

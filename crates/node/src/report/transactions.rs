@@ -16,7 +16,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 pub(super) async fn transaction_findings(node: &Node, overview: &ClusterOverview) -> Vec<Finding> {
     let mut asking = Vec::new();
     for peer in overview.nodes.iter().filter(|peer| peer.status.is_some()) {
-        asking.push(node.ask_node(peer.member.node, Ask::Transactions, RESPONSE_TIMEOUT));
+        asking.push(node.cluster().ask_node(peer.member.node, Ask::Transactions, RESPONSE_TIMEOUT));
     }
     let mut findings = Vec::new();
     for response in join_all(asking).await {

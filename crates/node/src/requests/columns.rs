@@ -4,13 +4,42 @@ use std::sync::Arc;
 
 use breccia_meta::inferred::{self, InferColumns};
 use breccia_meta::{MetaError, MetaReply, MetaWrite};
-use breccia_types::{Column, RequestError, Right, ShardId, Table};
+use breccia_schema::Schema;
+use breccia_types::{Column, Index, RequestError, Right, ShardId, Table, TableId};
 use futures::future::BoxFuture;
 
 use crate::base::meta::{table_error, unexpected};
-use crate::node::Node;
+use crate::handles::CatalogHandle;
 
-impl Node {
+impl CatalogHandle {
+    /// Returns the indexes of a table that this node knows, including disabled and unfinished ones.
+    /// No permission is checked.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn indexes_of(&self, table: TableId) -> Vec<Index> {
+        let state = self.node.inner.shared.view.present();
+        state.as_ref().map(|state| state.rules.indexes(table).to_vec()).unwrap_or_default()
+    }
+
+    /// Returns a number that changes whenever [`CatalogHandle::indexes_of`] changes for any table.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn index_revision(&self) -> u64 {
+        self.node
+            .inner
+            .shared
+            .view
+            .present()
+            .as_ref()
+            .map_or(0, |state| state.rules.wanted.revision)
+    }
+
+    /// Returns the schema of a table as this node knows it, or `None` if the table is not typed.
+    #[must_use]
+    pub fn schema_of(&self, table: TableId) -> Option<Arc<Schema>> {
+        self.node.inner.shared.view.schema(table)
+    }
+
     /// Records the columns of a table's JSON values, and the template that its keys were built
     /// from. `None` keeps the table's template, and an empty template removes it.
     ///
@@ -23,14 +52,14 @@ impl Node {
         key_template: Option<String>,
     ) -> BoxFuture<'a, Result<Arc<Table>, RequestError>> {
         Box::pin(async move {
-            self.check_right_on(Right::Manage, name)?;
-            self.check_open()?;
+            self.node.access().check_right_on(Right::Manage, name)?;
+            self.node.check_open()?;
             let key_template = if key_template.is_some() {
                 key_template.filter(|template| !template.is_empty())
             } else {
-                self.check_not_recovering()?;
-                self.refresh().await?;
-                self.inner.shared.view.table(name)?.options.key_template.clone()
+                self.node.cluster().check_not_recovering()?;
+                self.node.refresh().await?;
+                self.node.inner.shared.view.table(name)?.options.key_template.clone()
             };
             let write = MetaWrite::DescribeColumns { name: name.to_owned(), columns, key_template };
             let table = self.change_table(name, &write).await?;
@@ -39,12 +68,11 @@ impl Node {
         })
     }
 
-    /// Like [`Node::describe_columns`], and also records the names of the columns whose types an
-    /// import chose.  The key template is
-    /// always replaced.
+    /// Like [`CatalogHandle::describe_columns`], and also records the names of the columns whose
+    /// types an import chose.  The key template is always replaced.
     ///
     /// # Errors
-    /// As [`Node::describe_columns`].
+    /// As [`CatalogHandle::describe_columns`].
     pub fn describe_inferred_columns<'a>(
         &'a self,
         name: &'a str,
@@ -53,12 +81,12 @@ impl Node {
         inferred: Vec<String>,
     ) -> BoxFuture<'a, Result<Arc<Table>, RequestError>> {
         Box::pin(async move {
-            self.check_right_on(Right::Manage, name)?;
-            self.check_open()?;
-            self.check_not_recovering()?;
-            self.refresh().await?;
+            self.node.access().check_right_on(Right::Manage, name)?;
+            self.node.check_open()?;
+            self.node.cluster().check_not_recovering()?;
+            self.node.refresh().await?;
             let write = InferColumns { name: name.to_owned(), columns, key_template, inferred };
-            let meta = self.inner.cluster.meta.clone();
+            let meta = self.node.inner.cluster.meta.clone();
             let writing: BoxFuture<'static, _> = Box::pin(async move {
                 match meta.submit(write.encode()).await? {
                     MetaReply::Table { table } => Ok(Arc::new(table)),
@@ -66,7 +94,11 @@ impl Node {
                     other => Err(unexpected(&other)),
                 }
             });
-            let table = self.audited(format!("set the columns of table {name}"), writing).await?;
+            let table = self
+                .node
+                .access()
+                .audited(format!("set the columns of table {name}"), writing)
+                .await?;
             self.install_indexes(&table).await;
             Ok(table)
         })
@@ -90,7 +122,7 @@ impl Node {
     ) -> BoxFuture<'a, Result<Option<Vec<String>>, RequestError>> {
         Box::pin(async move {
             let table = self.table_now(name).await?;
-            let meta = self.inner.shared.shards.load().get(&ShardId::META).cloned();
+            let meta = self.node.inner.shared.shards.load().get(&ShardId::META).cloned();
             let meta = meta.ok_or_else(|| RequestError::ShardUnavailable {
                 shard: ShardId::META,
                 reason: "this node has no replica of it".to_owned(),

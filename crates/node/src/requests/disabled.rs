@@ -5,6 +5,7 @@ use breccia_types::{RequestError, Right};
 use futures::future::BoxFuture;
 
 use crate::base::meta::unexpected;
+use crate::handles::ServicesHandle;
 use crate::node::{Node, WeakNode};
 
 #[doc(hidden)]
@@ -14,11 +15,13 @@ impl Node {
         let node = WeakNode::new(&self.inner);
         move || node.upgrade().map(Self::of).filter(|node| !node.is_closing())
     }
+}
 
+impl ServicesHandle {
     /// Returns the disabled methods that this node knows of.
     #[must_use]
     pub fn known_disabled_methods(&self) -> Vec<DisabledMethod> {
-        self.inner.shared.view.state().map(|state| state.disabled.clone()).unwrap_or_default()
+        self.node.inner.shared.view.state().map(|state| state.disabled.clone()).unwrap_or_default()
     }
 
     /// Returns the disabled methods, after catching up with the meta shard.
@@ -26,7 +29,7 @@ impl Node {
     /// # Errors
     /// Any error of reading the meta shard.
     pub fn disabled_methods(&self) -> BoxFuture<'_, Result<Vec<DisabledMethod>, RequestError>> {
-        Box::pin(async move { self.refresh().await.map(|()| self.known_disabled_methods()) })
+        Box::pin(async move { self.node.refresh().await.map(|()| self.known_disabled_methods()) })
     }
 
     /// Records that a method is disabled, or removes the record if `undo` is set.
@@ -39,8 +42,13 @@ impl Node {
         undo: bool,
     ) -> BoxFuture<'_, Result<(), RequestError>> {
         Box::pin(async move {
-            self.check_right(Right::Admin)?;
-            match self.change_audited(&MetaWrite::DisableMethod { record, undo }).await? {
+            self.node.access().check_right(Right::Admin)?;
+            match self
+                .node
+                .access()
+                .change_audited(&MetaWrite::DisableMethod { record, undo })
+                .await?
+            {
                 MetaReply::Done => Ok(()),
                 other => Err(unexpected(&other)),
             }

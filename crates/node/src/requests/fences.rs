@@ -19,6 +19,7 @@ use tokio_util::sync::CancellationToken;
 use crate::base::context;
 use crate::base::outcome::{applied, retry_step};
 use crate::base::view::Fence;
+use crate::handles::CatalogHandle;
 use crate::node::{Node, NodeInner};
 
 /// How long a change may be in progress before the leader of the meta shard finishes it.
@@ -33,17 +34,17 @@ struct Unfinished {
     has_rules: bool,
 }
 
-impl Node {
+impl CatalogHandle {
     /// Checks that the caller may change the rules of a live table now, and catches up with the
     /// meta shard.
     pub(crate) async fn check_rules_change(&self, name: &str) -> Result<(), RequestError> {
-        self.check_right_on(Right::Manage, name)?;
-        self.check_open()?;
+        self.node.access().check_right_on(Right::Manage, name)?;
+        self.node.check_open()?;
         if let Some(live) = live_name(name) {
             let reason = format!("{name:?} is a copy; name the table itself, {live:?}");
             return Err(RequestError::InvalidArgument { argument: "table", reason });
         }
-        self.refresh().await
+        self.node.refresh().await
     }
 
     /// Ensures that no shard accepts or returns rows of an earlier table that had this name.
@@ -53,7 +54,7 @@ impl Node {
     /// acknowledge writes that are then lost, or return wrong rows.
     pub(crate) async fn fence_predecessors(&self, name: &str) -> Result<(), RequestError> {
         let name = self.stored_name(name);
-        match self.inner.shared.view.fence(&name) {
+        match self.node.inner.shared.view.fence(&name) {
             None => Ok(()),
             Some(_) => self.finish_fences(&name).await,
         }
@@ -62,11 +63,11 @@ impl Node {
     fn finish_fences<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<(), RequestError>> {
         Box::pin(async move {
             let deadline = context::deadline();
-            while self.inner.shared.view.fence(name).is_some() {
+            while self.node.inner.shared.view.fence(name).is_some() {
                 // One request finishes the step, and the others wait for it.
-                let locking = timeout_at(deadline, self.inner.requests.fencing.lock());
+                let locking = timeout_at(deadline, self.node.inner.requests.fencing.lock());
                 let _fencing = locking.await.or(Err(RequestError::DeadlineExceeded))?;
-                let (finished, fate) = match self.inner.shared.view.fence(name) {
+                let (finished, fate) = match self.node.inner.shared.view.fence(name) {
                     Some(Fence::Drop(old)) => {
                         (retry_step(|| self.remove_rows(&old)).await, "dropped")
                     }
@@ -104,7 +105,7 @@ impl Node {
         Box::pin(async move {
             for table in tables {
                 let name = self.stored_name(&table.name);
-                if self.inner.shared.view.fence(&name).is_some() && is_used(&table.name) {
+                if self.node.inner.shared.view.fence(&name).is_some() && is_used(&table.name) {
                     self.finish_fences(&name).await?;
                 }
             }
@@ -114,13 +115,13 @@ impl Node {
 
     /// Installs the table rules that this node knows in every shard, unless that has been done.
     pub(crate) async fn install_rules(&self) -> Result<(), RequestError> {
-        let state = self.inner.shared.view.known_state()?;
+        let state = self.node.inner.shared.view.known_state()?;
         let revision = state.rules.wanted.revision;
         if state.rules.installed >= revision {
             return Ok(());
         }
         let changes = state.rules_since(state.rules.installed).command();
-        let written = self.command_everywhere(&changes).await;
+        let written = self.node.command_everywhere(&changes).await;
         // After a recovery, a shard may lack schemas that it once had.
         let lacks_schemas = written.iter().any(|(_, outcomes)| {
             matches!(outcomes.as_deref(), Ok([Err(Rejected::Missing { .. })]))
@@ -131,11 +132,11 @@ impl Node {
             all_applied(written)?;
         }
         let write = MetaWrite::Rules { change: RulesChange::Installed { revision } };
-        self.inner.cluster.meta.change(&write).await.map(drop)
+        self.node.inner.cluster.meta.change(&write).await.map(drop)
     }
 
     /// Installs the table rules in the shards that are available. Queries are correct without the
-    /// latest indexes, so the other shards are left to [`Node::keep_finishing_changes`].
+    /// latest indexes, so the other shards are left to [`CatalogHandle::keep_finishing_changes`].
     pub(crate) async fn try_install_rules(&self) {
         let within = INSTALL_TIMEOUT.min(context::time_left() / 2);
         let installed = timeout(within, self.install_rules()).await;
@@ -145,15 +146,21 @@ impl Node {
     }
 
     pub(crate) async fn send_rules(&self, rules: &TableRules) -> Result<(), RequestError> {
-        all_applied(self.command_everywhere(&rules.command()).await)
+        all_applied(self.node.command_everywhere(&rules.command()).await)
     }
 
     /// Deletes the rows of a dropped table. Each node's maintenance reclaims their space later, for
     /// many tables at once, because tables can be dropped faster than they can be compacted.
     pub(crate) async fn remove_rows(&self, table: &Table) -> Result<(), RequestError> {
         let drop = KvWrite::DropTable { table: table.to_ref() };
-        self.write_everywhere(table, &drop, None).await?;
-        self.inner.cluster.meta.change(&MetaWrite::FinishDrop { table: table.id }).await.map(|_| ())
+        self.node.write_everywhere(table, &drop, None).await?;
+        self.node
+            .inner
+            .cluster
+            .meta
+            .change(&MetaWrite::FinishDrop { table: table.id })
+            .await
+            .map(|_| ())
     }
 
     /// Drops the previous copies whose time is up, and finishes all changes that are in progress.
@@ -161,11 +168,11 @@ impl Node {
     pub(crate) async fn finish_changes(&self) {
         let expire = MetaWrite::Rules { change: RulesChange::Expire };
         if self.has_expired_copy()
-            && let Err(error) = self.inner.cluster.meta.change(&expire).await
+            && let Err(error) = self.node.inner.cluster.meta.change(&expire).await
         {
             tracing::warn!(%error, "cannot drop the previous copy of a table; will retry");
         }
-        let Some(state) = self.inner.shared.view.state() else { return };
+        let Some(state) = self.node.inner.shared.view.state() else { return };
         for table in &state.dropping {
             match self.remove_rows(table).await {
                 Ok(()) => tracing::info!(table = %table.name, "removed a dropped table's rows"),
@@ -190,16 +197,16 @@ impl Node {
         loop {
             let Some(inner) = node.upgrade() else { return };
             let node = Node::of(inner);
-            let unfinished = node.unfinished();
+            let unfinished = node.catalog().unfinished();
             let is_due = match &seen {
                 None => unfinished.has_rules || !unfinished.drops.is_empty(),
                 Some(seen) => {
                     let is_late = unfinished.has_rules && seen.has_rules
                         || unfinished.drops.iter().any(|table| seen.drops.contains(table));
-                    node.leads(ShardId::META) && (is_late || node.has_expired_copy())
+                    node.leads(ShardId::META) && (is_late || node.catalog().has_expired_copy())
                 }
             };
-            if is_due && stop.run_until_cancelled(node.finish_changes()).await.is_none() {
+            if is_due && stop.run_until_cancelled(node.catalog().finish_changes()).await.is_none() {
                 return;
             }
             seen = Some(unfinished);
@@ -211,7 +218,7 @@ impl Node {
     }
 
     fn unfinished(&self) -> Unfinished {
-        let Some(state) = self.inner.shared.view.state() else { return Unfinished::default() };
+        let Some(state) = self.node.inner.shared.view.state() else { return Unfinished::default() };
         Unfinished {
             drops: state.dropping.iter().map(|table| table.id).collect(),
             has_rules: state.rules.installed < state.rules.wanted.revision,
@@ -219,7 +226,7 @@ impl Node {
     }
 
     fn has_expired_copy(&self) -> bool {
-        let (state, now) = (self.inner.shared.view.state(), self.clock().now());
+        let (state, now) = (self.node.inner.shared.view.state(), self.node.clock().now());
         state.is_some_and(|state| {
             state.previous.values().any(|copy| copy.kept_until <= now)
                 || state.rules.typed.expired(now).next().is_some()
@@ -294,7 +301,7 @@ mod tests {
         let key = || Bytes::from_static(b"k");
         let old = node.create_table("t", TableOptions::default()).await.expect("creates");
         node.write(&old, old.put(key(), key()), None).await.expect("writes");
-        let new = node.stage_table("t", None, false).await.expect("stages");
+        let new = node.replacements().stage("t", None, false).await.expect("stages");
         let (name, keep) = (|| "t".to_owned(), Duration::from_secs(3_600));
         for (change, live, rows, replaced) in [
             (RulesChange::Publish { name: name(), staged: new.id, keep }, &new, 0, &old),
@@ -321,7 +328,7 @@ mod tests {
         // The node that began the change died here, before any shard knew of it.
         let since = Start::Since(node.clock().now());
         node.write(&table, table.put("unrecorded".into(), "v".into()), None).await.expect("writes");
-        let open = async |start| node.changes("t", Bytes::new(), Part::ALL, start).await;
+        let open = async |start| node.feeds().open("t", Bytes::new(), Part::ALL, start).await;
         let mut reader = open(Start::Now).await.expect("opens");
         node.write(&table, table.put("recorded".into(), "v".into()), None).await.expect("writes");
         let patience = Duration::from_secs(10);

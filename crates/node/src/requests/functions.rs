@@ -18,6 +18,7 @@ use tokio::time::Instant;
 
 use crate::base::context;
 use crate::base::meta::unexpected;
+use crate::handles::FunctionsHandle;
 use crate::node::{Node, NodeInner, WeakNode};
 
 /// A function to deploy. The caller must have checked that the module matches the kind and the
@@ -37,98 +38,6 @@ pub struct NewFunction {
 }
 
 impl Node {
-    /// Deploys a function, as a new version if a function of this name exists. Deploying the same
-    /// module with the same limits again does not create a new version.
-    ///
-    /// # Errors
-    /// [`RequestError::InvalidArgument`], [`RequestError::InvalidModule`] if the module is too
-    /// large, [`RequestError::TooManyFunctions`], or any error of writing to the meta shard.
-    pub fn deploy_function(
-        &self,
-        new: NewFunction,
-    ) -> BoxFuture<'_, Result<Arc<Function>, RequestError>> {
-        Box::pin(async move {
-            self.check_right_on(Right::Manage, &new.name)?;
-            check_function_name(&new.name)?;
-            new.limits.check()?;
-            if new.module.len() > FUNCTION_MODULE_BYTES_MAX {
-                let reason = format!(
-                    "it has {} bytes, but at most {FUNCTION_MODULE_BYTES_MAX} are allowed; strip \
-                     it, or optimize it for size",
-                    new.module.len()
-                );
-                return Err(RequestError::InvalidModule { reason });
-            }
-            let NewFunction { name, kind, limits, digest, module } = new;
-            let write =
-                MetaWrite::DeployFunction { name: name.clone(), kind, digest, limits, module };
-            self.change_function(&name, &write).await
-        })
-    }
-
-    /// Removes a function, and returns its description.
-    ///
-    /// # Errors
-    /// [`RequestError::UnknownFunction`], or any error of writing to the meta shard.
-    pub fn remove_function<'a>(
-        &'a self,
-        name: &'a str,
-    ) -> BoxFuture<'a, Result<Arc<Function>, RequestError>> {
-        Box::pin(async move {
-            self.check_right_on(Right::Manage, name)?;
-            let write = MetaWrite::RemoveFunction { name: name.to_owned() };
-            self.change_function(name, &write).await
-        })
-    }
-
-    /// Returns the function with this name. A function that this node does not know may just have
-    /// been deployed through another node, so the node first catches up with the meta shard in that
-    /// case.
-    ///
-    /// # Errors
-    /// [`RequestError::UnknownFunction`], or any error of reading the meta shard.
-    pub fn function<'a>(
-        &'a self,
-        name: &'a str,
-    ) -> BoxFuture<'a, Result<Arc<Function>, RequestError>> {
-        Box::pin(async move {
-            if let Some(known) = self.known_function(name) {
-                return Ok(known);
-            }
-            self.refresh_for_read().await?;
-            let unknown = || RequestError::UnknownFunction { name: name.to_owned() };
-            self.known_function(name).ok_or_else(unknown)
-        })
-    }
-
-    /// Returns all functions, sorted by name.
-    ///
-    /// # Errors
-    /// Any error of reading the meta shard.
-    pub fn functions(&self) -> BoxFuture<'_, Result<Vec<Arc<Function>>, RequestError>> {
-        Box::pin(async move {
-            self.refresh_for_read().await?;
-            Ok(self.known_functions())
-        })
-    }
-
-    /// Returns the functions that this node knows. The list may be slightly out of date.
-    #[must_use]
-    pub fn known_functions(&self) -> Vec<Arc<Function>> {
-        let state = self.inner.shared.view.state();
-        state.map(|state| state.functions.values().cloned().collect()).unwrap_or_default()
-    }
-
-    fn known_function(&self, name: &str) -> Option<Arc<Function>> {
-        self.inner.shared.view.state()?.functions.get(name).cloned()
-    }
-
-    /// Returns a reader for the modules of functions. The reader does not keep the node open.
-    #[must_use]
-    pub fn modules(&self) -> ModuleStore {
-        ModuleStore { node: WeakNode::new(&self.inner), runtime: Handle::current() }
-    }
-
     /// Appends service commands to the log of the slot's shard, together and in order, and returns
     /// their outcomes.
     ///
@@ -181,12 +90,107 @@ impl Node {
     ) -> Result<Bytes, RequestError> {
         self.count_read(slot);
         let read = ShardRead { service, request, consistency: self.consistency };
-        self.across_splits(|| async {
-            let shard = self.shard_of(slot);
-            self.check_in_service(shard)?;
-            self.inner.requests.router.read(shard, read.clone(), deadline).await
+        self.splits()
+            .across_splits(|| async {
+                let shard = self.shard_of(slot);
+                self.check_in_service(shard)?;
+                self.inner.requests.router.read(shard, read.clone(), deadline).await
+            })
+            .await
+    }
+}
+
+impl FunctionsHandle {
+    /// Deploys a function, as a new version if a function of this name exists. Deploying the same
+    /// module with the same limits again does not create a new version.
+    ///
+    /// # Errors
+    /// [`RequestError::InvalidArgument`], [`RequestError::InvalidModule`] if the module is too
+    /// large, [`RequestError::TooManyFunctions`], or any error of writing to the meta shard.
+    pub fn deploy_function(
+        &self,
+        new: NewFunction,
+    ) -> BoxFuture<'_, Result<Arc<Function>, RequestError>> {
+        Box::pin(async move {
+            self.node.access().check_right_on(Right::Manage, &new.name)?;
+            check_function_name(&new.name)?;
+            new.limits.check()?;
+            if new.module.len() > FUNCTION_MODULE_BYTES_MAX {
+                let reason = format!(
+                    "it has {} bytes, but at most {FUNCTION_MODULE_BYTES_MAX} are allowed; strip \
+                     it, or optimize it for size",
+                    new.module.len()
+                );
+                return Err(RequestError::InvalidModule { reason });
+            }
+            let NewFunction { name, kind, limits, digest, module } = new;
+            let write =
+                MetaWrite::DeployFunction { name: name.clone(), kind, digest, limits, module };
+            self.change_function(&name, &write).await
         })
-        .await
+    }
+
+    /// Removes a function, and returns its description.
+    ///
+    /// # Errors
+    /// [`RequestError::UnknownFunction`], or any error of writing to the meta shard.
+    pub fn remove_function<'a>(
+        &'a self,
+        name: &'a str,
+    ) -> BoxFuture<'a, Result<Arc<Function>, RequestError>> {
+        Box::pin(async move {
+            self.node.access().check_right_on(Right::Manage, name)?;
+            let write = MetaWrite::RemoveFunction { name: name.to_owned() };
+            self.change_function(name, &write).await
+        })
+    }
+
+    /// Returns the function with this name. A function that this node does not know may just have
+    /// been deployed through another node, so the node first catches up with the meta shard in that
+    /// case.
+    ///
+    /// # Errors
+    /// [`RequestError::UnknownFunction`], or any error of reading the meta shard.
+    pub fn function<'a>(
+        &'a self,
+        name: &'a str,
+    ) -> BoxFuture<'a, Result<Arc<Function>, RequestError>> {
+        Box::pin(async move {
+            if let Some(known) = self.known_function(name) {
+                return Ok(known);
+            }
+            self.node.catalog().refresh_for_read().await?;
+            let unknown = || RequestError::UnknownFunction { name: name.to_owned() };
+            self.known_function(name).ok_or_else(unknown)
+        })
+    }
+
+    /// Returns all functions, sorted by name.
+    ///
+    /// # Errors
+    /// Any error of reading the meta shard.
+    pub fn list(&self) -> BoxFuture<'_, Result<Vec<Arc<Function>>, RequestError>> {
+        Box::pin(async move {
+            self.node.catalog().refresh_for_read().await?;
+            Ok(self.known_functions())
+        })
+    }
+
+    /// Returns the functions that this node knows. The list may be slightly out of date.
+    #[must_use]
+    pub fn known_functions(&self) -> Vec<Arc<Function>> {
+        let state = self.node.inner.shared.view.state();
+        state.map(|state| state.functions.values().cloned().collect()).unwrap_or_default()
+    }
+
+    fn known_function(&self, name: &str) -> Option<Arc<Function>> {
+        self.node.inner.shared.view.state()?.functions.get(name).cloned()
+    }
+
+    /// Returns a reader for the modules of functions. The reader does not keep the node open.
+    #[must_use]
+    pub fn modules(&self) -> ModuleStore {
+        ModuleStore { node: WeakNode::new(&self.node.inner), runtime: Handle::current() }
     }
 
     async fn change_function(
@@ -194,10 +198,10 @@ impl Node {
         name: &str,
         write: &MetaWrite,
     ) -> Result<Arc<Function>, RequestError> {
-        if self.inner.shared.health.is_closing() {
+        if self.node.inner.shared.health.is_closing() {
             return Err(RequestError::ShuttingDown);
         }
-        match self.change_audited(write).await? {
+        match self.node.access().change_audited(write).await? {
             MetaReply::Function { function } => Ok(Arc::new(function)),
             MetaReply::Refused { refusal: MetaRefusal::UnknownFunction } => {
                 Err(RequestError::UnknownFunction { name: name.to_owned() })

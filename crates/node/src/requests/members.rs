@@ -12,7 +12,7 @@ use futures::future::BoxFuture;
 
 use crate::base::member_page::{MemberPage, rejection};
 use crate::base::outcome::no_reply;
-use crate::node::Node;
+use crate::handles::RedisHandle;
 use crate::requests::check::check_key;
 
 /// A part of a Redis collection that is to be imported.
@@ -31,7 +31,7 @@ pub struct ImportedPart {
 /// Creates the command for a database, a key, a part, a version and an expiry time.
 type PartCommand = fn(Database, &[u8], &[u8], Timestamp, Option<Timestamp>) -> CommandList;
 
-impl Node {
+impl RedisHandle {
     /// Reads about `limit` members of a collection in a Redis database, from a cursor on. The empty
     /// cursor is the start. A page has at most 1,000 members, which is also the limit if `limit` is
     /// 0, and about 1 MiB. Returns `None` if the key does not exist, or if its type has changed
@@ -49,7 +49,7 @@ impl Node {
     ) -> BoxFuture<'a, Result<Option<MemberPage>, RequestError>> {
         Box::pin(async move {
             check_key(key)?;
-            self.check_keys(Right::Read, table, Keys::One(key))?;
+            self.node.access().check_keys(Right::Read, table, Keys::One(key))?;
             let count = if limit == 0 { PART_MEMBERS_MAX } else { limit };
             let command = export_command(database_of(table)?, key, cursor, count);
             MemberPage::of(&self.read_commands(command).await?)
@@ -67,7 +67,7 @@ impl Node {
         Box::pin(async move { self.import_more_parts(table, parts, &Continuity::default()).await })
     }
 
-    /// Like [`Node::import_parts`], but never replaces a value.
+    /// Like [`RedisHandle::import_parts`], but never replaces a value.
     #[doc(hidden)]
     pub async fn import_absent_parts(
         &self,
@@ -82,8 +82,8 @@ impl Node {
         replies.into_iter().map(|reply| reply.and_then(outcome)).collect()
     }
 
-    /// Like [`Node::import_parts`], for one of several batches. A part fails if its collection has
-    /// lost the parts that `continuity` has seen.
+    /// Like [`RedisHandle::import_parts`], for one of several batches. A part fails if its
+    /// collection has lost the parts that `continuity` has seen.
     #[doc(hidden)]
     pub async fn import_more_parts(
         &self,
@@ -111,7 +111,7 @@ impl Node {
             let mut writes = Vec::new();
             let add = |ImportedPart { key, part, version, expires_at }: &ImportedPart| {
                 check_key(key)?;
-                self.check_keys(Right::Write, table, Keys::One(key))?;
+                self.node.access().check_keys(Right::Write, table, Keys::One(key))?;
                 let command = command_of(database_of(table)?, key, part, *version, *expires_at);
                 writes.push(StringWrite::Commands(command));
                 Ok(())

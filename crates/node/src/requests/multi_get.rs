@@ -43,7 +43,7 @@ impl Node {
         keys: &[Bytes],
     ) -> Result<Vec<Option<Row>>, RequestError> {
         trace::name(&table.name, None, false);
-        self.across_splits(|| self.multi_get_prefix(table, keys, RESULT_BYTES_MAX)).await
+        self.splits().across_splits(|| self.multi_get_prefix(table, keys, RESULT_BYTES_MAX)).await
     }
 
     async fn multi_get_prefix(
@@ -85,7 +85,7 @@ impl Node {
         bytes_max: usize,
     ) -> BoxFuture<'a, Result<Vec<Option<Row>>, RequestError>> {
         trace::name(&table.name, None, false);
-        Box::pin(self.across_splits(move || async move {
+        Box::pin(self.splits().across_splits(move || async move {
             let (keys, mut waiting) = self.split_by_shard(table, keys)?;
             let mut found = CollectedRows { rows: vec![None; keys.len()], bytes: 0 };
             let mut reading = FuturesUnordered::new();
@@ -128,7 +128,7 @@ impl Node {
                 Cow::Owned(named) => named.into(),
             };
             check_key(&key)?;
-            self.check_keys(Right::Read, table, Keys::One(&key))?;
+            self.access().check_keys(Right::Read, table, Keys::One(&key))?;
             let slot = self.slot(table, &key);
             self.count_read(slot);
             let shard = placement.shard_of(slot);

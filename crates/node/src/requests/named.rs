@@ -70,7 +70,7 @@ impl Node {
         let mut tried = (known.id, None);
         for _ in 0..SWITCHES_MAX {
             let before = self.rules_revision();
-            let table = self.table_now(name).await?;
+            let table = self.catalog().table_now(name).await?;
             // After a rollback, the name refers to the same table as before the publish.
             let is_unchanged = match tried {
                 (id, None) => id == table.id && !is_dropped(&first),

@@ -30,7 +30,7 @@ impl Node {
     pub async fn get(&self, table: &Table, key: &[u8]) -> Result<Option<Row>, RequestError> {
         let key = stored_key(self, table, key)?;
         check_key(&key)?;
-        self.check_keys(Right::Read, table, Keys::One(&key))?;
+        self.access().check_keys(Right::Read, table, Keys::One(&key))?;
         let _subject = trace::name_later(&table.name, Some(&key), false);
         self.read_row(table, self.slot(table, &key), &key, None).await
     }
@@ -46,7 +46,7 @@ impl Node {
         key: &Bytes,
     ) -> Result<Option<Option<Row>>, RequestError> {
         check_key(key)?;
-        self.check_keys(Right::Read, table, Keys::One(key))?;
+        self.access().check_keys(Right::Read, table, Keys::One(key))?;
         if self.consistency != Consistency::Linearizable {
             return Ok(None);
         }
@@ -83,7 +83,7 @@ impl Node {
             needs(table, RowKind::Versioned, "a read as of a timestamp")?;
             let key = stored_key(self, table, key)?;
             check_key(&key)?;
-            self.check_keys(Right::Read, table, Keys::One(&key))?;
+            self.access().check_keys(Right::Read, table, Keys::One(&key))?;
             trace::name(&table.name, Some(&key), false);
             let slot = self.slot(table, &key);
             self.read_row(table, slot, &key, Some(as_of)).await
@@ -118,7 +118,7 @@ impl Node {
             let key = stored_key(self, table, &history.key)?.into_owned().into();
             let history = History { key, ..history };
             check_key(&history.key)?;
-            self.check_keys(Right::Read, table, Keys::One(&history.key))?;
+            self.access().check_keys(Right::Read, table, Keys::One(&history.key))?;
             trace::name(&table.name, Some(&history.key), false);
             let slot = self.slot(table, &history.key);
             match self.read(table, slot, ReadOperation::History(history)).await? {
@@ -141,7 +141,7 @@ impl Node {
     ) -> Result<KvReadReply, RequestError> {
         let read = KvRead { table: table.view(), operation };
         self.count_read(slot);
-        self.across_splits(|| self.read_shard(self.shard_of(slot), &read)).await
+        self.splits().across_splits(|| self.read_shard(self.shard_of(slot), &read)).await
     }
 
     /// Reads a shard, and charges the result to the memory of the current request.

@@ -6,16 +6,16 @@ use breccia_types::RequestError;
 use bytes::Bytes;
 use tokio::task::spawn_blocking;
 
-use crate::node::Node;
+use crate::handles::ServicesHandle;
 
-impl Node {
-    /// Reads a record that [`Node::set_local_record`] has stored.
+impl ServicesHandle {
+    /// Reads a record that [`ServicesHandle::set_local_record`] has stored.
     ///
     /// # Errors
     /// If the database cannot be read.
     #[doc(hidden)]
     pub async fn local_record(&self, name: &'static str) -> Result<Option<Bytes>, RequestError> {
-        let engine = Arc::clone(&self.inner.storage.engine);
+        let engine = Arc::clone(&self.node.inner.storage.engine);
         let found = spawn_blocking(move || engine.get_node_record(name)).await;
         found.map_err(RequestError::internal)?.map_err(RequestError::internal)
     }
@@ -30,10 +30,10 @@ impl Node {
         name: &'static str,
         value: Vec<u8>,
     ) -> Result<(), RequestError> {
-        if self.inner.shared.health.read_only().is_some() {
+        if self.node.inner.shared.health.read_only().is_some() {
             return Err(RequestError::internal("the node is read-only"));
         }
-        let engine = Arc::clone(&self.inner.storage.engine);
+        let engine = Arc::clone(&self.node.inner.storage.engine);
         let stored = spawn_blocking(move || engine.put_node_record(name, &value)).await;
         stored.map_err(RequestError::internal)?.map_err(RequestError::internal)
     }

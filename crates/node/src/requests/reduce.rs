@@ -29,6 +29,7 @@ use tokio::time::Instant;
 use self::counters::ReduceCounters;
 use self::reader::ShardReader;
 use crate::cut::gate::wire::REDUCTION as GATE;
+use crate::handles::ReductionsHandle;
 use crate::node::Node;
 use crate::requests::check::check_key;
 use crate::requests::local::LocalExecutor;
@@ -96,38 +97,9 @@ impl Node {
         scope: &Scope,
         meter: &Arc<Meter>,
     ) -> Result<Reduction, RequestError> {
-        self.reduce_encoded(table, encode_aggregate(table, aggregate)?, scope, meter).await
-    }
-
-    /// Reduces the rows of a table with a reduction that is given by its id and encoded request.
-    ///
-    /// # Errors
-    /// As [`Node::reduce`], or [`RequestError::InvalidArgument`] if a node does not have the
-    /// reduction.
-    pub async fn reduce_encoded(
-        &self,
-        table: &Table,
-        asked: (ReductionId, Bytes),
-        scope: &Scope,
-        meter: &Arc<Meter>,
-    ) -> Result<Reduction, RequestError> {
-        breccia_activity::trace::name(&table.name, None, false);
-        let keys = self.inner.shared.view.spelling(table.id).range(scope.keys.clone());
-        let scope = Scope { keys, ..scope.clone() };
-        let reduced = self.reduce_as(table, asked.clone(), &scope, meter).await?;
-        let (local_reducer, partial) =
-            (self.inner.requests.local_reducer.clone(), reduced.partial.clone());
-        // Presenting the result may run slow user code.
-        let presenting = tokio::task::spawn_blocking(move || {
-            let Some(whole) = partial else { return Ok("null".to_owned()) };
-            Ok::<_, RequestError>(local_reducer.decode(asked.0, asked.1)?.present_bytes(whole)?)
-        });
-        let presented = presenting.await;
-        Ok(Reduction {
-            presented: presented.map_err(RequestError::internal)??,
-            partial: reduced.partial,
-            coverage: reduced.coverage,
-        })
+        self.reductions()
+            .reduce_encoded(table, encode_aggregate(table, aggregate)?, scope, meter)
+            .await
     }
 
     /// Reduces the rows of a table with a custom reduction, which every node of the cluster must
@@ -156,13 +128,13 @@ impl Node {
         scope: &Scope,
         meter: &Arc<Meter>,
     ) -> Result<Reduced, RequestError> {
-        self.check_scope(table, scope)?;
+        self.reductions().check_scope(table, scope)?;
         let mut shards = match scope.shard {
             Some(shard) => vec![shard],
-            None => self.shards_of(table, &scope.keys),
+            None => self.reductions().shards_of(table, &scope.keys),
         };
-        let broken = self.take_broken(&mut shards, scope.gaps)?;
-        let work = self.work(table, asked, scope, meter);
+        let broken = self.reductions().take_broken(&mut shards, scope.gaps)?;
+        let work = self.reductions().work(table, asked, scope, meter);
         let reducer = &self.inner.requests.reducer;
         // The caller who names a shard may be reading it in pages, which cannot be combined.
         let mut reduced = match scope.shard {
@@ -174,6 +146,39 @@ impl Node {
         reduced.coverage.missing.sort_unstable_by_key(|missing| missing.shard);
         Ok(reduced)
     }
+}
+
+impl ReductionsHandle {
+    /// Reduces the rows of a table with a reduction that is given by its id and encoded request.
+    ///
+    /// # Errors
+    /// As [`Node::reduce`], or [`RequestError::InvalidArgument`] if a node does not have the
+    /// reduction.
+    pub async fn reduce_encoded(
+        &self,
+        table: &Table,
+        asked: (ReductionId, Bytes),
+        scope: &Scope,
+        meter: &Arc<Meter>,
+    ) -> Result<Reduction, RequestError> {
+        breccia_activity::trace::name(&table.name, None, false);
+        let keys = self.node.inner.shared.view.spelling(table.id).range(scope.keys.clone());
+        let scope = Scope { keys, ..scope.clone() };
+        let reduced = self.node.reduce_as(table, asked.clone(), &scope, meter).await?;
+        let (local_reducer, partial) =
+            (self.node.inner.requests.local_reducer.clone(), reduced.partial.clone());
+        // Presenting the result may run slow user code.
+        let presenting = tokio::task::spawn_blocking(move || {
+            let Some(whole) = partial else { return Ok("null".to_owned()) };
+            Ok::<_, RequestError>(local_reducer.decode(asked.0, asked.1)?.present_bytes(whole)?)
+        });
+        let presented = presenting.await;
+        Ok(Reduction {
+            presented: presented.map_err(RequestError::internal)??,
+            partial: reduced.partial,
+            coverage: reduced.coverage,
+        })
+    }
 
     /// Checks that the keys of a scope are valid, and that the caller may read them.
     pub(super) fn check_scope(
@@ -181,7 +186,7 @@ impl Node {
         table: &Table,
         Scope { keys, .. }: &Scope,
     ) -> Result<(), RequestError> {
-        self.check_keys(Right::Read, table, keys.into())?;
+        self.node.access().check_keys(Right::Read, table, keys.into())?;
         let ends = [Some(&keys.prefix), keys.from.as_ref(), keys.to.as_ref()];
         ends.into_iter().flatten().try_for_each(|key| check_key(key))
     }
@@ -196,7 +201,7 @@ impl Node {
         let (keys, misfits) = (scope.keys.clone(), scope.misfits);
         Work {
             order: Arc::new(Order { reduction, request, table: table.view(), keys, misfits }),
-            consistency: self.consistency,
+            consistency: self.node.consistency,
             deadline: Instant::now() + scope.within,
             meter: Arc::clone(meter),
         }
@@ -209,7 +214,7 @@ impl Node {
     /// Fails if the table's service is still starting.
     pub fn stored_keys(&self, table: &Table, keys: KeyRange) -> Result<KeyRange, RequestError> {
         let Some(key) = keys.only_key() else { return Ok(keys) };
-        let named = match self.row_formats().key(table, key)? {
+        let named = match self.node.row_formats().key(table, key)? {
             Cow::Owned(key) => Some(KeyRange::only(key.into())),
             Cow::Borrowed(_) => None,
         };
@@ -220,15 +225,22 @@ impl Node {
     /// caller may also read the keys between the ranges of a group.
     ///
     /// # Errors
-    /// If the caller may not read one of the ranges, as [`Node::check_right_on`].
+    /// If the caller may not read one of the ranges, as
+    /// [`AccessHandle::check_right_on`](crate::handles::AccessHandle::check_right_on).
     pub fn readable_groups<'r>(
         &self,
         table: &Table,
         ranges: &'r [KeyRange],
     ) -> Result<Vec<&'r [KeyRange]>, RequestError> {
-        ranges.iter().try_for_each(|range| self.check_keys(Right::Read, table, range.into()))?;
+        ranges.iter().try_for_each(|range| {
+            self.node.access().check_keys(Right::Read, table, range.into())
+        })?;
         // This only chooses the groups. Each reduction is checked again for the keys that it reads.
-        let user = self.signed_in().filter(|_| self.access_mode() != AccessMode::Open);
+        let user = self
+            .node
+            .access()
+            .signed_in()
+            .filter(|_| self.node.access().access_mode() != AccessMode::Open);
         let (mut groups, mut rest) = (Vec::new(), ranges);
         while let Some((first, others)) = rest.split_first() {
             let joined = others.iter().take_while(|last| {
@@ -246,7 +258,8 @@ impl Node {
     /// Returns the shards that may hold rows with these keys.
     #[must_use]
     pub fn shards_of(&self, table: &Table, keys: &KeyRange) -> Vec<ShardId> {
-        only_slot(table, keys).map_or_else(|| self.all_shards(), |slot| vec![self.shard_of(slot)])
+        only_slot(table, keys)
+            .map_or_else(|| self.node.all_shards(), |slot| vec![self.node.shard_of(slot)])
     }
 
     /// Removes and returns the shards that no node can read. Fails instead if gaps are not allowed.
@@ -257,7 +270,7 @@ impl Node {
     ) -> Result<Vec<MissingShard>, RequestError> {
         let mut broken = Vec::new();
         for shard in std::mem::take(shards) {
-            match (self.check_in_service(shard), gaps) {
+            match (self.node.check_in_service(shard), gaps) {
                 (Ok(()), _) => shards.push(shard),
                 (Err(error), Gaps::Refuse) => return Err(error),
                 (Err(error), Gaps::Allow) => {
@@ -272,20 +285,20 @@ impl Node {
     #[doc(hidden)]
     #[must_use]
     pub fn scratch(&self) -> Option<&Arc<Scratch>> {
-        self.inner.storage.options.scratch.as_ref()
+        self.node.inner.storage.options.scratch.as_ref()
     }
 
     /// Returns the number of shard snapshots that this node holds for queries.
     #[doc(hidden)]
     #[must_use]
     pub fn held_snapshots(&self) -> usize {
-        self.inner.requests.local_reducer.leases.count()
+        self.node.inner.requests.local_reducer.leases.count()
     }
 
     /// Returns counters of the reductions on this node's replicas, whichever node started them.
     #[must_use]
     pub fn reduce_metrics(&self) -> ReduceMetrics {
-        let counters = &self.inner.requests.local_reducer.counters;
+        let counters = &self.node.inner.requests.local_reducer.counters;
         let of = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         ReduceMetrics {
             running: of(&counters.running),

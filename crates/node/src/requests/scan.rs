@@ -20,6 +20,7 @@ use futures::future::{BoxFuture, FutureExt, try_join_all};
 use rand::seq::SliceRandom;
 
 use crate::base::context;
+use crate::handles::ScansHandle;
 use crate::node::Node;
 use crate::requests::check::{check_key, needs};
 use crate::requests::read::unexpected;
@@ -41,9 +42,37 @@ impl Node {
         table: &'a Table,
         scan: Scan,
     ) -> BoxFuture<'a, Result<Page, RequestError>> {
-        Box::pin(async move { Ok(self.scan_part(table, scan, Some(ScanPart::ALL)).await?.1) })
+        Box::pin(
+            async move { Ok(self.scans().scan_part(table, scan, Some(ScanPart::ALL)).await?.1) },
+        )
     }
 
+    /// Returns a page of row versions from all shards, including deletions, in key order. The
+    /// versions of a key are listed newest first. The scan's direction and `as_of` are ignored.
+    ///
+    /// # Errors
+    /// [`RequestError::WrongKind`] unless the table is versioned, or as [`Node::scan`].
+    pub fn scan_versions<'a>(
+        &'a self,
+        table: &'a Table,
+        scan: Scan,
+    ) -> BoxFuture<'a, Result<Page<RowVersion>, RequestError>> {
+        let all = Some(ScanPart::ALL);
+        Box::pin(async move { Ok(self.scans().scan_versions_part(table, scan, all).await?.1) })
+    }
+
+    /// Counts the rows of a table. Every row is visited, on the node that holds it.
+    ///
+    /// # Errors
+    /// [`RequestError::ShardUnavailable`] if one shard cannot be read in time.
+    pub fn count<'a>(&'a self, table: &'a Table) -> BoxFuture<'a, Result<u64, RequestError>> {
+        Box::pin(async move {
+            self.scans().count_within(table, without_margin(context::time_left())).await
+        })
+    }
+}
+
+impl ScansHandle {
     /// Returns a page of an unordered scan, which reads a few shards at a time and then moves on to
     /// the next ones. The cost of a page therefore does not grow with the number of shards.
     ///
@@ -61,10 +90,10 @@ impl Node {
         self.scan_slots(table, scan, part, Part::ALL)
     }
 
-    /// Like [`Node::scan_part`], but returns only the rows in a share of the slots.
+    /// Like [`ScansHandle::scan_part`], but returns only the rows in a share of the slots.
     ///
     /// # Errors
-    /// As [`Node::scan_part`].
+    /// As [`ScansHandle::scan_part`].
     pub fn scan_slots<'a>(
         &'a self,
         table: &'a Table,
@@ -73,7 +102,7 @@ impl Node {
         share: Part,
     ) -> BoxFuture<'a, Result<(ScanPart, Page), RequestError>> {
         Box::pin(async move {
-            let scan = self.inner.shared.view.spelling(table.id).scan(scan);
+            let scan = self.node.inner.shared.view.spelling(table.id).scan(scan);
             self.check_row_scan(table, &scan)?;
             self.merge_parts(table, scan, part, share).await
         })
@@ -90,7 +119,7 @@ impl Node {
         shards: &'a [ShardId],
     ) -> BoxFuture<'a, Result<Page, RequestError>> {
         Box::pin(async move {
-            let scan = self.inner.shared.view.spelling(table.id).scan(scan);
+            let scan = self.node.inner.shared.view.spelling(table.id).scan(scan);
             self.check_row_scan(table, &scan)?;
             self.merge_pages(table, &scan, shards).await
         })
@@ -102,28 +131,14 @@ impl Node {
         }
         check_scan(table, scan)?;
         breccia_activity::trace::name(&table.name, None, false);
-        self.check_keys(Right::Read, table, range_of(scan))?;
+        self.node.access().check_keys(Right::Read, table, range_of(scan))?;
         if let Some(slot) = breccia_ring::slot_of_prefix(table.options.partition, &scan.prefix) {
-            self.count_read(slot);
+            self.node.count_read(slot);
         }
         Ok(())
     }
 
-    /// Returns a page of row versions from all shards, including deletions, in key order. The
-    /// versions of a key are listed newest first. The scan's direction and `as_of` are ignored.
-    ///
-    /// # Errors
-    /// [`RequestError::WrongKind`] unless the table is versioned, or as [`Node::scan`].
-    pub fn scan_versions<'a>(
-        &'a self,
-        table: &'a Table,
-        scan: Scan,
-    ) -> BoxFuture<'a, Result<Page<RowVersion>, RequestError>> {
-        let all = Some(ScanPart::ALL);
-        Box::pin(async move { Ok(self.scan_versions_part(table, scan, all).await?.1) })
-    }
-
-    /// Like [`Node::scan_part`], for [`Node::scan_versions`].
+    /// Like [`ScansHandle::scan_part`], for [`Node::scan_versions`].
     ///
     /// # Errors
     /// As these two.
@@ -136,7 +151,7 @@ impl Node {
         self.scan_versions_slots(table, scan, part, Part::ALL)
     }
 
-    /// Like [`Node::scan_slots`], for [`Node::scan_versions`].
+    /// Like [`ScansHandle::scan_slots`], for [`Node::scan_versions`].
     ///
     /// # Errors
     /// As these two.
@@ -149,9 +164,9 @@ impl Node {
     ) -> BoxFuture<'a, Result<(ScanPart, Page<RowVersion>), RequestError>> {
         Box::pin(async move {
             needs(table, RowKind::Versioned, "a scan of versions")?;
-            let scan = self.inner.shared.view.spelling(table.id).scan(scan);
+            let scan = self.node.inner.shared.view.spelling(table.id).scan(scan);
             check_scan(table, &scan)?;
-            self.check_keys(Right::Read, table, range_of(&scan))?;
+            self.node.access().check_keys(Right::Read, table, range_of(&scan))?;
             let scan = Scan { direction: Direction::Forward, as_of: None, ..scan };
             self.merge_parts(table, scan, part, share).await
         })
@@ -169,11 +184,11 @@ impl Node {
         TablePages: PageSource<R>,
     {
         // The cursor may come from a node that has heard of a split sooner.
-        if part.is_some_and(|part| !is_whole_shards(&self.placement(), part)) {
-            self.refresh().await?;
+        if part.is_some_and(|part| !is_whole_shards(&self.node.placement(), part)) {
+            self.node.refresh().await?;
         }
         let shards = self.shards_to_scan(table, &scan.prefix);
-        let placement = self.placement();
+        let placement = self.node.placement();
         let wanted = share.slots();
         let slots = |shard| {
             let slots = placement.slots_ever(shard)?;
@@ -200,8 +215,9 @@ impl Node {
                 }
             }
             if share != Part::ALL {
-                page.rows
-                    .retain(|row| wanted.contains(&self.slot(table, &row.place().after).get()));
+                page.rows.retain(|row| {
+                    wanted.contains(&self.node.slot(table, &row.place().after).get())
+                });
                 if page.rows.is_empty() && page.cursor.is_some() {
                     scan.cursor = page.cursor;
                     continue;
@@ -214,16 +230,16 @@ impl Node {
     /// The shards that can have keys with a prefix.
     fn shards_to_scan(&self, table: &Table, prefix: &Bytes) -> Vec<ShardId> {
         // The indexes of a service have their true partition rule only once its schema is recorded.
-        let is_recorded = self.inner.shared.view.present().as_ref().is_some_and(|state| {
+        let is_recorded = self.node.inner.shared.view.present().as_ref().is_some_and(|state| {
             state.owners.get(&table.id).is_none_or(|service| state.schemas.contains_key(service))
         });
         let prefix = if is_recorded { prefix.clone() } else { Bytes::new() };
-        self.shards_of(table, &KeyRange { prefix, ..KeyRange::default() })
+        self.node.reductions().shards_of(table, &KeyRange { prefix, ..KeyRange::default() })
     }
 
     /// The shards that now have the slots of these.
     fn successors(&self, shards: &[ShardId]) -> Vec<ShardId> {
-        let placement = self.placement();
+        let placement = self.node.placement();
         shards.iter().flat_map(|shard| placement.successors(*shard)).collect()
     }
 
@@ -236,22 +252,14 @@ impl Node {
     where
         TablePages: PageSource<R>,
     {
-        let source = TablePages { node: self.clone(), table: table.view() };
-        self.across_splits(|| async {
-            let limits = MergeLimits::new(scatter());
-            merged_page(&source, &self.successors(shards), scan.clone(), limits).await
-        })
-        .await
-    }
-
-    /// Counts the rows of a table. Every row is visited, on the node that holds it.
-    ///
-    /// # Errors
-    /// [`RequestError::ShardUnavailable`] if one shard cannot be read in time.
-    pub fn count<'a>(&'a self, table: &'a Table) -> BoxFuture<'a, Result<u64, RequestError>> {
-        Box::pin(
-            async move { self.count_within(table, without_margin(context::time_left())).await },
-        )
+        let source = TablePages { node: self.node.clone(), table: table.view() };
+        self.node
+            .splits()
+            .across_splits(|| async {
+                let limits = MergeLimits::new(scatter());
+                merged_page(&source, &self.successors(shards), scan.clone(), limits).await
+            })
+            .await
     }
 
     /// Like [`Node::count`], with an explicit time limit. Dropping the future cancels the count.
@@ -265,7 +273,7 @@ impl Node {
     ) -> BoxFuture<'a, Result<u64, RequestError>> {
         Box::pin(async move {
             let scope = Scope { within, ..Scope::default() };
-            let (rows, _) = self.reduce_with(table, &Count, &scope, &Arc::default()).await?;
+            let (rows, _) = self.node.reduce_with(table, &Count, &scope, &Arc::default()).await?;
             Ok(rows.unwrap_or_default())
         })
     }
@@ -281,16 +289,16 @@ impl Node {
         shards: &'a [ShardId],
     ) -> BoxFuture<'a, Result<u64, RequestError>> {
         Box::pin(async move {
-            self.check_keys(Right::Read, table, Keys::ALL)?;
+            self.node.access().check_keys(Right::Read, table, Keys::ALL)?;
             let read = &KvRead { table: table.view(), operation: ReadOperation::Count };
             let count = |shard| async move {
-                match self.read_shard(shard, read).await? {
+                match self.node.read_shard(shard, read).await? {
                     KvReadReply::Count(count) => Ok(count),
                     other => Err(unexpected(&other)),
                 }
             };
             let counts = || try_join_all(self.successors(shards).into_iter().map(count));
-            Ok(self.across_splits(counts).await?.into_iter().sum())
+            Ok(self.node.splits().across_splits(counts).await?.into_iter().sum())
         })
     }
 
@@ -304,9 +312,9 @@ impl Node {
         slot: Slot,
     ) -> BoxFuture<'a, Result<u64, RequestError>> {
         Box::pin(async move {
-            self.check_keys(Right::Read, table, Keys::ALL)?;
+            self.node.access().check_keys(Right::Read, table, Keys::ALL)?;
             let partition = table.options.partition;
-            match self.read(table, slot, ReadOperation::CountSlot { partition, slot }).await? {
+            match self.node.read(table, slot, ReadOperation::CountSlot { partition, slot }).await? {
                 KvReadReply::Count(count) => Ok(count),
                 other => Err(unexpected(&other)),
             }
@@ -322,14 +330,14 @@ impl Node {
         &'a self,
         table: &'a Table,
     ) -> BoxFuture<'a, Result<Option<Bytes>, RequestError>> {
-        Box::pin(self.across_splits(move || async move {
-            self.check_keys(Right::Read, table, Keys::ALL)?;
+        Box::pin(self.node.splits().across_splits(move || async move {
+            self.node.access().check_keys(Right::Read, table, Keys::ALL)?;
             let mut shards = self.shards_to_scan(table, &Bytes::new());
             shards.shuffle(&mut rand::rng());
             for shard in shards {
                 let operation = ReadOperation::RandomKey { seed: rand::random() };
                 let read = KvRead { table: table.view(), operation };
-                match self.read_shard(shard, &read).await? {
+                match self.node.read_shard(shard, &read).await? {
                     KvReadReply::Key(None) => {}
                     KvReadReply::Key(found) => return Ok(found),
                     other => return Err(unexpected(&other)),

@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout_at};
 
 use crate::base::meta::unexpected;
-use crate::node::Node;
+use crate::handles::ServicesHandle;
 
 /// How far the shards have built an index of a service.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -45,7 +45,7 @@ pub struct IndexProgress {
     pub problem: Option<String>,
 }
 
-impl Node {
+impl ServicesHandle {
     /// Returns the stored schema of each service, after catching up with the meta shard.
     ///
     /// # Errors
@@ -55,8 +55,8 @@ impl Node {
         &self,
     ) -> BoxFuture<'_, Result<BTreeMap<String, Arc<StoredSchema>>, RequestError>> {
         Box::pin(async move {
-            self.refresh().await?;
-            let state = self.inner.shared.view.state();
+            self.node.refresh().await?;
+            let state = self.node.inner.shared.view.state();
             Ok(state.map(|state| state.schemas.clone()).unwrap_or_default())
         })
     }
@@ -69,8 +69,8 @@ impl Node {
     #[doc(hidden)]
     pub fn record_schema(&self, schema: StoredSchema) -> BoxFuture<'_, Result<bool, RequestError>> {
         Box::pin(async move {
-            self.check_right(Right::Admin)?;
-            match self.change_audited(&MetaWrite::RecordSchema { schema }).await? {
+            self.node.access().check_right(Right::Admin)?;
+            match self.node.access().change_audited(&MetaWrite::RecordSchema { schema }).await? {
                 MetaReply::Done => Ok(true),
                 MetaReply::Refused { refusal: MetaRefusal::Superseded } => Ok(false),
                 other => Err(unexpected(&other)),
@@ -82,14 +82,14 @@ impl Node {
     /// `within` the given time counts as unknown.
     pub fn index_progress(&self, within: Duration) -> BoxFuture<'_, Vec<IndexProgress>> {
         Box::pin(async move {
-            let Some(state) = self.inner.shared.view.state() else { return Vec::new() };
+            let Some(state) = self.node.inner.shared.view.state() else { return Vec::new() };
             let mut all = recorded_indexes(&state);
-            all.retain(|(_, progress)| self.sees(&progress.index));
+            all.retain(|(_, progress)| self.node.access().sees(&progress.index));
             if all.is_empty() {
                 return Vec::new();
             }
             let deadline = Instant::now() + within;
-            let shards = self.all_shards().into_iter();
+            let shards = self.node.all_shards().into_iter();
             for states in join_all(shards.map(|shard| self.index_states(shard, deadline))).await {
                 for (index, progress) in &mut all {
                     progress.add(index, states.as_ref());
@@ -100,9 +100,9 @@ impl Node {
     }
 
     async fn index_states(&self, shard: ShardId, deadline: Instant) -> Option<IndexStates> {
-        let (service, consistency) = (indexes::SERVICE_ID, self.consistency);
+        let (service, consistency) = (indexes::SERVICE_ID, self.node.consistency);
         let read = ShardRead { service, request: Bytes::new(), consistency };
-        let reading = self.inner.requests.router.read(shard, read, deadline);
+        let reading = self.node.inner.requests.router.read(shard, read, deadline);
         IndexStates::decode(timeout_at(deadline, reading).await.ok()?.ok()?).ok()
     }
 }

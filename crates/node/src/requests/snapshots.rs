@@ -89,11 +89,13 @@ impl Snapshots {
         mut shards: Vec<ShardId>,
         scope: &Scope,
     ) -> Result<Self, RequestError> {
-        let (missing, reads) = (node.take_broken(&mut shards, scope.gaps)?, watch::Sender::new(()));
+        let (missing, reads) =
+            (node.reductions().take_broken(&mut shards, scope.gaps)?, watch::Sender::new(()));
         let mut taken = Self { node: node.clone(), leases: BTreeMap::new(), missing, reads };
         let Some(table) = tables.first() else { return Ok(taken) };
         let request = SnapshotRequest::Take(tables.iter().map(|table| table.id).collect());
-        let work = node.work(table, (REDUCTION, request.encode()), scope, &Arc::default());
+        let work =
+            node.reductions().work(table, (REDUCTION, request.encode()), scope, &Arc::default());
         let reducer = &node.inner.requests.reducer;
         let reduced = reducer.reduce_across_splits(&shards, &work, Gaps::Allow).await?;
         taken.missing.extend(reduced.coverage.missing);
@@ -110,7 +112,8 @@ impl Snapshots {
         Ok(taken)
     }
 
-    /// Like [`Node::shards_of`], among the shards of these snapshots.
+    /// Like [`ReductionsHandle::shards_of`](crate::handles::ReductionsHandle::shards_of), among the
+    /// shards of these snapshots.
     #[must_use]
     pub fn shards_of(&self, table: &Table, keys: &KeyRange) -> Vec<ShardId> {
         let (slot, placement) = (only_slot(table, keys), self.node.placement());
@@ -133,7 +136,7 @@ impl Snapshots {
         scope: &Scope,
         meter: &Arc<Meter>,
     ) -> Result<(Option<R::Partial>, Coverage), RequestError> {
-        self.node.check_scope(table, scope)?;
+        self.node.reductions().check_scope(table, scope)?;
         self.reads.send_replace(());
         let shards = scope.shard.map_or_else(|| self.shards_of(table, &scope.keys), |it| vec![it]);
         let leases: Vec<_> = shards.iter().filter_map(|it| self.leases.get(it)).copied().collect();
@@ -145,7 +148,7 @@ impl Snapshots {
         let holders = leases.iter().map(|lease| (lease.shard, lease.node)).collect();
         let read =
             SnapshotRequest::Read { leases, reduction: R::ID, request: encode_request(reduction) };
-        let work = self.node.work(table, (REDUCTION, read.encode()), scope, meter);
+        let work = self.node.reductions().work(table, (REDUCTION, read.encode()), scope, meter);
         let Reduced { partial, mut coverage } =
             self.node.inner.requests.reducer.reduce_pinned(holders, &work, scope.gaps).await?;
         coverage.shards_asked += missing.len();
@@ -168,7 +171,7 @@ impl Snapshots {
                 while leases.longest_use().is_some() {
                     // New queries need other leaders. This is repeated, because an election or an
                     // older placement driver can bring a leader back.
-                    node.hand_over().await;
+                    node.cluster().hand_over().await;
                     sleep(DRAIN_POLL).await;
                 }
             };
@@ -258,7 +261,7 @@ mod tests {
         // A paused clock would skip to the timeout while another thread releases the snapshots.
         tokio::time::resume();
         timeout(LEASE_DURATION, taken.reads.closed()).await.expect("the renewals end");
-        assert_eq!(node.held_snapshots(), 0);
+        assert_eq!(node.reductions().held_snapshots(), 0);
         assert!(count().await.is_err_and(|error| Snapshots::is_lost(&error)));
     }
 }

@@ -17,7 +17,7 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::base::context;
 use crate::base::outcome::{applied, no_reply};
-use crate::node::Node;
+use crate::handles::RedisHandle;
 use crate::requests::check::check_key;
 use crate::requests::write::ShardCommands;
 
@@ -25,7 +25,7 @@ use crate::requests::write::ShardCommands;
 /// writes that they have rejected.
 const LOCAL_PATIENCE: Duration = Duration::from_millis(100);
 
-impl Node {
+impl RedisHandle {
     /// Queues string writes in order, and returns a future for their replies in the same order. All
     /// keys of one command must be in one slot.
     ///
@@ -33,18 +33,18 @@ impl Node {
     /// that this call was awaited first or [is queued](StringsInFlight::is_queued).
     pub fn write_strings(&self, writes: Vec<StringWrite>) -> StringsInFlight {
         // With one placement, all commands for a key are in the same batch even during a split.
-        let (placement, mut by_shard) = (self.placement(), Vec::new());
+        let (placement, mut by_shard) = (self.node.placement(), Vec::new());
         let add = |write| {
             self.route_string(write, &placement, &mut by_shard).unwrap_or_else(ReplySource::Refused)
         };
         let expected = writes.iter().map(add).collect();
         let now = Instant::now();
         let deadline = context::write_deadline_from(now);
-        let router = self.inner.requests.router.clone();
+        let router = self.node.inner.requests.router.clone();
         let start = |(shard, mut commands): (ShardId, ShardCommands)| {
             self.identify(&mut commands.0);
-            commands.1.iter().flatten().for_each(|slot| self.count_request(*slot));
-            let state = match self.check_writable(shard) {
+            commands.1.iter().flatten().for_each(|slot| self.node.count_request(*slot));
+            let state = match self.node.check_writable(shard) {
                 Ok(()) => WriteState::Started(router.start_write(shard, commands, deadline)),
                 Err(error) => WriteState::Done(Err(error)),
             };
@@ -71,9 +71,11 @@ impl Node {
     /// Gives the commands for a shard request ids if one of them is a command list and the cluster
     /// has other nodes. They are then retried across a change of leader, and applied only once.
     fn identify(&self, commands: &mut [Command]) {
-        if commands.iter().any(|command| batch::is_list(&command.payload)) && !self.stands_alone() {
+        if commands.iter().any(|command| batch::is_list(&command.payload))
+            && !self.node.stands_alone()
+        {
             // Ids that grow with time keep the shard's records of them close together.
-            let micros = u128::from(self.clock().now().as_micros().cast_unsigned());
+            let micros = u128::from(self.node.clock().now().as_micros().cast_unsigned());
             for command in commands {
                 let id = micros << 72 | rand::random::<u128>() >> 56;
                 command.request_id = Some(RequestId::new(id.to_be_bytes()));
@@ -105,12 +107,12 @@ impl Node {
             add(shard, command, Some(list.slot));
             return Ok(ReplySource::From(shard));
         }
-        self.check_strings(write)?;
+        self.node.access().check_strings(write)?;
         let payload = codec::encode_write(write);
         let command = Command { service: strings::SERVICE_ID, request_id: None, payload };
         match write.first_key() {
             Some(key) => {
-                let partition = self.redis_table().options.partition;
+                let partition = self.node.redis_table().options.partition;
                 let slot = slot_of(partition, key);
                 if write.keys().any(|other| other != key && slot_of(partition, other) != slot) {
                     return Err(RequestError::CrossSlot);
@@ -121,7 +123,7 @@ impl Node {
             }
             None => {
                 let shards = || placement.shards().map(|(shard, _)| shard);
-                shards().try_for_each(|shard| self.check_in_service(shard))?;
+                shards().try_for_each(|shard| self.node.check_in_service(shard))?;
                 shards().for_each(|shard| add(shard, command.clone(), None));
                 Ok(ReplySource::FromAll)
             }

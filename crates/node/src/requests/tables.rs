@@ -18,6 +18,7 @@ use crate::base::context;
 use crate::base::meta::{table_error, unexpected};
 use crate::base::names::TableNames;
 use crate::base::outcome::after_change;
+use crate::handles::{CatalogHandle, ServicesHandle};
 use crate::node::Node;
 use crate::requests::check::check;
 
@@ -32,58 +33,18 @@ impl Node {
     /// [`RequestError::UnknownTable`], or any error of reading the meta shard.
     pub fn table<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Arc<Table>, RequestError>> {
         Box::pin(async move {
-            self.check_sees(name)?;
-            match self.resolve_table(name) {
-                Err(RequestError::UnknownTable { .. }) => self.table_now(name).await,
+            self.catalog().check_sees(name)?;
+            match self.catalog().resolve_table(name) {
+                Err(RequestError::UnknownTable { .. }) => self.catalog().table_now(name).await,
                 Err(error) => Err(error),
                 // No shard would reject a write to a staged copy that has been published since.
-                Ok(_) if name.ends_with(STAGED_SUFFIX) => self.table_now(name).await,
+                Ok(_) if name.ends_with(STAGED_SUFFIX) => self.catalog().table_now(name).await,
                 Ok(table) => {
-                    self.fence_predecessors(name).await?;
+                    self.catalog().fence_predecessors(name).await?;
                     Ok(table)
                 }
             }
         })
-    }
-
-    /// Returns the table with this name, after catching up with the meta shard. In contrast,
-    /// [`Node::table`] may return a table that was just dropped through another node; requests on
-    /// such a table fail with [`RequestError::TableDropped`].
-    ///
-    /// # Errors
-    /// As [`Node::table`].
-    pub fn table_now<'a>(
-        &'a self,
-        name: &'a str,
-    ) -> BoxFuture<'a, Result<Arc<Table>, RequestError>> {
-        Box::pin(async move {
-            self.refresh_for_read().await?;
-            self.check_sees(name)?;
-            if let Some(database) = Database::named(name) {
-                return self.open_database(database).await;
-            }
-            let table = self.resolve_table(name)?;
-            self.fence_predecessors(name).await?;
-            Ok(table)
-        })
-    }
-
-    /// Returns a handle whose lookups find the tables of a transaction block.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn with_names(&self, names: Arc<TableNames>) -> Self {
-        Self { names: Some(names), ..self.clone() }
-    }
-
-    fn resolve_table(&self, name: &str) -> Result<Arc<Table>, RequestError> {
-        let view = &self.inner.shared.view;
-        self.names.as_ref().map_or_else(|| view.table(name), |names| names.table(view, name))
-    }
-
-    /// Returns the catalog's name for the table that this handle knows as `name`.
-    pub(crate) fn stored_name<'a>(&self, name: &'a str) -> Cow<'a, str> {
-        let copy = self.names.as_ref().and_then(|names| names.copy(name));
-        copy.map_or(Cow::Borrowed(name), |copy| private_name(name, copy).into())
     }
 
     /// Waits until this node has applied everything that the meta shard has committed. Even a
@@ -92,29 +53,9 @@ impl Node {
         self.inner.cluster.meta.refresh().await
     }
 
-    /// Like [`Node::refresh`], but a stale read needs no majority: if the meta shard has no leader,
-    /// the tables and functions may be as old as the rows.
-    pub(crate) async fn refresh_for_read(&self) -> Result<(), RequestError> {
-        if !matches!(self.consistency, Consistency::Stale { .. }) {
-            return self.refresh().await;
-        }
-        let patience = META_LEADER_PATIENCE.min(context::time_left() / 2);
-        if self.inner.requests.local.hears_leader(ShardId::META)
-            && matches!(timeout(patience, self.refresh()).await, Ok(Ok(())))
-        {
-            return Ok(());
-        }
-        self.inner.cluster.meta.catch_up(self.consistency).await
-    }
-
     /// Whether this node is the only member of its cluster.
     pub(crate) fn stands_alone(&self) -> bool {
         self.inner.shared.view.state().is_some_and(|state| state.members.len() == 1)
-    }
-
-    /// Rejects a caller who is not permitted to know whether the table exists.
-    fn check_sees(&self, name: &str) -> Result<(), RequestError> {
-        if self.sees(name) { Ok(()) } else { self.check_right_on(Right::Read, name) }
     }
 
     pub(crate) fn check_open(&self) -> Result<(), RequestError> {
@@ -127,58 +68,9 @@ impl Node {
     /// Any error of reading the meta shard.
     pub fn tables(&self) -> BoxFuture<'_, Result<Vec<Arc<Table>>, RequestError>> {
         Box::pin(async move {
-            self.refresh_for_read().await?;
-            Ok(self.known_tables())
+            self.catalog().refresh_for_read().await?;
+            Ok(self.catalog().known_tables())
         })
-    }
-
-    /// Returns the tables that this node knows and the caller may see, sorted by name. The list may
-    /// be slightly out of date.
-    #[must_use]
-    pub fn known_tables(&self) -> Vec<Arc<Table>> {
-        let view = &self.inner.shared.view;
-        let mut tables = self.names.as_ref().map_or_else(|| view.tables(), |it| it.tables(view));
-        tables.retain(|table| self.sees(&table.name));
-        tables
-    }
-
-    /// Returns one of [`Node::known_tables`], unless its predecessor is still being dropped or
-    /// replaced. Records no denial in the audit log.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn settled_table(&self, name: &str) -> Option<Arc<Table>> {
-        let view = &self.inner.shared.view;
-        let table = self.resolve_table(name).ok();
-        table.filter(|_| view.fence(&self.stored_name(name)).is_none() && self.sees(name))
-    }
-
-    /// Whether [`Node::known_tables`] is certainly up to date, because this node holds the lease of
-    /// the meta shard or has refreshed them for the current request.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn knows_current_tables(&self) -> bool {
-        if context::RequestContext::current().has_current_tables {
-            return true;
-        }
-        let local = &self.inner.requests.local;
-        local.shards.load().get(&ShardId::META).is_some_and(|meta| local.may_read_at_once(meta))
-    }
-
-    /// Brings [`Node::known_tables`] up to date, without listing them.
-    ///
-    /// # Errors
-    /// Any error of reading the meta shard.
-    #[doc(hidden)]
-    pub fn refresh_tables(&self) -> BoxFuture<'_, Result<(), RequestError>> {
-        Box::pin(self.refresh_for_read())
-    }
-
-    /// Returns a number that changes whenever this node applies a change of the cluster state, which
-    /// includes tables, indexes and permissions.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn state_revision(&self) -> u64 {
-        self.inner.shared.view.present().as_ref().map_or(0, |state| state.applied.get())
     }
 
     /// Creates a table. If a table of the same name is still being dropped, that drop is finished
@@ -194,20 +86,217 @@ impl Node {
         options: TableOptions,
     ) -> BoxFuture<'a, Result<Arc<Table>, RequestError>> {
         Box::pin(async move {
-            self.check_right_on(Right::Manage, name)?;
+            self.access().check_right_on(Right::Manage, name)?;
             check_name(name)?;
             options.check()?;
             self.check_open()?;
             self.refresh().await?;
-            self.fence_predecessors(name).await?;
+            self.catalog().fence_predecessors(name).await?;
             let write = MetaWrite::CreateTable { name: name.to_owned(), options };
-            let table = self.change_table(name, &write).await?;
+            let table = self.catalog().change_table(name, &write).await?;
             // A drop may have started since the check above.
-            self.fence_predecessors(name).await.map_err(after_change)?;
+            self.catalog().fence_predecessors(name).await.map_err(after_change)?;
             Ok(table)
         })
     }
 
+    /// Drops a table and its previous copy. When this returns, no request finds the table and its
+    /// rows are deleted. Their disk space is reclaimed in the background.
+    ///
+    /// # Errors
+    /// [`RequestError::UnknownTable`], [`RequestError::TableProtected`],
+    /// [`RequestError::InvalidArgument`] for a table of a service, or any error of writing.
+    /// If the table is gone despite such an error, its rows are deleted within a minute, or when
+    /// the shards that hold them are available again.
+    pub fn drop_table<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<(), RequestError>> {
+        self.catalog().drop_table_of(None, name)
+    }
+}
+
+impl CatalogHandle {
+    /// Returns the table with this name, after catching up with the meta shard. In contrast,
+    /// [`Node::table`] may return a table that was just dropped through another node; requests on
+    /// such a table fail with [`RequestError::TableDropped`].
+    ///
+    /// # Errors
+    /// As [`Node::table`].
+    pub fn table_now<'a>(
+        &'a self,
+        name: &'a str,
+    ) -> BoxFuture<'a, Result<Arc<Table>, RequestError>> {
+        Box::pin(async move {
+            self.refresh_for_read().await?;
+            self.check_sees(name)?;
+            if let Some(database) = Database::named(name) {
+                return self.node.redis().open_database(database).await;
+            }
+            let table = self.resolve_table(name)?;
+            self.fence_predecessors(name).await?;
+            Ok(table)
+        })
+    }
+
+    /// Returns a handle whose lookups find the tables of a transaction block.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_names(&self, names: Arc<TableNames>) -> Node {
+        Node { names: Some(names), ..self.node.clone() }
+    }
+
+    fn resolve_table(&self, name: &str) -> Result<Arc<Table>, RequestError> {
+        let view = &self.node.inner.shared.view;
+        self.node.names.as_ref().map_or_else(|| view.table(name), |names| names.table(view, name))
+    }
+
+    /// Returns the catalog's name for the table that this handle knows as `name`.
+    pub(crate) fn stored_name<'a>(&self, name: &'a str) -> Cow<'a, str> {
+        let copy = self.node.names.as_ref().and_then(|names| names.copy(name));
+        copy.map_or(Cow::Borrowed(name), |copy| private_name(name, copy).into())
+    }
+
+    /// Like [`Node::refresh`], but a stale read needs no majority: if the meta shard has no leader,
+    /// the tables and functions may be as old as the rows.
+    pub(crate) async fn refresh_for_read(&self) -> Result<(), RequestError> {
+        if !matches!(self.node.consistency, Consistency::Stale { .. }) {
+            return self.node.refresh().await;
+        }
+        let patience = META_LEADER_PATIENCE.min(context::time_left() / 2);
+        if self.node.inner.requests.local.hears_leader(ShardId::META)
+            && matches!(timeout(patience, self.node.refresh()).await, Ok(Ok(())))
+        {
+            return Ok(());
+        }
+        self.node.inner.cluster.meta.catch_up(self.node.consistency).await
+    }
+
+    /// Rejects a caller who is not permitted to know whether the table exists.
+    fn check_sees(&self, name: &str) -> Result<(), RequestError> {
+        if self.node.access().sees(name) {
+            Ok(())
+        } else {
+            self.node.access().check_right_on(Right::Read, name)
+        }
+    }
+
+    /// Returns the tables that this node knows and the caller may see, sorted by name. The list may
+    /// be slightly out of date.
+    #[must_use]
+    pub fn known_tables(&self) -> Vec<Arc<Table>> {
+        let view = &self.node.inner.shared.view;
+        let mut tables =
+            self.node.names.as_ref().map_or_else(|| view.tables(), |it| it.tables(view));
+        tables.retain(|table| self.node.access().sees(&table.name));
+        tables
+    }
+
+    /// Returns one of [`CatalogHandle::known_tables`], unless its predecessor is still being
+    /// dropped or replaced. Records no denial in the audit log.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn settled_table(&self, name: &str) -> Option<Arc<Table>> {
+        let view = &self.node.inner.shared.view;
+        let table = self.resolve_table(name).ok();
+        table.filter(|_| {
+            view.fence(&self.stored_name(name)).is_none() && self.node.access().sees(name)
+        })
+    }
+
+    /// Whether [`CatalogHandle::known_tables`] is certainly up to date, because this node holds the
+    /// lease of the meta shard or has refreshed them for the current request.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn knows_current_tables(&self) -> bool {
+        if context::RequestContext::current().has_current_tables {
+            return true;
+        }
+        let local = &self.node.inner.requests.local;
+        local.shards.load().get(&ShardId::META).is_some_and(|meta| local.may_read_at_once(meta))
+    }
+
+    /// Brings [`CatalogHandle::known_tables`] up to date, without listing them.
+    ///
+    /// # Errors
+    /// Any error of reading the meta shard.
+    #[doc(hidden)]
+    pub fn refresh_tables(&self) -> BoxFuture<'_, Result<(), RequestError>> {
+        Box::pin(self.refresh_for_read())
+    }
+
+    /// Returns a number that changes whenever this node applies a change of the cluster state, which
+    /// includes tables, indexes and permissions.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn state_revision(&self) -> u64 {
+        self.node.inner.shared.view.present().as_ref().map_or(0, |state| state.applied.get())
+    }
+
+    /// Checks a write that an import passes to a service against the limits and the table's kind,
+    /// as [`Node::write`] does for other tables. No permissions are checked.
+    ///
+    /// # Errors
+    /// As [`Node::write`] for an invalid command.
+    #[doc(hidden)]
+    pub fn check_imported(&self, table: &Table, write: &KvWrite) -> Result<(), RequestError> {
+        check(table, write, self.node.clock())
+    }
+
+    fn drop_table_of<'a>(
+        &'a self,
+        service: Option<&'a str>,
+        name: &'a str,
+    ) -> BoxFuture<'a, Result<(), RequestError>> {
+        Box::pin(async move {
+            self.node.access().check_right_on(Right::Manage, name)?;
+            self.node.check_open()?;
+            let (node, name, service) =
+                (self.node.clone(), name.to_owned(), service.map(str::to_owned));
+            // Use a separate task, so that a disconnecting client cannot interrupt the drop.
+            let dropping = tokio::spawn(context::detached(async move {
+                node.cluster().check_not_recovering()?;
+                node.refresh().await?;
+                if let Ok(table) = node.inner.shared.view.table(&name) {
+                    check_confirmed(
+                        &name,
+                        node.services().service_of(&table).as_deref(),
+                        service.as_deref(),
+                    )?;
+                }
+                let write = MetaWrite::BeginDrop { name: name.clone() };
+                let table = node.catalog().change_table(&name, &write).await?;
+                node.catalog().remove_rows(&table).await?;
+                node.catalog().drop_previous(&name).await
+            }));
+            dropping.await.map_err(RequestError::internal)?
+        })
+    }
+
+    /// Drops the previous copy of a table, if it has one.
+    async fn drop_previous(&self, name: &str) -> Result<(), RequestError> {
+        let name = format!("{name}{PREVIOUS_SUFFIX}");
+        if !self.node.inner.shared.view.known_state()?.previous.contains_key(&name) {
+            return Ok(());
+        }
+        match self.change_table(&name, &MetaWrite::BeginDrop { name: name.clone() }).await {
+            Err(RequestError::UnknownTable { .. }) => Ok(()),
+            previous => self.remove_rows(previous?.as_ref()).await,
+        }
+    }
+
+    pub(crate) async fn change_table(
+        &self,
+        name: &str,
+        write: &MetaWrite,
+    ) -> Result<Arc<Table>, RequestError> {
+        self.node.cluster().check_not_recovering()?;
+        match self.node.access().change_audited(write).await? {
+            MetaReply::Table { table } => Ok(Arc::new(table)),
+            MetaReply::Refused { refusal } => Err(table_error(name, refusal)),
+            other => Err(unexpected(&other)),
+        }
+    }
+}
+
+impl ServicesHandle {
     /// Returns a table that only the functions of `service` may write, and creates it if necessary.
     ///
     /// # Errors
@@ -228,24 +317,26 @@ impl Node {
                 other => other,
             };
             TableOptions { partition, ..options.clone() }.check()?;
-            self.check_open()?;
-            self.refresh().await?;
-            self.fence_predecessors(name).await?;
+            self.node.check_open()?;
+            self.node.refresh().await?;
+            self.node.catalog().fence_predecessors(name).await?;
             let write = MetaWrite::CreateServiceTable {
                 name: name.to_owned(),
                 options: options.clone(),
                 service: service.to_owned(),
             };
-            let table = match self.inner.shared.view.table(name) {
+            let table = match self.node.inner.shared.view.table(name) {
                 Ok(table) => table,
-                Err(_) => match self.change_table(name, &write).await {
+                Err(_) => match self.node.catalog().change_table(name, &write).await {
                     // Another node created the table concurrently.
-                    Err(RequestError::TableExists { .. }) => self.table_now(name).await?,
+                    Err(RequestError::TableExists { .. }) => {
+                        self.node.catalog().table_now(name).await?
+                    }
                     made => made?,
                 },
             };
-            self.fence_predecessors(name).await?;
-            match self.inner.shared.view.owner(table.id) {
+            self.node.catalog().fence_predecessors(name).await?;
+            match self.node.inner.shared.view.owner(table.id) {
                 Some(owner) if owner == service => {}
                 owner => {
                     let owner = owner.unwrap_or_else(|| "no service".to_owned());
@@ -270,7 +361,7 @@ impl Node {
     /// Returns the service that owns the table, if any.
     #[must_use]
     pub fn service_of(&self, table: &Table) -> Option<String> {
-        self.inner.shared.view.owner(table.id)
+        self.node.inner.shared.view.owner(table.id)
     }
 
     /// Rejects a direct write to a table that belongs to a service, which would bypass the
@@ -287,28 +378,6 @@ impl Node {
         Err(RequestError::InvalidArgument { argument: "table", reason })
     }
 
-    /// Checks a write that an import passes to a service against the limits and the table's kind,
-    /// as [`Node::write`] does for other tables. No permissions are checked.
-    ///
-    /// # Errors
-    /// As [`Node::write`] for an invalid command.
-    #[doc(hidden)]
-    pub fn check_imported(&self, table: &Table, write: &KvWrite) -> Result<(), RequestError> {
-        check(table, write, self.clock())
-    }
-
-    /// Drops a table and its previous copy. When this returns, no request finds the table and its
-    /// rows are deleted. Their disk space is reclaimed in the background.
-    ///
-    /// # Errors
-    /// [`RequestError::UnknownTable`], [`RequestError::TableProtected`],
-    /// [`RequestError::InvalidArgument`] for a table of a service, or any error of writing.
-    /// If the table is gone despite such an error, its rows are deleted within a minute, or when
-    /// the shards that hold them are available again.
-    pub fn drop_table<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<(), RequestError>> {
-        self.drop_table_of(None, name)
-    }
-
     /// Drops a table that belongs to `service`. Calls that use the table fail until the nodes are
     /// restarted, which creates it again if the service still declares it.
     ///
@@ -320,57 +389,7 @@ impl Node {
         service: &'a str,
         name: &'a str,
     ) -> BoxFuture<'a, Result<(), RequestError>> {
-        self.drop_table_of(Some(service), name)
-    }
-
-    fn drop_table_of<'a>(
-        &'a self,
-        service: Option<&'a str>,
-        name: &'a str,
-    ) -> BoxFuture<'a, Result<(), RequestError>> {
-        Box::pin(async move {
-            self.check_right_on(Right::Manage, name)?;
-            self.check_open()?;
-            let (node, name, service) = (self.clone(), name.to_owned(), service.map(str::to_owned));
-            // Use a separate task, so that a disconnecting client cannot interrupt the drop.
-            let dropping = tokio::spawn(context::detached(async move {
-                node.check_not_recovering()?;
-                node.refresh().await?;
-                if let Ok(table) = node.inner.shared.view.table(&name) {
-                    check_confirmed(&name, node.service_of(&table).as_deref(), service.as_deref())?;
-                }
-                let write = MetaWrite::BeginDrop { name: name.clone() };
-                let table = node.change_table(&name, &write).await?;
-                node.remove_rows(&table).await?;
-                node.drop_previous(&name).await
-            }));
-            dropping.await.map_err(RequestError::internal)?
-        })
-    }
-
-    /// Drops the previous copy of a table, if it has one.
-    async fn drop_previous(&self, name: &str) -> Result<(), RequestError> {
-        let name = format!("{name}{PREVIOUS_SUFFIX}");
-        if !self.inner.shared.view.known_state()?.previous.contains_key(&name) {
-            return Ok(());
-        }
-        match self.change_table(&name, &MetaWrite::BeginDrop { name: name.clone() }).await {
-            Err(RequestError::UnknownTable { .. }) => Ok(()),
-            previous => self.remove_rows(previous?.as_ref()).await,
-        }
-    }
-
-    pub(crate) async fn change_table(
-        &self,
-        name: &str,
-        write: &MetaWrite,
-    ) -> Result<Arc<Table>, RequestError> {
-        self.check_not_recovering()?;
-        match self.change_audited(write).await? {
-            MetaReply::Table { table } => Ok(Arc::new(table)),
-            MetaReply::Refused { refusal } => Err(table_error(name, refusal)),
-            other => Err(unexpected(&other)),
-        }
+        self.node.catalog().drop_table_of(Some(service), name)
     }
 }
 

@@ -75,12 +75,12 @@ impl Caller for Node {
 
     fn check_permission(&self, table: &Table, step: &Step) -> Result<(), RequestError> {
         match step {
-            Step::Check { key, .. } => self.check_keys(Right::Read, table, Keys::One(key)),
-            Step::Write(write) => self.check_write(table, write),
+            Step::Check { key, .. } => self.access().check_keys(Right::Read, table, Keys::One(key)),
+            Step::Write(write) => self.access().check_write(table, write),
             Step::Edit(edit) => {
-                self.check_keys(Right::Write, table, Keys::One(&edit.key))?;
+                self.access().check_keys(Right::Write, table, Keys::One(&edit.key))?;
                 if edit.reads() {
-                    self.check_keys(Right::Read, table, Keys::One(&edit.key))?;
+                    self.access().check_keys(Right::Read, table, Keys::One(&edit.key))?;
                 }
                 Ok(())
             }
@@ -90,11 +90,11 @@ impl Caller for Node {
 
     fn check_writer(&self, name: &str) -> Result<(), RequestError> {
         let is_writer =
-            self.signed_in().is_some_and(|it| !it.prefixes(Right::Write, name).is_empty());
+            self.access().signed_in().is_some_and(|it| !it.prefixes(Right::Write, name).is_empty());
         if is_writer {
-            self.check_right(Right::Write)
+            self.access().check_right(Right::Write)
         } else {
-            self.check_right_on(Right::Write, name)
+            self.access().check_right_on(Right::Write, name)
         }
     }
 

@@ -51,9 +51,9 @@ impl Node {
     ) -> BoxFuture<'a, Result<KvReply, RequestError>> {
         Box::pin(async move {
             self.inner.shared.view.spelling(table.id).write(&mut write);
-            self.check_write(table, &write)?;
+            self.access().check_write(table, &write)?;
             check(table, &write, self.clock())?;
-            self.check_owner(table)?;
+            self.services().check_owner(table)?;
             let _subject = trace::name_later(&table.name, write.key().map(|key| &key[..]), true);
             if let KvWrite::DeleteRange { .. } = write {
                 return self.write_everywhere(table, &write, request_id).await;
@@ -94,12 +94,12 @@ impl Node {
             let mut by_shard: BTreeMap<ShardId, ShardWrites> = BTreeMap::new();
             // With one placement, all commands for a key are in the same batch even during a split.
             let placement = self.placement();
-            let owned = self.check_owner(table);
+            let owned = self.services().check_owner(table);
             let mut may_write_all = false;
             for (at, write) in writes.iter().enumerate() {
                 let mut checked = owned.clone();
                 if !may_write_all {
-                    checked = checked.and_then(|()| self.check_write(table, write));
+                    checked = checked.and_then(|()| self.access().check_write(table, write));
                     // Only the permissions of a user depend on the key.
                     may_write_all =
                         checked.is_ok() && write.key().is_some() && self.identity.user().is_none();

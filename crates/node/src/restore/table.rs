@@ -199,7 +199,7 @@ impl BackupTable {
         self.service.as_deref()
     }
 
-    /// Returns what [`Node::inferred_columns`](crate::Node::inferred_columns) would have returned
+    /// Returns what [`CatalogHandle::inferred_columns`] would have returned
     /// at the time of the backup.
     ///
     /// # Errors
@@ -391,7 +391,7 @@ impl<R: Send + 'static> BackupPages<R> {
 
 impl BackupPages<Row> {
     /// Reads members of a Redis collection whose row is on the last page, as
-    /// [`Node::collection_members`](crate::Node::collection_members) would have returned them at
+    /// [`RedisHandle::collection_members`] would have returned them at
     /// the time of the backup. Returns `None` if the shard of that page has no such key.
     ///
     /// # Errors

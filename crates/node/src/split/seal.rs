@@ -238,7 +238,7 @@ mod tests {
             files.filter(|file| file.is_file() && file.nlink() > 1).count()
         };
         let children = node.placement().next_children();
-        node.splitter().prepare(ShardId::new(0), children).await.expect("prepares");
+        node.wiring().splitter().prepare(ShardId::new(0), children).await.expect("prepares");
         assert!(links() > 0);
         tokio::time::pause();
         tokio::time::advance(SPLIT_WITHIN).await;

@@ -34,7 +34,8 @@ async fn wait_until(condition: impl Fn() -> bool) {
 #[tokio::test]
 async fn a_rejection_names_the_command_and_its_cause() {
     let (node, table) = open().await;
-    let owned = node.service_table("Shop", "owned", &table.options).await.expect("creates");
+    let owned =
+        node.services().service_table("Shop", "owned", &table.options).await.expect("creates");
     let in_table = |step| TableStep { table: Arc::clone(&table), step };
     for (bad, code, cause) in [
         (put(&table, vec![0_u8; KEY_BYTES_MAX + 1]), "key-too-long", "the key has"),
@@ -82,7 +83,7 @@ async fn an_old_part_is_reported_and_is_aborted_only_when_its_coordinator_stops(
     transactions.send_raw(shard, prepare.command(None)).await.expect("sends").expect("applies");
 
     wait_until(|| !node.inner.transactions.overdue().is_empty()).await;
-    let findings = node.doctor().await.expect("checks");
+    let findings = node.reports().doctor().await.expect("checks");
     let named = format!("transaction {attempt}, which {shard} decides");
     assert!(findings.iter().any(|finding| finding.message.contains(&named)), "{findings:?}");
 

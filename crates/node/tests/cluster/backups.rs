@@ -38,7 +38,7 @@ async fn three_nodes(config: &BackupConfig) -> Cluster {
 }
 
 fn enable(cluster: &Cluster, config: &BackupConfig) {
-    cluster.nodes.iter().for_each(|node| node.enable_backups(config.clone()));
+    cluster.nodes.iter().for_each(|node| node.backups().enable_backups(config.clone()));
 }
 
 async fn fill(node: &Node) {
@@ -57,7 +57,7 @@ async fn status_when(
 ) -> BackupStatus {
     let mut found = None;
     wait_until(what, async || {
-        found = node.backup_status().await.ok().filter(&is_so);
+        found = node.backups().backup_status().await.ok().filter(&is_so);
         found.is_some()
     })
     .await;
@@ -70,7 +70,7 @@ async fn outcome(node: &Node, number: u64) -> Result<CompletedBackup, String> {
 }
 
 pub(crate) async fn back_up(node: &Node) -> Result<CompletedBackup, String> {
-    outcome(node, node.start_backup().await.expect("starts")).await
+    outcome(node, node.backups().start_backup().await.expect("starts")).await
 }
 
 async fn drill(node: &Node, number: u64) -> Drill {
@@ -79,12 +79,12 @@ async fn drill(node: &Node, number: u64) -> Drill {
 }
 
 pub(crate) async fn listed(node: &Node) -> Vec<u64> {
-    let listing = node.list_backups().await.expect("lists");
+    let listing = node.backups().list_backups().await.expect("lists");
     listing.backups.iter().map(|backup| backup.number).collect()
 }
 
 async fn warnings(node: &Node) -> String {
-    let findings = node.doctor().await.expect("findings").into_iter();
+    let findings = node.reports().doctor().await.expect("findings").into_iter();
     findings.filter(|it| it.severity > Severity::Info).map(|it| it.message + "\n").collect()
 }
 
@@ -134,7 +134,7 @@ async fn restored_values(config: &BackupConfig) -> Vec<Bytes> {
 
 async fn restart(cluster: &mut Cluster, at: usize, backups: &BackupConfig) {
     let stopped = cluster.nodes.remove(at);
-    let address = stopped.peer_address();
+    let address = stopped.cluster().peer_address();
     stopped.shutdown().await;
     drop(stopped);
     let path = cluster.directories[at].path();
@@ -144,7 +144,7 @@ async fn restart(cluster: &mut Cluster, at: usize, backups: &BackupConfig) {
         config
     })
     .await;
-    node.enable_backups(backups.clone());
+    node.backups().enable_backups(backups.clone());
     cluster.nodes.insert(at, node);
 }
 
@@ -181,11 +181,11 @@ async fn three_nodes_back_up_under_load_and_later_backups_send_little() {
     let second = back_up(&cluster.nodes[2]).await.expect("completes");
     assert!(second.bytes >= FILL_BYTES, "{second:?}");
 
-    let listing = cluster.nodes[0].list_backups().await.expect("lists");
+    let listing = cluster.nodes[0].backups().list_backups().await.expect("lists");
     let found: Vec<_> = listing.backups.iter().map(|it| (it.number, it.size_bytes)).collect();
     assert_eq!(found, [(1, first.bytes), (2, second.bytes)]);
     assert_eq!(listing.backups[1].key_fingerprint, Some(key.fingerprint()));
-    assert_eq!(cluster.nodes[2].backup_times().last_backup, Some(second.taken_at));
+    assert_eq!(cluster.nodes[2].backups().backup_times().last_backup, Some(second.taken_at));
     let audit = cluster.directories[1].path().join("audit/changes.ndjson");
     assert!(std::fs::read_to_string(audit).expect("reads").contains("start a backup"));
 
@@ -203,16 +203,18 @@ async fn a_schedule_makes_backups_deletes_old_ones_and_drills() {
     let (_data, node) = alone().await;
     let mut schedule = BackupSchedule::every(Duration::from_secs(1));
     schedule.keep = Some(Duration::from_secs(1));
-    let rejected = node.set_backup_schedule(Some(schedule)).await.expect_err("no settings");
+    let rejected =
+        node.backups().set_backup_schedule(Some(schedule)).await.expect_err("no settings");
     assert!(rejected.to_string().contains("--backup-url"), "{rejected}");
-    node.enable_backups(settings(store.path(), &new_key()));
+    node.backups().enable_backups(settings(store.path(), &new_key()));
     assert!(warnings(&node).await.contains("no backup schedule"));
-    let too_often = node.set_backup_schedule(Some(BackupSchedule::every(Duration::ZERO))).await;
+    let too_often =
+        node.backups().set_backup_schedule(Some(BackupSchedule::every(Duration::ZERO))).await;
     assert!(matches!(too_often, Err(RequestError::InvalidArgument { .. })), "{too_often:?}");
-    assert!(node.start_drill().await.is_err(), "there is no backup yet");
+    assert!(node.backups().start_drill().await.is_err(), "there is no backup yet");
     fill(&node).await;
 
-    node.set_backup_schedule(Some(schedule)).await.expect("sets");
+    node.backups().set_backup_schedule(Some(schedule)).await.expect("sets");
     outcome(&node, 3).await.expect("completes");
     wait_until("the first backup is deleted", async || {
         listed(&node).await.first().is_some_and(|oldest| *oldest > 1)
@@ -220,14 +222,14 @@ async fn a_schedule_makes_backups_deletes_old_ones_and_drills() {
     .await;
     let first = drill(&node, 1).await;
     assert!(matches!(first.outcome, Ok(1..)) && first.backup == 1, "{first:?}");
-    assert!(node.backup_times().last_drill.is_some());
+    assert!(node.backups().backup_times().last_drill.is_some());
     // The later backups still need the pieces that the first one sent.
-    let second = drill(&node, node.start_drill().await.expect("starts")).await;
+    let second = drill(&node, node.backups().start_drill().await.expect("starts")).await;
     assert!(second.outcome.is_ok() && second.shard > first.shard, "{second:?}");
     assert_eq!(warnings(&node).await, "");
 
-    node.set_backup_schedule(None).await.expect("removes");
-    assert_eq!(node.backup_status().await.expect("a status").next_due_at, None);
+    node.backups().set_backup_schedule(None).await.expect("removes");
+    assert_eq!(node.backups().backup_status().await.expect("a status").next_due_at, None);
     node.shutdown().await;
 }
 
@@ -235,13 +237,13 @@ async fn a_schedule_makes_backups_deletes_old_ones_and_drills() {
 async fn a_shard_that_fails_its_drill_is_reported_and_sent_again() {
     let store = tempfile::tempdir().expect("a directory");
     let (_data, node) = alone().await;
-    node.enable_backups(settings(store.path(), &new_key()));
+    node.backups().enable_backups(settings(store.path(), &new_key()));
     fill(&node).await;
     back_up(&node).await.expect("completes");
     drill(&node, 1).await.outcome.expect("passes");
 
     damage_pieces(store.path());
-    let failed = drill(&node, node.start_drill().await.expect("starts")).await;
+    let failed = drill(&node, node.backups().start_drill().await.expect("starts")).await;
     assert!(failed.outcome.is_err(), "{failed:?}");
     assert!(warnings(&node).await.contains(&format!("restore drill of {}", failed.shard)));
 
@@ -252,10 +254,10 @@ async fn a_shard_that_fails_its_drill_is_reported_and_sent_again() {
 
     // A failed verification has the same result for all shards.
     damage_pieces(store.path());
-    node.verify_backup(None).await.expect_err("finds the damage");
+    node.backups().verify_backup(None).await.expect_err("finds the damage");
     assert!(warnings(&node).await.contains("verification has failed"));
     back_up(&node).await.expect("completes");
-    node.verify_backup(None).await.expect("is intact");
+    node.backups().verify_backup(None).await.expect("is intact");
     node.shutdown().await;
 }
 
@@ -280,14 +282,17 @@ async fn wrong_settings_fail_a_backup_with_the_cause_while_writes_continue() {
             (settings(&store.path().join("other"), &key), "--backup-url"),
         ];
         for (config, cause) in others {
-            odd.enable_backups(config);
+            odd.backups().enable_backups(config);
             let reason = back_up(node).await.expect_err("the settings differ");
-            assert!(reason.contains(cause) && reason.contains(&odd.peer_address()), "{reason}");
+            assert!(
+                reason.contains(cause) && reason.contains(&odd.cluster().peer_address()),
+                "{reason}"
+            );
         }
     };
     under_load(node, &table, failing).await;
 
-    odd.enable_backups(settings(store.path(), &key));
+    odd.backups().enable_backups(settings(store.path(), &key));
     assert_eq!(back_up(node).await.expect("completes").number, 4);
     assert_eq!(listed(node).await, [4]);
     assert!(!warnings(node).await.contains("failed"));
@@ -306,7 +311,7 @@ async fn a_backup_completes_although_it_loses_a_node_that_coordinates_and_sends(
     let coordinator = cluster.nodes.remove(at);
     let node = cluster.nodes[0].clone();
 
-    let first = node.start_backup().await.expect("starts");
+    let first = node.backups().start_backup().await.expect("starts");
     let is_uploading = |status: &BackupStatus| {
         status.running.as_ref().is_some_and(|it| it.progress.bytes >= FILL_BYTES)
     };
@@ -336,14 +341,14 @@ async fn a_backup_resumes_with_what_is_in_the_store_after_a_sender_has_restarted
     // Only unchanged files can be reused. A sender that lacks the last row exports a temporary
     // copy, and the flushes for a cut trigger a compaction unless level 0 starts out empty.
     cluster.settled(3, 0).await;
-    let compacted = node.compact_table("filled", b"", None).await.expect("compacts");
+    let compacted = node.statistics().compact_table("filled", b"", None).await.expect("compacts");
     assert!(compacted.missing.is_empty(), "{compacted:?}");
     enable(&cluster, &fast);
     let mut stalled = fast.clone();
     stalled.bandwidth_bytes_per_second = Some(16);
-    cluster.nodes[2].enable_backups(stalled);
+    cluster.nodes[2].backups().enable_backups(stalled);
 
-    let number = node.start_backup().await.expect("starts");
+    let number = node.backups().start_backup().await.expect("starts");
     let progress =
         |it: &BackupStatus| it.running.as_ref().map(|it| it.progress).unwrap_or_default();
     let status = status_when(&node, "all nodes upload, and two have sent shards", |it| {
@@ -369,10 +374,10 @@ async fn a_request_during_a_backup_gets_one_that_begins_after_the_request() {
     let (_data, node) = alone().await;
     let mut config = settings(store.path(), &new_key());
     config.bandwidth_bytes_per_second = Some(FILL_BYTES / 2);
-    node.enable_backups(config);
+    node.backups().enable_backups(config);
     fill(&node).await;
 
-    let first = node.start_backup().await.expect("starts");
+    let first = node.backups().start_backup().await.expect("starts");
     let is_cut = |status: &BackupStatus| {
         status.outcome(first).is_some()
             || status.running.as_ref().is_some_and(|it| it.progress.bytes > 0)
@@ -397,13 +402,13 @@ async fn a_directory_that_is_not_shared_fails_with_the_nodes_name_and_retention_
     back_up(node).await.expect("completes");
     let mut schedule = BackupSchedule::every(Duration::from_hours(1));
     (schedule.keep, schedule.keep_daily) = (Some(Duration::ZERO), None);
-    node.set_backup_schedule(Some(schedule)).await.expect("sets");
+    node.backups().set_backup_schedule(Some(schedule)).await.expect("sets");
 
     let odd = cluster.nodes.iter().find(|it| !it.leads(ShardId::META)).expect("a follower");
-    odd.enable_backups(settings(&local, &key));
+    odd.backups().enable_backups(settings(&local, &key));
     let reason = back_up(node).await.expect_err("the directory is not shared");
     assert!(
-        reason.contains("shared directory") && reason.contains(&odd.peer_address()),
+        reason.contains("shared directory") && reason.contains(&odd.cluster().peer_address()),
         "{reason}"
     );
     let reader = cluster.nodes.iter().find(|it| it.id() != odd.id()).expect("another node");
@@ -420,25 +425,25 @@ async fn starting_a_backup_and_setting_the_schedule_need_their_permissions() {
     let mut handles = Vec::new();
     for (name, right) in [("eve", Right::Observe), ("otto", Right::Operate), ("ada", Right::Admin)]
     {
-        node.create_user(name).await.expect("creates");
-        node.set_grant(name, Grant::everywhere(right), true).await.expect("grants");
-        let secret = node.create_token(name, None).await.expect("a token").secret;
-        let identity = node.sign_in(Credentials { user: None, secret, from: None }).await;
+        node.access().create_user(name).await.expect("creates");
+        node.access().set_grant(name, Grant::everywhere(right), true).await.expect("grants");
+        let secret = node.access().create_token(name, None).await.expect("a token").secret;
+        let identity = node.access().sign_in(Credentials { user: None, secret, from: None }).await;
         handles.push(node.asked_by(identity.expect("signs in")));
     }
-    node.set_access_mode(AccessMode::Required).await.expect("sets");
+    node.access().set_access_mode(AccessMode::Required).await.expect("sets");
     let (observer, operator, admin) = (&handles[0], &handles[1], &handles[2]);
 
     let schedule = Some(BackupSchedule::every(Duration::from_hours(1)));
     for denied in [
-        observer.start_backup().await.map(drop),
-        observer.start_drill().await.map(drop),
-        operator.set_backup_schedule(schedule).await,
+        observer.backups().start_backup().await.map(drop),
+        observer.backups().start_drill().await.map(drop),
+        operator.backups().set_backup_schedule(schedule).await,
     ] {
         assert!(matches!(denied, Err(RequestError::NotPermitted { .. })), "{denied:?}");
     }
     assert_eq!(back_up(operator).await.expect("completes").number, 1);
-    admin.set_backup_schedule(schedule).await.expect("sets");
+    admin.backups().set_backup_schedule(schedule).await.expect("sets");
     drop(handles);
     cluster.shut_down().await;
 }
@@ -451,20 +456,22 @@ async fn no_node_may_stop_while_it_works_on_a_backup_until_that_is_canceled() {
     let cluster = three_nodes(&config).await;
     let node = &cluster.nodes[0];
     fill(node).await;
-    let number = node.start_backup().await.expect("starts");
-    let check = async |of: &Node| node.check_stop(&of.peer_address()).await.expect("checks");
+    let number = node.backups().start_backup().await.expect("starts");
+    let check = async |of: &Node| {
+        node.cluster().check_stop(&of.cluster().peer_address()).await.expect("checks")
+    };
     for other in &cluster.nodes {
         wait_until("the backup needs it", async || check(other).await.backup == Some(number)).await;
         assert!(!check(other).await.is_safe());
     }
-    for version in node.upgrade_status().await.expect("a status").nodes {
+    for version in node.cluster().upgrade_status().await.expect("a status").nodes {
         assert!(version.needed_by.contains(&format!("backup {number}")), "{version:?}");
     }
-    assert_eq!(cluster.nodes[1].cancel_backup().await, Ok(Some(number)));
+    assert_eq!(cluster.nodes[1].backups().cancel_backup().await, Ok(Some(number)));
     let done = files_below(store.path()).into_iter().find(|path| path.ends_with("done"));
     assert_eq!(std::fs::read(done.expect("cannot complete")).expect("reads"), b"abandoned\n");
     assert_eq!(outcome(node, number).await, Err("it was canceled".to_owned()));
-    assert_eq!(node.cancel_backup().await, Ok(None));
+    assert_eq!(node.backups().cancel_backup().await, Ok(None));
     assert!(check(&cluster.nodes[1]).await.is_safe());
     assert!(!warnings(node).await.contains("failed"));
 

@@ -20,12 +20,12 @@ const SECOND: Duration = Duration::from_secs(1);
 async fn table_with_feed(node: &Node, kind: &str) -> Table {
     let options = TableOptions { kind: kind.parse().expect("a kind"), ..TableOptions::default() };
     let table = node.create_table("t", options).await.expect("creates");
-    node.set_feed("t", HOUR).await.expect("turns the feed on");
+    node.feeds().set_retention("t", HOUR).await.expect("turns the feed on");
     Table::clone(&table)
 }
 
 async fn open(node: &Node, start: Start) -> Result<ChangeReader, RequestError> {
-    node.changes("t", Bytes::new(), Part::ALL, start).await
+    node.feeds().open("t", Bytes::new(), Part::ALL, start).await
 }
 
 /// Reads until the reader has caught up, and returns everything as one page.
@@ -138,7 +138,8 @@ async fn a_cursor_resumes_after_two_splits_and_a_restart_with_range_deletions_in
         assert_eq!(copy[&key(110)].1, "new");
     };
     for _ in 0..2 {
-        node.split(node.placement().shards().next().expect("a shard").0, None)
+        node.splits()
+            .split(node.placement().shards().next().expect("a shard").0, None)
             .await
             .expect("splits");
         check(&node).await;
@@ -158,7 +159,7 @@ async fn an_initial_copy_that_is_resumed_after_every_page_ends_with_the_rows_of_
         Node::open(NodeConfig { shards: Some(8), ..NodeConfig::in_memory() }).await.expect("opens");
     let table = node.create_table("t", TableOptions::default()).await.expect("creates");
     put_all(&node, &table, 0..3_000, &[0; 1_000]).await;
-    node.set_feed("t", HOUR).await.expect("turns the feed on");
+    node.feeds().set_retention("t", HOUR).await.expect("turns the feed on");
     let (mut copy, mut start, mut pages) = (BTreeMap::new(), Start::Initial, 0);
     loop {
         let page = open(&node, start).await.expect("opens").next_page(SECOND).await.expect("reads");
@@ -190,7 +191,7 @@ async fn a_shard_can_wait_for_its_initial_copy_for_longer_than_the_retention() {
     for row in 0..150 {
         put_all(&node, &table, row..row + 1, &vec![0; 128 << 10]).await;
     }
-    node.set_feed("t", Some(6 * SECOND)).await.expect("turns the feed on");
+    node.feeds().set_retention("t", Some(6 * SECOND)).await.expect("turns the feed on");
     let mut reader = open(&node, Start::Initial).await.expect("opens");
     let mut changes = Vec::new();
     for _ in 0..14 {
@@ -210,7 +211,8 @@ async fn parts_divide_the_changes_and_a_prefix_hides_other_keys_even_in_a_range_
     let mut all = Vec::new();
     for number in 1..=3 {
         let part = Part::new(number, 3).expect("a part");
-        let reader = node.changes("t", Bytes::new(), part, start.clone()).await.expect("opens");
+        let reader =
+            node.feeds().open("t", Bytes::new(), part, start.clone()).await.expect("opens");
         let changes = drain(reader).await.expect("reads").changes;
         assert!(!changes.is_empty());
         all.extend(changes);
@@ -219,7 +221,7 @@ async fn parts_divide_the_changes_and_a_prefix_hides_other_keys_even_in_a_range_
 
     let delete = KvWrite::DeleteRange { table: table.to_ref(), from: key(3), to: Some(key(77)) };
     node.write(&table, delete, None).await.expect("deletes");
-    let reader = node.changes("t", "key-0001".into(), Part::ALL, since).await.expect("opens");
+    let reader = node.feeds().open("t", "key-0001".into(), Part::ALL, since).await.expect("opens");
     let changes = drain(reader).await.expect("reads").changes.into_iter();
     let (puts, ranges): (Vec<_>, Vec<_>) =
         changes.partition(|it| matches!(it.event, Event::Put { .. }));
@@ -237,7 +239,7 @@ async fn the_cursor_of_a_quiet_table_stays_valid_while_it_is_followed_and_otherw
     let node = Node::open(NodeConfig::in_memory()).await.expect("opens");
     let table = node.create_table("t", TableOptions::default()).await.expect("creates");
     let retention = 6 * SECOND;
-    node.set_feed("t", Some(retention)).await.expect("turns the feed on");
+    node.feeds().set_retention("t", Some(retention)).await.expect("turns the feed on");
     let (abandoned, began) = (cursor_now(&node).await, node.clock().now());
     node.write(&table, table.delete(key(0)), None).await.expect("deletes");
     let mut reader = open(&node, Start::Now).await.expect("opens");
@@ -254,7 +256,7 @@ async fn the_cursor_of_a_quiet_table_stays_valid_while_it_is_followed_and_otherw
         [key(1)]
     );
     // A longer retention does not bring back what has expired.
-    node.set_feed("t", HOUR).await.expect("extends the retention");
+    node.feeds().set_retention("t", HOUR).await.expect("extends the retention");
     for start in [abandoned, Start::Since(began)] {
         assert!(matches!(read(&node, start).await, Err(RequestError::CursorTooOld { .. })));
     }
@@ -268,9 +270,9 @@ async fn a_small_batch_is_not_divided_by_a_reader_that_skips_most_changes() {
     let options =
         TableOptions { partition: "before:/".parse().expect("a rule"), ..TableOptions::default() };
     let table = node.create_table("t", options).await.expect("creates");
-    node.set_feed("t", HOUR).await.expect("turns the feed on");
+    node.feeds().set_retention("t", HOUR).await.expect("turns the feed on");
     let mut reader =
-        node.changes("t", "a/wanted".into(), Part::ALL, Start::Now).await.expect("opens");
+        node.feeds().open("t", "a/wanted".into(), Part::ALL, Start::Now).await.expect("opens");
     for _ in 0..3 {
         let rows = [("a/wanted1", 1), ("a/other", 3 << 20), ("a/wanted2", 1)];
         let puts = rows.map(|(key, bytes)| table.put(key.into(), vec![0; bytes].into()));
@@ -302,11 +304,11 @@ async fn a_feed_that_restarts_or_loses_its_table_ends_its_readers_and_rejects_th
             (cursor_now(&node).await, open(&node, Start::Now).await.expect("opens"));
         match event {
             "off and on" => {
-                node.set_feed("t", None).await.expect("turns the feed off");
-                node.set_feed("t", HOUR).await.expect("turns the feed on");
+                node.feeds().set_retention("t", None).await.expect("turns the feed off");
+                node.feeds().set_retention("t", HOUR).await.expect("turns the feed on");
             }
             "publish" => crate::replacing::load(&node, 1).await,
-            "rollback" => drop(node.roll_back_table("t", None).await.expect("rolls back")),
+            "rollback" => drop(node.replacements().roll_back("t", None).await.expect("rolls back")),
             _ => {
                 node.drop_table("t").await.expect("drops");
                 table_with_feed(&node, "plain").await;
@@ -324,17 +326,18 @@ async fn a_cursor_from_before_a_recovery_is_rejected_and_the_previous_copy_survi
     let mut cluster = Cluster::start(3).await;
     let survivor = cluster.nodes[0].clone();
     crate::replacing::load(&survivor, 1).await;
-    survivor.set_feed("t", HOUR).await.expect("turns the feed on");
+    survivor.feeds().set_retention("t", HOUR).await.expect("turns the feed on");
     crate::replacing::load(&survivor, 2).await;
     cluster.settled(3, 0).await;
     let start = cursor_now(&survivor).await;
     let lost = cluster.nodes.split_off(1);
     shut_down(&lost).await;
     let mut options = RecoverOptions::default();
-    (options.lost, options.is_confirmed) = (lost.iter().map(Node::peer_address).collect(), true);
-    survivor.recover(options).await.expect("recovers");
+    (options.lost, options.is_confirmed) =
+        (lost.iter().map(|node| node.cluster().peer_address()).collect(), true);
+    survivor.cluster().recover(options).await.expect("recovers");
     assert!(matches!(read(&survivor, start).await, Err(RequestError::FeedChanged { .. })));
-    survivor.roll_back_table("t", None).await.expect("rolls back");
+    survivor.replacements().roll_back("t", None).await.expect("rolls back");
     let copy = read(&survivor, Start::Initial).await.expect("reads").changes;
     assert_eq!(sorted_keys(&copy), keys(0..crate::replacing::ROWS));
     assert!(copy.iter().all(|it| matches!(&it.event, Event::Put { row, .. } if row.value == "1")));
@@ -350,11 +353,11 @@ async fn an_unavailable_shard_delays_only_its_own_slots() {
     wait_until("each node has shards of its own", async || {
         cluster.at_rest().await;
         let placement = node.placement();
-        cluster.nodes.iter().all(|it| !it.led_shards().is_empty())
+        cluster.nodes.iter().all(|it| !it.cluster().led_shards().is_empty())
             && placement.shards().all(|(shard, _)| placement.replicas(shard).len() == 1)
     })
     .await;
-    let (placement, led) = (node.placement(), node.led_shards());
+    let (placement, led) = (node.placement(), node.cluster().led_shards());
     let is_local = |row: &u32| {
         led.contains(
             &placement.shard_of(breccia_node::route::slot_of(table.options.partition, &key(*row))),

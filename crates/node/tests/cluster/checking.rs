@@ -65,7 +65,7 @@ async fn replicas_are_equal_while_all_kinds_of_tables_are_written_and_dropped() 
         }
         let checking = async {
             for shard in all_shards() {
-                let check = node.check(shard, true).await.expect("checks");
+                let check = node.cluster().check(shard, true).await.expect("checks");
                 assert!(check.is_equal() && check.replicas.len() == 3, "{check:?}");
             }
         };
@@ -77,10 +77,10 @@ async fn replicas_are_equal_while_all_kinds_of_tables_are_written_and_dropped() 
     }
     let mut rows = 0;
     for shard in all_shards() {
-        rows += first.check(shard, false).await.expect("checks").replicas[0].rows;
+        rows += first.cluster().check(shard, false).await.expect("checks").replicas[0].rows;
     }
     assert!(rows > 2 * u64::from(ROWS), "only {rows} rows were compared");
-    let unknown = first.check(ShardId::new(SHARDS), false).await;
+    let unknown = first.cluster().check(ShardId::new(SHARDS), false).await;
     assert!(matches!(unknown, Err(RequestError::InvalidArgument { .. })), "{unknown:?}");
     cluster.shut_down().await;
 }
@@ -132,21 +132,21 @@ async fn a_replica_that_was_altered_on_disk_is_found_and_rebuilt() {
     }
     // After a check, every replica has applied all earlier writes.
     for shard in all_shards() {
-        assert_eq!(outliers(&first.check(shard, false).await.expect("checks")), []);
+        assert_eq!(outliers(&first.cluster().check(shard, false).await.expect("checks")), []);
     }
     let stopped = cluster.nodes.pop().expect("a node");
     let (id, directory) = (stopped.id(), cluster.directories[2].path().to_owned());
     stopped.shutdown().await;
     drop(stopped);
     let shard = alter(&directory, &table, &key(0)).await;
-    let check = first.check(shard, true).await.expect("checks");
+    let check = first.cluster().check(shard, true).await.expect("checks");
     assert_eq!(outliers(&check), [(id, "unreadable", false)]);
 
     let back = open_again(|| config(&directory, &[&first])).await;
     cluster.nodes.push(back.clone());
     cluster.settled(3, 0).await;
     for repair in [false, true] {
-        let check = first.check(shard, repair).await.expect("checks");
+        let check = first.cluster().check(shard, repair).await.expect("checks");
         assert_eq!(outliers(&check), [(id, "differs", repair)]);
         assert_eq!(check.differing_tables, ["(members of Redis collections)", "t"]);
     }
@@ -154,7 +154,7 @@ async fn a_replica_that_was_altered_on_disk_is_found_and_rebuilt() {
     let expected = format!("rebuild the replica of shard {shard} on node {id}");
     assert_eq!(audit.expect("reads").matches(&expected).count(), 1);
     wait_until("the replica is rebuilt", async || {
-        let check = first.check(shard, false).await;
+        let check = first.cluster().check(shard, false).await;
         check.is_ok_and(|check| check.is_equal() && check.replicas.len() == 3)
     })
     .await;

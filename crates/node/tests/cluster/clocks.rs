@@ -103,7 +103,7 @@ impl Bed {
             }
             let merge = counts.merge(named("count"), one);
             node.write(counts, merge, None).await.expect("writes");
-            for reply in node.write_strings(self.strings(row, &said)).await {
+            for reply in node.redis().write_strings(self.strings(row, &said)).await {
                 reply.expect("writes");
             }
         }
@@ -214,7 +214,7 @@ async fn a_node_that_comes_back_with_a_wrong_clock_goes_by_the_others_and_leads_
             (0..SHARDS).all(|shard| !back.leads(ShardId::new(shard)))
         })
         .await;
-        let findings = known.doctor().await.expect("findings");
+        let findings = known.reports().doctor().await.expect("findings");
         let told = findings.iter().any(|finding| finding.message.contains("its clock is 7200 s"));
         assert!(told, "{findings:?}");
     }
@@ -222,7 +222,7 @@ async fn a_node_that_comes_back_with_a_wrong_clock_goes_by_the_others_and_leads_
     clocks[2].set(start.saturating_add(HOURS));
     let ended = std::mem::take(&mut cluster.nodes);
     // Each comes back where the others know it.
-    let addresses: Vec<String> = ended.iter().map(Node::peer_address).collect();
+    let addresses: Vec<String> = ended.iter().map(|node| node.cluster().peer_address()).collect();
     shut_down(&ended).await;
     drop(ended);
     let again = |at: usize| {

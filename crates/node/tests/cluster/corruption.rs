@@ -32,7 +32,7 @@ async fn cluster_with_rows(nodes: usize) -> (Cluster, Arc<Table>) {
         first.write(&table, table.put(key(row), value), None).await.expect("writes");
     }
     cluster.settled(nodes - learners, learners).await;
-    first.compact_table("t", b"", None).await.expect("compacts");
+    first.statistics().compact_table("t", b"", None).await.expect("compacts");
     (cluster, table)
 }
 
@@ -64,14 +64,14 @@ async fn leader(cluster: &Cluster) -> usize {
 
 async fn wait_until_repaired(node: &Node) {
     wait_until("three replicas are intact", async || {
-        let check = node.check(SHARD, false).await;
+        let check = node.cluster().check(SHARD, false).await;
         check.is_ok_and(|check| check.is_equal() && check.replicas.len() == 3)
     })
     .await;
 }
 
 async fn severity_of_damage(node: &Node) -> Option<Severity> {
-    let mut findings = node.doctor().await.expect("findings").into_iter();
+    let mut findings = node.reports().doctor().await.expect("findings").into_iter();
     findings.find(|it| it.message.contains("is damaged: file")).map(|it| it.severity)
 }
 
@@ -83,7 +83,7 @@ async fn two_damaged_replicas_are_rebuilt_from_the_third_after_a_plain_check() {
         damage(cluster.directories[at].path());
     }
     let node = &cluster.nodes[0];
-    let check = node.check(SHARD, false).await.expect("checks");
+    let check = node.cluster().check(SHARD, false).await.expect("checks");
     let unreadable = check.replicas.iter().filter(|it| it.verdict != Verdict::Undecided);
     assert_eq!(unreadable.count(), 2, "{check:?}");
     wait_until_repaired(node).await;
@@ -98,9 +98,9 @@ async fn a_learner_with_a_damaged_file_is_rebuilt() {
     let learner = 1 - leader(&cluster).await;
     damage(cluster.directories[learner].path());
     let node = &cluster.nodes[0];
-    assert!(!node.check(SHARD, false).await.expect("checks").is_equal());
+    assert!(!node.cluster().check(SHARD, false).await.expect("checks").is_equal());
     wait_until("both replicas are intact", async || {
-        let check = node.check(SHARD, false).await;
+        let check = node.cluster().check(SHARD, false).await;
         check.is_ok_and(|check| check.is_equal() && check.replicas.len() == 2)
     })
     .await;
@@ -121,9 +121,9 @@ async fn rebuilding_a_replica_of_the_meta_shard_keeps_the_other_replicas_of_its_
             file.write_all_at(&[!bytes[20]], 20).expect("writes");
         }
     }
-    assert!(!node.check(ShardId::META, false).await.expect("checks").is_equal());
+    assert!(!node.cluster().check(ShardId::META, false).await.expect("checks").is_equal());
     wait_until("the meta shard has three intact replicas", async || {
-        let check = node.check(ShardId::META, false).await;
+        let check = node.cluster().check(ShardId::META, false).await;
         check.is_ok_and(|check| check.is_equal() && check.replicas.len() == 3)
     })
     .await;
@@ -138,11 +138,11 @@ async fn a_node_whose_data_directory_has_vanished_does_not_count_as_healthy() {
     let (node, elsewhere) = (&cluster.nodes[0], tempfile::tempdir().expect("a directory"));
     fs::rename(cluster.directories[2].path(), elsewhere.path().join("moved")).expect("moves");
     wait_until("the doctor names the directory", async || {
-        let findings = node.doctor().await.unwrap_or_default();
+        let findings = node.reports().doctor().await.unwrap_or_default();
         findings.iter().any(|it| it.message.contains("has been deleted or moved"))
     })
     .await;
-    let stop = node.check_stop(&node.peer_address()).await.expect("answers");
+    let stop = node.cluster().check_stop(&node.cluster().peer_address()).await.expect("answers");
     assert!(!stop.is_safe(), "{stop:?}");
     cluster.shut_down().await;
 }
@@ -153,12 +153,15 @@ async fn a_damaged_replica_keeps_voting_while_another_node_is_down() {
     cluster.nodes.pop().expect("a node").shutdown().await;
     let node = &cluster.nodes[0];
     // The intact replica must take over even from a node that the operator prefers.
-    let name = node.peer_address();
-    wait_until("the node steps down", async || node.step_down(&name, false).await.is_ok()).await;
+    let name = node.cluster().peer_address();
+    wait_until("the node steps down", async || {
+        node.cluster().step_down(&name, false).await.is_ok()
+    })
+    .await;
     wait_until("the other node leads", async || cluster.nodes[1].leads(SHARD)).await;
     damage(cluster.directories[1].path());
     wait_until("the damage is reported", async || {
-        node.check(SHARD, false).await.is_ok()
+        node.cluster().check(SHARD, false).await.is_ok()
             && severity_of_damage(node).await == Some(Severity::Warning)
     })
     .await;
@@ -175,18 +178,18 @@ async fn a_drain_does_not_remove_the_last_intact_copy() {
     let voter = leader(&cluster).await;
     let node = &cluster.nodes[voter];
     damage(cluster.directories[voter].path());
-    assert!(!node.check(SHARD, false).await.expect("checks").is_equal());
-    let intact = cluster.nodes[1 - voter].peer_address();
-    node.mark(&intact, MemberStatus::Draining).await.expect("drains");
+    assert!(!node.cluster().check(SHARD, false).await.expect("checks").is_equal());
+    let intact = cluster.nodes[1 - voter].cluster().peer_address();
+    node.cluster().mark(&intact, MemberStatus::Draining).await.expect("drains");
     wait_until("the step is blocked", async || {
-        cluster.nodes.iter().any(|it| !it.status().stranded.is_empty())
+        cluster.nodes.iter().any(|it| !it.reports().status().stranded.is_empty())
     })
     .await;
     assert_eq!(node.placement().replicas(SHARD).len(), 2);
 
     // Inverting the byte again restores the file.
     damage(cluster.directories[voter].path());
-    node.check(SHARD, false).await.expect("checks");
+    node.cluster().check(SHARD, false).await.expect("checks");
     wait_until("one replica is left", async || node.placement().replicas(SHARD).len() == 1).await;
     cluster.shut_down().await;
 }
@@ -208,7 +211,7 @@ async fn a_scan_that_reads_a_damaged_block_continues_on_another_replica() {
 async fn the_only_replica_is_not_backed_up_while_it_is_damaged_but_keeps_serving() {
     let (cluster, table) = cluster_with_rows(1).await;
     let (node, store) = (&cluster.nodes[0], tempfile::tempdir().expect("a directory"));
-    node.enable_backups(settings(store.path(), &new_key()));
+    node.backups().enable_backups(settings(store.path(), &new_key()));
     let intact = back_up(node).await.expect("backs up").number;
     damage(cluster.directories[0].path());
     let reason = back_up(node).await.expect_err("fails");
@@ -219,7 +222,7 @@ async fn the_only_replica_is_not_backed_up_while_it_is_damaged_but_keeps_serving
 
     // Inverting the byte again restores the file.
     damage(cluster.directories[0].path());
-    assert!(node.check(SHARD, false).await.expect("checks").is_equal());
+    assert!(node.cluster().check(SHARD, false).await.expect("checks").is_equal());
     back_up(node).await.expect("backs up");
     cluster.shut_down().await;
 }
@@ -234,12 +237,12 @@ async fn a_replica_is_rebuilt_after_a_compaction_has_found_its_damage() {
     };
     let damaged = replica();
     damage(cluster.directories[1].path());
-    let compacted = format!("{:?}", node.compact_table("t", b"", None).await);
+    let compacted = format!("{:?}", node.statistics().compact_table("t", b"", None).await);
     assert!(compacted.contains("checksum mismatch"), "{compacted}");
     put(node, &table, ROWS).await;
     wait_until("the replica is replaced", async || replica() > damaged).await;
     wait_until_repaired(node).await;
-    assert_eq!(node.status().read_only, None);
+    assert_eq!(node.reports().status().read_only, None);
     assert_eq!(node.count(&table).await, Ok(u64::from(ROWS) + 1));
     cluster.shut_down().await;
 }
@@ -256,8 +259,9 @@ async fn unnoticed_damage_on_the_leader_does_not_spread_when_the_other_nodes_are
     damage(cluster.directories[0].path());
     for _ in 0..2 {
         let old = cluster.nodes.remove(1);
-        let address = old.peer_address();
-        let is_safe = async || node.check_stop(&address).await.is_ok_and(|it| it.is_safe());
+        let address = old.cluster().peer_address();
+        let is_safe =
+            async || node.cluster().check_stop(&address).await.is_ok_and(|it| it.is_safe());
         wait_until("the node is safe to stop", is_safe).await;
         old.shutdown().await;
         drop(old);
@@ -277,7 +281,7 @@ async fn damage_in_a_replica_or_the_log_is_still_reported_after_a_restart() {
     let (Cluster { mut nodes, directories }, _) = cluster_with_rows(1).await;
     let (node, data) = (nodes.remove(0), directories[0].path());
     damage(data);
-    assert!(!node.check(SHARD, false).await.expect("checks").is_equal());
+    assert!(!node.cluster().check(SHARD, false).await.expect("checks").is_equal());
     node.shutdown().await;
     drop(node);
     // The first scrub is minutes away, so the test stores its result for the log.
@@ -293,7 +297,12 @@ async fn damage_in_a_replica_or_the_log_is_still_reported_after_a_restart() {
     let node = open_again(|| breccia_node::NodeConfig { shards: None, ..config(data, &[]) }).await;
     assert_eq!(severity_of_damage(&node).await, Some(Severity::Critical));
     wait_until("the log is reported", async || {
-        node.doctor().await.expect("findings").iter().any(|it| it.message.ends_with("7.blob"))
+        node.reports()
+            .doctor()
+            .await
+            .expect("findings")
+            .iter()
+            .any(|it| it.message.ends_with("7.blob"))
     })
     .await;
     node.shutdown().await;

@@ -40,7 +40,7 @@ async fn every_kind_of_request_waits_until_its_deadline_and_a_write_five_minutes
     let table = node.create_table("t", options).await.expect("creates");
     shut_down(&std::mem::take(&mut cluster.nodes)).await;
     wait_until("it leads nothing", async || {
-        node.led_shards().is_empty() && !node.leads(ShardId::META)
+        node.cluster().led_shards().is_empty() && !node.leads(ShardId::META)
     })
     .await;
     // From here on the clock jumps whenever all tasks wait.

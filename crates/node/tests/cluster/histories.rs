@@ -37,7 +37,7 @@ async fn lose_writes(is_killed: bool) -> (Cluster, Arc<Table>) {
     let table = cluster.nodes[0].create_table("t", TableOptions::default()).await.expect("creates");
     cluster.settled(3, 0).await;
     let Cluster { mut nodes, mut directories } = cluster;
-    let addresses: Vec<_> = nodes.iter().map(Node::peer_address).collect();
+    let addresses: Vec<_> = nodes.iter().map(|node| node.cluster().peer_address()).collect();
     nodes.remove(1).shutdown().await;
     put(&nodes[0], &table, 0).await;
     let old_copy = killed(directories[2].path());
@@ -65,7 +65,7 @@ async fn lose_writes(is_killed: bool) -> (Cluster, Arc<Table>) {
 
 async fn wait_for_finding(node: &Node) {
     wait_until("the loss is reported", async || {
-        node.doctor().await.unwrap_or_default().iter().any(|it| {
+        node.reports().doctor().await.unwrap_or_default().iter().any(|it| {
             it.severity == Severity::Critical
                 && it.message.contains("conflicting histories")
                 && it.message.contains("s0")
@@ -86,16 +86,16 @@ async fn a_killed_node_reports_the_loss_of_writes_that_it_had_not_flushed() {
 async fn a_replica_that_has_applied_lost_writes_stays_out_of_service() {
     let (cluster, table) = lose_writes(false).await;
     let (minority, other) = (&cluster.nodes[0], &cluster.nodes[1]);
-    let replica = || minority.status().shards.remove(0);
+    let replica = || minority.reports().status().shards.remove(0);
     wait_until("the replica stops", async || replica().role == ShardRole::Stopped).await;
     wait_for_finding(other).await;
-    let findings = other.doctor().await.expect("findings");
+    let findings = other.reports().doctor().await.expect("findings");
     let is_advised =
         findings.iter().any(|it| it.subject == "s0" && it.advice.contains("Conflicting histories"));
     assert!(is_advised, "{findings:?}");
-    assert!(minority.check_serving().is_err_and(|it| it.contains("conflicting history")));
+    assert!(minority.reports().check_serving().is_err_and(|it| it.contains("conflicting history")));
 
-    let check = other.check(SHARD, false).await.expect("checks");
+    let check = other.cluster().check(SHARD, false).await.expect("checks");
     let equal = check.replicas.iter().filter(|it| it.verdict == Verdict::Equal);
     assert_eq!((equal.count(), check.is_equal()), (2, false), "{check:?}");
     // A replica that has merely failed would be restarted during this time.

@@ -64,7 +64,7 @@ pub(crate) async fn checked_rows(node: &Node) -> u64 {
     wait_until_ready(node).await;
     let mut rows = 0;
     for (shard, _) in node.placement().shards() {
-        let check = node.check(shard, false).await.expect("checks");
+        let check = node.cluster().check(shard, false).await.expect("checks");
         assert!(check.has_majority && check.differing_tables.is_empty(), "{check:?}");
         assert!(check.tables_missing_entries.is_empty(), "{check:?}");
         rows += check.replicas.iter().map(|replica| replica.rows).max().expect("a replica");
@@ -73,7 +73,12 @@ pub(crate) async fn checked_rows(node: &Node) -> u64 {
 }
 
 async fn doctor_says(node: &Node, text: &str) -> bool {
-    node.doctor().await.expect("checks").iter().any(|finding| finding.message.contains(text))
+    node.reports()
+        .doctor()
+        .await
+        .expect("checks")
+        .iter()
+        .any(|finding| finding.message.contains(text))
 }
 
 async fn in_memory() -> Node {
@@ -109,14 +114,14 @@ async fn an_index_needs_manage_a_free_name_and_room_in_its_table() {
     assert_eq!(indexes.drop("t", "first").await, Ok(false));
     assert_ne!(create(0, None).await.expect("creates").status.index.id, first.status.index.id);
 
-    node.create_user("root").await.expect("creates");
-    node.set_grant("root", Grant::everywhere(Right::Admin), true).await.expect("grants");
-    node.create_token("root", None).await.expect("a token");
-    node.set_access_mode(AccessMode::Required).await.expect("sets");
-    node.create_user("ada").await.expect("creates");
-    node.set_grant("ada", Grant::everywhere(Right::Read), true).await.expect("grants");
-    let secret = node.create_token("ada", None).await.expect("a token").secret;
-    let identity = node.sign_in(Credentials { user: None, secret, from: None }).await;
+    node.access().create_user("root").await.expect("creates");
+    node.access().set_grant("root", Grant::everywhere(Right::Admin), true).await.expect("grants");
+    node.access().create_token("root", None).await.expect("a token");
+    node.access().set_access_mode(AccessMode::Required).await.expect("sets");
+    node.access().create_user("ada").await.expect("creates");
+    node.access().set_grant("ada", Grant::everywhere(Right::Read), true).await.expect("grants");
+    let secret = node.access().create_token("ada", None).await.expect("a token").secret;
+    let identity = node.access().sign_in(Credentials { user: None, secret, from: None }).await;
     let reader = node.asked_by(identity.expect("signs in")).indexes();
     assert_eq!(reader.list(None).await.expect("lists").len(), TABLE_INDEXES_MAX);
     let created = reader.create("t", &[name_of(0)], None).await;
@@ -136,7 +141,10 @@ async fn rewriting_the_columns_keeps_rebuilds_or_disables_an_index() {
         ("other", ColumnType::Text, true, Some("not declared")),
         ("price", ColumnType::Boolean, false, None),
     ] {
-        node.describe_columns("offers", vec![column(name, column_type)], None).await.expect("sets");
+        node.catalog()
+            .describe_columns("offers", vec![column(name, column_type)], None)
+            .await
+            .expect("sets");
         let status = status(&node, "offers").await;
         assert_eq!(status.index.id == id, keeps_id, "{status:?}");
         assert_eq!(doctor_says(&node, "has disabled the index price").await, problem.is_some());
@@ -153,18 +161,18 @@ async fn indexes_follow_a_table_through_a_publish_a_rollback_and_a_drop() {
     let node = in_memory().await;
     create_offers(&node, 10).await;
     create_index(&node, "price").await;
-    let staged = node.stage_table("offers", None, false).await.expect("stages");
+    let staged = node.replacements().stage("offers", None, false).await.expect("stages");
     assert_eq!(status(&node, "offers:next").await.state, IndexState::Ready);
     fill(&node, &staged, 0..20).await;
     create_index(&node, "stock").await;
     assert_eq!(names(&node, "offers:next").await, ["price", "stock"]);
     assert_eq!(node.indexes().drop("offers", "stock").await, Ok(true));
 
-    node.publish_table("offers", PublishOptions::default()).await.expect("publishes");
+    node.replacements().publish("offers", PublishOptions::default()).await.expect("publishes");
     assert_eq!(names(&node, "offers").await, ["price"]);
     assert_eq!(checked_rows(&node).await, 2 * (10 + 20));
     create_index(&node, "stock").await;
-    node.roll_back_table("offers", None).await.expect("rolls back");
+    node.replacements().roll_back("offers", None).await.expect("rolls back");
     assert_eq!(names(&node, "offers").await, ["price", "stock"]);
     assert_eq!(checked_rows(&node).await, 3 * 10);
 
@@ -180,7 +188,7 @@ async fn a_build_waits_for_disk_space_and_a_check_repairs_missing_entries() {
     let config = || NodeConfig { shards: Some(1), ..single(directory.path()) };
     let node = open_again(config).await;
     create_offers(&node, 100).await;
-    let staged = node.stage_table("offers", None, false).await.expect("stages");
+    let staged = node.replacements().stage("offers", None, false).await.expect("stages");
     fill(&node, &staged, 0..100).await;
     node.shutdown().await;
     drop(node);
@@ -190,7 +198,8 @@ async fn a_build_waits_for_disk_space_and_a_check_repairs_missing_entries() {
     wait_until("doctor shows the pause", async || doctor_says(&node, "paused the build").await)
         .await;
     assert_eq!(node.indexes().metrics().paused_shards, 1);
-    let error = node.publish_table("offers", PublishOptions::default()).await.expect_err("waits");
+    let error =
+        node.replacements().publish("offers", PublishOptions::default()).await.expect_err("waits");
     assert!(error.to_string().contains("0 of 1 shards (the disk of node"), "{error}");
     node.shutdown().await;
     drop(node);
@@ -204,7 +213,7 @@ async fn a_build_waits_for_disk_space_and_a_check_repairs_missing_entries() {
     delete_first_entry(directory.path(), index).await;
     let node = open_again(config).await;
     for repair in [false, true] {
-        let check = node.check(ShardId::new(0), repair).await.expect("checks");
+        let check = node.cluster().check(ShardId::new(0), repair).await.expect("checks");
         assert!(!check.is_equal() && check.tables_missing_entries == ["offers"], "{check:?}");
     }
     assert_eq!(checked_rows(&node).await, 400);

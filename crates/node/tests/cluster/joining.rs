@@ -13,7 +13,7 @@ fn set_zone(config: &mut NodeConfig, zone: &str) {
 }
 
 async fn meta_replicas(node: &Node) -> usize {
-    let overview = node.overview().await.expect("an overview");
+    let overview = node.reports().overview().await.expect("an overview");
     overview.shards.last().expect("the meta shard").replicas.len()
 }
 
@@ -56,7 +56,7 @@ async fn the_catalog_survives_the_loss_of_the_zone_that_was_started_first() {
     let opened = join_all(opening).await;
     let others: Vec<_> = opened.into_iter().map(|node| node.expect("joins")).collect();
     wait_until("each zone has one voter of each shard", async || {
-        let overview = first.overview().await.expect("an overview");
+        let overview = first.reports().overview().await.expect("an overview");
         // A voter that makes way remains a learner.
         assert_eq!(overview.shards.last().expect("the meta shard").replicas.len(), 5);
         overview.shards.iter().all(|shard| {

@@ -27,7 +27,7 @@ fn joining(path: &Path, join: &str) -> NodeConfig {
 }
 
 async fn token(node: &Node) -> String {
-    node.create_join_token(HOUR).await.expect("a token").token
+    node.access().create_join_token(HOUR).await.expect("a token").token
 }
 
 /// Why a node does not open, and does not take long to say so.
@@ -41,7 +41,7 @@ async fn refused(config: NodeConfig) -> OpenError {
 async fn have_only(nodes: &[&Node], is_theirs: impl Fn(AuthorityId) -> bool) {
     wait_until("all nodes go by the new keys alone", async || {
         nodes.iter().all(|node| {
-            let keys = node.cluster_keys();
+            let keys = node.access().cluster_keys();
             keys.is_some_and(|keys| {
                 keys.agreed.is_required
                     && keys.agreed.trusted == [keys.agreed.signing]
@@ -58,14 +58,14 @@ async fn a_node_joins_by_one_token_and_strangers_are_told_so_at_once() {
     let mut nodes = Cluster::start_with(1, secured).await;
     let founder = nodes.nodes[0].clone();
     let directory = tempfile::tempdir().expect("a directory");
-    let error = refused(joining(directory.path(), &founder.peer_address())).await;
+    let error = refused(joining(directory.path(), &founder.cluster().peer_address())).await;
     assert!(matches!(error, OpenError::Join(JoinError::NotInvited { .. })), "{error}");
     assert!(error.to_string().contains("breccia join-token"), "{error}");
 
     let token = token(&founder).await;
     let half = refused(joining(directory.path(), &token[..token.len() / 2])).await.to_string();
     assert!(half.contains("copy all"), "{half}");
-    let ended = founder.create_join_token(Duration::ZERO).await.expect("a token").token;
+    let ended = founder.access().create_join_token(Duration::ZERO).await.expect("a token").token;
     let ended = refused(joining(directory.path(), &ended)).await.to_string();
     assert!(ended.contains("has expired"), "{ended}");
     let mut elsewhere = Cluster::start_with(1, secured).await;
@@ -86,8 +86,9 @@ async fn a_node_joins_by_one_token_and_strangers_are_told_so_at_once() {
         put(&nodes.nodes[row as usize % 3], table, row).await;
     }
     wait_until("they hear each other's gossip", async || {
-        let heard =
-            |node: &Node| node.watched().iter().filter(|w| w.heard == Heard::Lately).count();
+        let heard = |node: &Node| {
+            node.cluster().watched().iter().filter(|w| w.heard == Heard::Lately).count()
+        };
         nodes.nodes.iter().all(|node| heard(node) == 2)
     })
     .await;
@@ -154,20 +155,28 @@ async fn a_running_cluster_gets_keys_and_replaces_them_without_a_failed_write() 
     nodes.settled(3, 0).await;
     let founder = nodes.nodes[0].clone();
     let table = Arc::clone(founder.redis_table());
-    let error = founder.create_join_token(HOUR).await.err().expect("open").to_string();
-    assert!(error.contains(&founder.peer_address()), "{error}");
+    let error = founder.access().create_join_token(HOUR).await.err().expect("open").to_string();
+    assert!(error.contains(&founder.cluster().peer_address()), "{error}");
 
     let all: Vec<Node> = nodes.nodes.clone();
     let known: Vec<&Node> = all.iter().collect();
     let rows = write_meanwhile(&all, &table, async {
-        founder.create_user("anna").await.expect("a user");
-        founder.set_grant("anna", Grant::everywhere(Right::Admin), true).await.expect("a right");
-        founder.set_password("anna", Some("correct horse".to_owned())).await.expect("a password");
-        founder.set_access_mode(AccessMode::Required).await.expect("agreed");
+        founder.access().create_user("anna").await.expect("a user");
+        founder
+            .access()
+            .set_grant("anna", Grant::everywhere(Right::Admin), true)
+            .await
+            .expect("a right");
+        founder
+            .access()
+            .set_password("anna", Some("correct horse".to_owned()))
+            .await
+            .expect("a password");
+        founder.access().set_access_mode(AccessMode::Required).await.expect("agreed");
         have_only(&known, |_| true).await;
         for _ in 0..2 {
-            let before = founder.cluster_keys().expect("keys").agreed.signing;
-            founder.replace_cluster_keys().await.expect("begins");
+            let before = founder.access().cluster_keys().expect("keys").agreed.signing;
+            founder.access().replace_cluster_keys().await.expect("begins");
             have_only(&known, |signing| signing != before).await;
         }
     })
@@ -176,16 +185,16 @@ async fn a_running_cluster_gets_keys_and_replaces_them_without_a_failed_write() 
     drop(all);
 
     let directory = tempfile::tempdir().expect("a directory");
-    let error = refused(joining(directory.path(), &founder.peer_address())).await;
+    let error = refused(joining(directory.path(), &founder.cluster().peer_address())).await;
     assert!(matches!(error, OpenError::Join(JoinError::NotInvited { .. })), "{error}");
 
     // One that is away is waited for.
     let (away, place) = (nodes.nodes.pop(), nodes.directories.pop());
     let place = place.expect("three");
     away.expect("three").shutdown().await;
-    let before = founder.cluster_keys().expect("keys").agreed.signing;
-    founder.replace_cluster_keys().await.expect("begins");
-    let again = founder.replace_cluster_keys().await.expect_err("begun").to_string();
+    let before = founder.access().cluster_keys().expect("keys").agreed.signing;
+    founder.access().replace_cluster_keys().await.expect("begins");
+    let again = founder.access().replace_cluster_keys().await.expect_err("begun").to_string();
     assert!(again.contains("a rotation is already in progress"), "{again}");
     let config = || NodeConfig { shards: None, ..cluster::config(place.path(), &[]) };
     let back = open_again(config).await;
@@ -209,8 +218,8 @@ async fn a_token_from_any_node_counts_although_a_rotation_has_just_begun() {
     let mut cluster = Cluster::start_with(1, secured).await;
     for (begins, invites) in [(0, 0), (0, 1), (2, 1)] {
         let nodes: Vec<_> = cluster.nodes.iter().collect();
-        let before = nodes[0].cluster_keys().expect("keys").agreed.signing;
-        nodes[begins].replace_cluster_keys().await.expect("begins");
+        let before = nodes[0].access().cluster_keys().expect("keys").agreed.signing;
+        nodes[begins].access().replace_cluster_keys().await.expect("begins");
         let token = token(nodes[invites]).await;
         have_only(&nodes, |signing| signing != before).await;
         let directory = tempfile::tempdir().expect("a directory");
@@ -239,7 +248,7 @@ async fn a_node_that_stands_alone_makes_lost_keys_anew() {
         config
     };
     let node = Node::open(config()).await.expect("opens");
-    let before = node.cluster_keys().expect("keys").agreed.signing;
+    let before = node.access().cluster_keys().expect("keys").agreed.signing;
     node.shutdown().await;
     drop(node);
     std::fs::remove_file(directory.path().join("cluster-keys.json")).expect("removes");
@@ -263,9 +272,9 @@ async fn a_node_whose_keys_are_replaced_while_it_joins_fetches_new_ones_or_is_to
     let mut cluster = Cluster::start_with(1, secured).await;
     let founder = cluster.nodes[0].clone();
     let [early, late] = [(); 2].map(|()| with_keys_of(cluster.directories[0].path()));
-    let before = founder.cluster_keys().expect("keys").agreed.signing;
+    let before = founder.access().cluster_keys().expect("keys").agreed.signing;
     let revoked = token(&founder).await;
-    founder.replace_cluster_keys().await.expect("begins");
+    founder.access().replace_cluster_keys().await.expect("begins");
     let valid = token(&founder).await;
     have_only(&[&founder], |signing| signing != before).await;
 
@@ -274,8 +283,8 @@ async fn a_node_whose_keys_are_replaced_while_it_joins_fetches_new_ones_or_is_to
     assert_eq!(founder.members().len(), 1);
     cluster.nodes.push(Node::open(joining(late.path(), &valid)).await.expect("joins"));
 
-    let before = founder.cluster_keys().expect("keys").agreed.signing;
-    founder.replace_cluster_keys().await.expect("begins");
+    let before = founder.access().cluster_keys().expect("keys").agreed.signing;
+    founder.access().replace_cluster_keys().await.expect("begins");
     have_only(&[&founder, &cluster.nodes[1]], |signing| signing != before).await;
     cluster.shut_down().await;
 }
@@ -286,7 +295,7 @@ async fn a_member_restarts_whatever_its_settings_for_the_first_start_say() {
     let other = Cluster::start(1).await;
     cluster.nodes.pop().expect("two").shutdown().await;
     let path = cluster.directories[1].path();
-    for join in ["brj_half".to_owned(), other.nodes[0].peer_address()] {
+    for join in ["brj_half".to_owned(), other.nodes[0].cluster().peer_address()] {
         let node = open_again(|| NodeConfig { shards: Some(77), ..joining(path, &join) }).await;
         assert_eq!(node.members().len(), 2);
         node.shutdown().await;

@@ -11,7 +11,7 @@ use crate::support::{assert_rows, put};
 
 /// Whether a node holds no shard, by what the others say.
 async fn is_empty(asked: &Node, of: &Node) -> bool {
-    let overview = asked.overview().await.expect("an overview");
+    let overview = asked.reports().overview().await.expect("an overview");
     let mut shards = overview.shards.iter().filter(|shard| shard.slot_last > 0);
     shards.all(|shard| shard.replicas.iter().all(|held| held.node != of.id()))
 }
@@ -21,7 +21,7 @@ async fn is_forgotten(by: &Node, gone: &Node) {
         by.members().iter().all(|member| member.node != gone.id())
     })
     .await;
-    let watched: Vec<_> = by.watched().iter().map(|watched| watched.node).collect();
+    let watched: Vec<_> = by.cluster().watched().iter().map(|watched| watched.node).collect();
     assert!(!watched.contains(&gone.id()), "a removed node is still in the metrics");
     assert_eq!(watched.len(), by.members().len() - 1);
 }
@@ -40,7 +40,11 @@ async fn nodes_that_are_told_to_leave_take_nothing_with_them_and_are_forgotten()
     };
     for _ in 0..2 {
         let leaving = cluster.nodes.remove(0);
-        leaving.mark(&leaving.peer_address(), MemberStatus::Draining).await.expect("leaves");
+        leaving
+            .cluster()
+            .mark(&leaving.cluster().peer_address(), MemberStatus::Draining)
+            .await
+            .expect("leaves");
         wait_until("its shards are elsewhere", async || {
             write().await;
             is_empty(&last, &leaving).await
@@ -56,7 +60,7 @@ async fn nodes_that_are_told_to_leave_take_nothing_with_them_and_are_forgotten()
         assert_rows(&last, &table, 0..written.get()).await;
         write().await;
     }
-    let refused = last.mark(&last.id().to_string(), MemberStatus::Draining).await;
+    let refused = last.cluster().mark(&last.id().to_string(), MemberStatus::Draining).await;
     assert!(matches!(refused, Err(RequestError::InvalidArgument { .. })), "{refused:?}");
     cluster.shut_down().await;
 }
@@ -72,7 +76,7 @@ async fn a_node_that_ended_for_good_is_let_go_and_the_others_go_on_without_it() 
     }
     let gone = cluster.nodes.pop().expect("a node");
     gone.shutdown().await;
-    let marked = first.mark(&gone.id().to_cluster_name(), MemberStatus::Draining).await;
+    let marked = first.cluster().mark(&gone.id().to_cluster_name(), MemberStatus::Draining).await;
     assert_eq!(marked.expect("leaves").node, gone.id());
     is_forgotten(&first, &gone).await;
     cluster.settled(1, 1).await;
@@ -96,14 +100,14 @@ async fn the_number_of_replicas_changes_while_the_cluster_serves() {
         put(first, &table, row).await;
     }
     for refused in [0, 10] {
-        let refused = first.set_replicas(refused).await;
+        let refused = first.cluster().set_replicas(refused).await;
         assert!(matches!(refused, Err(RequestError::InvalidArgument { .. })), "{refused:?}");
     }
     for (replicas, voters) in [(1, 1), (3, 3)] {
-        first.set_replicas(replicas).await.expect("sets");
-        assert_eq!(first.replicas_wanted(), Some(replicas));
+        first.cluster().set_replicas(replicas).await.expect("sets");
+        assert_eq!(first.cluster().replicas_wanted(), Some(replicas));
         wait_until("every shard has as many", async || {
-            let overview = first.overview().await.expect("an overview");
+            let overview = first.reports().overview().await.expect("an overview");
             let mut shards = overview.shards.iter().filter(|shard| shard.slot_last > 0);
             shards.all(|shard| {
                 let votes = shard.replicas.iter().filter(|held| held.votes).count();

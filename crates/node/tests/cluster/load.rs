@@ -11,7 +11,7 @@ use breccia_types::ShardId;
 async fn sustain(node: &Node, slots: &[u16], what: &str, is_so: impl Fn(&LoadReport) -> bool) {
     wait_until(what, async || {
         node.activity().slots.backfill(slots, 1_000);
-        let plan = node.plan(PlanOptions::default()).await;
+        let plan = node.cluster().plan(PlanOptions::default()).await;
         plan.is_ok_and(|plan| plan.load.as_ref().is_some_and(&is_so))
     })
     .await;
@@ -26,14 +26,14 @@ async fn a_busy_shard_is_split_and_spread_once_balancing_is_on_and_hot_slots_are
     let has_note =
         |load: &LoadReport, text: &str| load.notes.iter().any(|note| note.contains(text));
 
-    node.set_load_balancing(false).await.expect("turns it off");
+    node.cluster().set_load_balancing(false).await.expect("turns it off");
     sustain(node, &slots, "the overload is reported", |load| {
         has_note(load, "100 % of the requests (200/s); balancing by load is off")
     })
     .await;
     assert!(!node.placement().has_ended(ShardId::new(0)));
 
-    node.set_load_balancing(true).await.expect("turns it on");
+    node.cluster().set_load_balancing(true).await.expect("turns it on");
     sustain(node, &slots, "two nodes have one hot slot each", |load| {
         let rates: BTreeSet<_> = load.nodes.iter().map(|it| it.requests_per_second).collect();
         rates == BTreeSet::from([0, 100])
@@ -43,7 +43,7 @@ async fn a_busy_shard_is_split_and_spread_once_balancing_is_on_and_hot_slots_are
     })
     .await;
     // A request for a plan first brings the node up to date.
-    node.plan(PlanOptions::default()).await.expect("a plan");
+    node.cluster().plan(PlanOptions::default()).await.expect("a plan");
     assert_eq!(node.placement().slot_range(ShardId::new(SHARDS)), Some(0..=149));
     assert_eq!(node.placement().split_count(), 1);
     cluster.shut_down().await;

@@ -78,7 +78,7 @@ async fn two_nodes_that_join_make_three_copies_and_every_node_answers_for_every_
         assert_rows(node, &table, 0..103).await;
     }
     wait_until("leaders are spread", async || {
-        let overview = first.overview().await.expect("an overview");
+        let overview = first.reports().overview().await.expect("an overview");
         let leads = |node: NodeId| {
             overview.shards.iter().filter(|s| s.leader == Some(node) && s.shard < SHARDS).count()
         };
@@ -142,7 +142,7 @@ async fn a_node_that_lost_its_directory_comes_back_as_a_new_one_at_its_address()
         put(&first, &table, row).await;
     }
     let lost = cluster.nodes.pop().expect("a node");
-    let address = lost.peer_address();
+    let address = lost.cluster().peer_address();
     let old = lost.id();
     lost.shutdown().await;
     drop(lost);
@@ -172,7 +172,7 @@ async fn a_node_that_lost_its_directory_founds_no_cluster_where_the_others_call_
     let mut cluster = Cluster::start(3).await;
     cluster.settled(3, 0).await;
     let lost = cluster.nodes.pop().expect("a node");
-    let (address, old) = (lost.peer_address(), lost.id());
+    let (address, old) = (lost.cluster().peer_address(), lost.id());
     lost.shutdown().await;
     drop(lost);
     cluster.directories.pop();
@@ -193,10 +193,10 @@ async fn a_node_of_another_cluster_is_refused_by_the_names_of_both() {
     let stranger = other.nodes.first().expect("a node").clone();
     let directory = other.directories.first().expect("a directory");
     stranger.shutdown().await;
-    let ours = stranger.overview().await.expect("an overview").cluster;
+    let ours = stranger.reports().overview().await.expect("an overview").cluster;
     drop((stranger, other.nodes));
     let target = one.nodes.first().expect("a node");
-    let theirs = target.overview().await.expect("an overview").cluster;
+    let theirs = target.reports().overview().await.expect("an overview").cluster;
     let mut joining = config(directory.path(), &[target]);
     let address = free_address(&[]);
     joining.peering.as_mut().expect("it has peers").listen.clone_from(&address);
@@ -246,12 +246,12 @@ async fn strings_in_flight_together_keep_their_order_through_a_node_that_leads_n
         let key = Bytes::from_static(b"order");
         let append = |value: String| StringWrite::Append { key: key.clone(), value: value.into() };
         let reset = StringWrite::Delete { keys: vec![key.clone()] };
-        for reply in node.write_strings(vec![reset]).await {
+        for reply in node.redis().write_strings(vec![reset]).await {
             reply.expect("deletes");
         }
         for batch in 0..20 {
             let writes = (0..5).map(|at| append(format!("{},", batch * 5 + at))).collect();
-            let replies: Vec<_> = node.write_strings(writes).await;
+            let replies: Vec<_> = node.redis().write_strings(writes).await;
             assert!(replies.iter().all(Result::is_ok));
         }
         let row = node.get(node.redis_table(), &key).await.expect("reads").expect("a row");
@@ -295,7 +295,7 @@ async fn a_node_may_get_another_name_while_it_still_hears_its_old_one() {
     for name in ["127.0.0.1", "localhost"] {
         let node = open_again(|| named(name)).await;
         let address = format!("{name}:{port}");
-        assert_eq!(node.peer_address(), address);
+        assert_eq!(node.cluster().peer_address(), address);
         // Who asks for a copy of itself asks where it was known to be.
         wait_until("the name is known", async || {
             node.member(node.id()).is_some_and(|member| member.peer == address)
@@ -313,7 +313,8 @@ async fn nodes_that_all_come_back_at_other_addresses_find_each_other_by_gossip()
     let table = first.create_table("t", TableOptions::default()).await.expect("creates");
     put(&first, &table, 0).await;
     drop(first);
-    let before: Vec<String> = cluster.nodes.iter().map(Node::peer_address).collect();
+    let before: Vec<String> =
+        cluster.nodes.iter().map(|node| node.cluster().peer_address()).collect();
     for node in std::mem::take(&mut cluster.nodes) {
         node.shutdown().await;
     }

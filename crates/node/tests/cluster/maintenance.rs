@@ -39,7 +39,7 @@ async fn a_zone_keeps_its_replicas_until_its_maintenance_expires() {
     tokio::time::sleep(3 * REPLACE_AFTER).await;
     assert_eq!(held(), before);
     assert!(!is_safe("b").await);
-    let findings = node.doctor().await.expect("findings");
+    let findings = node.reports().doctor().await.expect("findings");
     let is_reported =
         findings.iter().any(|it| it.subject == "zone a" && it.message.contains("are not rebuilt"));
     assert!(is_reported, "{findings:?}");

@@ -52,13 +52,13 @@ async fn start(
     request: Option<PassRequest>,
 ) -> Result<Started, RequestError> {
     let table = node.table("offers").await?;
-    let revision = node.schema_of(table.id).map(|schema| schema.revision);
+    let revision = node.catalog().schema_of(table.id).map(|schema| schema.revision);
     node.passes().start_edit(&table, revision, PassRange::default(), edit, request).await
 }
 
 async fn alter(node: &Node, alteration: Alteration) -> PassId {
     let table = node.table("offers").await.expect("exists");
-    let from = node.schema_of(table.id).expect("is typed");
+    let from = node.catalog().schema_of(table.id).expect("is typed");
     let to = from.alter(&[alteration]).expect("alters");
     running(node.passes().start_change(&table, Some(from.revision), to, None).await)
 }
@@ -119,9 +119,9 @@ async fn a_pass_ends_when_it_is_canceled_or_its_table_is_replaced_or_dropped() {
     assert_eq!(ended(&node, id).await.end, Some(PassEnd::Canceled));
 
     let id = start_paused(&node).await;
-    let staged = node.stage_table("offers", None, false).await.expect("stages");
+    let staged = node.replacements().stage("offers", None, false).await.expect("stages");
     node.write(&staged, staged.put(key(0), "{}".into()), None).await.expect("writes");
-    node.publish_table("offers", PublishOptions::default()).await.expect("publishes");
+    node.replacements().publish("offers", PublishOptions::default()).await.expect("publishes");
     assert_eq!(ended(&node, id).await.end, Some(PassEnd::TableGone));
 
     let id = start_paused(&node).await;
@@ -138,14 +138,14 @@ async fn a_failed_check_lifts_its_restriction_and_names_rows_only_to_their_reade
     assert!(names_rows(ended(&node, id).await));
     node.write(&table, table.put(key(0), "{}".into()), None).await.expect("is allowed again");
 
-    node.create_user("root").await.expect("creates");
-    node.set_grant("root", Grant::everywhere(Right::Admin), true).await.expect("grants");
-    node.create_token("root", None).await.expect("a token");
-    node.set_access_mode(AccessMode::Required).await.expect("sets");
-    node.create_user("ada").await.expect("creates");
-    node.set_grant("ada", Grant::everywhere(Right::Write), true).await.expect("grants");
-    let secret = node.create_token("ada", None).await.expect("a token").secret;
-    let identity = node.sign_in(Credentials { user: None, secret, from: None }).await;
+    node.access().create_user("root").await.expect("creates");
+    node.access().set_grant("root", Grant::everywhere(Right::Admin), true).await.expect("grants");
+    node.access().create_token("root", None).await.expect("a token");
+    node.access().set_access_mode(AccessMode::Required).await.expect("sets");
+    node.access().create_user("ada").await.expect("creates");
+    node.access().set_grant("ada", Grant::everywhere(Right::Write), true).await.expect("grants");
+    let secret = node.access().create_token("ada", None).await.expect("a token").secret;
+    let identity = node.access().sign_in(Credentials { user: None, secret, from: None }).await;
     let writer = node.asked_by(identity.expect("signs in"));
     assert!(!names_rows(ended(&writer, id).await));
     let started = start(&writer, increment(), None).await;
@@ -190,7 +190,7 @@ async fn a_rewrite_waits_for_disk_space_and_continues_after_a_restart() {
     let node = open_again(|| NodeConfig { disk_reserve_bytes: Some(1 << 60), ..config() }).await;
     let id = alter(&node, rename()).await;
     wait_until("doctor shows the pause", async || {
-        let findings = node.doctor().await.expect("checks");
+        let findings = node.reports().doctor().await.expect("checks");
         findings.iter().any(|it| it.message.contains("paused pass") && it.advice.contains("disk"))
     })
     .await;
@@ -228,7 +228,7 @@ async fn passes_finish_exactly_once_while_a_shard_is_split_and_their_node_stops(
 async fn a_change_cannot_take_a_schema_beyond_its_size_limit() {
     let node = in_memory().await;
     let table = create_typed_offers(&node, 1).await;
-    let from = node.schema_of(table.id).expect("is typed");
+    let from = node.catalog().schema_of(table.id).expect("is typed");
     let rename = Alteration::RenameColumn { from: "price".into(), to: "x".repeat(1 << 20) };
     let to = from.alter(&[rename]).expect("alters");
     let started = node.passes().start_change(&table, Some(from.revision), to, None).await;
@@ -239,7 +239,8 @@ async fn a_change_cannot_take_a_schema_beyond_its_size_limit() {
 async fn a_schema_change_does_not_start_while_a_shard_is_unavailable() {
     let mut cluster = Cluster::start_with(3, |config| config.replicas = Some(1)).await;
     let table = create_typed_offers(&cluster.nodes[0], 1).await;
-    let has_only_data = |node: &Node| !node.leads(ShardId::META) && !node.led_shards().is_empty();
+    let has_only_data =
+        |node: &Node| !node.leads(ShardId::META) && !node.cluster().led_shards().is_empty();
     wait_until("a shard has moved away from the meta shard", async || {
         cluster.at_rest().await;
         let placement = cluster.nodes[0].placement();
@@ -251,13 +252,13 @@ async fn a_schema_change_does_not_start_while_a_shard_is_unavailable() {
     cluster.nodes.remove(victim).shutdown().await;
 
     let node = &cluster.nodes[0];
-    let from = node.schema_of(table.id).expect("is typed");
+    let from = node.catalog().schema_of(table.id).expect("is typed");
     let to = from.alter(&[rename()]).expect("alters");
     let context = RequestContext::default().with_deadline(Instant::now() + Duration::from_secs(1));
     let started =
         context.scope(node.passes().start_change(&table, Some(from.revision), to, None)).await;
     assert!(matches!(started, Err(RequestError::ShardUnavailable { .. })), "{started:?}");
-    node.refresh_tables().await.expect("the meta shard is available");
-    assert_eq!(node.schema_of(table.id), Some(from));
+    node.catalog().refresh_tables().await.expect("the meta shard is available");
+    assert_eq!(node.catalog().schema_of(table.id), Some(from));
     cluster.shut_down().await;
 }

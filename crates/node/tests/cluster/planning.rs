@@ -12,12 +12,12 @@ async fn a_drain_ends_in_the_placement_that_was_planned_for_it() {
     let cluster = Cluster::start(4).await;
     let node = &cluster.nodes[1];
     wait_until("no move is ahead", async || {
-        node.plan(PlanOptions::default()).await.is_ok_and(|plan| plan.moves.is_empty())
+        node.cluster().plan(PlanOptions::default()).await.is_ok_and(|plan| plan.moves.is_empty())
     })
     .await;
     // The plan comes from the meta shard's leader, which may know of a move before this node does.
     // Each request for a plan first brings the node up to date.
-    assert!(node.plan(PlanOptions::default()).await.expect("a plan").moves.is_empty());
+    assert!(node.cluster().plan(PlanOptions::default()).await.expect("a plan").moves.is_empty());
     let replicas = || -> BTreeSet<_> {
         let placement = node.placement();
         let of = |(shard, _)| placement.replicas(shard).iter().map(move |it| (shard, it.node));
@@ -25,8 +25,8 @@ async fn a_drain_ends_in_the_placement_that_was_planned_for_it() {
     };
     let (before, leaving) = (replicas(), &cluster.nodes[3]);
     let mut options = PlanOptions::default();
-    options.drain = vec![leaving.peer_address()];
-    let plan = node.plan(options.clone()).await.expect("a plan");
+    options.drain = vec![leaving.cluster().peer_address()];
+    let plan = node.cluster().plan(options.clone()).await.expect("a plan");
     assert_eq!((plan.replicas_min, plan.stuck.len()), (3, 0));
     assert_eq!(replicas(), before, "planning changes nothing");
 
@@ -39,11 +39,14 @@ async fn a_drain_ends_in_the_placement_that_was_planned_for_it() {
         }
     }
     assert!(expected != before && expected.iter().all(|(_, on)| *on != leaving.id()));
-    node.mark(&leaving.peer_address(), MemberStatus::Draining).await.expect("drains");
+    node.cluster()
+        .mark(&leaving.cluster().peer_address(), MemberStatus::Draining)
+        .await
+        .expect("drains");
     wait_until("the plan is carried out", async || replicas() == expected).await;
 
     options.replicas = Some(0);
-    let rejected = node.plan(options).await;
+    let rejected = node.cluster().plan(options).await;
     assert!(matches!(rejected, Err(RequestError::InvalidArgument { argument: "replicas", .. })));
     cluster.shut_down().await;
 }
@@ -51,13 +54,16 @@ async fn a_drain_ends_in_the_placement_that_was_planned_for_it() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_drain_waits_for_disk_space_and_says_so() {
     let mut cluster = Cluster::start(1).await;
-    cluster.nodes[0].set_replicas(1).await.expect("sets");
+    cluster.nodes[0].cluster().set_replicas(1).await.expect("sets");
     cluster.join_with(&|config| config.disk_reserve_bytes = Some(u64::MAX)).await;
     let node = &cluster.nodes[0];
-    node.mark(&node.peer_address(), MemberStatus::Draining).await.expect("drains");
+    node.cluster()
+        .mark(&node.cluster().peer_address(), MemberStatus::Draining)
+        .await
+        .expect("drains");
     wait_until("the plan and the doctor name the cause", async || {
-        let plan = node.plan(PlanOptions::default()).await.unwrap_or_default();
-        let findings = node.doctor().await.unwrap_or_default();
+        let plan = node.cluster().plan(PlanOptions::default()).await.unwrap_or_default();
+        let findings = node.reports().doctor().await.unwrap_or_default();
         let blocked = plan.stuck.iter().filter(|(_, reason)| reason.contains("disk space"));
         u32::try_from(blocked.count()) == Ok(SHARDS)
             && plan.moves.is_empty()
@@ -79,23 +85,27 @@ async fn a_drain_waits_for_disk_space_and_says_so() {
 async fn a_node_is_safe_to_stop_until_another_one_is_down() {
     let mut cluster = Cluster::start(3).await;
     cluster.settled(3, 0).await;
-    let second = cluster.nodes[1].peer_address();
-    let check = cluster.nodes[0].check_stop(&second).await.expect("a check");
+    let second = cluster.nodes[1].cluster().peer_address();
+    let check = cluster.nodes[0].cluster().check_stop(&second).await.expect("a check");
     assert_eq!((check.member.node, check.needed_by), (cluster.nodes[1].id(), Vec::new()));
 
     let down = cluster.nodes.remove(2);
     down.shutdown().await;
-    let check = cluster.nodes[0].check_stop(&second).await.expect("a check");
+    let check = cluster.nodes[0].cluster().check_stop(&second).await.expect("a check");
     assert_eq!(u32::try_from(check.needed_by.len()), Ok(SHARDS + 1));
     assert_eq!(check.unavailable.iter().map(|it| it.node).collect::<Vec<_>>(), [down.id()]);
-    let check = cluster.nodes[0].check_stop(&down.peer_address()).await.expect("a check");
+    let check = cluster.nodes[0]
+        .cluster()
+        .check_stop(&down.cluster().peer_address())
+        .await
+        .expect("a check");
     assert_eq!(check.needed_by, []);
 
     let mut options = PlanOptions::default();
     options.drain = vec![second];
-    let cause = format!("it waits for {}", down.peer_address());
+    let cause = format!("it waits for {}", down.cluster().peer_address());
     wait_until("the plan names the node that a drain would wait for", async || {
-        let plan = cluster.nodes[0].plan(options.clone()).await.unwrap_or_default();
+        let plan = cluster.nodes[0].cluster().plan(options.clone()).await.unwrap_or_default();
         plan.stuck.iter().any(|(_, reason)| reason.starts_with(&cause))
     })
     .await;

@@ -29,19 +29,27 @@ async fn a_node_that_has_stepped_down_keeps_its_replicas_but_no_leaders() {
     cluster.spread().await;
     let [first, second, last] = &cluster.nodes[..] else { panic!("three nodes") };
     for node in [first, second] {
-        last.step_down(&node.peer_address(), false).await.expect("steps down");
+        last.cluster().step_down(&node.cluster().peer_address(), false).await.expect("steps down");
     }
-    let error = first.step_down(&last.peer_address(), false).await.expect_err("is rejected");
-    assert!(error.to_string().starts_with(&format!("{} is the last node", last.peer_address())));
+    let error = first
+        .cluster()
+        .step_down(&last.cluster().peer_address(), false)
+        .await
+        .expect_err("is rejected");
+    assert!(
+        error
+            .to_string()
+            .starts_with(&format!("{} is the last node", last.cluster().peer_address()))
+    );
     let leads_all =
-        async || last.leads(ShardId::META) && last.led_shards().len() == SHARDS as usize;
+        async || last.leads(ShardId::META) && last.cluster().led_shards().len() == SHARDS as usize;
     wait_until("one node leads everything", leads_all).await;
     cluster.settled(3, 0).await;
-    let findings = last.doctor().await.expect("findings");
+    let findings = last.reports().doctor().await.expect("findings");
     assert_eq!(findings.iter().filter(|it| it.message.contains("stepped down")).count(), 2);
 
-    last.step_down(&first.peer_address(), true).await.expect("is undone");
-    wait_until("it leads again", async || first.led_shards().len() == 2).await;
-    assert_eq!(second.led_shards(), []);
+    last.cluster().step_down(&first.cluster().peer_address(), true).await.expect("is undone");
+    wait_until("it leads again", async || first.cluster().led_shards().len() == 2).await;
+    assert_eq!(second.cluster().led_shards(), []);
     cluster.shut_down().await;
 }

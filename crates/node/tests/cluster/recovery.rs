@@ -27,7 +27,7 @@ async fn stop(cluster: &mut Cluster, positions: &[usize]) -> Vec<Stopped> {
     let nodes: Vec<_> = positions.iter().map(|at| cluster.nodes.remove(*at)).collect();
     shut_down(&nodes).await;
     let stopped = nodes.iter().zip(positions).map(|(node, at)| Stopped {
-        address: node.peer_address(),
+        address: node.cluster().peer_address(),
         directory: cluster.directories.remove(*at),
     });
     stopped.collect()
@@ -83,16 +83,16 @@ async fn one_survivor_of_three_continues_with_all_rows_and_the_lost_nodes_cannot
         put(&cluster.nodes[0], &table, row).await;
     }
     cluster.settled(3, 0).await;
-    let (survivor, running) = (cluster.nodes[2].clone(), cluster.nodes[0].peer_address());
+    let (survivor, running) = (cluster.nodes[2].clone(), cluster.nodes[0].cluster().peer_address());
     let mut lost = stop(&mut cluster, &[1]).await;
-    assert_rejected(survivor.recover(confirmed(&lost)).await, "still has a majority");
+    assert_rejected(survivor.cluster().recover(confirmed(&lost)).await, "still has a majority");
     let mut options = confirmed(&lost);
     options.lost.push(running);
-    assert_rejected(survivor.recover(options).await, "responds, so it is not lost");
+    assert_rejected(survivor.cluster().recover(options).await, "responds, so it is not lost");
 
     lost.extend(stop(&mut cluster, &[0]).await);
-    assert_rejected(survivor.recover(confirmed(&lost[..1])).await, "does not respond");
-    let plan = survivor.recover(plan_for(&lost)).await.expect("a plan");
+    assert_rejected(survivor.cluster().recover(confirmed(&lost[..1])).await, "does not respond");
+    let plan = survivor.cluster().recover(plan_for(&lost)).await.expect("a plan");
     assert_eq!(u32::try_from(plan.shards.len()), Ok(SHARDS + 1));
     for shard in &plan.shards {
         assert_eq!(shard.source.as_ref().map(|member| member.node), Some(survivor.id()));
@@ -101,14 +101,17 @@ async fn one_survivor_of_three_continues_with_all_rows_and_the_lost_nodes_cannot
     assert!(plan.shards.iter().any(|shard| shard.complete_until > Some(began)));
     assert_eq!(survivor.members().len(), 3, "a plan changes nothing");
 
-    let done = survivor.recover(confirmed(&lost)).await.expect("recovers");
+    let done = survivor.cluster().recover(confirmed(&lost)).await.expect("recovers");
     let shards =
         |recovery: &Recovery| recovery.shards.iter().map(|it| it.shard).collect::<Vec<_>>();
     assert_eq!(shards(&done), shards(&plan));
     put(&survivor, &table, 50).await;
     assert_rows(&survivor, &table, 0..51).await;
     wait_until("the lost nodes are removed", async || survivor.members().len() == 1).await;
-    assert_eq!(survivor.recover(confirmed(&lost)).await.expect("can be repeated").shards, []);
+    assert_eq!(
+        survivor.cluster().recover(confirmed(&lost)).await.expect("can be repeated").shards,
+        []
+    );
 
     assert_banned(lost[0].directory.path()).await;
     cluster.join().await;
@@ -136,7 +139,7 @@ async fn a_restarted_survivor_that_was_behind_continues_from_what_it_has() {
     let lost = stop(&mut cluster, &[1, 0]).await;
 
     let survivor = reopen(behind[0].directory.path()).await;
-    let done = survivor.recover(confirmed(&lost)).await.expect("recovers");
+    let done = survivor.cluster().recover(confirmed(&lost)).await.expect("recovers");
     assert!(done.shards.iter().all(|shard| shard.complete_until < Some(before_loss)), "{done:?}");
     assert_rows(&survivor, &table, 0..1).await;
     let again = survivor.create_table("u", TableOptions::default()).await.expect("it was lost");
@@ -157,11 +160,11 @@ async fn a_survivor_that_the_coordinator_has_never_heard_of_takes_part() {
 
     let coordinator = open_again(|| at_its_address(&behind)).await;
     wait_until("the newcomer has made itself known", async || {
-        let plan = coordinator.recover(plan_for(&lost)).await.expect("a plan");
+        let plan = coordinator.cluster().recover(plan_for(&lost)).await.expect("a plan");
         plan.shards[0].source.as_ref().is_some_and(|source| source.node == newcomer.id())
     })
     .await;
-    coordinator.recover(confirmed(&lost)).await.expect("recovers");
+    coordinator.cluster().recover(confirmed(&lost)).await.expect("recovers");
     coordinator.table("late").await.expect("the newcomer had it");
     shut_down([&coordinator, &newcomer]).await;
 }
@@ -173,7 +176,7 @@ async fn the_learner_of_two_nodes_continues_when_the_voter_is_lost() {
     put(&cluster.nodes[0], &table, 0).await;
     cluster.settled(1, 1).await;
     let lost = stop(&mut cluster, &[0]).await;
-    cluster.nodes[0].recover(confirmed(&lost)).await.expect("recovers");
+    cluster.nodes[0].cluster().recover(confirmed(&lost)).await.expect("recovers");
     put(&cluster.nodes[0], &table, 1).await;
     assert_rows(&cluster.nodes[0], &table, 0..2).await;
     cluster.shut_down().await;
@@ -190,7 +193,7 @@ async fn a_shard_without_a_copy_continues_empty_only_on_request_and_the_others_k
     }
     cluster.at_rest().await;
     wait_until("every replica has caught up", async || {
-        let shards = cluster.nodes[0].overview().await.expect("an overview").shards;
+        let shards = cluster.nodes[0].reports().overview().await.expect("an overview").shards;
         shards.iter().flat_map(|shard| &shard.replicas).all(|replica| replica.lag == Some(0))
     })
     .await;
@@ -206,12 +209,12 @@ async fn a_shard_without_a_copy_continues_empty_only_on_request_and_the_others_k
         |shard| cluster.nodes.iter().any(|it| placement.replica_on(shard, it.id()).is_some());
 
     let survivor = &cluster.nodes[0];
-    let plan = survivor.recover(plan_for(&lost)).await.expect("a plan");
+    let plan = survivor.cluster().recover(plan_for(&lost)).await.expect("a plan");
     assert!(plan.shards.iter().any(|it| it.shard == gone && it.source.is_none()));
-    assert_rejected(survivor.recover(confirmed(&lost)).await, "--empty");
+    assert_rejected(survivor.cluster().recover(confirmed(&lost)).await, "--empty");
     let mut options = confirmed(&lost);
     options.allows_empty = true;
-    survivor.recover(options).await.expect("recovers");
+    survivor.cluster().recover(options).await.expect("recovers");
 
     for row in 0..40 {
         let shard = placement.shard_of(breccia_ring::slot_of(table.options.partition, &key(row)));
@@ -233,7 +236,7 @@ async fn a_running_node_stops_serving_when_it_learns_that_it_is_banned() {
     put(&cluster.nodes[0], &table, 0).await;
     cluster.settled(3, 0).await;
     let lost = stop(&mut cluster, &[2, 1]).await;
-    cluster.nodes[0].recover(confirmed(&lost)).await.expect("recovers");
+    cluster.nodes[0].cluster().recover(confirmed(&lost)).await.expect("recovers");
     let survivor = stop(&mut cluster, &[0]).await.remove(0);
 
     let (one, other) = tokio::join!(
@@ -242,8 +245,10 @@ async fn a_running_node_stops_serving_when_it_learns_that_it_is_banned() {
     );
     let survivor_node = open_again(|| at_its_address(&survivor)).await;
     for node in [&one, &other] {
-        let is_banned = || node.status().read_only.is_some_and(|why| why.contains("declared lost"));
-        wait_until("the node stops serving", async || is_banned() && !node.answers()).await;
+        let is_banned =
+            || node.reports().status().read_only.is_some_and(|why| why.contains("declared lost"));
+        wait_until("the node stops serving", async || is_banned() && !node.cluster().answers())
+            .await;
     }
     put(&survivor_node, &table, 1).await;
     assert_rows(&survivor_node, &table, 0..2).await;
@@ -266,36 +271,42 @@ async fn a_recovery_names_and_keeps_a_newer_backup_and_locks_the_lost_nodes_out_
     }
     cluster.settled(3, 0).await;
     let behind = stop(&mut cluster, &[2]).await;
-    cluster.nodes.iter().for_each(|node| node.enable_backups(backups.clone()));
+    cluster.nodes.iter().for_each(|node| node.backups().enable_backups(backups.clone()));
     let newer = back_up(&cluster.nodes[0]).await.expect("completes").number;
-    cluster.nodes[0].set_backup_schedule(Some(schedule)).await.expect("schedules");
+    cluster.nodes[0].backups().set_backup_schedule(Some(schedule)).await.expect("schedules");
     let lost = stop(&mut cluster, &[1, 0]).await;
 
     let survivor = reopen(behind[0].directory.path()).await;
-    survivor.enable_backups(backups.clone());
-    let plan = survivor.recover(plan_for(&lost)).await.expect("a plan");
+    survivor.backups().enable_backups(backups.clone());
+    let plan = survivor.cluster().recover(plan_for(&lost)).await.expect("a plan");
     let backup = plan.backup.expect("the plan names the backup");
     assert_eq!((backup.number, backup.newer_than.len()), (newer, plan.shards.len()));
-    assert_eq!(survivor.recover(confirmed(&lost)).await.expect("recovers").backup_failure, None);
+    assert_eq!(
+        survivor.cluster().recover(confirmed(&lost)).await.expect("recovers").backup_failure,
+        None
+    );
     // A repeated recovery reports the backup as pinned too, although its bans are not new.
-    let pins = async || survivor.list_backups().await.expect("lists").pinned;
+    let pins = async || survivor.backups().list_backups().await.expect("lists").pinned;
     assert_eq!(pins().await, [newer].into());
-    survivor.pin_backup(newer, false).await.expect("unpins");
-    assert_eq!(survivor.recover(confirmed(&lost)).await.expect("repeats").backup_failure, None);
+    survivor.backups().pin_backup(newer, false).await.expect("unpins");
+    assert_eq!(
+        survivor.cluster().recover(confirmed(&lost)).await.expect("repeats").backup_failure,
+        None
+    );
     assert_eq!(pins().await, [newer].into());
-    let findings = format!("{:?}", survivor.doctor().await.expect("findings"));
+    let findings = format!("{:?}", survivor.reports().doctor().await.expect("findings"));
     assert!(!findings.contains("does not respond") && !findings.contains("upgrade"), "{findings}");
     back_up(&survivor).await.expect("completes");
-    survivor.set_backup_schedule(Some(schedule)).await.expect("schedules");
+    survivor.backups().set_backup_schedule(Some(schedule)).await.expect("schedules");
     let last = back_up(&survivor).await.expect("completes").number;
     wait_until("retention has run", async || listed(&survivor).await == [newer, last]).await;
     survivor.shutdown().await;
 
     let returning = lost.iter().map(|node| open_again(|| at_its_address(node)));
     let returned = futures::future::join_all(returning).await;
-    returned.iter().for_each(|node| node.enable_backups(backups.clone()));
+    returned.iter().for_each(|node| node.backups().enable_backups(backups.clone()));
     assert!(back_up(&returned[0]).await.expect_err("is rejected").contains("breccia recover"));
-    assert!(returned[0].pin_backup(newer, false).await.is_err());
+    assert!(returned[0].backups().pin_backup(newer, false).await.is_err());
     assert_eq!(listed(&returned[0]).await, [newer, last]);
     shut_down(&returned).await;
 }
@@ -308,7 +319,7 @@ async fn a_recovery_verifies_unique_constraints_before_it_accepts_new_values() {
     unique::put(&survivor, &table, 0, 0).await.expect("writes");
     cluster.settled(3, 0).await;
     let lost = stop(&mut cluster, &[1, 0]).await;
-    survivor.recover(confirmed(&lost)).await.expect("recovers");
+    survivor.cluster().recover(confirmed(&lost)).await.expect("recovers");
     wait_until_verified(&survivor, &table, 1).await;
     let passes = survivor.passes().list().await.expect("lists");
     assert!(passes.iter().any(|pass| pass.end.is_some() && pass.rows_read == 1), "{passes:?}");
@@ -325,21 +336,22 @@ async fn a_repeated_recovery_that_empties_a_shard_verifies_unique_constraints_ag
     unique::fill(&cluster.nodes[2], &table, ROWS).await;
     cluster.settled(3, 0).await;
     let lost = stop(&mut cluster, &[1, 0]).await;
-    cluster.nodes[0].recover(confirmed(&lost)).await.expect("recovers");
+    cluster.nodes[0].cluster().recover(confirmed(&lost)).await.expect("recovers");
     wait_until_verified(&cluster.nodes[0], &table, ROWS).await;
     let stopped = stop(&mut cluster, &[0]).await.remove(0);
     damage_file_of(stopped.directory.path(), "s2.g");
 
     let survivor = reopen(stopped.directory.path()).await;
-    let is_quarantined = || survivor.status().shards.iter().any(|it| it.quarantined.is_some());
+    let is_quarantined =
+        || survivor.reports().status().shards.iter().any(|it| it.quarantined.is_some());
     tokio::select! {
         counted = survivor.count(&table) => drop(counted.expect_err("finds the damage")),
         () = wait_until("the count finds the damage", async || is_quarantined()) => {}
     }
-    assert_rejected(survivor.recover(confirmed(&lost)).await, "--empty");
+    assert_rejected(survivor.cluster().recover(confirmed(&lost)).await, "--empty");
     let mut options = confirmed(&lost);
     options.allows_empty = true;
-    survivor.recover(options).await.expect("recovers");
+    survivor.cluster().recover(options).await.expect("recovers");
     wait_until_verified(&survivor, &table, ROWS + 1).await;
     let mut kept = 0;
     for row in 0..ROWS {

@@ -87,7 +87,7 @@ async fn every_node_gives_the_naive_answer_whatever_the_tree() {
         let refused = reduce(node, &table, &sum(), &strict).await;
         assert!(matches!(refused, Err(RequestError::UnfitRow { .. })), "{refused:?}");
     }
-    let finished = cluster.nodes.iter().map(|node| node.reduce_metrics().finished);
+    let finished = cluster.nodes.iter().map(|node| node.reductions().reduce_metrics().finished);
     assert!(finished.clone().all(|shards| shards > 0), "every node has a part in it");
     cluster.shut_down().await;
 }
@@ -102,7 +102,7 @@ async fn while_leaders_move_no_row_is_missed_or_counts_twice() {
     let moving = tokio::spawn(async move {
         let mut moves = 0_usize;
         while moves <= 10 || !stopped.load(Ordering::Relaxed) {
-            nodes[moves % nodes.len()].hand_over().await;
+            nodes[moves % nodes.len()].cluster().hand_over().await;
             moves += 1;
         }
         moves
@@ -137,7 +137,7 @@ async fn a_node_that_is_lost_in_the_middle_delays_the_answer_and_does_not_change
         })
     };
     let lost = cluster.nodes.pop().expect("a node");
-    wait_until("the node reads", async || lost.reduce_metrics().running > 0).await;
+    wait_until("the node reads", async || lost.reductions().reduce_metrics().running > 0).await;
     lost.shutdown().await;
     drop(lost);
     let (rows, coverage) = running.await.expect("runs").expect("reduces");
@@ -231,15 +231,17 @@ async fn a_reduction_that_nobody_waits_for_stops_on_every_node() {
     let scope = Scope::default();
     let meter = Arc::default();
     let running = cluster.nodes[0].reduce_with(&table, &slow, &scope, &meter);
-    let all_read = async || cluster.nodes.iter().all(|node| node.reduce_metrics().running > 0);
+    let all_read =
+        async || cluster.nodes.iter().all(|node| node.reductions().reduce_metrics().running > 0);
     tokio::select! {
         end = running => panic!("it cannot have ended: {end:?}"),
         () = wait_until("every node reads", all_read) => {}
     }
-    let none_reads = async || cluster.nodes.iter().all(|node| node.reduce_metrics().running == 0);
+    let none_reads =
+        async || cluster.nodes.iter().all(|node| node.reductions().reduce_metrics().running == 0);
     wait_until("no node reads any more", none_reads).await;
     for node in &cluster.nodes {
-        let metrics = node.reduce_metrics();
+        let metrics = node.reductions().reduce_metrics();
         assert_eq!(metrics.finished, 0, "{metrics:?}");
         assert!(metrics.broken_off > 0, "{metrics:?}");
     }

@@ -25,7 +25,7 @@ async fn cluster_with_rows(count: usize) -> (Cluster, Table) {
 /// Ends the last node, and starts one in its place with an empty directory; the old one's id.
 async fn lose_directory_of_last(cluster: &mut Cluster) -> NodeId {
     let lost = cluster.nodes.pop().expect("a node");
-    let (old, address) = (lost.id(), lost.peer_address());
+    let (old, address) = (lost.id(), lost.cluster().peer_address());
     lost.shutdown().await;
     drop(lost);
     cluster.directories.pop();
@@ -125,14 +125,14 @@ async fn a_node_without_room_on_its_disk_leads_no_shard_and_every_node_takes_wri
     cluster.settled(3, 0).await;
     let full = cluster.nodes.last().expect("a node");
     wait_until("the others share the leaders", async || {
-        let overview = full.overview().await.expect("an overview");
+        let overview = full.reports().overview().await.expect("an overview");
         let leaders = overview.shards.iter().filter(|shard| shard.shard < SHARDS);
         let leaders: Vec<_> = leaders.map(|shard| shard.leader).collect();
         let counts = cluster
             .nodes
             .iter()
             .map(|node| leaders.iter().filter(|leader| **leader == Some(node.id())).count());
-        full.status().read_only.is_some() && counts.collect::<Vec<_>>() == [2, 2, 0]
+        full.reports().status().read_only.is_some() && counts.collect::<Vec<_>>() == [2, 2, 0]
     })
     .await;
     let table = full.create_table("t", TableOptions::default()).await.expect("creates");
@@ -151,7 +151,7 @@ async fn a_node_whose_replicas_were_replaced_while_it_was_away_finds_back() {
     .await;
     let first = cluster.nodes.first().expect("a node").clone();
     wait_until("every shard has three voters", async || {
-        let overview = first.overview().await.expect("an overview");
+        let overview = first.reports().overview().await.expect("an overview");
         overview.shards.iter().all(|shard| {
             shard.replicas.iter().filter(|held| held.votes).count() == 3
                 && shard.replicas.iter().all(|held| held.lag == Some(0))
@@ -169,7 +169,7 @@ async fn a_node_whose_replicas_were_replaced_while_it_was_away_finds_back() {
     away.shutdown().await;
     drop(away);
     wait_until("the others do without it", async || {
-        let overview = first.overview().await.expect("an overview");
+        let overview = first.reports().overview().await.expect("an overview");
         overview.shards.iter().all(|shard| shard.replicas.iter().all(|held| held.node != id))
     })
     .await;
@@ -180,7 +180,7 @@ async fn a_node_whose_replicas_were_replaced_while_it_was_away_finds_back() {
     cluster.nodes.push(back.clone());
     cluster.directories.push(directory);
     wait_until("it holds what is placed on it now", async || {
-        let overview = first.overview().await.expect("an overview");
+        let overview = first.reports().overview().await.expect("an overview");
         let placed = overview.shards.iter().flat_map(|shard| &shard.replicas);
         let mut held = placed.filter(|held| held.node == id).peekable();
         held.peek().is_some() && held.all(|held| held.lag == Some(0) && held.trouble.is_none())
@@ -209,7 +209,7 @@ async fn a_replica_whose_file_is_damaged_is_made_anew_and_the_others_serve() {
     damaged.shutdown().await;
     drop(damaged);
     flip_a_byte(&largest_file(&directory.join("db")));
-    let before = first.overview().await.expect("an overview").epoch;
+    let before = first.reports().overview().await.expect("an overview").epoch;
     let back = Node::open(config(&directory, &[&first])).await.expect("opens");
     cluster.nodes.push(back.clone());
     wait_until("the damage is found", async || {
@@ -220,12 +220,12 @@ async fn a_replica_whose_file_is_damaged_is_made_anew_and_the_others_serve() {
                 assert_eq!(found.expect("the row").value, value(row));
             }
         }
-        first.overview().await.expect("an overview").epoch > before
+        first.reports().overview().await.expect("an overview").epoch > before
     })
     .await;
     cluster.settled(3, 0).await;
     wait_until("nothing is out of service", async || {
-        let overview = first.overview().await.expect("an overview");
+        let overview = first.reports().overview().await.expect("an overview");
         overview.shards.iter().flat_map(|shard| &shard.replicas).all(|held| held.trouble.is_none())
     })
     .await;
@@ -265,7 +265,7 @@ async fn nodes_join_although_one_before_them_ended_while_it_joined() {
     }
     joining.abort();
     wait_until("a copy of what is agreed on is placed on it", async || {
-        let overview = first.overview().await.expect("an overview");
+        let overview = first.reports().overview().await.expect("an overview");
         overview.shards.last().expect("the meta shard").replicas.len() == 4
     })
     .await;

@@ -18,7 +18,7 @@ pub(crate) const ROWS: u32 = 40;
 
 /// Stages the table `t`, with rows whose values are all `number`.
 async fn stage(node: &Node, number: u32) -> Arc<Table> {
-    let staged = node.stage_table("t", None, true).await.expect("stages");
+    let staged = node.replacements().stage("t", None, true).await.expect("stages");
     let writes = (0..ROWS).map(|row| staged.put(key(row), number.to_string().into())).collect();
     assert!(node.write_many(&staged, writes).await.iter().all(Result::is_ok));
     staged
@@ -26,7 +26,7 @@ async fn stage(node: &Node, number: u32) -> Arc<Table> {
 
 pub(crate) async fn load(node: &Node, number: u32) {
     stage(node, number).await;
-    node.publish_table("t", PublishOptions::default()).await.expect("publishes");
+    node.replacements().publish("t", PublishOptions::default()).await.expect("publishes");
 }
 
 /// Returns the number of the load that a scan sees, which must have all its rows and no others.
@@ -39,8 +39,9 @@ async fn live_load(node: &Node) -> u32 {
 }
 
 fn names(node: &Node) -> Vec<String> {
-    let live = node.known_tables().into_iter().map(|table| table.name.clone());
-    live.chain(node.previous_tables().into_iter().map(|(table, _)| table.name)).collect()
+    let live = node.catalog().known_tables().into_iter().map(|table| table.name.clone());
+    live.chain(node.replacements().previous_copies().into_iter().map(|(table, _)| table.name))
+        .collect()
 }
 
 /// ClickHouse#52225 and ClickHouse#67646. `BRECCIA_PUBLISHES` sets the number of publishes.
@@ -82,7 +83,7 @@ async fn stale_reads_through_all_nodes_succeed_right_after_a_rollback() {
     load(&cluster.nodes[0], 0).await;
     for node in cluster.nodes.iter().cycle().take(9) {
         load(node, 1).await;
-        let table = node.roll_back_table("t", None).await.expect("rolls back").table;
+        let table = node.replacements().roll_back("t", None).await.expect("rolls back").table;
         let stale = node.reading(Consistency::Stale { max: Duration::from_secs(60) });
         let keys: Vec<_> = (0..ROWS).map(key).collect();
         for row in join_all(keys.iter().map(|key| stale.get(&table, key))).await {
@@ -122,10 +123,11 @@ async fn the_good_rows_are_served_after_two_bad_loads_and_no_table_is_left_over(
         stage(&node, 99).await;
         load(&node, bad).await;
         assert_eq!(names(&node), ["redis", "t", "t:previous"]);
-        node.roll_back_table("t", None).await.expect("rolls back");
+        node.replacements().roll_back("t", None).await.expect("rolls back");
         assert_eq!(live_load(&node).await, 1);
     }
-    let again = node.roll_back_table("t", None).await.expect_err("has nothing to bring back");
+    let again =
+        node.replacements().roll_back("t", None).await.expect_err("has nothing to bring back");
     assert!(again.to_string().contains("no previous copy"), "{again}");
     assert_eq!(names(&node), ["redis", "t"]);
     load(&node, 4).await;
@@ -145,7 +147,7 @@ async fn a_request_that_spans_a_publish_and_its_rollback_is_retried() {
         load(&node, 2).await;
         let rejected = node.count(&on.table).await;
         assert_eq!(rejected, Err(RequestError::TableDropped { id: on.table.id }));
-        node.roll_back_table("t", None).await?;
+        node.replacements().roll_back("t", None).await?;
         rejected
     });
     assert_eq!(counted.await, Ok(ROWS.into()));
@@ -158,21 +160,23 @@ async fn only_the_intended_copy_is_published_and_only_if_it_has_rows() {
     let publish = async |staged: Option<&Table>| {
         let mut options = PublishOptions::default();
         options.staged = staged.map(|staged| staged.id);
-        node.publish_table("t", options).await.map(drop).map_err(|error| error.to_string())
+        node.replacements().publish("t", options).await.map(drop).map_err(|error| error.to_string())
     };
     assert!(publish(None).await.is_err_and(|error| error.contains("no staged copy")));
-    let empty = node.stage_table("t", None, false).await.expect("stages");
+    let empty = node.replacements().stage("t", None, false).await.expect("stages");
     assert!(publish(None).await.is_err_and(|error| error.contains("no rows")));
-    assert!(node.stage_table("t", None, false).await.is_err());
+    assert!(node.replacements().stage("t", None, false).await.is_err());
     let full = stage(&node, 2).await;
     assert!(publish(Some(&empty)).await.is_err_and(|error| error.contains("another load")));
     assert_eq!(live_load(&node).await, 1);
     for _ in 0..2 {
         assert_eq!(publish(Some(&full)).await, Ok(()));
     }
-    node.roll_back_table("t", None).await.expect("rolls back");
+    node.replacements().roll_back("t", None).await.expect("rolls back");
     assert_eq!(live_load(&node).await, 1);
-    assert!(node.stage_table("redis", Some(TableOptions::default()), false).await.is_err());
+    assert!(
+        node.replacements().stage("redis", Some(TableOptions::default()), false).await.is_err()
+    );
 }
 
 /// pegasus#1964.
@@ -187,13 +191,13 @@ async fn a_previous_copy_survives_splits_and_a_restart_until_its_time_is_up() {
     drop(node);
     let node = open_again(|| single(directory.path())).await;
     assert_eq!(live_load(&node).await, 2);
-    let table = node.roll_back_table("t", None).await.expect("rolls back").table;
+    let table = node.replacements().roll_back("t", None).await.expect("rolls back").table;
     assert_eq!((live_load(&node).await, node.count(&table).await), (1, Ok(ROWS.into())));
 
     stage(&node, 3).await;
     let mut options = PublishOptions::default();
     options.keep_previous = Duration::from_secs(1);
-    node.publish_table("t", options).await.expect("publishes");
+    node.replacements().publish("t", options).await.expect("publishes");
     wait_until("the previous copy is dropped", async || names(&node) == ["redis", "t"]).await;
     node.shutdown().await;
 }

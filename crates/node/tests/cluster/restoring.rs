@@ -57,10 +57,10 @@ impl Store {
     async fn back_up(&self, nodes: &[Node]) -> u64 {
         for node in nodes {
             let location = Location::directory(self.directory.path());
-            node.enable_backups(BackupConfig::new(location, Some(self.key.clone())));
+            node.backups().enable_backups(BackupConfig::new(location, Some(self.key.clone())));
         }
-        let number = nodes[0].start_backup().await.expect("starts");
-        let status = async || nodes[0].backup_status().await.expect("a status");
+        let number = nodes[0].backups().start_backup().await.expect("starts");
+        let status = async || nodes[0].backups().backup_status().await.expect("a status");
         wait_until("the backup ends", async || status().await.outcome(number).is_some()).await;
         status().await.outcome(number).expect("it has ended").expect("it is complete").number
     }
@@ -155,11 +155,11 @@ async fn three_nodes_are_restored_into_one_that_four_more_join() {
     original.spread().await;
     let node = original.nodes[0].clone();
     fill(&node).await;
-    node.create_user("ada").await.expect("creates");
-    node.set_replicas(5).await.expect("sets");
+    node.access().create_user("ada").await.expect("creates");
+    node.cluster().set_replicas(5).await.expect("sets");
     original.at_rest().await;
     let (expected, tables) = (contents(&node).await, node.tables().await.expect("tables"));
-    let users = node.users().await.expect("users");
+    let users = node.access().users().await.expect("users");
     let number = store.back_up(&original.nodes).await;
     put(&node, &node.table("plain").await.expect("a table"), 1_000).await;
     original.shut_down().await;
@@ -171,10 +171,10 @@ async fn three_nodes_are_restored_into_one_that_four_more_join() {
     let first = Node::open(config(data.path(), &[])).await.expect("opens");
     assert_eq!(first.members().iter().map(|it| it.node).collect::<Vec<_>>(), [first.id()]);
     assert_eq!(first.tables().await.expect("tables"), tables);
-    assert_eq!(first.users().await.expect("users"), users);
-    assert_eq!(first.replicas_wanted(), Some(5));
-    assert!(first.cluster_keys().is_none());
-    assert_eq!(first.backup_status().await.expect("a status").last_complete, None);
+    assert_eq!(first.access().users().await.expect("users"), users);
+    assert_eq!(first.cluster().replicas_wanted(), Some(5));
+    assert!(first.access().cluster_keys().is_none());
+    assert_eq!(first.backups().backup_status().await.expect("a status").last_complete, None);
     assert_eq!(contents(&first).await, expected);
 
     let mut cluster = Cluster { nodes: vec![first], directories: vec![data] };
@@ -200,11 +200,11 @@ async fn a_secured_backup_yields_a_secured_cluster_with_a_new_ca() {
     let store = Store::new();
     let original = Cluster::start_with(1, |config| config.is_secured = true).await;
     let node = original.nodes[0].clone();
-    node.create_user("ada").await.expect("creates");
-    node.set_grant("ada", Grant::everywhere(Right::Admin), true).await.expect("grants");
-    let secret = node.create_token("ada", None).await.expect("a token").secret;
-    node.set_access_mode(AccessMode::Required).await.expect("sets");
-    let old = node.cluster_keys().expect("a CA").agreed.signing;
+    node.access().create_user("ada").await.expect("creates");
+    node.access().set_grant("ada", Grant::everywhere(Right::Admin), true).await.expect("grants");
+    let secret = node.access().create_token("ada", None).await.expect("a token").secret;
+    node.access().set_access_mode(AccessMode::Required).await.expect("sets");
+    let old = node.access().cluster_keys().expect("a CA").agreed.signing;
     store.back_up(&original.nodes).await;
     original.shut_down().await;
 
@@ -212,15 +212,15 @@ async fn a_secured_backup_yields_a_secured_cluster_with_a_new_ca() {
     let data = temporary();
     assert!(store.restore(data.path()).await.expect("restores").is_secured);
     let first = Node::open(config(data.path(), &[])).await.expect("opens");
-    assert_eq!(first.access_mode(), AccessMode::Required);
-    let agreed = first.cluster_keys().expect("a CA").agreed;
+    assert_eq!(first.access().access_mode(), AccessMode::Required);
+    let agreed = first.access().cluster_keys().expect("a CA").agreed;
     assert!(agreed.is_required && !agreed.trusted.contains(&old), "{agreed:?}");
-    first.sign_in(Credentials { user: None, secret, from: None }).await.expect("signs in");
+    first.access().sign_in(Credentials { user: None, secret, from: None }).await.expect("signs in");
 
     let uninvited = temporary();
     let error = Node::open(config(uninvited.path(), &[&first])).await.err().expect("is rejected");
     assert!(matches!(error, OpenError::Join(JoinError::NotInvited { .. })), "{error}");
-    let token = first.create_join_token(HOUR).await.expect("a token").token;
+    let token = first.access().create_join_token(HOUR).await.expect("a token").token;
     let mut cluster = Cluster { nodes: vec![first], directories: vec![data] };
     let invited = |config: &mut NodeConfig| {
         config.peering.as_mut().expect("it has peers").join = vec![token.clone()];
@@ -280,7 +280,7 @@ async fn a_bad_key_piece_or_directory_is_rejected_with_the_cause() {
     restore(store.source_with(store.key.clone(), Some(intact)), options).await.expect("restores");
     let node = Node::open(single(&data)).await.expect("opens");
     assert_rows(&node, node.redis_table(), 0..1).await;
-    assert!(node.cluster_keys().is_some_and(|keys| keys.agreed.is_required));
+    assert!(node.access().cluster_keys().is_some_and(|keys| keys.agreed.is_required));
     node.shutdown().await;
 }
 
@@ -392,9 +392,9 @@ async fn a_backup_that_overlaps_splits_restores_every_row_once() {
     let node = &original.nodes[0];
     fill(node).await;
     let expected = contents(node).await;
-    node.split(ShardId::new(0), None).await.expect("splits");
+    node.splits().split(ShardId::new(0), None).await.expect("splits");
     let (split, _) =
-        tokio::join!(node.split(ShardId::new(1), None), store.back_up(&original.nodes));
+        tokio::join!(node.splits().split(ShardId::new(1), None), store.back_up(&original.nodes));
     split.expect("splits before or after the backup");
     original.shut_down().await;
 

@@ -133,7 +133,7 @@ async fn while_leaders_move_no_counter_answers_after_the_next_one_has() {
     let (nodes, stopped) = (cluster.nodes.clone(), Arc::clone(&stop));
     let moving = tokio::spawn(async move {
         for node in nodes.iter().cycle().take_while(|_| !stopped.load(Ordering::Relaxed)) {
-            node.hand_over().await;
+            node.cluster().hand_over().await;
         }
     });
     let key = key(0);
@@ -239,10 +239,10 @@ async fn the_term_of_a_slot_grows_with_every_split() {
     for _ in 0..2 {
         // A change of leader raises the parent's term above the one that it began with.
         for other in &cluster.nodes {
-            other.hand_over().await;
+            other.cluster().hand_over().await;
         }
         let before = term().await.expect("a number");
-        node.split(node.placement().shard_of(slot), None).await.expect("splits");
+        node.splits().split(node.placement().shard_of(slot), None).await.expect("splits");
         assert!(term().await.expect("a number") > before);
     }
     cluster.shut_down().await;

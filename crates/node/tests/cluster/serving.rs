@@ -10,19 +10,21 @@ async fn an_unavailable_shard_takes_no_node_out_of_service_but_isolation_does() 
     let cluster = Cluster::start(5).await;
     cluster.at_rest().await;
     for node in &cluster.nodes {
-        wait_until("it has caught up", async || node.check_serving().is_ok()).await;
+        wait_until("it has caught up", async || node.reports().check_serving().is_ok()).await;
     }
     let voters: Vec<_> = cluster.nodes[0].placement().voters(ShardId::new(0)).collect();
     let (stopped, mut left): (Vec<_>, Vec<_>) =
         cluster.nodes.iter().partition(|node| voters[1..].contains(&node.id()));
     shut_down(stopped).await;
     wait_until("all serve, although one is not ready", async || {
-        left.iter().all(|node| node.check_serving().is_ok()) && left.iter().any(|it| !it.is_ready())
+        left.iter().all(|node| node.reports().check_serving().is_ok())
+            && left.iter().any(|it| !it.is_ready())
     })
     .await;
     let last = left.pop().expect("a node");
     shut_down(left).await;
-    wait_until("the last node does not serve", async || last.check_serving().is_err()).await;
+    wait_until("the last node does not serve", async || last.reports().check_serving().is_err())
+        .await;
     last.shutdown().await;
 }
 
@@ -31,6 +33,6 @@ async fn a_node_with_a_full_disk_serves_but_is_not_ready() {
     let directory = tempfile::tempdir().expect("a directory");
     let config = NodeConfig { disk_reserve_bytes: Some(u64::MAX), ..single(directory.path()) };
     let node = Node::open(config).await.expect("opens");
-    assert_eq!((node.check_serving(), node.is_ready()), (Ok(()), false));
+    assert_eq!((node.reports().check_serving(), node.is_ready()), (Ok(()), false));
     node.shutdown().await;
 }

@@ -253,19 +253,19 @@ async fn a_dropped_table_is_gone_and_its_successor_starts_empty() {
 #[tokio::test]
 async fn strings_are_applied_in_the_order_in_which_they_were_queued() {
     let node = memory().await;
-    let first = node.write_strings(vec![
+    let first = node.redis().write_strings(vec![
         set("a", "1"),
         StringWrite::Increment { key: key("a"), by: 1 },
         StringWrite::Append { key: key("b"), value: key("x") },
     ]);
-    let second = node.write_strings(vec![StringWrite::Increment { key: key("a"), by: 40 }]);
+    let second = node.redis().write_strings(vec![StringWrite::Increment { key: key("a"), by: 40 }]);
     // Awaited in the other order on purpose: queueing decides.
     assert_eq!(second.await, [Ok(StringReply::Integer(42))]);
     assert_eq!(
         first.await,
         [Ok(StringReply::Ok), Ok(StringReply::Integer(2)), Ok(StringReply::Integer(1))]
     );
-    let flushed = node.write_strings(vec![StringWrite::Flush, set("c", "1")]).await;
+    let flushed = node.redis().write_strings(vec![StringWrite::Flush, set("c", "1")]).await;
     assert_eq!(flushed, [Ok(StringReply::Ok), Ok(StringReply::Ok)]);
     assert_eq!(node.count(node.redis_table()).await, Ok(1));
     let row = node.get(node.redis_table(), b"c").await.expect("reads");
@@ -275,12 +275,12 @@ async fn strings_are_applied_in_the_order_in_which_they_were_queued() {
 #[tokio::test]
 async fn every_key_comes_up_as_a_random_one() {
     let node = memory().await;
-    assert_eq!(node.random_key(node.redis_table()).await, Ok(None));
+    assert_eq!(node.scans().random_key(node.redis_table()).await, Ok(None));
     let names: Vec<String> = (0..10).map(|n| format!("key:{n}")).collect();
-    let _ = node.write_strings(names.iter().map(|name| set(name, "v")).collect()).await;
+    let _ = node.redis().write_strings(names.iter().map(|name| set(name, "v")).collect()).await;
     let mut seen = std::collections::BTreeSet::new();
     for _ in 0..2_000 {
-        seen.extend(node.random_key(node.redis_table()).await.expect("reads"));
+        seen.extend(node.scans().random_key(node.redis_table()).await.expect("reads"));
     }
     assert_eq!(seen.len(), names.len());
 }
@@ -288,25 +288,25 @@ async fn every_key_comes_up_as_a_random_one() {
 #[tokio::test]
 async fn a_node_without_room_takes_no_writes_but_deletes_and_says_why() {
     let (data, node) = alone().await;
-    let _ = node.write_strings(vec![set("k", "v")]).await;
+    let _ = node.redis().write_strings(vec![set("k", "v")]).await;
     node.shutdown().await;
     drop(node);
     let full = NodeConfig { disk_reserve_bytes: Some(u64::MAX), ..single(data.path()) };
     let node = Node::open(full).await.expect("opens");
-    let replies = node.write_strings(vec![set("k", "w")]).await;
+    let replies = node.redis().write_strings(vec![set("k", "w")]).await;
     assert!(matches!(&replies[0], Err(RequestError::ReadOnly { .. })), "{replies:?}");
     assert!(!node.is_ready());
     assert!(node.get(node.redis_table(), b"k").await.expect("reads").is_some());
     let delete = StringWrite::Delete { keys: vec![key("k")] };
-    assert_eq!(node.write_strings(vec![delete]).await, [Ok(StringReply::Integer(1))]);
-    assert!(node.doctor().await.expect("findings")[0].message.contains("reserve"));
+    assert_eq!(node.redis().write_strings(vec![delete]).await, [Ok(StringReply::Integer(1))]);
+    assert!(node.reports().doctor().await.expect("findings")[0].message.contains("reserve"));
 }
 
 #[tokio::test]
 async fn a_damaged_file_puts_its_shard_out_of_service_and_no_other() {
     let (data, node) = alone().await;
     let names: Vec<String> = (0..64).map(|n| format!("key:{n}")).collect();
-    let _ = node.write_strings(names.iter().map(|name| set(name, "v")).collect()).await;
+    let _ = node.redis().write_strings(names.iter().map(|name| set(name, "v")).collect()).await;
     node.shutdown().await;
     drop(node);
     damage_file_of(data.path(), "s2.g1");
@@ -320,14 +320,16 @@ async fn a_damaged_file_puts_its_shard_out_of_service_and_no_other() {
             Err(error) => panic!("{error}"),
         }
     }
-    let quarantined = node.status().shards.iter().filter(|s| s.quarantined.is_some()).count();
-    assert_eq!(quarantined, 1, "{:?}", node.doctor().await.expect("findings"));
+    let quarantined =
+        node.reports().status().shards.iter().filter(|s| s.quarantined.is_some()).count();
+    assert_eq!(quarantined, 1, "{:?}", node.reports().doctor().await.expect("findings"));
     assert!(served > names.len() / 2, "{served} served");
     assert!(node.count(node.redis_table()).await.is_err(), "never silently incomplete");
     assert!(!node.is_ready());
-    let findings = node.doctor().await.expect("findings");
+    let findings = node.reports().doctor().await.expect("findings");
     assert!(findings.iter().any(|finding| finding.subject == "s2"), "{findings:?}");
-    let replies = node.write_strings(names.iter().map(|name| set(name, "w")).collect()).await;
+    let replies =
+        node.redis().write_strings(names.iter().map(|name| set(name, "w")).collect()).await;
     let refused = replies.iter().filter(|reply| reply.is_err()).count();
     assert_eq!(served + refused, names.len(), "what is read is written, too: {replies:?}");
     let shutting_down = tokio::time::timeout(Duration::from_secs(30), node.shutdown()).await;
@@ -348,7 +350,7 @@ async fn a_damaged_file_puts_its_shard_out_of_service_and_no_other() {
 async fn a_shard_that_cannot_be_told_of_a_drop_is_named_to_who_makes_the_table_again() {
     let (data, node) = alone().await;
     let names: Vec<String> = (0..64).map(|n| format!("key:{n}")).collect();
-    let _ = node.write_strings(names.iter().map(|name| set(name, "v")).collect()).await;
+    let _ = node.redis().write_strings(names.iter().map(|name| set(name, "v")).collect()).await;
     node.create_table("t", TableOptions::default()).await.expect("creates");
     node.shutdown().await;
     drop(node);
@@ -371,17 +373,17 @@ async fn a_shard_that_cannot_be_told_of_a_drop_is_named_to_who_makes_the_table_a
 async fn a_copy_that_is_discarded_while_a_shard_is_unavailable_has_an_unknown_outcome() {
     let (data, node) = alone().await;
     let writes = (0..64).map(|n| set(&format!("key:{n}"), "v")).collect();
-    assert!(node.write_strings(writes).await.iter().all(Result::is_ok));
-    let old = node.stage_table("t", None, false).await.expect("stages");
+    assert!(node.redis().write_strings(writes).await.iter().all(Result::is_ok));
+    let old = node.replacements().stage("t", None, false).await.expect("stages");
     node.shutdown().await;
     drop(node);
     damage_file_of(data.path(), "s2.g1");
 
     let node = Node::open(single(data.path())).await.expect("opens");
     assert!(node.count(node.redis_table()).await.is_err(), "the damage is found");
-    let staged = node.stage_table("t", None, true).await;
+    let staged = node.replacements().stage("t", None, true).await;
     assert!(matches!(staged, Err(RequestError::OutcomeUnknown { .. })), "{staged:?}");
-    assert!(node.known_tables().iter().all(|table| table.id != old.id));
+    assert!(node.catalog().known_tables().iter().all(|table| table.id != old.id));
     node.shutdown().await;
 }
 
@@ -403,7 +405,7 @@ pub(crate) fn damage_file_of(data: &Path, family: &str) {
 #[tokio::test]
 async fn a_node_that_is_dropped_ends_its_tasks_and_lets_go_of_its_directory() {
     let (data, node) = alone().await;
-    let replies = node.write_strings(vec![set("k", "v")]).await;
+    let replies = node.redis().write_strings(vec![set("k", "v")]).await;
     assert!(replies[0].is_ok(), "{replies:?}");
     drop(node);
     let node = open_again(|| single(data.path())).await;
@@ -417,10 +419,11 @@ async fn a_node_that_acknowledges_early_still_syncs_in_time() {
     let data = tempfile::tempdir().expect("a directory");
     let fsync = FsyncPolicy::Interval(Duration::from_millis(5));
     let node = Node::open(NodeConfig { fsync, ..single(data.path()) }).await.expect("opens");
-    let _ = node.write_strings(vec![set("k", "v")]).await;
-    wait_until("it syncs", async || node.metrics().fsyncs > 0).await;
+    let _ = node.redis().write_strings(vec![set("k", "v")]).await;
+    wait_until("it syncs", async || node.reports().metrics().fsyncs > 0).await;
     assert!(
-        node.doctor()
+        node.reports()
+            .doctor()
             .await
             .expect("findings")
             .iter()
@@ -531,7 +534,7 @@ async fn commands_that_do_not_fit_the_table_or_one_slot_are_refused() {
     }
     let pairs = vec![(key("foo"), key("1")), (key("bar"), key("2"))];
     let over_slots = StringWrite::SetMany { pairs, only_if_none_exists: false };
-    assert_eq!(node.write_strings(vec![over_slots]).await, [Err(RequestError::CrossSlot)]);
+    assert_eq!(node.redis().write_strings(vec![over_slots]).await, [Err(RequestError::CrossSlot)]);
 }
 
 /// A request of a few bytes must not fill the memory with its answer, nor a log with what no
@@ -555,8 +558,9 @@ async fn what_is_too_large_for_one_answer_comes_in_parts_and_for_one_entry_is_re
         key.resize(KEY_BYTES_MAX, b'x');
         Bytes::from(key)
     });
-    let refused = node.write_strings(vec![StringWrite::Delete { keys: endless.collect() }]).await;
+    let refused =
+        node.redis().write_strings(vec![StringWrite::Delete { keys: endless.collect() }]).await;
     assert!(matches!(refused[0], Err(RequestError::BatchTooLarge { .. })), "{refused:?}");
-    let done = node.write_strings(vec![set("{k}", "1")]).await;
+    let done = node.redis().write_strings(vec![set("{k}", "1")]).await;
     assert_eq!(done, [Ok(StringReply::Ok)]);
 }

@@ -47,7 +47,8 @@ async fn a_node_that_gets_the_sealed_parent_by_snapshot_derives_the_children() {
         first.write(&bulk, bulk.put(key(0), value.clone()), None).await.expect("writes");
     }
     seal_and_write(&first, &table).await;
-    let sent = |nodes: &[Node]| nodes.iter().map(|it| it.metrics().snapshots_sent).sum::<u64>();
+    let sent =
+        |nodes: &[Node]| nodes.iter().map(|it| it.reports().metrics().snapshots_sent).sum::<u64>();
     let sent_before = sent(&cluster.nodes);
 
     let back = open_again(|| config(cluster.directories[2].path(), &[&first])).await;
@@ -84,7 +85,11 @@ async fn a_node_that_missed_the_seal_and_was_replaced_gets_new_replicas_of_the_c
 
     let back = open_again(|| config(cluster.directories[2].path(), &[&first])).await;
     let substitute = cluster.nodes.pop().expect("a node");
-    first.mark(&substitute.peer_address(), MemberStatus::Draining).await.expect("drains");
+    first
+        .cluster()
+        .mark(&substitute.cluster().peer_address(), MemberStatus::Draining)
+        .await
+        .expect("drains");
     let is_back = async || replicas_on(away).len() == 2 && replicas_on(substitute.id()).is_empty();
     wait_until("the children are back on the node", is_back).await;
     substitute.shutdown().await;
@@ -107,8 +112,8 @@ async fn of_two_splits_at_different_slots_one_happens_even_while_replicas_are_ad
     cluster.settled(1, 1).await;
     let parent = ShardId::new(0);
     let (lower, upper, ()) = tokio::join!(
-        first.split(parent, Some(1_000)),
-        second.split(parent, Some(9_000)),
+        first.splits().split(parent, Some(1_000)),
+        second.splits().split(parent, Some(9_000)),
         cluster.join()
     );
     let at = match (lower, upper) {

@@ -41,13 +41,13 @@ async fn put_bulk(node: &Node, table: &Table, key: impl Fn(u32) -> Bytes) {
 
 pub(crate) async fn assert_equal_replicas(node: &Node) {
     for (shard, _) in node.placement().shards() {
-        let check = node.check(shard, false).await.expect("checks");
+        let check = node.cluster().check(shard, false).await.expect("checks");
         assert!(check.is_equal(), "{check:?}");
     }
 }
 
 async fn reason(node: &Node, shard: u32, at: Option<u16>) -> String {
-    node.split(ShardId::new(shard), at).await.expect_err("is declined").to_string()
+    node.splits().split(ShardId::new(shard), at).await.expect_err("is declined").to_string()
 }
 
 /// Increments twenty counters in one batch, without request ids. Every reply must be the next number.
@@ -55,7 +55,7 @@ async fn keep_counting(node: Node, stop: Arc<AtomicBool>) {
     let name = node.id();
     for round in (1..).take_while(|_| !stop.load(Ordering::Relaxed)) {
         let increment = |key| StringWrite::Increment { key: format!("{name}:{key}").into(), by: 1 };
-        let replies = node.write_strings((0..20).map(increment).collect()).await;
+        let replies = node.redis().write_strings((0..20).map(increment).collect()).await;
         assert_eq!(replies, vec![Ok(StringReply::Integer(round)); 20]);
     }
 }
@@ -92,8 +92,9 @@ async fn requests_through_every_node_succeed_once_while_all_shards_are_split() {
     assert!(join_all(clients).await.iter().all(Result::is_ok));
     assert_eq!(first.placement().shard_count(), 2 * SHARDS as usize);
     assert_equal_replicas(first).await;
-    let held =
-        async || cluster.nodes.iter().all(|it| it.status().shards.len() == 2 * SHARDS as usize);
+    let held = async || {
+        cluster.nodes.iter().all(|it| it.reports().status().shards.len() == 2 * SHARDS as usize)
+    };
     wait_until("the parents are removed", held).await;
     cluster.shut_down().await;
 }
@@ -137,7 +138,7 @@ async fn a_node_that_was_down_during_a_split_derives_the_children_without_a_snap
     away.shutdown().await;
     drop(away);
     let first = cluster.nodes[0].clone();
-    let sent = || cluster.nodes.iter().map(|it| it.metrics().snapshots_sent).sum::<u64>();
+    let sent = || cluster.nodes.iter().map(|it| it.reports().metrics().snapshots_sent).sum::<u64>();
     let sent_before = sent();
     // An operator could not do this, because the node is known to be down.
     assert!(reason(&first, 0, None).await.contains("is not responding"));
@@ -164,14 +165,16 @@ async fn the_last_survivor_recovers_from_a_split_that_it_had_not_finished() {
     cluster.settled(3, 0).await;
     let lost = cluster.nodes.split_off(1);
     let (survivor, mut options) = (&cluster.nodes[0], RecoverOptions::default());
-    options.lost = lost.iter().map(Node::peer_address).collect();
+    options.lost = lost.iter().map(|node| node.cluster().peer_address()).collect();
     options.is_confirmed = true;
     lost[1].shutdown().await;
     survivor.command(Slot::from_crc(0), vec![seal(2_000)]).await.expect("seals");
     lost[0].shutdown().await;
 
-    wait_until("the recovery succeeds", async || survivor.recover(options.clone()).await.is_ok())
-        .await;
+    wait_until("the recovery succeeds", async || {
+        survivor.cluster().recover(options.clone()).await.is_ok()
+    })
+    .await;
     assert_rows(survivor, &table, 0..ROWS).await;
     trimmed(survivor).await;
     assert_eq!(survivor.placement().shard_count(), SHARDS as usize + 1);
@@ -186,17 +189,18 @@ async fn a_growing_cluster_splits_and_spreads_its_shards() {
     let bulk = first.create_table("bulk", TableOptions::default()).await.expect("creates");
     put_bulk(&first, &bulk, key).await;
     let policy = SplitPolicy { above_bytes: Some(1 << 20), shards_min: 2 };
-    first.set_split_policy(policy).await.expect("sets");
+    first.splits().set_split_policy(policy).await.expect("sets");
     // The requested split flushes the rows, and each half is then too large.
     wait_until("there are four shards", async || first.placement().shard_count() == 4).await;
     trimmed(&first).await;
-    let sizes: Vec<_> = first.status().shards.iter().map(|shard| shard.disk_bytes).collect();
+    let sizes: Vec<_> =
+        first.reports().status().shards.iter().map(|shard| shard.disk_bytes).collect();
     assert!(sizes.iter().all(|bytes| (600_000..900_000).contains(bytes)), "{sizes:?}");
 
     for _ in 0..3 {
         cluster.join().await;
     }
-    first.set_split_policy(SplitPolicy { shards_min: 7, ..policy }).await.expect("sets");
+    first.splits().set_split_policy(SplitPolicy { shards_min: 7, ..policy }).await.expect("sets");
     wait_until("there are seven shards", async || first.placement().shard_count() == 7).await;
     trimmed(&first).await;
     cluster.at_rest().await;
@@ -217,16 +221,21 @@ async fn a_split_that_makes_no_sense_is_declined_with_its_reason() {
     assert!(reason(node, 0, None).await.contains("slot 12182 has about 100 % of its data"));
 
     let policy = SplitPolicy { above_bytes: Some(1 << 20), shards_min: 0 };
-    node.set_split_policy(policy).await.expect("sets");
+    node.splits().set_split_policy(policy).await.expect("sets");
     wait_until("doctor names the slot", async || {
-        let findings = node.doctor().await.expect("findings");
+        let findings = node.reports().doctor().await.expect("findings");
         findings.iter().any(|it| it.subject == "s0" && it.message.contains("slot 12182"))
     })
     .await;
-    let split = node.split(ShardId::new(0), Some(16_383)).await.expect("splits");
+    let split = node.splits().split(ShardId::new(0), Some(16_383)).await.expect("splits");
     assert_eq!(split.slots, [(0, 16_382), (16_383, 16_383)]);
     assert!(reason(node, 2, None).await.contains("has only one slot"));
-    assert!(node.set_split_policy(SplitPolicy { above_bytes: Some(5), ..policy }).await.is_err());
+    assert!(
+        node.splits()
+            .set_split_policy(SplitPolicy { above_bytes: Some(5), ..policy })
+            .await
+            .is_err()
+    );
     cluster.shut_down().await;
 }
 

@@ -11,10 +11,10 @@ async fn a_node_with_a_failed_task_loses_its_leaders_and_the_others_report_it() 
     let cluster = Cluster::start(3).await;
     cluster.spread().await;
     let (healthy, failed) = (&cluster.nodes[0], &cluster.nodes[2]);
-    failed.task_monitor().run("reclaim", || panic!("overflow"));
+    failed.reports().task_monitor().run("reclaim", || panic!("overflow"));
     assert!(!failed.is_ready());
     wait_until("another node reports the task", async || {
-        let findings = healthy.doctor().await.expect("findings");
+        let findings = healthy.reports().doctor().await.expect("findings");
         findings.iter().any(|finding| finding.message.contains("`reclaim` panicked: overflow"))
     })
     .await;
@@ -22,6 +22,6 @@ async fn a_node_with_a_failed_task_loses_its_leaders_and_the_others_report_it() 
     wait_until("its leaders have moved", leads_nothing).await;
     let table = failed.create_table("t", TableOptions::default()).await.expect("creates");
     put(failed, &table, 1).await;
-    assert_eq!(healthy.task_failure(), None);
+    assert_eq!(healthy.reports().task_failure(), None);
     cluster.shut_down().await;
 }

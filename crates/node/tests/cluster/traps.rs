@@ -60,7 +60,7 @@ async fn shards_that_move_while_they_are_read_are_read_right_through_every_node(
     let fourth = cluster.nodes.last().expect("a node").clone();
     counting.enter_by(&fourth);
     wait_until("replicas have moved to the fourth node, and the old ones are let go", async || {
-        let overview = first.overview().await.expect("an overview");
+        let overview = first.reports().overview().await.expect("an overview");
         let held = |node: NodeId| {
             let of = overview.nodes.iter().find(|of| of.member.node == node);
             of.and_then(|of| of.status.as_ref()).map_or(0, |status| status.shards.len())
@@ -117,13 +117,13 @@ struct SnapshotsSent {
 
 impl SnapshotsSent {
     fn ended(&mut self, node: &Node) {
-        let metrics = node.metrics();
+        let metrics = node.reports().metrics();
         self.count += metrics.snapshots_sent;
         self.bytes += metrics.snapshot_bytes_sent;
     }
 
     fn with(&self, nodes: &[Node]) -> (u64, u64) {
-        let running = nodes.iter().map(Node::metrics);
+        let running = nodes.iter().map(|node| node.reports().metrics());
         running.fold((self.count, self.bytes), |(count, bytes), metrics| {
             (count + metrics.snapshots_sent, bytes + metrics.snapshot_bytes_sent)
         })
@@ -146,7 +146,7 @@ async fn nodes_restarted_one_after_the_other_in_a_flood_are_caught_up_without_a_
         wait_until("the flood goes on", async || flood.acknowledged() > written + 200).await;
         let back = cluster.nodes.get(at).expect("a node");
         wait_until("the node is not far behind any more", async || {
-            let overview = back.overview().await.expect("an overview");
+            let overview = back.reports().overview().await.expect("an overview");
             let mut replicas = overview.shards.iter().flat_map(|shard| &shard.replicas);
             replicas.all(|held| held.lag.is_some_and(|lag| lag < 100))
         })
@@ -303,10 +303,13 @@ const REPLACE_AFTER: Duration = Duration::from_millis(1_500);
 
 /// What a node asked other nodes for, and in vain.
 fn asked(nodes: &[Node]) -> (u64, u64) {
-    nodes.iter().map(Node::router_metrics).fold((0, 0), |(forwards, in_vain), metrics| {
-        let vain = metrics.hops + metrics.retries + metrics.wrong_owners + metrics.unreachable;
-        (forwards + metrics.forwards, in_vain + vain)
-    })
+    nodes.iter().map(|node| node.reports().router_metrics()).fold(
+        (0, 0),
+        |(forwards, in_vain), metrics| {
+            let vain = metrics.hops + metrics.retries + metrics.wrong_owners + metrics.unreachable;
+            (forwards + metrics.forwards, in_vain + vain)
+        },
+    )
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -328,7 +331,7 @@ async fn nodes_that_leave_and_come_back_again_and_again_leave_no_request_going_i
         drop(leaves);
         if flap % 4 == 3 {
             wait_until("it is given up", async || {
-                let overview = stays.overview().await.expect("an overview");
+                let overview = stays.reports().overview().await.expect("an overview");
                 // Of what is agreed on every node has a copy, though it is not there.
                 let shards = overview.shards.iter().filter(|shard| shard.shard < SHARDS);
                 shards.flat_map(|shard| &shard.replicas).all(|held| held.node != id)
@@ -347,7 +350,7 @@ async fn nodes_that_leave_and_come_back_again_and_again_leave_no_request_going_i
     let (numbers, _) = counting.end().await;
     let first = cluster.nodes.first().expect("a node");
     wait_until("each shard has three voters that have everything, and nothing else", async || {
-        let overview = first.overview().await.expect("an overview");
+        let overview = first.reports().overview().await.expect("an overview");
         overview.nodes.iter().all(|node| node.status.is_some())
             && overview.shards.iter().all(|shard| {
                 let voters = shard.replicas.iter().filter(|held| held.votes);

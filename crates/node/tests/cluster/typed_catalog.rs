@@ -31,7 +31,7 @@ pub(crate) async fn put(node: &Node, table: &Table, row: &'static str) -> Result
 }
 
 pub(crate) async fn rename(node: &Node, table: &Table, from: &str, to: &str) {
-    let old = node.schema_of(table.id).expect("is typed");
+    let old = node.catalog().schema_of(table.id).expect("is typed");
     let new = old.alter(&[Alteration::RenameColumn { from: from.into(), to: to.into() }]);
     let started =
         node.passes().start_change(table, Some(old.revision), new.expect("alters"), None).await;
@@ -40,7 +40,7 @@ pub(crate) async fn rename(node: &Node, table: &Table, from: &str, to: &str) {
 }
 
 pub(crate) async fn next_id(node: &Node, name: &str) -> i64 {
-    let table = node.table_now(name).await.expect("exists");
+    let table = node.catalog().table_now(name).await.expect("exists");
     node.typed_tables().next_identities(&table, "id", 1).await.expect("has values")[0]
 }
 
@@ -110,7 +110,7 @@ async fn truncate_empties_all_tables_or_none_and_keeps_their_definitions() {
     }
     let new = node.table("t").await.expect("exists");
     assert!(matches!(put(&node, &new, r#"{"n":"x"}"#).await, Err(RequestError::Violation(_))));
-    assert_eq!(node.indexes_of(new.id).len(), 1);
+    assert_eq!(node.catalog().indexes_of(new.id).len(), 1);
     assert_eq!(put(&node, &old, "{}").await, Err(RequestError::TableDropped { id: old.id }));
 }
 
@@ -122,10 +122,10 @@ async fn a_load_discards_neither_a_prepared_insert_nor_a_committed_one() {
     let load = async || {
         let copy = node.typed_tables().stage_load(&live).await.expect("stages");
         put(&node, copy.table(), "{}").await.expect("writes");
-        assert_eq!(node.known_tables().len(), 3, "only redis, t and t:next are listed");
+        assert_eq!(node.catalog().known_tables().len(), 3, "only redis, t and t:next are listed");
         copy.publish().await.expect("has an outcome")
     };
-    let staged = node.stage_table("t", None, false).await.expect("stages");
+    let staged = node.replacements().stage("t", None, false).await.expect("stages");
     let keys = keys_apart(&node, &live, "key");
     let insert =
         Phased::prepare(&node, transfer(&[Arc::clone(&live), Arc::clone(&live)], &keys, 1)).await;
@@ -162,22 +162,24 @@ async fn copies_share_the_schema_and_the_identities_and_never_undo_a_schema_chan
     let new = node.typed_tables().stage_new("t", definition()).await.expect("stages");
     let live = create(&node, "t").await;
     assert_eq!(new.publish().await, Err(RequestError::TableExists { name: "t".into() }));
-    let declared = node.describe_columns("t", Vec::new(), None).await.expect_err("is typed");
+    let declared =
+        node.catalog().describe_columns("t", Vec::new(), None).await.expect_err("is typed");
     assert!(declared.to_string().contains("alter table"), "{declared}");
 
     let mut options = PublishOptions::default();
     options.allow_empty = true;
-    let staged = node.stage_table("t", Some(TableOptions::default()), false).await.expect("stages");
+    let staged =
+        node.replacements().stage("t", Some(TableOptions::default()), false).await.expect("stages");
     assert!(matches!(put(&node, &staged, r#"{"x":1}"#).await, Err(RequestError::Violation(_))));
     assert_eq!(next_id(&node, "t:next").await, 1);
-    node.publish_table("t", options).await.expect("publishes");
-    node.roll_back_table("t", None).await.expect("rolls back");
+    node.replacements().publish("t", options).await.expect("publishes");
+    node.replacements().roll_back("t", None).await.expect("rolls back");
     assert_eq!(next_id(&node, "t").await, 2);
 
-    node.stage_table("t", None, false).await.expect("stages");
+    node.replacements().stage("t", None, false).await.expect("stages");
     let private = node.typed_tables().stage_load(&live).await.expect("stages");
     rename(&node, &live, "n", "units").await;
     assert_eq!(private.publish().await, Ok(None));
-    let outdated = node.publish_table("t", options).await.expect_err("is outdated");
+    let outdated = node.replacements().publish("t", options).await.expect_err("is outdated");
     assert!(outdated.to_string().contains("current schema"), "{outdated}");
 }

@@ -76,7 +76,7 @@ pub(crate) async fn fill(node: &Node, table: &Table, rows: u32) {
 }
 
 async fn holder(node: &Node, table: &Table, n: u32) -> Option<Row> {
-    let schema = node.schema_of(table.id).expect("is typed");
+    let schema = node.catalog().schema_of(table.id).expect("is typed");
     let value = schema.uniques[0].value_of(&schema, &[Value::Int(n.into())]).expect("is valid");
     node.transactions().holders(table, value.as_slice()).await.expect("reads").remove(0)
 }
@@ -267,14 +267,14 @@ async fn a_writer_learns_that_a_value_is_taken_but_cannot_read_its_row() {
     let node = in_memory().await;
     let table = create(&node).await;
     fill(&node, &table, 1).await;
-    node.create_user("root").await.expect("creates");
-    node.set_grant("root", Grant::everywhere(Right::Admin), true).await.expect("grants");
-    node.create_token("root", None).await.expect("a token");
-    node.set_access_mode(AccessMode::Required).await.expect("sets");
-    node.create_user("ada").await.expect("creates");
-    node.set_grant("ada", Grant::everywhere(Right::Write), true).await.expect("grants");
-    let secret = node.create_token("ada", None).await.expect("a token").secret;
-    let identity = node.sign_in(Credentials { user: None, secret, from: None }).await;
+    node.access().create_user("root").await.expect("creates");
+    node.access().set_grant("root", Grant::everywhere(Right::Admin), true).await.expect("grants");
+    node.access().create_token("root", None).await.expect("a token");
+    node.access().set_access_mode(AccessMode::Required).await.expect("sets");
+    node.access().create_user("ada").await.expect("creates");
+    node.access().set_grant("ada", Grant::everywhere(Right::Write), true).await.expect("grants");
+    let secret = node.access().create_token("ada", None).await.expect("a token").secret;
+    let identity = node.access().sign_in(Credentials { user: None, secret, from: None }).await;
     let writer = node.asked_by(identity.expect("signs in"));
     assert_duplicate(put(&writer, &table, 1, 0).await, 1);
     assert_eq!(holder(&writer, &table, 0).await.map(|row| row.value), Some(Bytes::new()));
@@ -287,7 +287,7 @@ async fn one_of_three_nodes_wins_each_value_and_a_split_keeps_the_entries() {
     let node = &cluster.nodes[0];
     let table = create(node).await;
     for other in &cluster.nodes {
-        other.refresh_tables().await.expect("refreshes");
+        other.catalog().refresh_tables().await.expect("refreshes");
     }
     for n in 0..8 {
         // The former holder races the two rows that would take its stale entry over.

@@ -23,21 +23,21 @@ async fn open_old_data(holds_upgrade: bool) -> (TempDir, Node) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn old_data_has_the_highest_level_once_its_only_node_is_open() {
     let (_directory, node) = open_old_data(false).await;
-    assert_eq!(node.cluster_level(), Level::KNOWN);
-    node.check_sql_available().await.expect("is available");
+    assert_eq!(node.cluster().cluster_level(), Level::KNOWN);
+    node.cluster().check_sql_available().await.expect("is available");
     node.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_upgrade_is_finished_while_a_restarted_node_registers_its_addresses() {
     let (_directory, node) = open_old_data(true).await;
-    assert_eq!(node.cluster_level(), Level::PREVIOUS_RELEASE);
-    node.check_sql_available().await.expect_err("is held");
+    assert_eq!(node.cluster().cluster_level(), Level::PREVIOUS_RELEASE);
+    node.cluster().check_sql_available().await.expect_err("is held");
 
-    node.announce("127.0.0.1:7400".to_owned(), "127.0.0.1:7379".to_owned());
-    let status = node.finish_upgrade().await.expect("finishes");
+    node.cluster().announce("127.0.0.1:7400".to_owned(), "127.0.0.1:7379".to_owned());
+    let status = node.cluster().finish_upgrade().await.expect("finishes");
 
     assert_eq!(status.level, Level::KNOWN);
-    assert_eq!(node.cluster_level(), Level::KNOWN);
+    assert_eq!(node.cluster().cluster_level(), Level::KNOWN);
     node.shutdown().await;
 }

@@ -13,7 +13,7 @@ async fn a_silent_node_is_known(kind: MembershipKind) {
     let mut cluster = cluster.await;
     cluster.settled(3, 0).await;
     let hears = |node: &Node, heard: usize| {
-        let watched = node.watched();
+        let watched = node.cluster().watched();
         watched.len() == 2
             && watched.iter().filter(|watched| watched.heard == Heard::Lately).count() == heard
     };
@@ -25,11 +25,11 @@ async fn a_silent_node_is_known(kind: MembershipKind) {
     wait_until("the others miss it", async || cluster.nodes.iter().all(|node| hears(node, 1)))
         .await;
     let first = cluster.nodes.first().expect("a node");
-    let overview = first.overview().await.expect("an overview");
+    let overview = first.reports().overview().await.expect("an overview");
     let node = overview.nodes.iter().find(|node| node.member.node == silent).expect("is a member");
     assert!(node.unreachable.is_some());
     assert!(matches!(node.heard, Some(Heard::Nothing { .. })), "{:?}", node.heard);
-    let findings = first.doctor().await.expect("a doctor");
+    let findings = first.reports().doctor().await.expect("a doctor");
     let told = |text: &str| findings.iter().any(|finding| finding.message.contains(text));
     assert!(told("no node has heard from it"), "{findings:?}");
     cluster.shut_down().await;
@@ -59,11 +59,11 @@ async fn a_node_that_is_left_alone_says_that_nothing_is_led_and_is_not_ready() {
     }
     wait_until("it is not ready", async || !first.is_ready()).await;
     wait_until("nothing is led", async || {
-        let overview = first.overview().await.expect("an overview");
+        let overview = first.reports().overview().await.expect("an overview");
         overview.shards.iter().all(|shard| shard.leader.is_none())
     })
     .await;
-    let findings = first.doctor().await.expect("a doctor");
+    let findings = first.reports().doctor().await.expect("a doctor");
     let leaderless = findings.iter().filter(|finding| finding.message.contains("has no leader"));
     let shards = usize::try_from(SHARDS).expect("few");
     assert_eq!(leaderless.count(), shards + 1, "{findings:?}");

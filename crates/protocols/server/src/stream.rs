@@ -87,13 +87,15 @@ impl Tls {
     fn acceptor_for(&self, stream: &TcpStream) -> Option<TlsAcceptor> {
         let shown = match &self.own {
             Some(own) => own.shown(),
-            None => self.node.certificate_at(stream.local_addr().ok()?.ip().to_canonical())?,
+            None => {
+                self.node.access().certificate_at(stream.local_addr().ok()?.ip().to_canonical())?
+            }
         };
         tls::acceptor(shown, self.protocols).ok()
     }
 
     fn is_required(&self) -> bool {
-        self.node.access_mode() == AccessMode::Required
+        self.node.access().access_mode() == AccessMode::Required
     }
 }
 
@@ -114,7 +116,7 @@ impl RemotePlainText {
     /// # Errors
     /// Once that moment has passed.
     fn poll_allowed(&mut self, context: &mut Context<'_>) -> io::Result<bool> {
-        if !self.is_forbidden && self.node.access_mode() == AccessMode::Required {
+        if !self.is_forbidden && self.node.access().access_mode() == AccessMode::Required {
             self.is_forbidden = true;
             self.check.as_mut().reset(Instant::now() + PLAIN_TEXT_CHECK);
         }

@@ -8,8 +8,10 @@
 //! therefore has no effect, even if the node wrongly assumed that it was still the leader or that
 //! an earlier commit was lost.
 //!
-//! Version 3 requires [`Level::DURABLE_CALLS`](breccia_types::Level::DURABLE_CALLS). Version 4 has the same layout, but operations that
-//! require [`Level::WORKFLOWS`](breccia_types::Level::WORKFLOWS). A commit is encoded in the lowest version that can hold it.
+//! Version 3 requires [`Level::DURABLE_CALLS`](breccia_types::Level::DURABLE_CALLS). Version 4 has
+//! the same layout, but operations that require
+//! [`Level::WORKFLOWS`](breccia_types::Level::WORKFLOWS). A commit is encoded in the lowest version
+//! that can hold it.
 //!
 //! ```text
 //! commit   version u8 = 2 to 4 | lanes: count, each varint and its commit count varint
@@ -94,7 +96,8 @@ pub struct Call {
     pub writes: Vec<KvWrite>,
     /// The call's reply.
     pub reply: Bytes,
-    /// The calls that this call schedules below [`Level::DURABLE_CALLS`](breccia_types::Level::DURABLE_CALLS).
+    /// The calls that this call schedules below
+    /// [`Level::DURABLE_CALLS`](breccia_types::Level::DURABLE_CALLS).
     pub later: Vec<LaterCall>,
     /// The scheduled call that this call executed, which the commit removes.
     pub was: Option<LaterId>,

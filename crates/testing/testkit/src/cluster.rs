@@ -22,7 +22,7 @@ pub fn config(path: &Path, join: &[&Node]) -> NodeConfig {
     let peering = Peering {
         listen: "127.0.0.1:0".to_owned(),
         advertise: None,
-        join: join.iter().map(|node| node.peer_address()).collect(),
+        join: join.iter().map(|node| node.cluster().peer_address()).collect(),
         zone: String::new(),
         membership: MembershipKind::default(),
     };
@@ -141,7 +141,7 @@ pub async fn settled(node: &Node, voters: usize, learners: usize) {
 
 async fn every_shard(node: &Node, is_so: impl Fn(&ShardOverview) -> bool) {
     wait_until("every shard has its replicas", async || {
-        node.overview().await.expect("an overview").shards.iter().all(&is_so)
+        node.reports().overview().await.expect("an overview").shards.iter().all(&is_so)
     })
     .await;
 }
@@ -191,12 +191,13 @@ pub fn free_address(taken: &[String]) -> String {
 /// Splits every shard once, one after another.
 pub async fn split_all(node: &Node) {
     for (shard, _) in node.placement().shards() {
-        node.split(shard, None).await.expect("splits");
+        node.splits().split(shard, None).await.expect("splits");
     }
 }
 
 /// Waits until the parents of all splits are retired, and their children are trimmed.
 pub async fn trimmed(node: &Node) {
-    let is_done = async || node.split_status().await.is_ok_and(|it| it.unfinished.is_empty());
+    let is_done =
+        async || node.splits().split_status().await.is_ok_and(|it| it.unfinished.is_empty());
     wait_until("every shard is trimmed", is_done).await;
 }

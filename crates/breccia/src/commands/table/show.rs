@@ -124,7 +124,7 @@ impl Details {
             service_indexes: server.ask_if_permitted(server.indexes()).await?.names,
             indexes: server.ask_if_permitted(server.all_table_indexes().definitions_only()).await?,
             feeds: server.ask_if_permitted(server.feeds()).await?,
-            previous: server.ask_if_permitted(server.previous_copies()).await?.unwrap_or_default(),
+            previous: server.ask_if_permitted(server.previous_copies()).await?,
         })
     }
 

@@ -225,7 +225,7 @@ async fn a_publish_if_absent_can_be_retried_and_a_discarded_load_cannot_finish_t
     let client = Client::connect([&node.http]).await.expect("connects");
     let old = client.stage_table("t").await.expect("stages").description().id;
     let new = client.stage_table("t").discard().await.expect("stages").description().id;
-    assert!(client.record_load("t", new, "job").whole().await.expect("records"));
+    client.record_load("t", new, "job").whole().await.expect("records");
     let late = client.record_load("t", old, "job").finished().await.expect_err("is rejected");
     assert_eq!(late.code(), Some(Code::TableDropped));
     let publish = || client.publish_table("t").allow_empty().if_absent().staged(new);

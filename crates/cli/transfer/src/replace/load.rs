@@ -49,7 +49,7 @@ impl StagedLoad {
         let begin = if is_whole { begin.whole() } else { begin };
         let end = End { table: live.to_owned(), staged: table.id, load: name.to_owned() };
         match begin.await {
-            Ok(_) => Ok(Self { end: Some(end) }),
+            Ok(()) => Ok(Self { end: Some(end) }),
             Err(error) if error.code() == Some(Code::NotPermitted) => Ok(Self { end: None }),
             Err(error) => Err(server.failed(error)),
         }
@@ -58,7 +58,7 @@ impl StagedLoad {
     /// Records that the load has reached the end of its source.
     pub async fn finish(&self, server: &Server) -> Result<(), Failure> {
         let Some(End { table, staged, load }) = &self.end else { return Ok(()) };
-        server.ask(server.record_load(table, *staged, load).finished()).await.map(drop)
+        server.ask(server.record_load(table, *staged, load).finished()).await
     }
 }
 

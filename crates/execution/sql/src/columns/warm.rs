@@ -34,7 +34,7 @@ const ATTEMPTS_MAX: usize = 10;
 /// `bytes_max` in all. Runs until it is dropped.
 pub(crate) async fn run(node: &Node, recent: &Mutex<RecentColumns>, bytes_max: u64) {
     // The record is only a hint, so one that cannot be read is replaced.
-    let record = node.local_record(RECORD).await.ok().flatten();
+    let record = node.services().local_record(RECORD).await.ok().flatten();
     let stored: RecentColumns =
         record.and_then(|record| serde_json::from_slice(&record).ok()).unwrap_or_default();
     recent.lock().add_earlier(stored.clone());
@@ -50,7 +50,7 @@ async fn keep_storing(node: &Node, recent: &Mutex<RecentColumns>, mut stored: Re
             (*recent != stored).then(|| recent.clone())
         };
         let Some(changed) = changed else { continue };
-        match node.set_local_record(RECORD, encode(&changed)).await {
+        match node.services().set_local_record(RECORD, encode(&changed)).await {
             Ok(()) => stored = changed,
             Err(error) => tracing::debug!(%error, "cannot store the names of the recent columns"),
         }
@@ -60,7 +60,7 @@ async fn keep_storing(node: &Node, recent: &Mutex<RecentColumns>, mut stored: Re
 async fn follow_leadership(node: &Node, recent: &Mutex<RecentColumns>, bytes_max: u64) {
     let mut rebuilt = BTreeSet::new();
     while !node.is_closing() {
-        let led = node.led_shards();
+        let led = node.cluster().led_shards();
         rebuilt.retain(|shard| led.contains(shard));
         if recent.lock().is_empty() {
             rebuilt.extend(&led);

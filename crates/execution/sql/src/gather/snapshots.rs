@@ -71,8 +71,9 @@ impl Gatherer {
         let ranges = ranges.iter();
         match self.snapshots.get() {
             Some(snapshots) => ranges.flat_map(|keys| snapshots.shards_of(table, keys)).collect(),
-            None => self
-                .after_splits(ranges.flat_map(|keys| self.node.shards_of(table, keys)).collect()),
+            None => self.after_splits(
+                ranges.flat_map(|keys| self.node.reductions().shards_of(table, keys)).collect(),
+            ),
         }
     }
 

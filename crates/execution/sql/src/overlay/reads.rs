@@ -73,7 +73,7 @@ impl Reads {
         keys: &[Bytes],
     ) -> Result<Vec<Option<Row>>> {
         check_guardable(table)?;
-        let revision = node.schema_of(table.id).map(|schema| schema.revision);
+        let revision = node.catalog().schema_of(table.id).map(|schema| schema.revision);
         let unseen = self.0.lock().of(table).unseen(keys, revision)?;
         let mut found = Vec::new();
         if !unseen.is_empty() {

@@ -16,7 +16,9 @@ pub(super) fn with_previous(
     if !is_named(PREVIOUS_SUFFIX) {
         return Ok(tables);
     }
-    for (copy, _) in node.previous_tables().into_iter().filter(|(copy, _)| is_named(&copy.name)) {
+    for (copy, _) in
+        node.replacements().previous_copies().into_iter().filter(|(copy, _)| is_named(&copy.name))
+    {
         // The table was replaced after it was listed. This error restarts the query.
         if tables.iter().any(|table| table.id == copy.id) {
             return Err(RequestError::TableDropped { id: copy.id });
@@ -33,7 +35,7 @@ pub(super) fn check_live(
     is_named: impl Fn(&str) -> bool,
 ) -> Result<(), RequestError> {
     for table in tables.iter().filter(|table| is_named(&table.name)) {
-        if node.settled_table(&table.name).is_some_and(|live| live.id != table.id) {
+        if node.catalog().settled_table(&table.name).is_some_and(|live| live.id != table.id) {
             return Err(RequestError::TableDropped { id: table.id });
         }
     }

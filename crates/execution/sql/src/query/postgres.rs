@@ -42,7 +42,7 @@ impl Sql {
     /// # Errors
     /// SQLSTATE 55000, or the error of reading the cluster's feature level.
     pub async fn check_available(&self) -> Result<()> {
-        self.node.check_sql_available().await.map_err(|error| match error {
+        self.node.cluster().check_sql_available().await.map_err(|error| match error {
             RequestError::InvalidArgument { reason, .. } => {
                 Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, reason)
             }

@@ -24,7 +24,7 @@ impl Sql {
         parameters: &'a [Parameter],
         asked: &'a mut Asked,
     ) -> BoxFuture<'a, Option<ShortAnswer>> {
-        if self.is_consistent || !self.node.is_upgraded() {
+        if self.is_consistent || !self.node.cluster().is_upgraded() {
             return Box::pin(std::future::ready(None));
         }
         Box::pin(self.short_path.run(&self.node, self.overlay.as_ref(), sql, parameters, asked))

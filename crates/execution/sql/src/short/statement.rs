@@ -61,12 +61,12 @@ impl Statements {
         let known = self.0.read().by_text.get(sql).cloned();
         // The node loads all tables again whenever the cluster state changes.
         if let Some(known) = known
-            && Arc::ptr_eq(&known.table, &node.settled_table(&known.table.name)?)
+            && Arc::ptr_eq(&known.table, &node.catalog().settled_table(&known.table.name)?)
         {
             return Some(known);
         }
         let select = Select::parse(sql)?;
-        let table = node.settled_table(&select.table)?;
+        let table = node.catalog().settled_table(&select.table)?;
         let schemas = schemas_of(node, std::slice::from_ref(&table));
         let statement = Arc::new(Statement::compile(sql, select, table, schemas)?);
         self.insert(sql, Arc::clone(&statement));
@@ -136,7 +136,8 @@ impl Statement {
 
     /// Whether the statement was compiled for the schema that the node knows now.
     pub(super) fn has_current_schema(&self, node: &Node) -> bool {
-        node.schema_of(self.table.id).as_ref() == self.typed.as_ref().map(|typed| &typed.schema)
+        node.catalog().schema_of(self.table.id).as_ref()
+            == self.typed.as_ref().map(|typed| &typed.schema)
     }
 
     /// Builds the result, unless its column names would make it too large as JSON.

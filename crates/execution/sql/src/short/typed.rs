@@ -46,7 +46,7 @@ impl TypedInputs {
             if matches!(node.consistency(), Consistency::Stale { .. }) {
                 return None;
             }
-            node.refresh_tables().await.ok()?;
+            node.catalog().refresh_tables().await.ok()?;
         }
         if let Some(mut rewriter) = self.rewriter.clone() {
             for row in rows.iter_mut().flatten() {

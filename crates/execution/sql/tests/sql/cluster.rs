@@ -69,7 +69,7 @@ async fn queries_are_answered_right_or_not_at_all_while_leaders_move_and_a_node_
     let moving = tokio::spawn(async move {
         let mut moves = 0;
         while !stopped.load(Ordering::Relaxed) {
-            moved[moves % moved.len()].hand_over().await;
+            moved[moves % moved.len()].cluster().hand_over().await;
             moves += 1;
         }
     });

@@ -119,12 +119,12 @@ async fn answers_stay_right_through_writes_expiry_restarts_and_damaged_files() {
         let passing = || model.values().map(|(n, _)| *n).filter(|n| *n >= from);
         let expected = format!("{},{1},{1}", passing().count(), passing().sum::<i64>());
         assert_eq!(text(&sql(&node), &query).await, Ok(expected), "round {round}");
-        rounds_with_files += usize::from(node.scratch().unwrap().used_bytes() > 0);
+        rounds_with_files += usize::from(node.reductions().scratch().unwrap().used_bytes() > 0);
     }
     assert!(rounds_with_files > 50, "{rounds_with_files}");
     node.drop_table("t").await.unwrap();
     wait_until("the files of the table are removed", async || {
-        node.scratch().unwrap().used_bytes() == 0
+        node.reductions().scratch().unwrap().used_bytes() == 0
     })
     .await;
     node.shutdown().await;

@@ -107,7 +107,7 @@ async fn joins_that_spill_return_what_datafusion_alone_returns() {
     compare(&sql, &reference, queries("a", "b")).await;
     let plan = text(&sql, "explain analyze select count(*) from a join b on a.k = b.k").await;
     assert!(plan.as_ref().is_ok_and(|plan| plan.contains("spilled_bytes=")), "{plan:?}");
-    assert_eq!(node.scratch().map(|scratch| scratch.used_bytes()), Some(0));
+    assert_eq!(node.reductions().scratch().map(|scratch| scratch.used_bytes()), Some(0));
     node.shutdown().await;
 }
 

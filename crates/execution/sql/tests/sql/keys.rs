@@ -99,19 +99,19 @@ async fn only_the_keys_that_a_condition_names_are_read() {
 async fn a_user_may_run_exactly_the_queries_that_their_prefixes_cover() {
     let (node, _data) = shops().await;
     for name in ["admin", "shop"] {
-        node.create_user(name).await.unwrap();
+        node.access().create_user(name).await.unwrap();
     }
-    node.set_grant("admin", Grant::everywhere(Right::Admin), true).await.unwrap();
-    node.create_token("admin", None).await.unwrap();
+    node.access().set_grant("admin", Grant::everywhere(Right::Admin), true).await.unwrap();
+    node.access().create_token("admin", None).await.unwrap();
     for prefix in ["mall/", "shop/", "shop_a/"] {
         let grant = Grant { right: Right::Read, on: Some("t".into()), prefix: Some(prefix.into()) };
-        node.set_grant("shop", grant, true).await.unwrap();
+        node.access().set_grant("shop", grant, true).await.unwrap();
     }
-    let token = node.create_token("shop", None).await.unwrap();
-    node.set_access_mode(AccessMode::Mixed).await.unwrap();
+    let token = node.access().create_token("shop", None).await.unwrap();
+    node.access().set_access_mode(AccessMode::Mixed).await.unwrap();
     let credentials = Credentials { user: None, secret: token.secret, from: None };
     let owner = sql(&node);
-    let user = owner.at(node.asked_by(node.sign_in(credentials).await.unwrap()));
+    let user = owner.at(node.asked_by(node.access().sign_in(credentials).await.unwrap()));
     assert_reads_only_matches(&owner, &user).await;
     for condition in [
         "true",

@@ -327,18 +327,18 @@ async fn a_lookup_reads_and_counts_only_permitted_keys() {
     loaded(&node, "t", "a:integer", (0..30).map(value)).await;
     index(&node, "t", "a").await;
     for name in ["admin", "shop"] {
-        node.create_user(name).await.unwrap();
+        node.access().create_user(name).await.unwrap();
     }
-    node.set_grant("admin", Grant::everywhere(Right::Admin), true).await.unwrap();
-    node.create_token("admin", None).await.unwrap();
+    node.access().set_grant("admin", Grant::everywhere(Right::Admin), true).await.unwrap();
+    node.access().create_token("admin", None).await.unwrap();
     for prefix in ["00000", "00002"] {
         let grant = Grant { right: Right::Read, on: Some("t".into()), prefix: Some(prefix.into()) };
-        node.set_grant("shop", grant, true).await.unwrap();
+        node.access().set_grant("shop", grant, true).await.unwrap();
     }
-    let token = node.create_token("shop", None).await.unwrap();
-    node.set_access_mode(AccessMode::Mixed).await.unwrap();
+    let token = node.access().create_token("shop", None).await.unwrap();
+    node.access().set_access_mode(AccessMode::Mixed).await.unwrap();
     let credentials = Credentials { user: None, secret: token.secret, from: None };
-    let user = sql(&node).at(node.asked_by(node.sign_in(credentials).await.unwrap()));
+    let user = sql(&node).at(node.asked_by(node.access().sign_in(credentials).await.unwrap()));
     let user = user.without_short_path();
     let own = "select _key from t where (_key like '00000%' or _key like '00002%')";
     for (clauses, count) in [("and a = 0 order by _key", 2), ("order by a, _key limit 2", 4)] {

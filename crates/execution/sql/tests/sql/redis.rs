@@ -11,14 +11,14 @@ async fn store(node: &Node, table: &Table, key: &str, kind: &str, members: &[Val
     for members in members.chunks(1_000) {
         let part = json!({"type": kind, "version": 7, "members": members}).to_string().into();
         let part = ImportedPart { key: key.to_owned().into(), part, version, expires_at: None };
-        node.import_parts(table, &[part]).await.remove(0).expect("imports");
+        node.redis().import_parts(table, &[part]).await.remove(0).expect("imports");
     }
 }
 
 #[tokio::test]
 async fn collections_are_rows_with_a_type_and_have_a_row_for_each_member() {
     let (node, _data) = on_disk(2).await;
-    let (sql, table) = (sql(&node), node.table_now("redis").await.expect("exists"));
+    let (sql, table) = (sql(&node), node.catalog().table_now("redis").await.expect("exists"));
     put(&node, &table, "fake", r#"{"type":"hash"}"#).await;
     let binary = json!({"member": "b", "value": {"base64": "/w=="}});
     store(&node, &table, "h", "hash", &[json!({"member": "f", "value": "v"}), binary]).await;
@@ -54,7 +54,7 @@ async fn collections_are_rows_with_a_type_and_have_a_row_for_each_member() {
 async fn a_collection_that_exceeds_a_page_is_returned_once_and_whole() {
     const COUNT: usize = 9_000;
     let node = node().await;
-    let (sql, table) = (sql(&node), node.table_now("redis:3").await.expect("is created"));
+    let (sql, table) = (sql(&node), node.catalog().table_now("redis:3").await.expect("is created"));
     let long = "x".repeat(1_000);
     for kind in ["hash", "list", "stream", "zset"] {
         let member = |at: usize| match kind {

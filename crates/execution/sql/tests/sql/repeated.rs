@@ -45,7 +45,7 @@ async fn writes_rows_that_do_not_fit_and_other_types_are_seen() {
     assert_eq!(format!("{:?}", of_both().await), first);
     assert_thrice(sum, json!(199_990_005)).await;
 
-    node.describe_columns("t", vec![column("n", ColumnType::Json)], None).await.unwrap();
+    node.catalog().describe_columns("t", vec![column("n", ColumnType::Json)], None).await.unwrap();
     assert_thrice("select max(length(n)) as a from t", json!(5)).await;
     node.shutdown().await;
 }

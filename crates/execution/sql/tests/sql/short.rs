@@ -168,14 +168,14 @@ async fn a_cached_statement_is_checked_against_the_permissions_of_each_user() {
     let prefix = Grant { right: Right::Read, on: Some("t".into()), prefix: Some("00001".into()) };
     let mut tokens = Vec::new();
     for (name, grant) in [("admin", Grant::everywhere(Right::Admin)), ("shop", prefix)] {
-        node.create_user(name).await.unwrap();
-        node.set_grant(name, grant, true).await.unwrap();
-        tokens.push(node.create_token(name, None).await.unwrap());
+        node.access().create_user(name).await.unwrap();
+        node.access().set_grant(name, grant, true).await.unwrap();
+        tokens.push(node.access().create_token(name, None).await.unwrap());
     }
-    node.set_access_mode(AccessMode::Mixed).await.unwrap();
+    node.access().set_access_mode(AccessMode::Mixed).await.unwrap();
     let credentials = Credentials { user: None, secret: tokens.remove(1).secret, from: None };
     let owner = sql(&node);
-    let user = owner.at(node.asked_by(node.sign_in(credentials).await.unwrap()));
+    let user = owner.at(node.asked_by(node.access().sign_in(credentials).await.unwrap()));
     for (condition, is_permitted) in [
         ("_key = '000010'", true),
         ("_key in ('000010', '000020')", false),
@@ -202,7 +202,7 @@ async fn every_node_sees_a_write_and_a_change_of_columns_at_once() {
             assert!(is_short(sql, query).await, "{query}");
         }
     }
-    node.describe_columns("t", vec![column("n", ColumnType::Text)], None).await.unwrap();
+    node.catalog().describe_columns("t", vec![column("n", ColumnType::Text)], None).await.unwrap();
     for sql in engines.iter().rev() {
         assert_eq!(rows(sql, by_key).await, [json!({ "n": "2" })]);
     }

@@ -28,7 +28,7 @@ async fn rest(answer: &mut Answer) -> Result<Vec<Value>, SqlError> {
 }
 
 async fn released(nodes: &[Node]) {
-    let is_released = async || nodes.iter().all(|node| node.held_snapshots() == 0);
+    let is_released = async || nodes.iter().all(|node| node.reductions().held_snapshots() == 0);
     // Leases would expire too, but later.
     let waiting = wait_until("the snapshots are released", is_released);
     tokio::time::timeout(Duration::from_secs(20), waiting).await.expect("is released");
@@ -91,10 +91,12 @@ async fn snapshots_outlast_new_leaders_and_splits_and_end_with_their_queries() {
     let mut answers = [start(&sql, STEPS).await, start(&of_replicas, STEPS).await];
     let canceled = start(&sql, STEPS).await;
     put(node, &node.table("t").await.unwrap(), "new", r#"{"n": 1}"#).await;
-    cluster.nodes[0].hand_over().await;
+    cluster.nodes[0].cluster().hand_over().await;
     split_all(node).await;
     trimmed(node).await;
-    assert!(cluster.nodes.iter().map(Node::held_snapshots).sum::<usize>() >= 12);
+    assert!(
+        cluster.nodes.iter().map(|node| node.reductions().held_snapshots()).sum::<usize>() >= 12
+    );
     for answer in &mut answers {
         assert_eq!(rest(answer).await.unwrap()[1..], vec![json!({ "total": 40 }); 8]);
     }
@@ -109,7 +111,7 @@ async fn a_query_that_loses_a_snapshot_starts_again_unless_it_has_returned_rows(
     cluster.nodes.iter().for_each(|node| node.transactions().pause_resolver(true));
     let node = cluster.nodes.remove(2);
     let pairs = loaded(&node, "pairs", "n:integer", [json!({ "n": 0 })]).await;
-    node.hand_over().await;
+    node.cluster().hand_over().await;
     let consistent = sql(&node).consistent();
     let sql = sql(&node);
     // With its first snapshots, this query would never end.
@@ -124,7 +126,7 @@ async fn a_query_that_loses_a_snapshot_starts_again_unless_it_has_returned_rows(
     let keys = keys_apart(&node, &pairs, "key");
     Phased::prepare(&node, transfer(&[Arc::clone(&pairs), pairs], &keys, 1)).await.decide().await;
     put(&node, &node.table("t").await.unwrap(), "new", r#"{"n": 1}"#).await;
-    cluster.nodes.sort_by_key(Node::held_snapshots);
+    cluster.nodes.sort_by_key(|node| node.reductions().held_snapshots());
     cluster.nodes.remove(1).shutdown().await;
     let (begun, restarted, whole) =
         tokio::join!(rest(&mut begun), rest(&mut silent), rest(&mut whole));

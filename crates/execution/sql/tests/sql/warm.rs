@@ -59,7 +59,7 @@ async fn a_restarted_node_rebuilds_the_columns_that_queries_have_read() {
     let value = |n| json!({ "n": n, "word": format!("{n:05}").repeat(400), "other": 1 });
     loaded(&node, "t", "n:integer word:text other:integer", (0..6_000).map(value)).await;
     assert_eq!(text(&sql, query).await.unwrap(), "17997000,12000000");
-    let record = async || node.local_record("recent-columns").await.unwrap();
+    let record = async || node.services().local_record("recent-columns").await.unwrap();
     wait_until("the names of the columns are stored", async || record().await.is_some()).await;
     let names = String::from_utf8(record().await.unwrap().into()).unwrap();
     assert!(names.contains("word") && !names.contains("other"), "{names}");

@@ -56,17 +56,19 @@ impl Statements {
         table: &str,
         retention: Option<Duration>,
     ) -> Result<(), Failure> {
-        self.node.check_right_on(Right::Manage, table)?;
-        self.node.set_feed(table, retention).await.map_err(rejected_or_unknown)
+        self.node.access().check_right_on(Right::Manage, table)?;
+        self.node.feeds().set_retention(table, retention).await.map_err(rejected_or_unknown)
     }
 
     pub(super) async fn table_to_alter(
         &self,
         described: &UserTable,
     ) -> Result<Arc<Table>, Failure> {
-        self.node.check_right_on(Right::Manage, &described.name)?;
-        let table = self.node.table_now(&described.name).await?;
-        if table.id.get() != described.id || self.node.schema_of(table.id) != described.schema {
+        self.node.access().check_right_on(Right::Manage, &described.name)?;
+        let table = self.node.catalog().table_now(&described.name).await?;
+        if table.id.get() != described.id
+            || self.node.catalog().schema_of(table.id) != described.schema
+        {
             return Err(Failure::Outdated);
         }
         Ok(table)

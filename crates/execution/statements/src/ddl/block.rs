@@ -54,7 +54,7 @@ impl Block<'_> {
         let node = &self.statements.node;
         let mut tables = Vec::new();
         for name in names {
-            node.check_right_on(Right::Manage, name).map_err(definite)?;
+            node.access().check_right_on(Right::Manage, name).map_err(definite)?;
             tables.push(node.table(name).await?);
         }
         Ok(tables)
@@ -68,7 +68,7 @@ impl Block<'_> {
         let copy = tables.create(Arc::make_mut(&mut view.names), &name, definition).await?;
         let mut count = None;
         if let Some(query) = query {
-            self.statements.node.check_right_on(Right::Write, &name)?;
+            self.statements.node.access().check_right_on(Right::Write, &name)?;
             let rows = self.statements.rows(&query, self.request).await?;
             count = Some(self.statements.fill(&copy, &Arc::new(schema), rows, self.request).await?);
         }

@@ -33,7 +33,7 @@ impl Statements {
         query: &Arc<Analyzed>,
         request: Request<'_>,
     ) -> Result<u64, Failure> {
-        self.node.check_right_on(Right::Write, name)?;
+        self.node.access().check_right_on(Right::Write, name)?;
         let schema = Arc::new(definition.schema.clone());
         let copy = self.node.typed_tables().stage_new(name, definition).await?;
         let rows = self.rows(query, request).await?;
@@ -65,8 +65,8 @@ impl Statements {
         if table.options.kind == TableKind::Versioned {
             return Err(Error::unsupported("adding a primary key to a versioned table").into());
         }
-        self.node.check_right_on(Right::Read, &table.name)?;
-        self.node.check_right_on(Right::Write, &table.name)?;
+        self.node.access().check_right_on(Right::Read, &table.name)?;
+        self.node.access().check_right_on(Right::Write, &table.name)?;
         let reader = TableReader {
             // A stale read would lose rows.
             node: self.node.reading(Consistency::Linearizable),

@@ -22,7 +22,7 @@ impl Statements {
         columns: &[String],
         request: Request<'_>,
     ) -> Result<(), Failure> {
-        self.node.check_right_on(Right::Manage, &index.table)?;
+        self.node.access().check_right_on(Right::Manage, &index.table)?;
         let created =
             match self.node.indexes().create(&index.table, columns, Some(&index.name)).await {
                 Ok(created) if created.is_new => created,
@@ -59,7 +59,7 @@ impl Statements {
 
     pub(super) async fn drop_indexes(&self, names: &[IndexName]) -> Result<(), Failure> {
         for index in names {
-            self.node.check_right_on(Right::Manage, &index.table)?;
+            self.node.access().check_right_on(Right::Manage, &index.table)?;
         }
         let indexes = self.node.indexes();
         for (dropped, index) in names.iter().enumerate() {

@@ -23,7 +23,9 @@ impl Transaction {
     /// Whether a table's writes only add rows, replace nulls, or set columns that the transaction
     /// has added. To know those columns, this must be called before every change of the schema.
     pub(crate) async fn only_fills(&self, table: TableId, request: Request<'_>) -> Result<bool> {
-        let Some(schema) = self.node.schema_of(table) else { return Ok(!self.has_written(table)) };
+        let Some(schema) = self.node.catalog().schema_of(table) else {
+            return Ok(!self.has_written(table));
+        };
         let first = self.first_schema(table, &schema);
         let Some(updates) = self.updates(table) else { return Ok(false) };
         let comparing = request.compute(move |_, budget| {

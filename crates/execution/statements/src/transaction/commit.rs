@@ -72,7 +72,7 @@ impl Transaction {
             RequestError::GuardFailed { .. } => conflict("a concurrent update"),
             RequestError::TableDropped { .. } | RequestError::SchemaChanged { .. } => {
                 let _best_effort =
-                    timeout(REFRESH_TIMEOUT, Box::pin(self.node.refresh_tables())).await;
+                    timeout(REFRESH_TIMEOUT, Box::pin(self.node.catalog().refresh_tables())).await;
                 conflict("a concurrent change to a table")
             }
             RequestError::TransactionTooLarge { .. } => outgrown(),

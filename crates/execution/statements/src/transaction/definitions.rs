@@ -63,7 +63,7 @@ struct CachedCatalog {
 impl Statements {
     /// Returns an executor for the tables of a request's transaction, if they differ from ours.
     pub(crate) fn within(&self, request: Request<'_>) -> Option<Box<Self>> {
-        let node = self.node.with_names(request.transaction?.names()?);
+        let node = self.node.catalog().with_names(request.transaction?.names()?);
         Some(Box::new(Self { sql: self.sql.at(node.clone()), node }))
     }
 }
@@ -72,7 +72,7 @@ impl Transaction {
     /// Returns an engine whose queries see the transaction's present tables and rows.
     #[must_use]
     pub fn reader(&self, sql: &Sql) -> Sql {
-        let own = self.names().map(|names| sql.at(self.node.with_names(names)));
+        let own = self.names().map(|names| sql.at(self.node.catalog().with_names(names)));
         own.unwrap_or_else(|| sql.clone()).with_overlay(self.overlay())
     }
 
@@ -82,7 +82,7 @@ impl Transaction {
     pub fn catalog(&self, shared: Arc<Catalog>) -> Arc<Catalog> {
         let mut definitions = self.definitions.lock();
         let Some(view) = definitions.view.clone() else { return shared };
-        let revision = self.node.state_revision();
+        let revision = self.node.catalog().state_revision();
         if let Some(cached) = &definitions.catalog
             && cached.revision == revision
             && Arc::ptr_eq(&cached.shared, &shared)
@@ -101,8 +101,8 @@ impl Transaction {
     }
 
     fn describe(&self, view: &View, shared: &Catalog, earlier: &Catalog) -> Vec<Arc<UserTable>> {
-        let node = self.node.with_names(Arc::clone(&view.names));
-        let known = node.known_tables();
+        let node = self.node.catalog().with_names(Arc::clone(&view.names));
+        let known = node.catalog().known_tables();
         let mut tables = shared.tables().to_vec();
         tables.retain(|table| !view.names.contains(&table.name));
         for name in view.names.all().filter(|name| view.names.copy(name).is_some()) {

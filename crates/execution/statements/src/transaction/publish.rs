@@ -30,7 +30,7 @@ impl Transaction {
         let mut size = Size::default();
         for log in self.buffer.lock().logs.values() {
             if names.copy(&log.table.name) == Some(log.table.id) {
-                let schema = self.node.schema_of(log.table.id);
+                let schema = self.node.catalog().schema_of(log.table.id);
                 // Each unique value needs steps of its own.
                 let factor = 1 + schema.map_or(0, |schema| schema.uniques.len());
                 size = size.plus(Size { steps: factor * log.size().steps, ..log.size() });
@@ -162,11 +162,11 @@ impl Statements {
         let additions =
             if transaction.has_deleted() { names.take_additions() } else { TableNames::default() };
         transaction.check_moves(&names)?;
-        let node = self.node.with_names(Arc::clone(&view.names));
+        let node = self.node.catalog().with_names(Arc::clone(&view.names));
         let mut narrowed = node.tables().await.map_err(definite)?;
         narrowed.retain(|table| view.dropped_columns.contains_key(&table.id));
         for table in &narrowed {
-            node.check_right_on(Right::Manage, &table.name).map_err(definite)?;
+            node.access().check_right_on(Right::Manage, &table.name).map_err(definite)?;
         }
         let tables = transaction.tables();
         let has_names = view.names.all().next().is_some();
@@ -200,7 +200,7 @@ impl Statements {
         columns: &BTreeSet<ColumnId>,
         request: Request<'_>,
     ) -> Result<()> {
-        let schema = self.node.schema_of(table.id).ok_or_else(|| conflict(CONFLICT))?;
+        let schema = self.node.catalog().schema_of(table.id).ok_or_else(|| conflict(CONFLICT))?;
         let to = without_columns(&schema, columns)?;
         let passes = self.node.passes();
         match passes.start_change(table, Some(schema.revision), to, None).await.map_err(error_of)? {

@@ -26,7 +26,8 @@ type Result<T> = std::result::Result<T, RequestError>;
 impl Transaction {
     /// Buffers all edits of a statement or none, and returns what committing them would.
     pub(crate) async fn apply(&self, table: &Arc<Table>, edits: Vec<Edit>) -> Result<Vec<Changed>> {
-        let codec = self.node.schema_of(table.id).map(|it| RowCodec::named(&table.name, it));
+        let codec =
+            self.node.catalog().schema_of(table.id).map(|it| RowCodec::named(&table.name, it));
         self.apply_with(table, edits, codec, false).await
     }
 

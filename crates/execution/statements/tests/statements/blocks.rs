@@ -64,7 +64,8 @@ async fn pandas_replaces_a_table_only_at_the_commit() {
     let private = id_of(&abandoned, "frame").await;
     script(&other, "insert into frame values ('unblocked')").await;
     drop(abandoned);
-    wait_until("the copy is gone", async || client.node.schema_of(private).is_none()).await;
+    wait_until("the copy is gone", async || client.node.catalog().schema_of(private).is_none())
+        .await;
 
     let block = begin(&client, lines).await;
     script(&other, "select b from frame order by b => old; unblocked").await;

@@ -56,15 +56,15 @@ async fn a_duplicate_value_is_shown_only_to_a_user_who_may_read_the_table() {
         }
     }
 
-    node.create_user("root").await.unwrap();
-    node.set_grant("root", Grant::everywhere(Right::Admin), true).await.unwrap();
-    node.create_token("root", None).await.unwrap();
-    node.set_access_mode(AccessMode::Required).await.unwrap();
-    node.create_user("ada").await.unwrap();
+    node.access().create_user("root").await.unwrap();
+    node.access().set_grant("root", Grant::everywhere(Right::Admin), true).await.unwrap();
+    node.access().create_token("root", None).await.unwrap();
+    node.access().set_access_mode(AccessMode::Required).await.unwrap();
+    node.access().create_user("ada").await.unwrap();
     for right in [Right::Write, Right::Read] {
-        node.set_grant("ada", Grant::everywhere(right), true).await.unwrap();
-        let secret = node.create_token("ada", None).await.unwrap().secret;
-        let identity = node.sign_in(Credentials { user: None, secret, from: None }).await;
+        node.access().set_grant("ada", Grant::everywhere(right), true).await.unwrap();
+        let secret = node.access().create_token("ada", None).await.unwrap().secret;
+        let identity = node.access().sign_in(Credentials { user: None, secret, from: None }).await;
         let user = Client::new(&node.asked_by(identity.unwrap()));
         for client in [user.begin(Isolation::ReadCommitted), user] {
             let error = client.run(insert).await.unwrap_err();

@@ -81,7 +81,7 @@ async fn truncate_keeps_the_definition_and_restarts_identities_on_request() {
         drop index t_n_idx => error 42704";
     script(&client, lines).await;
     let table = client.node.table("t").await.unwrap();
-    assert_eq!(client.node.feed_retention(&table), Some(Duration::from_secs(3_600)));
+    assert_eq!(client.node.feeds().retention(&table), Some(Duration::from_secs(3_600)));
 
     script(&client, "drop table if exists missing, t\nselect * from t => error 42P01").await;
     let notice = client.notices.lock().unwrap().pop().unwrap();

@@ -123,7 +123,7 @@ async fn a_new_column_has_the_same_time_in_all_rows_and_replicas() {
         select count(*) from t where added = now() => 40";
     script(&Client::new(node), lines).await;
     for (shard, _) in node.placement().shards() {
-        let check = node.check(shard, false).await.unwrap();
+        let check = node.cluster().check(shard, false).await.unwrap();
         assert!(check.has_majority && check.differing_tables.is_empty(), "{check:?}");
     }
     cluster.shut_down().await;
@@ -135,7 +135,7 @@ async fn sql_changes_neither_redis_databases_nor_the_tables_of_services() {
     let mut client = Client::new(&node);
     // A deletion by key is still a transaction, and any other is a pass.
     client.options.is_non_atomic = true;
-    node.service_table("shop.Shop", "owned", &convertible()).await.unwrap();
+    node.services().service_table("shop.Shop", "owned", &convertible()).await.unwrap();
     for [table, cause] in [["redis", "redis"], ["owned", "shop.shop"]] {
         for sql in ["delete from # where _key = 'k'", "delete from #", "truncate #", "drop table #"]
         {
@@ -161,16 +161,16 @@ async fn definitions_need_manage_and_those_that_copy_rows_need_access_to_them() 
         ("writer", vec![Right::Read, Right::Write]),
         ("manager", vec![Right::Manage]),
     ] {
-        node.create_user(name).await.unwrap();
+        node.access().create_user(name).await.unwrap();
         for right in rights {
-            node.set_grant(name, Grant::everywhere(right), true).await.unwrap();
+            node.access().set_grant(name, Grant::everywhere(right), true).await.unwrap();
         }
-        secrets.push(node.create_token(name, None).await.unwrap().secret);
+        secrets.push(node.access().create_token(name, None).await.unwrap().secret);
     }
-    node.set_access_mode(AccessMode::Mixed).await.unwrap();
+    node.access().set_access_mode(AccessMode::Mixed).await.unwrap();
     let mut users = Vec::new();
     for secret in secrets {
-        let identity = node.sign_in(Credentials { user: None, secret, from: None }).await;
+        let identity = node.access().sign_in(Credentials { user: None, secret, from: None }).await;
         users.push(Client::new(&node.asked_by(identity.unwrap())));
     }
     let [admin, writer, manager] = &users[..] else { panic!("three users") };
@@ -211,9 +211,9 @@ async fn definitions_need_manage_and_those_that_copy_rows_need_access_to_them() 
     ] {
         let block = manager.begin(ReadCommitted);
         script(&block, lines).await;
-        node.set_grant("manager", manage.clone(), false).await.unwrap();
+        node.access().set_grant("manager", manage.clone(), false).await.unwrap();
         assert!(block.run("commit").await.is_err(), "{lines}");
-        node.set_grant("manager", manage.clone(), true).await.unwrap();
+        node.access().set_grant("manager", manage.clone(), true).await.unwrap();
     }
     script(&owner, "select * from t => 1|2\nselect * from v => error 42P01").await;
 }

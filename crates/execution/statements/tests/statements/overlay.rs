@@ -37,13 +37,13 @@ impl Twins {
     async fn write(&mut self, sql: &str) {
         let answer = self.client.run(&format!("{sql} returning k")).await.unwrap();
         let node = &self.client.node;
-        let [t, u] = ["t", "u"].map(|name| node.settled_table(name).unwrap());
+        let [t, u] = ["t", "u"].map(|name| node.catalog().settled_table(name).unwrap());
         for number in answer.split("; ").filter_map(|line| line.parse::<u32>().ok()) {
             let key = Bytes::from(format!("{number:019}"));
             let row = BufferedRow {
                 value: node.get(&u, &key).await.unwrap().map(|row| row.value),
                 stored: node.get(&t, &key).await.unwrap().map(|row| row.value),
-                revision: node.schema_of(t.id).map(|schema| schema.revision),
+                revision: node.catalog().schema_of(t.id).map(|schema| schema.revision),
             };
             self.overlay.set(t.id, key, Some(row));
         }
@@ -184,16 +184,17 @@ async fn buffered_rows_need_the_permission_to_read_their_keys() {
     twins.write("update u set n = n + 1 where k <= 2").await;
     let node = twins.client.node.clone();
     for name in ["admin", "reader"] {
-        node.create_user(name).await.unwrap();
+        node.access().create_user(name).await.unwrap();
     }
-    node.set_grant("admin", Grant::everywhere(Right::Admin), true).await.unwrap();
-    node.create_token("admin", None).await.unwrap();
+    node.access().set_grant("admin", Grant::everywhere(Right::Admin), true).await.unwrap();
+    node.access().create_token("admin", None).await.unwrap();
     let prefix = Some("0000000000000000001".into());
     let grant = Grant { right: Right::Read, on: Some("t".into()), prefix };
-    node.set_grant("reader", grant, true).await.unwrap();
-    let secret = node.create_token("reader", None).await.unwrap().secret;
-    node.set_access_mode(AccessMode::Mixed).await.unwrap();
-    let identity = node.sign_in(Credentials { user: None, secret, from: None }).await.unwrap();
+    node.access().set_grant("reader", grant, true).await.unwrap();
+    let secret = node.access().create_token("reader", None).await.unwrap().secret;
+    node.access().set_access_mode(AccessMode::Mixed).await.unwrap();
+    let identity =
+        node.access().sign_in(Credentials { user: None, secret, from: None }).await.unwrap();
     twins.client = Client::new(&node.asked_by(identity));
     for output in ["n", "sum(n)"] {
         assert_eq!(twins.read(&format!("select {output} from t where k = 1")).await, "2");

@@ -160,7 +160,7 @@ async fn install(node: &Node, table: &Table, schema: Schema) {
         schemas: [(table.id, rule)].into(),
         ..TableRules::default()
     };
-    for shard in node.shards_of(table, &KeyRange::default()) {
+    for shard in node.reductions().shards_of(table, &KeyRange::default()) {
         node.transactions().send_raw(shard, rules.command()).await.unwrap().unwrap();
     }
 }
@@ -175,7 +175,7 @@ async fn a_shard_reads_under_its_own_schema_or_rejects_the_query() {
     // This query also caches the column.
     assert_eq!(client.answer("select sum(n) from t").await, "1");
 
-    let mut schema = node.schema_of(table.id).unwrap().advanced();
+    let mut schema = node.catalog().schema_of(table.id).unwrap().advanced();
     schema.change =
         Some(Change::Rewrite(vec![Rewrite::Fill { column: ColumnId(3), json: "7".into() }]));
     install(node, &table, schema.clone()).await;
@@ -226,17 +226,18 @@ async fn requests_accept_short_keys_and_permissions_apply_to_stored_ones() {
     assert_eq!(node.count(&table).await, Ok(499));
 
     for name in ["admin", "reader"] {
-        node.create_user(name).await.unwrap();
+        node.access().create_user(name).await.unwrap();
     }
-    node.set_grant("admin", Grant::everywhere(Right::Admin), true).await.unwrap();
-    node.create_token("admin", None).await.unwrap();
+    node.access().set_grant("admin", Grant::everywhere(Right::Admin), true).await.unwrap();
+    node.access().create_token("admin", None).await.unwrap();
     for prefix in ["0000000000000000004/", "5/"] {
         let grant = Grant { right: Right::Read, on: Some("t".into()), prefix: Some(prefix.into()) };
-        node.set_grant("reader", grant, true).await.unwrap();
+        node.access().set_grant("reader", grant, true).await.unwrap();
     }
-    let secret = node.create_token("reader", None).await.unwrap().secret;
-    node.set_access_mode(AccessMode::Mixed).await.unwrap();
-    let identity = node.sign_in(Credentials { user: None, secret, from: None }).await.unwrap();
+    let secret = node.access().create_token("reader", None).await.unwrap().secret;
+    node.access().set_access_mode(AccessMode::Mixed).await.unwrap();
+    let identity =
+        node.access().sign_in(Credentials { user: None, secret, from: None }).await.unwrap();
     let reader = Client::new(&node.asked_by(identity));
     assert!(reader.node.get(&table, b"4/2").await.unwrap().is_some());
     assert_eq!(reader.node.get(&table, b"5/2").await.unwrap_err().code(), "not-permitted");

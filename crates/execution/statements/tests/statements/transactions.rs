@@ -130,7 +130,7 @@ async fn commits_in_one_shard_apply_once_while_it_is_split_and_its_leader_moves_
     let slot = slot_of(owner.node.table("counter").await.unwrap().options.partition, b"k");
     let shard = || owner.node.placement().shard_of(slot);
     let splitting = Box::pin(async {
-        owner.node.split(shard(), None).await.unwrap();
+        owner.node.splits().split(shard(), None).await.unwrap();
     });
     let mut total = increment_during(&owner, splitting).await;
     for stops in [false, false, true] {
@@ -143,7 +143,7 @@ async fn commits_in_one_shard_apply_once_while_it_is_split_and_its_leader_moves_
         .await;
         let leader = cluster.nodes.remove(position.unwrap());
         let client = Client::new(&cluster.nodes[0]);
-        let fault = if stops { leader.shutdown() } else { leader.hand_over() };
+        let fault = if stops { leader.shutdown() } else { leader.cluster().hand_over() };
         let commits = increment_during(&client, fault).await;
         assert!(commits > 0);
         total += commits;

@@ -319,14 +319,14 @@ async fn a_user_writes_only_the_permitted_keys() {
         ("reader", Grant::everywhere(Right::Read)),
         ("negative", prefix),
     ] {
-        node.create_user(name).await.unwrap();
-        node.set_grant(name, grant, true).await.unwrap();
-        secrets.push(node.create_token(name, None).await.unwrap().secret);
+        node.access().create_user(name).await.unwrap();
+        node.access().set_grant(name, grant, true).await.unwrap();
+        secrets.push(node.access().create_token(name, None).await.unwrap().secret);
     }
-    node.set_access_mode(AccessMode::Mixed).await.unwrap();
+    node.access().set_access_mode(AccessMode::Mixed).await.unwrap();
     let mut users = Vec::new();
     for secret in secrets {
-        let identity = node.sign_in(Credentials { user: None, secret, from: None }).await;
+        let identity = node.access().sign_in(Credentials { user: None, secret, from: None }).await;
         users.push(Client::new(&node.asked_by(identity.unwrap())));
     }
     expect(&users[1], &[["delete from t where n = 7", "error 42501"]]).await;

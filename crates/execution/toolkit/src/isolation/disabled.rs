@@ -138,7 +138,7 @@ impl Isolation {
     /// Tells the cluster about this node's crashes, and applies those of the other nodes.
     pub(crate) async fn exchange_crashes(&self, node: &Node) {
         let _alone = self.disabling.lock().await;
-        self.apply(&node.known_disabled_methods());
+        self.apply(&node.services().known_disabled_methods());
         let mut recording = Vec::new();
         for compartment in self.all() {
             let cause = cause_in(&compartment.switch.local);
@@ -169,7 +169,7 @@ impl Isolation {
         for compartment in selected {
             compartment.switch.forget_local().await;
         }
-        let records = timeout(REQUEST_TIME_MAX, node.disabled_methods()).await;
+        let records = timeout(REQUEST_TIME_MAX, node.services().disabled_methods()).await;
         self.apply(&records.map_err(|_| RequestError::DeadlineExceeded)??);
         Ok(())
     }
@@ -183,7 +183,9 @@ async fn record(node: &Node, compartment: &Compartment, cause: Cause) {
         build: build_id().to_owned(),
         cause: cause.name().to_owned(),
     };
-    if let Ok(Ok(())) = timeout(REQUEST_TIME_MAX, node.disable_method(record, false)).await {
+    if let Ok(Ok(())) =
+        timeout(REQUEST_TIME_MAX, node.services().disable_method(record, false)).await
+    {
         compartment.switch.recorded.store(cause as u8, SeqCst);
         compartment.switch.forget_local().await;
     }
@@ -203,10 +205,10 @@ impl Calls {
         let (node, isolation) = (self.node(), &self.registry().isolation);
         isolation.exchange_crashes(node).await;
         let mut enabled = Vec::new();
-        for record in node.disabled_methods().await? {
+        for record in node.services().disabled_methods().await? {
             if matches((&record.service, &record.method), service, method) {
                 enabled.push(format!("{}/{method}", record.service));
-                node.disable_method(record, true).await?;
+                node.services().disable_method(record, true).await?;
             }
         }
         enabled.sort();

@@ -75,9 +75,9 @@ pub(super) async fn run(
 fn check_health(isolation: &Isolation, threads: &Threads, node: &Node) {
     let lost: usize = isolation.all().map(|compartment| compartment.threads_lost()).sum();
     let lost_max = threads.cores.saturating_mul(LOST_THREADS_FOR_EACH).max(LOST_THREADS_MIN);
-    if lost >= lost_max && node.task_failure().is_none() {
+    if lost >= lost_max && node.reports().task_failure().is_none() {
         let cause = format!("has lost {lost} threads to methods that are stuck or have crashed");
-        node.task_monitor().record("service-supervisor", &cause);
+        node.reports().task_monitor().record("service-supervisor", &cause);
     }
 }
 

@@ -109,12 +109,12 @@ async fn only_its_functions_write_the_tables_of_a_service_and_names_are_not_shar
             r#""counts" is plain, partitioned by before:0x00, but test.Counters declares it as"#,
         ),
     ] {
-        let refused = node.service_table(service, name, &TableOptions::default()).await;
+        let refused = node.services().service_table(service, name, &TableOptions::default()).await;
         let refused = refused.expect_err("refused").to_string();
         assert!(refused.contains(expected), "{refused}");
     }
     // What is dropped stays so until the next start.
-    node.drop_service_table(NAME, "counts").await.expect("drops");
+    node.services().drop_service_table(NAME, "counts").await.expect("drops");
     let late = ask::<u64>(&member.calls, "Add", "a", None).await;
     assert!(matches!(late, Err(CallError::Node(RequestError::TableDropped { .. }))), "{late:?}");
     let late = ask::<u64>(&member.calls, "Get", "a", None).await;

@@ -109,7 +109,7 @@ async fn an_effect_whose_leader_stops_runs_again_with_its_id_and_its_result_coun
     wait_until("all effects have run on a second leader", async || {
         for member in &members {
             if !all_have(2) {
-                member.node.hand_over().await;
+                member.node.cluster().hand_over().await;
             }
         }
         all_have(2)
@@ -141,7 +141,7 @@ async fn an_effect_that_fails_for_a_day_is_parked_until_it_is_retried() {
     let parked = wait_for_calls(&calls, dead.clone(), 1).await.remove(0);
     assert_eq!((parked.kind, parked.state), (CallKind::Effect, CallState::Parked));
     assert_eq!(parked.request, Some(serde_json::json!({ "account": "anna" })));
-    assert_eq!((node.backlog().parked, node.backlog().failing), (1, 0));
+    assert_eq!((node.reports().backlog().parked, node.reports().backlog().failing), (1, 0));
     let found = findings(&node).await;
     assert!(matches!(&found[..], [(_, it)] if it.starts_with("has 1 parked call:")), "{found:?}");
 
@@ -166,9 +166,12 @@ async fn a_restored_cluster_pays_nobody_until_its_effects_are_resumed() {
     call(&original.calls, "PayOut", "anna").await;
     wait_until("the effect runs", async || !bank.attempts("anna").is_empty()).await;
     let store = tempfile::tempdir().expect("a folder");
-    original.node.enable_backups(BackupConfig::new(Location::directory(store.path()), None));
-    let number = original.node.start_backup().await.expect("starts");
-    let status = async || original.node.backup_status().await.expect("a status");
+    original
+        .node
+        .backups()
+        .enable_backups(BackupConfig::new(Location::directory(store.path()), None));
+    let number = original.node.backups().start_backup().await.expect("starts");
+    let status = async || original.node.backups().backup_status().await.expect("a status");
     wait_until("the backup ends", async || status().await.outcome(number).is_some()).await;
     assert_eq!(original.calls.resume_effects().await.expect("changes nothing").shards, 0);
     stop(original).await;
@@ -195,7 +198,7 @@ async fn a_restored_cluster_pays_nobody_until_its_effects_are_resumed() {
     calls.retry_calls(in_state(CallState::Held)).await.expect("retries");
     let message = "was restored from a backup and holds the effects of its services: 2 waiting";
     assert_eq!(findings(node).await, [(Severity::Warning, message.to_owned())]);
-    assert_eq!(node.backlog().held_effects, 2);
+    assert_eq!(node.reports().backlog().held_effects, 2);
     assert_eq!(second_bank.attempts_total.load(Ordering::SeqCst), 0);
 
     let resumed = calls.resume_effects().await.expect("resumes");

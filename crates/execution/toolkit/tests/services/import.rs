@@ -307,7 +307,7 @@ async fn rows_that_are_sent_again_while_leaders_change_are_applied_once() {
         |n| import.prepare(write_of(&table, row(&format!("k{}", n % 100), &format!("{n}"))));
     let rows: Vec<_> = (0..ROWS).map(|n| prepare(n).expect("valid")).collect();
     for (member, batch) in members.iter().zip(rows.chunks(ROWS / 3)) {
-        tokio::join!(import.write(batch.to_vec()), member.node.hand_over());
+        tokio::join!(import.write(batch.to_vec()), member.node.cluster().hand_over());
         breccia_testkit::waiting::wait_until("the batch is written", async || {
             import.write(batch.to_vec()).await.iter().all(Result::is_ok)
         })

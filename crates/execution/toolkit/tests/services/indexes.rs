@@ -168,7 +168,7 @@ async fn audit(calls: &Calls) -> Audit {
 }
 
 async fn progress(node: &Node) -> IndexProgress {
-    node.index_progress(Duration::from_secs(10)).await.pop().expect("an index")
+    node.services().index_progress(Duration::from_secs(10)).await.pop().expect("an index")
 }
 
 /// Changes random jobs until `stop` is set.
@@ -254,13 +254,13 @@ async fn an_index_is_right_whenever_it_is_read_while_old_and_new_leaders_alterna
     let writers: Vec<_> = (0..4).map(writer).collect();
     for _ in 0..2 {
         wait_until("the old release has made the index stale", async || {
-            new.node.hand_over().await;
-            third.node.hand_over().await;
+            new.node.cluster().hand_over().await;
+            third.node.cluster().hand_over().await;
             progress(&new.node).await.shards_stale > 0
         })
         .await;
         wait_until("the new release has repaired the index", async || {
-            old.node.hand_over().await;
+            old.node.cluster().hand_over().await;
             // A shard that the old release still leads contributes nothing.
             let found = try_audit(&new.calls, Duration::from_millis(500)).await;
             assert!(!found.as_ref().is_ok_and(|found| found.wrong > 0), "{found:?}");
@@ -287,12 +287,12 @@ async fn a_read_of_an_index_that_cannot_be_built_reports_the_progress_but_not_th
         progress.problem.is_some() && progress.shards_ready == 3
     })
     .await;
-    let findings = member.node.doctor().await.expect("findings");
+    let findings = member.node.reports().doctor().await.expect("findings");
     let finding = findings.iter().find(|it| it.message.contains("ready in 3 of 4 shards"));
     assert_eq!(finding.map(|it| it.severity), Some(Severity::Warning), "{findings:?}");
     let row = "\"5/2\" makes the index function panic";
     assert!(finding.is_some_and(|it| it.message.contains(row)), "{findings:?}");
-    assert_eq!(member.node.backlog().incomplete_indexes, 1);
+    assert_eq!(member.node.reports().backlog().incomplete_indexes, 1);
     let rejected = try_audit(&member.calls, Duration::from_secs(1)).await;
     let Err(CallError::Refused(status)) = rejected else { panic!("{rejected:?}") };
     assert_eq!(status.code(), Code::Unavailable);
@@ -311,7 +311,7 @@ async fn with_inherited_index(jobs: u64) -> Member {
     let member = alone(without_index(), folder()).await;
     set_all(&member.calls, (0, jobs), 13).await;
     let options = TableOptions { partition: Rule::Before(0), ..TableOptions::default() };
-    member.node.service_table(NAME, "by_due", &options).await.expect("creates");
+    member.node.services().service_table(NAME, "by_due", &options).await.expect("creates");
     member
 }
 
@@ -324,7 +324,7 @@ async fn an_index_from_before_the_upgrade_stays_readable_until_it_is_repaired() 
     assert_eq!(audit(&member.calls).await, incomplete);
 
     wait_until("the repair has started", async || {
-        let all = member.node.index_progress(Duration::from_secs(10)).await;
+        let all = member.node.services().index_progress(Duration::from_secs(10)).await;
         all.iter().any(|progress| progress.shards_building == progress.shards)
     })
     .await;
@@ -342,7 +342,7 @@ async fn an_index_from_before_the_upgrade_keeps_its_entries_when_its_shards_are_
     let member = restart(with_inherited_index(5).await, with_index()).await;
     wait_until("the index is repaired", async || progress(&member.node).await.is_ready()).await;
     wait_until("the index has its true partition rule", async || {
-        let index = member.node.table_now("by_due").await.expect("exists");
+        let index = member.node.catalog().table_now("by_due").await.expect("exists");
         index.options.partition == Rule::SECOND_COMPONENT
     })
     .await;

@@ -148,7 +148,7 @@ async fn stuck_methods_fail_fast_and_too_many_stuck_threads_make_the_node_unheal
     }
     assert!(node.is_ready());
     assert!(error_of(&calls, "Block", "k").await.contains("ran for more than 10s"));
-    let stuck = || node.method_health().iter().map(|it| it.stuck_calls).sum::<u64>();
+    let stuck = || node.reports().method_health().iter().map(|it| it.stuck_calls).sum::<u64>();
     wait_until("all calls are stuck", async || stuck() > LOST_THREADS_MIN as u64).await;
     wait_until("the node is unhealthy", async || !node.is_ready()).await;
     assert!(error_of(&calls, "Block", "k").await.contains("with this key is still running"));
@@ -157,7 +157,7 @@ async fn stuck_methods_fail_fast_and_too_many_stuck_threads_make_the_node_unheal
     assert_eq!(ask::<u64>(&calls, "Add", "k", None).await.expect("adds"), 1);
 
     gate.is_open.store(true, SeqCst);
-    wait_until("no call is stuck", async || node.method_health().is_empty()).await;
+    wait_until("no call is stuck", async || node.reports().method_health().is_empty()).await;
     assert_eq!(ask::<u64>(&calls, "Block", "k", None).await.expect("adds"), 2);
     ask::<u64>(&calls, "A", "k", None).await.expect("returns");
     node.shutdown().await;
@@ -167,7 +167,7 @@ async fn stuck_methods_fail_fast_and_too_many_stuck_threads_make_the_node_unheal
 async fn a_recursion_that_reads_rows_fails_only_its_call() {
     let (node, calls, _) = open().await;
     assert!(error_of(&calls, "Recurse", "k").await.contains("panicked: stack overflow"));
-    assert_eq!(node.method_health(), []);
+    assert_eq!(node.reports().method_health(), []);
     node.shutdown().await;
 }
 

@@ -98,7 +98,7 @@ async fn calls_for_later_are_made_once_while_leaders_change_and_one_dies() {
     });
     for member in members.iter().cycle().take(6) {
         tokio::time::sleep(Duration::from_millis(300)).await;
-        member.node.hand_over().await;
+        member.node.cluster().hand_over().await;
     }
     // Without a word to the others.
     drop(members.remove(0));

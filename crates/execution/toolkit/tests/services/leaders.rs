@@ -71,7 +71,7 @@ async fn nothing_is_lost_or_counted_twice_while_leaders_change_and_one_dies() {
         .collect();
     for member in members.iter().cycle().take(9) {
         tokio::time::sleep(Duration::from_millis(300)).await;
-        member.node.hand_over().await;
+        member.node.cluster().hand_over().await;
     }
     // Without a word to the others.
     drop(members.remove(0));

@@ -190,10 +190,13 @@ async fn every_node_names_a_method_that_is_stuck_on_one_of_them() {
     let members = cluster_with(3, service).await;
     let other = &members[1].node;
     let observing = async {
-        wait_until("it is reported", async || other.method_faults().await.faults.len() == 1).await;
-        assert_eq!(other.method_health(), []);
+        wait_until("it is reported", async || {
+            other.reports().method_faults().await.faults.len() == 1
+        })
+        .await;
+        assert_eq!(other.reports().method_health(), []);
         wait_until("doctor names it", async || {
-            let findings = other.doctor().await.expect("findings");
+            let findings = other.reports().doctor().await.expect("findings");
             findings.iter().any(|it| it.message.contains("1 stuck call of test.Payments/Block"))
         })
         .await;
@@ -201,6 +204,7 @@ async fn every_node_names_a_method_that_is_stuck_on_one_of_them() {
     };
     // The call may time out on a slow machine.
     let _ = tokio::join!(payments::try_call(&members[0].calls, "Block", "x"), observing);
-    wait_until("it has returned", async || members[0].node.method_health().is_empty()).await;
+    wait_until("it has returned", async || members[0].node.reports().method_health().is_empty())
+        .await;
     shut_down(&members).await;
 }

@@ -100,7 +100,7 @@ async fn a_list_is_filtered_ordered_and_bounded_and_a_careless_change_is_rejecte
     assert_eq!(list(&calls, of_key("a7")).await, own[1..]);
     let all = CallFilter { all: true, ..any() };
     assert_eq!(counts(calls.drop_calls(all, false).await), (1_499, 0, 0));
-    assert_eq!(node.backlog().timers, 0);
+    assert_eq!(node.reports().backlog().timers, 0);
     node.shutdown().await;
 }
 
@@ -119,7 +119,7 @@ async fn dead_letters_stay_until_they_are_retried_or_dropped() {
         let error = if is_effect { "the bank said no" } else { "the account is closed" };
         assert_eq!((letter.state, letter.error.as_deref()), (CallState::Dead, Some(error)));
     }
-    assert_eq!(node.backlog().dead, 4);
+    assert_eq!(node.reports().backlog().dead, 4);
     let found = findings(&node).await;
     assert!(matches!(&found[..], [(_, it)] if it.starts_with("has 4 dead letters:")), "{found:?}");
 

@@ -214,7 +214,7 @@ async fn only_changes_that_could_misread_a_field_are_conflicts() {
         open(&first, store(fields)).await.expect("compatible");
     }
     assert_eq!(conflicts(&second, store("int64 other = 20")).await, ["rows/20"]);
-    let table = first.node.table_now("rows").await.expect("the table");
+    let table = first.node.catalog().table_now("rows").await.expect("the table");
     let column = table.options.columns.iter().find(|column| column.name == "c");
     assert_eq!(column.map(|column| column.column_type), Some(ColumnType::Json));
     shut_down(&[first, second]).await;
@@ -249,7 +249,7 @@ async fn a_release_that_would_misread_a_row_is_rejected_until_that_change_is_acc
     assert_eq!(conflicts(&member, unsigned()).await, NONE);
     assert_eq!(conflicts(&member, store("int64 cents = 1")).await, ["rows/1"]);
 
-    member.node.drop_service_table(NAME, "rows").await.expect("drops");
+    member.node.services().drop_service_table(NAME, "rows").await.expect("drops");
     open(&member, store("string cents = 1")).await.expect("the table is new");
     member.node.shutdown().await;
 }
@@ -320,7 +320,10 @@ async fn a_table_cannot_change_its_kind_or_become_an_index() {
     open(&member, as_index()).await.expect_err("its repair would delete the rows");
     let error = accept(&member, as_index(), "keyed/name").await.expect_err("never");
     assert!(error.to_string().contains("cannot be accepted"), "{error}");
-    assert!(member.node.table_now("other").await.is_err(), "a rejected release creates nothing");
+    assert!(
+        member.node.catalog().table_now("other").await.is_err(),
+        "a rejected release creates nothing"
+    );
     member.node.shutdown().await;
 }
 
@@ -368,9 +371,9 @@ async fn a_release_restarts_although_an_older_node_has_scheduled_a_call_that_it_
 async fn a_program_without_services_is_neither_checked_nor_recorded() {
     let member = start(with_reminder(store("int64 cents = 1"), "Remind")).await;
     call(&member.calls, "Schedule", ()).await;
-    let before = member.node.stored_schemas().await.expect("reads");
+    let before = member.node.services().stored_schemas().await.expect("reads");
     Services::default().open(&member.node).await.expect("has nothing to open");
-    assert_eq!(member.node.stored_schemas().await, Ok(before));
+    assert_eq!(member.node.services().stored_schemas().await, Ok(before));
     member.node.shutdown().await;
 }
 
@@ -382,10 +385,10 @@ async fn a_restored_cluster_rejects_the_same_releases() {
     call(&member.calls, "Schedule", ()).await;
     let [backups, data] = [folder(), folder()];
     let location = || Location::directory(backups.path());
-    member.node.enable_backups(BackupConfig::new(location(), None));
-    let number = member.node.start_backup().await.expect("starts");
+    member.node.backups().enable_backups(BackupConfig::new(location(), None));
+    let number = member.node.backups().start_backup().await.expect("starts");
     wait_until("the backup is complete", async || {
-        let status = member.node.backup_status().await.expect("a status");
+        let status = member.node.backups().backup_status().await.expect("a status");
         status.outcome(number).is_some_and(|outcome| outcome.is_ok())
     })
     .await;
@@ -413,11 +416,16 @@ async fn a_schema_in_the_first_format_is_still_understood() {
         "fields":{"1":{"name":"cents","type":"int64","former":["int32"]}},"index_of":null,
         "partitioning":{"Put":{"parts":["String"],"buckets":4}}}},
         "methods":{"Put":{"is_effect":false,"request":{}}},"accepted":{"rows/key":"String"}}"#;
-    let mut schema = member.node.stored_schemas().await.expect("reads")[NAME].as_ref().clone();
+    let mut schema =
+        member.node.services().stored_schemas().await.expect("reads")[NAME].as_ref().clone();
     schema.revision += 1;
     schema.description = description.replace("ID", &id.to_string());
-    assert_eq!(member.node.record_schema(schema.clone()).await, Ok(true));
-    assert_eq!(member.node.record_schema(schema).await, Ok(false), "that revision exists");
+    assert_eq!(member.node.services().record_schema(schema.clone()).await, Ok(true));
+    assert_eq!(
+        member.node.services().record_schema(schema).await,
+        Ok(false),
+        "that revision exists"
+    );
     let release = store("uint64 cents = 1").keyed("Put", &["String"], 0);
     assert_eq!(conflicts(&member, release).await, ["rows/buckets", "rows/1"]);
     member.node.shutdown().await;

@@ -156,7 +156,7 @@ async fn a_new_release_adds_a_field_while_the_old_one_still_writes_and_nothing_i
         // Both releases lead some shards, and then others.
         for member in &members {
             tokio::time::sleep(Duration::from_millis(300)).await;
-            member.node.hand_over().await;
+            member.node.cluster().hand_over().await;
         }
     }
     wait_until("enough calls have succeeded", async || added.load(Ordering::Relaxed) > 500).await;
@@ -221,9 +221,14 @@ async fn a_release_with_another_field_keeps_the_key_template() {
     let folder = || tempfile::tempdir().expect("a folder");
     let first = Member::open(of(&[]), folder(), &[]).await;
     let template = Some("{article}".to_owned());
-    first.node.describe_columns("levels", Vec::new(), template.clone()).await.expect("set");
+    first
+        .node
+        .catalog()
+        .describe_columns("levels", Vec::new(), template.clone())
+        .await
+        .expect("set");
     let second = Member::open(of(described(Type::Uint64)), folder(), &[&first.node]).await;
-    let table = second.node.table_now("levels").await.expect("the table");
+    let table = second.node.catalog().table_now("levels").await.expect("the table");
     assert_eq!((table.options.columns.len(), &table.options.key_template), (1, &template));
     shut_down(&[first, second]).await;
 }

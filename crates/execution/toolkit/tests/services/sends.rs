@@ -66,7 +66,7 @@ async fn sends_and_scheduled_calls_arrive_once_and_in_order_while_leaders_change
     }
     for member in members.iter().cycle().take(5) {
         tokio::time::sleep(Duration::from_millis(200)).await;
-        member.node.hand_over().await;
+        member.node.cluster().hand_over().await;
     }
     drop(members.remove(0));
     stop.send_replace(true);

@@ -53,7 +53,7 @@ async fn watches_on_every_node_only_move_forward_while_leaders_change() {
     for (count, member) in (1..=LAST).zip(members.iter().cycle()) {
         assert_eq!(add(&member.calls, "a").await, count);
         if count % 20 == 0 {
-            member.node.hand_over().await;
+            member.node.cluster().hand_over().await;
         }
     }
     let written = Instant::now();

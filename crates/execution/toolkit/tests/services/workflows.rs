@@ -80,7 +80,7 @@ async fn every_step_and_undo_runs_once_while_leaders_change_and_one_dies() {
     let calls = members[1].calls.clone();
     let faults = async {
         for member in &members {
-            member.node.hand_over().await;
+            member.node.cluster().hand_over().await;
         }
         drop(members.remove(0));
     };
@@ -129,9 +129,12 @@ async fn a_restored_workflow_keeps_its_effect_ids_and_the_results_of_a_renamed_m
     call(&original.calls, "Begin", "a").await;
     wait_for_calls(&original.calls, CallFilter::default(), 1).await;
     let store = tempfile::tempdir().expect("a folder");
-    original.node.enable_backups(BackupConfig::new(Location::directory(store.path()), None));
-    let number = original.node.start_backup().await.expect("starts");
-    let status = async || original.node.backup_status().await.expect("a status");
+    original
+        .node
+        .backups()
+        .enable_backups(BackupConfig::new(Location::directory(store.path()), None));
+    let number = original.node.backups().start_backup().await.expect("starts");
+    let status = async || original.node.backups().backup_status().await.expect("a status");
     wait_until("the backup ends", async || status().await.outcome(number).is_some()).await;
     repair(&world, &original.calls).await;
     stop(original).await;

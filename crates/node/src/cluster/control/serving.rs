@@ -21,6 +21,7 @@ use crate::cluster::probe::Probe;
 use crate::cluster::replica_health::ReplicaHealth;
 use crate::node::Node;
 use crate::report::status::Reporter;
+use crate::split::SplitAt;
 use crate::storage::health::NodeHealth;
 use crate::storage::local::LocalShard;
 use crate::storage::replicas::ShardMap;
@@ -98,21 +99,16 @@ impl Control {
             Ask::Probe { peers } => self.probe(peers).await,
             Ask::Status => self.report_status().await,
             Ask::Program => self.report_program().await,
-            Ask::Backlog => {
-                let serve = |node: Node| async move { node.serve_backlog().await };
-                self.on_node(serve, |(shards, methods)| Answer::Backlog { shards, methods }).await
-            }
+            Ask::Backlog => self.report_backlog().await,
             Ask::Change { shard, .. } if self.is_being_split(shard) => {
                 Answer::NotDone { reason: format!("{shard} is being split") }
             }
             Ask::Split { shard, at } => Answer::Split { result: self.split(shard, at).await },
-            Ask::Seal { shard, at } => {
-                let serve = |node: Node| async move { Ok(node.splitter().split(shard, at).await) };
-                self.on_node(serve, |result| Answer::Split { result }).await
-            }
+            Ask::Seal { shard, at } => self.seal(shard, at).await,
             Ask::PrepareSplit { shard, children } => {
-                let serve =
-                    |node: Node| async move { node.splitter().prepare(shard, children).await };
+                let serve = |node: Node| async move {
+                    node.wiring().splitter().prepare(shard, children).await
+                };
                 self.on_node(serve, |()| Answer::Done).await
             }
             Ask::SplitStatus => self.split_status_answer(),
@@ -122,19 +118,24 @@ impl Control {
                 None => Answer::NotDone { reason: format!("this node has no replica of {shard}") },
             },
             Ask::Recover { request } => {
-                let serve = |node: Node| async move { node.survivor().serve(request).await };
+                let serve =
+                    |node: Node| async move { node.wiring().survivor().serve(request).await };
                 self.on_node(serve, |response| Answer::Recover { response }).await
             }
             Ask::Cut { request } => {
-                let serve = |node: Node| async move { node.cut_participant().serve(request).await };
+                let serve = |node: Node| async move {
+                    node.wiring().cut_participant().serve(request).await
+                };
                 self.on_node(serve, |response| Answer::Cut { response }).await
             }
             Ask::Backup { request } => {
-                let serve = |node: Node| async move { node.backup_worker().serve(request).await };
+                let serve =
+                    |node: Node| async move { node.wiring().backup_worker().serve(request).await };
                 self.on_node(serve, |response| Answer::Backup { response }).await
             }
             Ask::Inspect { request } => {
-                let serve = |node: Node| async move { node.serve_inspection(request).await };
+                let serve =
+                    |node: Node| async move { node.statistics().serve_inspection(request).await };
                 self.on_node(serve, |response| Answer::Inspect { response }).await
             }
             Ask::Cancel { key } => self.cancel(key),
@@ -146,6 +147,16 @@ impl Control {
                 None => Answer::NotDone { reason: format!("this node has no replica of {shard}") },
             },
         }
+    }
+
+    async fn report_backlog(&self) -> Answer {
+        let serve = |node: Node| async move { node.reports().serve_backlog().await };
+        self.on_node(serve, |(shards, methods)| Answer::Backlog { shards, methods }).await
+    }
+
+    async fn seal(&self, shard: ShardId, at: SplitAt) -> Answer {
+        let serve = |node: Node| async move { Ok(node.wiring().splitter().split(shard, at).await) };
+        self.on_node(serve, |result| Answer::Split { result }).await
     }
 
     async fn probe(&self, peers: BTreeSet<NodeId>) -> Answer {
@@ -183,7 +194,8 @@ impl Control {
     }
 
     async fn report_program(&self) -> Answer {
-        self.on_node(Node::serve_program_report, |report| Answer::Program { report }).await
+        let serve = |node: Node| async move { node.reports().serve_program_report().await };
+        self.on_node(serve, |report| Answer::Program { report }).await
     }
 
     async fn report_status(&self) -> Answer {

@@ -21,14 +21,14 @@ use super::splits::DeclinedSplits;
 use crate::base::view::ClusterView;
 use crate::cluster::control::{Answer, Ask, ask};
 use crate::cluster::operating::check_replica_count;
-use crate::node::Node;
+use crate::handles::ClusterHandle;
 
 /// How long the leader of the meta shard may take to produce a plan. A new leader needs a moment.
 const PLAN_WITHIN: Duration = Duration::from_secs(5);
 /// The pause before the leader is asked again.
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// A hypothetical change of the cluster; see [`Node::plan`].
+/// A hypothetical change of the cluster; see [`ClusterHandle::plan`].
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct PlanOptions {
@@ -210,7 +210,7 @@ fn moves_of(step: &Step, before: &Placement) -> Vec<PlannedMove> {
     }
 }
 
-impl Node {
+impl ClusterHandle {
     /// Returns the moves that a change of the cluster would cause, and changes nothing. Without a
     /// change, these are the moves that are still ahead.
     ///
@@ -219,9 +219,9 @@ impl Node {
     /// [`RequestError::ShardUnavailable`] if the leader of the meta shard does not provide a plan.
     pub fn plan(&self, options: PlanOptions) -> BoxFuture<'_, Result<MovePlan, RequestError>> {
         Box::pin(async move {
-            self.check_right(Right::Observe)?;
+            self.node.access().check_right(Right::Observe)?;
             options.replicas.map(check_replica_count).transpose()?;
-            self.refresh().await?;
+            self.node.refresh().await?;
             let drain = options.drain.iter().map(|name| Ok(self.member_called(name)?.node));
             let drain = drain.collect::<Result<_, RequestError>>()?;
             let mut plan =
@@ -229,7 +229,7 @@ impl Node {
 
             // Each copy is sent by the leader of its shard.
             let mut sent = BTreeMap::<_, u64>::new();
-            for shard in self.overview().await?.shards {
+            for shard in self.node.reports().overview().await?.shards {
                 let is_copy = |it: &&PlannedMove| {
                     it.shard.get() == shard.shard && it.action == MoveAction::Copy
                 };
@@ -239,7 +239,7 @@ impl Node {
             }
             plan.copied_bytes = sent.values().sum();
             let most = sent.into_values().max().unwrap_or_default();
-            let rate = self.inner.storage.options.copy_bytes_per_second.max(1);
+            let rate = self.node.inner.storage.options.copy_bytes_per_second.max(1);
             plan.duration_min = Duration::from_secs(most / rate);
             Ok(plan)
         })
@@ -248,13 +248,13 @@ impl Node {
     async fn fetch_plan(&self, change: PlannedChange) -> Result<MovePlan, RequestError> {
         let (request, deadline) = (Ask::Plan { change }, Instant::now() + PLAN_WITHIN);
         loop {
-            let answer = match self.leader(ShardId::META) {
-                Some(leader) if leader != self.id() => {
-                    let transport = self.inner.shared.transport.as_ref();
+            let answer = match self.node.leader(ShardId::META) {
+                Some(leader) if leader != self.node.id() => {
+                    let transport = self.node.inner.shared.transport.as_ref();
                     let answer = ask(transport, leader, &request, PLAN_WITHIN).await;
                     answer.unwrap_or_else(|error| Answer::NotDone { reason: error.to_string() })
                 }
-                _ => self.inner.cluster.control.answer(request.clone()).await,
+                _ => self.node.inner.cluster.control.answer(request.clone()).await,
             };
             match answer {
                 Answer::Plan { plan } => return Ok(plan),

@@ -108,7 +108,7 @@ impl Control {
         let look = self.latest_look.current(&self.admission.cluster).map_err(for_now)?;
         let leader = look.leader_to_split(shard, at)?;
         let node = self.reporter.node().ok_or_else(|| for_now("the node is still starting"))?;
-        let answer = node.ask_node(leader, Ask::Seal { shard, at }, SPLIT_WITHIN).await;
+        let answer = node.cluster().ask_node(leader, Ask::Seal { shard, at }, SPLIT_WITHIN).await;
         self.admission.waker.wake();
         match answer.map_err(|error| for_now(&error.to_string()))? {
             Answer::Split { result } => result,

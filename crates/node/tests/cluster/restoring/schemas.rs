@@ -45,12 +45,16 @@ async fn a_restore_has_the_schema_of_its_moment_and_continues_with_a_fresh_ident
         assert_eq!(row.value, format!(r#"{{"id":5000,"{column}":7}}"#));
 
         let tables = node.typed_tables();
-        let staged = node.stage_table("t", None, false).await.expect("stages");
+        let staged = node.replacements().stage("t", None, false).await.expect("stages");
         tables.restore_schema("t", staged.id, None).await.expect("removes the schema");
         node.write(&staged, staged.put(row.key, row.value), None).await.expect("writes");
         tables.restore_schema("t", staged.id, pages.schema().cloned()).await.expect("sets it");
-        let live =
-            node.publish_table("t", PublishOptions::default()).await.expect("publishes").table;
+        let live = node
+            .replacements()
+            .publish("t", PublishOptions::default())
+            .await
+            .expect("publishes")
+            .table;
         assert_eq!(live.options.columns[1].name, column);
         assert_eq!(next_id(&node, "t").await, 5_001);
     }
@@ -86,7 +90,7 @@ async fn a_backup_during_a_schema_change_restores_whole_tables_and_a_cluster_tha
         node.write(&table, table.put(keys[1].clone(), OLD.into()), None).await.expect("writes");
         // The prepared part keeps the first phase from reaching that row.
         Phased::prepare(&node, transfer(&[Arc::clone(&table), Arc::clone(&table)], &keys, 1)).await;
-        let from = node.schema_of(table.id).expect("is typed");
+        let from = node.catalog().schema_of(table.id).expect("is typed");
         let to = from.alter(alterations).expect("alters");
         let started = node.passes().start_change(&table, Some(from.revision), to, None).await;
         let Ok(Started::Running(id)) = started else { panic!("{started:?}") };

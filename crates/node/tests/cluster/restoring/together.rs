@@ -39,7 +39,7 @@ async fn an_empty_node_rejects_a_cluster_that_was_not_restored_without_joining_i
     let (store, existing, data) = (Store::new(), Cluster::start(1).await, temporary());
     let with_peer = || {
         let mut config = restoring(&store, data.path());
-        config.discovery.peers = vec![existing.nodes[0].peer_address()];
+        config.discovery.peers = vec![existing.nodes[0].cluster().peer_address()];
         config
     };
     let error = Node::open(with_peer()).await.err().expect("is rejected");

@@ -32,7 +32,7 @@ impl Bank {
         node.transactions().pause_resolver(true);
         let create = async |name| {
             let table = node.create_table(name, TableOptions::default()).await.expect("creates");
-            node.set_feed(name, Some(HOUR)).await.expect("starts a feed");
+            node.feeds().set_retention(name, Some(HOUR)).await.expect("starts a feed");
             table
         };
         let tables = [create("a").await, create("b").await];
@@ -107,10 +107,10 @@ async fn a_moment_has_a_transaction_from_its_decision_on_whenever_that_was_finis
     across_earlier_backup.finish(&first).await;
     // The later backup finishes this one, in a table that has been replaced by then.
     let second = bank.prepare(2).await.decide().await;
-    bank.node.stage_table("b", None, false).await.expect("stages");
+    bank.node.replacements().stage("b", None, false).await.expect("stages");
     let mut options = PublishOptions::default();
     options.allow_empty = true;
-    bank.node.publish_table("b", options).await.expect("publishes");
+    bank.node.replacements().publish("b", options).await.expect("publishes");
     bank.back_up().await;
     bank.node.shutdown().await;
 
@@ -134,7 +134,7 @@ async fn a_moment_is_rejected_if_the_feed_cannot_reproduce_a_part() {
     });
     let overtaken = Phased::prepare(&bank.node, merges.clone()).await;
     let overtaking = Phased::prepare(&bank.node, merges).await;
-    bank.node.set_feed("sums", Some(HOUR)).await.expect("starts a feed");
+    bank.node.feeds().set_retention("sums", Some(HOUR)).await.expect("starts a feed");
     bank.back_up().await;
     let first = overtaken.decide().await;
     let second = overtaking.decide().await;

@@ -115,15 +115,15 @@ async fn a_misfit_or_too_many_returned_rows_change_no_shard() {
 async fn a_writer_gets_no_rows_from_programs_reports_or_the_request_id_of_another_user() {
     let node = in_memory().await;
     let table = create_typed(&node).await;
-    node.create_user("root").await.expect("creates");
-    node.set_grant("root", Grant::everywhere(Right::Admin), true).await.expect("grants");
-    node.create_token("root", None).await.expect("a token");
-    node.set_access_mode(AccessMode::Required).await.expect("sets");
-    node.create_user("ada").await.expect("creates");
+    node.access().create_user("root").await.expect("creates");
+    node.access().set_grant("root", Grant::everywhere(Right::Admin), true).await.expect("grants");
+    node.access().create_token("root", None).await.expect("a token");
+    node.access().set_access_mode(AccessMode::Required).await.expect("sets");
+    node.access().create_user("ada").await.expect("creates");
     let grant = Grant { right: Right::Write, on: Some("t".into()), prefix: Some("0-".into()) };
-    node.set_grant("ada", grant, true).await.expect("grants");
-    let secret = node.create_token("ada", None).await.expect("a token").secret;
-    let identity = node.sign_in(Credentials { user: None, secret, from: None }).await;
+    node.access().set_grant("ada", grant, true).await.expect("grants");
+    let secret = node.access().create_token("ada", None).await.expect("a token").secret;
+    let identity = node.access().sign_in(Credentials { user: None, secret, from: None }).await;
     let writer = node.asked_by(identity.expect("signs in"));
     for steps in [
         edits(&table, &[0, 2], insert()),

@@ -38,7 +38,10 @@ async fn open(path: &Path, disk_reserve_bytes: Option<u64>) -> Node {
 
 /// Splits an initial shard between its two keys.
 async fn split(node: &Node, shard: u16) {
-    node.split(ShardId::new(shard.into()), Some((2 * shard + 1) * EIGHTH)).await.expect("splits");
+    node.splits()
+        .split(ShardId::new(shard.into()), Some((2 * shard + 1) * EIGHTH))
+        .await
+        .expect("splits");
     trimmed(node).await;
 }
 
@@ -129,13 +132,16 @@ async fn parts_and_decisions_move_with_their_shards_and_are_compared_by_check() 
     heir.transactions().pause_resolver(true);
     cluster.settled(1, 1).await;
     for (shard, _) in founder.placement().shards() {
-        let check = founder.check(shard, false).await.expect("checks");
+        let check = founder.cluster().check(shard, false).await.expect("checks");
         assert!(check.is_equal(), "{check:?}");
         // Every shard but the home of the undecided transaction has a record to compare.
         let has_records = shard != ShardId::new(2);
         assert!(check.replicas.iter().all(|it| (it.rows > 0) == has_records), "{check:?}");
     }
-    heir.mark(&founder.peer_address(), MemberStatus::Draining).await.expect("drains");
+    heir.cluster()
+        .mark(&founder.cluster().peer_address(), MemberStatus::Draining)
+        .await
+        .expect("drains");
     wait_until("the shards have moved", async || {
         let placement = heir.placement();
         placement.shards().all(|(shard, _)| placement.replica_on(shard, founder.id()).is_none())
@@ -184,9 +190,9 @@ async fn a_recovery_finishes_decided_parts_and_lists_those_that_it_aborts() {
     shut_down(lost).await;
 
     let mut options = RecoverOptions::default();
-    options.lost = lost.iter().map(Node::peer_address).collect();
+    options.lost = lost.iter().map(|node| node.cluster().peer_address()).collect();
     options.is_confirmed = true;
-    let aborted = survivor.recover(options).await.expect("recovers").aborted_transactions;
+    let aborted = survivor.cluster().recover(options).await.expect("recovers").aborted_transactions;
     let row = format!("t \"{}\"", key(6).escape_ascii());
     assert!(matches!(&aborted[..], [only] if only.contains(&row)), "{aborted:?}");
     assert_eq!(rows(survivor, &table).await, RESOLVED);
@@ -213,9 +219,9 @@ async fn a_recovery_that_loses_a_decision_lists_its_part_and_forgets_its_request
     let survivor = open_again(|| NodeConfig { shards: None, ..config(path, &[]) }).await;
     survivor.transactions().pause_resolver(true);
     let mut options = RecoverOptions::default();
-    options.lost = cluster.nodes.iter().map(Node::peer_address).collect();
+    options.lost = cluster.nodes.iter().map(|node| node.cluster().peer_address()).collect();
     options.is_confirmed = true;
-    let aborted = survivor.recover(options).await.expect("recovers").aborted_transactions;
+    let aborted = survivor.cluster().recover(options).await.expect("recovers").aborted_transactions;
     let attempt = held.attempt().to_string();
     assert!(matches!(&aborted[..], [only] if only.contains(&attempt)), "{aborted:?}");
     assert_eq!(rows(&survivor, &table).await, "");
@@ -235,7 +241,7 @@ async fn success_means_that_every_row_is_there_although_leaders_change() {
         wait_until("the participant has a new leader", async || {
             let shard = ShardId::new(1);
             let Some(old) = cluster.nodes.iter().find(|it| it.leads(shard)) else { return false };
-            old.hand_over().await;
+            old.cluster().hand_over().await;
             !old.leads(shard)
         })
         .await;

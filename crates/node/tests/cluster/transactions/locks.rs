@@ -130,7 +130,10 @@ async fn merges_share_a_row_unless_it_is_deleted_or_its_table_has_a_feed() {
     tokio::join!(held.commit(), merging);
     assert_eq!(rows(&node, &table).await, "0=12 2=5");
 
-    node.set_feed("t", Some(Duration::from_secs(3_600))).await.expect("turns the feed on");
+    node.feeds()
+        .set_retention("t", Some(Duration::from_secs(3_600)))
+        .await
+        .expect("turns the feed on");
     let held = Phased::prepare(&node, add_to_both("1")).await;
     let merging = blocked([&node], write(&node, add(&table, 2, "10"))).await;
     tokio::join!(held.commit(), merging);

@@ -32,8 +32,12 @@ async fn changes_until(reader: &mut ChangeReader, last: u16) -> Vec<Bytes> {
 async fn a_feed_shows_a_part_when_it_is_finished_and_never_a_discarded_one() {
     let node = in_memory().await;
     let table = create(&node, "t", "plain").await;
-    node.set_feed("t", Some(Duration::from_secs(3_600))).await.expect("turns the feed on");
-    let mut reader = node.changes("t", Bytes::new(), Part::ALL, Start::Now).await.expect("opens");
+    node.feeds()
+        .set_retention("t", Some(Duration::from_secs(3_600)))
+        .await
+        .expect("turns the feed on");
+    let mut reader =
+        node.feeds().open("t", Bytes::new(), Part::ALL, Start::Now).await.expect("opens");
     let discarded = commit(&node, [check(&table, 0, Some("absent")), put(&table, 2, "a")]).await;
     assert_eq!(discarded, Err(RequestError::GuardFailed { index: 0 }));
     let held = Phased::prepare(&node, puts(&table, &[0, 2], "b")).await;
@@ -56,9 +60,9 @@ async fn a_finish_writes_to_a_retired_table_and_skips_a_dropped_one() {
     let held = Phased::prepare(&node, steps).await;
     let decision = held.decide().await;
 
-    let staged = node.stage_table("retired", None, false).await.expect("stages");
+    let staged = node.replacements().stage("retired", None, false).await.expect("stages");
     write(&node, put(&staged, 7, "loaded")).await;
-    node.publish_table("retired", PublishOptions::default()).await.expect("does not wait");
+    node.replacements().publish("retired", PublishOptions::default()).await.expect("does not wait");
     node.drop_table("dropped").await.expect("does not wait");
     let recreated = create(&node, "dropped", "plain").await;
     for fenced in [&retired, &dropped] {
@@ -69,7 +73,7 @@ async fn a_finish_writes_to_a_retired_table_and_skips_a_dropped_one() {
     assert_eq!(rows(&node, &kept).await, "2=held");
     assert_eq!(rows(&node, &recreated).await, "");
     assert_eq!(rows(&node, &node.table("retired").await.expect("exists")).await, "7=loaded");
-    let restored = node.roll_back_table("retired", None).await.expect("rolls back").table;
+    let restored = node.replacements().roll_back("retired", None).await.expect("rolls back").table;
     assert_eq!(rows(&node, &restored).await, "0=held 2=held");
     assert_eq!(node.transactions().metrics().locks, 0);
 }
@@ -115,7 +119,8 @@ async fn redis_databases_and_the_tables_of_services_are_rejected() {
     let node = in_memory().await;
     let table = create(&node, "t", "plain").await;
     let options = TableOptions::default();
-    let owned = node.service_table("shop.Shop", "owned", &options).await.expect("creates");
+    let owned =
+        node.services().service_table("shop.Shop", "owned", &options).await.expect("creates");
     for (other, cause) in [(node.redis_table(), "a Redis database"), (&owned, "shop.Shop")] {
         for rejected in [put(other, 4, "a"), check(other, 4, None)] {
             let steps = [put(&table, 0, "a"), put(&table, 2, "a"), rejected];
@@ -155,15 +160,16 @@ async fn a_retry_finds_its_outcome_after_a_publish_or_rollback_has_moved_its_hom
 
     // This rule moves key 0 from the first shard to the last.
     let options = TableOptions { partition: Partition::FirstBytes(1), ..TableOptions::default() };
-    let staged = node.stage_table("t", Some(options), false).await.expect("stages");
+    let staged = node.replacements().stage("t", Some(options), false).await.expect("stages");
     write(&node, put(&staged, 7, "loaded")).await;
-    let new = node.publish_table("t", PublishOptions::default()).await.expect("publishes").table;
+    let new =
+        node.replacements().publish("t", PublishOptions::default()).await.expect("publishes").table;
     assert_eq!(send(&new, 2).await, Ok(before));
 
     let after = send(&new, 4).await.expect("commits");
     // A node that has missed the publish must look the table up again, and not report the guard.
     assert_eq!(send(&old, 4).await, Err(RequestError::TableDropped { id: old.id }));
-    let restored = node.roll_back_table("t", None).await.expect("rolls back").table;
+    let restored = node.replacements().roll_back("t", None).await.expect("rolls back").table;
     assert_eq!(send(&restored, 4).await, Ok(after));
     assert_eq!(node.transactions().metrics().locks, 0);
 }

@@ -26,7 +26,7 @@ fn add() -> Alteration {
 }
 
 async fn start(node: &Node, table: &Table, alteration: Alteration) -> PassId {
-    let from = node.schema_of(table.id).expect("is typed");
+    let from = node.catalog().schema_of(table.id).expect("is typed");
     let to = from.alter(&[alteration]).expect("alters");
     running(node.passes().start_change(table, Some(from.revision), to, None).await)
 }
@@ -68,7 +68,7 @@ async fn a_build_finds_a_duplicate_that_was_prepared_earlier_and_covers_concurre
 }
 
 async fn lose_entry(node: &Node, table: &Table, n: u32) {
-    let schema = node.schema_of(table.id).expect("is typed");
+    let schema = node.catalog().schema_of(table.id).expect("is typed");
     let value = schema.uniques[0].value_of(&schema, &[Value::Int(n.into())]).expect("is valid");
     let key = EntryId { table: table.id, value: value.expect("is not null") }.key();
     let shard = node.placement().shard_of(slot_of(ENTRIES.partition, &key));
@@ -119,7 +119,7 @@ async fn an_import_loses_no_row_to_a_constraint_that_is_added_meanwhile() {
     let importing =
         blocked([&node], node.write_many(&table, vec![table.put(other, json(1))])).await;
     start(&node, &table, add()).await;
-    node.table_now("numbers").await.expect("has its new schema in every shard");
+    node.catalog().table_now("numbers").await.expect("has its new schema in every shard");
     held.commit().await;
     let results = importing.await;
     assert!(matches!(results[..], [Ok(_) | Err(RequestError::Busy { .. })]), "{results:?}");
@@ -137,14 +137,15 @@ async fn a_constraint_survives_a_conversion_and_no_pass_updates_its_column() {
     alter(&node, &table, retype).await;
     alter(&node, &table, Alteration::RenameColumn { from: "n".into(), to: "m".into() }).await;
     assert_duplicate(node.write(&table, table.put(key(9), r#"{"m":"3"}"#.into()), None).await, 9);
-    assert!(node.indexes_of(table.id)[0].is_enabled());
+    assert!(node.catalog().indexes_of(table.id)[0].is_enabled());
 }
 
 #[tokio::test]
 async fn a_constraint_has_exactly_one_index_and_leaves_no_entries_behind() {
     let node = in_memory().await;
     let table = create(&node).await;
-    let names = || Vec::from_iter(node.indexes_of(table.id).into_iter().map(|index| index.name));
+    let names =
+        || Vec::from_iter(node.catalog().indexes_of(table.id).into_iter().map(|index| index.name));
     node.indexes().drop("numbers", "n").await.expect_err("belongs to the constraint");
     node.indexes().create("numbers", &["n".to_owned()], Some("mine")).await.expect("creates");
     assert_eq!(names(), ["mine"]);
@@ -166,20 +167,20 @@ async fn a_restored_copy_gets_its_own_entries_and_a_rollback_finds_the_old_ones(
     let node = in_memory().await;
     let live = create(&node).await;
     put(&node, &live, 0, 50).await.expect("writes");
-    let staged = node.stage_table("numbers", None, false).await.expect("stages");
+    let staged = node.replacements().stage("numbers", None, false).await.expect("stages");
     let tables = node.typed_tables();
     tables.restore_schema("numbers", staged.id, None).await.expect("removes");
     fill(&node, &staged, 10).await;
     let restored = RestoredSchema { schema: schema(true), counters: Vec::new() };
     tables.restore_schema("numbers", staged.id, Some(restored)).await.expect("restores");
     put(&node, &staged, 20, 3).await.expect_err("is rejected during and after the rebuild");
-    node.publish_table("numbers", PublishOptions::default()).await.expect("publishes");
+    node.replacements().publish("numbers", PublishOptions::default()).await.expect("publishes");
     let table = node.table("numbers").await.expect("exists");
     assert_duplicate(put(&node, &table, 20, 3).await, 20);
     put(&node, &table, 20, 50).await.expect("writes");
 
     assert_eq!(node.transactions().sweep_entries().await, 0);
-    node.roll_back_table("numbers", None).await.expect("rolls back");
+    node.replacements().roll_back("numbers", None).await.expect("rolls back");
     let table = node.table("numbers").await.expect("exists");
     assert_duplicate(put(&node, &table, 20, 50).await, 20);
     put(&node, &table, 20, 3).await.expect("writes");
@@ -190,7 +191,7 @@ async fn a_restored_copy_gets_its_own_entries_and_a_rollback_finds_the_old_ones(
 async fn a_verification_fails_at_a_row_whose_values_it_cannot_read() {
     let node = in_memory().await;
     let live = create(&node).await;
-    let staged = node.stage_table(&live.name, None, false).await.expect("stages");
+    let staged = node.replacements().stage(&live.name, None, false).await.expect("stages");
     let tables = node.typed_tables();
     tables.restore_schema("numbers", staged.id, None).await.expect("removes");
     for (row, value) in [(0, r#"{"n":null}"#), (1, r#"{"n":1,"note":"x"}"#)] {
@@ -211,7 +212,7 @@ async fn a_verification_fails_at_a_row_whose_values_it_cannot_read() {
     assert_eq!(failed.expect("has ended").reason(), Some(reason));
     let duplicate = put(&node, &staged, 2, 1).await;
     assert!(matches!(duplicate, Err(RequestError::ShardUnavailable { .. })), "{duplicate:?}");
-    let findings = node.doctor().await.expect("findings");
+    let findings = node.reports().doctor().await.expect("findings");
     let message = format!("no new unique values in table {}", staged.name);
     assert!(findings.iter().any(|it| it.message.contains(&message)), "{findings:?}");
 }
@@ -232,7 +233,7 @@ async fn doctor_reports_a_table_whose_verification_has_failed_until_its_constrai
     node.transactions().send_raw(ShardId::META, command).await.expect("sends").expect("applies");
 
     let is_reported = async || {
-        let findings = node.doctor().await.expect("findings");
+        let findings = node.reports().doctor().await.expect("findings");
         let mut critical = findings.iter().filter(|it| it.severity == Severity::Critical);
         critical.any(|it| it.message.contains("no new unique values in table numbers"))
     };

@@ -62,7 +62,7 @@ pub(crate) async fn sign_in<F: Future<Output = Response>>(
     if origin::is_foreign_form(&request) {
         return Problem::cross_origin().into_response();
     }
-    let mode = app.node.access_mode();
+    let mode = app.node.access().access_mode();
     let is_internal = matches!(app.node.identity(), Identity::Internal);
     let path = request.uri().path();
     if is_internal
@@ -73,17 +73,17 @@ pub(crate) async fn sign_in<F: Future<Output = Response>>(
         return next(request).await;
     }
     let from = request.extensions().get().map(|ConnectInfo(ClientAddress(from))| *from);
-    let resume = |secret| app.node.resume_session(secret, from);
+    let resume = |secret| app.node.access().resume_session(secret, from);
     let of_token = |secret| Credentials { user: None, secret, from };
     // A page's token takes precedence over a saved password, which the browser adds by itself.
     let given = access_token(&request).map(of_token).or_else(|| credentials(request.headers()));
     let signed_in = match given {
-        Some(given) => app.node.sign_in(Credentials { from, ..given }).await.map(Some),
+        Some(given) => app.node.access().sign_in(Credentials { from, ..given }).await.map(Some),
         None if let Some(identity) = session::secret(request.headers()).and_then(resume) => {
             Ok(Some(identity))
         }
         None if path.starts_with(REFLECTION) => Ok(None),
-        None => app.node.check_signed_in().map(|()| None),
+        None => app.node.access().check_signed_in().map(|()| None),
     };
     match signed_in {
         Ok(Some(identity)) => {
@@ -103,7 +103,7 @@ pub(crate) fn permit(app: &App, rights: &Rights, request: &Request) -> Result<()
     let is_it = |(of, by, _): &&(&str, Method, _)| Some(*of) == path && by == method;
     let Some((route, _, right)) = rights.iter().find(is_it) else { return Ok(()) };
     if let Some(right) = right {
-        app.of(request.extensions()).node.check_right(*right)?;
+        app.of(request.extensions()).node.access().check_right(*right)?;
     }
     check_preconditions(method, route, request.headers())
 }

@@ -14,12 +14,12 @@ use super::app::App;
 const REASON_HIDDEN: &str = "the `observe` permission is required to see the reason";
 
 pub(super) async fn status(app: &App) -> Result<v1::NodeStatus, RequestError> {
-    Ok(node_status(app.status().await?, app.node.metrics()))
+    Ok(node_status(app.status().await?, app.node.reports().metrics()))
 }
 
 pub(super) async fn nodes(app: &App) -> Result<v1::NodesResponse, RequestError> {
-    let overview = app.node.overview().await?;
-    let describe = if app.node.may_observe() { node_summary } else { node_route };
+    let overview = app.node.reports().overview().await?;
+    let describe = if app.node.access().may_observe() { node_summary } else { node_route };
     let maintenance = Maintenance::new(&app.node);
     let nodes = overview.nodes.iter().map(|node| v1::NodeSummary {
         maintenance_until_micros: maintenance.until(&node.member).map(Timestamp::as_micros),
@@ -33,14 +33,14 @@ pub(super) async fn nodes(app: &App) -> Result<v1::NodesResponse, RequestError> 
 }
 
 pub(super) async fn shards(app: &App) -> Result<v1::ShardsResponse, RequestError> {
-    let overview = app.node.overview().await?;
-    let describe = if app.node.may_observe() { shard } else { shard_route };
+    let overview = app.node.reports().overview().await?;
+    let describe = if app.node.access().may_observe() { shard } else { shard_route };
     let shards = overview.shards.iter().map(describe);
     Ok(v1::ShardsResponse { epoch: overview.epoch, shards: shards.collect() })
 }
 
 pub(super) async fn doctor(app: &App) -> Result<v1::DoctorResponse, RequestError> {
-    let findings = app.node.doctor().await?;
+    let findings = app.node.reports().doctor().await?;
     Ok(v1::DoctorResponse { findings: findings.into_iter().map(finding).collect() })
 }
 

@@ -65,7 +65,7 @@ impl App {
     /// Returns the node's status. This queries the storage engine, so it may wait for the disk.
     pub(crate) async fn status(&self) -> Result<NodeStatus, RequestError> {
         let node = self.node.clone();
-        blocking(move || node.status()).await
+        blocking(move || node.reports().status()).await
     }
 }
 

@@ -9,7 +9,7 @@ use breccia_types::{RequestError, Timestamp};
 use super::app::App;
 
 pub(super) async fn status(app: &App) -> Result<v1::BackupStatusResponse, RequestError> {
-    let status = app.node.backup_status().await?;
+    let status = app.node.backups().backup_status().await?;
     Ok(v1::BackupStatusResponse {
         url: status.url,
         schedule: status.schedule.map(|schedule| v1::BackupSchedule {
@@ -39,7 +39,7 @@ pub(super) async fn set_schedule(
         wanted.keep_daily = given.keep_daily_seconds.map(Duration::from_secs);
         wanted
     });
-    app.node.set_backup_schedule(wanted).await?;
+    app.node.backups().set_backup_schedule(wanted).await?;
     Ok(v1::SetScheduleResponse { schedule })
 }
 
@@ -48,7 +48,7 @@ pub(super) async fn pin(
     number: u64,
     pinned: bool,
 ) -> Result<v1::PinBackupResponse, RequestError> {
-    app.node.pin_backup(number, pinned).await?;
+    app.node.backups().pin_backup(number, pinned).await?;
     Ok(v1::PinBackupResponse { number, pinned })
 }
 
@@ -56,7 +56,7 @@ pub(super) async fn verify(
     app: &App,
     number: Option<u64>,
 ) -> Result<v1::VerifyBackupResponse, RequestError> {
-    let verified = app.node.verify_backup(number).await?;
+    let verified = app.node.backups().verify_backup(number).await?;
     Ok(v1::VerifyBackupResponse {
         number: verified.backup.number,
         taken_at_micros: verified.backup.taken_at.as_micros(),

@@ -86,7 +86,7 @@ pub(crate) async fn serve(
                 connection.as_mut().graceful_shutdown();
             }
             _ = checks.tick() => {
-                let must_sign_in = is_remote && node.access_mode() == AccessMode::Required;
+                let must_sign_in = is_remote && node.access().access_mode() == AccessMode::Required;
                 if let Some(reason) = watchdog.check(activity.observe(must_sign_in), Instant::now()) {
                     let client = origin.map(|ClientAddress(address)| address);
                     tracing::debug!(?client, ?reason, "closing a connection");

@@ -115,7 +115,7 @@ impl Importer {
         body: HeldBody,
     ) -> Result<Self, RequestError> {
         let node = app.node.clone();
-        let owner = node.service_of(&table);
+        let owner = node.services().service_of(&table);
         let is_redis = Database::of_table(table.id).is_some();
         if options.lease.is_some() && (is_redis || owner.is_some()) {
             let reason = "use an ordinary import for a Redis database or a service's table";
@@ -127,7 +127,7 @@ impl Importer {
         let if_absent = options.if_absent.then(|| IfAbsent::new(&node));
         let mut service = None;
         if let Some(owner) = owner {
-            node.check_right(Right::Admin)?;
+            node.access().check_right(Right::Admin)?;
             let may_have_rows = options.may_overwrite || options.if_absent;
             let manner = if options.if_absent {
                 ", adding absent rows"
@@ -139,7 +139,7 @@ impl Importer {
             let action = format!("start an import into table {} of {owner}{manner}", table.name);
             let (services, table) = (app.services.clone(), Arc::clone(&table));
             let starting = async move { services.import(table, may_have_rows).await };
-            service = Some(node.audited(action, starting.boxed()).await?);
+            service = Some(node.access().audited(action, starting.boxed()).await?);
         }
         Ok(Self {
             typed: TypedImport::start(&node, &table, options.is_json),

@@ -24,12 +24,14 @@ pub(super) async fn list(
         return Ok(v1::ListIndexesResponse { indexes: listed.into_iter().map(status).collect() });
     }
     let tables = match &request.table {
-        Some(name) => vec![app.node.table_now(name).await?],
+        Some(name) => vec![app.node.catalog().table_now(name).await?],
         None => app.node.tables().await?,
     };
     let mut indexes = Vec::new();
     for table in &tables {
-        indexes.extend(app.node.indexes_of(table.id).iter().map(|index| definition(table, index)));
+        indexes.extend(
+            app.node.catalog().indexes_of(table.id).iter().map(|index| definition(table, index)),
+        );
     }
     Ok(v1::ListIndexesResponse { indexes })
 }

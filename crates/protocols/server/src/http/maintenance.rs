@@ -20,7 +20,7 @@ pub(super) async fn plan(
     let mut options = PlanOptions::default();
     options.drain = request.drain;
     options.replicas = request.replicas.map(|count| u8::try_from(count).unwrap_or(u8::MAX));
-    let plan = app.node.plan(options).await?;
+    let plan = app.node.cluster().plan(options).await?;
     let moves = plan.moves.iter().map(|step| {
         let unknown = || Member { node: step.node, ..Member::default() };
         v1::PlannedMove {
@@ -66,7 +66,7 @@ pub(super) async fn safe_to_stop(
     app: &App,
     node: &str,
 ) -> Result<v1::SafeToStopResponse, RequestError> {
-    let check = app.node.check_stop(node).await?;
+    let check = app.node.cluster().check_stop(node).await?;
     Ok(v1::SafeToStopResponse {
         node: Some(name(&check.member)),
         safe: check.is_safe(),
@@ -131,7 +131,7 @@ pub(super) async fn step_down(
     node: &str,
     undo: bool,
 ) -> Result<v1::StepDownResponse, RequestError> {
-    let member = app.node.step_down(node, undo).await?;
+    let member = app.node.cluster().step_down(node, undo).await?;
     Ok(v1::StepDownResponse { node: Some(name(&member)), stepped_down: !undo })
 }
 
@@ -143,7 +143,7 @@ pub(super) async fn recover(
     options.lost = request.lost;
     options.is_confirmed = request.confirm;
     options.allows_empty = request.empty;
-    let recovery = app.node.recover(options).await?;
+    let recovery = app.node.cluster().recover(options).await?;
     let shards = recovery.shards.iter().map(|shard| v1::RecoveredShard {
         shard: shard.shard.to_string(),
         source: shard.source.as_ref().map(name),
@@ -153,7 +153,6 @@ pub(super) async fn recover(
         recovered: request.confirm,
         lost: recovery.lost.iter().map(name).collect(),
         shards: shards.collect(),
-        raised_level: None,
         backup: recovery.backup.map(|backup| v1::RecoveryBackup {
             number: backup.number,
             taken_at_micros: backup.taken_at.as_micros(),
@@ -168,7 +167,7 @@ pub(super) async fn check(
     app: &App,
     request: v1::CheckRequest,
 ) -> Result<v1::CheckResponse, RequestError> {
-    let check = app.node.check(parse_shard(&request.shard)?, request.repair).await?;
+    let check = app.node.cluster().check(parse_shard(&request.shard)?, request.repair).await?;
     let replicas = check.replicas.iter().map(|replica| v1::CheckedReplica {
         node: Some(name(&replica.node)),
         verdict: replica.verdict.name().to_owned(),

@@ -9,6 +9,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use breccia_node::Node;
+use breccia_node::handles::ScansHandle;
 use breccia_resources::memory::{Account, MemoryPool, RESULT_COPIES, Reservation, charge_reads_to};
 use breccia_shard::RowFormats;
 use breccia_types::changes::Part;
@@ -33,9 +34,9 @@ const PAGE_KEPT_MIN: Duration = Duration::from_millis(50);
 /// How long a page is kept otherwise.
 const PAGE_KEPT_MAX: Duration = Duration::from_secs(2);
 
-/// Reads a page: [`Node::scan_slots`] or [`Node::scan_versions_slots`].
+/// Reads a page: [`ScansHandle::scan_slots`] or [`ScansHandle::scan_versions_slots`].
 type Pager<R> = for<'a> fn(
-    &'a Node,
+    &'a ScansHandle,
     &'a Table,
     Scan,
     Option<ScanPart>,
@@ -218,9 +219,9 @@ async fn read_page<R>(
 ) -> Result<(Arc<Table>, (ScanPart, Page<R>)), RequestError> {
     let mut retries = 0..if has_begun { 0 } else { SWITCHES_MAX };
     loop {
-        match pager(node, &table, scan.clone(), part, share).await {
+        match pager(node.scans(), &table, scan.clone(), part, share).await {
             Err(RequestError::TableDropped { .. }) if retries.next().is_some() => {
-                table = node.table_now(&table.name).await?;
+                table = node.catalog().table_now(&table.name).await?;
             }
             Err(RequestError::TableDropped { id }) => {
                 return Err(RequestError::ScanOutdated { id, name: table.name.clone() });

@@ -164,7 +164,7 @@ impl Server {
             let _warming = {
                 let sql = self.sql;
                 let warming = async move { sql.keep_columns_warm().await };
-                let warming = node.task_monitor().watch("column-cache", warming);
+                let warming = node.reports().task_monitor().watch("column-cache", warming);
                 tokio_util::task::AbortOnDropHandle::new(tokio::spawn(warming))
             };
             tracing::info!(%address, "serving gRPC and REST");

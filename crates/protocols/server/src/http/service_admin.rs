@@ -40,7 +40,7 @@ pub(super) async fn call_history(
 }
 
 pub(super) async fn method_faults(app: &App) -> v1::MethodFaultsResponse {
-    let found = app.node.method_faults().await;
+    let found = app.node.reports().method_faults().await;
     let faults = found.faults.into_iter().map(|MethodFault { service, method, state, finding }| {
         let Finding { subject, message, advice, .. } = finding;
         v1::MethodFault { service, method, state: state.to_owned(), subject, message, advice }
@@ -55,7 +55,7 @@ pub(super) async fn retry_calls(
 ) -> Result<v1::RetryMethodResponse, RequestError> {
     let (action, services) = (format!("retry {}", selection(&filter)), app.services.clone());
     let retrying = async move { services.retry_calls(filter).await };
-    let retried = app.node.audited(action, retrying.boxed()).await?;
+    let retried = app.node.access().audited(action, retrying.boxed()).await?;
     let enabled_methods = retried.enabled_methods.clone();
     Ok(v1::RetryMethodResponse { calls: Some(changed_calls(retried)), enabled_methods })
 }
@@ -75,13 +75,13 @@ pub(super) async fn drop_calls(
             false => services.drop_calls(filter, refuse).await,
         }
     };
-    app.node.audited(action, dropping.boxed()).await.map(changed_calls)
+    app.node.access().audited(action, dropping.boxed()).await.map(changed_calls)
 }
 
 pub(super) async fn resume_effects(app: &App) -> Result<v1::ResumeEffectsResponse, RequestError> {
     let services = app.services.clone();
     let resuming = async move { services.resume_effects().await };
-    let resumed = app.node.audited("resume effects".to_owned(), resuming.boxed()).await?;
+    let resumed = app.node.access().audited("resume effects".to_owned(), resuming.boxed()).await?;
     Ok(v1::ResumeEffectsResponse {
         shards: resumed.shards,
         effects: resumed.effects,
@@ -104,7 +104,7 @@ pub(super) async fn accept_conflict(
 ) -> Result<v1::AcceptConflictResponse, RequestError> {
     let (action, services) = (format!("accept the conflict {name:.200}"), app.services.clone());
     let accepting = async move { services.accept_conflict(&release, &name).await };
-    let accepted = app.node.audited(action, accepting.boxed()).await?;
+    let accepted = app.node.access().audited(action, accepting.boxed()).await?;
     Ok(v1::AcceptConflictResponse { accepted: Some(conflict(accepted)) })
 }
 

@@ -11,7 +11,7 @@ pub(super) async fn split(
     request: v1::SplitRequest,
 ) -> Result<v1::SplitResponse, RequestError> {
     let at = request.at.map(|slot| u16::try_from(slot).unwrap_or(u16::MAX));
-    let outcome = app.node.split(parse_shard(&request.shard)?, at).await?;
+    let outcome = app.node.splits().split(parse_shard(&request.shard)?, at).await?;
     let children = outcome.children.iter().zip(outcome.slots).map(|(shard, (first, last))| {
         v1::NewShard { shard: shard.to_string(), slot_first: first.into(), slot_last: last.into() }
     });
@@ -27,17 +27,17 @@ pub(super) async fn set_policy(
     app: &App,
     request: v1::SplitPolicyRequest,
 ) -> Result<v1::SplitStatusResponse, RequestError> {
-    let mut policy = app.node.split_policy().await?;
+    let mut policy = app.node.splits().split_policy().await?;
     if let Some(bytes) = request.above_bytes {
         policy.above_bytes = (bytes > 0).then_some(bytes);
     }
     policy.shards_min = request.shards.unwrap_or(policy.shards_min);
-    app.node.set_split_policy(policy).await?;
+    app.node.splits().set_split_policy(policy).await?;
     status(app).await
 }
 
 pub(super) async fn status(app: &App) -> Result<v1::SplitStatusResponse, RequestError> {
-    let status = app.node.split_status().await?;
+    let status = app.node.splits().split_status().await?;
     let blocked = status.blocked.into_iter().map(|blocked| v1::BlockedSplit {
         shard: blocked.shard.to_string(),
         reason: blocked.reason,

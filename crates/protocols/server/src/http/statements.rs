@@ -48,8 +48,8 @@ impl StatementRunner {
 /// Rejects a caller who can change no table. The node checks the statement's tables later.
 pub(super) fn admit(node: &Node) -> Result<(), RequestError> {
     // Trying both permissions would record a denial in the audit log for a valid request.
-    let may_manage = node.signed_in().is_some_and(|user| user.has(Right::Manage));
-    node.check_right(if may_manage { Right::Manage } else { Right::Write })
+    let may_manage = node.access().signed_in().is_some_and(|user| user.has(Right::Manage));
+    node.access().check_right(if may_manage { Right::Manage } else { Right::Write })
 }
 
 /// Starts a statement. It is canceled when `canceled` resolves or the events are dropped.

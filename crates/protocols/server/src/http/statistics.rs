@@ -28,7 +28,7 @@ pub(super) async fn stats(
     app: &App,
     request: v1::StatsRequest,
 ) -> Result<v1::StatsResponse, RequestError> {
-    let stats = app.node.table_stats(request.table.as_deref(), request.exact).await?;
+    let stats = app.node.statistics().table_stats(request.table.as_deref(), request.exact).await?;
     let tables = stats.items.into_iter().map(table_stats).collect();
     Ok(v1::StatsResponse { tables, missing: missing(stats.missing) })
 }
@@ -38,7 +38,8 @@ pub(super) async fn compact(
     request: v1::CompactRequest,
 ) -> Result<v1::CompactResponse, RequestError> {
     let shard = request.shard.as_deref().map(parse_shard).transpose()?;
-    let compacted = app.node.compact_table(&request.table, &request.prefix, shard).await?;
+    let compacted =
+        app.node.statistics().compact_table(&request.table, &request.prefix, shard).await?;
     let replicas = compacted.items.into_iter().map(|replica| v1::CompactedReplica {
         shard: replica.shard.to_string(),
         node: replica.node,
@@ -52,7 +53,7 @@ pub(super) async fn slow(
     app: &App,
     request: v1::SlowRequestsRequest,
 ) -> Result<v1::SlowRequestsResponse, RequestError> {
-    let slow = app.node.slow_requests(limit(request.limit)?).await?;
+    let slow = app.node.statistics().slow_requests(limit(request.limit)?).await?;
     let threshold = app.node.activity().slow.threshold();
     Ok(v1::SlowRequestsResponse {
         requests: slow.items.into_iter().map(slow_request).collect(),
@@ -65,7 +66,7 @@ pub(super) async fn busy(
     app: &App,
     request: v1::BusyKeysRequest,
 ) -> Result<v1::BusyKeysResponse, RequestError> {
-    let busy = app.node.busy_keys(request.table, limit(request.limit)?).await?;
+    let busy = app.node.statistics().busy_keys(request.table, limit(request.limit)?).await?;
     let keys = busy.items.into_iter().map(|busy| v1::BusyKey {
         table: busy.table,
         key: busy.key.into(),

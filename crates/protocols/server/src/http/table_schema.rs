@@ -7,7 +7,7 @@ use breccia_types::Table;
 
 /// Returns `None` if the table is not typed.
 pub(super) fn describe(node: &Node, table: &Table) -> Option<v1::TableSchema> {
-    let schema = node.schema_of(table.id)?;
+    let schema = node.catalog().schema_of(table.id)?;
     let key = schema.key.columns().into_iter().filter_map(|id| schema.column_with_id(id));
     let stored_key = (schema.key == Key::Opaque).then(|| "_key".to_owned());
     let primary_key = key.map(|column| column.name.clone()).chain(stored_key).collect();

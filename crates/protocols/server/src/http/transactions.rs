@@ -24,8 +24,8 @@ pub(crate) enum RowStep {
 /// Rejects a caller who can neither read nor write any table. The node checks each key later.
 pub(crate) fn admit(node: &Node) -> Result<(), RequestError> {
     // Trying both permissions would record a denial in the audit log for a valid request.
-    let may_read = node.signed_in().is_some_and(|user| user.has(Right::Read));
-    node.check_right(if may_read { Right::Read } else { Right::Write })
+    let may_read = node.access().signed_in().is_some_and(|user| user.has(Right::Read));
+    node.access().check_right(if may_read { Right::Read } else { Right::Write })
 }
 
 /// Converts the commands of a request. An error names the position of its command.

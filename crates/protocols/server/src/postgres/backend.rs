@@ -45,11 +45,11 @@ impl NodeBackend {
     /// A client sends a password only when asked, and fails if it has none. In `mixed` mode, its
     /// user name therefore decides whether it signs in.
     async fn needs_password(&self, name: &str) -> bool {
-        let mode = self.node.access_mode();
+        let mode = self.node.access().access_mode();
         if mode != AccessMode::Mixed {
             return mode != AccessMode::Open;
         }
-        match timeout(USERS_TIMEOUT, self.node.users()).await {
+        match timeout(USERS_TIMEOUT, self.node.access().users()).await {
             Ok(Ok(users)) => users.iter().any(|user| user.name == name),
             _ => true,
         }
@@ -61,7 +61,7 @@ impl NodeBackend {
             secret: secret.to_owned(),
             from: Some(login.peer.ip().to_canonical()),
         };
-        self.node.sign_in(credentials).await.map_err(|error| match error {
+        self.node.access().sign_in(credentials).await.map_err(|error| match error {
             RequestError::Unauthenticated { reason } => {
                 Error::new(SqlState::INVALID_PASSWORD, reason)
             }
@@ -77,7 +77,7 @@ impl Backend for NodeBackend {
 
     fn sign_in<'a>(&'a self, login: Login<'a>) -> BoxFuture<'a, Result<Option<Arc<dyn Database>>>> {
         Box::pin(async move {
-            if let Err(reason) = self.node.check_serving() {
+            if let Err(reason) = self.node.reports().check_serving() {
                 return Err(Error::new(SqlState::CANNOT_CONNECT_NOW, reason));
             }
             let identity = if let Some(secret) = login.password {

@@ -42,26 +42,28 @@ impl Catalogs {
     /// Tries to apply all earlier changes of tables and permissions, made through any node. Returns
     /// whether that has succeeded.
     pub(super) async fn refresh(&self) -> bool {
-        if self.node.knows_current_tables() {
+        if self.node.catalog().knows_current_tables() {
             return true;
         }
-        let refreshing = self.refresh.run(async { self.node.refresh_tables().await.is_ok() });
-        self.node.reaches_majority() && timeout(REFRESH_TIMEOUT, refreshing).await.unwrap_or(false)
+        let refreshing =
+            self.refresh.run(async { self.node.catalog().refresh_tables().await.is_ok() });
+        self.node.reports().reaches_majority()
+            && timeout(REFRESH_TIMEOUT, refreshing).await.unwrap_or(false)
     }
 
     /// Returns the tables that the user of a handle may see.
     pub(super) fn visible_to(&self, caller: &Node) -> Arc<Catalog> {
         let mut cache = self.cache.lock();
-        let revision = Some(self.node.state_revision());
+        let revision = Some(self.node.catalog().state_revision());
         if cache.revision != revision {
-            let tables = self.node.known_tables();
+            let tables = self.node.catalog().known_tables();
             cache.update(tables.iter().map(|table| user_table(&self.node, table)).collect());
             cache.revision = revision;
         }
-        if caller.identity().user().is_none() || caller.access_mode() == AccessMode::Open {
+        if caller.identity().user().is_none() || caller.access().access_mode() == AccessMode::Open {
             return Arc::clone(&cache.complete);
         }
-        let user = caller.signed_in();
+        let user = caller.access().signed_in();
         cache.subset(|name| user.as_ref().is_some_and(|user| user.sees(name)))
     }
 }

@@ -131,13 +131,13 @@ impl NodeDatabase {
     }
 
     fn committed_tables(&self) -> Arc<Catalog> {
-        let revision = self.node.state_revision();
+        let revision = self.node.catalog().state_revision();
         let mut cached = self.cached.lock();
         if let Some(cached) = cached.as_ref().filter(|cached| cached.revision == revision) {
             return Arc::clone(&cached.catalog);
         }
         let catalog = self.catalogs.visible_to(&self.node);
-        let user = self.node.signed_in().map(Arc::new);
+        let user = self.node.access().signed_in().map(Arc::new);
         *cached = Some(CachedCatalog { revision, catalog: Arc::clone(&catalog), user });
         catalog
     }
@@ -169,7 +169,7 @@ impl Database for NodeDatabase {
     }
 
     fn may(&self, right: Right, table: &str) -> bool {
-        self.node.check_right_on(right, table).is_ok()
+        self.node.access().check_right_on(right, table).is_ok()
     }
 
     fn catalog(&self) -> BoxFuture<'_, Result<Arc<Catalog>>> {
@@ -181,7 +181,7 @@ impl Database for NodeDatabase {
     }
 
     fn known_catalog(&self) -> Result<Arc<Catalog>> {
-        self.node.check_signed_in().map_err(|error| error_of(error.into()))?;
+        self.node.access().check_signed_in().map_err(|error| error_of(error.into()))?;
         Ok(self.visible_tables())
     }
 
@@ -245,7 +245,7 @@ impl Database for NodeDatabase {
         Box::pin(async move {
             // With outdated tables, `drop table if exists` could succeed and leave its table.
             if !self.is_confirmed.load(Ordering::Relaxed) {
-                self.node.refresh_tables().await.map_err(|error| {
+                self.node.catalog().refresh_tables().await.map_err(|error| {
                     let message = format!("cannot read the current tables: {error}");
                     Error::new(SqlState::SERIALIZATION_FAILURE, message)
                 })?;

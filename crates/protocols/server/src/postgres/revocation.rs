@@ -20,15 +20,17 @@ pub(super) struct RevocationCheck {
 impl RevocationCheck {
     /// A user who has lost a prefix of a table may continue only with permission for all its keys.
     pub(super) fn run(&self) -> Result<(), RequestError> {
-        if self.node.state_revision() == self.revision {
+        if self.node.catalog().state_revision() == self.revision {
             return Ok(());
         }
-        let Some(current) = self.node.signed_in() else { return self.node.check_signed_in() };
+        let Some(current) = self.node.access().signed_in() else {
+            return self.node.access().check_signed_in();
+        };
         for table in &self.tables {
             let before = self.user.prefixes(Right::Read, &table.name);
             let now = current.prefixes(Right::Read, &table.name);
             if !before.iter().all(|old| now.iter().any(|new| old.starts_with(*new))) {
-                self.node.check_right_on(Right::Read, &table.name)?;
+                self.node.access().check_right_on(Right::Read, &table.name)?;
             }
         }
         Ok(())

@@ -77,29 +77,30 @@ impl NodeBackend {
 impl Databases for NodeBackend {
     fn select(&self, database: Database) -> Pending<'_, Arc<dyn Backend>> {
         Box::pin(async move {
-            Ok(self.with(self.node.clone(), self.node.open_database(database).await?))
+            Ok(self.with(self.node.clone(), self.node.redis().open_database(database).await?))
         })
     }
 
     fn peek(&self, database: Database) -> Arc<dyn Backend> {
-        let table = self.node.known_database(database).unwrap_or_else(|| database.table().into());
+        let table =
+            self.node.redis().known_database(database).unwrap_or_else(|| database.table().into());
         self.with(self.node.clone(), table)
     }
 
     fn is_known(&self, database: Database) -> bool {
-        self.node.known_database(database).is_some()
+        self.node.redis().known_database(database).is_some()
     }
 
     fn count_expiring(&self, within: Duration) -> Pending<'_, Expiring> {
-        self.node.count_expiring(self.table(), within)
+        self.node.redis().count_expiring(self.table(), within)
     }
 
     fn used(&self) -> Pending<'_, Vec<Database>> {
-        self.node.used_databases()
+        self.node.redis().used_databases()
     }
 
     fn read(&self, list: CommandList) -> Pending<'_, StringReply> {
-        self.node.read_commands(list)
+        self.node.redis().read_commands(list)
     }
 
     fn read_at_once(
@@ -107,7 +108,7 @@ impl Databases for NodeBackend {
         slot: Slot,
         read: &mut dyn FnMut(&dyn Reader, Timestamp) -> bool,
     ) -> bool {
-        self.node.read_at_once(slot, read)
+        self.node.redis().read_at_once(slot, read)
     }
 
     fn check_key(
@@ -116,34 +117,35 @@ impl Databases for NodeBackend {
         database: Database,
         key: Option<&[u8]>,
     ) -> Result<(), RequestError> {
-        self.node.check_redis_key(right, database, key)
+        self.node.access().check_redis_key(right, database, key)
     }
 
     fn reads_everything(&self) -> bool {
         let covers_all = |prefixes: KeyPrefixes| prefixes.read.iter().any(Bytes::is_empty);
         self.node
+            .access()
             .key_prefixes(Database::SPREAD)
             .is_ok_and(|prefixes| prefixes.is_none_or(covers_all))
     }
 
     fn keyspace_events(&self) -> KeyspaceEvents {
-        self.node.keyspace_events()
+        self.node.redis().keyspace_events()
     }
 
     fn set_keyspace_events(&self, events: KeyspaceEvents) -> Pending<'_, ()> {
-        self.node.set_keyspace_events(events)
+        self.node.redis().set_keyspace_events(events)
     }
 
     fn libraries(&self) -> Arc<Libraries> {
-        self.node.redis_libraries()
+        self.node.redis().redis_libraries()
     }
 
     fn set_libraries(&self, libraries: Libraries) -> Pending<'_, bool> {
-        self.node.set_redis_libraries(libraries)
+        self.node.redis().set_redis_libraries(libraries)
     }
 
     fn hub(&self) -> Arc<Hub> {
-        self.node.redis_hub()
+        self.node.redis().redis_hub()
     }
 
     fn peers(&self) -> &dyn Peers {
@@ -169,7 +171,7 @@ impl Backend for NodeBackend {
     }
 
     fn write(&self, writes: Vec<StringWrite>) -> Box<dyn InFlight> {
-        Box::new(self.node.write_strings(writes))
+        Box::new(self.node.redis().write_strings(writes))
     }
 
     fn get_at_once(&self, key: &Bytes) -> Result<Option<Option<Row>>, RequestError> {
@@ -195,12 +197,15 @@ impl Backend for NodeBackend {
                 let after = scan.cursor.as_ref().map(|cursor| ScanPart::of_cursor(&cursor.after));
                 let (part, cursor) = after.unzip();
                 let cursor = cursor.map(Cursor::decode).transpose()?.map(|(_, cursor)| cursor);
-                let (part, page) = node.scan_part(table, Scan { cursor, ..scan }, part).await?;
+                let (part, page) =
+                    node.scans().scan_part(table, Scan { cursor, ..scan }, part).await?;
                 let cursor =
                     page.cursor.map(|it| Cursor::behind(part.encode(table.id, &it).into()));
                 Ok(Page { cursor, ..page })
             }),
-            KeysOf::Node => Box::pin(async { node.scan_in(table, scan, &node.led_shards()).await }),
+            KeysOf::Node => Box::pin(async {
+                node.scans().scan_in(table, scan, &node.cluster().led_shards()).await
+            }),
         }
     }
 
@@ -208,20 +213,22 @@ impl Backend for NodeBackend {
         let (node, table) = (&self.node, self.table());
         match self.covered(of) {
             KeysOf::Cluster => node.count(table),
-            KeysOf::Node => Box::pin(async { node.count_in(table, &node.led_shards()).await }),
+            KeysOf::Node => {
+                Box::pin(async { node.scans().count_in(table, &node.cluster().led_shards()).await })
+            }
         }
     }
 
     fn count_within(&self, within: Duration) -> Pending<'_, u64> {
-        self.node.count_within(self.table(), within)
+        self.node.scans().count_within(self.table(), within)
     }
 
     fn count_slot(&self, slot: Slot) -> Pending<'_, u64> {
-        self.node.count_slot(self.table(), slot)
+        self.node.scans().count_slot(self.table(), slot)
     }
 
     fn random_key(&self) -> Pending<'_, Option<Bytes>> {
-        self.node.random_key(self.table())
+        self.node.scans().random_key(self.table())
     }
 
     fn reading_stale(&self, max: Duration) -> Arc<dyn Backend> {
@@ -289,10 +296,11 @@ impl Backend for NodeBackend {
     fn other_leader(&self, slot: Slot) -> BoxFuture<'_, Option<String>> {
         let (node, shard) = (&self.node, self.node.placement().shard_of(slot));
         Box::pin(async move {
-            if node.certain_leader(shard).is_none() {
-                node.find_leaders().await;
+            if node.cluster().certain_leader(shard).is_none() {
+                node.cluster().find_leaders().await;
             }
-            let leader = node.certain_leader(shard).filter(|leader| *leader != node.id())?;
+            let leader =
+                node.cluster().certain_leader(shard).filter(|leader| *leader != node.id())?;
             Some(node.member(leader)?.resp).filter(|address| !address.is_empty())
         })
     }
@@ -304,18 +312,24 @@ impl Backend for NodeBackend {
     fn topology(&self) -> BoxFuture<'_, Topology> {
         let node = &self.node;
         Box::pin(async move {
-            node.find_leaders().await;
+            node.cluster().find_leaders().await;
             let (placement, members) = (node.placement(), node.members());
-            let led = |(shard, _)| Some((shard, node.certain_leader(shard)?));
+            let led = |(shard, _)| Some((shard, node.cluster().certain_leader(shard)?));
             let leaders = placement.shards().filter_map(led).collect();
-            Topology { own: node.id(), placement, members, leaders, answers: node.answers() }
+            Topology {
+                own: node.id(),
+                placement,
+                members,
+                leaders,
+                answers: node.cluster().answers(),
+            }
         })
     }
 
     fn status(&self) -> Pending<'_, Status> {
-        let (node, may_observe) = (self.node.clone(), self.node.may_observe());
+        let (node, may_observe) = (self.node.clone(), self.node.access().may_observe());
         Box::pin(async move {
-            let status = tokio::task::spawn_blocking(move || node.status()).await;
+            let status = tokio::task::spawn_blocking(move || node.reports().status()).await;
             let status = status.map_err(RequestError::internal)?;
             let shards = status.shards.iter().filter(|_| may_observe);
             Ok(Status {
@@ -336,7 +350,7 @@ impl Backend for NodeBackend {
     }
 
     fn is_open(&self) -> bool {
-        self.node.access_mode() == AccessMode::Open
+        self.node.access().access_mode() == AccessMode::Open
     }
 
     fn sign_in(
@@ -345,7 +359,7 @@ impl Backend for NodeBackend {
         secret: String,
         from: IpAddr,
     ) -> Pending<'_, Arc<dyn Backend>> {
-        let identity = self.node.sign_in(Credentials { user, secret, from: Some(from) });
+        let identity = self.node.access().sign_in(Credentials { user, secret, from: Some(from) });
         Box::pin(async { Ok(self.at(self.node.asked_by(identity.await?))) })
     }
 
@@ -354,41 +368,44 @@ impl Backend for NodeBackend {
     }
 
     fn check(&self, right: Option<Right>) -> Result<(), RequestError> {
-        right.map_or_else(|| self.node.check_signed_in(), |right| self.node.check_right(right))
+        right.map_or_else(
+            || self.node.access().check_signed_in(),
+            |right| self.node.access().check_right(right),
+        )
     }
 
     fn check_read(&self, key: &[u8]) -> Result<(), RequestError> {
-        self.node.check_string(key)
+        self.node.access().check_string(key)
     }
 
     fn check_write(&self, write: &StringWrite) -> Result<(), RequestError> {
-        self.node.check_strings(write)
+        self.node.access().check_strings(write)
     }
 
     fn may_read_all(&self) -> bool {
-        self.node.check_right_on(Right::Read, &self.table().name).is_ok()
+        self.node.access().check_right_on(Right::Read, &self.table().name).is_ok()
     }
 
     fn users(&self) -> Pending<'_, Vec<Arc<User>>> {
-        self.node.users()
+        self.node.access().users()
     }
 
     fn has_user<'a>(&'a self, name: &'a [u8]) -> Pending<'a, bool> {
         let node = self.node.asked_by(Identity::Internal);
-        Box::pin(
-            async move { Ok(node.users().await?.iter().any(|user| user.name.as_bytes() == name)) },
-        )
+        Box::pin(async move {
+            Ok(node.access().users().await?.iter().any(|user| user.name.as_bytes() == name))
+        })
     }
 
     fn set_user<'a>(&'a self, name: &'a str, changes: Vec<UserChange>) -> Pending<'a, ()> {
-        self.node.set_user(name, changes)
+        self.node.access().set_user(name, changes)
     }
 
     fn remove_user<'a>(&'a self, name: &'a str) -> Pending<'a, ()> {
-        self.node.remove_user(name)
+        self.node.access().remove_user(name)
     }
 
     fn hash_password<'a>(&'a self, name: &'a str, password: String) -> Pending<'a, PasswordHash> {
-        self.node.hash_password(name, password)
+        self.node.access().hash_password(name, password)
     }
 }

@@ -68,7 +68,7 @@ impl Server {
     pub fn over(listener: TcpListener, node: Node, config: Config) -> io::Result<Self> {
         let tls = Arc::new(Tls::new(config.tls.clone(), &[], node.clone(), NO_TLS));
         let Config { is_advertised, keys_of, extensions, connections_max, .. } = config;
-        let options = Options { fsync: node.status().fsync, is_advertised, keys_of };
+        let options = Options { fsync: node.reports().status().fsync, is_advertised, keys_of };
         let front = Front::new(NodeBackend::for_strangers(node, &extensions), options);
         let main = Endpoint::new(front, listener, connections_max)?;
         Ok(Self { main, standalone: None, tls, connections_max })

@@ -114,11 +114,11 @@ impl Secured {
         server.create("prices", "versioned").await;
         server.create("other", "plain").await;
         let token = async |name: &str, grants: &[Grant]| {
-            server.node.create_user(name).await.expect("created");
+            server.node.access().create_user(name).await.expect("created");
             for grant in grants {
-                server.node.set_grant(name, grant.clone(), true).await.expect("granted");
+                server.node.access().set_grant(name, grant.clone(), true).await.expect("granted");
             }
-            server.node.create_token(name, None).await.expect("a token").secret
+            server.node.access().create_token(name, None).await.expect("a token").secret
         };
         let of_shop = ["orders", "sums", "prices", "redis"].into_iter().flat_map(|table| {
             let (on, prefix) = (Some(table.to_owned()), Some("a/".to_owned()));
@@ -135,7 +135,7 @@ impl Secured {
         let on_other = |right| Grant { right, on: Some("other".to_owned()), prefix: None };
         let neighbour =
             token("neighbour", &[Right::Read, Right::Write, Right::Manage].map(on_other)).await;
-        server.node.set_access_mode(AccessMode::Required).await.expect("secured");
+        server.node.access().set_access_mode(AccessMode::Required).await.expect("secured");
         Self { server, admin, idler, shop, reader, neighbour }
     }
 
@@ -294,9 +294,12 @@ async fn each_way_to_a_row_asks_for_a_right_on_its_key() {
 async fn a_transaction_needs_a_permission_for_each_key() {
     let secured = Secured::start().await;
     let node = &secured.server.node;
-    node.create_user("writer").await.expect("created");
-    node.set_grant("writer", Grant::everywhere(Right::Write), true).await.expect("granted");
-    let writer = node.create_token("writer", None).await.expect("a token").secret;
+    node.access().create_user("writer").await.expect("created");
+    node.access()
+        .set_grant("writer", Grant::everywhere(Right::Write), true)
+        .await
+        .expect("granted");
+    let writer = node.access().create_token("writer", None).await.expect("a token").secret;
     let put = |table, key| json!({ "table": table, "op": "put", "key": key, "value": "1" });
     let absent = |op, key| json!({ "table": "orders", "op": op, "key": key, "expected": null });
     let status = async |token: &str, commands: [Value; 2]| {
@@ -591,29 +594,32 @@ async fn what_is_taken_away_was_there_and_is_gone_at_once() {
     assert_eq!(ask().await.0, 200);
     let wider = Grant { prefix: None, right: Right::Read, on: Some("orders".to_owned()) };
     let narrow = Grant { prefix: Some("a/".to_owned()), ..wider.clone() };
-    let refused = node.set_grant("shop", wider, false).await.expect_err("it has the prefix alone");
+    let refused =
+        node.access().set_grant("shop", wider, false).await.expect_err("it has the prefix alone");
     assert!(refused.to_string().contains("read orders a/*"), "{refused}");
     assert_eq!(ask().await.0, 200);
-    node.set_grant("shop", narrow, false).await.expect("taken");
+    node.access().set_grant("shop", narrow, false).await.expect("taken");
     assert_eq!(ask().await.1, "not-permitted");
 
     let id = |token: &str| TokenId::parse(&token[4..20]).expect("an id");
-    node.remove_token("root", id(&secured.shop)).await.expect_err("it is the shop's");
-    node.remove_token("shop", id(&secured.shop)).await.expect("ended");
+    node.access().remove_token("root", id(&secured.shop)).await.expect_err("it is the shop's");
+    node.access().remove_token("shop", id(&secured.shop)).await.expect("ended");
     assert_eq!(ask().await.1, "unauthenticated");
-    let last = node.remove_token("root", id(&secured.admin)).await.expect_err("no other admin");
+    let last =
+        node.access().remove_token("root", id(&secured.admin)).await.expect_err("no other admin");
     assert!(last.to_string().contains("no admin would be able to sign in"), "{last}");
-    let short = node.create_token("root", Some(Duration::from_secs(60))).await.expect("a token");
-    node.remove_token("root", id(&secured.admin)).await.expect_err("the other one ends");
-    node.remove_token("root", short.id).await.expect("ended");
+    let short =
+        node.access().create_token("root", Some(Duration::from_secs(60))).await.expect("a token");
+    node.access().remove_token("root", id(&secured.admin)).await.expect_err("the other one ends");
+    node.access().remove_token("root", short.id).await.expect("ended");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn after_ten_wrong_passwords_not_even_the_right_one_is_tried() {
     let server = Running::start().await;
-    server.node.create_user("anna").await.expect("created");
-    server.node.set_password("anna", Some("right one".to_owned())).await.expect("set");
-    server.node.set_access_mode(AccessMode::Mixed).await.expect("changed");
+    server.node.access().create_user("anna").await.expect("created");
+    server.node.access().set_password("anna", Some("right one".to_owned())).await.expect("set");
+    server.node.access().set_access_mode(AccessMode::Mixed).await.expect("changed");
     let sign_in = async |password: &str| {
         let basic = format!("Basic {}", STANDARD.encode(format!("anna:{password}")));
         server.send("GET", "/", &[("authorization", &basic)], b"").await
@@ -627,7 +633,7 @@ async fn after_ten_wrong_passwords_not_even_the_right_one_is_tried() {
     assert!(said.contains("try again in a minute"), "{said}");
     let (user, secret) = (Some("anna".to_owned()), "right one".to_owned());
     let elsewhere = breccia_node::Credentials { user, secret, from: Some([10, 0, 0, 9].into()) };
-    server.node.sign_in(elsewhere).await.expect("a stranger locks nobody else out");
+    server.node.access().sign_in(elsewhere).await.expect("a stranger locks nobody else out");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -657,7 +663,7 @@ async fn client_kill_ends_the_connections_of_the_user_that_it_names_and_no_other
 async fn a_write_is_judged_by_the_rights_from_before_the_next_command_of_its_pipeline() {
     let secured = Secured::start().await;
     let node = &secured.server.node;
-    node.set_grant("idler", Grant::everywhere(Right::Admin), true).await.expect("granted");
+    node.access().set_grant("idler", Grant::everywhere(Right::Admin), true).await.expect("granted");
     let config = resp::Config::new(([127, 0, 0, 1], 0).into());
     let front = resp::Server::bind(node.clone(), config).await.expect("a free port");
     let mut connection = Connection::open(front.local_addr()).await.expect("a connection");

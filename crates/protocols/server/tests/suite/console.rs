@@ -15,10 +15,15 @@ const PASSWORD: &str = "first password";
 
 async fn secured() -> Running {
     let server = Running::start().await;
-    server.node.create_user("anna").await.expect("created");
-    server.node.set_grant("anna", Grant::everywhere(Right::Admin), true).await.expect("granted");
-    server.node.set_password("anna", Some(PASSWORD.to_owned())).await.expect("set");
-    server.node.set_access_mode(AccessMode::Required).await.expect("secured");
+    server.node.access().create_user("anna").await.expect("created");
+    server
+        .node
+        .access()
+        .set_grant("anna", Grant::everywhere(Right::Admin), true)
+        .await
+        .expect("granted");
+    server.node.access().set_password("anna", Some(PASSWORD.to_owned())).await.expect("set");
+    server.node.access().set_access_mode(AccessMode::Required).await.expect("secured");
     server
 }
 
@@ -51,7 +56,7 @@ async fn the_files_need_no_credentials_and_are_revalidated() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_session_needs_its_header_and_ends_with_its_credential() {
     let server = secured().await;
-    let token = server.node.create_token("anna", None).await.expect("a token");
+    let token = server.node.access().create_token("anna", None).await.expect("a token");
     let basic = format!("Basic {}", STANDARD.encode(format!("anna:{PASSWORD}")));
     let by_token = sign_in(&server, &format!("Bearer {}", token.secret)).await;
     let by_password = sign_in(&server, &basic).await;
@@ -66,11 +71,16 @@ async fn a_session_needs_its_header_and_ends_with_its_credential() {
     without_header.problem(401, "unauthenticated");
     send("POST", "/v1/session", &by_token).await.problem(401, "unauthenticated");
 
-    server.node.remove_token("anna", token.id).await.expect("revoked");
+    server.node.access().remove_token("anna", token.id).await.expect("revoked");
     let ended = send("GET", "/v1/users", &by_token).await;
     ended.problem(401, "unauthenticated");
     send("GET", "/v1/users", &by_password).await.ok();
-    server.node.set_password("anna", Some("second password".to_owned())).await.expect("set");
+    server
+        .node
+        .access()
+        .set_password("anna", Some("second password".to_owned()))
+        .await
+        .expect("set");
     send("GET", "/v1/users", &by_password).await.problem(401, "unauthenticated");
 }
 
@@ -78,8 +88,8 @@ async fn a_session_needs_its_header_and_ends_with_its_credential() {
 async fn a_session_lists_the_parts_of_each_permission() {
     let server = secured().await;
     let grant = Grant { right: Right::Read, on: Some("offers".into()), prefix: Some("a b".into()) };
-    server.node.set_grant("anna", grant, true).await.expect("granted");
-    let token = server.node.create_token("anna", None).await.expect("a token");
+    server.node.access().set_grant("anna", grant, true).await.expect("granted");
+    let token = server.node.access().create_token("anna", None).await.expect("a token");
     let bearer = format!("Bearer {}", token.secret);
     let session = server.send("GET", "/v1/session", &[("authorization", &bearer)], b"").await.ok();
     let expected = json!([{"right": "admin"}, {"right": "read", "on": "offers", "prefix": "a b"}]);
@@ -92,9 +102,9 @@ async fn a_session_expires() {
     let node = &server.node;
     let credentials =
         Credentials { user: Some("anna".into()), secret: PASSWORD.into(), from: None };
-    let anna = node.asked_by(node.sign_in(credentials).await.expect("signs in"));
+    let anna = node.asked_by(node.access().sign_in(credentials).await.expect("signs in"));
     for (lasts, is_valid) in [(Duration::from_secs(600), true), (Duration::ZERO, false)] {
-        let secret = anna.begin_session(lasts).expect("a session");
-        assert_eq!(node.resume_session(&secret, None).is_some(), is_valid);
+        let secret = anna.access().begin_session(lasts).expect("a session");
+        assert_eq!(node.access().resume_session(&secret, None).is_some(), is_valid);
     }
 }

@@ -133,7 +133,8 @@ async fn a_large_copy_never_discards_a_concurrent_insert() {
     let mut loader = Connection::open(address).await;
     loader.start_wide_copy(0..LARGE + 8).await;
     // An earlier insert would keep the load from staging a copy at all.
-    wait_until("the load has staged its copy", async || node.schema_of(copy).is_some()).await;
+    wait_until("the load has staged its copy", async || node.catalog().schema_of(copy).is_some())
+        .await;
     Connection::open(address).await.run("insert into t values (-1, 'kept')", "INSERT 0 1").await;
     let error = loader.finish_copy("breccia.non_atomic").await;
     assert!(error.contains("C40001"), "{error}");

@@ -102,7 +102,7 @@ async fn redis(server: &Running) -> Connection {
     let address = endpoint.local_addr();
     tokio::spawn(endpoint.run(server.stop.clone()));
     let mut connection = Connection::open(address).await.expect("connects");
-    server.node.table_now("redis:1").await.expect("is created");
+    server.node.catalog().table_now("redis:1").await.expect("is created");
     index_n(server, "redis:1").await;
     run(&mut connection, "select 1").await;
     connection

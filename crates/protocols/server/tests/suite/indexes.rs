@@ -54,11 +54,11 @@ async fn a_list_hides_the_row_count_from_a_user_who_cannot_read_the_whole_table(
         ("writer", Grant::everywhere(Right::Write), 0),
         ("tenant", partial, 0),
     ] {
-        server.node.create_user(user).await.expect("created");
-        server.node.set_grant(user, grant, true).await.expect("granted");
-        let token = server.node.create_token(user, None).await.expect("a token");
+        server.node.access().create_user(user).await.expect("created");
+        server.node.access().set_grant(user, grant, true).await.expect("granted");
+        let token = server.node.access().create_token(user, None).await.expect("a token");
         if user == "root" {
-            server.node.set_access_mode(AccessMode::Required).await.expect("secured");
+            server.node.access().set_access_mode(AccessMode::Required).await.expect("secured");
         }
         let bearer = format!("Bearer {}", token.secret);
         for path in [path, "/v1/indexes"] {

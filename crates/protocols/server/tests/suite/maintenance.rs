@@ -93,7 +93,10 @@ async fn a_backup_is_made_listed_drilled_and_scheduled() {
     );
 
     let store = tempfile::tempdir().expect("a folder");
-    server.node.enable_backups(BackupConfig::new(BackupLocation::directory(store.path()), None));
+    server
+        .node
+        .backups()
+        .enable_backups(BackupConfig::new(BackupLocation::directory(store.path()), None));
     let backup = run(&server, "/v1/backups", "last_complete").await;
     let list = server.get("/v1/backups").await.ok();
     assert_eq!(list["backups"][0]["number"], backup["number"], "{list}");
@@ -141,7 +144,10 @@ async fn verifying_a_backup_returns_its_counts_or_names_the_damage() {
     };
     assert!(verify("").await.problem(400, "invalid-argument").contains("backup-url"));
     let store = tempfile::tempdir().expect("a folder");
-    server.node.enable_backups(BackupConfig::new(BackupLocation::directory(store.path()), None));
+    server
+        .node
+        .backups()
+        .enable_backups(BackupConfig::new(BackupLocation::directory(store.path()), None));
     run(&server, "/v1/backups", "last_complete").await;
     server.put("/v1/tables/t/rows/later", b"v").await.ok();
     let backup = run(&server, "/v1/backups", "last_complete").await;

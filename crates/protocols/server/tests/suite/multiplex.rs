@@ -192,16 +192,16 @@ async fn a_repeated_request_id_is_applied_once() {
 async fn permissions_are_checked_for_each_call_and_revocation_ends_the_stream() {
     let (server, _) = start().await;
     let node = &server.node;
-    node.create_user("root").await.expect("created");
-    node.set_grant("root", Grant::everywhere(Right::Admin), true).await.expect("granted");
-    node.create_token("root", None).await.expect("a token");
-    node.create_user("shop").await.expect("created");
+    node.access().create_user("root").await.expect("created");
+    node.access().set_grant("root", Grant::everywhere(Right::Admin), true).await.expect("granted");
+    node.access().create_token("root", None).await.expect("a token");
+    node.access().create_user("shop").await.expect("created");
     let grant = |right| Grant { right, on: Some("t".into()), prefix: Some("a/".into()) };
-    node.set_grant("shop", grant(Right::Read), true).await.expect("granted");
-    let token = node.create_token("shop", None).await.expect("a token").secret;
+    node.access().set_grant("shop", grant(Right::Read), true).await.expect("granted");
+    let token = node.access().create_token("shop", None).await.expect("a token").secret;
 
     let mut opened_earlier = Calls::open(&server, None).await;
-    node.set_access_mode(AccessMode::Required).await.expect("secured");
+    node.access().set_access_mode(AccessMode::Required).await.expect("secured");
     opened_earlier.send([put("a/1", "1")]);
     assert_eq!(opened_earlier.end().await, "unauthenticated");
 
@@ -209,9 +209,9 @@ async fn permissions_are_checked_for_each_call_and_revocation_ends_the_stream() 
     let all = || vec![get("t", "a/1"), get("t", "b/1"), put("a/1", "1"), of_service("Add")];
     let denied = "not-permitted";
     assert_eq!(calls.codes(all()).await, ["ok", denied, denied, denied]);
-    node.set_grant("shop", grant(Right::Write), true).await.expect("granted");
+    node.access().set_grant("shop", grant(Right::Write), true).await.expect("granted");
     assert_eq!(calls.codes(all()).await, ["ok", denied, "ok", denied]);
-    node.remove_user("shop").await.expect("removed");
+    node.access().remove_user("shop").await.expect("removed");
     calls.send(all());
     assert_eq!(calls.end().await, "unauthenticated");
 }

@@ -463,7 +463,7 @@ async fn the_node_is_a_cluster_of_one_at_the_address_connected_to() -> Result<()
 #[tokio::test]
 async fn clients_are_sent_to_the_address_that_is_advertised() -> Result<()> {
     let server = Fixture::with(|config| config.is_advertised = true).await?;
-    server.node.announce(String::new(), "db.example:7000".to_owned());
+    server.node.cluster().announce(String::new(), "db.example:7000".to_owned());
     let mut client = server.connect().await?;
     let id = server.node.id().to_cluster_name();
     let slots = format!(

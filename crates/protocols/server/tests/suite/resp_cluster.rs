@@ -35,7 +35,7 @@ impl Running {
         let config = Config::new(([127, 0, 0, 1], 0).into());
         let server = Server::bind(node.clone(), config).await.expect("a free port");
         let address = server.local_addr().to_string();
-        node.announce(String::new(), address.clone());
+        node.cluster().announce(String::new(), address.clone());
         let stop = CancellationToken::new();
         let serving = tokio::spawn(server.run(stop.clone()));
         Self { node, address, stop, serving, _directory: directory }
@@ -110,7 +110,7 @@ async fn four() -> (Vec<Running>, ShardId, NodeId, NodeId) {
         assert!(Instant::now() < deadline, "never settled");
         sleep(Duration::from_millis(100)).await;
         let first = &nodes.first().expect("a node").node;
-        let overview = first.overview().await.expect("an overview");
+        let overview = first.reports().overview().await.expect("an overview");
         let shards: Vec<_> = overview.shards.iter().filter(|shard| shard.shard < 4).collect();
         let is_settled = shards.iter().all(|shard| {
             let is_up = |replica: &breccia_node::ReplicaOverview| replica.lag == Some(0);
@@ -197,7 +197,8 @@ async fn after_a_leader_died_a_client_that_follows_slots_finds_the_next_through_
         follow(&node.address, &set).await;
     }
     // So it is when what was learned by forwarding is too old to count.
-    wait_until("it is forgotten", async || blind.node.certain_leader(shard).is_none()).await;
+    wait_until("it is forgotten", async || blind.node.cluster().certain_leader(shard).is_none())
+        .await;
     let mut asking = Connection::open(&blind.address).await.expect("a connection");
     let map = asking.ask_all("CLUSTER NODES").await.expect("a map");
     let dead_node = map.iter().find(|line| line.contains(&dead_address)).expect("a member still");
@@ -232,7 +233,7 @@ async fn after_a_leader_moved_a_client_that_follows_slots_finds_it_in_a_few_step
     let old = nodes.iter().find(|node| node.id() == leader).expect("the leader");
     // A transfer can time out, and the driver soon undoes one that succeeds.
     wait_until("it is handed over", async || {
-        old.node.hand_over().await;
+        old.node.cluster().hand_over().await;
         !old.node.leads(shard)
     })
     .await;
@@ -288,7 +289,7 @@ async fn assert_roles_agree(asking: &mut Connection, nodes: &[Running]) {
     loop {
         assert!(Instant::now() < deadline, "no node is a replica for long enough to be asked");
         // What leads nothing stands by for another.
-        idle.node.hand_over().await;
+        idle.node.cluster().hand_over().await;
         let map = asking.ask_all("CLUSTER NODES").await.expect("a map");
         let shards = asking.ask_all("CLUSTER SHARDS").await.expect("shards");
         let mut by_nodes = masters_in_nodes(&map);
@@ -317,7 +318,7 @@ async fn an_ipv6_address_is_told_without_brackets() {
     let get = format!("GET {}", key_in(&blind.node, shard));
     // Nobody listens there, and nobody connects.
     for node in nodes.iter().filter(|node| node.id() != without) {
-        node.node.announce(String::new(), "[::1]:7379".to_owned());
+        node.node.cluster().announce(String::new(), "[::1]:7379".to_owned());
     }
     let deadline = Instant::now() + PATIENCE;
     loop {
@@ -361,7 +362,8 @@ async fn nodes_that_tell_of_the_shards_they_lead_have_each_key_once_together() {
         let slots = connection.ask_all("CLUSTER SLOTS").await.expect("slots");
         let named = slots.iter().filter(|line| line.len() == 40).collect::<Vec<_>>();
         let ranges = slots.first().and_then(|line| line.strip_prefix('*')?.parse().ok());
-        let leaders = nodes.iter().filter(|node| !node.node.led_shards().is_empty()).count();
+        let leaders =
+            nodes.iter().filter(|node| !node.node.cluster().led_shards().is_empty()).count();
         if leaders == nodes.len() {
             assert_eq!(Some(named.len()), ranges, "a master is no replica: {slots:?}");
         }

@@ -306,7 +306,7 @@ async fn the_node_tells_how_it_stands() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_whose_background_task_panicked_is_neither_live_nor_ready() {
     let server = Running::start().await;
-    server.node.task_monitor().run("reclaim", || panic!("a private key"));
+    server.node.reports().task_monitor().run("reclaim", || panic!("a private key"));
     for path in ["/health/live", "/health/ready"] {
         let detail = server.get(path).await.problem(503, "not-ready");
         assert!(detail.contains("must be restarted") && !detail.contains("private"), "{detail}");

@@ -253,16 +253,16 @@ async fn an_import_needs_an_admin_and_does_not_replace_rows_unless_asked() {
     let node = &bank.server.node;
     let others = [Right::Read, Right::Write, Right::Manage, Right::Operate];
     for (user, rights) in [("root", &[Right::Admin][..]), ("clerk", &others)] {
-        node.create_user(user).await.expect("created");
+        node.access().create_user(user).await.expect("created");
         for right in rights {
-            node.set_grant(user, Grant::everywhere(*right), true).await.expect("granted");
+            node.access().set_grant(user, Grant::everywhere(*right), true).await.expect("granted");
         }
     }
     let bearer = async |user| {
-        format!("Bearer {}", node.create_token(user, None).await.expect("a token").secret)
+        format!("Bearer {}", node.access().create_token(user, None).await.expect("a token").secret)
     };
     let (root, clerk) = (bearer("root").await, bearer("clerk").await);
-    node.set_access_mode(AccessMode::Required).await.expect("secured");
+    node.access().set_access_mode(AccessMode::Required).await.expect("secured");
     let release = json!(self::bank().release()).to_string();
     for (method, path, kind, body, status_of_clerk) in [
         ("POST", "/v1/tables/accounts/import?overwrite=true", NDJSON, again, 403),

@@ -41,12 +41,12 @@ async fn rest_returns_exact_rows_or_a_sqlstate() {
 
     let own = Grant { right: Right::Write, on: Some("t".into()), prefix: None };
     for (user, grant) in [("root", Grant::everywhere(Right::Admin)), ("writer", own)] {
-        server.node.create_user(user).await.expect("created");
-        server.node.set_grant(user, grant, true).await.expect("granted");
+        server.node.access().create_user(user).await.expect("created");
+        server.node.access().set_grant(user, grant, true).await.expect("granted");
     }
-    server.node.create_token("root", None).await.expect("a token");
-    let token = server.node.create_token("writer", None).await.expect("a token");
-    server.node.set_access_mode(AccessMode::Required).await.expect("secured");
+    server.node.access().create_token("root", None).await.expect("a token");
+    let token = server.node.access().create_token("writer", None).await.expect("a token");
+    server.node.access().set_access_mode(AccessMode::Required).await.expect("secured");
     let bearer = format!("Bearer {}", token.secret);
     for (sql, status) in [
         ("insert into t values (2)", 200),

@@ -34,16 +34,16 @@ async fn a_user_sees_only_the_tables_and_keys_that_they_may_read() {
         ("root", vec![Grant::everywhere(Right::Admin)]),
         ("anna", vec![Grant::everywhere(Right::Observe), on_prefix]),
     ] {
-        server.node.create_user(name).await.expect("created");
+        server.node.access().create_user(name).await.expect("created");
         for grant in grants {
-            server.node.set_grant(name, grant, true).await.expect("granted");
+            server.node.access().set_grant(name, grant, true).await.expect("granted");
         }
         bearer = format!(
             "Bearer {}",
-            server.node.create_token(name, None).await.expect("a token").secret
+            server.node.access().create_token(name, None).await.expect("a token").secret
         );
     }
-    server.node.set_access_mode(AccessMode::Required).await.expect("secured");
+    server.node.access().set_access_mode(AccessMode::Required).await.expect("secured");
     let get = async |path| server.send("GET", path, &[("authorization", &bearer)], b"").await.ok();
 
     let stats = get("/v1/stats").await;

@@ -154,12 +154,12 @@ async fn the_audit_log_has_a_denied_transaction_but_not_a_permitted_one() {
     let server = Running::serve(node.clone(), |config| config).await;
     server.create("t", "plain").await;
     for (user, right) in [("root", Right::Admin), ("reader", Right::Read)] {
-        node.create_user(user).await.expect("created");
-        node.set_grant(user, Grant::everywhere(right), true).await.expect("granted");
+        node.access().create_user(user).await.expect("created");
+        node.access().set_grant(user, Grant::everywhere(right), true).await.expect("granted");
     }
-    node.create_token("root", None).await.expect("a token");
-    let token = node.create_token("reader", None).await.expect("a token").secret;
-    node.set_access_mode(AccessMode::Required).await.expect("secured");
+    node.access().create_token("root", None).await.expect("a token");
+    let token = node.access().create_token("reader", None).await.expect("a token").secret;
+    node.access().set_access_mode(AccessMode::Required).await.expect("secured");
     let bearer = format!("Bearer {token}");
     let headers = [JSON, ("authorization", bearer.as_str())];
     let check = json!({ "table": "t", "op": "check", "key": "a", "expected": null });
@@ -168,7 +168,7 @@ async fn the_audit_log_has_a_denied_transaction_but_not_a_permitted_one() {
         assert_eq!(server.send("POST", PATH, &headers, body.as_bytes()).await.status, status);
     }
     wait_until("only the denial is recorded", async || {
-        let records = node.audit_records(100).await.expect("records").items;
+        let records = node.access().audit_records(100).await.expect("records").items;
         records.iter().filter(|it| it.user == "reader").map(|it| &*it.action).eq(["write t"])
     })
     .await;

@@ -86,10 +86,10 @@ async fn start() -> Running {
 async fn secure(node: &Node) -> String {
     let mut token = String::new();
     for (user, right) in [("root", Right::Admin), ("anna", Right::Read)] {
-        node.create_user(user).await.expect("created");
-        node.set_grant(user, Grant::everywhere(right), true).await.expect("granted");
-        token = node.create_token(user, None).await.expect("a token").secret;
+        node.access().create_user(user).await.expect("created");
+        node.access().set_grant(user, Grant::everywhere(right), true).await.expect("granted");
+        token = node.access().create_token(user, None).await.expect("a token").secret;
     }
-    node.set_access_mode(AccessMode::Required).await.expect("secured");
+    node.access().set_access_mode(AccessMode::Required).await.expect("secured");
     token
 }

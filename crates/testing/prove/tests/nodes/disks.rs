@@ -88,7 +88,7 @@ impl Nodes {
         for node in self.others() {
             let client = self.client(node).await;
             wait_until("the node has no previous copy", async || {
-                client.previous_copies().await.expect("lists").is_some_and(|it| it.is_empty())
+                client.previous_copies().await.expect("lists").is_empty()
             })
             .await;
         }

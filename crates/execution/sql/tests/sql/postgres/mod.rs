@@ -230,7 +230,7 @@ async fn dropping_a_query_stops_a_program_within_a_row_on_its_shard() {
                  where s like any (string_to_array(replace(s, 'a', '%a_b%,'), ','))";
     let patient = Asked { within: PATIENCE * 2, ..Asked::default() };
     let computing = async {
-        wait_until("a shard reads", async || node.reduce_metrics().running > 0).await;
+        wait_until("a shard reads", async || node.reductions().reduce_metrics().running > 0).await;
         // Nothing signals the start of the program, before which the scan itself would stop.
         tokio::time::sleep(Duration::from_millis(300)).await;
     };
@@ -238,7 +238,7 @@ async fn dropping_a_query_stops_a_program_within_a_row_on_its_shard() {
         end = run(&node, &catalog, query, &[], Mode::Rows, patient) => panic!("it ended: {end:?}"),
         () = computing => {}
     }
-    wait_until("no shard reads", async || node.reduce_metrics().running == 0).await;
+    wait_until("no shard reads", async || node.reductions().reduce_metrics().running == 0).await;
 }
 
 #[tokio::test]
@@ -324,7 +324,7 @@ async fn a_query_fails_if_its_columns_have_changed_since_its_analysis() {
     let queries = ["select a from t where _key = '000000'", "select max(a) from t"];
     for (ty, expected) in [(ColumnType::Text, "x"), (ColumnType::Json, "error 40001")] {
         let columns = vec![column("added", ColumnType::Date), column("a", ty)];
-        node.describe_columns("t", columns, None).await.unwrap();
+        node.catalog().describe_columns("t", columns, None).await.unwrap();
         for query in queries {
             assert_eq!(answer_with(&node, &catalog, query).await, expected, "{query}");
         }
@@ -342,13 +342,13 @@ async fn a_user_reads_only_the_permitted_keys() {
     let prefix = Grant { right: Right::Read, on: Some("u".into()), prefix: Some("000001".into()) };
     let mut tokens = Vec::new();
     for (name, grant) in [("admin", Grant::everywhere(Right::Admin)), ("shop", prefix)] {
-        node.create_user(name).await.unwrap();
-        node.set_grant(name, grant, true).await.unwrap();
-        tokens.push(node.create_token(name, None).await.unwrap());
+        node.access().create_user(name).await.unwrap();
+        node.access().set_grant(name, grant, true).await.unwrap();
+        tokens.push(node.access().create_token(name, None).await.unwrap());
     }
-    node.set_access_mode(AccessMode::Mixed).await.unwrap();
+    node.access().set_access_mode(AccessMode::Mixed).await.unwrap();
     let credentials = Credentials { user: None, secret: tokens.remove(1).secret, from: None };
-    let user = node.asked_by(node.sign_in(credentials).await.unwrap());
+    let user = node.asked_by(node.access().sign_in(credentials).await.unwrap());
     for (query, expected) in [
         ("select n from u where _key = '000001'", "2"),
         ("select sum(n + 1) from u where _key like '000001%'", "3"),

@@ -314,7 +314,7 @@ pub(crate) async fn settle(calls: &Calls) {
 
 /// The findings of `doctor` that mention `breccia calls`.
 pub(crate) async fn findings(node: &Node) -> Vec<(Severity, String)> {
-    let all = node.doctor().await.expect("findings").into_iter();
+    let all = node.reports().doctor().await.expect("findings").into_iter();
     let about_calls = all.filter(|finding| finding.advice.contains("breccia calls"));
     about_calls.map(|finding| (finding.severity, finding.message)).collect()
 }

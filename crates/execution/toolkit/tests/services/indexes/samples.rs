@@ -14,7 +14,8 @@ fn indexed_by(by: fn(&u64) -> Option<u64>) -> Service<Jobs> {
 }
 
 async fn mismatch(node: &Node) -> Option<String> {
-    let mut messages = node.doctor().await.expect("findings").into_iter().map(|it| it.message);
+    let mut messages =
+        node.reports().doctor().await.expect("findings").into_iter().map(|it| it.message);
     messages.find(|message| message.contains("\"by_due\" did not match its function"))
 }
 

@@ -28,13 +28,14 @@ impl Access for App {
 }
 
 async fn who_am_i(app: App, _: Request<v1::WhoAmIRequest>) -> Result<v1::WhoAmIResponse> {
-    let user = app.node.signed_in().map(|user| v1::User::from(&user));
-    Ok(v1::WhoAmIResponse { user, access: app.node.access_mode().to_string() })
+    let user = app.node.access().signed_in().map(|user| v1::User::from(&user));
+    Ok(v1::WhoAmIResponse { user, access: app.node.access().access_mode().to_string() })
 }
 
 async fn users(app: App, _: Request<v1::UsersRequest>) -> Result<v1::UsersResponse> {
-    let users = app.node.users().await?.iter().map(|user| v1::User::from(&**user)).collect();
-    Ok(v1::UsersResponse { access: app.node.access_mode().to_string(), users })
+    let users =
+        app.node.access().users().await?.iter().map(|user| v1::User::from(&**user)).collect();
+    Ok(v1::UsersResponse { access: app.node.access().access_mode().to_string(), users })
 }
 
 async fn change_user(
@@ -44,16 +45,18 @@ async fn change_user(
     let request = request.into_inner();
     let (node, name) = (&app.node, &request.name);
     match request.change.ok_or_else(|| wire::missing("change"))? {
-        Change::Create(_) => node.create_user(name).await,
-        Change::Remove(_) => node.remove_user(name).await,
-        Change::Grant(grant) => node.set_grant(name, Grant::try_from(grant)?, true).await,
-        Change::Revoke(grant) => node.set_grant(name, Grant::try_from(grant)?, false).await,
-        Change::Password(password) => node.set_password(name, Some(password)).await,
-        Change::RemovePassword(_) => node.set_password(name, None).await,
+        Change::Create(_) => node.access().create_user(name).await,
+        Change::Remove(_) => node.access().remove_user(name).await,
+        Change::Grant(grant) => node.access().set_grant(name, Grant::try_from(grant)?, true).await,
+        Change::Revoke(grant) => {
+            node.access().set_grant(name, Grant::try_from(grant)?, false).await
+        }
+        Change::Password(password) => node.access().set_password(name, Some(password)).await,
+        Change::RemovePassword(_) => node.access().set_password(name, None).await,
         Change::RevokeToken(id) => {
             let reason = "expected a token id of 16 hexadecimal digits";
             let id = TokenId::parse(&id).ok_or_else(|| wire::invalid("token", reason))?;
-            node.remove_token(name, id).await
+            node.access().remove_token(name, id).await
         }
     }?;
     Ok(v1::ChangeUserResponse {})
@@ -64,18 +67,19 @@ async fn create_token(
     request: Request<v1::CreateTokenRequest>,
 ) -> Result<v1::CreateTokenResponse> {
     let v1::CreateTokenRequest { user, lasts_seconds } = request.into_inner();
-    let made = app.node.create_token(&user, lasts_seconds.map(Duration::from_secs)).await?;
+    let made =
+        app.node.access().create_token(&user, lasts_seconds.map(Duration::from_secs)).await?;
     let expires_at_micros = made.expires_at.map(Timestamp::as_micros);
     Ok(v1::CreateTokenResponse { id: made.id.to_string(), token: made.secret, expires_at_micros })
 }
 
 async fn secure(app: App, request: Request<v1::SecureRequest>) -> Result<v1::SecureResponse> {
-    app.node.set_access_mode(request.get_ref().access.parse()?).await?;
+    app.node.access().set_access_mode(request.get_ref().access.parse()?).await?;
     Ok(v1::SecureResponse {})
 }
 
 async fn authority(app: App, _: Request<v1::AuthorityRequest>) -> Result<v1::AuthorityResponse> {
-    let told = app.node.cluster_keys().map(|keys| v1::AuthorityResponse {
+    let told = app.node.access().cluster_keys().map(|keys| v1::AuthorityResponse {
         fingerprint: keys.agreed.signing.to_string(),
         certificates: keys.certificates,
         nodes_speak_tls: keys.agreed.is_required,
@@ -91,7 +95,7 @@ async fn rotate_authority(
     app: App,
     _: Request<v1::RotateAuthorityRequest>,
 ) -> Result<v1::RotateAuthorityResponse> {
-    app.node.replace_cluster_keys().await.map(|()| v1::RotateAuthorityResponse {})
+    app.node.access().replace_cluster_keys().await.map(|()| v1::RotateAuthorityResponse {})
 }
 
 async fn create_join_token(
@@ -99,7 +103,7 @@ async fn create_join_token(
     request: Request<v1::CreateJoinTokenRequest>,
 ) -> Result<v1::CreateJoinTokenResponse> {
     let lasts = Duration::from_secs(request.get_ref().lasts_seconds);
-    let made = app.node.create_join_token(lasts).await?;
+    let made = app.node.access().create_join_token(lasts).await?;
     let (token, addresses) = (made.token, made.addresses);
     Ok(v1::CreateJoinTokenResponse {
         token,

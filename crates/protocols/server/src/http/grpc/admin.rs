@@ -120,7 +120,7 @@ async fn doctor(app: App, _: Request<v1::DoctorRequest>) -> Result<v1::DoctorRes
 async fn drain(app: App, request: Request<v1::DrainRequest>) -> Result<v1::DrainResponse> {
     let asked = request.into_inner();
     let status = if asked.stay { MemberStatus::Active } else { MemberStatus::Draining };
-    let member = app.node.mark(&asked.node, status).await?;
+    let member = app.node.cluster().mark(&asked.node, status).await?;
     Ok(v1::DrainResponse { node: member.node.to_cluster_name() })
 }
 
@@ -129,13 +129,13 @@ async fn configure(
     request: Request<v1::ConfigureRequest>,
 ) -> Result<v1::ConfigureResponse> {
     if let Some(replicas) = request.get_ref().replicas {
-        app.node.set_replicas(u8::try_from(replicas).unwrap_or(u8::MAX)).await?;
+        app.node.cluster().set_replicas(u8::try_from(replicas).unwrap_or(u8::MAX)).await?;
     }
     if let Some(is_enabled) = request.get_ref().balance_load {
-        app.node.set_load_balancing(is_enabled).await?;
+        app.node.cluster().set_load_balancing(is_enabled).await?;
     }
-    let balance_load = Some(app.node.balances_load());
-    let replicas = app.node.replicas_wanted().map(u32::from);
+    let balance_load = Some(app.node.cluster().balances_load());
+    let replicas = app.node.cluster().replicas_wanted().map(u32::from);
     Ok(v1::ConfigureResponse { replicas: replicas.unwrap_or_default(), balance_load })
 }
 
@@ -143,7 +143,7 @@ async fn node_details(
     app: App,
     _: Request<v1::NodeDetailsRequest>,
 ) -> Result<v1::NodeDetailsResponse> {
-    let nodes = app.node.node_details().await.into_iter().map(|details| v1::NodeDetail {
+    let nodes = app.node.reports().node_details().await.into_iter().map(|details| v1::NodeDetail {
         id: details.node.to_cluster_name(),
         release: details.release,
         weight: details.weight.map(Weight::get),
@@ -160,8 +160,8 @@ async fn indexes(app: App, _: Request<v1::IndexesRequest>) -> Result<v1::Indexes
 
 async fn upgrade(app: App, request: Request<v1::UpgradeRequest>) -> Result<v1::UpgradeResponse> {
     Ok(admin::upgrade(match request.get_ref().finish {
-        true => app.node.finish_upgrade().await?,
-        false => app.node.upgrade_status().await?,
+        true => app.node.cluster().finish_upgrade().await?,
+        false => app.node.cluster().upgrade_status().await?,
     }))
 }
 

@@ -33,7 +33,7 @@ async fn cancel_backup(
     app: App,
     _: Request<v1::CancelBackupRequest>,
 ) -> Result<v1::CancelBackupResponse> {
-    Ok(v1::CancelBackupResponse { number: app.node.cancel_backup().await? })
+    Ok(v1::CancelBackupResponse { number: app.node.backups().cancel_backup().await? })
 }
 
 async fn pin_backup(
@@ -47,7 +47,7 @@ async fn start_backup(
     app: App,
     _: Request<v1::StartBackupRequest>,
 ) -> Result<v1::StartBackupResponse> {
-    Ok(v1::StartBackupResponse { number: app.node.start_backup().await? })
+    Ok(v1::StartBackupResponse { number: app.node.backups().start_backup().await? })
 }
 
 async fn get_status(
@@ -61,7 +61,7 @@ async fn list_backups(
     app: App,
     _: Request<v1::ListBackupsRequest>,
 ) -> Result<v1::ListBackupsResponse> {
-    Ok(backups::backup_list(&app.node.list_backups().await?))
+    Ok(backups::backup_list(&app.node.backups().list_backups().await?))
 }
 
 async fn set_schedule(
@@ -75,7 +75,7 @@ async fn start_drill(
     app: App,
     _: Request<v1::StartDrillRequest>,
 ) -> Result<v1::StartDrillResponse> {
-    Ok(v1::StartDrillResponse { number: app.node.start_drill().await? })
+    Ok(v1::StartDrillResponse { number: app.node.backups().start_drill().await? })
 }
 
 async fn verify_backup(

@@ -44,7 +44,7 @@ async fn follow(app: App, request: Request<v1::FollowRequest>) -> Result<Message
             return Err(wire::invalid("initial", "it must be true if it is set"));
         }
     };
-    let reader = app.node.changes(&table, prefix, part, start).await?;
+    let reader = app.node.feeds().open(&table, prefix, part, start).await?;
     let formats = row_formats(&app, reader.table(), &metadata).await?;
     let bounds = (Deadline::of(&extensions), RequestMemory::account_of(&extensions, &app));
     let pages = changes::stream(&app, reader, bounds, move |table, it| page((&formats, table), it));
@@ -83,13 +83,13 @@ fn change((formats, table): (&RowFormats, &Table), change: Change) -> Result<v1:
 
 async fn set_feed(app: App, request: Request<v1::SetFeedRequest>) -> Result<v1::SetFeedResponse> {
     let v1::SetFeedRequest { table, retention_ms } = request.into_inner();
-    app.node.set_feed(&table, retention_ms.map(Duration::from_millis)).await?;
+    app.node.feeds().set_retention(&table, retention_ms.map(Duration::from_millis)).await?;
     Ok(v1::SetFeedResponse {})
 }
 
 async fn list_feeds(app: App, _: Request<v1::ListFeedsRequest>) -> Result<v1::ListFeedsResponse> {
     let feeds = app.node.tables().await?.into_iter().filter_map(|table| {
-        let retention_ms = millis(app.node.feed_retention(&table)?);
+        let retention_ms = millis(app.node.feeds().retention(&table)?);
         Some(v1::Feed { table: table.name.clone(), retention_ms })
     });
     Ok(v1::ListFeedsResponse { feeds: feeds.collect() })

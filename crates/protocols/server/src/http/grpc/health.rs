@@ -86,7 +86,10 @@ fn status(app: &App, service: &str) -> ServingStatus {
     if !is_known {
         return ServingStatus::ServiceUnknown;
     }
-    let is_healthy =
-        if service == READY { app.node.is_ready() } else { app.node.check_serving().is_ok() };
+    let is_healthy = if service == READY {
+        app.node.is_ready()
+    } else {
+        app.node.reports().check_serving().is_ok()
+    };
     if is_healthy { ServingStatus::Serving } else { ServingStatus::NotServing }
 }

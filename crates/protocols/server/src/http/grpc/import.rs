@@ -85,7 +85,7 @@ async fn run(
     let if_absent = !first.table_if_absent.is_empty();
     let mode = mode_of(&first).map_err(refuse)?;
     let name = if if_absent { &first.table_if_absent } else { &first.table };
-    let table = app.node.table_now(name).await.map_err(refuse)?;
+    let table = app.node.catalog().table_now(name).await.map_err(refuse)?;
     if let Some(id) = table_id.filter(|id| *id != table.id) {
         return Err(refuse(RequestError::TableDropped { id }));
     }
@@ -126,7 +126,7 @@ fn accept_direct(app: &App, first: &mut v1::ImportRequest) -> Result<bool, Reque
     if !first.table.is_empty() || !first.table_if_absent.is_empty() {
         return Err(wire::invalid("direct", "it replaces table and table_if_absent"));
     }
-    if !app.node.is_in_cluster(&direct.cluster) {
+    if !app.node.cluster().is_in_cluster(&direct.cluster) {
         return Err(wire::invalid("direct", "this node belongs to another cluster"));
     }
     if direct.if_absent {

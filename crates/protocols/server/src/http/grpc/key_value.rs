@@ -2,7 +2,8 @@
 
 use breccia_api::v1::key_value_server::KeyValue;
 use breccia_api::{EXACT_METADATA, ORDER_METADATA, PART_METADATA, TABLE_ID_METADATA, v1};
-use breccia_node::{Named, Node};
+use breccia_node::Named;
+use breccia_node::handles::ScansHandle;
 use breccia_shard::RowFormats;
 use breccia_toolkit::Exact;
 use breccia_types::changes::Part;
@@ -151,7 +152,7 @@ async fn scan(
     let part = scan_part(request.metadata(), &request.get_ref().cursor)?;
     let share = share(request.metadata())?;
     let scan = wire::scan(request.into_inner())?;
-    let scanner = Scanner::new(app.node.clone(), Node::scan_slots, table, scan, bounds);
+    let scanner = Scanner::new(app.node.clone(), ScansHandle::scan_slots, table, scan, bounds);
     Ok(messages_of(scanner.with_formats(formats).in_part(part).in_share(share), wire::scan_pages))
 }
 
@@ -165,7 +166,8 @@ async fn scan_versions(
     let part = scan_part(request.metadata(), &request.get_ref().cursor)?;
     let share = share(request.metadata())?;
     let scan = wire::version_scan(request.into_inner())?;
-    let scanner = Scanner::new(app.node.clone(), Node::scan_versions_slots, table, scan, bounds);
+    let scanner =
+        Scanner::new(app.node.clone(), ScansHandle::scan_versions_slots, table, scan, bounds);
     Ok(messages_of(
         scanner.with_formats(formats).in_part(part).in_share(share),
         wire::version_pages,
@@ -232,7 +234,7 @@ async fn members(app: App, request: Request<v1::MembersRequest>) -> Result<v1::M
     let (node, asked) = (&app.node, request.get_ref());
     let limit = usize::try_from(asked.limit).unwrap_or(usize::MAX);
     let reading = node.on_table(&asked.table, async |on: Named| {
-        node.collection_members(&on.table, &asked.key, &asked.cursor, limit).await
+        node.redis().collection_members(&on.table, &asked.key, &asked.cursor, limit).await
     });
     let (part, cursor) = reading.await?.map(|page| (page.part, page.cursor)).unzip();
     Ok(v1::MembersResponse { part, cursor: cursor.flatten().unwrap_or_default() })

@@ -210,7 +210,7 @@ fn admit(
 ) -> Result<App, Status> {
     let app = app.of(extensions);
     let asked = metadata.get(consistency::HEADER).filter(|_| right == Some(Right::Read));
-    let checked = right.map_or(Ok(()), |right| app.node.check_right(right));
+    let checked = right.map_or(Ok(()), |right| app.node.access().check_right(right));
     let reading = checked.and_then(|()| app.reading(asked.map(|value| value.as_bytes())));
     reading.map_err(|error| status_of(&error))
 }

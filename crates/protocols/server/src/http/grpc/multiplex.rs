@@ -81,7 +81,7 @@ async fn open(app: App, request: Request) -> Response {
     let reader = Reader {
         input: Streaming::new_request(decoder, body, None, Some(REQUEST_BYTES_MAX)),
         held: HeldBody::of(&head.extensions),
-        access_mode: app.node.access_mode(),
+        access_mode: app.node.access().access_mode(),
         places: Arc::new(Semaphore::new(CALLS_MAX)),
         outbox: Outbox { results, account: RequestMemory::account_of(&head.extensions, &app) },
         app,
@@ -187,11 +187,11 @@ impl Reader {
             return Err(invalid("calls", &format!("a message can have at most {CALLS_MAX}")));
         }
         // An open cluster ignores credentials, so the caller's identity may be unknown.
-        if self.app.node.access_mode() != self.access_mode {
+        if self.app.node.access().access_mode() != self.access_mode {
             let reason = "the cluster's access mode has changed; open a new stream".to_owned();
             return Err(RequestError::Unauthenticated { reason });
         }
-        self.app.node.check_signed_in()
+        self.app.node.access().check_signed_in()
     }
 }
 

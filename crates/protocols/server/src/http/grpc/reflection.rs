@@ -28,7 +28,7 @@ pub(super) fn router(app: &App) -> Router {
         }
     };
     let answer = any(move |app: App, request: Request| {
-        let mut chosen = if app.node.check_signed_in().is_ok() { full } else { public };
+        let mut chosen = if app.node.access().check_signed_in().is_ok() { full } else { public };
         // A router is always ready.
         chosen.call(request)
     });

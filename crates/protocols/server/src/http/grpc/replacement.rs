@@ -28,12 +28,12 @@ impl Replacement for App {
 async fn stage(app: App, request: Request<v1::StageRequest>) -> Result<v1::Table> {
     let v1::StageRequest { table, options, discard } = request.into_inner();
     let options = options.map(TableOptions::try_from).transpose()?;
-    Ok(v1::Table::from(&*app.node.stage_table(&table, options, discard).await?))
+    Ok(v1::Table::from(&*app.node.replacements().stage(&table, options, discard).await?))
 }
 
 async fn publish(app: App, request: Request<v1::PublishRequest>) -> Result<v1::SwitchResponse> {
     let publish = request.into_inner();
-    Ok(response(&app.node.publish_table(&publish.table, options_of(&publish)).await?))
+    Ok(response(&app.node.replacements().publish(&publish.table, options_of(&publish)).await?))
 }
 
 async fn publish_if(
@@ -45,7 +45,7 @@ async fn publish_if(
     let mut options = options_of(&publish);
     options.if_absent = if_absent;
     options.require_finished = require_finished;
-    Ok(response(&app.node.publish_table(&publish.table, options).await?))
+    Ok(response(&app.node.replacements().publish(&publish.table, options).await?))
 }
 
 fn options_of(publish: &v1::PublishRequest) -> PublishOptions {
@@ -71,7 +71,7 @@ async fn record_load(
         LoadStep::BeginPart
     };
     let staged = TableId::new(staged_id);
-    breccia_node::record_load(&app.node, &table, staged, load, step).await?;
+    app.node.replacements().record_load(&table, staged, load, step).await?;
     Ok(v1::RecordLoadResponse { recorded: true })
 }
 
@@ -87,7 +87,7 @@ async fn restore_schema(
 
 async fn rollback(app: App, request: Request<v1::RollbackRequest>) -> Result<v1::SwitchResponse> {
     let v1::RollbackRequest { table, previous_id } = request.into_inner();
-    Ok(response(&app.node.roll_back_table(&table, previous_id.map(TableId::new)).await?))
+    Ok(response(&app.node.replacements().roll_back(&table, previous_id.map(TableId::new)).await?))
 }
 
 fn response(switched: &Switched) -> v1::SwitchResponse {
@@ -105,9 +105,10 @@ async fn list_previous(
 ) -> Result<v1::ListPreviousResponse> {
     // This brings the node's catalog up to date.
     app.node.tables().await?;
-    let copies = app.node.previous_tables().into_iter().map(|(table, kept_until)| {
-        let table = Some(v1::Table::from(&table));
-        v1::PreviousCopy { table, kept_until_micros: kept_until.as_micros() }
-    });
+    let copies =
+        app.node.replacements().previous_copies().into_iter().map(|(table, kept_until)| {
+            let table = Some(v1::Table::from(&table));
+            v1::PreviousCopy { table, kept_until_micros: kept_until.as_micros() }
+        });
     Ok(v1::ListPreviousResponse { copies: copies.collect(), available: true })
 }

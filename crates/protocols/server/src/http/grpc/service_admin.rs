@@ -131,8 +131,8 @@ async fn get_table_owner(
     app: App,
     request: Request<v1::TableOwnerRequest>,
 ) -> Result<v1::TableOwnerResponse> {
-    let table = app.node.table_now(&request.get_ref().table).await?;
-    Ok(v1::TableOwnerResponse { service: app.node.service_of(&table) })
+    let table = app.node.catalog().table_now(&request.get_ref().table).await?;
+    Ok(v1::TableOwnerResponse { service: app.node.services().service_of(&table) })
 }
 
 async fn drop_service_table(
@@ -140,7 +140,7 @@ async fn drop_service_table(
     request: Request<v1::DropServiceTableRequest>,
 ) -> Result<v1::DropServiceTableResponse> {
     let asked = request.get_ref();
-    app.node.drop_service_table(&asked.service, &asked.table).await?;
+    app.node.services().drop_service_table(&asked.service, &asked.table).await?;
     Ok(v1::DropServiceTableResponse {})
 }
 

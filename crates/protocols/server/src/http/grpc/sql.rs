@@ -52,7 +52,7 @@ async fn query(
 /// Checks the caller's permission, and applies the requested consistency. `methods!` does this for
 /// other reads, but rejects the level that only queries support.
 fn admit(app: &App, metadata: &MetadataMap) -> Result<App, RequestError> {
-    app.node.check_right(Right::Read)?;
+    app.node.access().check_right(Right::Read)?;
     app.querying(metadata.get(consistency::HEADER).map(|value| value.as_bytes()))
 }
 

@@ -46,7 +46,7 @@ async fn list(app: App, request: Request<v1::ListTablesRequest>) -> Result<v1::L
 
 async fn describe(app: App, request: Request<v1::DescribeTableRequest>) -> Result<v1::Table> {
     let app = reading(&app, &request)?;
-    Ok(v1::Table::from(&*app.node.table_now(&request.get_ref().name).await?))
+    Ok(v1::Table::from(&*app.node.catalog().table_now(&request.get_ref().name).await?))
 }
 
 async fn describe_schema(
@@ -54,7 +54,7 @@ async fn describe_schema(
     request: Request<v1::DescribeTableRequest>,
 ) -> Result<v1::DescribeSchemaResponse> {
     let app = reading(&app, &request)?;
-    let table = app.node.table_now(&request.get_ref().name).await?;
+    let table = app.node.catalog().table_now(&request.get_ref().name).await?;
     Ok(v1::DescribeSchemaResponse { schema: table_schema::describe(&app.node, &table) })
 }
 
@@ -71,7 +71,7 @@ async fn drop(app: App, request: Request<v1::DropTableRequest>) -> Result<v1::Dr
 async fn set_columns(app: App, request: Request<v1::SetColumnsRequest>) -> Result<v1::Table> {
     let v1::SetColumnsRequest { name, columns, key_template } = request.into_inner();
     let columns = columns.into_iter().map(Column::try_from).collect::<Result<_>>()?;
-    Ok(v1::Table::from(&*app.node.describe_columns(&name, columns, key_template).await?))
+    Ok(v1::Table::from(&*app.node.catalog().describe_columns(&name, columns, key_template).await?))
 }
 
 async fn create_index(
@@ -100,7 +100,7 @@ async fn get_inferred(
     app: App,
     request: Request<v1::DescribeTableRequest>,
 ) -> Result<v1::GetInferredResponse> {
-    let names = app.node.inferred_columns(&request.get_ref().name).await?;
+    let names = app.node.catalog().inferred_columns(&request.get_ref().name).await?;
     Ok(v1::GetInferredResponse { recorded: names.is_some(), names: names.unwrap_or_default() })
 }
 
@@ -108,6 +108,7 @@ async fn set_inferred(app: App, request: Request<v1::SetInferredRequest>) -> Res
     let v1::SetInferredRequest { table, names } = request.into_inner();
     let v1::SetColumnsRequest { name, columns, key_template } = table.unwrap_or_default();
     let columns = columns.into_iter().map(Column::try_from).collect::<Result<_>>()?;
-    let table = app.node.describe_inferred_columns(&name, columns, key_template, names).await?;
+    let table =
+        app.node.catalog().describe_inferred_columns(&name, columns, key_template, names).await?;
     Ok(v1::Table::from(&*table))
 }

@@ -50,7 +50,7 @@ impl IfAbsent {
         table: &Table,
         parts: &[ImportedPart],
     ) -> Vec<Result<(), RequestError>> {
-        let outcomes = self.node.import_absent_parts(table, parts).await;
+        let outcomes = self.node.redis().import_absent_parts(table, parts).await;
         parts.iter().zip(outcomes).map(|(part, outcome)| self.judge(part, outcome?)).collect()
     }
 

@@ -154,7 +154,7 @@ impl Destination {
         Ok(match &self.service {
             Some(service) => {
                 // The permission may have been revoked since the import started.
-                self.node.check_right(Right::Admin)?;
+                self.node.access().check_right(Right::Admin)?;
                 let calls = rows.iter().filter_map(|row| row.call.as_deref().cloned()).collect();
                 service.write(calls).await
             }

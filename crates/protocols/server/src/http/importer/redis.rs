@@ -68,7 +68,11 @@ impl Group {
         let parts = async {
             match if_absent {
                 Some(if_absent) => if_absent.write_parts(table, &self.parts).await,
-                None => node.import_more_parts(table, &self.parts, &destination.continuity).await,
+                None => {
+                    node.redis()
+                        .import_more_parts(table, &self.parts, &destination.continuity)
+                        .await
+                }
             }
         };
         let (parts, others) = tokio::join!(parts, node.write_many(table, self.others));

@@ -30,7 +30,7 @@ impl TypedImport {
     /// Returns `None` if the table has no schema.
     pub(super) fn start(node: &Node, table: &Arc<Table>, is_json: bool) -> Option<Self> {
         Some(Self {
-            completer: RowCompleter::new(node.schema_of(table.id)?, is_json),
+            completer: RowCompleter::new(node.catalog().schema_of(table.id)?, is_json),
             node: node.clone(),
             tables: node.typed_tables(),
             table: Arc::clone(table),
@@ -46,7 +46,7 @@ impl TypedImport {
         &mut self,
         command: &mut RowCommand,
     ) -> Result<bool, RequestError> {
-        let Some(schema) = self.node.schema_of(self.table.id) else { return Ok(false) };
+        let Some(schema) = self.node.catalog().schema_of(self.table.id) else { return Ok(false) };
         if !Arc::ptr_eq(&schema, self.completer.schema()) {
             self.completer = RowCompleter::new(Arc::clone(&schema), self.is_json);
         }
@@ -92,7 +92,7 @@ impl TypedImport {
 
     /// Makes the identities continue above the values of all rows so far.
     pub(super) async fn raise_identities(&mut self) -> Result<(), RequestError> {
-        let Some(schema) = self.node.schema_of(self.table.id) else { return Ok(()) };
+        let Some(schema) = self.node.catalog().schema_of(self.table.id) else { return Ok(()) };
         for (id, highest) in &self.unraised {
             if let Some(column) = schema.column_with_id(*id).filter(|it| it.identity.is_some()) {
                 self.tables.raise_identity(&self.table, &column.name, *highest).await?;

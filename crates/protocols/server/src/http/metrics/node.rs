@@ -36,18 +36,18 @@ impl fmt::Debug for NodeCollector {
 
 impl Collector for NodeCollector {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
-        let status = self.node.status();
+        let status = self.node.reports().status();
         encode_node(&mut encoder, &status)?;
-        encode_disk(&mut encoder, self.node.disk_space())?;
-        encode_retained(&mut encoder, self.node.retained_log_bytes())?;
+        encode_disk(&mut encoder, self.node.reports().disk_space())?;
+        encode_retained(&mut encoder, self.node.reports().retained_log_bytes())?;
         encode_syncs(&mut encoder, &self.node)?;
         encode_certificate(&mut encoder, &self.node)?;
-        encode_backups(&mut encoder, self.node.backup_times())?;
-        encode_blocked_splits(&mut encoder, self.node.blocked_splits())?;
-        encode_stalls(&mut encoder, &self.node.write_stalls())?;
-        encode_counters(&mut encoder, self.node.metrics())?;
-        encode_routing(&mut encoder, self.node.router_metrics())?;
-        encode_watched(&mut encoder, &self.node.watched())?;
+        encode_backups(&mut encoder, self.node.backups().backup_times())?;
+        encode_blocked_splits(&mut encoder, self.node.splits().blocked_splits())?;
+        encode_stalls(&mut encoder, &self.node.reports().write_stalls())?;
+        encode_counters(&mut encoder, self.node.reports().metrics())?;
+        encode_routing(&mut encoder, self.node.reports().router_metrics())?;
+        encode_watched(&mut encoder, &self.node.cluster().watched())?;
         encode_shards(&mut encoder, &status.shards)
     }
 }
@@ -130,8 +130,8 @@ fn encode_retained(encoder: &mut DescriptorEncoder<'_>, bytes: u64) -> fmt::Resu
 fn encode_syncs(encoder: &mut DescriptorEncoder<'_>, node: &Node) -> fmt::Result {
     let help = "1 if a write or sync has been waiting for the disk for two seconds";
     let descriptor = encoder.encode_descriptor("disk_hung", help, None, MetricType::Gauge)?;
-    ConstGauge::new(u64::from(node.is_disk_hung())).encode(descriptor)?;
-    let times = node.sync_times();
+    ConstGauge::new(u64::from(node.reports().is_disk_hung())).encode(descriptor)?;
+    let times = node.reports().sync_times();
     // The library writes the largest float as `+Inf`.
     let seconds = |bound: Option<Duration>| bound.map_or(f64::MAX, |it| it.as_secs_f64());
     let buckets: Vec<_> = times.buckets().map(|(bound, count)| (seconds(bound), count)).collect();

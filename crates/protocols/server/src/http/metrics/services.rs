@@ -56,8 +56,8 @@ impl Collector for ServicesCollector {
             counter.encode(encoder.encode_descriptor(name, help, None, MetricType::Counter)?)?;
         }
         methods::encode_counters(&mut encoder, &calls.method_metrics())?;
-        methods::encode_faults(&mut encoder, node.method_health())?;
-        encode_backlog(&mut encoder, &node.backlog())?;
+        methods::encode_faults(&mut encoder, node.reports().method_health())?;
+        encode_backlog(&mut encoder, &node.reports().backlog())?;
         let help = "Time spent in service write functions";
         encode_seconds(&mut encoder, "service_functions_busy", help, metrics.function_micros)
     }

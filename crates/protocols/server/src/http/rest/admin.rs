@@ -29,8 +29,8 @@ pub(super) async fn shards(app: App) -> Result<Json<v1::ShardsResponse>, Problem
 /// Rejects a user without any permission, who has no requests to route. gRPC cannot do the same:
 /// the Rust client lists nodes and shards whenever it connects.
 fn check_any_permission(app: &App) -> Result<(), RequestError> {
-    match app.node.signed_in() {
-        Some(user) if user.grants.is_empty() => app.node.check_right(Right::Observe),
+    match app.node.access().signed_in() {
+        Some(user) if user.grants.is_empty() => app.node.access().check_right(Right::Observe),
         _ => Ok(()),
     }
 }
@@ -58,7 +58,7 @@ pub(super) async fn mark(
     JsonBody(body): JsonBody<MarkBody>,
 ) -> Result<Json<MarkedBody>, Problem> {
     let status = if body.leaving { MemberStatus::Draining } else { MemberStatus::Active };
-    let member = app.node.mark(&node, status).await?;
+    let member = app.node.cluster().mark(&node, status).await?;
     Ok(Json(MarkedBody { id: member.node.to_cluster_name(), leaving: body.leaving }))
 }
 
@@ -94,20 +94,23 @@ pub(super) async fn configure(
         return Err(RequestError::InvalidArgument { argument: "body", reason }.into());
     }
     if let Some(replicas) = body.replicas {
-        app.node.set_replicas(replicas).await?;
+        app.node.cluster().set_replicas(replicas).await?;
     }
     if let Some(is_enabled) = body.balance_load {
-        app.node.set_load_balancing(is_enabled).await?;
+        app.node.cluster().set_load_balancing(is_enabled).await?;
     }
-    Ok(Json(SettingsBody { replicas: body.replicas.or(app.node.replicas_wanted()), ..body }))
+    Ok(Json(SettingsBody {
+        replicas: body.replicas.or(app.node.cluster().replicas_wanted()),
+        ..body
+    }))
 }
 
 pub(super) async fn upgrade(app: App) -> Result<Json<v1::UpgradeResponse>, Problem> {
-    Ok(Json(admin::upgrade(app.node.upgrade_status().await?)))
+    Ok(Json(admin::upgrade(app.node.cluster().upgrade_status().await?)))
 }
 
 pub(super) async fn finish_upgrade(app: App) -> Result<Json<v1::UpgradeResponse>, Problem> {
-    Ok(Json(admin::upgrade(app.node.finish_upgrade().await?)))
+    Ok(Json(admin::upgrade(app.node.cluster().finish_upgrade().await?)))
 }
 
 /// A hypothetical change of the cluster.

@@ -13,12 +13,12 @@ use crate::http::backups;
 pub(super) async fn start(
     app: App,
 ) -> Result<(StatusCode, Json<v1::StartBackupResponse>), Problem> {
-    let number = app.node.start_backup().await?;
+    let number = app.node.backups().start_backup().await?;
     Ok((StatusCode::ACCEPTED, Json(v1::StartBackupResponse { number })))
 }
 
 pub(super) async fn list(app: App) -> Result<Json<v1::ListBackupsResponse>, Problem> {
-    Ok(Json(backups::backup_list(&app.node.list_backups().await?)))
+    Ok(Json(backups::backup_list(&app.node.backups().list_backups().await?)))
 }
 
 pub(super) async fn status(app: App) -> Result<Json<v1::BackupStatusResponse>, Problem> {
@@ -48,7 +48,7 @@ pub(super) async fn remove_schedule(app: App) -> Result<Json<v1::SetScheduleResp
 }
 
 pub(super) async fn drill(app: App) -> Result<(StatusCode, Json<v1::StartDrillResponse>), Problem> {
-    let number = app.node.start_drill().await?;
+    let number = app.node.backups().start_drill().await?;
     Ok((StatusCode::ACCEPTED, Json(v1::StartDrillResponse { number })))
 }
 
@@ -67,7 +67,7 @@ pub(super) async fn verify(
 }
 
 pub(super) async fn cancel(app: App) -> Result<Json<v1::CancelBackupResponse>, Problem> {
-    Ok(Json(v1::CancelBackupResponse { number: app.node.cancel_backup().await? }))
+    Ok(Json(v1::CancelBackupResponse { number: app.node.backups().cancel_backup().await? }))
 }
 
 /// The backup to pin or unpin.

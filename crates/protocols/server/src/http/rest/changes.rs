@@ -128,7 +128,7 @@ async fn read(
     let prefix = params.key_encoding.decode(params.prefix.unwrap_or_default())?;
     let part = params.part.map_or(Ok(Part::ALL), |part| part.parse())?;
     let is_resumed = matches!(start, Start::After(_));
-    let mut reader = app.node.changes(table, prefix, part, start).await?;
+    let mut reader = app.node.feeds().open(table, prefix, part, start).await?;
     let formats = app.node.row_formats().clone();
     if !accepts(headers, NDJSON) {
         let start_cursor = (!is_resumed).then(|| reader.cursor());
@@ -194,7 +194,7 @@ pub(super) async fn set_feed(
     PathParts(name): PathParts<String>,
     JsonBody(body): JsonBody<FeedBody>,
 ) -> Result<Json<TableBody>, Problem> {
-    app.node.set_feed(&name, Some(Duration::from_millis(body.retention_ms))).await?;
+    app.node.feeds().set_retention(&name, Some(Duration::from_millis(body.retention_ms))).await?;
     Ok(Json(TableBody::of(&app.node, &*app.node.table(&name).await?)))
 }
 
@@ -202,6 +202,6 @@ pub(super) async fn remove_feed(
     app: App,
     PathParts(name): PathParts<String>,
 ) -> Result<Json<TableBody>, Problem> {
-    app.node.set_feed(&name, None).await?;
+    app.node.feeds().set_retention(&name, None).await?;
     Ok(Json(TableBody::of(&app.node, &*app.node.table(&name).await?)))
 }

@@ -121,7 +121,7 @@ pub(super) async fn call(
     headers: HeaderMap,
     JsonBody(CallBody { keys, args }): JsonBody<CallBody>,
 ) -> Result<Response, Problem> {
-    if app.node.function(&function).await?.kind != FunctionKind::Write {
+    if app.node.functions().function(&function).await?.kind != FunctionKind::Write {
         once.clear();
     }
     let calling = app.node.on_table(&table, async |on: Named| {

@@ -102,11 +102,12 @@ pub(super) async fn import(
     if let Some(once) = request.extensions().get::<OnlyOnce>() {
         once.set();
     }
-    let table = app.node.table_now(&table).await?;
+    let table = app.node.catalog().table_now(&table).await?;
     let deadline = Deadline::of(request.extensions());
     let body = HeldBody::of(request.extensions());
     let kind = table.options.kind.row_kind();
-    let derives_keys = app.node.schema_of(table.id).is_some_and(|schema| schema.key != Key::Opaque);
+    let derives_keys =
+        app.node.catalog().schema_of(table.id).is_some_and(|schema| schema.key != Key::Opaque);
     let options = ImportOptions {
         may_overwrite: params.overwrite,
         if_absent: params.mode == Mode::IfAbsent,

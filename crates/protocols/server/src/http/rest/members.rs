@@ -31,7 +31,7 @@ pub(super) async fn members(
     let cursor = decode_base64url("cursor", &params.cursor).or(Err(RequestError::InvalidCursor))?;
     let (node, key, cursor, limit) = (&app.node, &key, &cursor, params.limit);
     let page = node.on_table(&table, async |on: Named| {
-        node.collection_members(&on.table, key, cursor, limit).await
+        node.redis().collection_members(&on.table, key, cursor, limit).await
     });
     let page = page.await?.ok_or_else(Problem::no_such_row)?;
     Ok(([(header::CONTENT_TYPE, "application/json")], body_of(page)).into_response())

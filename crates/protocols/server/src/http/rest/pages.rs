@@ -42,12 +42,12 @@ pub(super) async fn live(app: App) -> Result<Json<HealthBody>, Problem> {
 /// Health checks need no credentials, so they omit the panic's message, which may contain data.
 fn check_tasks(app: &App) -> Result<(), Problem> {
     let detail = "a background task has failed, so the node must be restarted; /v1/doctor names it";
-    app.node.task_failure().map_or(Ok(()), |_| Err(Problem::not_ready(detail.to_owned())))
+    app.node.reports().task_failure().map_or(Ok(()), |_| Err(Problem::not_ready(detail.to_owned())))
 }
 
 /// Succeeds if the node has caught up since its start, and can serve some requests.
 pub(super) async fn serving(app: App) -> Result<Json<HealthBody>, Problem> {
-    app.node.check_serving().map_err(|reason| Problem::not_ready(reason.to_owned()))?;
+    app.node.reports().check_serving().map_err(|reason| Problem::not_ready(reason.to_owned()))?;
     Ok(Json(HealthBody { status: "serving" }))
 }
 
@@ -61,12 +61,12 @@ pub(super) async fn ready(app: App) -> Result<Json<HealthBody>, Problem> {
     let quarantined = status.shards.iter().filter(|shard| shard.quarantined.is_some()).count();
     let detail = match status.read_only {
         Some(reason) => format!("the node is read-only: {reason}"),
-        None if app.node.is_disk_hung() => "the node's disk is hung".to_owned(),
+        None if app.node.reports().is_disk_hung() => "the node's disk is hung".to_owned(),
         None if quarantined > 0 => {
             format!("{quarantined} shards are out of service; see /v1/doctor for what to do")
         }
         None if app.node.is_closing() => "the node is shutting down".to_owned(),
-        None if let Err(reason) = app.node.check_services() => reason.to_owned(),
+        None if let Err(reason) = app.node.reports().check_services() => reason.to_owned(),
         None => "some shards have not heard from a leader or a majority in the last few \
                  seconds; /v1/doctor lists them"
             .to_owned(),

@@ -57,7 +57,7 @@ pub(super) async fn stage(
     JsonBody(body): JsonBody<StageBody>,
 ) -> Result<(StatusCode, Json<TableBody>), Problem> {
     let options = body.options.map(OptionsBody::into_options).transpose()?;
-    let staged = app.node.stage_table(&name, options, body.discard).await?;
+    let staged = app.node.replacements().stage(&name, options, body.discard).await?;
     Ok((StatusCode::CREATED, Json(TableBody::of(&app.node, &staged))))
 }
 
@@ -73,7 +73,7 @@ pub(super) async fn publish(
     options.allow_unfinished = body.allow_unfinished;
     options.require_finished = body.require_finished;
     options.if_absent = body.if_absent;
-    Ok(response(&app, &app.node.publish_table(&name, options).await?))
+    Ok(response(&app, &app.node.replacements().publish(&name, options).await?))
 }
 
 pub(super) async fn rollback(
@@ -81,7 +81,7 @@ pub(super) async fn rollback(
     PathParts(name): PathParts<String>,
     JsonBody(body): JsonBody<RollbackBody>,
 ) -> Result<Json<SwitchedBody>, Problem> {
-    Ok(response(&app, &app.node.roll_back_table(&name, body.previous_id).await?))
+    Ok(response(&app, &app.node.replacements().roll_back(&name, body.previous_id).await?))
 }
 
 fn response(app: &App, switched: &Switched) -> Json<SwitchedBody> {

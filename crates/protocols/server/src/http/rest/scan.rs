@@ -5,6 +5,7 @@ use axum::body::Body;
 use axum::http::{Extensions, HeaderMap, HeaderValue, header};
 use axum::response::{IntoResponse, Response};
 use breccia_node::Named;
+use breccia_node::handles::ScansHandle;
 use breccia_shard::RowFormats;
 use breccia_toolkit::Exact;
 use breccia_types::kv::{Cursor, Direction, Page, Scan};
@@ -88,7 +89,7 @@ pub(super) async fn scan(
     let (limit, value_bytes_max) = (params.limit, params.value_bytes_max);
     let formats = &match params.exact {
         true => {
-            let table = app.node.table_now(&table).await?;
+            let table = app.node.catalog().table_now(&table).await?;
             app.services.exact_formats(&table, Exact::Rows).await?
         }
         false => app.node.row_formats().clone(),
@@ -105,8 +106,7 @@ pub(super) async fn scan(
             account: RequestMemory::account_of(&extensions, &app),
         };
         let table = app.node.table(&table).await?;
-        let scanner =
-            Scanner::new(app.node.clone(), breccia_node::Node::scan_slots, table, scan, bounds);
+        let scanner = Scanner::new(app.node.clone(), ScansHandle::scan_slots, table, scan, bounds);
         return Ok(stream(scanner.with_formats(formats.clone())));
     }
     scan.limit = limit.map_or(0, |limit| usize::try_from(limit).unwrap_or(usize::MAX));

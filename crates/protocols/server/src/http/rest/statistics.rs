@@ -101,7 +101,7 @@ pub(super) async fn traffic(
     app: App,
     Params(TrafficParams { span, node }): Params<TrafficParams>,
 ) -> Result<Json<TrafficBody>, Problem> {
-    let traffic = app.node.traffic(span, node).await?;
+    let traffic = app.node.statistics().traffic(span, node).await?;
     let body = |period: &Period| PeriodBody {
         start_micros: period.start_seconds.saturating_mul(1_000_000),
         reads: period.reads,

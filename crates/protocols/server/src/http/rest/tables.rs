@@ -65,10 +65,11 @@ pub(super) struct ColumnBody {
 
 impl TableBody {
     pub(super) fn of(node: &Node, table: &Table) -> Self {
-        let previous = node.previous_table(&table.name).map(|(previous, kept_until)| {
-            PreviousBody { id: previous.id.get(), kept_until_micros: kept_until.as_micros() }
-        });
-        let staged = node.staged_status(table);
+        let previous =
+            node.replacements().previous_copy(&table.name).map(|(previous, kept_until)| {
+                PreviousBody { id: previous.id.get(), kept_until_micros: kept_until.as_micros() }
+            });
+        let staged = node.replacements().staged_status(table);
         let options = &table.options;
         Self {
             id: table.id.get(),
@@ -81,11 +82,11 @@ impl TableBody {
             columns: options.columns.iter().map(ColumnBody::from).collect(),
             key_template: options.key_template.clone(),
             schema: table_schema::describe(node, table),
-            changes_ms: node.feed_retention(table).map(millis),
+            changes_ms: node.feeds().retention(table).map(millis),
             previous,
             staged_at_micros: staged.map(|staged| staged.staged_at.as_micros()),
             unfinished_loads: staged.map(|staged| staged.unfinished_loads),
-            service: node.service_of(table),
+            service: node.services().service_of(table),
         }
     }
 }
@@ -160,7 +161,7 @@ pub(super) async fn describe(
     Reading(app): Reading,
     PathParts(name): PathParts<String>,
 ) -> Result<Json<TableBody>, Problem> {
-    Ok(Json(TableBody::of(&app.node, &*app.node.table_now(&name).await?)))
+    Ok(Json(TableBody::of(&app.node, &*app.node.catalog().table_now(&name).await?)))
 }
 
 #[derive(Debug, Serialize)]
@@ -181,7 +182,7 @@ pub(super) async fn drop_table(
     Params(params): Params<DropParams>,
 ) -> Result<Json<DroppedBody>, Problem> {
     match &params.service {
-        Some(service) => app.node.drop_service_table(service, &name).await?,
+        Some(service) => app.node.services().drop_service_table(service, &name).await?,
         None => app.node.drop_table(&name).await?,
     }
     Ok(Json(DroppedBody { dropped: name }))
@@ -200,7 +201,7 @@ pub(super) async fn set_columns(
     JsonBody(body): JsonBody<ColumnsBody>,
 ) -> Result<Json<TableBody>, Problem> {
     let columns = body.columns.into_iter().map(Column::from).collect();
-    let table = app.node.describe_columns(&name, columns, body.key_template).await?;
+    let table = app.node.catalog().describe_columns(&name, columns, body.key_template).await?;
     Ok(Json(TableBody::of(&app.node, &table)))
 }
 

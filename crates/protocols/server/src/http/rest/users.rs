@@ -42,9 +42,9 @@ impl From<&Grant> for PermissionBody {
 }
 
 pub(super) async fn session(app: App) -> Json<SessionBody> {
-    let user = app.node.signed_in();
+    let user = app.node.access().signed_in();
     Json(SessionBody {
-        access: app.node.access_mode().to_string(),
+        access: app.node.access().access_mode().to_string(),
         grants: user.as_ref().map(grants).unwrap_or_default(),
         permissions: user.iter().flat_map(|user| &user.grants).map(PermissionBody::from).collect(),
         user: user.map(|user| user.name),
@@ -57,7 +57,7 @@ pub(super) async fn sign_in(app: App, headers: HeaderMap) -> Result<impl IntoRes
         let reason = "send a token, or a user name and a password, to begin a session".to_owned();
         return Err(RequestError::Unauthenticated { reason }.into());
     }
-    let cookie = session::cookie(&app.node.begin_session(session::LASTS)?, session::LASTS);
+    let cookie = session::cookie(&app.node.access().begin_session(session::LASTS)?, session::LASTS);
     Ok(([(header::SET_COOKIE, cookie)], session(app).await))
 }
 
@@ -92,7 +92,7 @@ struct TokenBody {
 }
 
 pub(super) async fn list(app: App) -> Result<Json<UsersBody>, Problem> {
-    let (users, uses) = (app.node.users().await?, app.node.token_uses().await?);
+    let (users, uses) = (app.node.access().users().await?, app.node.access().token_uses().await?);
     let last_uses: BTreeMap<_, _> = uses.items.into_iter().collect();
     let users = users.iter().map(|user| {
         let tokens = user.tokens.iter().map(|token| TokenBody {
@@ -122,7 +122,7 @@ pub(super) async fn audit(
     app: App,
     Params(params): Params<LimitParams>,
 ) -> Result<Json<AuditBody>, Problem> {
-    let records = app.node.audit_records(statistics::limit(params.limit)?).await?;
+    let records = app.node.access().audit_records(statistics::limit(params.limit)?).await?;
     Ok(Json(AuditBody { records: records.items, missing: statistics::missing(records.missing) }))
 }
 

@@ -116,7 +116,12 @@ async fn a_token_in_the_query_opens_only_watches_and_only_while_it_has_the_permi
 
     let mut source = Source::open(&server, &format!("WatchEcho?name=a&access_token={token}")).await;
     assert_eq!(source.data("").await["name"], "a");
-    server.node.set_grant("anna", Grant::everywhere(Right::Read), false).await.expect("revoked");
+    server
+        .node
+        .access()
+        .set_grant("anna", Grant::everywhere(Right::Read), false)
+        .await
+        .expect("revoked");
     source.ends_with("not-permitted", true).await;
 }
 
