@@ -36,7 +36,7 @@ report_unmet() {
 PATH=$PATH:/usr/sbin:/sbin:${breccia_cache:?}/bin
 
 prepare_quick_tier() {
-  tools/build/setup.sh curl:curl jq:jq redis-tools:redis-cli
+  tools/build/setup.sh curl:curl jq:jq postgresql-client:psql redis-tools:redis-cli
   # Debian's package redis-server starts a service, and its program is only a link to this one.
   if ! command -v redis-server >/dev/null; then
     mkdir -p "$breccia_cache/bin"
@@ -47,7 +47,7 @@ prepare_quick_tier() {
 
 prepare_full_tier() {
   tools/build/setup.sh iproute2:ip lld:wasm-ld nodejs:node npm:npm openssl:openssl python3-redis python3-venv \
-    postgresql-client:psql shellcheck:shellcheck
+    shellcheck:shellcheck
   for component in fmt clippy; do
     cargo "$component" --version &>/dev/null ||
       { echo "test: run \`rustup component add rustfmt clippy\`" >&2 && exit 1; }

@@ -10,7 +10,7 @@ slow_packages=(breccia-server breccia-sql breccia-toolkit)
 # It also has the tests in crates/breccia/tests/process that match the first pattern and not the
 # second, and builds the programs that they start.
 quick_pattern='^(client|cluster|export|headlines|import|released|serve|services|standalone)::'
-slow_pattern='exported_to_s3|from_the_exports_of_released'
+slow_pattern='exported_to_s3|from_the_exports_of_the_previous'
 quick_programs=(register stock wallet)
 
 # The same selection, for nextest.
