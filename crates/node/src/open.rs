@@ -137,7 +137,7 @@ async fn start(config: NodeConfig) -> Result<NodeInner, OpenError> {
         discovery: config.discovery,
         restore: config.restore,
         weight: config.weight,
-        holds_upgrade: config.holds_upgrade,
+        holds_upgrade: config.holds_upgrade.into(),
         shards,
         shards_default: config.shards_default,
         replicas,

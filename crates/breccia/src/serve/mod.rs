@@ -180,11 +180,14 @@ impl Running {
         let extensions = extensions.with_cors_origins(config.cors_origins.clone());
         let node = open::open_node(config, &extensions, &listeners, restore).await?;
         warn_if_open(config, &node);
+        if !extensions.has_services() && !config.holds_upgrade {
+            node.cluster().release_upgrade().await;
+        }
         let serving = Self::serve(node.clone(), config, extensions.clone(), listeners).await;
         match serving {
             Ok(mut running) => {
                 if extensions.has_services() {
-                    running.open_services(extensions);
+                    running.open_services(extensions, config.holds_upgrade);
                 }
                 Ok(running)
             }
@@ -197,12 +200,15 @@ impl Running {
 
     /// Opens the program's services in the background, because they need a majority and other
     /// requests may not. Calls to the services wait until they are open.
-    fn open_services(&mut self, extensions: Extensions) {
+    fn open_services(&mut self, extensions: Extensions, holds_upgrade: bool) {
         let (node, stop) = (self.node.clone(), self.stop.clone());
         let (report_open, opened) = oneshot::channel();
         self.opened = Some(opened);
         self.front_ends.spawn(async move {
             let ended = stop.run_until_cancelled(extensions.open(&node)).await;
+            if matches!(ended, Some(Ok(_))) && !holds_upgrade {
+                node.cluster().release_upgrade().await;
+            }
             drop(node);
             if let Some(Err(error)) = ended {
                 let exit = if error.actor() == Actor::Fix { Exit::Fix } else { Exit::Operator };

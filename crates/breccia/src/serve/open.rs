@@ -86,7 +86,8 @@ fn node_config(config: &Config) -> NodeConfig {
     chosen.shards = config.shards;
     chosen.shards_default = shards_for(config.threads);
     chosen.weight = config.weight;
-    chosen.holds_upgrade = config.holds_upgrade;
+    // A start that fails must leave the way back to the previous version open.
+    chosen.holds_upgrade = true;
     chosen.replicas = config.replicas;
     chosen.peering = Some(Peering {
         listen: config.peer.to_string(),

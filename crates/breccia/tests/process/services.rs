@@ -5,7 +5,9 @@ use std::process::Command;
 
 use breccia_prove::clients::service::SERVICE;
 use breccia_testkit::process::{Node, Signal, in_folder, program, run, run_with, serve};
+use breccia_testkit::stored;
 use breccia_testkit::waiting::wait_for;
+use breccia_types::Level;
 use serde_json::Value;
 
 fn register(folder: &Path) -> Command {
@@ -75,9 +77,13 @@ fn a_conflicting_release_fails_the_check_and_exits_without_reporting_that_it_is_
     assert!(checked.code == 4 && checked.out.contains("conflict notes/name"), "{checked:?}");
     assert!(node.end_by(Signal::TERM).success());
 
+    stored::set_level(&folder.path().join("data"), Level::PREVIOUS_RELEASE);
     let started = run(&mut serve(register(folder.path()), &[]), b"");
     assert!(started.code == 4 && started.err.contains("another name"), "{started:?}");
     assert!(!started.out.contains("ready"), "{started:?}");
+
+    let held = Node::start_with(folder.path(), &["--hold-upgrade"]);
+    assert!(held.run(&["upgrade"]).ok().contains("held"), "the failed start finished the upgrade");
 }
 
 #[test]

@@ -94,17 +94,8 @@ impl LeaderReport {
 
     /// Requests the report of `member`. Returns `None` if it does not respond in time.
     pub(super) async fn fetch(own: &Node, member: NodeId, within: Duration) -> Option<Self> {
-        let mut answer = own.cluster().ask_node(member, Ask::Leaders, within).await;
-        if matches!(answer, Err(AskError::Unsupported)) {
-            answer = own.cluster().ask_node(member, Ask::Led, within).await;
-        }
-        match answer {
+        match own.cluster().ask_node(member, Ask::Leaders, within).await {
             Ok(Answer::Leaders { report }) => Some(report),
-            Ok(Answer::Led { shards, damaged, .. }) => Some(Self {
-                node: member,
-                led: shards.iter().map(|led| (led.shard, led.term)).collect(),
-                unavailable: damaged.iter().map(|(shard, _)| *shard).collect(),
-            }),
             Err(AskError::Transport(
                 TransportError::Unreachable { .. } | TransportError::TimedOut { .. },
             )) => {

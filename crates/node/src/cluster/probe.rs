@@ -108,7 +108,7 @@ impl Probes {
         let peers: BTreeSet<_> = running.map(|node| node.member.node).collect();
         let probing: Vec<_> = peers.iter().map(|to| request(own, *to, peers.clone())).collect();
         let reports = join_all(probing).await;
-        Self(peers.into_iter().zip(reports).filter_map(|(id, it)| Some((id, it?))).collect())
+        Self(peers.into_iter().zip(reports).collect())
     }
 
     /// Whether `from` has reported that it cannot reach `to`.
@@ -146,13 +146,12 @@ impl Probes {
     }
 }
 
-async fn request(own: &NodeInner, to: NodeId, peers: BTreeSet<NodeId>) -> Option<Probe> {
+async fn request(own: &NodeInner, to: NodeId, peers: BTreeSet<NodeId>) -> Probe {
     if to == own.shared.id {
-        return Some(Probe::run(own, peers).await);
+        return Probe::run(own, peers).await;
     }
     match ask(own.shared.transport.as_ref(), to, &Ask::Probe { peers }, PROBE_TIMEOUT).await {
-        Ok(Answer::Probe { probe }) => Some(probe),
-        Err(AskError::Unsupported) => None,
-        _ => Some(Probe { is_silent: true, ..Probe::default() }),
+        Ok(Answer::Probe { probe }) => probe,
+        _ => Probe { is_silent: true, ..Probe::default() },
     }
 }

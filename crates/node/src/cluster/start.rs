@@ -8,6 +8,7 @@ mod peering;
 
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use breccia_ring::Weight;
@@ -49,7 +50,7 @@ pub(crate) struct Options {
     pub(crate) discovery: Discovery,
     pub(crate) restore: Option<ClusterRestore>,
     pub(crate) weight: Weight,
-    pub(crate) holds_upgrade: bool,
+    pub(crate) holds_upgrade: AtomicBool,
     pub(crate) shards: Option<u32>,
     pub(crate) shards_default: u32,
     pub(crate) replicas: Option<u8>,

@@ -11,6 +11,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use breccia_replication::ShardConsensus;
@@ -25,6 +26,7 @@ use tokio_util::sync::CancellationToken;
 use crate::base::context;
 use crate::base::outcome::applied;
 use crate::base::view::ClusterView;
+use crate::cluster::join;
 use crate::cluster::probe::Probes;
 pub use crate::cluster::stopping::StopCheck;
 use crate::handles::ClusterHandle;
@@ -146,6 +148,18 @@ impl ClusterHandle {
         ))
     }
 
+    pub(crate) fn holds_upgrade(&self) -> bool {
+        self.node.inner.cluster.options.holds_upgrade.load(Ordering::Relaxed)
+    }
+
+    /// Ends the hold of [`NodeConfig::holds_upgrade`](crate::NodeConfig::holds_upgrade), and finishes
+    /// the upgrade if it was waiting only for this node. A program whose start can still fail after
+    /// [`Node::open`] holds the upgrade until then, so that it can be rolled back.
+    pub fn release_upgrade(&self) -> BoxFuture<'_, ()> {
+        self.node.inner.cluster.options.holds_upgrade.store(false, Ordering::Relaxed);
+        Box::pin(finish_at_start(&self.node))
+    }
+
     /// Returns the progress of the cluster's upgrade.
     ///
     /// # Errors
@@ -195,12 +209,19 @@ pub(crate) async fn finish_at_start(node: &Node) {
     let _ = tokio::time::timeout(START_DELAY_MAX, raising).await;
 }
 
-/// While this node leads the meta shard, finishes an upgrade once every node is ready for that.
+/// Watches an upgrade, and finishes it if this node leads the meta shard and every node is ready.
 pub(crate) async fn finish_when_ready(node: WeakNode, stop: CancellationToken) {
     let finishing = async {
         loop {
             tokio::time::sleep(ASK_EVERY).await;
             let Some(node) = node.upgrade().map(Node::of) else { return };
+            let shared = &node.inner.shared;
+            // A member that did not respond at the start may show that only this node is behind.
+            if let Some((network, state)) = shared.network.as_ref().zip(shared.view.state())
+                && let Err(error) = join::check_level(network, shared.id, &state).await
+            {
+                tracing::error!(%error, "cannot upgrade the cluster");
+            }
             if !node.cluster().is_upgraded() && node.leads(ShardId::META) {
                 finish_unless_held(&node).await;
             }
@@ -210,7 +231,7 @@ pub(crate) async fn finish_when_ready(node: WeakNode, stop: CancellationToken) {
 }
 
 async fn finish_unless_held(node: &Node) {
-    if !node.inner.cluster.options.holds_upgrade
+    if !node.cluster().holds_upgrade()
         && let Err(error) = finish(node, Holds::Respect).await
     {
         tracing::debug!(%error, "cannot finish the upgrade yet");

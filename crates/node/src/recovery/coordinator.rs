@@ -328,13 +328,10 @@ impl Census {
                     AskError::Transport(error) => format!(
                         "{name} does not respond ({error}); start it, or add it to the lost nodes"
                     ),
-                    AskError::Unsupported => format!(
-                        "{name} cannot take part in a recovery; upgrade it, because it runs an \
-                         older version"
-                    ),
-                    AskError::NotDone { reason } => format!(
+                    reason => format!(
                         "{name} cannot take part in a recovery; wait until it has started \
-                         ({reason:.120})"
+                         ({:.120})",
+                        reason.to_string()
                     ),
                 })
             })?;

@@ -245,7 +245,7 @@ impl ReportsHandle {
             shards: self.node.shards().iter().map(|shard| self.shard_status(shard)).collect(),
             stranded: self.stranded(),
             level_known: Level::KNOWN,
-            holds_upgrade: inner.cluster.options.holds_upgrade,
+            holds_upgrade: self.node.cluster().holds_upgrade(),
             clock_correction_millis: inner.shared.clock.correction_micros() / 1_000,
         }
     }

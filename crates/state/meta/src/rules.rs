@@ -122,8 +122,6 @@ pub enum RulesChange {
     Recover,
 }
 
-impl RulesChange {}
-
 /// The wanted table rules, and the progress of their installation.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RulesRecord {

@@ -36,6 +36,7 @@ impl Statements {
         request: Request<'a>,
     ) -> BoxFuture<'a, Result<Outcome>> {
         Box::pin(async move {
+            self.sql.check_available().await?;
             self.check_may_write(write)?;
             let mut lines = request.interruptible(self.plan_lines(write, request)).await?;
             let mut count = 0;
