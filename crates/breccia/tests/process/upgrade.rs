@@ -160,14 +160,18 @@ const QUERIES: [&str; 6] = [
     "select count(*) from t a join t b using (qty) where a.price > (select avg(price) from t)",
 ];
 
-/// Creates the table of [`QUERIES`], and returns their results.
-fn prepare_queries(node: &Node) -> Vec<String> {
+/// Creates the table of [`QUERIES`] with the released command line, and returns their results.
+fn prepare_queries(cluster: &Upgrade) -> Vec<String> {
+    let released = |arguments: &[&str], input: &[u8]| {
+        let mut command = in_folder(Command::new(&cluster.released), cluster.folders[0].path());
+        run(command.args(arguments).args(["--server", &cluster.nodes[&0].http]), input).ok()
+    };
     let rows: Vec<_> =
         (0..20).map(|id| format!("{id},{id}.20,{id}.20,{},2026-03-02", id % 3)).collect();
     let csv = format!("id,price,paid,qty,due\n{}", rows.join("\n"));
-    node.run(&["table", "create", "t", "--column", "price:decimal(9,2)"]).ok();
-    node.run_with(&["import", "t", "-", "--format", "csv", "--key", "{id}"], csv.as_bytes()).ok();
-    query_results(node)
+    released(&["table", "create", "t", "--column", "price:decimal(9,2)"], b"");
+    released(&["import", "t", "-", "--format", "csv", "--key", "{id}"], csv.as_bytes());
+    QUERIES.iter().map(|query| released(&["sql", "--format", "csv", query], b"")).collect()
 }
 
 fn query_results(node: &Node) -> Vec<String> {
@@ -177,7 +181,7 @@ fn query_results(node: &Node) -> Vec<String> {
 #[test]
 fn a_rolling_upgrade_under_load_finishes_by_itself_and_keeps_replicas_equal() {
     let mut cluster = Upgrade::from(PREVIOUS);
-    let old_results = prepare_queries(&cluster.nodes[&0]);
+    let old_results = prepare_queries(&cluster);
     typed::import(&cluster.nodes[&0]);
     let mut consumer = Consumer::start(&cluster.released, &cluster.nodes[&0]);
     let addresses = Arc::new(parking_lot::Mutex::new(Vec::new()));
@@ -252,7 +256,7 @@ fn assert_refused(said: &Said, peers: &[String]) {
 #[test]
 fn an_older_cluster_is_upgraded_only_with_all_nodes_stopped_and_serves_keys_with_a_majority() {
     let mut cluster = Upgrade::from(OLDER);
-    let old_results = prepare_queries(&cluster.nodes[&0]);
+    let old_results = prepare_queries(&cluster);
     let new = tempfile::tempdir().expect("a folder");
     let mut joining = serve(breccia(new.path()), &["--join", &cluster.peers[0]]);
     assert_refused(&run(&mut joining, b""), &cluster.peers);

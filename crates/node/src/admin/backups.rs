@@ -121,8 +121,7 @@ impl BackupsHandle {
     /// Requests a restore drill of one shard of the newest backup, and returns the drill's number.
     ///
     /// Poll [`BackupsHandle::backup_status`] until [`BackupStatus::drill`] has the result. Requires
-    /// the
-    /// `operate` permission.
+    /// the `operate` permission.
     ///
     /// # Errors
     /// As [`BackupsHandle::start_backup`], or [`RequestError::InvalidArgument`] if there is no

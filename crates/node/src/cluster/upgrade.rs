@@ -4,8 +4,7 @@
 //! rises in up to two steps:
 //!
 //! 1. Data below [`Level::PREVIOUS_RELEASE`] is raised to that level as soon as the meta shard has
-//! a
-//!    leader. Until then, nodes connect only to their own version, and shards accept no commands.
+//!    a leader. Until then, nodes connect only to their own version, and shards accept no commands.
 //! 2. Once every node supports [`Level::KNOWN`], the cluster is raised to it, unless a node holds
 //!    the upgrade. From then on, nodes of the previous release are rejected.
 

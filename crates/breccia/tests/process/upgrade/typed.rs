@@ -2,6 +2,8 @@
 
 use breccia_testkit::process::Node;
 
+use crate::lines::assert_fails;
+
 /// One statement for each new kind of command: a definition, an edit, a pass and a claim.
 const STATEMENTS: [&str; 4] = [
     "create table orders (id serial primary key)",
@@ -18,12 +20,16 @@ pub(super) fn import(node: &Node) {
 
 /// Asserts that an upgraded node rejects SQL until the upgrade is finished.
 pub(super) fn assert_rejected(node: &Node) {
-    for sql in
-        STATEMENTS.into_iter().chain(["truncate shops", "drop table shops", "select * from shops"])
-    {
+    for sql in STATEMENTS.into_iter().chain(["truncate shops", "drop table shops"]) {
         let said = node.run(&["sql", "--write", sql]);
         assert!(said.code != 0 && said.err.contains("upgrade"), "{sql}: {said:?}");
     }
+    assert_fails(&node.run(&["sql", "select * from shops"]), 4, &["breccia upgrade"]);
+    assert_fails(
+        &node.run(&["sql", "select n from shops where _key = '1'"]),
+        4,
+        &["breccia upgrade"],
+    );
     assert!(node.run(&["get", "shops", "1"]).ok().contains("10"));
 }
 
