@@ -20,7 +20,7 @@ BUILD_UNLESS_GIVEN = $(if $(BINARY),,build)
 # Builds two targets in parallel. make's job server limits their jobs to the number of processors.
 SIDE_BY_SIDE := $(MAKE) --no-print-directory -j$(shell nproc)
 
-.PHONY: help setup build run cluster install package image compose test-install test-deploy test-spark test format lint soak sanitize prove prove-scale prove-repetitions prove-splits simulate-placement bench example-offers example-wallet example-tickets redis-suite redis-py-suite redis-compare redis-libraries moments-compare round-trip sql-compare postgres-clients sqlalchemy-suite clean
+.PHONY: help setup build run cluster install package image compose test-install test-deploy test-spark test test-release format lint soak sanitize prove prove-scale prove-repetitions prove-splits simulate-placement bench example-offers example-wallet example-tickets redis-suite redis-py-suite redis-compare redis-libraries moments-compare round-trip sql-compare postgres-clients sqlalchemy-suite clean
 
 help:
 	@sed -nE 's/^## (.*)/\n\1:/p; s/^([a-z%-]+):.*## /  \1\t/p' Makefile | sed 1d | expand -t 22
@@ -116,8 +116,11 @@ clean: ## Remove the target directory, but keep the cache
 
 ## Check a change
 
-test: ## Run the quick tier of the tests; ALL=1 runs all tests and the linters; options: CRATE, ONLY, TIMES=1
+test: ## Run the quick tier of the tests; ALL=1 runs the full tier and the linters; options: CRATE, ONLY, TIMES=1
 	@tools/build/shared-target.sh tools/test/test.sh
+
+test-release: ## Run the slow tests that ALL=1 leaves out, rustdoc, and the test of the package; option: TIMES=1
+	@RELEASE=1 tools/build/shared-target.sh tools/test/test.sh
 
 format: ## Check the formatting
 	@cargo fmt --all --check
@@ -153,8 +156,8 @@ prove-scale: start ## Kill a zone, fill a disk, and drain and add nodes under lo
 round-trip: $(if $(BINARY),,start) ## Copy random tables in every way, while data expires and commands are killed; options: ROUNDS (24), SEED, NODES=1
 	@NODES=$(NODES) BINARY=$(or $(BINARY),$(TARGET)/$(PROFILE)/breccia) tools/compare/round-trip.sh
 
-prove-repetitions: ## Run the full tier with more rounds, seeds and load in its costliest tests; options: CRATE, ONLY
-	@BRECCIA_THOROUGH=1 ALL=1 tools/build/shared-target.sh tools/test/test.sh
+prove-repetitions: ## Run all tests, with more rounds, seeds and load in the costliest; options: CRATE, ONLY
+	@BRECCIA_THOROUGH=1 $(MAKE) --no-print-directory test ALL=1 $(if $(CRATE)$(ONLY),,test-release)
 
 prove-splits: setup ## Run the long tests of splits, such as a loss of power at every durable step
 	@$(ENV) tools/build/shared-target.sh cargo test --workspace --exclude breccia-bench --locked \

@@ -60,11 +60,14 @@ prepare_full_tier() {
 
   need namespaces "user namespaces. On Ubuntu, run \`sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0\`;\
  in Docker, use --privileged"
-  need chromium "Chromium. Install it, or set CHROMIUM to its path" chromium:chromium
   need wasm "Rust's WebAssembly target. Run \`rustup target add wasm32-unknown-unknown\`" \
     rustc:/usr/bin/rustc libstd-rust-dev-wasm32
+  need promtool "promtool. Install it from Prometheus, or run \`sudo apt-get update\`"
+  need releases "the binaries of the last two releases. Put them in $breccia_cache/released"
+}
+
+prepare_release_tier() {
+  need chromium "Chromium. Install it, or set CHROMIUM to its path" chromium:chromium
   need java "a Java development kit, version 17 or later" default-jdk-headless:javac
   need dpkg "Debian's packaging tools. Install dpkg-dev on Debian or Ubuntu" dpkg-dev:dpkg-shlibdeps
-  need promtool "promtool. Install it from Prometheus, or run \`sudo apt-get update\`"
-  need releases "the binaries of released versions. Put them in $breccia_cache/released"
 }

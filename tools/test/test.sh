@@ -3,10 +3,10 @@
 #
 # Without options, it runs the quick tier, which tools/test/tiers.sh defines.
 #
-#   ALL=1       runs all tests, and the linters.
-#   REST=1      runs what ALL=1 adds to the quick tier; needs nextest.
+#   ALL=1       runs the full tier: all tests but those of the release tier, and the linters.
+#   RELEASE=1   runs only the release tier, as `make test-release` does; needs nextest.
 #   CRATE=name  builds and runs only the tests of this crate or example, without documentation tests.
-#   ONLY=text   runs only the tests, of either tier, whose name contains the text, and no linters.
+#   ONLY=text   runs only the tests, of any tier, whose name contains the text, and no linters.
 #   STRICT=1    fails instead of skipping tests that this machine cannot run; implied by CI.
 #   TIMES=1     records the processor time of every test, and prints the costliest; needs nextest.
 set -euo pipefail
@@ -18,7 +18,7 @@ cd "$(dirname "$0")/../.."
 fail() { echo "test: $1" >&2 && exit 2; }
 has_nextest() { cargo nextest show-config version &>/dev/null; }
 
-for option in ALL REST TIMES; do
+for option in ALL RELEASE TIMES; do
   case ${!option:-0} in
     0) unset $option ;;
     1) ;;
@@ -58,9 +58,9 @@ await() {
 has_failed() { grep -q ^FAILED "$work/phases"; }
 
 summarize() {
-  printf '\n%s\n%13d s  in total\n' "$(cat "$work/phases")" $SECONDS
+  printf '\nThe phases, the costliest first:\n%s\n%13d s  in total\n' "$(sort -s -k2,2nr "$work/phases")" $SECONDS
   report_unmet SKIPPED
-  [ "$scope" != quick ] || report_omitted
+  case $scope in quick | full) report_omitted "$scope" ;; esac
   if has_failed; then exit 1; fi
 }
 
@@ -100,11 +100,11 @@ run_tests() {
   # PROGRAMS_BUILT tells breccia-testkit that the programs which tests start are current.
   local -x PROGRAMS_BUILT=1
   local name arguments=(${ONLY:+"$ONLY"})
-  for name in "${skipped[@]}"; do arguments+=(--skip "$name"); done
+  for name in "${skipped[@]}" "${deferred[@]}"; do arguments+=(--skip "$name"); done
   if has_nextest; then
     run_with_nextest "${arguments[@]}"
   elif [ "$scope" = quick ]; then
-    run_quick_tier_with_cargo
+    run_quick_tier_with_cargo "${arguments[@]}"
   else
     cargo test "${packages[@]}" --tests --no-fail-fast -- "${arguments[@]}" | tee "$work/log" &&
       { grep -q '\. [1-9][0-9]* passed' "$work/log" || { echo "no test matches ${ONLY:-}" && false; }; }
@@ -122,8 +122,9 @@ run_quick_tier_with_cargo() {
   mapfile -t names < <(cargo test "${packages[@]}" --quiet --test process -- --list |
     sed -n 's/: test$//p' | grep -E "$quick_pattern" | grep -vE "$slow_pattern")
   [ "${#names[@]}" -gt 0 ] || return 1
-  cargo test "${packages[@]}" --lib --no-fail-fast || status=1
-  cargo test "${packages[@]}" --test process -- --test-threads $((2 * $(nproc))) --exact "${names[@]}" || status=1
+  cargo test "${packages[@]}" --lib --no-fail-fast -- "$@" || status=1
+  cargo test "${packages[@]}" --test process -- --test-threads $((2 * $(nproc))) --exact "${names[@]}" "$@" ||
+    status=1
   return $status
 }
 
@@ -147,12 +148,16 @@ lint_scripts() {
 # These checks use the processor time that the tests leave, without delaying any test.
 check() {
   renice -n 19 -p $BASHPID >/dev/null
+  if [ "$scope" = release ]; then
+    phase "rustdoc, during the tests" tools/test/lint.sh rustdoc
+    [ -v 'unmet[dpkg]' ] || phase "the package and a new project, during the tests" tools/package/test-package.sh
+    return
+  fi
   phase "rustfmt, during the tests" cargo fmt --all --check
-  phase "clippy and rustdoc, during the tests" tools/test/lint.sh
+  phase "clippy, during the tests" tools/test/lint.sh clippy
   phase "documentation tests, during the tests" cargo test "${packages[@]}" --doc --quiet --no-fail-fast
   phase "linters of scripts, during the tests" lint_scripts
   [ -v 'unmet[promtool]' ] || phase "alerting rules, during the tests" tools/test/check-monitoring.sh
-  [ -v 'unmet[dpkg]' ] || phase "the package and a new project, during the tests" tools/package/test-package.sh
 }
 
 prepare_quick_tier
@@ -160,6 +165,7 @@ packages=(--locked --workspace --exclude breccia-bench)
 targets=(--tests)
 programs=("${quick_programs[@]}" ledger metrics mock-bank tickets wallet-2)
 filter='all()'
+deferred=()
 needs_other_programs=1
 if [ -n "${CRATE:-}" ]; then
   scope=crate
@@ -173,12 +179,17 @@ if [ -n "${CRATE:-}" ]; then
   esac
 elif [ -n "${ONLY:-}" ]; then
   scope=named
-elif [ -n "${ALL:-}${REST:-}" ]; then
+elif [ -n "${RELEASE:-}" ]; then
+  scope=release
+  filter=$release_filter
+elif [ -n "${ALL:-}" ]; then
   scope=full
-  [ -n "${ALL:-}" ] || filter="not ($quick_filter)"
+  packages+=("${release_packages[@]/#/--exclude=}")
+  deferred=("${release_tests[@]}")
 else
   scope=quick
-  packages+=("${slow_packages[@]/#/--exclude=}")
+  packages+=("${slow_packages[@]/#/--exclude=}" "${release_packages[@]/#/--exclude=}")
+  deferred=("${release_tests[@]}")
   targets=(--lib --test process)
   programs=("${quick_programs[@]}")
   filter=$quick_filter
@@ -186,11 +197,12 @@ else
 fi
 
 if ! has_nextest; then
-  [ -z "${REST:-}${TIMES:-}" ] || fail "REST and TIMES need \`cargo install --locked cargo-nextest\`"
+  [ -z "${RELEASE:-}${TIMES:-}" ] || fail "the release tier and TIMES need \`cargo install --locked cargo-nextest\`"
   echo "The tests run faster after \`cargo install --locked cargo-nextest\`."
 fi
 if [ -n "$needs_other_programs" ]; then
   prepare_full_tier
+  [ "$scope" = full ] || prepare_release_tier
   if [ -n "${STRICT:-${CI:-}}" ] && [ "${#unmet[@]}" -gt 0 ]; then
     report_unmet "cannot run" >&2
     exit 1
@@ -208,8 +220,8 @@ if has_failed; then summarize; fi
 
 [ "$scope" = crate ] ||
   phase "reuse the build of make run" tools/test/check-reuse.sh "${QUICK_DIR:?}/artifacts.ndjson" "$work/artifacts"
-[ "$scope" != full ] || spawn check
+case $scope in full | release) spawn check ;; esac
 phase "run the tests" run_tests
-[ "$scope" != full ] || { echo "waiting for the linters and the other checks" && await; }
+[ -z "$background" ] || { echo "waiting for the linters and the other checks" && await; }
 [ ! -f "$work/times" ] || report_times
 summarize

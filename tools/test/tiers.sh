@@ -1,8 +1,13 @@
 # shellcheck shell=bash disable=SC2034
-# Says which tests are in the quick tier. tools/test/test.sh sources this file.
-#
-# These tests need no Python, npm, browser or namespaces, and must compile and run within twelve
-# minutes on two cores.
+# Says which tests are in the quick tier and in the release tier. tools/test/test.sh sources this file.
+
+# The release tier has the tests in release.txt, and those of these examples.
+mapfile -t release_tests < <(grep '^[a-z]' tools/test/release.txt)
+release_packages=(crawl-scheduler facets html-archive metrics price-history)
+release_filter="$(printf 'test(=%s) | ' "${release_tests[@]}")$(printf 'package(=%s) | ' "${release_packages[@]}")none()"
+
+# The tests of the quick tier need no Python, npm, browser or namespaces, and must compile and run within
+# twelve minutes on two cores.
 
 # The quick tier has the unit tests of all libraries but these, which take longest to compile.
 slow_packages=(breccia-server breccia-sql breccia-toolkit)
@@ -18,12 +23,10 @@ quick_filter="(kind(lib) $(printf -- '- package(=%s) ' "${slow_packages[@]}"))
   | (binary_id(breccia::process) & test(/$quick_pattern/) - test(/$slow_pattern/))"
 
 report_omitted() {
-  cat <<'TEXT'
-
-This was the quick tier. `make test ALL=1` also runs what it left out:
-  - the unit tests of server, sql and toolkit, the integration tests of the libraries, and the examples
-  - injected faults, full disks, power cuts, splits, TLS and rolling upgrades
-  - other programs: Python, Node.js and Java clients, DuckDB, S3 and Chromium
-  - the manual, the Debian package, the documentation tests and the linters
+  echo
+  [ "$1" != quick ] || cat <<'TEXT'
+This was the quick tier. `make test ALL=1` adds the other tests of the libraries, injected faults, full disks,
+power cuts, upgrades, the manual and the linters.
 TEXT
+  echo "\`make test-release\` runs the slow tests, rustdoc and the test of the Debian package."
 }

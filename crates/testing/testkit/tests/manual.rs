@@ -34,6 +34,16 @@ fn every_test_that_the_manual_cites_exists() {
 }
 
 #[test]
+fn every_test_of_the_release_tier_exists() {
+    let sources: Vec<_> = files(Path::new(ROOT), "rs").iter().map(read).collect();
+    let listed = read(Path::new(ROOT).join("tools/test/release.txt"));
+    let paths = listed.lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
+    let tests: BTreeSet<_> = sources.iter().flat_map(|source| test_names(source)).collect();
+    let is_missing = |path: &&str| !tests.contains(path.rsplit("::").next().unwrap_or(path));
+    assert_eq!(paths.filter(is_missing).collect::<Vec<_>>(), [""; 0]);
+}
+
+#[test]
 fn every_relative_link_and_anchor_resolves() {
     let (mut links_checked, mut anchors_checked, mut broken) = (0, 0, Vec::new());
     for page in files(Path::new(ROOT), "md") {

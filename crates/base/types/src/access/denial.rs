@@ -159,7 +159,7 @@ mod tests {
         assert_eq!(
             message(&[Right::Read, Right::Write], Keys::One(b"it's $5")),
             "shop may not read or write these keys of \"t\" (shop may read t shop/*); an admin can \
-             allow it: breccia grant shop read,write t --prefix 'it'\\''s $5'"
+             allow it: breccia grant shop read,write t --prefix \"it's \"'$5'"
         );
         let only_write = message(&[Right::Read, Right::Write], Keys::One(b"shop/1"));
         assert!(only_write.ends_with("grant shop write t --prefix shop/1"), "{only_write}");
