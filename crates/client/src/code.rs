@@ -126,6 +126,8 @@ codes! {
     SchemaViolation = "schema-violation",
     /// The schema of a table changed during a statement. Nothing was written.
     SchemaChanged = "schema-changed",
+    /// SQL is unavailable until the upgrade of the cluster is finished.
+    UpgradeUnfinished = "upgrade-unfinished",
 }
 
 impl fmt::Display for Code {

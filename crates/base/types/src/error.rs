@@ -313,6 +313,12 @@ pub enum RequestError {
     /// The node is shutting down. A write in flight may or may not have been applied.
     #[error("the node is shutting down")]
     ShuttingDown,
+    /// The request needs a feature level that the cluster has not reached.
+    #[error(
+        "SQL is unavailable until the cluster's upgrade is finished; `breccia upgrade` shows the \
+         next step"
+    )]
+    UpgradeUnfinished,
     /// A storage operation failed. This error is never used for data that simply does not exist.
     #[error("storage error: {reason}")]
     Storage {
@@ -438,7 +444,9 @@ impl RequestError {
             // A shard without a leader elects one within seconds, if it has a majority.
             | Self::ShardUnavailable { .. }
             | Self::ShuttingDown => Actor::Retry,
-            Self::ReadOnly { .. } | Self::Storage { .. }
+            Self::ReadOnly { .. }
+            | Self::UpgradeUnfinished
+            | Self::Storage { .. }
             | Self::Internal { .. } => Actor::Operator,
             _ => Actor::Fix,
         }
@@ -487,6 +495,7 @@ impl RequestError {
             Self::DeadlineExceeded => "deadline-exceeded",
             Self::OutcomeUnknown { .. } => "outcome-unknown",
             Self::ShuttingDown => "shutting-down",
+            Self::UpgradeUnfinished => "upgrade-unfinished",
             Self::Storage { .. } => "storage",
             Self::Internal { .. } => "internal",
         }

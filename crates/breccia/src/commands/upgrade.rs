@@ -6,6 +6,7 @@ use breccia_command::client::ServerArgs;
 use breccia_command::exit::{Exit, Failure};
 use breccia_command::output::{write_json, write_line};
 use breccia_command::table_view::TableView;
+use breccia_types::Level;
 use clap::{Args, ValueEnum};
 
 /// Arguments of `upgrade`.
@@ -80,7 +81,9 @@ fn old_nodes(status: &UpgradeResponse) -> Vec<&NodeVersion> {
 fn what_next(status: &UpgradeResponse) -> String {
     let level = status.level;
     if let Some(next) = status.next_level {
-        let step = if status.nodes.iter().any(|node| node.holds_upgrade) {
+        let step = if next < Level::AUTOMATIC_UPGRADES.get().into() {
+            "so run `breccia upgrade finish`, after which you cannot roll back"
+        } else if status.nodes.iter().any(|node| node.holds_upgrade) {
             "but the upgrade is held: run `breccia upgrade finish` to enable it and SQL, after which \
              you cannot roll back"
         } else {
@@ -94,7 +97,8 @@ fn what_next(status: &UpgradeResponse) -> String {
         || old.iter().any(|node| release(node).is_some());
     match old.iter().find(|node| node.needed_by.is_empty()).or(old.first()) {
         Some(next) if has_begun && next.version.is_none() => format!(
-            "feature level {level}; {} does not respond: start it with the new version, or drain it",
+            "feature level {level}; {} does not respond: start it, or drain it and wait until it \
+             is removed",
             next.peer
         ),
         Some(next) if has_begun => {
@@ -138,10 +142,11 @@ mod tests {
             (node("b", Some(27), false), "about to rise"),
             (node("b", Some(27), true), "run `breccia upgrade finish`"),
             (node("b", None, false), "b does not respond"),
+            (node("b", Some(26), false), "so run `breccia upgrade finish`"),
         ] {
             let next_level = other.level_known;
             let nodes = vec![node("a", Some(27), false), other];
-            let advice = what_next(&UpgradeResponse { level: 26, next_level, nodes });
+            let advice = what_next(&UpgradeResponse { level: 19, next_level, nodes });
             assert!(advice.contains(expected), "{advice}");
         }
     }

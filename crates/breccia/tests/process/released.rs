@@ -285,7 +285,7 @@ fn a_held_upgrade_of_old_data_serves_keys_but_no_sql_until_it_is_finished() {
     let query = "select upper(name) from goods";
     for statement in [query, "create table t (id int primary key)", "delete from goods"] {
         let early = response_to(&node, statement);
-        assert!(early.contains("C55000\0") && early.contains("breccia upgrade"), "{early:?}");
+        assert!(early.contains("C57P03\0") && early.contains("breccia upgrade"), "{early:?}");
     }
     node.run(&["upgrade", "finish"]).ok();
     assert!(response_to(&node, query).contains("SHOE, RED"));

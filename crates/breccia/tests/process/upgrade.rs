@@ -282,7 +282,7 @@ fn an_older_cluster_is_upgraded_only_with_all_nodes_stopped_and_serves_keys_with
     cluster.nodes.extend(started);
     assert_eq!(Connection::open(&cluster.nodes[&1].resp).ask(&["INCR", "counter"]), ":2");
     cluster.wait_for_level(Level::PREVIOUS_RELEASE);
-    assert_fails(&cluster.nodes[&0].run(&["sql", QUERIES[0]]), 4, &["breccia upgrade"]);
+    assert_fails(&cluster.nodes[&0].run(&["sql", QUERIES[0]]), 6, &["breccia upgrade"]);
     assert!(cluster.nodes[&0].run(&["upgrade"]).ok().contains("does not respond"));
 
     cluster.start(2, cluster.new_version(2));

@@ -132,19 +132,13 @@ impl ClusterHandle {
     /// Checks that SQL is available, which it is only once the cluster is upgraded.
     ///
     /// # Errors
-    /// [`RequestError::InvalidArgument`] during an upgrade, or any error of reading the meta shard.
+    /// [`RequestError::UpgradeUnfinished`], or any error of reading the meta shard.
     pub async fn check_sql_available(&self) -> Result<(), RequestError> {
         if !self.is_upgraded() {
             // The upgrade may just have been finished through another node.
             Box::pin(self.node.refresh()).await?;
         }
-        if self.is_upgraded() {
-            return Ok(());
-        }
-        Err(RequestError::rejected(
-            "SQL is unavailable until the cluster's upgrade is finished; `breccia upgrade` shows \
-             the next step",
-        ))
+        if self.is_upgraded() { Ok(()) } else { Err(RequestError::UpgradeUnfinished) }
     }
 
     pub(crate) fn holds_upgrade(&self) -> bool {

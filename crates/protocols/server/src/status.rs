@@ -75,6 +75,7 @@ pub fn codes_of(error: &RequestError) -> Codes {
         E::SchemaChanged { .. } => (Unavailable, Http::SERVICE_UNAVAILABLE, "Schema changed"),
         E::ReadOnly { .. } => (Unavailable, Http::SERVICE_UNAVAILABLE, "Read-only"),
         E::ShardUnavailable { .. } => (Unavailable, Http::SERVICE_UNAVAILABLE, "Shard unavailable"),
+        E::UpgradeUnfinished => (Unavailable, Http::SERVICE_UNAVAILABLE, "Upgrade unfinished"),
         E::ShuttingDown => (Unavailable, Http::SERVICE_UNAVAILABLE, "Shutting down"),
         E::DeadlineExceeded => (DeadlineExceeded, Http::GATEWAY_TIMEOUT, "Deadline exceeded"),
         // Not `Unavailable` or 503, because client libraries retry those automatically.

@@ -52,7 +52,8 @@ impl RequestError {
             | Self::InvalidCursor
             | Self::RequestIdReused
             | Self::DeadlineExceeded
-            | Self::ShuttingDown => {}
+            | Self::ShuttingDown
+            | Self::UpgradeUnfinished => {}
             Self::UnknownTable { name: text }
             | Self::TableExists { name: text }
             | Self::TableProtected { name: text }
@@ -181,6 +182,7 @@ impl RequestError {
             "deadline-exceeded" => Self::DeadlineExceeded,
             "outcome-unknown" => Self::OutcomeUnknown { shard: ShardId::take(from)? },
             "shutting-down" => Self::ShuttingDown,
+            "upgrade-unfinished" => Self::UpgradeUnfinished,
             "storage" => Self::Storage { reason: from.take_text()? },
             "internal" => Self::Internal { reason: from.take_text()? },
             _ => return Ok(None),

@@ -21,13 +21,12 @@ pub(super) fn import(node: &Node) {
 /// Asserts that an upgraded node rejects SQL until the upgrade is finished.
 pub(super) fn assert_rejected(node: &Node) {
     for sql in STATEMENTS.into_iter().chain(["truncate shops", "drop table shops"]) {
-        let said = node.run(&["sql", "--write", sql]);
-        assert!(said.code != 0 && said.err.contains("upgrade"), "{sql}: {said:?}");
+        assert_fails(&node.run(&["sql", "--write", sql]), 6, &["breccia upgrade"]);
     }
-    assert_fails(&node.run(&["sql", "select * from shops"]), 4, &["breccia upgrade"]);
+    assert_fails(&node.run(&["sql", "select * from shops"]), 6, &["breccia upgrade"]);
     assert_fails(
         &node.run(&["sql", "select n from shops where _key = '1'"]),
-        4,
+        6,
         &["breccia upgrade"],
     );
     assert!(node.run(&["get", "shops", "1"]).ok().contains("10"));

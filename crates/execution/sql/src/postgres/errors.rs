@@ -104,6 +104,7 @@ fn state_of(error: &RequestError) -> SqlState {
         | RequestError::LockTimeout { .. } => SqlState::SERIALIZATION_FAILURE,
         RequestError::OutcomeUnknown { .. } => SqlState::STATEMENT_COMPLETION_UNKNOWN,
         RequestError::DeadlineExceeded => SqlState::QUERY_CANCELED,
+        RequestError::UpgradeUnfinished => SqlState::CANNOT_CONNECT_NOW,
         RequestError::ShuttingDown => SqlState::ADMIN_SHUTDOWN,
         RequestError::Storage { .. } => SqlState::IO_ERROR,
         other if other.actor() == Actor::Fix => SqlState::INVALID_PARAMETER_VALUE,

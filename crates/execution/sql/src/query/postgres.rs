@@ -5,7 +5,6 @@ use std::sync::Arc;
 use breccia_postgres_dialect::Translation;
 use breccia_postgres_dialect::translate::Argument;
 use breccia_postgres_values::{Error, Result, SqlState};
-use breccia_types::RequestError;
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 
 use super::{Asked, Sql};
@@ -40,14 +39,9 @@ impl Sql {
     /// Rejects a statement until the cluster's upgrade is finished.
     ///
     /// # Errors
-    /// SQLSTATE 55000, or the error of reading the cluster's feature level.
+    /// SQLSTATE 57P03, or the error of reading the cluster's feature level.
     pub async fn check_available(&self) -> Result<()> {
-        self.node.cluster().check_sql_available().await.map_err(|error| match error {
-            RequestError::InvalidArgument { reason, .. } => {
-                Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, reason)
-            }
-            error => error_of(error.into()),
-        })
+        self.node.cluster().check_sql_available().await.map_err(|error| error_of(error.into()))
     }
 
     async fn start_translated(

@@ -75,7 +75,8 @@ fn after(error: &RequestError) -> Option<RequestError> {
         E::TransactionTooLarge { .. } => Some(E::LockTimeout { shard }),
         E::LockTimeout { .. } => Some(E::Violation(Box::new(violation()))),
         E::Violation(_) => Some(E::SchemaChanged { id: TableId::new(16) }),
-        E::SchemaChanged { .. }
+        E::SchemaChanged { .. } => Some(E::UpgradeUnfinished),
+        E::UpgradeUnfinished
         | E::KeysNotPermitted(_)
         | E::ScanOutdated { .. }
         | E::InCommand { .. } => None,

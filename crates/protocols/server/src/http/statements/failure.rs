@@ -35,6 +35,9 @@ impl StatementFailure {
             "57P01" if !is_non_atomic => {
                 (Code::Unavailable, Http::SERVICE_UNAVAILABLE, "shutting-down", Retry)
             }
+            "57P03" => {
+                (Code::Unavailable, Http::SERVICE_UNAVAILABLE, "upgrade-unfinished", Operator)
+            }
             "25006" | "58030" | "XX000" => {
                 (Code::Internal, Http::INTERNAL_SERVER_ERROR, FAILED, Operator)
             }
