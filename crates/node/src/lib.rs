@@ -3,6 +3,7 @@
 //! A program that embeds a node needs no other Breccia crate:
 //!
 //! - [`types`] has the tables, rows, requests, ids and errors in the methods of [`Node`].
+//! - [`handles`] has the methods of all other features, such as backups and users.
 //! - [`reduce`] has the types for running reductions and for implementing your own.
 //! - [`route`] has the types for serving requests from the memory of a shard's leader.
 //! - [`service`] has the types for adding commands to the replicated log.
@@ -36,8 +37,8 @@
 //!    - `access`: users, permission checks, the exchange of CA keys and the audit log.
 //!    - `redis`: the node's part in the Redis protocol.
 //!    - `report`: status, the cluster overview and `doctor`. It reads the state of the others.
-//! 6. `admin`, with the methods of [`Node`] that delegate to layers 3 and 4, and `check`, which
-//!    compares replicas.
+//! 6. `admin`, with the methods of handles that use layers 3 and 4, and `check`, which compares
+//!    replicas.
 //!
 //! `storage`, `requests` and `cluster` are components. The `start.rs` of each defines its options,
 //! its startup and its handle, and [`Node::open`] starts them in that order, after a first step of

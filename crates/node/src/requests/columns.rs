@@ -115,7 +115,7 @@ impl CatalogHandle {
     /// recorded for this table.
     ///
     /// # Errors
-    /// As [`Node::table`].
+    /// As [`Node::table`](crate::Node::table).
     pub fn inferred_columns<'a>(
         &'a self,
         name: &'a str,

@@ -39,7 +39,7 @@ impl RedisHandle {
     ///
     /// # Errors
     /// [`RequestError::InvalidArgument`] if the table is not a Redis database or the key holds a
-    /// string, [`RequestError::InvalidCursor`], or as [`Node::get`].
+    /// string, [`RequestError::InvalidCursor`], or as [`Node::get`](crate::Node::get).
     pub fn collection_members<'a>(
         &'a self,
         table: &'a Table,

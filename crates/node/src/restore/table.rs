@@ -199,8 +199,9 @@ impl BackupTable {
         self.service.as_deref()
     }
 
-    /// Returns what [`CatalogHandle::inferred_columns`] would have returned
-    /// at the time of the backup.
+    /// Returns what
+    /// [`CatalogHandle::inferred_columns`](crate::handles::CatalogHandle::inferred_columns) would
+    /// have returned at the time of the backup.
     ///
     /// # Errors
     /// A [`RestoreError`] if the backup cannot be read.
@@ -391,8 +392,9 @@ impl<R: Send + 'static> BackupPages<R> {
 
 impl BackupPages<Row> {
     /// Reads members of a Redis collection whose row is on the last page, as
-    /// [`RedisHandle::collection_members`] would have returned them at
-    /// the time of the backup. Returns `None` if the shard of that page has no such key.
+    /// [`RedisHandle::collection_members`](crate::handles::RedisHandle::collection_members) would
+    /// have returned them at the time of the backup. Returns `None` if the shard of that page has
+    /// no such key.
     ///
     /// # Errors
     /// A [`RestoreError`] if the shard cannot be read, or if the key holds a string.
