@@ -87,13 +87,15 @@ impl Level {
     pub const SQL_TRANSACTIONS: Self = Self(26);
     /// Level 27: the level rises by itself, and SQL is available only at the highest level.
     pub const AUTOMATIC_UPGRADES: Self = Self(27);
+    /// Level 28: replacing a table does not discard writes, and other defaults lose no data.
+    pub const SAFE_DEFAULTS: Self = Self(28);
 
     /// The level of the previous release, beside which this build can run. Lower levels occur only
     /// in stored data: their logs are replayed, but nothing is added to them before they are
     /// raised.
     pub const PREVIOUS_RELEASE: Self = Self::SQL_TRANSACTIONS;
     /// The highest level that this build supports.
-    pub const KNOWN: Self = Self::AUTOMATIC_UPGRADES;
+    pub const KNOWN: Self = Self::SAFE_DEFAULTS;
 
     /// Creates a level from its number.
     #[must_use]
