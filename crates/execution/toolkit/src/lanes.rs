@@ -17,7 +17,6 @@
 mod decide;
 mod effects;
 mod groups;
-mod index_samples;
 mod indexes;
 mod invoke;
 mod later;

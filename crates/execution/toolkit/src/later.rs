@@ -23,9 +23,9 @@ impl<'t> Transaction<'t> {
     /// commits, and it survives restarts and failover.
     ///
     /// The call is applied exactly once. Calls from one key to another run in the order of their
-    /// due times, and then in the order in which they were scheduled. If the function returns an
-    /// error, the call is not retried. If the call fails, for example because the function panics,
-    /// it is retried indefinitely and delays no other call. See also [`Transaction::send`] and
+    /// due times, and then in the order in which they were scheduled. If the function panics,
+    /// takes too long, or returns `UNAVAILABLE` or `INTERNAL`, the call is retried indefinitely and
+    /// delays no other call. Any other error ends it. See also [`Transaction::send`] and
     /// [`Transaction::timer`].
     pub fn after(&mut self, time: Duration) -> Later<'_, 't> {
         let due = self.timestamp().saturating_add(time);

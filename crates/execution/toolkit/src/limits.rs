@@ -120,5 +120,3 @@ pub const CALLS_CHANGED_MAX: usize = 10_000;
 pub const CALLS_CHANGE_TIME: Duration = Duration::from_secs(15);
 /// The highest concurrency that the policy of an effect method can set.
 pub const EFFECT_CONCURRENCY_MAX: usize = 4_096;
-/// The maximum number of rows, and of entries, in one sample of an index.
-pub const INDEX_SAMPLE_ROWS: u64 = 128;

@@ -142,6 +142,8 @@ async fn register(node: &Node, registry: &Registry, catalog: &Catalog) -> Result
     if registry.services.is_empty() {
         return Ok(());
     }
+    let build_id = tokio::task::spawn_blocking(breccia_node::program::build_id);
+    let build_id = build_id.await.map_err(RequestError::internal)?;
     let release = Release::new(registry, catalog);
     loop {
         let review = Review::new(node, &release, RowKeys::Shown).await?;
@@ -154,9 +156,7 @@ async fn register(node: &Node, registry: &Registry, catalog: &Catalog) -> Result
             node.row_formats().set(table.id, described);
             describe(node, &table, columns, review.knows_table(&table.name)).await?;
             declared.set(Arc::clone(&table));
-            if declared.indexed_table().is_some() {
-                declared.set_inherited(is_inherited(node, declared, &table).await?);
-            }
+            declared.identify_function(build_id);
         }
         if review.record(node, catalog).await? {
             return Ok(());
@@ -181,16 +181,6 @@ async fn open_table(node: &Node, declared: &Declared) -> Result<Arc<Table>, Requ
     }
     options.partition = Partition::SECOND_COMPONENT;
     node.services().service_table(declared.service, &declared.name, &options).await
-}
-
-/// Whether an index was created before shards recorded the states of indexes.
-async fn is_inherited(node: &Node, index: &Declared, table: &Table) -> Result<bool, RequestError> {
-    if table.options.partition != Partition::SECOND_COMPONENT {
-        return Ok(true);
-    }
-    let schemas = node.services().stored_schemas().await?;
-    let mut stored = schemas.get(index.service).into_iter().flat_map(|schema| &schema.indexes);
-    Ok(stored.any(|stored| stored.is_inherited && Some(stored.to_ref()) == index.to_ref()))
 }
 
 /// Registers a table's current columns with the cluster. Columns from earlier versions are kept. A

@@ -38,10 +38,6 @@ impl Service for Reads {
         self.0.is_open().then_some(()).ok_or("the node is still opening its services")
     }
 
-    fn warnings(&self) -> Vec<(String, String)> {
-        self.0.catalog.get().map(|catalog| catalog.mismatches.warnings()).unwrap_or_default()
-    }
-
     fn knows(&self, _command: &Bytes) -> bool {
         false
     }

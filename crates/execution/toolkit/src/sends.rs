@@ -328,21 +328,18 @@ impl From<Unsendable> for String {
 
 /// Classifies the result of a write function that a send or a timer has called. Returns the error
 /// message if the call must be retried.
-pub(crate) fn outcome_of(
-    answer: Answer,
-    is_lenient: bool,
-    context: Option<&CallContext>,
-) -> Result<Outcome, String> {
-    let is_transient =
-        |status: &Status| matches!(status.code(), Code::Unavailable | Code::Internal);
+pub(crate) fn outcome_of(answer: Answer, context: Option<&CallContext>) -> Result<Outcome, String> {
     match answer {
         Answer::Reply(response) => success(response, context),
-        Answer::Refused(status) if is_transient(&status) && !is_lenient => {
-            Err(status.message().to_owned())
-        }
+        Answer::Refused(status) if is_transient(&status) => Err(status.message().to_owned()),
         Answer::Refused(status) => Ok(Outcome::Rejected(rejection(&status))),
         Answer::Failed(reason) => Err(reason),
     }
+}
+
+/// Whether an error of a write function asks for a retry of the stored call that ran it.
+pub(crate) fn is_transient(status: &Status) -> bool {
+    matches!(status.code(), Code::Unavailable | Code::Internal)
 }
 
 /// The outcome of a pending call whose function has returned a response. Only a workflow keeps the

@@ -6,10 +6,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
 use breccia_shard::DroppedTables;
-use breccia_shard::commit::indexes::{IndexRef, IndexStates};
+use breccia_shard::commit::indexes::{IndexStates, MaintainedIndex, Phase};
 use breccia_shard::reduce::Stop;
+use breccia_shard::upgrade::level_of;
 use breccia_store::{Reader, ScanRange, StoreError, TableReader, VersionRef};
-use breccia_types::{Table, Timestamp};
+use breccia_types::{Level, Table, Timestamp};
 use bytes::Bytes;
 use tonic::Status;
 
@@ -114,14 +115,14 @@ impl<'s> Snapshot<'s> {
     pub(crate) fn check_index(
         &self,
         index: &Table,
-        of: IndexRef,
-        is_inherited: bool,
+        maintained: impl Fn(Level) -> Option<MaintainedIndex>,
     ) -> Result<()> {
         self.guard.check_prefix(index, &[])?;
         self.guard.check_table(index)?;
-        let states = IndexStates::read(self.shard);
-        let states = states.map_err(|error| self.guard.fail(Failure::Store(error)))?;
-        if states.is_readable(of, is_inherited) {
+        let fail = |error| self.guard.fail(Failure::Store(error));
+        let states = IndexStates::read(self.shard).map_err(fail)?;
+        let maintained = maintained(level_of(self.shard).map_err(fail)?);
+        if maintained.is_none_or(|index| *states.phase_for(index) == Phase::Ready) {
             return Ok(());
         }
         self.incomplete.get_or_init(|| index.name.clone());

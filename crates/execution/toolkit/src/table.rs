@@ -3,7 +3,6 @@
 mod catalog;
 mod index;
 mod merged;
-mod mismatches;
 pub mod monoids;
 mod nesting;
 mod plain;
@@ -35,9 +34,7 @@ use schema::Schema;
 pub(crate) use catalog::Catalog;
 pub use index::Index;
 pub use merged::Merged;
-pub(crate) use mismatches::Mismatch;
 pub use plain::Plain;
-pub(crate) use repair::{Sample, SampleCursors};
 pub use rows::Rows;
 pub(crate) use unknown::UnknownFields;
 pub use versioned::{Version, Versioned};
@@ -164,8 +161,8 @@ impl Tables {
     /// again if a release without the index has written to the table. A reduce call waits until the
     /// index is complete.
     ///
-    /// `by` must depend only on the value. When you change it, give the index a new name; otherwise
-    /// a shard rebuilds the index only once a sample reveals the change.
+    /// `by` must depend only on the value. Any build of the program may have changed it, so each
+    /// build verifies the index before it is read. [`Index::version`] avoids that.
     pub fn index<I, K, V>(
         &mut self,
         name: &str,

@@ -1,4 +1,4 @@
-//! The release that each node runs, and what its services report about themselves.
+//! The release that each node runs, and whether its services are ready.
 
 use std::time::Duration;
 
@@ -7,8 +7,6 @@ use breccia_types::NodeId;
 use futures::future::{BoxFuture, join_all};
 use serde::{Deserialize, Serialize};
 
-use super::doctor::{Finding, Severity, name_of};
-use super::overview::ClusterOverview;
 use crate::cluster::control::{Answer, Ask};
 use crate::handles::ReportsHandle;
 use crate::program;
@@ -34,8 +32,6 @@ pub struct NodeDetails {
 #[serde(default)]
 pub(crate) struct ProgramReport {
     release: String,
-    /// The message and the advice of each warning.
-    warnings: Vec<(String, String)>,
 }
 
 impl ReportsHandle {
@@ -71,19 +67,6 @@ impl ReportsHandle {
         })
     }
 
-    pub(super) async fn program_findings(&self, overview: &ClusterOverview) -> Vec<Finding> {
-        let nodes: Vec<_> = overview.nodes.iter().filter(|node| node.status.is_some()).collect();
-        let ids: Vec<_> = nodes.iter().map(|node| node.member.node).collect();
-        let (reports, mut findings) = (self.program_reports(&ids).await, Vec::new());
-        for (node, report) in nodes.into_iter().zip(reports) {
-            for (message, advice) in report.unwrap_or_default().warnings {
-                let (severity, subject) = (Severity::Warning, name_of(node));
-                findings.push(Finding { severity, subject, message, advice });
-            }
-        }
-        findings
-    }
-
     /// A node that does not respond has no report.
     async fn program_reports(&self, nodes: &[NodeId]) -> Vec<Option<ProgramReport>> {
         let asking: Vec<_> = nodes
@@ -100,6 +83,6 @@ impl ReportsHandle {
     pub(crate) async fn serve_program_report(&self) -> Result<ProgramReport, String> {
         let release = tokio::task::spawn_blocking(program::release).await;
         let release = release.map_err(|error| error.to_string())?;
-        Ok(ProgramReport { release, warnings: self.node.inner.requests.local.services.warnings() })
+        Ok(ProgramReport { release })
     }
 }

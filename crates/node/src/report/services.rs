@@ -43,7 +43,6 @@ impl ReportsHandle {
         findings.extend(faults.faults.into_iter().map(|fault| fault.finding));
         findings.extend(hold_finding(&backlog, has_services));
         findings.extend(reported.values().filter_map(overdue_finding));
-        findings.extend(self.program_findings(overview).await);
         findings.extend(indexes.iter().filter_map(index_finding));
         findings
     }

@@ -155,6 +155,15 @@ impl Lead {
         Ok(node.requests.local.get(self.shard)?.data.commits())
     }
 
+    /// Returns the shard's feature level.
+    ///
+    /// # Errors
+    /// [`LeadError`]
+    pub fn level(&self) -> Result<breccia_types::Level, LeadError> {
+        let node = self.node.upgrade().ok_or(LeadError::Lost)?;
+        Ok(node.requests.local.get(self.shard)?.data.level())
+    }
+
     /// Returns the shard's dropped tables. Any other table still has its rows in a snapshot that
     /// was taken before this call.
     ///

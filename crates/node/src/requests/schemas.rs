@@ -147,9 +147,9 @@ impl IndexProgress {
     /// Counts one shard, which has no `states` if it did not respond.
     fn add(&mut self, index: &StoredIndex, states: Option<&IndexStates>) {
         self.shards += 1;
-        self.is_readable &=
-            states.is_some_and(|it| it.is_readable(index.to_ref(), index.is_inherited));
-        match states.map(|states| states.phase(index.to_ref())) {
+        let phase = states.map(|states| states.phase(index.to_ref()));
+        self.is_readable &= phase == Some(Some(&Phase::Ready));
+        match phase {
             None => self.shards_unknown += 1,
             Some(None | Some(Phase::Stale)) => self.shards_stale += 1,
             Some(Some(Phase::Ready)) => self.shards_ready += 1,

@@ -30,7 +30,7 @@ pub struct StoredIndex {
     pub id: TableId,
     /// The table whose rows are indexed.
     pub table: TableId,
-    /// Whether the index was created before shards recorded the states of indexes.
+    /// Whether version 0.4.0 reads the index before it is built. Later versions store `false`.
     pub is_inherited: bool,
 }
 

@@ -10,11 +10,12 @@
 //!
 //! Version 3 requires [`Level::DURABLE_CALLS`](breccia_types::Level::DURABLE_CALLS). Version 4 has
 //! the same layout, but operations that require
-//! [`Level::WORKFLOWS`](breccia_types::Level::WORKFLOWS). A commit is encoded in the lowest version
-//! that can hold it.
+//! [`Level::WORKFLOWS`](breccia_types::Level::WORKFLOWS). Version 5 adds the functions of
+//! indexes, and requires [`Level::SAFE_DEFAULTS`](breccia_types::Level::SAFE_DEFAULTS). A commit is
+//! encoded in the lowest version that can hold it.
 //!
 //! ```text
-//! commit   version u8 = 2 to 4 | lanes: count, each varint and its commit count varint
+//! commit   version u8 = 2 to 5 | lanes: count, each varint and its commit count varint
 //!          | calls: count, call ... | from version 3: maintained indexes: count, index ...
 //! call     flag [name] | writes: count, write ... | reply bytes | scheduled calls: count, each its
 //!          id, service, method and request | flag [the id of the scheduled call that it executed]
@@ -48,7 +49,7 @@ use bytes::Bytes;
 
 use crate::kv;
 use crate::service::{DroppedTables, Service, ServiceContext, WriteError};
-use indexes::IndexRef;
+use indexes::MaintainedIndex;
 use later::{LaterCall, LaterId};
 
 pub use lanes::{CommitCounts, LANES, Lane};
@@ -64,6 +65,7 @@ pub const SERVICE_ID: ServiceId = ServiceId::new(5);
 const WITHOUT_OPERATIONS: u8 = 2;
 const WITH_OPERATIONS: u8 = 3;
 const WITH_WORKFLOWS: u8 = 4;
+const WITH_FUNCTIONS: u8 = 5;
 /// The format version of replies.
 const VERSION: u8 = 1;
 const DONE: u8 = 1;
@@ -84,7 +86,7 @@ pub struct Commit {
     pub calls: Vec<Call>,
     /// The indexes that the calls' functions maintain. Any other index of a table that the calls
     /// write becomes stale.
-    pub indexes: Vec<IndexRef>,
+    pub indexes: Vec<MaintainedIndex>,
 }
 
 /// The result of one call.
@@ -280,10 +282,15 @@ impl Commit {
         let has_operations =
             !self.indexes.is_empty() || self.calls.iter().any(|call| !call.operations.is_empty());
         let mut operations = self.calls.iter().flat_map(|call| &call.operations);
-        to.put_u8(match has_operations {
-            true if operations.any(Operation::needs_workflows) => WITH_WORKFLOWS,
-            true => WITH_OPERATIONS,
-            false => WITHOUT_OPERATIONS,
+        let has_functions = self.indexes.iter().any(|index| index.function.is_some());
+        to.put_u8(if has_functions {
+            WITH_FUNCTIONS
+        } else if operations.any(Operation::needs_workflows) {
+            WITH_WORKFLOWS
+        } else if has_operations {
+            WITH_OPERATIONS
+        } else {
+            WITHOUT_OPERATIONS
         });
         to.put_many(&self.lanes, |to, (lane, number)| {
             to.put_varint(lane.number());
@@ -301,7 +308,7 @@ impl Commit {
             }
         });
         if has_operations {
-            to.put_many(&self.indexes, |to, index| index.put(to));
+            to.put_many(&self.indexes, |to, index| index.put(to, has_functions));
         }
         Command { service: SERVICE_ID, request_id: None, payload: payload.into() }
     }
@@ -312,7 +319,7 @@ impl Commit {
     /// [`DecodeError`].
     pub fn decode(payload: Bytes) -> Result<Self, DecodeError> {
         let found = payload.first().copied().unwrap_or_default();
-        let version = found.clamp(WITHOUT_OPERATIONS, WITH_WORKFLOWS);
+        let version = found.clamp(WITHOUT_OPERATIONS, WITH_FUNCTIONS);
         let has_operations = version != WITHOUT_OPERATIONS;
         let mut from = Reader::versioned(payload, version)?;
         let lanes = from.take_many(2, |from| {
@@ -332,10 +339,8 @@ impl Commit {
             };
             Ok(Call { name, writes, reply, later, was, operations, waits })
         })?;
-        let indexes = match has_operations {
-            true => from.take_many(2, IndexRef::take)?,
-            false => Vec::new(),
-        };
+        let take_index = |from: &mut Reader| MaintainedIndex::take(from, version == WITH_FUNCTIONS);
+        let indexes = if has_operations { from.take_many(2, take_index)? } else { Vec::new() };
         from.finish()?;
         Ok(Self { lanes, calls, indexes })
     }

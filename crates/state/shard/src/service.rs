@@ -39,12 +39,6 @@ pub trait Service: Send + Sync + 'static {
         Ok(())
     }
 
-    /// The message and the advice of each warning that `doctor` shows for this node.
-    #[doc(hidden)]
-    fn warnings(&self) -> Vec<(String, String)> {
-        Vec::new()
-    }
-
     /// Applies one write command and returns its reply, both in this service's encoding.
     ///
     /// The method must be deterministic: its writes and its reply may depend only on the command
@@ -346,13 +340,6 @@ impl Services {
     /// The reason of the first service that does not.
     pub fn check_ready(&self) -> Result<(), &'static str> {
         self.0.values().try_for_each(|service| service.check_ready())
-    }
-
-    /// The message and the advice of each warning from any service.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn warnings(&self) -> Vec<(String, String)> {
-        self.0.values().flat_map(|service| service.warnings()).collect()
     }
 
     /// The service with this id.

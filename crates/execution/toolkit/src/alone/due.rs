@@ -130,8 +130,7 @@ impl<S: Send + Sync + 'static> Alone<S> {
                 Ok((Ok(success(reply, context).map_err(Status::internal)?), changes))
             }
             Err(status) => {
-                let outcome =
-                    outcome_of(Answer::Refused(status), call.envelope.is_lenient, context);
+                let outcome = outcome_of(Answer::Refused(status), context);
                 Ok((outcome, commit::Call::default()))
             }
         }

@@ -20,7 +20,7 @@ use super::waits::response_of;
 use super::watch::Progress;
 use crate::limits::{GROUP_BYTES, GROUP_TIME};
 use crate::registry::Registry;
-use crate::sends::{failure_of, outcome_of};
+use crate::sends::{failure_of, is_transient, outcome_of};
 use crate::wire::Answer;
 
 /// The effects of a group of calls, and their responses.
@@ -233,13 +233,13 @@ fn conclude(
     let (outcome, operation) = match (task, task.send()) {
         (Task::Call(placed), _) => return conclude_call(registry, placed, &answer, call),
         (Task::Send { delivery, origin, .. }, Some(send)) => {
-            let outcome = outcome_of(answer, send.is_lenient, task.context());
+            let outcome = outcome_of(answer, task.context());
             let end = |outcome| delivery.end(send, *origin, outcome);
             (outcome.clone(), outcome.ok().map(end))
         }
         (Task::Timer(timer), _) => {
             let id = timer.call.id;
-            let outcome = outcome_of(answer, timer.call.envelope.is_lenient, None);
+            let outcome = outcome_of(answer, None);
             let operation = match outcome.clone() {
                 Ok(outcome) => Operation::End { id, outcome },
                 Err(error) => Operation::Fail { id, failure: failure_of(&timer.call, &error, now) },
@@ -265,6 +265,7 @@ fn conclude_call(
     mut call: commit::Call,
 ) -> Step {
     match answer {
+        Answer::Refused(status) if is_transient(status) => {}
         // No client requests the response to a scheduled call, and a rejection finishes it.
         Answer::Reply(_) | Answer::Refused(_) if was.is_some() => call.was = *was,
         Answer::Reply(reply) => {

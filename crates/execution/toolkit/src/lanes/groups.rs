@@ -140,7 +140,7 @@ impl LaneState {
     /// Proposes the commit of a decision, and wakes the tasks that depend on it.
     async fn commit_decision(&self, decision: &Decision) -> Result<Option<Committed>, LeadError> {
         let mut commit = Commit::new(decision.lanes.clone(), decision.calls.clone());
-        commit.indexes = self.registry.maintained_indexes(&commit.calls);
+        commit.indexes = self.registry.maintained_indexes(self.lead.level()?, &commit.calls);
         let has_missed_changes = self.has_missed_changes.swap(false, Ordering::AcqRel);
         let committed = self.commit(&commit).await;
         // A commit with an unknown outcome may be applied too.

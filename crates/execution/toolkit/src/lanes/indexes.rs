@@ -45,8 +45,7 @@ async fn maintain(lead: &Lead, registry: &Registry) {
         }
     };
     let builds = catalog.indexes().map(|index| build(lead, registry, catalog, index));
-    let samples = catalog.indexes().map(|index| super::index_samples::run(lead, registry, index));
-    tokio::join!(futures::future::join_all(builds), futures::future::join_all(samples));
+    futures::future::join_all(builds).await;
 }
 
 async fn build(lead: &Lead, registry: &Registry, catalog: &Catalog, index: &Arc<Declared>) {
@@ -81,7 +80,7 @@ async fn step(
         return Ok(Progress::Idle);
     };
     let dropped = lead.dropped()?;
-    if dropped.contains(repair.of.table) || dropped.contains(repair.of.index) {
+    if dropped.contains(repair.index.of.table) || dropped.contains(repair.index.of.index) {
         return Ok(Progress::Idle);
     }
     let reply = lead.propose(repair.command()).await?;

@@ -30,6 +30,7 @@ use super::task::{PlacedCall, Response, Task};
 use super::{LaneState, Lanes, PAUSE};
 use crate::called_by::CalledBy;
 use crate::limits::{LATER_CALLS_AT_ONCE, LATER_RETRIED_AFTER, LATER_RETRIED_AFTER_MAX};
+use crate::sends::is_transient;
 use crate::wire::{Answer, Call, decode_answers};
 
 /// The interval between scans of all records. A commit with an unknown outcome may have added
@@ -353,6 +354,9 @@ fn check(what: &str, answer: Result<Bytes, RequestError>) -> Result<(), String> 
     let answer = answer.map_err(|error| format!("{what}: {error}"))?;
     match Answer::decode(answer).map_err(|error| format!("{what}: {error}"))? {
         Answer::Reply(_) => Ok(()),
+        Answer::Refused(status) if is_transient(&status) => {
+            Err(format!("{what}: {}", status.message()))
+        }
         Answer::Refused(status) => {
             tracing::warn!("a scheduled call to {what} was rejected: {}", status.message());
             Ok(())

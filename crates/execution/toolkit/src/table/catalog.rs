@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use breccia_shard::commit;
-use breccia_shard::commit::indexes::IndexRef;
+use breccia_shard::commit::indexes::MaintainedIndex;
+use breccia_types::Level;
 use tokio::sync::Semaphore;
 
 use super::Declared;
-use super::mismatches::Mismatches;
 use crate::limits::INDEX_STEPS_AT_ONCE;
 use crate::registry::Registry;
 
@@ -16,16 +16,11 @@ pub(crate) struct Catalog {
     tables: Vec<Arc<Declared>>,
     /// One permit for each step of an index's repair that may be in progress.
     pub(crate) repairs: Semaphore,
-    pub(crate) mismatches: Mismatches,
 }
 
 impl Catalog {
     pub(crate) fn new(tables: Vec<Arc<Declared>>) -> Self {
-        Self {
-            tables,
-            repairs: Semaphore::new(INDEX_STEPS_AT_ONCE),
-            mismatches: Mismatches::default(),
-        }
+        Self { tables, repairs: Semaphore::new(INDEX_STEPS_AT_ONCE) }
     }
 
     /// All tables, in the order of their declaration. An index follows the table that it covers.
@@ -49,12 +44,16 @@ impl Registry {
     }
 
     /// The indexes of the tables that these calls write to. The calls have maintained all of them.
-    pub(crate) fn maintained_indexes(&self, calls: &[commit::Call]) -> Vec<IndexRef> {
-        let is_written = |of: &IndexRef| {
+    pub(crate) fn maintained_indexes(
+        &self,
+        level: Level,
+        calls: &[commit::Call],
+    ) -> Vec<MaintainedIndex> {
+        let is_written = |index: &MaintainedIndex| {
             let mut writes = calls.iter().flat_map(|call| &call.writes);
-            writes.any(|write| write.table().is_some_and(|table| table.id == of.table))
+            writes.any(|write| write.table().is_some_and(|table| table.id == index.of.table))
         };
         let indexes = self.catalog.get().into_iter().flat_map(Catalog::indexes);
-        indexes.filter_map(|index| index.to_ref()).filter(is_written).collect()
+        indexes.filter_map(|index| index.maintained(level)).filter(is_written).collect()
     }
 }

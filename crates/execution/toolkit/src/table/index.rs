@@ -9,12 +9,12 @@
 
 use std::marker::PhantomData;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 
 use breccia_meta::StoredIndex;
 use breccia_ring::key::{AsPart, Key, Part, split_first, unescape};
-use breccia_shard::commit::indexes::IndexRef;
+use breccia_shard::commit::indexes::{IndexFunction, IndexRef, MaintainedIndex};
+use breccia_types::Level;
 use breccia_types::kv::{Expiry, KvWrite};
 use breccia_types::limits::KEY_BYTES_MAX;
 use bytes::Bytes;
@@ -64,6 +64,17 @@ impl<I: Part, K: Key> Key for Entry<I, K> {
 impl<I: Part, K: Key> Index<I, K> {
     pub(super) const fn new(table: Arc<Declared>) -> Self {
         Self { table, types: PhantomData }
+    }
+
+    /// Declares that the index function is the same in all releases with this version, so that they
+    /// read the index without verifying it first. Increase the version whenever the function
+    /// returns something else for any row, or reads will be wrong.
+    #[must_use]
+    pub fn version(self, version: u64) -> Self {
+        if let Some(source) = &self.table.source {
+            source.version.get_or_init(|| version);
+        }
+        self
     }
 
     /// Returns the indexed value and the key of each indexed row in the shard, in ascending order.
@@ -132,11 +143,7 @@ impl<I: Part, K: Key> Index<I, K> {
     }
 
     fn check(&self, shard: &Snapshot<'_>) -> Result<()> {
-        let table = self.table.table()?;
-        match self.table.to_ref().zip(self.table.source.as_ref()) {
-            Some((of, source)) => shard.check_index(table, of, source.is_inherited()),
-            None => Ok(()),
-        }
+        shard.check_index(self.table.table()?, |level| self.table.maintained(level))
     }
 }
 
@@ -198,8 +205,10 @@ type EntryOf = Box<dyn Fn(&[u8], &[u8]) -> Computed + Send + Sync>;
 pub(super) struct Source {
     pub(super) rows: Arc<Declared>,
     entry_of: EntryOf,
-    /// Whether the index was created before shards recorded the states of indexes.
-    is_inherited: AtomicBool,
+    /// See [`Index::version`].
+    version: OnceLock<u64>,
+    /// Set when a node opens the index. [`Alone`](crate::Alone) has none, and builds no indexes.
+    function: OnceLock<IndexFunction>,
 }
 
 impl Source {
@@ -212,16 +221,17 @@ impl Source {
         // The type of a function pointer does not mention `V`, which need not be `'static`.
         let compute: fn(&F, &[u8], &[u8]) -> Computed =
             |part, key, value| Ok(part(&V::decode(value)?).map(|part| entry_key(part, key)));
-        Self { rows, entry_of: bind(part, compute), is_inherited: AtomicBool::new(true) }
+        Self {
+            rows,
+            entry_of: bind(part, compute),
+            version: OnceLock::new(),
+            function: OnceLock::new(),
+        }
     }
 
     /// Computes the key of the entry for an encoded row.
     pub(super) fn entry_of(&self, key: &[u8], value: &[u8]) -> Computed {
         (self.entry_of)(key, value)
-    }
-
-    pub(super) fn is_inherited(&self) -> bool {
-        self.is_inherited.load(Ordering::Relaxed)
     }
 }
 
@@ -246,17 +256,22 @@ impl Declared {
 
     /// If this table is an open index, its record in the stored schema.
     pub(crate) fn to_stored(&self) -> Option<StoredIndex> {
-        let (IndexRef { table, index }, source) = (self.to_ref()?, self.source.as_ref()?);
-        let (name, is_inherited) = (self.name.clone(), source.is_inherited());
-        Some(StoredIndex { name, id: index, table, is_inherited })
+        let IndexRef { table, index } = self.to_ref()?;
+        Some(StoredIndex { name: self.name.clone(), id: index, table, is_inherited: false })
     }
 
-    /// Sets whether this index may be read in a shard that has never built it. The default is
-    /// `true`, because [`Alone`](crate::Alone) builds no indexes.
-    pub(crate) fn set_inherited(&self, is_inherited: bool) {
+    /// If this table is an index, identifies its function by its version, or else by the build.
+    pub(crate) fn identify_function(&self, build_id: &str) {
         if let Some(source) = &self.source {
-            source.is_inherited.store(is_inherited, Ordering::Relaxed);
+            let name = source.version.get().map_or_else(|| build_id.to_owned(), u64::to_string);
+            source.function.get_or_init(|| IndexFunction::named(&name));
         }
+    }
+
+    /// If this table is an index that a node has opened, its description for a shard at `level`.
+    pub(crate) fn maintained(&self, level: Level) -> Option<MaintainedIndex> {
+        let function = *self.source.as_ref()?.function.get()?;
+        Some(MaintainedIndex::at(level, self.to_ref()?, function))
     }
 
     /// Like [`Indexing::note`], for encoded values. An invalid old value has no entry.
@@ -313,6 +328,7 @@ impl Declared {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::atomic::{AtomicBool, Ordering};
     use std::time::Duration;
 
     use super::*;

@@ -2,12 +2,11 @@
 //!
 //! [`breccia_shard::commit::indexes`] explains why the steps are safe while writes continue.
 
-mod sample;
-
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use breccia_ring::key::{shown, split_first};
 use breccia_shard::commit::indexes::{Build, IndexStates, Pass, Phase, Repair};
+use breccia_shard::upgrade::level_of;
 use breccia_store::{Reader, ScanRange, StoreError, TableReader};
 use breccia_types::Timestamp;
 use breccia_types::id::digest;
@@ -18,8 +17,6 @@ use bytes::Bytes;
 use super::Declared;
 use super::index::Source;
 use crate::limits::{INDEX_STEP_BYTES, INDEX_STEP_ROWS};
-
-pub(crate) use sample::{Sample, SampleCursors};
 
 /// A step while it is being decided.
 struct Step<'s> {
@@ -47,25 +44,25 @@ impl Declared {
         shard: &dyn Reader,
         now: Timestamp,
     ) -> Result<Option<Repair>, StoreError> {
-        let (Some(source), Some(of), Ok(index)) = (&self.source, self.to_ref(), self.table())
-        else {
+        let (Some(source), Some(index)) = (&self.source, self.maintained(level_of(shard)?)) else {
             return Ok(None);
         };
-        let Ok(table) = source.rows.table() else { return Ok(None) };
+        let (Ok(rows), Ok(entries)) = (source.rows.table(), self.table()) else { return Ok(None) };
         let states = IndexStates::read(shard)?;
-        let (revision, removed, added) = (states.revision(of), Vec::new(), Vec::new());
-        let repair = Repair { of, revision, next: Phase::Ready, removed, added };
-        let build = match states.phase(of) {
-            Some(Phase::Ready) => return Ok(None),
-            Some(Phase::Building(build)) => build,
-            // Nothing is scanned yet: only from this step on does the shard notice other releases.
-            Some(Phase::Stale) | None => {
-                let is_readable = states.is_readable(of, source.is_inherited());
-                let next = Phase::Building(Build { is_readable, ..Build::default() });
-                return Ok(Some(Repair { next, ..repair }));
-            }
+        let repair = Repair {
+            index,
+            revision: states.revision(index.of),
+            next: Phase::Building(Build::default()),
+            removed: Vec::new(),
+            added: Vec::new(),
         };
-        let [rows, entries] = &[table, index].map(|of| TableReader::new(shard, of.view(), now));
+        let build = match states.phase_for(index) {
+            Phase::Ready => return Ok(None),
+            Phase::Building(build) => build,
+            // Nothing is scanned yet: only from this step on does the shard notice other releases.
+            Phase::Stale => return Ok(Some(repair)),
+        };
+        let [rows, entries] = &[rows, entries].map(|of| TableReader::new(shard, of.view(), now));
         Step { source, rows, entries, repair, bytes: 0 }.advance(build.clone()).map(Some)
     }
 }

@@ -1,6 +1,6 @@
 //! Indexes that are added to existing tables, rolled back, and written by several releases at once.
 
-mod samples;
+mod functions;
 mod steps;
 
 use std::collections::BTreeSet;
@@ -316,19 +316,18 @@ async fn with_inherited_index(jobs: u64) -> Member {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_index_from_before_the_upgrade_stays_readable_until_it_is_repaired() {
+async fn an_index_from_before_the_upgrade_is_not_read_until_it_is_repaired() {
     // This release cannot finish the repair.
     let member = restart(with_inherited_index(2).await, with_index_that_panics_at(13)).await;
-    let incomplete = Audit { entries: 0, wrong: 2 * GROUPS };
     let rule = async |node: &Node| node.table("by_due").await.expect("exists").options.partition;
-    assert_eq!(audit(&member.calls).await, incomplete);
-
     wait_until("the repair has started", async || {
         let all = member.node.services().index_progress(Duration::from_secs(10)).await;
         all.iter().any(|progress| progress.shards_building == progress.shards)
     })
     .await;
-    assert_eq!(audit(&member.calls).await, incomplete);
+    let rejected = try_audit(&member.calls, Duration::from_secs(1)).await;
+    let Err(CallError::Refused(status)) = rejected else { panic!("{rejected:?}") };
+    assert_eq!(status.code(), Code::Unavailable);
     assert_eq!(rule(&member.node).await, Rule::SECOND_COMPONENT);
 
     let member = restart(member, with_index()).await;

@@ -225,7 +225,7 @@ async fn dropping_a_failing_send_releases_its_pair_and_answers_its_caller() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_scheduled_call_ends_at_any_error_and_delays_nothing_while_it_fails() {
+async fn a_scheduled_call_is_retried_unless_rejected_and_delays_nothing_while_it_fails() {
     let faults = Faults::default();
     let member = open(&faults).await;
     let (calls, keys) = (&member.calls, neighbors(&member, "anna"));
@@ -241,7 +241,9 @@ async fn a_scheduled_call_ends_at_any_error_and_delays_nothing_while_it_fails() 
     retry_all(calls).await;
     drained(calls).await;
     for to in &keys {
-        assert_eq!(received(calls, to).await, ["a", "b", "panic"]);
+        let mut texts = received(calls, to).await;
+        texts.sort_unstable();
+        assert_eq!(texts, ["a", "b", "panic", "unavailable"]);
     }
     member.node.shutdown().await;
 }

@@ -32,8 +32,8 @@ pub struct Envelope {
     pub target: Target,
     /// The calls to make after a rejection. Each is sent if the one before it is rejected.
     pub or_else: Vec<Target>,
-    /// Whether the call follows the rules of `after` and `at`: any error that its function returns
-    /// ends it, and after a failure it is retried indefinitely and delays no other call.
+    /// Whether the call follows the rules of `after` and `at`: a rejection leaves no dead letter,
+    /// and after a failure it is retried indefinitely and delays no other call.
     pub is_lenient: bool,
     /// What the call carries besides its request.
     pub context: Option<Arc<CallContext>>,

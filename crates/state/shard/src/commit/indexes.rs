@@ -1,9 +1,9 @@
 //! The state of each index in a shard, and the commands that repair an index.
 //!
-//! A commit names the indexes that it maintains. A commit that writes to a table without naming one
-//! of its indexes comes from a release that lacks the index, and makes the index stale. A leader
-//! that has the index then repairs it in two passes: it removes the entries that no row accounts
-//! for, and then adds the missing entries.
+//! A commit names the indexes that it maintains, each with its [function](IndexFunction). A commit
+//! that writes to a table makes each of its indexes stale that it does not name, or names with
+//! another function. A leader that has the index then repairs it in two passes: it removes the
+//! entries that no row accounts for, and then adds the missing entries.
 //!
 //! A [`Repair`] is computed from a snapshot and needs no lane. It is applied only if the index's
 //! state has not changed since the snapshot, so every write in between has maintained the index.
@@ -14,9 +14,10 @@
 //! The record does not depend on the shard's slots, so it remains valid for any part of the shard.
 //!
 //! ```text
-//! record   `indexes`: version u8 = 1 | count, each: index | revision varint | phase
-//! repair   version u8 = 1 | index | revision varint | phase | count, removed key ...
+//! record   `indexes`: version u8 | count, each: index | function | revision varint | phase
+//! repair   version u8 | index | function | revision varint | phase | count, removed key ...
 //!          | count, each: added key | digest of the row's value, 16 bytes
+//! function in version 1, nothing; in version 2, which requires level 28: flag [16 bytes]
 //! index    table id varint | index id varint
 //! phase    1: stale | 3: ready
 //!          | 2: building | pass u8 | cursor bytes | rows varint | is readable | flag [problem]
@@ -28,7 +29,7 @@ use breccia_store::{Reader as Shard, StoreError, Transaction, key};
 use breccia_types::id::digest;
 use breccia_types::table::{RowKind, TableRef};
 use breccia_types::wire::{DecodeError, Reader, Writer};
-use breccia_types::{Command, ServiceId, TableId, Timestamp};
+use breccia_types::{Command, Level, ServiceId, TableId, Timestamp};
 use bytes::Bytes;
 
 use crate::service::{ReadError, Service, ServiceContext, WriteError};
@@ -37,7 +38,8 @@ use crate::service::{ReadError, Service, ServiceContext, WriteError};
 pub const SERVICE_ID: ServiceId = ServiceId::new(7);
 
 const RECORD: &[u8] = b"indexes";
-const VERSION: u8 = 1;
+const WITHOUT_FUNCTIONS: u8 = 1;
+const WITH_FUNCTIONS: u8 = 2;
 const STALE: u8 = 1;
 const BUILDING: u8 = 2;
 const READY: u8 = 3;
@@ -57,13 +59,27 @@ pub struct IndexRef {
     pub index: TableId,
 }
 
+/// Identifies the code that computes the entries of an index. Entries from one function say nothing
+/// about what another would return.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct IndexFunction([u8; 16]);
+
+/// An index, and the function with which a release maintains it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct MaintainedIndex {
+    /// The index.
+    pub of: IndexRef,
+    /// The function, or `None` below [`Level::SAFE_DEFAULTS`].
+    pub function: Option<IndexFunction>,
+}
+
 /// The states of a shard's indexes. An index has no state until a leader starts to build it.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct IndexStates(Vec<IndexState>);
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct IndexState {
-    of: IndexRef,
+    index: MaintainedIndex,
     /// Increases with every change of the state.
     revision: u64,
     phase: Phase,
@@ -89,7 +105,7 @@ pub struct Build {
     pub cursor: Bytes,
     /// The number of entries and rows that both passes have checked.
     pub checked: u64,
-    /// Whether the index may be read during the repair, because it predates these states.
+    /// Whether version 0.4.0 reads the index during the repair. Later versions never do.
     pub is_readable: bool,
     /// The reason why the repair cannot get past the cursor.
     pub problem: Option<String>,
@@ -108,8 +124,8 @@ pub enum Pass {
 /// One step of an index's repair.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Repair {
-    /// The index.
-    pub of: IndexRef,
+    /// The index, and the function that has computed the step.
+    pub index: MaintainedIndex,
     /// The [revision](IndexStates::revision) in the snapshot from which the step was computed.
     pub revision: u64,
     /// The phase after the step.
@@ -127,16 +143,16 @@ pub struct Repair {
 /// Any error from reading the shard.
 pub fn note_writes<T: Iterator<Item = TableId>>(
     transaction: &mut Transaction<'_>,
-    maintained: &[IndexRef],
+    maintained: &[MaintainedIndex],
     written: impl Fn() -> T,
 ) -> Result<(), StoreError> {
     let mut states = IndexStates::of_record(transaction.get_own(RECORD)?)?;
     let mut has_changed = false;
     for state in &mut states.0 {
-        let IndexRef { table, index } = state.of;
+        let IndexRef { table, index } = state.index.of;
         // A release may also use the index's name for an index of another table.
         let is_bypassed =
-            !maintained.contains(&state.of) && written().any(|id| id == table || id == index);
+            !maintained.contains(&state.index) && written().any(|id| id == table || id == index);
         if is_bypassed && state.phase != Phase::Stale {
             (state.phase, state.revision) = (Phase::Stale, state.revision.saturating_add(1));
             has_changed = true;
@@ -161,7 +177,7 @@ impl IndexStates {
     #[must_use]
     pub fn phase(&self, of: IndexRef) -> Option<&Phase> {
         let state = self.find(of)?;
-        Some(if state.of == of { &state.phase } else { &Phase::Stale })
+        Some(if state.index.of == of { &state.phase } else { &Phase::Stale })
     }
 
     /// The number of times that the state of an index has changed.
@@ -170,33 +186,30 @@ impl IndexStates {
         self.find(of).map_or(0, |state| state.revision)
     }
 
-    /// Whether an index may be read. An index `is_inherited` if it was created before shards
-    /// recorded these states; such an index stays readable until it is known to be stale.
+    /// The phase of an index for a release, which cannot use the entries of another function.
     #[must_use]
-    pub fn is_readable(&self, of: IndexRef, is_inherited: bool) -> bool {
-        match self.phase(of) {
-            None => is_inherited,
-            Some(Phase::Stale) => false,
-            Some(Phase::Building(build)) => build.is_readable,
-            Some(Phase::Ready) => true,
-        }
+    pub fn phase_for(&self, index: MaintainedIndex) -> &Phase {
+        let state = self.0.iter().find(|state| state.index == index);
+        state.map_or(&Phase::Stale, |state| &state.phase)
     }
 
     fn find(&self, of: IndexRef) -> Option<&IndexState> {
-        self.0.iter().find(|state| state.of.index == of.index)
+        self.0.iter().find(|state| state.index.of.index == of.index)
     }
 
     fn of_record(stored: Option<Bytes>) -> Result<Self, StoreError> {
         let Some(stored) = stored else { return Ok(Self::default()) };
         let found = stored.first().copied().unwrap_or_default();
         let what = "the record of index states";
-        Self::decode(stored).map_err(|_| StoreError::UnknownFormat { what, found, known: VERSION })
+        let known = WITH_FUNCTIONS;
+        Self::decode(stored).map_err(|_| StoreError::UnknownFormat { what, found, known })
     }
 
     fn encode(&self) -> Vec<u8> {
-        let mut out = vec![VERSION];
+        let has_functions = self.0.iter().any(|state| state.index.function.is_some());
+        let mut out = vec![if has_functions { WITH_FUNCTIONS } else { WITHOUT_FUNCTIONS }];
         Writer::new(&mut out).put_many(&self.0, |to, state| {
-            state.of.put(to);
+            state.index.put(to, has_functions);
             to.put_varint(state.revision);
             state.phase.put(to);
         });
@@ -208,14 +221,21 @@ impl IndexStates {
     /// # Errors
     /// [`DecodeError`].
     pub fn decode(bytes: Bytes) -> Result<Self, DecodeError> {
-        let mut from = Reader::versioned(bytes, VERSION)?;
+        let (mut from, has_functions) = open(bytes)?;
         let states = from.take_many(4, |from| {
-            let (of, revision) = (IndexRef::take(from)?, from.take_varint()?);
-            Ok(IndexState { of, revision, phase: Phase::take(from)? })
+            let index = MaintainedIndex::take(from, has_functions)?;
+            Ok(IndexState { index, revision: from.take_varint()?, phase: Phase::take(from)? })
         })?;
         from.finish()?;
         Ok(Self(states))
     }
+}
+
+/// Reads the version of a record or a repair, and returns whether it has functions.
+fn open(bytes: Bytes) -> Result<(Reader, bool), DecodeError> {
+    let found = bytes.first().copied().unwrap_or_default();
+    let version = found.clamp(WITHOUT_FUNCTIONS, WITH_FUNCTIONS);
+    Ok((Reader::versioned(bytes, version)?, version == WITH_FUNCTIONS))
 }
 
 impl Service for IndexService {
@@ -249,7 +269,8 @@ impl Repair {
     /// Applies the step, unless the state has changed or a table has been dropped.
     fn apply(self, context: &mut ServiceContext<'_, '_>) -> Result<bool, StoreError> {
         let ServiceContext { transaction, dropped, .. } = context;
-        let Self { of, revision, next, removed, added } = self;
+        let Self { index: maintained, revision, next, removed, added } = self;
+        let of = maintained.of;
         let mut states = IndexStates::of_record(transaction.get_own(RECORD)?)?;
         if states.revision(of) != revision
             || dropped.contains(of.table)
@@ -268,8 +289,12 @@ impl Repair {
                 transaction.put(index, &entry, &[], row.expires_at)?;
             }
         }
-        states.0.retain(|state| state.of.index != of.index && !dropped.contains(state.of.index));
-        states.0.push(IndexState { of, revision: revision.saturating_add(1), phase: next });
+        states.0.retain(|state| {
+            let id = state.index.of.index;
+            id != of.index && !dropped.contains(id)
+        });
+        let revision = revision.saturating_add(1);
+        states.0.push(IndexState { index: maintained, revision, phase: next });
         transaction.put_own(RECORD, states.encode());
         Ok(true)
     }
@@ -277,9 +302,10 @@ impl Repair {
     /// Encodes the step as a log command.
     #[must_use]
     pub fn command(&self) -> Command {
-        let mut payload = vec![VERSION];
+        let has_function = self.index.function.is_some();
+        let mut payload = vec![if has_function { WITH_FUNCTIONS } else { WITHOUT_FUNCTIONS }];
         let mut to = Writer::new(&mut payload);
-        self.of.put(&mut to);
+        self.index.put(&mut to, has_function);
         to.put_varint(self.revision);
         self.next.put(&mut to);
         to.put_many(&self.removed, |to, entry| to.put_bytes(entry));
@@ -297,30 +323,45 @@ impl Repair {
     }
 
     fn decode(payload: Bytes) -> Result<Self, DecodeError> {
-        let mut from = Reader::versioned(payload, VERSION)?;
-        let (of, revision) = (IndexRef::take(&mut from)?, from.take_varint()?);
+        let (mut from, has_function) = open(payload)?;
+        let index = MaintainedIndex::take(&mut from, has_function)?;
+        let revision = from.take_varint()?;
         let next = Phase::take(&mut from)?;
         let removed = from.take_many(1, Reader::take_bytes)?;
         let added = from.take_many(17, |from| Ok((from.take_bytes()?, from.take_array()?)))?;
         from.finish()?;
-        Ok(Self { of, revision, next, removed, added })
+        Ok(Self { index, revision, next, removed, added })
     }
 }
 
-impl IndexRef {
-    /// Encodes the ids.
-    pub fn put(self, to: &mut Writer<'_>) {
-        to.put_varint(u64::from(self.table.get()));
-        to.put_varint(u64::from(self.index.get()));
+impl IndexFunction {
+    /// Identifies a function by anything that changes whenever the function does.
+    #[must_use]
+    pub fn named(name: &str) -> Self {
+        Self(digest(name.as_bytes()))
+    }
+}
+
+impl MaintainedIndex {
+    /// Describes an index to a shard, which records the function only if its level allows.
+    #[must_use]
+    pub fn at(level: Level, of: IndexRef, function: IndexFunction) -> Self {
+        Self { of, function: (level >= Level::SAFE_DEFAULTS).then_some(function) }
     }
 
-    /// Decodes what [`IndexRef::put`] encoded.
-    ///
-    /// # Errors
-    /// [`DecodeError`].
-    pub fn take(from: &mut Reader) -> Result<Self, DecodeError> {
+    pub(super) fn put(self, to: &mut Writer<'_>, has_functions: bool) {
+        to.put_varint(u64::from(self.of.table.get()));
+        to.put_varint(u64::from(self.of.index.get()));
+        if has_functions {
+            to.put_option(self.function, |to, function| to.put_array(&function.0));
+        }
+    }
+
+    pub(super) fn take(from: &mut Reader, has_functions: bool) -> Result<Self, DecodeError> {
         let table = TableId::new(from.take_number()?);
-        Ok(Self { table, index: TableId::new(from.take_number()?) })
+        let of = IndexRef { table, index: TableId::new(from.take_number()?) };
+        let function = if has_functions { from.take_option(Reader::take_array)? } else { None };
+        Ok(Self { of, function: function.map(IndexFunction) })
     }
 }
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use breccia_shard::Service;
 use breccia_shard::commit::envelope::{Address, Envelope, Outcome, Rejection};
-use breccia_shard::commit::indexes::IndexRef;
+use breccia_shard::commit::indexes::{IndexRef, MaintainedIndex};
 use breccia_shard::commit::pending::{CallId, Failure, Queue, Timer, TimerName};
 use breccia_shard::commit::receipts::Receipt;
 use breccia_shard::commit::{Call, Commit, CommitService, Operation};
@@ -40,7 +40,8 @@ fn operations() -> Vec<Operation> {
 #[test]
 fn a_commit_with_operations_keeps_its_bytes_and_needs_the_new_level() {
     let calls = vec![Call { operations: operations(), waits: true, ..Call::default() }];
-    let indexes = vec![IndexRef { table: TableId::new(20), index: TableId::new(21) }];
+    let of = IndexRef { table: TableId::new(20), index: TableId::new(21) };
+    let indexes = vec![MaintainedIndex { of, function: None }];
     let commit = Commit { lanes: Vec::new(), calls, indexes };
     let payload = commit.command().payload;
     let expected = "03000100000000000901016b03612e42014305720000000101016c0103612e42014305630000\

@@ -33,9 +33,11 @@ pub fn program(name: &str) -> PathBuf {
 
 /// When a source file of the product's crates was last changed.
 fn product_modified() -> Option<SystemTime> {
-    let crates = fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/..")).ok()?.flatten();
-    let product = crates.filter(|it| it.file_name() != "testkit" && it.file_name() != "prove");
-    product.filter_map(|entry| last_modified(&entry.path().join("src"))).max()
+    let folders = |path: PathBuf| fs::read_dir(path).into_iter().flatten().flatten();
+    let layers = folders(concat!(env!("CARGO_MANIFEST_DIR"), "/../..").into());
+    let layers = layers.filter(|layer| layer.file_name() != "testing").map(|layer| layer.path());
+    let crates = layers.flat_map(|layer| folders(layer.clone()).map(|it| it.path()).chain([layer]));
+    crates.filter_map(|folder| last_modified(&folder.join("src"))).max()
 }
 
 fn last_modified(path: &Path) -> Option<SystemTime> {
