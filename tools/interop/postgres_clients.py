@@ -31,8 +31,8 @@ def main() -> None:
         del os.environ[variable]
     with reference() as superuser, secured_cluster() as cluster:
         postgres = load(superuser)
-        for table in WRITTEN_TABLES:
-            cluster.run("grant", USER, "read,write,manage", table)
+        # The clients drop and create tables, and a drop ends the grants that name its table.
+        cluster.run("grant", USER, "read,write,manage")
         results = [
             compare(name, postgres, cluster.url(turn % len(NODES)))
             for turn, name in enumerate(names)

@@ -64,6 +64,9 @@ pub const ORDER_METADATA: &str = "breccia-order";
 /// Request metadata for a scan, such as `2/8`, that selects one of several equal shares of the
 /// slots.
 pub const PART_METADATA: &str = "breccia-part";
+/// Request metadata with the id of the cluster that the request is meant for. A node of another
+/// cluster rejects the request, and repeats this metadata in its response.
+pub const CLUSTER_METADATA: &str = "breccia-cluster";
 /// Response metadata that says who must act: `retry`, `fix` or `operator`.
 pub const ACTOR_METADATA: &str = "breccia-actor";
 /// Request metadata (in REST, a header) with the W3C trace context of a call to an application's

@@ -87,7 +87,7 @@ impl Client {
         self.request(CreateTable { message })
     }
 
-    /// Drops a table and all its rows.
+    /// Drops a table, all its rows and the grants that name it.
     ///
     /// # Errors
     /// [`Error::Refused`] with [`Code::UnknownTable`](crate::Code::UnknownTable) or
@@ -96,7 +96,7 @@ impl Client {
     /// needs [`Client::drop_service_table`]. The request has no request id, so after
     /// [`Error::OutcomeUnknown`], check whether the table exists.
     pub fn drop_table(&self, name: &str) -> Request<DropTable> {
-        let message = v1::DropTableRequest { name: name.to_owned() };
+        let message = v1::DropTableRequest { name: name.to_owned(), keep_grants: false };
         self.request(DropTable { message })
     }
 

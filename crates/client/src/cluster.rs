@@ -139,7 +139,11 @@ impl Cluster {
         if let Some(contact) = contacts.get(&address) {
             return Ok(contact.node.clone());
         }
-        let node = Node::new(Arc::clone(&address), &self.config)?;
+        let node = if self.given.contains(&address) {
+            Node::new(Arc::clone(&address), &self.config)?
+        } else {
+            Node::of_cluster(Arc::clone(&address), &self.config, &topology.cluster)?
+        };
         contacts.insert(address, Contact { node: node.clone(), doubt: None });
         Ok(node)
     }
@@ -188,7 +192,8 @@ impl Cluster {
 
     fn is_old(&self) -> bool {
         let known = self.known.read();
-        let is_in_trouble = known.is_in_doubt || !known.topology.is_whole();
+        let lacks_leader = self.config.discovers_nodes() && !known.topology.is_whole();
+        let is_in_trouble = known.is_in_doubt || lacks_leader;
         let fresh_for = if is_in_trouble { FRESH_FOR_IN_TROUBLE } else { FRESH_FOR };
         known.learned_at.elapsed() > fresh_for
     }
@@ -206,9 +211,11 @@ impl Cluster {
         let mut known = self.known.write();
         known.learned_at = Instant::now();
         known.is_in_doubt = learned.is_err();
-        known.topology = learned?;
+        let former = std::mem::replace(&mut known.topology, learned?);
+        let is_same_cluster = former.cluster == known.topology.cluster;
         let is_known = |address: &Address| {
-            known.topology.nodes().contains(address) || self.given.contains(address)
+            is_same_cluster && known.topology.nodes().contains(address)
+                || self.given.contains(address)
         };
         self.contacts.lock().retain(|address, _| is_known(address));
         Ok(())
@@ -229,7 +236,14 @@ impl Cluster {
             node.admin().routes(request).await
         });
         let routes = routes.await?;
-        Ok(if routes.digest == known.digest { known } else { Arc::new(Topology::new(routes)) })
+        if routes.digest == known.digest {
+            return Ok(known);
+        }
+        let mut topology = Topology::new(routes);
+        if !self.config.discovers_nodes() {
+            topology.restrict_to(&self.given);
+        }
+        Ok(Arc::new(topology))
     }
 }
 

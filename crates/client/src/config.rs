@@ -27,6 +27,12 @@ pub(crate) struct Config {
 }
 
 impl Config {
+    /// Whether the client may use addresses that it was not given. From this machine, they can lead
+    /// to other servers, which must not receive credentials.
+    pub(crate) const fn discovers_nodes(&self) -> bool {
+        self.tls.is_some() || self.credentials.is_empty()
+    }
+
     /// Parses `host:port`, with or without `http://`. An `https://` address enables TLS for all
     /// nodes.
     fn read_address(&mut self, text: &str) -> Result<Address, Error> {
@@ -111,6 +117,7 @@ impl ClientBuilder {
 
     /// Connects to a cluster. The client fetches the topology from any of the nodes at `addresses`,
     /// and discovers the other nodes from it. Give more than one address, in case a node is down.
+    /// With credentials but without TLS, the client uses only the nodes at `addresses`.
     ///
     /// # Errors
     /// [`Error::NoAddress`], [`Error::InvalidAddress`], or the error of the last attempt if no node

@@ -2,7 +2,7 @@
 
 use std::error::Error;
 
-use breccia_api::{ACTOR_METADATA, CODE_METADATA};
+use breccia_api::{ACTOR_METADATA, CLUSTER_METADATA, CODE_METADATA};
 use breccia_types::Actor;
 use tonic::{ConnectError, Status, TimeoutExpired};
 
@@ -11,7 +11,7 @@ use crate::code::Code;
 /// The way in which an attempt failed.
 #[derive(Debug)]
 pub(crate) enum Failure {
-    /// The request was not sent, because there was no connection.
+    /// The request was not sent, because there was no connection to a node of the cluster.
     NotSent(Status),
     /// The connection was lost while the request was in flight.
     Broken(Status),
@@ -31,6 +31,9 @@ pub(crate) enum Failure {
 impl Failure {
     /// Classifies a status, whether a node sent it or this process created it.
     pub(crate) fn of(status: Status) -> Self {
+        if status.metadata().contains_key(CLUSTER_METADATA) {
+            return Self::NotSent(status);
+        }
         if let Some(code) = metadata(&status, CODE_METADATA).map(Code::of_name) {
             let actor = match metadata(&status, ACTOR_METADATA) {
                 Some("retry") => Actor::Retry,

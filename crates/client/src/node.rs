@@ -4,6 +4,7 @@ use std::fmt;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use breccia_api::CLUSTER_METADATA;
 use breccia_api::v1::admin_client::AdminClient;
 use breccia_api::v1::functions_client::FunctionsClient;
 use breccia_api::v1::import_client::ImportClient;
@@ -74,14 +75,17 @@ pub(crate) struct WatchPlace(Arc<Connection>);
 /// A connection that adds credentials to each request.
 pub(crate) type Connection = InterceptedService<Channel, Credentials>;
 
-/// The header `authorization`, if there is one.
+/// The headers that say who sends a request, and to which cluster.
 #[derive(Clone, Default)]
-pub(crate) struct Credentials(Option<AsciiMetadataValue>);
+pub(crate) struct Credentials {
+    authorization: Option<AsciiMetadataValue>,
+    cluster: Option<AsciiMetadataValue>,
+}
 
 /// Omits the secret, so that it never appears in logs.
 impl fmt::Debug for Credentials {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(if self.0.is_some() { "Credentials" } else { "no credentials" })
+        f.write_str(if self.is_empty() { "no credentials" } else { "Credentials" })
     }
 }
 
@@ -90,14 +94,21 @@ impl Credentials {
     /// rejects.
     pub(crate) fn new(authorization: &str) -> Self {
         let value = authorization.parse().unwrap_or(AsciiMetadataValue::from_static("unreadable"));
-        Self(Some(value))
+        Self { authorization: Some(value), cluster: None }
+    }
+
+    pub(crate) const fn is_empty(&self) -> bool {
+        self.authorization.is_none()
     }
 }
 
 impl Interceptor for Credentials {
     fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
-        if let Some(value) = &self.0 {
+        if let Some(value) = &self.authorization {
             request.metadata_mut().insert("authorization", value.clone());
+        }
+        if let Some(value) = &self.cluster {
+            request.metadata_mut().insert(CLUSTER_METADATA, value.clone());
         }
         Ok(request)
     }
@@ -107,6 +118,14 @@ impl Node {
     pub(crate) fn new(address: Address, config: &Config) -> Result<Self, Error> {
         let endpoint = endpoint(&address, config, PROBES)?;
         Ok(Self::with(address, endpoint.connect_lazy(), endpoint, config))
+    }
+
+    /// Creates a node at an advertised address, which rejects all requests if the address leads to
+    /// another cluster from this machine.
+    pub(crate) fn of_cluster(address: Address, config: &Config, id: &str) -> Result<Self, Error> {
+        let mut config = config.clone();
+        config.credentials.cluster = id.parse().ok().filter(|_| !id.is_empty());
+        Self::new(address, &config)
     }
 
     /// Connects immediately, for a client that uses only this node.

@@ -103,6 +103,14 @@ pub struct DropTable {
     pub(crate) message: v1::DropTableRequest,
 }
 
+impl Request<DropTable> {
+    /// Keeps the grants that name the table, so that they apply to the next table with its name.
+    pub const fn keep_grants(mut self) -> Self {
+        self.operation.message.keep_grants = true;
+        self
+    }
+}
+
 impl Operation for DropTable {
     type Answer = ();
 

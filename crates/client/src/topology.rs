@@ -29,6 +29,8 @@ pub(crate) struct Topology {
     shards: Vec<Shard>,
     /// The digest by which nodes recognize these routes, or 0.
     pub(crate) digest: u64,
+    /// The id of the cluster, or empty if the node did not send it.
+    pub(crate) cluster: String,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -52,7 +54,16 @@ impl Topology {
         });
         let mut shards: Vec<Shard> = shards.collect();
         shards.sort_by_key(|shard| shard.slot_first);
-        Self { nodes, shards, digest: routes.digest }
+        Self { nodes, shards, digest: routes.digest, cluster: routes.cluster }
+    }
+
+    /// Forgets all nodes but these.
+    pub(crate) fn restrict_to(&mut self, given: &[Address]) {
+        self.nodes.retain(|node| given.contains(node));
+        for shard in &mut self.shards {
+            shard.leader.take_if(|node| !given.contains(node));
+            shard.replicas.retain(|node| given.contains(node));
+        }
     }
 
     /// The node that leads the shard of a slot, if one is known.

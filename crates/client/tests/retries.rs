@@ -82,6 +82,31 @@ async fn a_leader_that_is_gone_costs_a_try() {
 }
 
 #[tokio::test]
+async fn another_cluster_at_an_advertised_address_gets_no_token_and_writes_no_row() {
+    for (builder, misdirected) in [(Client::builder().token("secret"), 0), (Client::builder(), 1)] {
+        let fake = Fake::start().await;
+        let other = Fake::start().await;
+        fake.is_led_by(&other.address());
+        let client = builder.connect([fake.address()]).await.expect("connects");
+        let table = client.table("t").await.expect("opens");
+        table.put("k", "v").await.expect("through the given node");
+        assert_eq!(fake.seen().request_ids.len(), 1);
+        assert_eq!((other.seen().request_ids.len(), other.seen().misdirected), (0, misdirected));
+    }
+}
+
+#[tokio::test]
+async fn a_token_goes_to_a_leader_whose_address_was_given() {
+    let fake = Fake::start().await;
+    let leader = Fake::start().await;
+    [&fake, &leader].iter().for_each(|node| node.is_led_by(&leader.address()));
+    let connecting = Client::builder().token("secret").connect([fake.address(), leader.address()]);
+    let table = connecting.await.expect("connects").table("t").await.expect("opens");
+    table.put("k", "v").await.expect("written");
+    assert_eq!(leader.seen().request_ids.len(), 1);
+}
+
+#[tokio::test]
 async fn nobody_there_is_an_error_after_some_tries() {
     let connected = Client::builder().tries_max(3).connect(["127.0.0.1:1"]).await;
     let error = connected.expect_err("nobody is there");

@@ -116,6 +116,7 @@ pub use admin::maintenance::{Maintenance, MaintenanceTarget};
 pub use base::context::RequestContext;
 pub use base::keys::KeysError;
 pub use base::member_page::MemberPage;
+pub use base::reasons::REASON_HIDDEN;
 #[doc(hidden)]
 pub use cluster::cancellations::Cancellations;
 pub use cluster::driver::load::{LeaderLoad, LoadAction, LoadReport};

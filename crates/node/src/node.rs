@@ -257,7 +257,7 @@ impl Node {
         let shards = self.inner.shared.shards.load();
         match shards.get(&shard) {
             Some(held) if self.inner.shared.view.placement().replicas(shard).len() < 2 => {
-                held.data.health.check(shard)
+                held.data.health.check(shard).map_err(|error| self.access().reasons().of(error))
             }
             _ => Ok(()),
         }

@@ -1,4 +1,4 @@
-//! Signs the sessions of browsers, so that any node can verify them and none has to store them.
+//! Signs the sessions of browsers, so that any node can verify them.
 //!
 //! ```text
 //! base64url( claims | HMAC-SHA-256 of the claims, 32 bytes )

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 pub use self::denial::Denial;
 use crate::digest::SecretDigest;
 use crate::error::RequestError;
-use crate::limits::{GRANTS_MAX, TOKENS_MAX, USER_NAME_BYTES_MAX};
+use crate::limits::{ENDED_SESSIONS_MAX, GRANTS_MAX, TOKENS_MAX, USER_NAME_BYTES_MAX};
 use crate::redis::Database;
 use crate::reduce::KeyRange;
 use crate::table::{REDIS_TABLE, live_name};
@@ -38,11 +38,10 @@ pub enum Right {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum AccessMode {
-    /// Clients are not authenticated, and every client has all permissions.
+    /// Permissions apply only to signed-in users, and nodes need no certificates.
     #[default]
     Open,
-    /// Permissions apply only to signed-in users. This mode is for the transition from `Open` to
-    /// `Required`.
+    /// Like `Open`, but nodes use TLS. This mode is for the transition to `Required`.
     Mixed,
     /// Every client must sign in.
     Required,
@@ -100,6 +99,10 @@ pub struct User {
     pub grants: Vec<Grant>,
     /// The tokens that applications can sign in with.
     pub tokens: Vec<Token>,
+    /// The latest sessions that were signed out, in ascending order. A session is identified by
+    /// the microsecond at which it expires.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub ended_sessions: Vec<Timestamp>,
     /// The password hash, or `None` if password login is disabled.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub password: Option<PasswordHash>,
@@ -131,6 +134,11 @@ pub enum UserChange {
     RemoveToken {
         /// The token's id.
         id: TokenId,
+    },
+    /// Ends a session of the user.
+    EndSession {
+        /// When the session would have expired.
+        expires_at: Timestamp,
     },
     /// Replaces or removes the user's password.
     SetPassword {
@@ -318,7 +326,14 @@ impl User {
     /// Creates a user without permissions or credentials.
     #[must_use]
     pub const fn new(name: String) -> Self {
-        Self { name, grants: Vec::new(), tokens: Vec::new(), password: None, is_disabled: false }
+        Self {
+            name,
+            grants: Vec::new(),
+            tokens: Vec::new(),
+            ended_sessions: Vec::new(),
+            password: None,
+            is_disabled: false,
+        }
     }
 
     /// Whether the user has the permission for these keys of the table. Any access to a staged copy
@@ -362,6 +377,16 @@ impl User {
             && (self.password.is_some() || self.tokens.iter().any(lasts))
     }
 
+    /// Whether the session that expires at this time was signed out. A full list has forgotten its
+    /// oldest sessions, so all sessions that are older than its first one count as ended.
+    #[must_use]
+    pub fn has_ended_session(&self, expires_at: Timestamp) -> bool {
+        match self.ended_sessions.binary_search(&expires_at) {
+            Ok(_) => true,
+            Err(position) => position == 0 && self.ended_sessions.len() >= ENDED_SESSIONS_MAX,
+        }
+    }
+
     /// Applies a change. Returns `false` if the user then has too many grants or tokens.
     #[must_use]
     pub fn change(&mut self, change: UserChange) -> bool {
@@ -375,6 +400,14 @@ impl User {
                 self.tokens.push(token);
             }
             UserChange::RemoveToken { id } => self.tokens.retain(|own| own.id != id),
+            UserChange::EndSession { expires_at } => {
+                if let Err(position) = self.ended_sessions.binary_search(&expires_at) {
+                    self.ended_sessions.insert(position, expires_at);
+                }
+                if self.ended_sessions.len() > ENDED_SESSIONS_MAX {
+                    self.ended_sessions.remove(0);
+                }
+            }
             UserChange::SetPassword { password } => self.password = password,
             UserChange::SetDisabled { is_disabled } => self.is_disabled = is_disabled,
         }
@@ -496,6 +529,18 @@ mod tests {
         assert!(Right::ALL.iter().all(|right| with(Right::Admin).may(*right, "t", Keys::ALL)));
         assert!(with(Right::Operate).has(Right::Observe) && !with(Right::Operate).has(Right::Read));
         assert!(!with(Right::Write).has(Right::Read) && !with(Right::Manage).has(Right::Write));
+    }
+
+    #[test]
+    fn an_ended_session_stays_ended_when_the_list_has_forgotten_it() {
+        let mut user = User::new("u".to_owned());
+        let at = Timestamp::from_micros;
+        for micros in (2..600).step_by(2) {
+            assert!(user.change(UserChange::EndSession { expires_at: at(micros) }));
+            assert!((2..=micros).step_by(2).all(|ended| user.has_ended_session(at(ended))));
+            assert!(!user.has_ended_session(at(micros - 1)));
+        }
+        assert_eq!(user.ended_sessions.len(), ENDED_SESSIONS_MAX);
     }
 
     #[test]

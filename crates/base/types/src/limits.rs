@@ -156,6 +156,8 @@ pub const USERS_MAX: usize = 10_000;
 pub const GRANTS_MAX: usize = 1_000;
 /// The maximum number of tokens per user.
 pub const TOKENS_MAX: usize = 100;
+/// The number of signed-out sessions that are remembered per user. Older sessions end as well.
+pub const ENDED_SESSIONS_MAX: usize = 100;
 /// The maximum number of functions in a cluster.
 pub const FUNCTIONS_MAX: usize = 1_000;
 /// The total size of the modules that a shard keeps for write functions, in bytes. The modules that

@@ -108,7 +108,7 @@ pub(crate) struct TokenArgs {
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Modes:
-  open      Every client has full access.
+  open      Clients that do not sign in have full access. Nodes use plain text.
   mixed     Nodes use TLS; it is optional for clients. Permissions apply to
             signed-in users, and all other clients have full access. Use this
             mode while you migrate clients.
@@ -336,7 +336,7 @@ pub(crate) async fn secure(args: SecureArgs) -> Result<Exit> {
 
 fn meaning(access: &str) -> String {
     let meaning = match access {
-        "open" => "every client has full access",
+        "open" => "clients that do not sign in have full access",
         "mixed" => "permissions apply to signed-in users; all other clients have full access",
         "required" => "clients must sign in",
         _ => "this version of breccia does not recognize this mode",

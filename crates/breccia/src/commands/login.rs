@@ -29,7 +29,7 @@ pub(crate) async fn login(args: LoginArgs) -> Result<Exit> {
     let server = Server::connect_with(address, &login).await?;
     let answer = server.ask(server.who_am_i()).await?;
     let Some(user) = answer.user else {
-        let reason = "every client has full access (see `breccia secure --help`)";
+        let reason = "it is open and has no users (see `breccia secure --help`)";
         return Err(
             Failure::fix(format!("the node at {address} did not sign you in: {reason}")).into()
         );

@@ -3,6 +3,7 @@
 mod answer;
 mod passes;
 mod shell;
+mod waiting;
 mod write;
 
 use std::io::{IsTerminal, Read};

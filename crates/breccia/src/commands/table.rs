@@ -90,7 +90,7 @@ enum TableCommand {
         /// The table
         name: String,
     },
-    /// Drop a table with all its rows, or its copy NAME:next or NAME:previous
+    /// Drop a table with all its rows and grants, or its copy NAME:next or NAME:previous
     Drop {
         /// The table
         name: String,
@@ -98,6 +98,9 @@ enum TableCommand {
         /// confirmation
         #[arg(long, value_name = "NAME")]
         service: Option<String>,
+        /// Keep the grants that name the table, for the next table with its name
+        #[arg(long, conflicts_with = "service")]
+        keep_grants: bool,
     },
 }
 
@@ -270,8 +273,11 @@ pub(crate) async fn run(args: TableArgs) -> Result<Exit> {
             let text = format!("rolled back {name} in {} ms", done.pause.as_millis());
             write_line(&if json { switch_document(&done).to_string() } else { text })?;
         }
-        TableCommand::Drop { name, service: None } => server.ask(server.drop_table(&name)).await?,
-        TableCommand::Drop { name, service: Some(service) } => {
+        TableCommand::Drop { name, service: None, keep_grants } => {
+            let request = server.drop_table(&name);
+            server.ask(if keep_grants { request.keep_grants() } else { request }).await?;
+        }
+        TableCommand::Drop { name, service: Some(service), .. } => {
             server.ask(server.drop_service_table(&service, &name)).await?;
         }
     }

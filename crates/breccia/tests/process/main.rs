@@ -32,6 +32,7 @@ mod monitoring;
 mod observing;
 mod outages;
 mod peers;
+mod permissions;
 mod pipelines;
 mod postgres;
 mod power;

@@ -141,7 +141,10 @@ fn a_node_that_other_machines_can_reach_refuses_strangers_from_its_first_start()
             ),
             ("BRECCIA_TOKEN=$(cat n1/admin.token) breccia whoami", "admin"),
             ("timeout 30 bash -c 'cat <&3; cat <&4; cat <&5' && echo closed", "closed"),
-            ("BRECCIA_TOKEN=$(cat n1/admin.token) breccia secure open", "open: every client"),
+            (
+                "BRECCIA_TOKEN=$(cat n1/admin.token) breccia secure open",
+                "open: clients that do not",
+            ),
             ("breccia get redis key", "no such row"),
             // One that was on loopback alone before.
             (

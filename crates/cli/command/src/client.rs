@@ -7,8 +7,8 @@ use std::ops::Deref;
 use std::time::Duration;
 
 use breccia_client::{
-    AccessMode, Actor, Client, ClientBuilder, Code, Consistency, Error, Grant, ReadOperation,
-    Request, Table, TableId, TableOptions,
+    Actor, Client, ClientBuilder, Code, Consistency, Error, Grant, ReadOperation, Request, Table,
+    TableId, TableOptions,
 };
 use breccia_types::User;
 use clap::Args;
@@ -228,8 +228,7 @@ impl Server {
     /// The name and grants of the user whose permissions apply to this command. `None` if no
     /// permissions apply, or if the node does not say: it checks every request in any case.
     pub async fn signed_in_user(&self) -> Option<User> {
-        let answer = self.who_am_i().await.ok()?;
-        let user = answer.user.filter(|_| answer.access != AccessMode::Open.name())?;
+        let user = self.who_am_i().await.ok()?.user?;
         let grants = user.grants.into_iter().map(Grant::try_from).collect::<Result<_, _>>().ok()?;
         Some(User { grants, ..User::new(user.name) })
     }

@@ -98,12 +98,12 @@ pub(super) async fn check_may_write(server: &Server, name: &str) -> Result<(), F
 /// nothing.
 pub(super) async fn drop_if_empty(server: &Server, name: &str) -> Result<(), Failure> {
     match server.rows_of(name).count().await {
-        Ok(0) => server.ask(server.drop_table(name)).await?,
+        Ok(0) => server.ask(server.drop_table(name).keep_grants()).await?,
         Ok(_) => {}
         // Another client may have written rows in the meantime.
         Err(error) if error.code() == Some(Code::NotPermitted) => eprintln!(
             "the new table {name} was not removed, because checking that it is empty requires the \
-             permission read; to remove it, run: breccia table drop {name}"
+             permission read; to remove it, run: breccia table drop {name} --keep-grants"
         ),
         Err(error) => return Err(server.failed(error)),
     }

@@ -9,7 +9,7 @@ fn topology() -> Topology {
     };
     let addresses = ["a:1", "b:1", "d:1"].map(str::to_owned).to_vec();
     let shards = vec![shard(8_192, 16_383, 1), shard(0, 8_191, 0)];
-    Topology::new(v1::RoutesResponse { digest: 7, addresses, shards })
+    Topology::new(v1::RoutesResponse { digest: 7, addresses, shards, cluster: "c".into() })
 }
 
 fn slot(raw: u16) -> Slot {
@@ -32,7 +32,7 @@ fn shards_are_sorted_and_unknown_indexes_are_skipped() {
     };
     let nodes = vec!["a:1".into(), "b:1".into(), "d:1".into()];
     let shards = vec![shard(0, 8_191, "a:1"), shard(8_192, 16_383, "b:1")];
-    assert_eq!(topology(), Topology { nodes, shards, digest: 7 });
+    assert_eq!(topology(), Topology { nodes, shards, digest: 7, cluster: "c".into() });
 }
 
 #[test]

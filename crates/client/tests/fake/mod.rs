@@ -11,7 +11,9 @@ use breccia_api::v1::admin_server::{Admin, AdminServer};
 use breccia_api::v1::key_value_server::{KeyValue, KeyValueServer};
 use breccia_api::v1::multiplex_server::MultiplexServer;
 use breccia_api::v1::tables_server::{Tables, TablesServer};
-use breccia_api::{ACTOR_METADATA, CODE_METADATA, CONSISTENCY_METADATA, TABLE_ID_METADATA, v1};
+use breccia_api::{
+    ACTOR_METADATA, CLUSTER_METADATA, CODE_METADATA, CONSISTENCY_METADATA, TABLE_ID_METADATA, v1,
+};
 use bytes::Bytes;
 use futures::Stream;
 use futures::stream;
@@ -31,6 +33,8 @@ pub(crate) struct Seen {
     pub(crate) multiplexed: Vec<usize>,
     /// The number of attempts to open a stream of calls.
     pub(crate) openings: usize,
+    /// The number of requests that were meant for another cluster.
+    pub(crate) misdirected: usize,
 }
 
 #[derive(Default)]
@@ -109,6 +113,12 @@ impl Fake {
         let text = |name| request.metadata().get(name).and_then(|it| it.to_str().ok());
         let timeout = text("grpc-timeout").map(timeout_of);
         let consistency = text(CONSISTENCY_METADATA).map(str::to_owned);
+        if let Some(cluster) = text(CLUSTER_METADATA).filter(|it| *it != self.address()) {
+            self.state(|state| state.seen.misdirected += 1);
+            let mut status = refused("invalid-argument", "fix");
+            status.metadata_mut().insert(CLUSTER_METADATA, cluster.parse().expect("ascii"));
+            return Err(status);
+        }
         self.state(|state| {
             state.seen.request_ids.extend(request_id.cloned());
             state.seen.timeouts.extend(timeout);
@@ -175,7 +185,8 @@ impl Admin for Fake {
         let digest = 1 + u64::from(leader.is_some());
         let addresses = leader.into_iter().chain([own]).collect();
         let shard = v1::ShardRoute { slot_last: 16_383, leader: Some(0), ..Default::default() };
-        Ok(Response::new(v1::RoutesResponse { digest, addresses, shards: vec![shard] }))
+        let cluster = self.address();
+        Ok(Response::new(v1::RoutesResponse { digest, addresses, shards: vec![shard], cluster }))
     }
 
     async fn doctor(&self, _: Request<v1::DoctorRequest>) -> Answer<v1::DoctorResponse> {

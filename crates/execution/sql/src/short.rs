@@ -26,7 +26,7 @@ use breccia_schema::Schema;
 use breccia_store::RowRef;
 use breccia_types::access::Keys;
 use breccia_types::reduce::{Coverage, Gaps, KeyRange, Misfits, Read, Scope};
-use breccia_types::{AccessMode, Right, Table};
+use breccia_types::{Right, Table};
 use bytes::Bytes;
 use datafusion::arrow::array::RecordBatch;
 use futures::FutureExt;
@@ -205,8 +205,7 @@ impl Route {
         }
         let selection = bind::bind(statement, parameters, node.clock())?;
         // The reads check permissions themselves, but a denial there would be audited twice.
-        let user =
-            node.access().signed_in().filter(|_| node.access().access_mode() != AccessMode::Open);
+        let user = node.access().signed_in();
         let may_read =
             |keys: Keys<'_>| user.as_ref().is_none_or(|it| it.may(Right::Read, &table.name, keys));
         let typed = statement.typed.as_ref();

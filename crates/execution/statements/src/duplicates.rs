@@ -10,7 +10,7 @@ use breccia_schema::{Schema, Unique};
 use breccia_shard::edits::{Editor, Effect};
 use breccia_shard::typed::RowCodec;
 use breccia_types::edit::{Edit, IfPresent};
-use breccia_types::{AccessMode, Right, Table, Violation};
+use breccia_types::{Right, Table, Violation};
 use tokio::time::timeout;
 
 /// How long an error waits for the row from which an update has computed its value.
@@ -76,10 +76,8 @@ fn visible_constraint<'s>(
     let unique = schema.uniques.iter().find(|unique| unique.name == name)?;
     let may_read = match node.access().signed_in() {
         // The node's own check would record a denial in the audit log.
-        Some(user) if node.access().access_mode() != AccessMode::Open => {
-            user.prefixes(Right::Read, &table.name).contains(&"")
-        }
-        _ => node.access().check_right_on(Right::Read, &table.name).is_ok(),
+        Some(user) => user.prefixes(Right::Read, &table.name).contains(&""),
+        None => node.access().check_right_on(Right::Read, &table.name).is_ok(),
     };
     may_read.then_some(unique)
 }

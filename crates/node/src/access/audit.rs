@@ -277,6 +277,9 @@ fn action(write: &MetaWrite) -> String {
         }
         MetaWrite::RecordSchema { schema } => format!("record the schema of {}", schema.service),
         MetaWrite::BeginDrop { name } => format!("drop table {name}"),
+        MetaWrite::BeginDropKeepingGrants { name } => {
+            format!("drop table {name}, but not its grants")
+        }
         MetaWrite::FinishDrop { table } => format!("forget table {table}"),
         MetaWrite::DeployFunction { name, digest, .. } => {
             format!("deploy function {name}, {digest}")
@@ -365,6 +368,7 @@ fn of_user(change: &UserChange) -> String {
         UserChange::Revoke { grant } => format!("revoke {grant}"),
         UserChange::AddToken { token } => format!("add token {}", token.id),
         UserChange::RemoveToken { id } => format!("remove token {id}"),
+        UserChange::EndSession { .. } => "sign out".to_owned(),
         UserChange::SetPassword { password: Some(_) } => "set password".to_owned(),
         UserChange::SetPassword { password: None } => "remove password".to_owned(),
         UserChange::SetDisabled { is_disabled: true } => "disable".to_owned(),

@@ -39,6 +39,8 @@ pub struct SignedIn {
     pub(crate) user: String,
     pub(crate) by: Proof,
     pub(crate) from: Option<IpAddr>,
+    /// When the browser's session expires, if the user has resumed one.
+    pub(crate) session: Option<Timestamp>,
 }
 
 /// The credential with which a user signed in. The session ends when it is no longer valid.
@@ -86,7 +88,8 @@ impl SignedIn {
                 .any(|token| token.id == *id && token.expires_at.is_none_or(|end| now < end)),
             Proof::Password(hash) => user.password.as_ref() == Some(hash),
         };
-        (still_counts && !user.is_disabled).then_some(user)
+        let has_ended = self.session.is_some_and(|end| end <= now || user.has_ended_session(end));
+        (still_counts && !has_ended && !user.is_disabled).then_some(user)
     }
 }
 
@@ -264,7 +267,7 @@ impl AccessHandle {
         let state = self.node.inner.shared.view.state();
         state.is_none_or(|state| {
             let user = signed_in.user_in(&state, self.node.inner.shared.clock.now());
-            state.access == AccessMode::Open || user.is_some_and(|user| user.sees(table))
+            user.is_some_and(|user| user.sees(table))
         })
     }
 
@@ -272,7 +275,7 @@ impl AccessHandle {
     /// denial in the audit log.
     pub(crate) fn sees_key(&self, table: &str, key: &[u8]) -> bool {
         match &self.node.identity {
-            Identity::User(_) if self.access_mode() != AccessMode::Open => {
+            Identity::User(_) => {
                 self.signed_in().is_some_and(|user| user.may(Right::Read, table, Keys::One(key)))
             }
             _ => self.check_signed_in().is_ok(),
@@ -311,8 +314,7 @@ impl AccessHandle {
             return Err(RequestError::ShardUnavailable { shard: ShardId::META, reason });
         }
         let user = match &self.node.identity {
-            _ if state.access == AccessMode::Open => return Ok(()),
-            Identity::Anonymous if state.access == AccessMode::Mixed => return Ok(()),
+            Identity::Anonymous if state.access != AccessMode::Required => return Ok(()),
             Identity::User(signed_in) => {
                 signed_in.user_in(state, self.node.inner.shared.clock.now())
             }

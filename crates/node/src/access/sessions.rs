@@ -5,9 +5,11 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use breccia_meta::MetaWrite;
 use breccia_tls::session;
 use breccia_types::access::{PasswordHash, TokenId};
-use breccia_types::{RequestError, Timestamp};
+use breccia_types::{Level, RequestError, Timestamp, UserChange};
+use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
@@ -77,12 +79,42 @@ impl AccessHandle {
                 Proof::Password(hash.filter(|hash| credential_of(hash) == credential)?)
             }
         };
-        let signed_in = SignedIn { user, by, from };
-        signed_in.user_in(&state, now).filter(|_| now.as_micros() < expires_at_micros)?;
+        let session = Some(Timestamp::from_micros(expires_at_micros));
+        let signed_in = SignedIn { user, by, from, session };
+        signed_in.user_in(&state, now)?;
         if let Proof::Token(id) = signed_in.by {
             self.node.inner.cluster.token_uses.note(id, now);
         }
         Some(Identity::User(Arc::new(signed_in)))
+    }
+
+    /// Ends the session with this secret on every node, unless it has ended already.
+    ///
+    /// # Errors
+    /// [`RequestError::InvalidArgument`] during an upgrade from a version that cannot end
+    /// sessions, or any error of writing to the meta shard.
+    pub fn end_session<'a>(
+        &'a self,
+        secret: &'a str,
+        from: Option<IpAddr>,
+    ) -> BoxFuture<'a, Result<(), RequestError>> {
+        Box::pin(async move {
+            self.node.refresh().await?;
+            let Some(Identity::User(signed_in)) = self.resume_session(secret, from) else {
+                return Ok(());
+            };
+            let Some(expires_at) = signed_in.session else { return Ok(()) };
+            if self.node.inner.shared.view.known_state()?.level < Level::SAFE_DEFAULTS {
+                return Err(RequestError::rejected(
+                    "a session cannot be ended until the cluster's upgrade is finished; revoke its \
+                     token or change its password instead",
+                ));
+            }
+            let change = UserChange::EndSession { expires_at };
+            let write = MetaWrite::ChangeUser { name: signed_in.user.clone(), change };
+            let node = self.node.asked_by(Identity::User(signed_in));
+            node.access().change_audited(&write).await.map(drop)
+        })
     }
 }
 

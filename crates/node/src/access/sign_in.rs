@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 
 use argon2::password_hash::{PasswordHash as Phc, SaltString};
 use argon2::{Argon2, PasswordHasher, PasswordVerifier};
+use breccia_types::RequestError;
 use breccia_types::access::{PasswordHash, TokenId};
 use breccia_types::digest::{SecretDigest, thirty_two_bytes};
-use breccia_types::{AccessMode, RequestError};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
@@ -88,11 +88,10 @@ impl AccessHandle {
             let wrong = || RequestError::Unauthenticated { reason: wrong.to_owned() };
             let signed_in = signed_in.and_then(|signed_in| signed_in.ok_or_else(wrong));
             if matches!(signed_in, Err(RequestError::Unauthenticated { .. }))
-                && self.access_mode() != AccessMode::Open
+                && !self.ignores_credentials()
             {
                 // Do not log an unknown user name: it may be a secret entered in the wrong field.
-                let state = self.node.inner.shared.view.state();
-                let user = named.filter(|name| state.is_some_and(|s| s.users.contains_key(name)));
+                let user = named.filter(|name| self.knows_user(name));
                 let user = user.unwrap_or_else(|| Identity::Anonymous.to_string());
                 self.node.inner.cluster.audit.refused(Author { user, from }, "sign in".to_owned());
                 tokio::time::sleep_until(began + FAILURE_TAKES).await;
@@ -107,7 +106,8 @@ impl AccessHandle {
         let token = user.tokens.iter().find(|token| token.id == id)?;
         // Both are digests, so the duration of the comparison reveals nothing about the secret.
         let is_right = token.digest == *digest && name.is_none_or(|name| name == user.name);
-        let signed_in = SignedIn { user: user.name.clone(), by: Proof::Token(id), from: None };
+        let signed_in =
+            SignedIn { user: user.name.clone(), by: Proof::Token(id), from: None, session: None };
         let now = self.node.inner.shared.clock.now();
         signed_in.user_in(&state, now).filter(|_| is_right)?;
         self.node.inner.cluster.token_uses.note(id, now);
@@ -127,7 +127,8 @@ impl AccessHandle {
             return Ok(None);
         };
         let remembered = passwords.remembered(&hash, &password);
-        let signed_in = SignedIn { user: name, by: Proof::Password(hash.clone()), from: None };
+        let signed_in =
+            SignedIn { user: name, by: Proof::Password(hash.clone()), from: None, session: None };
         // Check the lockout before the cache, which would otherwise confirm a correct guess at
         // once.
         passwords.check_pause(&guesser)?;

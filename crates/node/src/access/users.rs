@@ -13,6 +13,7 @@ use sha2::{Digest, Sha256};
 use crate::access::identity::Identity;
 use crate::access::sign_in::{PASSWORD_BYTES, TOKEN_BEGINS, hash, verify};
 use crate::base::meta::unexpected;
+use crate::base::reasons::Reasons;
 use crate::handles::AccessHandle;
 
 /// How long to wait for all nodes to have a new CA.
@@ -42,12 +43,32 @@ impl AccessHandle {
     /// [`AccessHandle::check_right`], it records no denial in the audit log.
     #[must_use]
     pub fn may_observe(&self) -> bool {
-        match self.node.identity() {
-            Identity::User(_) if self.access_mode() != AccessMode::Open => {
-                self.signed_in().is_some_and(|user| user.has(Right::Observe))
-            }
-            _ => self.check_signed_in().is_ok(),
+        self.reasons() == Reasons::Shown && self.check_signed_in().is_ok()
+    }
+
+    /// Returns what the caller may learn about the failures of nodes and shards.
+    pub(crate) fn reasons(&self) -> Reasons {
+        let Identity::User(signed_in) = self.node.identity() else { return Reasons::Shown };
+        let state = self.node.inner.shared.view.present();
+        let user = state.as_ref().and_then(|state| state.users.get(&signed_in.user));
+        if user.is_some_and(|user| user.has(Right::Observe)) {
+            Reasons::Shown
+        } else {
+            Reasons::Hidden
         }
+    }
+
+    /// Whether credentials are ignored, because the cluster is open and has no users.
+    #[must_use]
+    pub fn ignores_credentials(&self) -> bool {
+        let state = self.node.inner.shared.view.present();
+        state.as_ref().is_none_or(|it| it.access == AccessMode::Open && it.users.is_empty())
+    }
+
+    /// Whether this node knows a user with this name.
+    #[must_use]
+    pub fn knows_user(&self, name: &str) -> bool {
+        self.node.inner.shared.view.state().is_some_and(|state| state.users.contains_key(name))
     }
 
     /// Returns the cluster's security mode, which determines whether clients must sign in.

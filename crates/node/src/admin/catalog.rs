@@ -10,11 +10,12 @@ use breccia_types::access::Keys;
 use breccia_types::index::IndexError;
 use breccia_types::kv::Scan;
 use breccia_types::limits::INDEX_NAME_BYTES_MAX;
-use breccia_types::{AccessMode, Index, RequestError, Right, ShardId, Table, TableId, TableKind};
+use breccia_types::{Index, RequestError, Right, ShardId, Table, TableId, TableKind};
 use futures::future::BoxFuture;
 
 use crate::base::catalog::Catalog;
 use crate::base::outcome::applied;
+use crate::base::reasons::Reasons;
 use crate::node::Node;
 use crate::requests::check::check_key;
 
@@ -28,18 +29,21 @@ impl Catalog for NodeCatalog {
         self.node.check_open()
     }
 
+    fn user(&self) -> Option<&str> {
+        self.node.identity().user()
+    }
+
+    fn reasons(&self) -> Reasons {
+        self.node.access().reasons()
+    }
+
     fn sees(&self, name: &str) -> bool {
         self.node.access().sees(name)
     }
 
     fn sees_size(&self, name: &str) -> bool {
-        let rights = [Right::Read, Right::Manage, Right::Observe];
-        match self
-            .node
-            .access()
-            .signed_in()
-            .filter(|_| self.node.access().access_mode() != AccessMode::Open)
-        {
+        let rights = [Right::Read, Right::Observe];
+        match self.node.access().signed_in() {
             Some(user) => rights.into_iter().any(|right| user.may(right, name, Keys::ALL)),
             // A token may have expired or been revoked while the shards were being asked.
             None => self.node.access().may_observe(),

@@ -8,10 +8,18 @@ use breccia_shard::rules::TableRules;
 use breccia_types::{RequestError, ShardId, Table, TableId};
 use futures::future::BoxFuture;
 
+use super::reasons::Reasons;
+
 /// The cluster's tables, accessed with the permissions of one caller.
 pub(crate) trait Catalog: Send + Sync {
     /// Fails if the node is shutting down.
     fn check_open(&self) -> Result<(), RequestError>;
+
+    /// Returns the caller's name, if it has signed in.
+    fn user(&self) -> Option<&str>;
+
+    /// Returns what the caller may learn about failures.
+    fn reasons(&self) -> Reasons;
 
     /// Whether the caller may know that a table exists.
     fn sees(&self, name: &str) -> bool;

@@ -9,5 +9,6 @@ pub(crate) mod member_page;
 pub(crate) mod meta;
 pub(crate) mod names;
 pub(crate) mod outcome;
+pub(crate) mod reasons;
 mod shared_cursor;
 pub(crate) mod view;

@@ -29,6 +29,8 @@ const REPORT_WITHIN: Duration = Duration::from_secs(1);
 pub struct RouteTable {
     /// A hash of the other fields, which is never 0.
     pub digest: u64,
+    /// The id of the cluster.
+    pub cluster: String,
     /// The gRPC addresses of the nodes that responded.
     pub addresses: Vec<String>,
     /// The data shards.
@@ -82,7 +84,12 @@ impl RouteTable {
             let members = facts.addresses.keys().copied();
             let asking = members.map(|id| LeaderReport::fetch(node, id, REPORT_WITHIN));
             let reports: Vec<_> = join_all(asking).await.into_iter().flatten().collect();
-            let table = Arc::new(Self::new(&state.placement, &facts.addresses, &reports));
+            let table = Arc::new(Self::new(
+                &state.id.to_string(),
+                &state.placement,
+                &facts.addresses,
+                &reports,
+            ));
             let built_at = Instant::now();
             *cached = Some(CachedRoutes { table: Arc::clone(&table), facts, built_at });
             Ok(table)
@@ -90,6 +97,7 @@ impl RouteTable {
     }
 
     fn new(
+        cluster: &str,
         placement: &Placement,
         members: &BTreeMap<NodeId, String>,
         reports: &[LeaderReport],
@@ -113,8 +121,9 @@ impl RouteTable {
             })
         });
         let shards: Vec<_> = shards.collect();
-        let digest = BuildHasherDefault::<DefaultHasher>::default().hash_one((&addresses, &shards));
-        Self { digest: digest.max(1), addresses, shards }
+        let digest =
+            BuildHasherDefault::<DefaultHasher>::default().hash_one((cluster, &addresses, &shards));
+        Self { digest: digest.max(1), cluster: cluster.to_owned(), addresses, shards }
     }
 }
 
@@ -156,12 +165,12 @@ mod tests {
             report(3, vec![(shard, 8)], vec![]),
             report(4, vec![(shard, 7)], vec![]),
         ];
-        let table = RouteTable::new(&placement, &members, &reports);
+        let table = RouteTable::new("c", &placement, &members, &reports);
         assert_eq!(table.addresses, ["host:2", "host:3", "host:4"]);
         let route = ShardRoute { slots: 0..=16_383, leader: Some(1), replicas: vec![1, 2] };
         assert_eq!(table.shards, [route]);
-        assert_eq!(table.digest, RouteTable::new(&placement, &members, &reports).digest);
-        assert_ne!(table.digest, RouteTable::new(&placement, &members, &[]).digest);
+        assert_eq!(table.digest, RouteTable::new("c", &placement, &members, &reports).digest);
+        assert_ne!(table.digest, RouteTable::new("c", &placement, &members, &[]).digest);
     }
 
     #[tokio::test(flavor = "multi_thread")]

@@ -18,7 +18,7 @@ const SHARDS_AT_ONCE: usize = 32;
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// An index, with the progress of its build and its size. `rows` and `bytes` are 0 for a caller
-/// who may only read a part of the table.
+/// who may neither read the whole table nor observe the cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct IndexStatus {
@@ -86,8 +86,12 @@ impl TableIndexes {
             .shards()
             .map(|(shard, _)| self.ask_shard(shard, &ids).boxed())
             .collect();
-        let reports: Vec<_> = stream::iter(asking).buffered(SHARDS_AT_ONCE).collect().await;
-        for report in &reports {
+        let mut reports: Vec<_> = stream::iter(asking).buffered(SHARDS_AT_ONCE).collect().await;
+        let reasons = self.catalog.reasons();
+        for report in &mut reports {
+            if let Ok(ReplicaIndexes { obstacle: Some(reason), .. }) | Err(reason) = report {
+                reasons.filter(reason);
+            }
             statuses.iter_mut().for_each(|status| status.add(report));
         }
         // A restore and a publish wait for the indexes, and so for the unique constraints too.

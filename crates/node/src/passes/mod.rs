@@ -139,8 +139,8 @@ impl Passes {
     /// is the schema of the first phase, or the final one if the rows need no pass.
     ///
     /// # Errors
-    /// [`RequestError::NotPermitted`] without the permission `manage`, and otherwise as
-    /// [`Passes::start_edit`].
+    /// [`RequestError::NotPermitted`] without the permission `manage`, or without `read` if the
+    /// change checks rows; otherwise as [`Passes::start_edit`].
     pub fn start_change<'a>(
         &'a self,
         table: &'a Table,
@@ -150,6 +150,10 @@ impl Passes {
     ) -> BoxFuture<'a, Result<Started, RequestError>> {
         Box::pin(async move {
             self.caller.check_rules_change(&table.name).await?;
+            // Whether the rows pass a check reveals their values.
+            if matches!(to.change, Some(Change::Check { .. } | Change::Convert)) {
+                self.caller.check_keys(Right::Read, table, Keys::ALL)?;
+            }
             to.validate().map_err(|error| rejection(table, error.state(), error.to_string()))?;
             check_schema_size(&to)?;
             if matches!(to.change, Some(Change::Rekey { .. })) {

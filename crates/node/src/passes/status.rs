@@ -13,6 +13,7 @@ use tokio::time::Instant;
 
 use super::{PassEnd, PassId, PassKind, Passes};
 use crate::base::meta::MetaLog;
+use crate::base::reasons::Reasons;
 use crate::inspect::protocol::{InspectRequest, InspectResponse};
 
 /// The number of shards that are asked at a time.
@@ -22,8 +23,8 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 /// The reason of a job that a lock holds up.
 pub(super) const WAITING_FOR_LOCK: &str = "it is waiting for a prepared transaction";
 
-/// A pass, with the progress of its current phase. The counts of rows are 0 for a caller who did
-/// not start the pass and may only read a part of the table.
+/// A pass, with the progress of its current phase. The counts of rows are 0 for a caller who may
+/// not read the whole table, except in that caller's own update or deletion.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct PassStatus {
@@ -161,9 +162,16 @@ impl Passes {
         })
     }
 
-    /// Removes what the caller may not know about the rows.
+    /// Removes what the caller may not know about the rows and the nodes.
     fn redact(&self, status: &mut PassStatus, started_by: &str) {
-        if started_by != self.caller.name() && !self.caller.sees_size(&status.table) {
+        let reasons = self.caller.reasons();
+        if reasons == Reasons::Hidden && status.waits_for_lock() {
+            status.problem = Some(WAITING_FOR_LOCK.to_owned());
+        } else if let Some(problem) = &mut status.problem {
+            reasons.filter(problem);
+        }
+        let is_own_edit = status.kind.is_edit() && started_by == self.caller.name();
+        if !is_own_edit && !self.caller.sees_size(&status.table) {
             status.rows_read = 0;
             status.rows_changed = 0;
         }

@@ -97,6 +97,7 @@ impl Node {
                 self.inner.requests.router.read(shard, read.clone(), deadline).await
             })
             .await
+            .map_err(|error| self.access().reasons().of(error))
     }
 }
 

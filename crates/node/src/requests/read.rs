@@ -151,7 +151,7 @@ impl Node {
         read: &KvRead,
     ) -> Result<KvReadReply, RequestError> {
         let reply = read_within_current(|| self.read_replica(shard, read), reply_bytes).await;
-        reply.or(Err(RequestError::Busy { shard }))?
+        reply.or(Err(RequestError::Busy { shard }))?.map_err(|it| self.access().reasons().of(it))
     }
 
     /// Reads this node's replica if that may serve the read, and another node's otherwise.

@@ -20,7 +20,7 @@ use breccia_types::access::Keys;
 use breccia_types::reduce::{
     Aggregate, Coverage, Gaps, KeyRange, Meter, MissingShard, Order, Part, Scope,
 };
-use breccia_types::{AccessMode, ReductionId, RequestError, Right, ShardId, Slot, Table, TableId};
+use breccia_types::{ReductionId, RequestError, Right, ShardId, Slot, Table, TableId};
 use bytes::Bytes;
 use futures::future::{BoxFuture, FutureExt, ready};
 use tokio::sync::Semaphore;
@@ -137,10 +137,13 @@ impl Node {
         let work = self.reductions().work(table, asked, scope, meter);
         let reducer = &self.inner.requests.reducer;
         // The caller who names a shard may be reading it in pages, which cannot be combined.
-        let mut reduced = match scope.shard {
-            Some(_) => reducer.reduce(&shards, &work, scope.gaps).await?,
-            None => reducer.reduce_across_splits(&shards, &work, scope.gaps).await?,
+        let reduced = match scope.shard {
+            Some(_) => reducer.reduce(&shards, &work, scope.gaps).await,
+            None => reducer.reduce_across_splits(&shards, &work, scope.gaps).await,
         };
+        let reasons = self.access().reasons();
+        let mut reduced = reduced.map_err(|error| reasons.of(error))?;
+        reduced.coverage.missing.iter_mut().for_each(|it| reasons.filter(&mut it.reason));
         reduced.coverage.shards_asked += broken.len();
         reduced.coverage.missing.extend(broken);
         reduced.coverage.missing.sort_unstable_by_key(|missing| missing.shard);
@@ -236,11 +239,7 @@ impl ReductionsHandle {
             self.node.access().check_keys(Right::Read, table, range.into())
         })?;
         // This only chooses the groups. Each reduction is checked again for the keys that it reads.
-        let user = self
-            .node
-            .access()
-            .signed_in()
-            .filter(|_| self.node.access().access_mode() != AccessMode::Open);
+        let user = self.node.access().signed_in();
         let (mut groups, mut rest) = (Vec::new(), ranges);
         while let Some((first, others)) = rest.split_first() {
             let joined = others.iter().take_while(|last| {

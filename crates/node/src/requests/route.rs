@@ -293,6 +293,7 @@ impl Node {
             .router
             .route_to_slot((shard, slot), asked, is_recognised, deadline)
             .await
+            .map_err(|error| self.access().reasons().of(error))
     }
 }
 

@@ -58,12 +58,14 @@ impl RedisHandle {
         });
         let followed = Followed::not_yet();
         let retried = followed.clone();
+        let reasons = self.node.access().reasons();
         let replies = async move {
             let patience = deadline.min(now + LOCAL_PATIENCE);
             if !is_queued || timeout_at(patience, await_local(&mut shards)).await != Ok(true) {
                 shards = Box::pin(finish_all(&router, shards, &retried)).await;
             }
-            replies_of(expected, shards)
+            let replies = replies_of(expected, shards).into_iter();
+            replies.map(|reply| reply.map_err(|error| reasons.of(error))).collect()
         };
         StringsInFlight { is_queued, followed, replies: replies.boxed() }
     }

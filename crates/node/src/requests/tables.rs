@@ -10,7 +10,7 @@ use breccia_router::{Consistency, LocalShards};
 use breccia_types::kv::KvWrite;
 use breccia_types::redis::Database;
 use breccia_types::table::{PREVIOUS_SUFFIX, STAGED_SUFFIX, check_name};
-use breccia_types::{Partition, RequestError, Right, ShardId, Table, TableOptions};
+use breccia_types::{Level, Partition, RequestError, Right, ShardId, Table, TableOptions};
 use futures::future::BoxFuture;
 use tokio::time::timeout;
 
@@ -50,7 +50,7 @@ impl Node {
     /// Waits until this node has applied everything that the meta shard has committed. Even a
     /// single node needs this after a start, when it only knows the state that it had flushed.
     pub(crate) async fn refresh(&self) -> Result<(), RequestError> {
-        self.inner.cluster.meta.refresh().await
+        self.inner.cluster.meta.refresh().await.map_err(|error| self.access().reasons().of(error))
     }
 
     /// Whether this node is the only member of its cluster.
@@ -100,8 +100,8 @@ impl Node {
         })
     }
 
-    /// Drops a table and its previous copy. When this returns, no request finds the table and its
-    /// rows are deleted. Their disk space is reclaimed in the background.
+    /// Drops a table, its previous copy and the grants that name it. When this returns, no request
+    /// finds the table and its rows are deleted. Their disk space is reclaimed in the background.
     ///
     /// # Errors
     /// [`RequestError::UnknownTable`], [`RequestError::TableProtected`],
@@ -109,7 +109,7 @@ impl Node {
     /// If the table is gone despite such an error, its rows are deleted within a minute, or when
     /// the shards that hold them are available again.
     pub fn drop_table<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<(), RequestError>> {
-        self.catalog().drop_table_of(None, name)
+        self.catalog().drop_table_of(None, name, false)
     }
 }
 
@@ -240,10 +240,16 @@ impl CatalogHandle {
         check(table, write, self.node.clock())
     }
 
-    fn drop_table_of<'a>(
+    /// Like [`Node::drop_table`], but with `keeps_grants`, the grants that name the table apply to
+    /// the next table with its name. A service's table is dropped only if `service` owns it.
+    ///
+    /// # Errors
+    /// As [`Node::drop_table`].
+    pub fn drop_table_of<'a>(
         &'a self,
         service: Option<&'a str>,
         name: &'a str,
+        keeps_grants: bool,
     ) -> BoxFuture<'a, Result<(), RequestError>> {
         Box::pin(async move {
             self.node.access().check_right_on(Right::Manage, name)?;
@@ -261,7 +267,13 @@ impl CatalogHandle {
                         service.as_deref(),
                     )?;
                 }
-                let write = MetaWrite::BeginDrop { name: name.clone() };
+                // At lower levels, every drop keeps the grants.
+                let level = node.inner.shared.view.known_state()?.level;
+                let write = if keeps_grants && level >= Level::SAFE_DEFAULTS {
+                    MetaWrite::BeginDropKeepingGrants { name: name.clone() }
+                } else {
+                    MetaWrite::BeginDrop { name: name.clone() }
+                };
                 let table = node.catalog().change_table(&name, &write).await?;
                 node.catalog().remove_rows(&table).await?;
                 node.catalog().drop_previous(&name).await
@@ -389,7 +401,7 @@ impl ServicesHandle {
         service: &'a str,
         name: &'a str,
     ) -> BoxFuture<'a, Result<(), RequestError>> {
-        self.node.catalog().drop_table_of(Some(service), name)
+        self.node.catalog().drop_table_of(Some(service), name, false)
     }
 }
 

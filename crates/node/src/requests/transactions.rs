@@ -11,6 +11,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::check::{check, check_expiry, check_key, needs};
+use crate::base::reasons::Reasons;
 use crate::cluster::control::{Answer, Ask, ask};
 use crate::node::Node;
 use crate::rpc::Rpc;
@@ -67,6 +68,10 @@ impl Caller for Node {
 
     fn user(&self) -> Option<&str> {
         self.identity().user()
+    }
+
+    fn reasons(&self) -> Reasons {
+        self.access().reasons()
     }
 
     fn refresh(&self) -> BoxFuture<'_, Result<(), RequestError>> {

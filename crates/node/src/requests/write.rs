@@ -12,7 +12,7 @@ use breccia_types::{
     Command, Outcome, RequestError, RequestId, ShardId, Slot, Table, TableId, join_parts,
 };
 use bytes::Bytes;
-use futures::future::{BoxFuture, Either, FutureExt, join_all, ready};
+use futures::future::{BoxFuture, Either, FutureExt, TryFutureExt, join_all, ready};
 use tokio::time::Instant;
 
 use crate::base::context;
@@ -185,9 +185,9 @@ impl Node {
         }
         commands.1.iter().flatten().for_each(|slot| self.count_request(*slot));
         let (router, deadline) = (&self.inner.requests.router, context::write_deadline());
-        Either::Right(
-            router.write_to_slots(shard, commands, deadline, Followed::default()).outcomes,
-        )
+        let writing = router.write_to_slots(shard, commands, deadline, Followed::default());
+        let reasons = self.access().reasons();
+        Either::Right(writing.outcomes.map_err(move |error| reasons.of(error)))
     }
 
     /// Rejects a write while the node is shutting down or the shard is out of service.
@@ -269,7 +269,11 @@ fn write_as_leader(
         let mut started = router.start_write(shard, commands, deadline.min(lease));
         if started.is_queued() {
             started.set_deadline(deadline);
-            return router.finish_write(started, followed).boxed();
+            let reasons = node.access().reasons();
+            return router
+                .finish_write(started, followed)
+                .map_err(move |it| reasons.of(it))
+                .boxed();
         }
     }
     ready(Err(RequestError::Busy { shard })).boxed()

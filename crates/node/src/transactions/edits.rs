@@ -165,7 +165,8 @@ impl<'a> Transactions<'a> {
             let hottest = self.handle.coordinators.popularity.lock().record(&transaction.steps);
             transaction.home = transaction.home.or(hottest);
         }
-        self.handle.coordinators.coordinate(transaction, extra_bytes, arbiters).await
+        let edited = self.handle.coordinators.coordinate(transaction, extra_bytes, arbiters).await;
+        edited.map_err(|error| self.caller.reasons().of(error))
     }
 
     pub(super) fn statement(self, steps: Vec<TableStep>, id: Option<StatementId>) -> Transaction {

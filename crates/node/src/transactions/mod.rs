@@ -36,6 +36,7 @@ pub(crate) use self::liveness::Liveness;
 pub(crate) use self::resolver::Resolver;
 pub use self::status::{StoredTransactions, TransactionMetrics};
 use crate::base::context;
+use crate::base::reasons::Reasons;
 
 /// A command of a transaction, with its table.
 #[derive(Debug, Clone)]
@@ -68,6 +69,9 @@ pub(crate) trait Caller: Sync {
 
     /// Returns the client's name, if it has signed in.
     fn user(&self) -> Option<&str>;
+
+    /// Returns what the client may learn about failures.
+    fn reasons(&self) -> Reasons;
 
     /// Catches up with the meta shard.
     fn refresh(&self) -> BoxFuture<'_, Result<(), RequestError>>;
@@ -177,7 +181,8 @@ impl<'a> Transactions<'a> {
         if let Some(TableStep { table, step }) = steps.first() {
             trace::name(&table.name, step.key().map(Bytes::as_ref), true);
         }
-        self.handle.coordinators.run(steps, request_id, deadline).await
+        let committed = self.handle.coordinators.run(steps, request_id, deadline).await;
+        committed.map_err(|error| self.caller.reasons().of(error))
     }
 
     /// Returns the counters of this node, and the state of the shards that it leads.

@@ -67,7 +67,8 @@ impl BlockTables {
                 return Err(RequestError::TableExists { name: name.to_owned() });
             }
             let definition = Box::new(definition);
-            let create = BlockChange::Create { name: name.to_owned(), definition };
+            let creator = self.tables.catalog.user().map(str::to_owned);
+            let create = BlockChange::Create { name: name.to_owned(), definition, creator };
             let copy = self.stage(name, create).await?;
             names.0.entry(name.to_owned()).or_default().copy = Some(copy);
             names.table(&self.tables.meta.cluster, name)

@@ -128,7 +128,11 @@ impl TypedTables {
                         "the schema has more counters than columns",
                     ));
                 }
-                Some(it) => check_schema(&copy.options, &it.schema)?,
+                Some(it) => {
+                    // Whether the rows turn out to fit the schema reveals their values.
+                    self.catalog.check_prefix(&copy, b"")?;
+                    check_schema(&copy.options, &it.schema)?;
+                }
                 None if live.or(state.schema(staged)).is_none() => return Ok(()),
                 None => {}
             }

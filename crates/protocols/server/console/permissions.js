@@ -7,7 +7,7 @@ let permissions = [];
 
 /** @param {Schemas['Session']} session */
 export function setPermissions(session) {
-  const isRestricted = session.user !== null && session.access !== 'open';
+  const isRestricted = session.user !== null;
   permissions = isRestricted ? session.permissions : [{ right: 'admin' }];
 }
 

@@ -180,7 +180,8 @@ fn apply(transaction: &mut Transaction<'_>, write: MetaWrite) -> Result<MetaRepl
         MetaWrite::DescribeColumns { name, columns, key_template } => {
             return describe_columns(&mut records, &name, columns, key_template, now);
         }
-        MetaWrite::BeginDrop { name } => return begin_drop(&mut records, &name),
+        MetaWrite::BeginDrop { name } => return drop_with_grants(&mut records, &name, None, level),
+        MetaWrite::BeginDropKeepingGrants { name } => return begin_drop(&mut records, &name),
         MetaWrite::DeployFunction { name, kind, digest, limits, module } => {
             let new = NewFunction { name, kind, digest, limits, module, deployed_at: now };
             return deploy(&mut records, new);
@@ -210,10 +211,7 @@ fn apply(transaction: &mut Transaction<'_>, write: MetaWrite) -> Result<MetaRepl
             records.put_split_policy(policy);
             None
         }
-        MetaWrite::FinishDrop { table } => {
-            records.delete_dropping(table);
-            rules::on_dropped(&mut records, table, now).map(|()| None)?
-        }
+        MetaWrite::FinishDrop { table } => finish_drop(&mut records, table, now).map(|()| None)?,
     };
     Ok(refusal.map_or(MetaReply::Done, refused))
 }
@@ -411,6 +409,21 @@ fn remove_function(records: &mut Records<'_, '_>, name: &str) -> Result<MetaRepl
     Ok(MetaReply::Function { function })
 }
 
+/// Drops a table, and ends the grants that name it. Only `creator`, who has created the next table
+/// with this name in the same transaction, keeps them.
+fn drop_with_grants(
+    records: &mut Records<'_, '_>,
+    name: &str,
+    creator: Option<&str>,
+    level: Level,
+) -> Result<MetaReply, MetaError> {
+    let reply = begin_drop(records, name)?;
+    if level >= Level::SAFE_DEFAULTS && matches!(reply, MetaReply::Table { .. }) {
+        users::end_grants(records, name, creator)?;
+    }
+    Ok(reply)
+}
+
 fn begin_drop(records: &mut Records<'_, '_>, name: &str) -> Result<MetaReply, MetaError> {
     if let Some(live) = name.strip_suffix(PREVIOUS_SUFFIX)
         && let Some(table) = rules::drop_previous(records, live)?
@@ -431,6 +444,15 @@ fn begin_drop(records: &mut Records<'_, '_>, name: &str) -> Result<MetaReply, Me
     records.delete_inferred(table.id);
     records.put_dropping(&table);
     Ok(MetaReply::Table { table })
+}
+
+fn finish_drop(
+    records: &mut Records<'_, '_>,
+    table: TableId,
+    now: Timestamp,
+) -> Result<(), MetaError> {
+    records.delete_dropping(table);
+    rules::on_dropped(records, table, now)
 }
 
 #[cfg(test)]

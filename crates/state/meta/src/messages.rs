@@ -74,8 +74,13 @@ pub enum MetaWrite {
         /// The template by which keys were built from the columns.
         key_template: Option<String>,
     },
-    /// Hides a table from clients. Its rows are removed afterwards.
+    /// Hides a table from clients, and ends its grants. Its rows are removed afterwards.
     BeginDrop {
+        /// The table's name.
+        name: String,
+    },
+    /// Like [`MetaWrite::BeginDrop`], but the grants stay for the next table with this name.
+    BeginDropKeepingGrants {
         /// The table's name.
         name: String,
     },

@@ -252,6 +252,17 @@ fn a_cluster_that_asks_who_its_clients_are_keeps_an_admin() {
 }
 
 #[test]
+fn the_replay_of_a_drop_of_an_earlier_release_leaves_its_grants() {
+    let mut shard = Shard::founded();
+    let grant = Grant { on: Some("t".to_owned()), ..Grant::everywhere(Right::Read) };
+    let changes = vec![UserChange::Grant { grant: grant.clone() }];
+    shard.write(&MetaWrite::SetUser { name: "anna".to_owned(), changes });
+    shard.write(&create("t"));
+    shard.write(&MetaWrite::BeginDrop { name: "t".to_owned() });
+    assert_eq!(shard.state().users["anna"].grants, [grant]);
+}
+
+#[test]
 fn keys_are_replaced_by_one_who_knows_the_present_ones() {
     let mut shard = Shard::founded();
     let [first, second] = [1, 2].map(|byte| AuthorityId::new([byte; 32]));

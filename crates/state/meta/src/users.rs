@@ -53,6 +53,22 @@ pub(crate) fn set(
     Ok(None)
 }
 
+/// Removes the grants that name a table from all users but one.
+pub(crate) fn end_grants(
+    records: &mut Records<'_, '_>,
+    table: &str,
+    except: Option<&str>,
+) -> Result<(), MetaError> {
+    for mut user in records.users()? {
+        let before = user.grants.len();
+        user.grants.retain(|grant| grant.on.as_deref() != Some(table));
+        if user.grants.len() < before && except != Some(&user.name) {
+            records.put_user(&user);
+        }
+    }
+    Ok(())
+}
+
 pub(crate) fn set_access(records: &mut Records<'_, '_>, mode: AccessMode) -> Refusal {
     if leaves_no_admin(records, mode, "", None)? {
         return Ok(Some(MetaRefusal::NoAdmin));

@@ -14,7 +14,7 @@ use indicatif::{HumanBytes, HumanCount, ProgressBar};
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
-use super::{Format, SqlArgs};
+use super::{Format, SqlArgs, waiting};
 
 /// The maximum number of rows in a formatted table.
 const ROWS_SHOWN_MAX: usize = 1_000;
@@ -23,6 +23,7 @@ const ROWS_SHOWN_MAX: usize = 1_000;
 pub(super) async fn show(server: &Server, args: &SqlArgs, sql: &str) -> Result<()> {
     let began = Instant::now();
     let bar = progress::count(0, "planning");
+    let _reporting = waiting::report(server, &bar);
     let mut events = args.events(server, sql);
     let mut rows = Rows::new(args.format());
     while let Some(event) = server.ask(events.try_next()).await? {

@@ -11,11 +11,12 @@ use breccia_command::output::{write_json, write_line};
 use breccia_command::progress;
 use tokio_util::sync::CancellationToken;
 
-use super::{Format, SqlArgs, answer};
+use super::{Format, SqlArgs, answer, waiting};
 
 /// The first Ctrl-C cancels the statement and waits for its outcome. The second stops waiting.
 pub(super) async fn run(server: &Server, args: &SqlArgs, sql: &str) -> Result<()> {
     let spinner = progress::spinner("running");
+    let _reporting = waiting::report(server, &spinner);
     let shown = spinner.clone();
     let cancel = CancellationToken::new();
     let mut request = args.once.of(server.execute(sql));

@@ -143,7 +143,7 @@ fn no_command_stops_halfway_for_lack_of_a_permission() {
     let loader = cluster.user("loader", &["manage", "write new --prefix shop/"]);
     let denied = import(&loader, "new");
     assert!(denied.code == 4 && denied.out.contains("1 row rejected"), "{denied:?}");
-    assert_eq!(cluster.follow(&denied.err), "table drop new");
+    assert_eq!(cluster.follow(&denied.err), "table drop new --keep-grants");
 
     let leaving = cluster.user("leaving", &["admin,read"]);
     cluster.run(&leaving, "revoke leaving admin,read", "").ok();

@@ -150,7 +150,7 @@ async fn sql_changes_neither_redis_databases_nor_the_tables_of_services() {
 }
 
 #[tokio::test]
-async fn definitions_need_manage_and_those_that_copy_rows_need_access_to_them() {
+async fn definitions_need_manage_and_those_that_check_or_copy_rows_need_access_to_them() {
     let node = node().await;
     let owner = Client::new(&node);
     node.create_table("plain", convertible()).await.unwrap();
@@ -174,13 +174,18 @@ async fn definitions_need_manage_and_those_that_copy_rows_need_access_to_them() 
         users.push(Client::new(&node.asked_by(identity.unwrap())));
     }
     let [admin, writer, manager] = &users[..] else { panic!("three users") };
-    for sql in ["create table copied as select n from t", "alter table t add primary key (id)"] {
-        assert_eq!(
-            [writer.answer(sql).await, manager.answer(sql).await],
-            ["error 42501"; 2],
-            "{sql}"
-        );
+    for sql in [
+        "create table copied as select n from t",
+        "alter table t add check (n < 5000)",
+        "alter table t add unique (n)",
+        "create unique index on t (id, n)",
+        "alter table t alter n set not null",
+        "alter table plain set (typed = true)",
+        "alter table plain alter n type smallint",
+        "alter table t add primary key (id)",
+    ] {
         for user in [writer, manager] {
+            assert_eq!(user.answer(sql).await, "error 42501", "{sql}");
             assert_eq!(user.begin(ReadCommitted).answer(sql).await, "error 42501", "{sql}");
         }
         script(admin, sql).await;
@@ -190,7 +195,6 @@ async fn definitions_need_manage_and_those_that_copy_rows_need_access_to_them() 
         "alter table t add k int",
         "alter table t rename k to m",
         "alter table t set (changes = '1h')",
-        "alter table plain set (typed = true)",
         "create index on t (m)",
         "drop index i",
         "truncate t",
@@ -216,4 +220,37 @@ async fn definitions_need_manage_and_those_that_copy_rows_need_access_to_them() 
         node.access().set_grant("manager", manage.clone(), true).await.unwrap();
     }
     script(&owner, "select * from t => 1|2\nselect * from v => error 42P01").await;
+}
+
+#[tokio::test]
+async fn only_a_drop_ends_grants_and_a_block_leaves_those_of_the_new_tables_creator() {
+    let node = node().await;
+    let access = node.access();
+    let owner = Client::new(&node);
+    let grants = [Right::Read, Right::Write, Right::Manage]
+        .map(|right| Grant { on: Some("t".to_owned()), ..Grant::everywhere(right) });
+    for name in ["job", "reader"] {
+        access.create_user(name).await.unwrap();
+    }
+    let secret = access.create_token("job", None).await.unwrap().secret;
+    let identity = access.sign_in(Credentials { user: None, secret, from: None }).await.unwrap();
+    let job = Client::new(&node.asked_by(identity));
+    let recreate = "drop table t\ncreate table t (n int)\ncommit";
+    for (client, lines, left) in [
+        (job.begin(ReadCommitted), "create table t (n int)\ncommit", [3, 3]),
+        (job.begin(ReadCommitted), "truncate t\ncommit", [3, 3]),
+        (job.begin(ReadCommitted), recreate, [3, 0]),
+        (owner.begin(ReadCommitted), recreate, [0, 0]),
+        (job.begin(ReadCommitted), "drop table t\ncommit", [0, 0]),
+        (Client::new(&node), "create table t (n int)\nalter table t add primary key (n)", [3, 3]),
+        (job, "drop table t", [0, 0]),
+    ] {
+        for grant in &grants {
+            access.set_grant("job", grant.clone(), true).await.unwrap();
+            access.set_grant("reader", grant.clone(), true).await.unwrap();
+        }
+        script(&client, lines).await;
+        let users = access.users().await.unwrap();
+        assert_eq!(Vec::from_iter(users.iter().map(|user| user.grants.len())), left, "{lines}");
+    }
 }

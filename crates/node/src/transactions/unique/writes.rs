@@ -67,7 +67,8 @@ impl Transactions<'_> {
     ) -> Result<Vec<KvReply>, RequestError> {
         let transaction = self.statement(self.steps_of(table, writes)?, id);
         check_size(&transaction.steps, 0)?;
-        let edited = self.handle.coordinators.coordinate(transaction, 0, &[]).await?;
+        let edited = self.handle.coordinators.coordinate(transaction, 0, &[]).await;
+        let edited = edited.map_err(|error| self.caller.reasons().of(error))?;
         Ok(replies(&Vec::from_iter(writes.iter().map(|it| it.write)), &edited))
     }
 

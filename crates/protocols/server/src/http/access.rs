@@ -12,8 +12,9 @@ use axum::http::{Extensions, HeaderMap, HeaderValue, Method, header};
 use axum::response::{IntoResponse, Response};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use breccia_api::CLUSTER_METADATA;
 use breccia_node::{Credentials, Identity};
-use breccia_types::{AccessMode, RequestError, Right};
+use breccia_types::{RequestError, Right};
 
 use super::app::App;
 use super::listener::ClientAddress;
@@ -53,7 +54,7 @@ impl FromRequestParts<Self> for App {
 }
 
 /// Authenticates a request. If users must sign in, a request without credentials is rejected. In an
-/// open cluster, the `authorization` header is ignored.
+/// open cluster without users, the `authorization` header is ignored.
 pub(crate) async fn sign_in<F: Future<Output = Response>>(
     app: &App,
     mut request: Request,
@@ -62,11 +63,19 @@ pub(crate) async fn sign_in<F: Future<Output = Response>>(
     if origin::is_foreign_form(&request) {
         return Problem::cross_origin().into_response();
     }
-    let mode = app.node.access().access_mode();
+    if let Some(expected) = request.headers().get(CLUSTER_METADATA)
+        && !app.node.cluster().is_in_cluster(expected.to_str().unwrap_or_default())
+    {
+        let reason = "this node belongs to another cluster".to_owned();
+        let error = RequestError::InvalidArgument { argument: CLUSTER_METADATA, reason };
+        let mut response = refuse(&request, error);
+        response.headers_mut().insert(CLUSTER_METADATA, expected.clone());
+        return response;
+    }
     let is_internal = matches!(app.node.identity(), Identity::Internal);
     let path = request.uri().path();
     if is_internal
-        || mode == AccessMode::Open
+        || app.node.access().ignores_credentials()
         || FOR_ANYBODY.iter().any(|open| path.starts_with(open))
         || console::is_public(app, &request)
     {

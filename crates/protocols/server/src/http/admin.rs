@@ -3,15 +3,12 @@
 use breccia_api::v1;
 use breccia_node::status::MemoryStatus;
 use breccia_node::{
-    Finding, Heard, Maintenance, NodeMetrics, NodeOverview, NodeStatus, ReplicaOverview, Severity,
-    ShardOverview, ShardRole, ShardStatus, UpgradeStatus,
+    Finding, Heard, Maintenance, NodeMetrics, NodeOverview, NodeStatus, REASON_HIDDEN,
+    ReplicaOverview, Severity, ShardOverview, ShardRole, ShardStatus, UpgradeStatus,
 };
 use breccia_types::{Level, MemberStatus, NodeId, RequestError, ShardId, Timestamp};
 
 use super::app::App;
-
-/// Replaces the reason for a failure, which may name files and addresses.
-const REASON_HIDDEN: &str = "the `observe` permission is required to see the reason";
 
 pub(super) async fn status(app: &App) -> Result<v1::NodeStatus, RequestError> {
     Ok(node_status(app.status().await?, app.node.reports().metrics()))

@@ -14,7 +14,7 @@ use tokio::time::timeout;
 use super::catalogs::Catalogs;
 use super::database::NodeDatabase;
 
-/// How long a sign-in waits for the list of users in `mixed` mode.
+/// How long a sign-in waits for the list of users.
 const USERS_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(super) struct NodeBackend {
@@ -42,16 +42,17 @@ impl NodeBackend {
         cancellations
     }
 
-    /// A client sends a password only when asked, and fails if it has none. In `mixed` mode, its
-    /// user name therefore decides whether it signs in.
+    /// A client sends a password only when asked, and fails if it has none. Unless all clients must
+    /// sign in, its user name therefore decides whether it does.
     async fn needs_password(&self, name: &str) -> bool {
-        let mode = self.node.access().access_mode();
-        if mode != AccessMode::Mixed {
-            return mode != AccessMode::Open;
+        let access = self.node.access();
+        let mode = access.access_mode();
+        if mode == AccessMode::Required || access.ignores_credentials() {
+            return mode == AccessMode::Required;
         }
-        match timeout(USERS_TIMEOUT, self.node.access().users()).await {
+        match timeout(USERS_TIMEOUT, access.users()).await {
             Ok(Ok(users)) => users.iter().any(|user| user.name == name),
-            _ => true,
+            _ => mode == AccessMode::Mixed || access.knows_user(name),
         }
     }
 

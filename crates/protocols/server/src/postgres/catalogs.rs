@@ -7,7 +7,6 @@ use std::time::Duration;
 use breccia_node::Node;
 use breccia_postgres_dialect::{Catalog, UserTable};
 use breccia_sql::postgres::user_table;
-use breccia_types::AccessMode;
 use parking_lot::Mutex;
 use tokio::time::timeout;
 
@@ -60,7 +59,7 @@ impl Catalogs {
             cache.update(tables.iter().map(|table| user_table(&self.node, table)).collect());
             cache.revision = revision;
         }
-        if caller.identity().user().is_none() || caller.access().access_mode() == AccessMode::Open {
+        if caller.identity().user().is_none() {
             return Arc::clone(&cache.complete);
         }
         let user = caller.access().signed_in();

@@ -724,7 +724,8 @@ async fn a_form_from_another_origin_reaches_no_route_and_no_method() {
     server.create("orders", "plain").await;
     let form = [("origin", "https://other.example"), ("content-type", "text/plain")];
     server.send("POST", "/v1/upgrade", &form, b"x=1").await.problem(403, "cross-origin");
-    let message = v1::DropTableRequest { name: "orders".to_owned() }.encode_to_vec();
+    let message =
+        v1::DropTableRequest { name: "orders".to_owned(), keep_grants: false }.encode_to_vec();
     let length = u32::try_from(message.len()).expect("it is short").to_be_bytes();
     let frame = [&[0][..], &length, &message].concat();
     server

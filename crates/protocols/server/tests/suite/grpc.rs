@@ -321,7 +321,7 @@ async fn the_node_is_told_about_and_tables_are_listed() {
     let list = clients.tables.list(v1::ListTablesRequest {}).await.expect("tables").into_inner();
     let names: Vec<_> = list.tables.iter().map(|table| table.name.as_str()).collect();
     assert_eq!(names, ["redis", "t"]);
-    let drop = v1::DropTableRequest { name: "t".into() };
+    let drop = v1::DropTableRequest { name: "t".into(), keep_grants: false };
     clients.tables.drop(drop).await.expect("dropped");
     let describe = v1::DescribeTableRequest { name: "t".into() };
     let gone = clients.tables.describe(describe).await.expect_err("gone");

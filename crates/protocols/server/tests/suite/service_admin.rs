@@ -294,8 +294,10 @@ async fn a_table_of_a_service_is_dropped_only_if_the_request_names_the_service()
         assert!(rejected.problem(400, "invalid-argument").contains(reason), "{}", rejected.text());
     }
     let mut tables = TablesClient::new(bank.server.channel().await);
-    let unconfirmed =
-        TablesClient::drop(&mut tables, v1::DropTableRequest { name: "accounts".into() });
+    let unconfirmed = TablesClient::drop(
+        &mut tables,
+        v1::DropTableRequest { name: "accounts".into(), keep_grants: false },
+    );
     assert_eq!(unconfirmed.await.expect_err("unconfirmed").code(), Code::InvalidArgument);
     bank.server.get("/v1/tables/accounts").await.ok();
     bank.server.delete("/v1/tables/accounts?service=test.Bank").await.ok();

@@ -25,7 +25,7 @@ pub(crate) use self::schemas::{keep_columns, set_schema};
 pub use self::schemas::{mirrored, renamed_columns};
 use super::{Changing, RulesRecord, drop_previous};
 use crate::records::Records;
-use crate::{MetaError, MetaRefusal, MetaReply, begin_drop, create, refused};
+use crate::{MetaError, MetaRefusal, MetaReply, create, drop_with_grants, refused};
 
 /// Everything that defines a new typed table.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -205,7 +205,7 @@ impl Changing<'_, '_, '_> {
             }
         }
         for name in names {
-            begin_drop(self.records, name)?;
+            drop_with_grants(self.records, name, None, self.level)?;
             drop_previous(self.records, name)?;
         }
         Ok(MetaReply::Done)

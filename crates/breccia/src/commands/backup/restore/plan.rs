@@ -72,6 +72,9 @@ impl Plan {
             Some(_) => Preparation::Recreate,
         };
         let mut rights = vec![if has_service { Right::Admin } else { Right::Write }];
+        if original.is_typed {
+            rights.push(Right::Read);
+        }
         if !has_options || preparation == Preparation::Recreate {
             rights.push(Right::Manage);
         }

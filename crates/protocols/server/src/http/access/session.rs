@@ -27,7 +27,12 @@ pub(super) fn is_used(headers: &HeaderMap) -> bool {
 
 /// The secret of the request's session, if it has one.
 pub(super) fn secret(headers: &HeaderMap) -> Option<&str> {
-    let lines = headers.get_all(header::COOKIE).iter().filter(|_| is_used(headers));
+    secret_in_cookie(headers).filter(|_| is_used(headers))
+}
+
+/// The secret in the request's cookie, even if it does not authenticate the request.
+pub(crate) fn secret_in_cookie(headers: &HeaderMap) -> Option<&str> {
+    let lines = headers.get_all(header::COOKIE).iter();
     let mut cookies = lines.filter_map(|line| line.to_str().ok()).flat_map(|line| line.split(';'));
     cookies.find_map(|cookie| cookie.trim().strip_prefix(COOKIE)?.strip_prefix('='))
 }

@@ -110,7 +110,12 @@ async fn routes(app: App, request: Request<v1::RoutesRequest>) -> Result<v1::Rou
         leader: shard.leader,
         replicas: shard.replicas.clone(),
     });
-    Ok(v1::RoutesResponse { digest, addresses: table.addresses.clone(), shards: shards.collect() })
+    Ok(v1::RoutesResponse {
+        digest,
+        addresses: table.addresses.clone(),
+        shards: shards.collect(),
+        cluster: table.cluster.clone(),
+    })
 }
 
 async fn doctor(app: App, _: Request<v1::DoctorRequest>) -> Result<v1::DoctorResponse> {

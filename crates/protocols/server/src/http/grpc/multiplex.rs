@@ -186,7 +186,7 @@ impl Reader {
         if calls > CALLS_MAX {
             return Err(invalid("calls", &format!("a message can have at most {CALLS_MAX}")));
         }
-        // An open cluster ignores credentials, so the caller's identity may be unknown.
+        // An open cluster may ignore credentials, so the caller's identity may be unknown.
         if self.app.node.access().access_mode() != self.access_mode {
             let reason = "the cluster's access mode has changed; open a new stream".to_owned();
             return Err(RequestError::Unauthenticated { reason });

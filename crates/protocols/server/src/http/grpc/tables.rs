@@ -65,7 +65,9 @@ fn reading<T>(app: &App, request: &Request<T>) -> Result<App> {
 }
 
 async fn drop(app: App, request: Request<v1::DropTableRequest>) -> Result<v1::DropTableResponse> {
-    app.node.drop_table(&request.get_ref().name).await.map(|()| v1::DropTableResponse {})
+    let v1::DropTableRequest { name, keep_grants } = request.into_inner();
+    app.node.catalog().drop_table_of(None, &name, keep_grants).await?;
+    Ok(v1::DropTableResponse {})
 }
 
 async fn set_columns(app: App, request: Request<v1::SetColumnsRequest>) -> Result<v1::Table> {

@@ -174,6 +174,8 @@ pub(super) struct DroppedBody {
 pub(super) struct DropParams {
     /// The service that owns the table, which confirms the drop.
     service: Option<String>,
+    #[serde(default)]
+    keep_grants: bool,
 }
 
 pub(super) async fn drop_table(
@@ -181,10 +183,7 @@ pub(super) async fn drop_table(
     PathParts(name): PathParts<String>,
     Params(params): Params<DropParams>,
 ) -> Result<Json<DroppedBody>, Problem> {
-    match &params.service {
-        Some(service) => app.node.services().drop_service_table(service, &name).await?,
-        None => app.node.drop_table(&name).await?,
-    }
+    app.node.catalog().drop_table_of(params.service.as_deref(), &name, params.keep_grants).await?;
     Ok(Json(DroppedBody { dropped: name }))
 }
 

@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 
 use axum::Json;
+use axum::extract::ConnectInfo;
+use axum::http::request::Parts;
 use axum::http::{HeaderMap, header};
 use axum::response::IntoResponse;
 use breccia_api::v1;
@@ -15,6 +17,7 @@ use super::problem::Problem;
 use super::statistics::LimitParams;
 use crate::http::access::session;
 use crate::http::app::App;
+use crate::http::listener::ClientAddress;
 use crate::http::statistics;
 
 #[derive(Debug, Serialize)]
@@ -64,8 +67,15 @@ pub(super) async fn sign_in(app: App, headers: HeaderMap) -> Result<impl IntoRes
 #[derive(Debug, Serialize)]
 struct SignedOutBody {}
 
-pub(super) async fn sign_out() -> impl IntoResponse {
-    ([(header::SET_COOKIE, session::cookie("", Default::default()))], Json(SignedOutBody {}))
+/// The browser loses its cookie even if the cluster cannot record the end of the session.
+pub(super) async fn sign_out(app: App, request: Parts) -> impl IntoResponse {
+    let from = request.extensions.get().map(|ConnectInfo(ClientAddress(from))| *from);
+    let ended = match session::secret_in_cookie(&request.headers) {
+        Some(secret) => app.node.access().end_session(secret, from).await,
+        None => Ok(()),
+    };
+    let body = ended.map(|()| Json(SignedOutBody {})).map_err(Problem::from);
+    ([(header::SET_COOKIE, session::cookie("", Default::default()))], body)
 }
 
 #[derive(Debug, Serialize)]

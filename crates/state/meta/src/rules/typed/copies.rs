@@ -55,6 +55,9 @@ pub(super) struct PrivateRecord {
     /// The indexes that the replaced table had when a transaction block made the copy.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     indexes: Vec<IndexId>,
+    /// The user whose transaction block has created the new table.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    creator: Option<String>,
 }
 
 /// Whether a name in the catalog is that of a private copy.
@@ -147,7 +150,7 @@ impl Changing<'_, '_, '_> {
             CopySource::New(_) if self.records.table(name)?.is_some() => {
                 Ok(refused(MetaRefusal::TableExists))
             }
-            CopySource::New(definition) => self.stage_new(name, *definition),
+            CopySource::New(definition) => self.stage_new(name, *definition, None),
             CopySource::Live { table, revision, schema } => {
                 let live = match self.replaceable(name)? {
                     Ok(live) => live,
@@ -162,13 +165,18 @@ impl Changing<'_, '_, '_> {
         }
     }
 
-    fn stage_new(&mut self, name: &str, definition: Definition) -> Result<MetaReply, MetaError> {
+    fn stage_new(
+        &mut self,
+        name: &str,
+        definition: Definition,
+        creator: Option<String>,
+    ) -> Result<MetaReply, MetaError> {
         let Definition { options, schema, feed } = definition;
         let own_name = private_name(name, self.records.cluster()?.next_table);
         let reply = create(self.records, own_name, mirrored(options, &schema))?;
         if let MetaReply::Table { table } = &reply {
             self.put_schema(name, table, schema.into())?;
-            let record = PrivateRecord { feed, ..self.private_record(name, None) };
+            let record = PrivateRecord { feed, creator, ..self.private_record(name, None) };
             self.rules.typed.private.insert(table.id, record);
         }
         Ok(reply)
@@ -200,6 +208,7 @@ impl Changing<'_, '_, '_> {
             has_frozen: false,
             kept_until: self.now.saturating_add(COPY_LEASE),
             indexes: Vec::new(),
+            creator: None,
         }
     }
 

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Definition, PrivateRecord, private_name, table_or_copy};
 use crate::rules::{Changing, drop_previous};
-use crate::{MetaError, MetaRefusal, MetaReply, begin_drop, refused};
+use crate::{MetaError, MetaRefusal, MetaReply, drop_with_grants, refused};
 
 /// A step of a transaction block that creates, truncates or drops tables.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -20,6 +20,9 @@ pub enum BlockChange {
         name: String,
         /// The table's definition.
         definition: Box<Definition>,
+        /// The user who creates the table, and so keeps the grants on its name.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        creator: Option<String>,
     },
     /// Stages an empty table that takes the place of a live table or of another private copy.
     Copy {
@@ -65,7 +68,9 @@ impl Changing<'_, '_, '_> {
             return Ok(refusal);
         }
         match change {
-            BlockChange::Create { name, definition } => self.stage_new(&name, *definition),
+            BlockChange::Create { name, definition, creator } => {
+                self.stage_new(&name, *definition, creator)
+            }
             BlockChange::Copy { name, original, schema, restarts_identities } => {
                 let reply = self.stage_successor(&name, original, schema.map(|it| *it))?;
                 if restarts_identities && let MetaReply::Table { table } = &reply {
@@ -148,7 +153,8 @@ impl Changing<'_, '_, '_> {
     fn switch_name(&mut self, name: &str, copy: Option<TableId>) -> Result<(), MetaError> {
         let record = copy.and_then(|id| self.rules.typed.private.get(&id).cloned());
         if record.as_ref().is_none_or(|record| record.replaces.is_none()) {
-            begin_drop(self.records, name)?;
+            let creator = record.as_ref().and_then(|record| record.creator.as_deref());
+            drop_with_grants(self.records, name, creator, self.level)?;
             drop_previous(self.records, name)?;
         }
         if let Some((id, record)) = copy.zip(record)
