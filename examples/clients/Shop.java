@@ -25,6 +25,6 @@ public class Shop {
     call("PUT", row, "{\"name\":\"mixer\",\"price\":60}");
     System.out.println(call("GET", row, ""));
     System.out.println(call("POST", "/sql", """
-        {"sql": "select name from products where price = ?", "parameters": [60], "strict": true}"""));
+        {"sql": "select name from products where price = ?", "parameters": [60]}"""));
   }
 }

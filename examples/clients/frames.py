@@ -2,7 +2,6 @@
 
 import json
 import os
-import warnings
 from datetime import date
 from decimal import Decimal
 from typing import Any
@@ -46,6 +45,4 @@ def read_sql(sql: str, *parameters: object) -> Any:
     summary = json.loads(last_line)
     if "error" in summary:
         raise RuntimeError(summary["error"]["detail"])
-    if skipped := summary["coverage"]["skipped"]:
-        warnings.warn(f"skipped {skipped} rows that do not match their columns", stacklevel=2)
     return pyarrow.ipc.open_stream(rows).read_pandas(types_mapper=pandas.ArrowDtype)

@@ -9,5 +9,5 @@ async function call(method, path, body) {
 const row = `/tables/products/rows/${encodeURIComponent('acme/2')}`;
 await call('PUT', row, { name: 'toaster', price: 40 });
 console.log(JSON.parse((await call('GET', row)).value).name);
-const query = { sql: 'select name from products where price = ?', parameters: [40], strict: true };
+const query = { sql: 'select name from products where price = ?', parameters: [40] };
 console.log((await call('POST', '/sql', query)).rows);

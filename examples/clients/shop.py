@@ -22,5 +22,5 @@ def call(method: str, path: str, body: object = None) -> Any:
 row = "/tables/products/rows/" + quote("acme/1", safe="")
 call("PUT", row, {"name": "kettle", "price": 25})
 print(json.loads(call("GET", row)["value"])["name"])
-query = {"sql": "select name from products where price = ?", "parameters": [25], "strict": True}
+query = {"sql": "select name from products where price = ?", "parameters": [25]}
 print(call("POST", "/sql", query)["rows"])

@@ -5,7 +5,6 @@ The argument is the address of the node's PostgreSQL port.
 
 import runpy
 import sys
-import warnings
 from collections.abc import Callable
 from datetime import UTC, date, datetime
 from decimal import Decimal
@@ -95,10 +94,11 @@ def main() -> None:
     check_round_trips(read_sql)
 
     run("put", "stock", "4", '{"price": "unknown"}')
-    with warnings.catch_warnings(record=True) as caught:
-        assert len(read_sql("select price, repeat(brand, 500000) from stock")) == 3
-    assert any("skipped 1 rows" in str(warning.message) for warning in caught)
-    for sql, reason in [("select $1", "takes 1 parameter"), (LATE_ERROR, "by zero")]:
+    for sql, reason in [
+        ("select $1", "takes 1 parameter"),
+        (LATE_ERROR, "by zero"),
+        ("select price, repeat(brand, 500000) from stock", "does not fit"),
+    ]:
         try:
             read_sql(sql)
         except RuntimeError as error:

@@ -71,7 +71,7 @@ codes! {
     RequestIdReused = "request-id-reused",
     /// Some other argument is not valid.
     InvalidArgument = "invalid-argument",
-    /// A row has no valid input for a strict reduction.
+    /// A row does not fit the columns of a query, or the input of a reduction.
     UnfitRow = "unfit-row",
     /// A query cannot be planned, or fails on some row.
     InvalidQuery = "invalid-query",

@@ -105,10 +105,10 @@ impl Request<Reduce> {
         self
     }
 
-    /// Fails the reduction if a row has no valid input. By default, such rows are skipped and
-    /// counted.
-    pub const fn strict(mut self) -> Self {
-        self.operation.message.strict = true;
+    /// Leaves out and counts the rows whose input has the wrong type, or on which the function
+    /// fails. By default, such a row fails the reduction. A null or missing field never does.
+    pub const fn skip_unfit_rows(mut self) -> Self {
+        self.operation.message.skip_unfit_rows = true;
         self
     }
 

@@ -74,10 +74,10 @@ impl Request<Query> {
         self
     }
 
-    /// Fails the query if a row does not match the columns that its table declares. By default,
-    /// such a row is left out if the query needs the part that does not match.
-    pub const fn strict(mut self) -> Self {
-        self.operation.message.strict = true;
+    /// Leaves out and counts the rows that do not fit a column that the query reads. By default,
+    /// such a row fails the query with [`Code::UnfitRow`](crate::Code::UnfitRow).
+    pub const fn skip_unfit_rows(mut self) -> Self {
+        self.operation.message.skip_unfit_rows = true;
         self
     }
 

@@ -16,7 +16,8 @@ pub trait Reduce: Default {
     /// Adds a row to the state. `arg` is the argument that the caller passed to the reduction.
     ///
     /// # Errors
-    /// An error aborts the reduction, and the caller receives its message instead of a result.
+    /// An error fails the reduction with this message and the key, unless the caller has asked to
+    /// skip unfit rows.
     fn step(&mut self, key: &[u8], value: &[u8], arg: &[u8]) -> Result<(), String>;
 
     /// Merges another state into this one.

@@ -174,8 +174,11 @@ pub enum RequestError {
         /// The problem with the argument.
         reason: String,
     },
-    /// A strict reduction found a row without a valid operand.
-    #[error("row {key:?} has no valid operand for the reduction: {reason}")]
+    /// A row does not fit the columns of a query, or the input of a reduction.
+    #[error(
+        "row {key:?} does not fit: {reason}; correct the row or the type, or skip such rows with \
+         --skip-unfit-rows (skip_unfit_rows in the APIs)"
+    )]
     UnfitRow {
         /// The row's key. Bytes that are not valid UTF-8 are replaced.
         key: String,

@@ -125,14 +125,22 @@ impl KeyRange {
     }
 }
 
-/// The policy for rows that have no valid operand for a reduction.
+/// The policy for rows that do not fit a reduction or the columns of a query.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Misfits {
     /// Such rows are skipped and counted.
-    #[default]
     Count,
     /// The reduction fails with an error that names the first such row found.
+    #[default]
     Refuse,
+}
+
+impl Misfits {
+    /// Returns the policy of a request that does or does not ask to skip such rows.
+    #[must_use]
+    pub const fn skipped_if(is_asked: bool) -> Self {
+        if is_asked { Self::Count } else { Self::Refuse }
+    }
 }
 
 /// The policy for shards that a reduction cannot read in time.

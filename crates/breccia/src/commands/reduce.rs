@@ -27,8 +27,8 @@ The reduction runs on the nodes that hold the rows, so only the results cross th
   breccia reduce visitors merge                       merge all rows of a monoid table
   breccia reduce redis fn:total                       your own function; see breccia fn
 
-Rows whose input is missing or has the wrong type are skipped and counted. The elapsed time and \
-the number of rows and bytes read are printed on standard error.")]
+A field that is null or missing is left out, as in SQL; an input of the wrong type is an error. \
+The elapsed time and the number of rows and bytes read are printed on standard error.")]
 pub(crate) struct ReduceArgs {
     /// The table
     table: String,
@@ -66,9 +66,9 @@ pub(crate) struct ReduceArgs {
     /// Decode --prefix, --from and --to from base64
     #[arg(long)]
     key_base64: bool,
-    /// Fail on the first row whose input is missing or has the wrong type
+    /// Skip and count the rows whose input has the wrong type, or on which the function fails
     #[arg(long)]
-    strict: bool,
+    skip_unfit_rows: bool,
     /// Return a partial result if a shard cannot be read in time, and report the missing shard
     #[arg(long)]
     allow_partial: bool,
@@ -89,7 +89,7 @@ impl ReduceArgs {
         let flags: [(bool, Flag); 4] = [
             (self.key, Request::keys),
             (self.value, Request::values),
-            (self.strict, Request::<Reduce>::strict),
+            (self.skip_unfit_rows, Request::<Reduce>::skip_unfit_rows),
             (self.allow_partial, Request::<Reduce>::allow_partial),
         ];
         let given = flags.into_iter().filter(|(is_given, _)| *is_given);
@@ -117,7 +117,7 @@ pub(crate) async fn run(args: ReduceArgs) -> Result<Exit> {
             ReduceEvent::Result(result) => result,
         };
         bar.finish_and_clear();
-        show(&result, began.elapsed(), args.server.json)?;
+        show(&result, began.elapsed(), &args)?;
         if let (1.., 0) = (result.shards_asked, result.shards_answered) {
             return Err(Failure::new(Exit::Retry, "no shard responded").into());
         }
@@ -133,9 +133,9 @@ fn show_progress(bar: &ProgressBar, table: &str, progress: &ReduceProgress) {
     bar.set_message(format!("reducing {table}: {rows} rows, {bytes}, shards"));
 }
 
-fn show(result: &ReduceResult, took: Duration, json: bool) -> Result<()> {
+fn show(result: &ReduceResult, took: Duration, args: &ReduceArgs) -> Result<()> {
     let value: Value = serde_json::from_str(&result.presented)?;
-    if json {
+    if args.server.json {
         return write_json(&document(result, value, took));
     }
     match &value {
@@ -149,7 +149,8 @@ fn show(result: &ReduceResult, took: Duration, json: bool) -> Result<()> {
     let (rows, bytes) = (HumanCount(result.rows), HumanBytes(result.bytes));
     eprintln!("{rows} rows, {bytes}, in {took:.3?}");
     if result.skipped > 0 {
-        eprintln!("skipped {} rows whose input is missing or has the wrong type", result.skipped);
+        let cause = if args.skip_unfit_rows { "null, missing or unfit" } else { "null or missing" };
+        eprintln!("skipped {} rows whose input is {cause}", result.skipped);
     }
     for missing in &result.missing {
         eprintln!("partial result, without shard s{}: {}", missing.shard, missing.reason);

@@ -51,8 +51,11 @@ pub(crate) struct SqlArgs {
     /// The output format
     #[arg(long, value_enum, conflicts_with = "json")]
     format: Option<Format>,
-    /// Fail on the first row that does not match the declared columns of its table
+    /// Skip and count the rows that do not fit a column that the query reads, instead of failing
     #[arg(long)]
+    skip_unfit_rows: bool,
+    /// Has no effect: every query is strict without --skip-unfit-rows
+    #[arg(long, hide = true, conflicts_with = "skip_unfit_rows")]
     strict: bool,
     /// Return a partial result if a shard cannot be read in time, and report the missing shard
     #[arg(long)]
@@ -62,7 +65,7 @@ pub(crate) struct SqlArgs {
     #[arg(long, conflicts_with_all = ["allow_partial", "stale"])]
     consistent: bool,
     /// Run a statement that changes rows or tables, in PostgreSQL's dialect; Ctrl-C cancels it
-    #[arg(long, conflicts_with_all = ["strict", "allow_partial", "consistent", "stale"])]
+    #[arg(long, conflicts_with_all = ["skip_unfit_rows", "allow_partial", "consistent", "stale"])]
     write: bool,
     /// Let a write of any size commit in parts; a failure leaves the earlier parts in place
     #[arg(long, requires = "write")]
@@ -124,7 +127,7 @@ impl SqlArgs {
             Some(timeout) => query.deadline(timeout),
             None => query.progress_timeout(self.server.query_timeout()),
         };
-        query = if self.strict { query.strict() } else { query };
+        query = if self.skip_unfit_rows { query.skip_unfit_rows() } else { query };
         query = if self.allow_partial { query.allow_partial() } else { query };
         query = if self.consistent { query.consistent() } else { query };
         query.events(format)

@@ -354,6 +354,8 @@ const steps = {
     );
     await run(`select repeat(_key, 3000000) from prices`, 'The rest is too large');
     await run('select 9007199254740992 + 1 as exact', '9007199254740993');
+    await run('select id from stock', /row "c" does not fit/);
+    await visit.page.getByLabel('Skip unfit rows').check();
     await run('select id from stock', /^2 rows .* Skipped 1 row /);
     await run(
       'with recursive r(n) as (select 3 union all select n - 1 from r where n > 0) select 6 % n from r',

@@ -110,9 +110,10 @@ fn reductions_give_the_figures(node: &Node) {
     let estimate = planes["result"]["estimate"].as_f64().expect("an estimate");
     assert!((estimate / 4_043.0 - 1.0).abs() < 0.05, "{estimate}");
 
-    let strict = node.run(&["reduce", "flights", "sum:i64", "--field", "dep_delay", "--strict"]);
-    assert_eq!(strict.code, 4, "{strict:?}");
-    assert!(strict.err.contains("the field is null"), "{}", strict.err);
+    let unfit = node.run(&["reduce", "flights", "sum:i64", "--field", "carrier"]);
+    assert_eq!(unfit.code, 4, "{unfit:?}");
+    assert!(unfit.err.contains(r#""carrier" is text"#), "{}", unfit.err);
+    assert_eq!(reduce(&["sum:i64", "--field", "carrier", "--skip-unfit-rows"]), "0");
     assert_eq!(node.run(&["reduce", "flights", "sum:i64"]).code, 4);
     assert_eq!(node.run(&["reduce", "flights", "count", "--key", "--value"]).code, 2);
 }

@@ -308,10 +308,10 @@ async fn queries(client: &Client) {
     assert_eq!(refused.code(), Some(Code::UnknownTable), "{refused}");
 
     let sum = || scores.reduce("sum:i64").field("points");
-    let all = sum().await.expect("reduces");
+    let all = sum().skip_unfit_rows().await.expect("reduces");
     assert_eq!((all.presented.as_str(), all.rows, all.skipped), ("1998993", 2_000, 1));
     assert_eq!(sum().from("0010").to("0012").await.expect("reduces").presented, "21");
-    let refused = sum().strict().await.expect_err("a row has no points");
+    let refused = sum().await.expect_err("a row has no points");
     assert_eq!(refused.code(), Some(Code::UnfitRow), "{refused}");
 
     #[derive(Debug, PartialEq, serde::Deserialize)]

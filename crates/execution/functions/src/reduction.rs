@@ -1,10 +1,13 @@
 //! Reduce functions as reductions: the request that is sent to every shard, and how partial results
 //! are combined on the way back.
 
+use std::ops::ControlFlow;
 use std::sync::Arc;
+use std::time::Instant;
 
 use breccia_shard::reduce::{AnyReduce, ReduceError, Reductions, Rows};
 use breccia_types::limits::REDUCE_STATE_BYTES_MAX;
+use breccia_types::reduce::Misfits;
 use breccia_types::wire::{DecodeError, Reader, Writer};
 use breccia_types::{Function, FunctionKind, ReductionId, RequestError, Table, TableKind};
 use bytes::Bytes;
@@ -111,8 +114,15 @@ impl AnyReduce for ByFunction {
     }
 
     fn partial_bytes(&self, rows: &mut Rows<'_>) -> Result<Bytes, ReduceError> {
-        let mut reducer = self.reducer()?;
-        let (mut state, mut batch) = (Bytes::new(), Batch::default());
+        let mut steps = Steps {
+            by: self,
+            reducer: self.reducer()?,
+            state: Bytes::new(),
+            misfits: rows.misfits(),
+            deadline: rows.stop().deadline,
+            skipped: 0,
+        };
+        let mut batch = Batch::default();
         let mut failure = None;
         let kind: TableKind = self
             .request
@@ -121,29 +131,26 @@ impl AnyReduce for ByFunction {
             .parse()
             .map_err(|error| ReduceError::Stated(RequestError::from(error)))?;
         rows.visit_shown_while(|row| {
-            let stepped = presented(&kind, row.value).and_then(|value| {
+            let value = presented(&kind, row.value).map_err(|error| self.stated(&error));
+            let stepped = value.and_then(|value| {
                 batch.push(row.key, &value);
                 if batch.is_full() {
-                    state = reducer.step(&state, &batch)?;
+                    steps.add(&batch)?;
                     batch.clear();
                 }
                 Ok(())
             });
-            Ok(match stepped {
-                Ok(()) => std::ops::ControlFlow::Continue(()),
-                Err(error) => {
-                    failure = Some(error);
-                    std::ops::ControlFlow::Break(())
-                }
-            })
+            failure = stepped.err();
+            Ok(if failure.is_some() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
         })?;
         if let Some(error) = failure {
-            return Err(self.stated(&error));
+            return Err(error);
         }
-        if !batch.is_empty() || state.is_empty() {
-            state = reducer.step(&state, &batch).map_err(|error| self.stated(&error))?;
+        if !batch.is_empty() || steps.state.is_empty() {
+            steps.add(&batch)?;
         }
-        bounded(state)
+        rows.count_skipped(steps.skipped);
+        bounded(steps.state)
     }
 
     fn combine_bytes(&self, left: Bytes, right: Bytes) -> Result<Bytes, ReduceError> {
@@ -158,6 +165,61 @@ impl AnyReduce for ByFunction {
             Ok(_) => text.into_owned(),
             Err(_) => serde_json::Value::String(text.into_owned()).to_string(),
         })
+    }
+}
+
+/// The state of a function over the rows of one shard.
+struct Steps<'b> {
+    by: &'b ByFunction,
+    reducer: Reducer,
+    state: Bytes,
+    misfits: Misfits,
+    deadline: Instant,
+    skipped: u64,
+}
+
+impl Steps<'_> {
+    /// Adds rows to the state. If the function fails, it gets them again one by one, which
+    /// identifies the rows at fault.
+    fn add(&mut self, batch: &Batch) -> Result<(), ReduceError> {
+        if self.step(batch)?.is_none() {
+            return Ok(());
+        }
+        let mut single = Batch::default();
+        // No row is at fault if the function also fails without one.
+        if let Some(error) = self.step(&single)? {
+            return Err(self.by.stated(&error));
+        }
+        for (key, value) in batch.rows() {
+            if Instant::now() >= self.deadline {
+                return Err(ReduceError::Late);
+            }
+            single.clear();
+            single.push(key, value);
+            let Some(error) = self.step(&single)? else { continue };
+            if self.misfits == Misfits::Refuse {
+                let reason = self.by.request.head.function.failed(&error).to_string();
+                return Err(ReduceError::Unfit { key: Bytes::copy_from_slice(key), reason });
+            }
+            self.skipped += 1;
+        }
+        Ok(())
+    }
+
+    /// Calls the function once. Returns its error if a row can have caused it.
+    fn step(&mut self, batch: &Batch) -> Result<Option<FunctionError>, ReduceError> {
+        match self.reducer.step(&self.state, batch) {
+            Ok(state) => {
+                self.state = state;
+                Ok(None)
+            }
+            Err(error @ (FunctionError::Failed { .. } | FunctionError::Trapped { .. })) => {
+                // An instance that failed may be in any state.
+                self.reducer = self.by.reducer()?;
+                Ok(Some(error))
+            }
+            Err(error) => Err(self.by.stated(&error)),
+        }
     }
 }
 

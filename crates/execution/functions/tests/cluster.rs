@@ -20,7 +20,7 @@ use breccia_testkit::phases::{Phased, blocked, keys_apart};
 use breccia_testkit::stored;
 use breccia_testkit::waiting::{PATIENCE, wait_until};
 use breccia_types::limits::FUNCTION_FUEL_MAX;
-use breccia_types::reduce::Scope;
+use breccia_types::reduce::{Misfits, Scope};
 use breccia_types::transaction::Step;
 use breccia_types::{
     Actor, FunctionKind, FunctionLimits, RequestError, RequestId, Table, TableOptions,
@@ -372,6 +372,30 @@ async fn a_reduce_function_counts_every_row_once_while_leaders_move() {
     }
     let wrong = members[0].functions.call(&table, asked("total", "row1")).await;
     assert!(matches!(wrong, Err(RequestError::WrongFunctionKind { .. })), "{wrong:?}");
+    shut_down(members).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_row_on_which_a_reduce_function_fails_is_named_or_skipped_on_request() {
+    let members = start(1).await;
+    let Member { node, functions, .. } = &members[0];
+    let table = table(node, "plain").await;
+    for row in 0..40 {
+        let value = if row == 17 { "x" } else { "2" };
+        let put = table.put(format!("row{row}").into(), value.into());
+        node.write(&table, put, None).await.expect("writes");
+    }
+    let at_minus = "(then (local.set $is_negative (i32.const 1))))";
+    let crash_at_x = "(if (i32.eq (local.get $digit) (i32.const 72)) (then unreachable))";
+    deploy(functions, "total", &TOTAL.replace(at_minus, &[at_minus, crash_at_x].concat())).await;
+    let reduce = async |misfits| {
+        let scope = Scope { misfits, ..Scope::default() };
+        functions.reduce(&table, ("total", Bytes::new()), &scope, &Arc::default()).await
+    };
+    let error = reduce(Misfits::default()).await.expect_err("fails");
+    assert!(matches!(&error, RequestError::UnfitRow { key, .. } if key == "row17"), "{error}");
+    let reduced = reduce(Misfits::Count).await.expect("reduces");
+    assert_eq!((reduced.presented.as_str(), reduced.coverage.read.skipped), ("78", 1));
     shut_down(members).await;
 }
 

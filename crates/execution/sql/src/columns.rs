@@ -97,7 +97,7 @@ impl<'a, 's> Columns<'a, 's> {
             let batch = self.batch_of(&segment, &columns).map_err(refused)?;
             return Ok((segment, batch));
         }
-        let takes = |row: RowRef<'_>| self.decoder.push(row).is_ok();
+        let takes = |row: RowRef<'_>| self.decoder.takes(row);
         let patch = rows.patch_segment(&mut self.segments, &self.names, takes)?;
         let shown = self.take_decoded().map_err(refused)?;
         let (batch, segment) = match patch {

@@ -5,25 +5,34 @@ mod cell;
 use std::sync::Arc;
 
 use breccia_monoid::Monoid;
-use breccia_shard::cells::{Cell, CellReader};
+use breccia_shard::cells::{Cell, CellReader, Scalar, fields_of};
 use breccia_shard::reduce::{CollectionMember, Misfit};
 use breccia_shard::row_format::{RowFormat, shown};
 use breccia_shard::typed::RowCodec;
 use breccia_store::RowRef;
 use breccia_store::collection::{Kind, json::kind_of};
-use breccia_types::{Column, ColumnType, TableKind};
+use breccia_types::{Column, ColumnType, TableId, TableKind};
 use datafusion::arrow::array::{ArrayRef, BinaryBuilder, RecordBatch, RecordBatchOptions};
 use datafusion::arrow::datatypes::{Schema, SchemaRef};
 use datafusion::error::Result;
 
 use self::cell::Builder;
 pub(crate) use self::cell::read_state_cell;
+use crate::cut::StagePlan;
+use crate::lookup::{Condition, selection};
 use crate::monoids::StateColumn;
-use crate::relation::{Scan, Source};
+use crate::relation::{KEY, Scan, Source};
 
 /// Collects rows into a batch. A row is invalid, and leaves the batch unchanged, if it does not
 /// match the declared columns or is not valid UTF-8 where text is needed.
+///
+/// An invalid row is an error unless its valid columns show that it cannot pass the filter of the
+/// stage. An index omits only such rows, so a lookup fails on the same rows as a scan.
 pub(crate) struct Decoder {
+    table: TableId,
+    /// The stage whose filter the first invalid row turns into `condition`.
+    pub(crate) stage: Option<StagePlan>,
+    condition: Condition,
     schema: SchemaRef,
     columns: Vec<(Place, Builder)>,
     /// The members for `columns`, followed by those for `extras`.
@@ -85,13 +94,16 @@ impl Decoder {
             TableKind::Monoid(monoid) => Some(monoid),
             _ => None,
         };
-        let empty = Self::without_columns(form);
+        let empty = Self::without_columns(scan.table.id, form);
         Self { schema, columns, members, monoid, batch_rows, batch_bytes, ..empty }
     }
 
     /// Creates a decoder that is useful only for its [extra columns](Self::add_extras).
-    pub(crate) fn without_columns(form: Option<Arc<dyn RowFormat>>) -> Self {
+    pub(crate) fn without_columns(table: TableId, form: Option<Arc<dyn RowFormat>>) -> Self {
         Self {
+            table,
+            stage: None,
+            condition: Condition::Unknown,
             schema: Arc::new(Schema::empty()),
             columns: Vec::new(),
             members: CellReader::default(),
@@ -129,10 +141,16 @@ impl Decoder {
         self.rows >= self.batch_rows || self.bytes >= self.batch_bytes
     }
 
-    /// Adds a row to the batch.
+    /// Pushes a row, and returns whether the batch now contains it.
+    pub(crate) fn takes(&mut self, row: RowRef<'_>) -> bool {
+        let rows = self.rows;
+        self.push(row).is_ok() && self.rows > rows
+    }
+
+    /// Adds a row to the batch, unless it is invalid.
     ///
     /// # Errors
-    /// [`Misfit`] if the row is invalid, in which case it is not added.
+    /// [`Misfit`] if the row is invalid and might pass the filter.
     pub(crate) fn push(&mut self, row: RowRef<'_>) -> Result<(), Misfit> {
         if let Some(rewriter) = &mut self.rewriter {
             let rewritten = rewriter.rewrite(row.key, row.value);
@@ -144,8 +162,26 @@ impl Decoder {
         shown(form.as_ref(), row, |row| self.push_read(row))
     }
 
+    #[inline]
     fn push_read(&mut self, row: RowRef<'_>) -> Result<(), Misfit> {
-        self.read_members(row.value)?;
+        self.append(row).or_else(|misfit| if self.may_pass(row) { Err(misfit) } else { Ok(()) })
+    }
+
+    /// Whether an invalid row could pass the filter, if its invalid columns had any other values.
+    #[cold]
+    fn may_pass(&mut self, row: RowRef<'_>) -> bool {
+        if let Some(stage) = self.stage.take() {
+            self.condition = selection(&stage).0;
+        }
+        let is_object = self.members.scan(fields_of(self.table, row)).is_ok();
+        self.condition.may_hold(&|name| match name {
+            KEY => std::str::from_utf8(row.key).ok().map(|key| Scalar::Text(key.into())),
+            _ => self.members.scalar(self.members.column(name).filter(|_| is_object)?),
+        })
+    }
+
+    fn append(&mut self, row: RowRef<'_>) -> Result<(), Misfit> {
+        self.read_members(fields_of(self.table, row))?;
         let presented = match self.monoid {
             Some(monoid) => self.read_state(monoid, row.value)?,
             None => None,
@@ -153,8 +189,8 @@ impl Decoder {
         // Nothing is appended until the whole row is known to be valid.
         for (place, _) in &self.columns {
             let (bytes, what) = match place {
-                Place::Key => (row.key, "the key is not valid UTF-8"),
-                Place::Value if presented.is_none() => (row.value, "the value is not valid UTF-8"),
+                Place::Key => (row.key, "_key is not valid UTF-8"),
+                Place::Value if presented.is_none() => (row.value, "_value is not valid UTF-8"),
                 _ => continue,
             };
             if std::str::from_utf8(bytes).is_err() {
@@ -225,9 +261,9 @@ impl Decoder {
     ) -> Result<(), Misfit> {
         let text_of = |place: &Place| {
             let (bytes, what) = match (place, value) {
-                (Place::Key, _) => (key, "the key is not valid UTF-8"),
-                (Place::Name, _) => (name.as_ref(), "a member is not valid UTF-8"),
-                (Place::Value, Some(value)) => (value.as_ref(), "a value is not valid UTF-8"),
+                (Place::Key, _) => (key, "_key is not valid UTF-8"),
+                (Place::Name, _) => (name.as_ref(), "_member is not valid UTF-8"),
+                (Place::Value, Some(value)) => (value.as_ref(), "_value is not valid UTF-8"),
                 (Place::Type, _) => return Ok(Some(kind.name())),
                 _ => return Ok(None),
             };

@@ -11,7 +11,7 @@ use std::time::Instant;
 
 use breccia_node::{Node, Snapshots};
 use breccia_shard::reduce::Pause;
-use breccia_types::reduce::{Coverage, Gaps, KeyRange, Meter, Scope};
+use breccia_types::reduce::{Coverage, Gaps, KeyRange, Meter, Misfits, Scope};
 use breccia_types::{RequestError, ShardId};
 use bytes::Bytes;
 use datafusion::arrow::array::RecordBatch;
@@ -308,7 +308,7 @@ impl Gatherer {
         let (targets, _) = self.targets(&stage).ok()?;
         let of_target = async |Target { keys, shard }| {
             let within = SAMPLE_WAIT_MAX.min(self.scope.within);
-            let scope = Scope { keys, shard, within, gaps: Gaps::Allow, ..Scope::default() };
+            let scope = Scope { keys, shard, within, gaps: Gaps::Allow, misfits: Misfits::Count };
             let (sample, _) = self.read(&stage, &scope, &Arc::default()).await.ok()?;
             serde_json::from_slice::<Sample>(&sample?).ok()
         };

@@ -109,7 +109,7 @@ fn follow(documents: &ArrayRef, json_path: &str, names: Vec<String>) -> Result<A
 }
 
 fn integer(value: Value<'_>) -> Option<i64> {
-    number(value)?.canonical()?.parse().ok()
+    breccia_shard::json::whole_number(number(value)?.text()).ok()
 }
 
 fn boolean(value: Value<'_>) -> Option<bool> {

@@ -104,8 +104,6 @@ pub(crate) enum NoIndex {
     ByKey,
     #[error("indexes cover only the current rows of a table")]
     View,
-    #[error("a strict query must check every row")]
-    Strict,
 }
 
 impl Lookup {

@@ -418,7 +418,7 @@ impl Sql {
         let modules = self.functions.modules();
         let rest = Stage::cut(query, plan, (state, modules), &mut |stage, plan| {
             let stage = stage.with_pause_margin((!self.has_deadline).then(|| asked.within / 2));
-            let stage = stage.with_lookup(&self.node, asked.misfits).under(self.overlay.as_ref());
+            let stage = stage.with_lookup(&self.node).under(self.overlay.as_ref());
             stages.push(stage.clone());
             Leaf::replacing(Gather { stage, gatherer: Arc::clone(&gatherer) }, plan, PARTITIONS)
         });

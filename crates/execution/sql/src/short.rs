@@ -25,7 +25,7 @@ use breccia_node::Node;
 use breccia_schema::Schema;
 use breccia_store::RowRef;
 use breccia_types::access::Keys;
-use breccia_types::reduce::{Coverage, Gaps, KeyRange, Misfits, Read, Scope};
+use breccia_types::reduce::{Coverage, Gaps, KeyRange, Read, Scope};
 use breccia_types::{Right, Table};
 use bytes::Bytes;
 use datafusion::arrow::array::RecordBatch;
@@ -44,7 +44,6 @@ use crate::overlay::{Overlay, row_of};
 use crate::parameter::Parameter;
 use crate::query::Asked;
 use crate::ranges::{KeySet, hull};
-use crate::typed::is_enforced;
 
 /// The complete result of a query that has taken the short path.
 #[derive(Debug)]
@@ -226,11 +225,7 @@ impl Route {
         if let Some(by_key) = &by_key {
             keys = hull(&by_key.keys.and(&KeySet::of(&keys)).ranges());
         }
-        let may_have_misfits = !typed.is_some_and(|typed| is_enforced(&typed.schema));
-        if (asked.misfits == Misfits::Refuse && may_have_misfits)
-            || typed.is_some_and(|typed| typed.rewriter.is_some())
-            || !may_read(Keys::from(&keys))
-        {
+        if typed.is_some_and(|typed| typed.rewriter.is_some()) || !may_read(Keys::from(&keys)) {
             return None;
         }
         let indexes = node.catalog().indexes_of(table.id);
@@ -287,7 +282,7 @@ async fn get(
     let mut collector = Collector::new(selection);
     let mut read = Read::default();
     for row in rows.iter().flatten() {
-        collector.push(RowRef { key: &row.key, value: &row.value, version: row.version }).ok()?;
+        collector.push(RowRef { key: &row.key, value: &row.value, version: row.version })?;
         read.rows += 1;
         read.bytes += (row.key.len() + row.value.len()) as u64;
     }

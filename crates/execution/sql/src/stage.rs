@@ -14,7 +14,6 @@ use breccia_functions::Modules;
 use breccia_node::Node;
 use breccia_shard::reduce::{Pause, Reduce, ReduceError, Reductions, Rows, unversioned};
 use breccia_types::limits::REDUCE_STATE_BYTES_MAX;
-use breccia_types::reduce::Misfits;
 use breccia_types::wire::DecodeError;
 use breccia_types::{ReductionId, TableId};
 use bytes::Bytes;
@@ -174,11 +173,11 @@ impl Stage {
     }
 
     /// The same stage, which uses an index of its table if any serves it.
-    pub(crate) fn with_lookup(mut self, node: &Node, misfits: Misfits) -> Self {
+    pub(crate) fn with_lookup(mut self, node: &Node) -> Self {
         let stage = self.plan().ok();
-        match stage.and_then(|it| {
-            Choice::of_stage(it, &node.catalog().indexes_of(it.scan.table.id), misfits)
-        }) {
+        match stage
+            .and_then(|it| Choice::of_stage(it, &node.catalog().indexes_of(it.scan.table.id)))
+        {
             Some(Ok(lookup)) => self.request.lookup = Some(Box::new(lookup)),
             Some(Err(reason)) => self.no_index = Some(reason),
             None => {}

@@ -67,7 +67,7 @@ pub(crate) fn schemas_of(node: &Node, tables: &[Arc<Table>]) -> Schemas {
 }
 
 /// Whether every stored row is known to fit the schema, and to have the right key.
-pub(crate) const fn is_enforced(schema: &Schema) -> bool {
+const fn is_enforced(schema: &Schema) -> bool {
     !matches!(schema.change, Some(Change::Convert))
 }
 

@@ -8,7 +8,6 @@ use breccia_postgres_dialect::{Analyzed, local, translate};
 use breccia_postgres_values::{Error, Result, SqlState, Value, meter};
 use breccia_sql::Asked;
 use breccia_sql::postgres::{Event, Mode};
-use breccia_types::reduce::{Gaps, Misfits};
 use futures::stream::{self, StreamExt, TryStreamExt};
 use tokio::sync::mpsc;
 
@@ -43,10 +42,10 @@ impl Statements {
         let mut translation =
             request.compute(move |scope, _| translate(&analyzed, &parameters, scope)).await?;
         let projection = translation.projection.take_if(|_| mode == Mode::Rows);
-        let asked = Asked { misfits: Misfits::Refuse, gaps: Gaps::Refuse, ..Asked::default() };
         let overlaid = request.transaction.map(|it| it.reader(&self.sql));
         let sql = overlaid.as_ref().unwrap_or(&self.sql);
-        let events = sql.query_postgres(translation, asked, mode).map_err(without_skipping);
+        let events =
+            sql.query_postgres(translation, Asked::default(), mode).map_err(without_skipping);
         Ok(events.and_then(move |event| rows_of(event, projection.clone(), request)).boxed())
     }
 }

@@ -9,9 +9,7 @@ use breccia_ring::{ReplicaPlace, Role};
 use breccia_shard::reduce::{Misfit, Reduce, ReduceError, Reductions, Rows};
 use breccia_testkit::cluster::{Cluster, SHARDS};
 use breccia_testkit::waiting::wait_until;
-use breccia_types::reduce::{
-    Aggregate, Coverage, Gaps, Input, KeyRange, Meter, Misfits, Progress, Scope,
-};
+use breccia_types::reduce::{Aggregate, Coverage, Gaps, Input, KeyRange, Meter, Progress, Scope};
 use breccia_types::wire::DecodeError;
 use breccia_types::{Actor, NodeId, ReductionId, RequestError, Table, TableOptions};
 use bytes::Bytes;
@@ -83,8 +81,13 @@ async fn every_node_gives_the_naive_answer_whatever_the_tree() {
         let some = Scope { keys, ..Scope::default() };
         let count = reduce(node, &table, &Aggregate::Count, &some).await;
         assert_eq!(count.expect("counts").presented, "25");
-        let strict = Scope { misfits: Misfits::Refuse, ..Scope::default() };
-        let refused = reduce(node, &table, &sum(), &strict).await;
+        let of_values = Aggregate::Operands {
+            monoid: "sum:i64".parse().expect("a monoid"),
+            input: Input::Value,
+        };
+        // A partial result omits only shards that cannot be read.
+        let partial = Scope { gaps: Gaps::Allow, ..Scope::default() };
+        let refused = reduce(node, &table, &of_values, &partial).await;
         assert!(matches!(refused, Err(RequestError::UnfitRow { .. })), "{refused:?}");
     }
     let finished = cluster.nodes.iter().map(|node| node.reductions().reduce_metrics().finished);

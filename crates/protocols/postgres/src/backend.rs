@@ -181,8 +181,8 @@ pub enum QueryEvent {
 pub struct QueryOptions {
     /// Whether to return rows or a plan.
     pub mode: QueryMode,
-    /// Whether a row that does not fit its columns causes an error instead of a warning.
-    pub is_strict: bool,
+    /// Whether a row that does not fit its columns causes a warning instead of an error.
+    pub skips_unfit_rows: bool,
     /// Whether an unavailable shard causes a warning instead of an error.
     pub allows_partial: bool,
     /// Whether the query must see every transaction completely or not at all.

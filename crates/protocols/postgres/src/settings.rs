@@ -217,7 +217,7 @@ impl Values {
             "breccia.allow_partial" => self.query.allows_partial = value == "on",
             "breccia.consistency" => self.query.is_consistent = value == "snapshot",
             "breccia.max_staleness" => self.query.staleness_max = duration,
-            "breccia.strict" => self.query.is_strict = value == "on",
+            "breccia.skip_unfit_rows" => self.query.skips_unfit_rows = value == "on",
             _ => {}
         }
         self.size_bytes = size_bytes;

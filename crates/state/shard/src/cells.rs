@@ -9,13 +9,27 @@ mod scalar;
 use std::borrow::Cow;
 use std::ops::Range;
 
+use breccia_store::RowRef;
 use breccia_types::decimal::DecimalError;
-use breccia_types::{ColumnType, DecimalType, date, instant};
+use breccia_types::redis::Database;
+use breccia_types::{ColumnType, DecimalType, Level, TableId, date, instant};
 
 pub use self::scalar::Scalar;
-use crate::json::{Layout, Malformed, Scanner, Text, Value, explain};
+use crate::json::{Layout, Malformed, Scanner, Text, Value, explain, whole_number};
 use crate::reduce::Misfit;
 use crate::row_format::SCALAR_COLUMN;
+
+/// The object from which the columns of a Redis collection are read, so that all are null.
+pub(crate) const NO_FIELDS: &[u8] = b"{}";
+
+/// Returns the JSON that holds the fields of a row. That is its value, unless the row is a Redis
+/// collection, whose value only describes the collection.
+#[must_use]
+#[inline]
+pub fn fields_of(table: TableId, row: RowRef<'_>) -> &[u8] {
+    let is_collection = row.version.is_some() && Database::of_table(table).is_some();
+    if is_collection { NO_FIELDS } else { row.value }
+}
 
 /// Reads some columns from one row after another, and holds their values for the last row.
 #[derive(Debug, Clone, Default)]
@@ -26,6 +40,8 @@ pub struct CellReader {
     /// One cell for each member.
     cells: Vec<Cell>,
     texts: Vec<u8>,
+    /// Whether `5.0` and `1e3` are misfits of an integer column.
+    needs_plain_integers: bool,
 }
 
 #[derive(Debug, Clone)]
@@ -68,6 +84,12 @@ impl CellReader {
         reader
     }
 
+    /// Converts values as replicas do at this feature level, instead of the highest.
+    #[must_use]
+    pub fn at_level(self, level: Level) -> Self {
+        Self { needs_plain_integers: level < Level::SAFE_DEFAULTS, ..self }
+    }
+
     /// Adds a column after the others.
     pub fn push(&mut self, name: &str, column_type: ColumnType) {
         self.members.push(Member { name: name.to_owned(), column_type });
@@ -89,6 +111,12 @@ impl CellReader {
         self.members.len()
     }
 
+    /// Returns the position of the column with this name.
+    #[must_use]
+    pub fn column(&self, name: &str) -> Option<usize> {
+        self.members.iter().position(|member| member.name == name)
+    }
+
     /// Reads the value of a row. A reader without columns accepts any value.
     ///
     /// # Errors
@@ -98,7 +126,7 @@ impl CellReader {
         if self.members.is_empty() {
             return Ok(());
         }
-        self.scan(value).map_err(|Malformed| not_an_object(value))?;
+        self.scan(value).map_err(|Malformed| self.not_an_object(value))?;
         self.check_first(self.columns())
     }
 
@@ -115,10 +143,15 @@ impl CellReader {
             return self.read(value);
         };
         let scanned = Scanner::new(value).and_then(|mut json| {
-            *cell = read_cell(&mut json, member.column_type, &mut self.texts)?;
+            *cell = read_cell(
+                &mut json,
+                member.column_type,
+                self.needs_plain_integers,
+                &mut self.texts,
+            )?;
             json.end()
         });
-        scanned.map_err(|Malformed| not_an_object(value))?;
+        scanned.map_err(|Malformed| self.not_an_object(value))?;
         self.check_first(self.columns())
     }
 
@@ -128,7 +161,7 @@ impl CellReader {
     /// # Errors
     /// [`Malformed`] if the value is not a JSON object.
     pub fn scan(&mut self, value: &[u8]) -> Result<(), Malformed> {
-        let Self { members, layout, cells, texts } = self;
+        let Self { members, layout, cells, texts, needs_plain_integers } = self;
         cells.fill(Cell::Null);
         texts.clear();
         let mut json = Scanner::new(value)?;
@@ -140,7 +173,9 @@ impl CellReader {
             place += 1;
             let wanted = at.and_then(|at| Some((members.get(at)?, cells.get_mut(at)?)));
             match wanted {
-                Some((member, cell)) => *cell = read_cell(&mut json, member.column_type, texts)?,
+                Some((member, cell)) => {
+                    *cell = read_cell(&mut json, member.column_type, *needs_plain_integers, texts)?;
+                }
                 None => json.skip()?,
             }
         }
@@ -193,6 +228,13 @@ impl CellReader {
             Cell::Misfit(_) => return None,
         })
     }
+
+    #[cold]
+    fn not_an_object(&self, value: &[u8]) -> Misfit {
+        let name = self.members.first().map_or("", |member| &member.name);
+        let why = explain::<serde_json::Map<String, serde_json::Value>>(value);
+        Misfit(format!("{name:?} cannot be read, as the value is not a JSON object: {why}").into())
+    }
 }
 
 impl Member {
@@ -213,12 +255,6 @@ impl Member {
     }
 }
 
-#[cold]
-fn not_an_object(value: &[u8]) -> Misfit {
-    let why = explain::<serde_json::Map<String, serde_json::Value>>(value);
-    Misfit(format!("the value is not a JSON object: {why}").into())
-}
-
 /// The index of the member with this name.
 fn position(members: &[Member], name: Text<'_>) -> Result<Option<usize>, Malformed> {
     for (at, member) in members.iter().enumerate() {
@@ -233,6 +269,7 @@ fn position(members: &[Member], name: Text<'_>) -> Result<Option<usize>, Malform
 fn read_cell(
     json: &mut Scanner<'_>,
     column_type: ColumnType,
+    needs_plain_integers: bool,
     texts: &mut Vec<u8>,
 ) -> Result<Cell, Malformed> {
     if column_type == ColumnType::Json {
@@ -257,12 +294,13 @@ fn read_cell(
         (Value::Boolean(value), ColumnType::Text) => keep(texts, &value.to_string()),
         (Value::Number(number), ColumnType::Text) => keep(texts, number.text()),
         (Value::Boolean(_), _) => Cell::Misfit("a boolean"),
-        (Value::Number(number), ColumnType::Integer) if number.is_integer() => number
-            .text()
-            .parse()
-            .map_or(Cell::Misfit("outside the range of a 64-bit integer"), Cell::Integer),
-        (Value::Number(_), ColumnType::Integer) => {
+        (Value::Number(number), ColumnType::Integer)
+            if needs_plain_integers && !number.is_integer() =>
+        {
             Cell::Misfit("a number with a fraction or exponent")
+        }
+        (Value::Number(number), ColumnType::Integer) => {
+            whole_number(number.text()).map_or_else(Cell::Misfit, Cell::Integer)
         }
         (Value::Number(number), ColumnType::Float) => {
             number.as_f64().map_or(Cell::Misfit("outside the range of a 64-bit float"), Cell::Float)
@@ -312,14 +350,20 @@ mod tests {
         let fixture = include_str!("../testdata/cells-v1.txt");
         for line in fixture.lines().filter(|line| !line.starts_with('#')) {
             let fields: Vec<_> = line.split(" | ").collect();
-            let mut reader = CellReader::new([("a", fields[0].parse().expect("a type"))]);
-            // The second read uses the layout of the first.
-            for _ in 0..2 {
-                let found = match reader.read(fields[1].as_bytes()) {
-                    Ok(()) => format!("{:?}", reader.scalar(0).expect("fits")),
-                    Err(_) => "misfit".to_owned(),
-                };
-                assert_eq!(found, fields[2], "{line}");
+            let earlier = fields.get(3).unwrap_or(&fields[2]);
+            for (level, expected) in
+                [(Level::KNOWN, &fields[2]), (Level::SQL_TRANSACTIONS, earlier)]
+            {
+                let column = ("a", fields[0].parse().expect("a type"));
+                let mut reader = CellReader::new([column]).at_level(level);
+                // The second read uses the layout of the first.
+                for _ in 0..2 {
+                    let found = match reader.read(fields[1].as_bytes()) {
+                        Ok(()) => format!("{:?}", reader.scalar(0).expect("fits")),
+                        Err(_) => "misfit".to_owned(),
+                    };
+                    assert_eq!(found, *expected, "{line} at level {level}");
+                }
             }
         }
     }

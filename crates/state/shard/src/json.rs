@@ -13,6 +13,8 @@ mod tests;
 use std::borrow::Cow;
 use std::ops::Range;
 
+use breccia_types::DecimalType;
+use breccia_types::decimal::DecimalError;
 use serde::de::DeserializeOwned;
 
 /// The maximum nesting depth of arrays and objects, which is the same as in `serde_json`.
@@ -32,6 +34,20 @@ pub fn explain<T: DeserializeOwned>(json: &[u8]) -> String {
     match serde_json::from_slice::<T>(json) {
         Ok(_) => "it cannot be parsed".to_owned(),
         Err(error) => error.to_string(),
+    }
+}
+
+/// Converts a number such as `5`, `5.0` or `1e3` to an integer, without rounding it.
+///
+/// # Errors
+/// A description of what the text is instead.
+pub fn whole_number(text: &str) -> Result<i64, &'static str> {
+    const TOO_LARGE: &str = "outside the range of a 64-bit integer";
+    match DecimalType::new(19, 0).ok_or(TOO_LARGE)?.parse(text) {
+        Ok(number) => number.try_into().or(Err(TOO_LARGE)),
+        Err(DecimalError::Inexact) => Err("a number with a fraction"),
+        Err(DecimalError::Overflow) => Err(TOO_LARGE),
+        Err(DecimalError::NotANumber) => Err("not a valid number"),
     }
 }
 

@@ -186,7 +186,7 @@ impl ShardMachine {
         let mut transaction = Transaction::new(self.shard.as_ref());
         self.feeds.capture_in(&mut transaction);
         let mut state = BatchState {
-            indexes: Maintainer::start(self.indexed.clone(), &mut transaction),
+            indexes: Maintainer::start(self.indexed.clone(), self.level, &mut transaction),
             transaction,
             typed: Enforcer::new(self.schemas.clone()),
             dropped: self.dropped.clone(),
@@ -280,8 +280,11 @@ impl ShardMachine {
                 changed.extend(feeds.tables());
                 locks.set_tables_with_feeds(feeds.tables().collect());
                 locks.set_frozen(frozen::installed(transaction)?);
-                *indexes = Maintainer::start(IndexedTables::of(transaction)?, transaction);
                 state.typed.reload(transaction)?;
+            }
+            if matches!(command.service, rules::SERVICE_ID | upgrade::SERVICE_ID) {
+                *indexes =
+                    Maintainer::start(IndexedTables::of(transaction)?, state.level, transaction);
             }
             reply_bytes += outcome.as_ref().map_or(0, Bytes::len);
             is_sealed = command.service == split::SERVICE_ID && outcome.is_ok();
@@ -468,7 +471,12 @@ fn raise(
     if raise.level > Level::KNOWN {
         return Err(upgrade::too_new(raise.level));
     }
-    Ok(Ok(raise.carry_out(transaction, level)?))
+    let before = *level;
+    let reply = raise.carry_out(transaction, level)?;
+    if before < Level::SAFE_DEFAULTS && *level >= Level::SAFE_DEFAULTS {
+        builds::restart_outdated(transaction)?;
+    }
+    Ok(Ok(reply))
 }
 
 /// The error for a command that this build cannot decode. The replica must stop, because other

@@ -137,7 +137,7 @@ pub enum ReduceError {
         /// The size of the result, in bytes.
         bytes: usize,
     },
-    /// A row has no operand, and the reduction is strict.
+    /// A row does not fit the reduction, and the caller has not asked to skip such rows.
     #[error("the row {key:?} has no operand: {reason}")]
     Unfit {
         /// The row's key.

@@ -170,11 +170,7 @@ fn tell(end: &QueryEnd, took: Duration) {
         HumanBytes(end.bytes_gathered),
     );
     if end.skipped > 0 {
-        eprintln!(
-            "skipped {} rows that do not match the declared columns of their table; use --strict \
-             to see the first one",
-            HumanCount(end.skipped),
-        );
+        eprintln!("skipped {} rows that do not fit their columns", HumanCount(end.skipped));
     }
     for note in &end.notes {
         eprintln!("note: {note}");

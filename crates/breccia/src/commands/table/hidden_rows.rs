@@ -1,6 +1,6 @@
-//! Warns of rows that queries skip, because their values do not fit the types of their columns.
+//! Warns of rows that fail queries, because their values do not fit the types of their columns.
 //!
-//! The check is a strict query, so it agrees with what the nodes accept.
+//! The check is a query, so it agrees with what the nodes accept.
 
 use std::time::Duration;
 
@@ -19,17 +19,14 @@ pub(crate) enum Extent {
     AllRows,
 }
 
-/// Prints a warning if queries on these columns skip rows, or a note if that cannot be checked.
+/// Prints a warning if queries on these columns fail, or a note if that cannot be checked.
 /// The caller has already changed the table, so a failure of the check is not an error.
 pub(crate) async fn warn(server: &Server, table: &str, columns: &[Column], extent: Extent) {
     let Some(query) = query(table, columns, extent) else { return };
-    let rows = server.sql(query).strict().deadline(CHECK_TIMEOUT).rows::<IgnoredAny>();
+    let rows = server.sql(query).deadline(CHECK_TIMEOUT).rows::<IgnoredAny>();
     let Err(error) = rows.try_collect::<Vec<_>>().await else { return };
     match error.code() {
-        Some(Code::UnfitRow) => eprintln!(
-            "warning: queries skip the rows of {table} that do not fit its columns ({error}); \
-             correct those rows, or change the type with `breccia table alter {table} --column`"
-        ),
+        Some(Code::UnfitRow) => eprintln!("warning: queries fail on some rows of {table}: {error}"),
         // The node was built without SQL.
         Some(Code::UnknownMethod) => {}
         _ => eprintln!("note: cannot check that the rows of {table} fit its columns: {error}"),

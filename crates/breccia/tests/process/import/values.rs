@@ -222,8 +222,8 @@ fn a_rounding_error_widens_a_decimal_only_until_the_next_replacement() {
 }
 
 #[test]
-fn a_new_type_and_every_restore_warn_of_rows_that_queries_skip() {
-    const WARNING: &str = "warning: queries skip the rows of t";
+fn a_new_type_and_every_restore_warn_of_rows_that_fail_queries() {
+    const WARNING: &str = "warning: queries fail on some rows of t";
     let dir = tempfile::tempdir().expect("a folder");
     write(dir.path(), "breccia.toml", "backup_url = \"backups\"\nbackup_key = \"none\"\n");
     let node = Node::start_with(dir.path(), &["--shards", "2"]);

@@ -117,8 +117,7 @@ fn not_counted(failure: Failure) -> Failure {
 
 /// Fails unless the query returns rows, and all their values are true.
 async fn check(server: &Server, query: &str) -> Result<(), Failure> {
-    // A query that is not strict leaves out the rows whose values have the wrong type.
-    let request = set(server.sql(query).strict(), server.timeout, Request::deadline);
+    let request = set(server.sql(query), server.timeout, Request::deadline);
     let mut rows = request.rows::<Map<String, Value>>();
     let mut has_values = false;
     while let Some(row) = server.ask(rows.try_next()).await? {

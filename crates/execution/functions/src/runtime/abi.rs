@@ -70,6 +70,19 @@ impl Batch {
         self.encoded.extend_from_slice(&[0; 4]);
     }
 
+    /// The key and the value of each row.
+    pub(crate) fn rows(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
+        let mut rest = self.encoded.get(4..).unwrap_or_default();
+        let mut next = move || {
+            let (length, after) = rest.split_first_chunk()?;
+            let (bytes, after) =
+                after.split_at_checked(u32::from_le_bytes(*length).try_into().ok()?)?;
+            rest = after;
+            Some(bytes)
+        };
+        std::iter::from_fn(move || next().zip(next()))
+    }
+
     pub(crate) fn encoded(&self) -> &[u8] {
         &self.encoded
     }

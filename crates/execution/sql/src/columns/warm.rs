@@ -143,7 +143,7 @@ impl Reduce for Rebuild {
 
     fn partial(&self, rows: &mut Rows<'_>) -> Result<Progress, ReduceError> {
         let (mut extras, began) = (Extras::wanted(rows, self.columns.iter()), Instant::now());
-        let mut decoder = Decoder::without_columns(rows.form().cloned());
+        let mut decoder = Decoder::without_columns(rows.table().id, rows.form().cloned());
         let (mut segments, mut after) = (rows.segments(), None);
         while after.is_none() && !segments.is_over() {
             let segment = match extras.are_missing(&segments) {

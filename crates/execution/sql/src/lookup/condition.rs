@@ -1,6 +1,7 @@
 //! The filter, order and limit of a query, as far as an index can use them.
 
 use breccia_shard::cells::Scalar;
+use breccia_shard::entries::put_value;
 
 /// A condition that holds for every row that passes a filter, and perhaps for others.
 #[derive(Debug, Clone, PartialEq)]
@@ -80,7 +81,45 @@ impl Condition {
         from
     }
 
+    /// Whether the condition can hold for a row. `value_of` returns `None` for an unknown value.
+    pub(crate) fn may_hold<'v>(&self, value_of: &impl Fn(&str) -> Option<Scalar<'v>>) -> bool {
+        match self {
+            Self::Unknown => true,
+            Self::All(parts) => parts.iter().all(|part| part.may_hold(value_of)),
+            Self::Any(parts) => parts.iter().any(|part| part.may_hold(value_of)),
+            Self::Compare { column, comparison, value } => {
+                value_of(column).is_none_or(|own| comparison.holds(&own, value))
+            }
+            Self::IsNull(column) => value_of(column).is_none_or(|own| own == Scalar::Null),
+            Self::IsNotNull(column) => value_of(column).is_none_or(|own| own != Scalar::Null),
+        }
+    }
+
     fn text(column: &str, comparison: Comparison, text: String) -> Self {
         Self::Compare { column: column.to_owned(), comparison, value: Scalar::Text(text.into()) }
+    }
+}
+
+impl Comparison {
+    /// Compares two values of one type, in the order of an index.
+    fn holds(self, left: &Scalar<'_>, right: &Scalar<'_>) -> bool {
+        let encoded = |value: &Scalar<'_>| {
+            let mut bytes = Vec::new();
+            put_value(&mut bytes, value);
+            bytes
+        };
+        let ordering = match (left, right) {
+            (Scalar::Null, _) | (_, Scalar::Null) => return false,
+            // An entry has only the start of a text.
+            (Scalar::Text(left), Scalar::Text(right)) => left.as_bytes().cmp(right.as_bytes()),
+            _ => encoded(left).cmp(&encoded(right)),
+        };
+        match self {
+            Self::Equal => ordering.is_eq(),
+            Self::Less => ordering.is_lt(),
+            Self::LessOrEqual => ordering.is_le(),
+            Self::Greater => ordering.is_gt(),
+            Self::GreaterOrEqual => ordering.is_ge(),
+        }
     }
 }

@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use breccia_types::Index;
 use breccia_types::limits::INDEX_COLUMNS_MAX;
-use breccia_types::reduce::Misfits;
 use datafusion::arrow::datatypes::DataType;
 use datafusion::common::ScalarValue;
 use datafusion::logical_expr::Operator;
@@ -24,26 +23,18 @@ use super::operand::Operand;
 use super::{Choice, Comparison, Condition, NoIndex, SortKey, Top};
 use crate::cut::{Kind, StagePlan};
 use crate::relation::Source;
-use crate::typed::is_enforced;
 use crate::view::View;
 
 type Expression = Arc<dyn PhysicalExpr>;
 
 impl Choice {
     /// Finds the indexes for a stage. Returns `None` if the table has none, and none could help.
-    pub(crate) fn of_stage(
-        stage: &StagePlan,
-        indexes: &[Index],
-        misfits: Misfits,
-    ) -> Option<Result<Self, NoIndex>> {
+    pub(crate) fn of_stage(stage: &StagePlan, indexes: &[Index]) -> Option<Result<Self, NoIndex>> {
         let scan = &stage.scan;
         let obstacle = if scan.view != View::Present {
             Some(NoIndex::View)
-        } else if stage.keys.are_single_keys() {
-            Some(NoIndex::ByKey)
         } else {
-            let may_have_misfits = !scan.typed.as_deref().is_some_and(is_enforced);
-            (misfits == Misfits::Refuse && may_have_misfits).then_some(NoIndex::Strict)
+            stage.keys.are_single_keys().then_some(NoIndex::ByKey)
         };
         if indexes.is_empty() || !scan.has_plain_keys() {
             let selects = stage.kind == Kind::Best || last_filter(stage).is_some();

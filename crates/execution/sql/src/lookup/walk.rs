@@ -7,12 +7,14 @@
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
-use breccia_shard::builds;
 use breccia_shard::cells::Scalar;
 use breccia_shard::entries::{Encoder, EntryRef, bounds_of_misfits, put_value};
 use breccia_shard::reduce::{Misfit, ReduceError, Rows};
+use breccia_shard::{builds, upgrade};
 use breccia_store::{Bounds, RowRef, StoreError};
+use breccia_types::Level;
 use breccia_types::kv::Direction;
+use breccia_types::redis::Database;
 use breccia_types::reduce::KeyRange;
 
 use super::span::Span;
@@ -115,13 +117,21 @@ impl<'w, 'r> Walk<'w, 'r> {
         }
     }
 
+    fn is_readable(&self) -> Result<bool, StoreError> {
+        let (shard, _) = self.rows.shard();
+        // Until a shard follows the cluster's level, its entries hold the metadata of collections.
+        let is_outdated = Database::of_table(self.rows.table().id).is_some()
+            && upgrade::level_of(shard)? < Level::SAFE_DEFAULTS;
+        Ok(!is_outdated && builds::is_readable(shard, self.lookup.index.id)?)
+    }
+
     fn cost(&mut self, cap: usize) -> Result<usize, Halt> {
         let Lookup { index, runs, .. } = self.lookup;
         let mut cost = self.lookup.ranges();
         if cost > cap {
             return Err(Halt::Scan(Access::TooMany));
         }
-        if !builds::is_readable(self.rows.shard().0, index.id)? {
+        if !self.is_readable()? {
             return Err(Halt::Scan(Access::Unbuilt));
         }
         let mut count = |_: &mut Self, _: &[u8], _: &[u8]| -> Result<ControlFlow<()>, Halt> {
@@ -141,7 +151,7 @@ impl<'w, 'r> Walk<'w, 'r> {
 
     fn run(&mut self) -> Result<(), Halt> {
         let Lookup { index, runs, limit, .. } = self.lookup;
-        if !builds::is_readable(self.rows.shard().0, index.id)? {
+        if !self.is_readable()? {
             return Err(Halt::Scan(Access::Unbuilt));
         }
         // A misfit may be a valid row of a query that does not read all columns of the index.
@@ -205,7 +215,7 @@ impl<'w, 'r> Walk<'w, 'r> {
         wanted: usize,
     ) -> Result<Option<Vec<u8>>, Halt> {
         let Lookup { index, partition, .. } = self.lookup;
-        let mut encoder = Encoder::new(self.rows.table(), *partition, index);
+        let mut encoder = Encoder::new(self.rows.table(), *partition, index, Level::KNOWN);
         let goal = self.sink.passed()?.saturating_add(wanted);
         let mut pushed = 0;
         let mut next_count = wanted;
@@ -235,7 +245,7 @@ impl<'w, 'r> Walk<'w, 'r> {
         let mut is_current = false;
         let sink = &mut *self.sink;
         let flow = self.rows.visit_key(key, |row| {
-            is_current = encoder.matches(entry, row.value);
+            is_current = encoder.matches(entry, row);
             if is_current { sink.push(row) } else { Ok(ControlFlow::Continue(())) }
         })?;
         if flow.is_break() {

@@ -1,7 +1,7 @@
 //! Recovers the stored JSON of `json` columns from the values of their rows.
 //!
 //! Such a column holds a string without its quotes, so it cannot tell `"1"` from `1`. A translation
-//! still reads the column, because that determines which rows are null or skipped.
+//! still reads the column, because that determines which rows are null or do not fit.
 
 use std::sync::Arc;
 

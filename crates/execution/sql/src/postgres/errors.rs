@@ -43,7 +43,7 @@ pub fn error_of(error: SqlError) -> Error {
         SqlError::Request(RequestError::UnfitRow { key, reason }) => {
             let message = format!("row {key:?} does not fit the table's columns: {reason}");
             let hint = "Correct the row or the columns. To skip such rows, run: \
-                        set breccia.strict = off";
+                        set breccia.skip_unfit_rows = on";
             return Error::new(SqlState::DATA_EXCEPTION, message).with_hint(hint);
         }
         SqlError::Request(RequestError::Violation(violation)) => {

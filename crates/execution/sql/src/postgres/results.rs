@@ -107,7 +107,7 @@ impl Results {
             let more = if is_first { "" } else { " more" };
             let rows = if skipped == 1 { "row that does" } else { "rows that do" };
             let message = format!("skipped {skipped}{more} {rows} not fit the table's columns");
-            let hint = "To get an error that names such a row, run: set breccia.strict = on";
+            let hint = "To get an error that names such a row, run: reset breccia.skip_unfit_rows";
             let detail = "A value has another type than its column, or text is not valid UTF-8.";
             let warning = Error::new(SqlState::WARNING, message);
             self.warnings.push_back(warning.with_detail(detail).with_hint(hint));

@@ -47,7 +47,6 @@ pub(super) fn bind(
         order: select.order.clone(),
         offset,
         fetch,
-        skips_misfits: statement.needs_all_inputs,
     })
 }
 

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use super::condition::{Comparison, Condition, Test};
 use super::datum::Datum;
-use super::selection::{Collector, Input, Match, Rejection, Selection};
+use super::selection::{Collector, Input, Match, Selection};
 use super::statement::Statement;
 use crate::limits::{SHORT_ENTRIES_MAX, SHORT_ROWS_MAX};
 use crate::lookup::{self, Access, Choice, Sink, Top};
@@ -140,14 +140,9 @@ impl Reduce for IndexedSelection {
 impl Sink for Candidates<'_> {
     fn push(&mut self, row: RowRef<'_>) -> Result<ControlFlow<()>, Misfit> {
         self.has_rows = true;
-        match self.collector.push(row) {
-            Ok(has_passed) => {
-                self.passed += usize::from(has_passed);
-                Ok(ControlFlow::Continue(()))
-            }
-            Err(Rejection::Misfit(misfit)) if self.collector.selection.skips_misfits => Err(misfit),
-            Err(_) => Ok(ControlFlow::Break(())),
-        }
+        let Some(has_passed) = self.collector.push(row) else { return Ok(ControlFlow::Break(())) };
+        self.passed += usize::from(has_passed);
+        Ok(ControlFlow::Continue(()))
     }
 
     fn passed(&mut self) -> Result<usize, ReduceError> {

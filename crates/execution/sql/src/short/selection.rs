@@ -3,7 +3,6 @@
 use std::cmp::Ordering;
 
 use breccia_shard::cells::{CellReader, Scalar};
-use breccia_shard::reduce::Misfit;
 use breccia_store::RowRef;
 use breccia_types::reduce::KeyRange;
 use breccia_types::wire::{DecodeError, Reader, Writer};
@@ -26,8 +25,6 @@ pub(super) struct Selection {
     pub(super) offset: usize,
     /// The offset plus the limit.
     pub(super) fetch: Option<usize>,
-    /// Whether the full path would also skip each row that does not fit `inputs`.
-    pub(super) skips_misfits: bool,
 }
 
 /// A column that is read from each row.
@@ -54,16 +51,9 @@ pub(crate) struct Match {
     pub(super) values: Vec<Datum>,
 }
 
-/// Why a row was not processed.
-pub(super) enum Rejection {
-    Misfit(Misfit),
-    /// The query must take the full path.
-    Unsupported,
-}
-
 /// Collects the matches among some rows.
 pub(super) struct Collector<'s> {
-    pub(super) selection: &'s Selection,
+    selection: &'s Selection,
     reader: CellReader,
     matches: Vec<Match>,
     bytes: usize,
@@ -185,46 +175,46 @@ impl<'s> Collector<'s> {
         Self { selection, reader: CellReader::new(members), matches: Vec::new(), bytes: 0 }
     }
 
-    /// Returns whether the row has passed the filter.
-    pub(super) fn push(&mut self, row: RowRef<'_>) -> Result<bool, Rejection> {
+    /// Returns whether the row has passed the filter, or `None` if the query must take the full
+    /// path, which alone decides about a row that does not fit its columns.
+    pub(super) fn push(&mut self, row: RowRef<'_>) -> Option<bool> {
         let values = self.decode(row)?;
         if !self.selection.filter.iter().all(|part| part.holds(&values)) {
-            return Ok(false);
+            return Some(false);
         }
         let found = Match { key: Bytes::copy_from_slice(row.key), values };
         self.bytes += found.bytes();
         self.matches.push(found);
         // With a margin, so that a result near the limits is not sorted again for each row.
         if self.matches.len() > 2 * SHORT_ROWS_MAX || self.bytes > 2 * SHORT_BYTES_MAX {
-            let top = self.selection.top(std::mem::take(&mut self.matches));
-            self.matches = top.ok_or(Rejection::Unsupported)?;
+            self.matches = self.selection.top(std::mem::take(&mut self.matches))?;
             self.bytes = Match::bytes_of(&self.matches);
         }
-        Ok(true)
+        Some(true)
     }
 
-    fn decode(&mut self, row: RowRef<'_>) -> Result<Vec<Datum>, Rejection> {
+    fn decode(&mut self, row: RowRef<'_>) -> Option<Vec<Datum>> {
         if row.value.len() > SHORT_BYTES_MAX {
-            return Err(Rejection::Unsupported);
+            return None;
         }
-        self.reader.read(row.value).map_err(Rejection::Misfit)?;
+        self.reader.read(row.value).ok()?;
         let mut members = (0..).map(|at| self.reader.scalar(at).map(datum));
         let mut values = Vec::with_capacity(self.selection.inputs.len());
         for (column, input) in self.selection.inputs.iter().enumerate() {
             let value = match input {
-                Input::Key => Some(text(row.key)?),
-                Input::Value => Some(text(row.value)?),
+                Input::Key => text(row.key),
+                Input::Value => text(row.value),
                 Input::Version => row.version.map(|version| Datum::number(version.as_micros())),
                 Input::Member(_) => members.next().flatten(),
             };
             let is_negative_zero =
                 input.column_type() == ColumnType::Float && value == Some(Datum::NEGATIVE_ZERO);
             if is_negative_zero && self.selection.compares(column) {
-                return Err(Rejection::Unsupported);
+                return None;
             }
-            values.push(value.ok_or(Rejection::Unsupported)?);
+            values.push(value?);
         }
-        Ok(values)
+        Some(values)
     }
 
     /// The matches in order, unless there are too many.
@@ -233,11 +223,8 @@ impl<'s> Collector<'s> {
     }
 }
 
-fn text(bytes: &[u8]) -> Result<Datum, Rejection> {
-    match std::str::from_utf8(bytes) {
-        Ok(text) => Ok(Datum::Text(text.to_owned())),
-        Err(_) => Err(Rejection::Misfit(Misfit("the row is not valid UTF-8".into()))),
-    }
+fn text(bytes: &[u8]) -> Option<Datum> {
+    std::str::from_utf8(bytes).ok().map(|text| Datum::Text(text.to_owned()))
 }
 
 fn datum(scalar: Scalar<'_>) -> Datum {

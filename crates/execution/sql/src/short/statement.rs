@@ -36,9 +36,6 @@ pub(super) struct Statement {
     pub(super) inputs: Vec<Input>,
     /// The number of parameters.
     pub(super) parameters: usize,
-    /// Whether the full path certainly decodes all `inputs`, and so skips the same rows. It can
-    /// simplify away a column that occurs only within an `or`.
-    pub(super) needs_all_inputs: bool,
     schema: SchemaRef,
 }
 
@@ -115,23 +112,10 @@ impl Statement {
             && are_distinct(select.items.iter().map(|item| &item.name))
             && are_distinct(select.items.iter().map(|item| item.column))
             && are_distinct(select.order.iter().map(|key| key.column));
-        let needs_all_inputs = (0..used.len()).all(|column| {
-            select.items.iter().any(|item| item.column == column)
-                || select.order.iter().any(|key| key.column == column)
-                || select.filter.iter().any(|part| part.test_of(column).is_some())
-        });
         let typed = typed.map(|schema| TypedInputs::new(schema, &used));
         let inputs = used.into_iter().map(Input::of).collect::<Option<_>>()?;
         let schema = Arc::new(Schema::new(fields));
-        is_plain.then_some(Self {
-            table,
-            typed,
-            select,
-            inputs,
-            parameters,
-            needs_all_inputs,
-            schema,
-        })
+        is_plain.then_some(Self { table, typed, select, inputs, parameters, schema })
     }
 
     /// Whether the statement was compiled for the schema that the node knows now.

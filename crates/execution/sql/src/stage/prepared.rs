@@ -219,6 +219,7 @@ impl Prepared {
         let mut decoder =
             Decoder::new(scan, rows.form().cloned(), self.stage.scanned(), batch_limits);
         decoder.rewriter = typed::rewriter(scan, rows)?;
+        decoder.stage = Some(self.stage.clone());
         Ok(decoder)
     }
 

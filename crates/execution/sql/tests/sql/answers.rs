@@ -345,15 +345,16 @@ async fn rows_that_are_not_as_declared_are_counted_or_refused_but_only_where_it_
     }
     let sql = sql(&node);
     let sum = "select count(*) as n, sum(a) as s from t where a is not null or true";
-    let answer = sql.query(sum, &Asked::default(), &Arc::default()).await.unwrap();
+    let skipping = Asked { misfits: Misfits::Count, ..Asked::default() };
+    let answer = sql.query(sum, &skipping, &Arc::default()).await.unwrap();
     let _: Vec<_> = answer.batches.try_collect().await.unwrap();
     let read = answer.report.coverage().read;
     assert_eq!((read.rows, read.skipped), (7, 3));
-    assert_eq!(rows(&sql, "select sum(a) as s from t").await, [json!({ "s": 73 })]);
+    assert_eq!(crate::support::skipping(&sql, "select sum(a) from t").await, ("73".into(), 3));
     // No column that could be wrong is looked at.
     assert_eq!(rows(&sql, "select count(*) as n from t").await, [json!({ "n": 7 })]);
-    let strict = Asked { misfits: Misfits::Refuse, ..Asked::default() };
-    let answer = sql.query("select sum(a) from t", &strict, &Arc::default()).await.unwrap();
+    let answer =
+        sql.query("select sum(a) from t", &Asked::default(), &Arc::default()).await.unwrap();
     let refused = answer.batches.try_collect::<Vec<_>>().await;
     assert!(
         matches!(refused, Err(SqlError::Request(RequestError::UnfitRow { .. }))),

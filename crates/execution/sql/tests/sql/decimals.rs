@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use crate::support::{loaded, node, sql, text};
+use crate::support::{loaded, node, skipping, sql, text};
 
 #[tokio::test]
 async fn decimals_stay_exact_next_to_literals_and_become_floats_when_divided() {
@@ -33,7 +33,7 @@ async fn decimals_stay_exact_next_to_literals_and_become_floats_when_divided() {
 }
 
 #[tokio::test]
-async fn a_decimal_that_overflows_is_an_error_and_a_value_that_does_not_fit_is_skipped() {
+async fn a_decimal_that_overflows_is_an_error_and_so_is_a_value_that_does_not_fit() {
     let node = node().await;
     let large = format!(r#"{{"p":6{}}}"#, "0".repeat(37));
     loaded(&node, "t", "p:decimal(38,0)", [&large; 6]).await;
@@ -46,11 +46,12 @@ async fn a_decimal_that_overflows_is_an_error_and_a_value_that_does_not_fit_is_s
         ("select sum(p) from t where _key < '000002' group by p", "the sum overflows a decimal"),
         ("select p + p from t", "overflows a decimal with 38 digits"),
         ("select p * p from t", "verflow"),
+        ("select p from unfit", "does not fit"),
     ] {
         let error = text(&sql, query).await.expect_err(query).to_string();
         assert!(error.contains(cause), "{query}: {error}");
     }
     let average = text(&sql, "select avg(p) from t").await.map(|it| it.parse::<f64>());
     assert_eq!(average, Ok(Ok(6e37)));
-    assert_eq!(text(&sql, "select p from unfit").await.as_deref(), Ok("1.50"));
+    assert_eq!(skipping(&sql, "select p from unfit").await, ("1.50".into(), 3));
 }

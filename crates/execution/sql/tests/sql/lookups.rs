@@ -180,7 +180,15 @@ async fn an_indexed_table_and_its_twin_return_the_same_rows() {
         let scanned = scanned.expect(&query);
         let found = run(&full_path, &query, Misfits::Count).await.expect(&query);
         assert_eq!(found.rows, scanned.rows, "{query}");
-        assert_eq!(text(&any_path, &query).await.expect(&query), scanned.rows, "short: {query}");
+        let short = run(&any_path, &query, Misfits::Count).await.expect(&query);
+        assert_eq!(short.rows, scanned.rows, "short: {query}");
+        if !query.contains("limit") {
+            assert_eq!(
+                [found.read.skipped, short.read.skipped],
+                [scanned.read.skipped; 2],
+                "{query}"
+            );
+        }
         cheaper += usize::from(found.read.rows < scanned.read.rows);
     }
     assert!(cheaper > queries * 2 / 3, "only {cheaper} queries read fewer rows");
@@ -286,7 +294,7 @@ async fn a_lookup_continues_where_a_shard_has_ended_its_page() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn joins_old_versions_and_strict_queries_keep_their_results() {
+async fn joins_and_old_versions_keep_their_results() {
     let node = in_memory(2).await;
     let columns = vec![column("a", ColumnType::Integer), column("b", ColumnType::Integer)];
     let options = TableOptions { kind: TableKind::Versioned, columns, ..TableOptions::default() };
@@ -307,16 +315,61 @@ async fn joins_old_versions_and_strict_queries_keep_their_results() {
         ("select _key from (select _key, a from t order by a limit 1) where a = 2", ""),
         ("select y._key from t x join t y on x.b = y.a where x.a = 2 and y.a < 5", "unfit"),
     ] {
-        assert_eq!(text(&sql, query).await.expect(query), expected, "{query}");
+        assert_eq!(run(&sql, query, Misfits::Count).await.expect(query).rows, expected, "{query}");
     }
     for query in ["select count(*) from t where a = 2", "select _version from t where a = 2"] {
         assert_explains(&sql, query, "a,b: 1 range used the index on 2 of 2 shards").await;
     }
-    let query = "select b from t where a = 2";
-    assert_eq!(run(&sql, query, Misfits::Count).await.unwrap().read.skipped, 1);
-    assert!(run(&sql, query, Misfits::Refuse).await.is_err());
-    let plan = run(&sql, &format!("explain {query}"), Misfits::Refuse).await.unwrap().rows;
-    assert!(plan.contains("uses no index: a strict query"), "{plan}");
+    node.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn every_plan_fails_on_an_unfit_row_unless_its_other_columns_rule_it_out() {
+    let (node, _data) = on_disk(1).await;
+    let rows = [
+        r#"{"a":10,"b":1,"c":1}"#,
+        r#"{"a":5.0,"b":1e3,"c":2}"#,
+        r#"{"a":1,"b":"7","c":3}"#,
+        r#"{"a":"x","b":2,"c":4}"#,
+    ];
+    loaded(&node, "t", "a:integer b:integer c:integer", rows).await;
+    let any_path = sql(&node);
+    let full_path = any_path.clone().without_short_path();
+    // The later rounds also find cached columns.
+    for definition in ["a", "c", "b,a", "c,b"] {
+        for (query, expected) in [
+            ("count(*) from t", Ok("4")),
+            ("sum(a), count(*) from t", Err(r#""000003" does not fit: "a" is text"#)),
+            ("sum(a) from t where c < 4", Ok("16")),
+            ("b from t where a = 5 and c < 4", Ok("1000")),
+            ("b from t where a = 5", Err("000003")),
+            ("b from t where c = 2", Ok("1000")),
+            ("b from t where c = 3", Err("000002")),
+            ("c from t where b = 1000", Err("000002")),
+            ("c from t where b > 5000", Err("000002")),
+            ("c from t where b = 1000 and _key <> '000000' and c in (1, 2)", Ok("2")),
+            ("c from t order by a desc limit 1", Err("000003")),
+            ("b from t where c < 4 order by c desc limit 1", Err("000002")),
+            ("b from t limit 4", Err("000002")),
+        ] {
+            for path in [&any_path, &full_path] {
+                match (text(path, &format!("select {query}")).await, expected) {
+                    (Ok(rows), Ok(expected)) => assert_eq!(rows, expected, "{query}"),
+                    (Err(error), Err(row)) => assert!(error.to_string().contains(row), "{error}"),
+                    (found, _) => panic!("{query} before the index {definition}: {found:?}"),
+                }
+            }
+        }
+        index(&node, "t", definition).await;
+    }
+    assert_explains(&full_path, "select b from t where c = 2", "used the index on 1 of 1").await;
+    // A cached segment is not patched with a row that the filter rules out.
+    let t = loaded(&node, "cached", "a:integer b:integer", [r#"{"a":1,"b":1}"#; 300]).await;
+    for value in [r#"{"a":1,"b":1}"#, r#"{"a":2,"b":"x"}"#] {
+        put(&node, &t, "new", value).await;
+        assert!(text(&any_path, "select sum(b) from cached where a = 1").await.is_ok());
+    }
+    assert!(text(&any_path, "select sum(b), sum(a) from cached").await.is_err());
     node.shutdown().await;
 }
 

@@ -4,7 +4,7 @@ use breccia_node::{ImportedPart, Node};
 use breccia_types::{Table, Timestamp};
 use serde_json::{Value, json};
 
-use crate::support::{batches, node, on_disk, put, rows, sql, text};
+use crate::support::{batches, node, on_disk, put, rows, skipping, sql, text};
 
 async fn store(node: &Node, table: &Table, key: &str, kind: &str, members: &[Value]) {
     let version = Timestamp::from_micros(7);
@@ -36,12 +36,15 @@ async fn collections_are_rows_with_a_type_and_have_a_row_for_each_member() {
     let set = r#"{"type":"set","version":7,"count":1,"members":[{"member":"m"}]}"#;
     let all = rows(&sql, "select * from redis where _key = 's'").await;
     assert_eq!(all, [json!({"_key": "s", "_value": set, "_type": "set"})]);
-    let members = text(&sql, "select * from members('redis') order by 1").await.expect("runs");
+    let query = "select * from members('redis') order by 1";
+    let error = text(&sql, query).await.expect_err("a value is binary").to_string();
+    assert!(error.contains(r#"row "h" does not fit: _value is not valid UTF-8"#), "{error}");
+    let (members, _) = skipping(&sql, query).await;
     assert_eq!(
         members,
         r#"h,hash,f,v, l,list,0,e, s,set,m,, x,stream,1-0,"{""f"":""v""}", z,zset,m,,1.5"#
     );
-    // The member with a binary value is skipped only if its value is needed.
+    // The member with a binary value is an error only if its value is needed.
     let count = "select count(*) from members('redis') where _key in ('h', 'z')";
     assert_eq!(text(&sql, count).await.expect("runs"), "3");
     store(&node, &table, "s", "set", &[json!({"member": "n"})]).await;

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use breccia_node::{Credentials, IndexState, Node};
 use breccia_sql::{Asked, Parameter, Sql, SqlError};
 use breccia_testkit::waiting::PATIENCE;
-use breccia_types::reduce::Misfits;
 use breccia_types::{AccessMode, ColumnType, Grant, Right, TableKind, TableOptions};
 use datafusion::arrow::array::RecordBatch;
 use datafusion::arrow::compute::concat_batches;
@@ -61,8 +60,9 @@ const FULL: &str = r#"
     select _key from t where seller = 's1' and price = 1.504
     select _key from t where seller = 's1' and day = '2020-02-30'
     select _key from t where seller like 's_%' order by 1
-    select _key from t where seller = 's1' and (n = 0 or _key = 'bad')
-    select _key from t where seller = 's1' and (f, n) > (-1.5, 16) order by 1
+    select n from t where seller = 'bad'
+    select _key from t where seller = 'bad' and (n = 0 or _key = 'bad')
+    select _key from t where seller = 'bad' and (f, n) > (-1.5, 16) order by 1
     select _key from t where seller = 's1' and (price, _key) > ($1, $2) order by 1 | 1.495 z
     select _key from t where seller = 's1' limit 0
 "#;
@@ -88,7 +88,7 @@ async fn offers(node: &Node) {
         })
     });
     let t = loaded(node, "t", COLUMNS, values).await;
-    put(node, &t, "bad", r#"{"seller":"s1","n":"many"}"#).await;
+    put(node, &t, "bad", r#"{"seller":"bad","n":"many"}"#).await;
     put(node, &t, "zero", r#"{"seller":"z","f":-0.0}"#).await;
     create_index(node, "seller,price").await;
     create_index(node, "due").await;
@@ -143,8 +143,7 @@ async fn both_paths_return_the_same_rows_types_and_errors() {
         }
     }
     let query = "select n from t where seller = 's0'";
-    let strict = Asked { misfits: Misfits::Refuse, ..Asked::default() };
-    assert!(run(&sql, query, &strict).await.is_err());
+    assert!(text(&sql, "select n from t where seller = 'bad'").await.is_err());
     let plan = rows(&sql, &format!("explain {query}")).await;
     let route = json!({ "runs": "short path", "plan": "looks up the index seller,price" });
     assert_eq!(plan.last(), Some(&route));

@@ -8,6 +8,7 @@ use breccia_node::{Node, NodeConfig, ReduceConfig};
 use breccia_shard::reduce::Reductions;
 use breccia_sql::format::{Encoder, Format};
 use breccia_sql::{Asked, Limits, Sql, SqlError, with_stages};
+use breccia_types::reduce::Misfits;
 use breccia_types::{Column, ColumnType, Table, TableOptions};
 use bytes::Bytes;
 use datafusion::arrow::array::RecordBatch;
@@ -69,6 +70,14 @@ pub(crate) async fn loaded(
 /// The rows of a query as CSV without its header, with spaces between the rows.
 pub(crate) async fn text(sql: &Sql, query: &str) -> Result<String, SqlError> {
     Ok(as_text(&batches(sql, query).await?))
+}
+
+/// Like [`text`], but skips the rows that do not fit. Also returns their number.
+pub(crate) async fn skipping(sql: &Sql, query: &str) -> (String, u64) {
+    let asked = Asked { misfits: Misfits::Count, ..Asked::default() };
+    let answer = sql.query(query, &asked, &Arc::default()).await.expect(query);
+    let batches: Vec<_> = answer.batches.try_collect().await.expect(query);
+    (as_text(&batches), answer.report.coverage().read.skipped)
 }
 
 /// Rows as CSV without a header, with spaces between them.

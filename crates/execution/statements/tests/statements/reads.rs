@@ -41,7 +41,7 @@ async fn query(client: &Client, sql: &str) -> Answer {
     answer
 }
 
-/// Explains a strict query in PostgreSQL's dialect, as a write would run it.
+/// Explains a query in PostgreSQL's dialect, as a write would run it.
 async fn plan(client: &Client, sql: &str) -> String {
     let host = client.host().await;
     let analyzed = analyze(&QuerySyntax::parse(sql).unwrap(), &[], &host.scope()).unwrap();

@@ -60,13 +60,14 @@ async fn a_removed_user_cannot_continue_a_cursor() {
 async fn settings_and_explain_reach_the_node() {
     let server = Server::new();
     let mut client = server.connect().await;
-    client.exchange("Q set breccia.strict = on; set breccia.max_staleness = '2s'").await;
+    client.exchange("Q set breccia.strict = on; set breccia.skip_unfit_rows = on").await;
+    client.exchange("Q set breccia.max_staleness = '2s'").await;
     client.exchange("Q set breccia.consistency = snapshot").await;
     let responses = client.exchange("Q explain (analyze, costs off) select _key from three").await;
     assert_eq!(responses, "T(QUERY PLAN:25) D(1) D(2) D(3) C(EXPLAIN) Z(I)");
     let expected = QueryOptions {
         mode: QueryMode::ExplainAnalyze,
-        is_strict: true,
+        skips_unfit_rows: true,
         allows_partial: false,
         is_consistent: true,
         staleness_max: Some(Duration::from_secs(2)),

@@ -22,6 +22,7 @@ export function query(page) {
     h('button', { type: 'button' }, 'Explain'),
     h('button', { type: 'button', disabled: true }, 'Stop'),
   ];
+  const skip = h('input', { type: 'checkbox' });
   const [status, result] = [h('div', { role: 'status' }), h('div')];
   let running = new AbortController();
   /** @param {string} [prefix] */
@@ -33,7 +34,8 @@ export function query(page) {
     fill(status, note('Running…'));
     fill(result, null);
     const began = performance.now();
-    const outcome = await execute(prefix + editor.value, AbortSignal.any([own.signal, page.signal])).then(
+    const signal = AbortSignal.any([own.signal, page.signal]);
+    const outcome = await execute(prefix + editor.value, skip.checked, signal).then(
       ({ rows, isComplete, skipped = 0, notes }) => {
         const extent = isComplete ? count(rows.length, 'row') : `The first ${count(rows.length, 'row')}`;
         const advice = !isComplete && ' The rest is too large for this page: add a limit, or use the command line.';
@@ -62,15 +64,16 @@ export function query(page) {
     const example = tables.find(({ columns }) => columns.length)?.name ?? tables[0]?.name;
     if (!editor.value && example) editor.value = `select count(*) ${fromReadable(example)}`;
     const label = h('label', { class: 'full' }, 'SQL (Ctrl+Enter runs it)', editor);
-    return form({}, [label, suggestions(editor, tables), h('button', { class: 'primary' }, 'Run'), explain, stop], run);
+    const buttons = [h('button', { class: 'primary' }, 'Run'), explain, stop];
+    return form({}, [label, suggestions(editor, tables), ...buttons, h('label', {}, 'Skip unfit rows', skip)], run);
   };
   return [section('Query', 'breccia sql QUERY', live(page, 0, fields), status), result];
 }
 
-/** @param {string} sql @param {AbortSignal} signal */
-async function execute(sql, signal) {
+/** @param {string} sql @param {boolean} skips @param {AbortSignal} signal */
+async function execute(sql, skips, signal) {
   const headers = { accept: 'application/x-ndjson' };
-  const body = { sql, summary: true };
+  const body = { sql, summary: true, skip_unfit_rows: skips };
   const response = await send('POST', '/v1/sql', { body, headers, signal, timeoutMs: LONG_TIMEOUT_MS });
   /** @type {Row[]} */
   const rows = [];

@@ -187,7 +187,7 @@ impl Database for NodeDatabase {
 
     fn query(&self, translation: Translation, options: QueryOptions) -> Results {
         let asked = Asked {
-            misfits: if options.is_strict { Misfits::Refuse } else { Misfits::Count },
+            misfits: Misfits::skipped_if(options.skips_unfit_rows),
             gaps: if options.allows_partial { Gaps::Allow } else { Gaps::Refuse },
             ..Asked::default()
         };

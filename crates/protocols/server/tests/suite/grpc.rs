@@ -331,17 +331,17 @@ async fn the_node_is_told_about_and_tables_are_listed() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_reduction_tells_its_progress_and_then_its_result() {
     let mut clients = start("t", "plain").await;
-    for (key, value) in [("a", "{\"d\": [1, 7]}"), ("b", "{\"d\": [2, 8]}"), ("c", "{}")] {
+    for (key, value) in [("a", "{\"d\": [1, 7]}"), ("b", "{\"d\": [2, 8]}"), ("c", "text")] {
         clients.rows.put(put("t", key, value)).await.expect("written");
     }
-    let request = |strict| v1::ReduceRequest {
+    let request = |skip_unfit_rows| v1::ReduceRequest {
         table: "t".into(),
         reduction: "mean:i64".into(),
         input: Some(v1::reduce_request::Input::Field("d.1".into())),
-        strict,
+        skip_unfit_rows,
         ..Default::default()
     };
-    let reply = clients.rows.reduce(request(false)).await.expect("an answer");
+    let reply = clients.rows.reduce(request(true)).await.expect("an answer");
     let mut events: Vec<_> =
         reply.into_inner().map(|event| event.expect("an event")).collect().await;
     let Some(reduce_response::Event::Result(result)) = events.pop().and_then(|event| event.event)
@@ -355,7 +355,7 @@ async fn a_reduction_tells_its_progress_and_then_its_result() {
         assert!(matches!(event.event, Some(reduce_response::Event::Progress(_))), "{event:?}");
     }
 
-    let mut refused = clients.rows.reduce(request(true)).await.expect("a stream").into_inner();
+    let mut refused = clients.rows.reduce(request(false)).await.expect("a stream").into_inner();
     let status = loop {
         match refused.next().await.expect("an end") {
             Ok(event) => assert!(matches!(event.event, Some(reduce_response::Event::Progress(_)))),

@@ -92,7 +92,8 @@ async fn keys(server: &Running, body: Value) -> String {
 /// Returns the keys of the rows with `n = 1`.
 async fn ones(server: &Running, table: &str) -> String {
     let sql = format!(r#"select _key from "{table}" where n = 1 order by _key"#);
-    keys(server, json!({ "sql": sql })).await
+    // Some Redis strings are not JSON.
+    keys(server, json!({ "sql": sql, "skip_unfit_rows": table != "t" })).await
 }
 
 /// Connects to a Redis endpoint of the server, and selects database 1, which gets an index.
@@ -263,8 +264,7 @@ async fn zeros_nulls_fractions_and_long_texts_match_the_same_rows_as_in_a_scan()
     let created = server.post("/v1/tables", &json!({ "name": "t", "partition": "before::" })).await;
     assert_eq!(created.status, 201, "{}", created.text());
     index_n(&server, "t").await;
-    create_index(&server, "t", "f").await;
-    create_index(&server, "t", "s").await;
+    server.delete("/v1/tables/t/indexes/n").await.ok();
     let long = "x".repeat(300);
     for row in 0..12 {
         let n = [Some(2), None, Some(1)][row % 3];
@@ -272,12 +272,46 @@ async fn zeros_nulls_fractions_and_long_texts_match_the_same_rows_as_in_a_scan()
         let value = json!({ "n": n, "f": f, "s": format!("{long}{}", 11 - row) });
         put(&server, &format!("k:{row}"), &value.to_string()).await;
     }
+    let mut expected = Vec::new();
     for clause in CLAUSES {
         let sql = format!("select _key from t {}", clause.replace("LONG", &long));
-        let full = format!("{sql} /* no_short_path */");
-        // A strict query uses no index.
-        let scanned = keys(&server, json!({ "sql": full, "strict": true })).await;
-        assert_eq!(keys(&server, json!({ "sql": full })).await, scanned, "{clause}");
-        assert_eq!(keys(&server, json!({ "sql": sql })).await, scanned, "{clause}");
+        expected.push((keys(&server, json!({ "sql": sql })).await, sql));
     }
+    for column in ["n", "f", "s"] {
+        create_index(&server, "t", column).await;
+    }
+    for (scanned, sql) in expected {
+        let full = format!("{sql} /* no_short_path */");
+        assert_eq!(keys(&server, json!({ "sql": full })).await, scanned, "{sql}");
+        assert_eq!(keys(&server, json!({ "sql": sql })).await, scanned, "{sql}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_metadata_of_a_collection_is_no_column_and_a_binary_string_does_not_vanish() {
+    let server = Running::start().await;
+    let mut redis = redis(&server).await;
+    server.delete("/v1/tables/redis:1/indexes/n").await.ok();
+    let columns =
+        r#"{"columns":[{"name":"type","type":"text"},{"name":"count","type":"integer"}]}"#;
+    server.send("PUT", "/v1/tables/redis:1/columns", &[JSON], columns.as_bytes()).await.ok();
+    run(&mut redis, r#"hset u type admin count 7 name Ada; set j {"type":"hash","count":3}"#).await;
+    for column in ["type", "count"] {
+        for (clause, expected) in [
+            ("where type = 'hash'", "j"),
+            ("where count = 3", "j"),
+            ("where type is null", "u"),
+            ("order by type nulls first limit 1", "u"),
+        ] {
+            let sql = format!(r#"select _key from "redis:1" {clause}"#);
+            assert_eq!(keys(&server, json!({ "sql": sql })).await, expected, "{clause}");
+        }
+        create_index(&server, "redis:1", column).await;
+    }
+    let sum = json!({ "reduction": "sum:i64", "field": "count" });
+    assert_eq!(server.post("/v1/tables/redis:1/reduce", &sum).await.ok()["result"], 3);
+    run(&mut redis, "setbit binary 0 1").await;
+    let all = json!({ "sql": r#"select _key, _value from "redis:1""# });
+    let problem = server.post("/v1/sql", &all).await.problem(422, "unfit-row");
+    assert!(problem.contains(r#""binary" does not fit: _value is not valid UTF-8"#), "{problem}");
 }

@@ -389,6 +389,8 @@ async fn a_reduction_that_cannot_be_is_refused_with_what_is_wrong() {
     }
     let reduce =
         async |table: &str, body| server.post(&format!("/v1/tables/{table}/reduce"), &body).await;
+    let skipping = json!({ "reduction": "hll", "field": "d", "skip_unfit_rows": true });
+    assert_eq!(reduce("t", skipping).await.ok()["coverage"]["skipped"], 1);
     let merged = reduce("m", json!({ "reduction": "merge" })).await.ok();
     assert_eq!(merged["result"], json!("18446744073709551614"), "sums go beyond 64 bits");
     for (table, body, status, code) in [
@@ -399,7 +401,7 @@ async fn a_reduction_that_cannot_be_is_refused_with_what_is_wrong() {
         ("t", json!({ "reduction": "merge" }), 400, "wrong-kind"),
         ("t", json!({ "reduction": "last", "field": "d" }), 400, "wrong-kind"),
         ("m", json!({ "reduction": "sum:i64", "input": "value" }), 400, "wrong-kind"),
-        ("t", json!({ "reduction": "hll", "field": "d", "strict": true }), 422, "unfit-row"),
+        ("t", json!({ "reduction": "hll", "field": "d" }), 422, "unfit-row"),
         ("none", json!({ "reduction": "count" }), 404, "unknown-table"),
     ] {
         let problem = reduce(table, body).await.problem(status, code);

@@ -202,11 +202,19 @@ async fn skipped_rows_and_late_errors_are_reported_without_trailers() {
     server.put("/v1/tables/t/rows/4", br#"{"n":"many"}"#).await.ok();
     let skipping = "select n, repeat(_key, $1) from t";
     for accept in STREAMS {
-        let short = |sql| send(&server, accept, json!({ "sql": sql, "parameters": [1] }));
+        let body = json!({ "sql": skipping, "parameters": [1] });
+        let problem = send(&server, accept, body).await.problem(422, "unfit-row");
+        assert!(problem.contains(r#"row "4" does not fit: "n" is text"#), "{problem}");
+        let short = |sql| {
+            send(&server, accept, json!({ "sql": sql, "parameters": [1], "skip_unfit_rows": true }))
+        };
         assert!(short(skipping).await.headers["breccia-coverage"].contains(r#""skipped":1"#));
         assert!(short(LATE_ERROR).await.problem(422, "invalid-query").contains("by zero"));
         let long = |sql| {
-            send(&server, accept, json!({ "sql": sql, "parameters": [600_000], "summary": true }))
+            let body = json!({
+                "sql": sql, "parameters": [600_000], "summary": true, "skip_unfit_rows": true
+            });
+            send(&server, accept, body)
         };
         assert_eq!(last_line(&long(skipping).await)["coverage"]["skipped"], 1, "{accept}");
         let failed = long(LATE_ERROR).await;

@@ -21,16 +21,19 @@ mod tests;
 mod verify;
 
 use std::collections::BTreeMap;
+use std::ops::ControlFlow;
 
-use breccia_store::{StoreError, Transaction};
-use breccia_types::{Index, TableId};
+use breccia_store::{StoreError, Transaction, row};
+use breccia_types::kv::Direction;
+use breccia_types::redis::Database;
+use breccia_types::{ColumnType, Index, TableId};
 
 pub use self::plan::{Unfinished, next_step, unfinished};
 use self::rows::IndexedRows;
 pub use self::state::{BuildState, is_readable, on_range_deleted};
 pub use self::step::{BuildService, SERVICE_ID, Step};
 pub use self::verify::count_missing;
-use crate::entries::bounds_of_index;
+use crate::entries::{bounds_of_index, bounds_of_misfits};
 use crate::rules::{IndexRule, decode_record, encode};
 
 const RULES: &[u8] = b"Ir";
@@ -70,11 +73,7 @@ pub(crate) fn install(
     }
     for (table, rule) in &wanted {
         for index in difference(rule, present.get(table)) {
-            let mut rows = IndexedRows::new(*table, rule, index);
-            let portion = rows.read(transaction, &[], None, INSTALLED_ROWS_MAX)?;
-            let mut state = BuildState::default();
-            portion.write(transaction, &mut state);
-            state.put(transaction, index.id);
+            start(transaction, *table, rule, index)?;
         }
     }
     if wanted.is_empty() {
@@ -82,6 +81,50 @@ pub(crate) fn install(
     } else {
         transaction.put_own(RULES, encode(&wanted));
     }
+    Ok(())
+}
+
+/// Builds again the indexes whose entries may differ from level 28 on, where `5.0` fits an integer
+/// column and the JSON form of a Redis collection supplies no columns.
+pub(crate) fn restart_outdated(transaction: &mut Transaction<'_>) -> Result<(), StoreError> {
+    const METADATA: [&str; 4] = ["type", "version", "count", "members"];
+    for (table, rule) in installed(transaction)? {
+        for index in &rule.indexes {
+            let has_metadata = Database::of_table(table).is_some()
+                && index.columns.iter().any(|it| METADATA.contains(&it.name.as_str()));
+            let has_integers = index.columns.iter().any(|it| it.column_type == ColumnType::Integer);
+            if has_metadata || (has_integers && has_misfits(transaction, index)?) {
+                transaction.delete_raw_range(bounds_of_index(index.id));
+                start(transaction, table, &rule, index)?;
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Ignores expired entries, which other replicas may have dropped.
+fn has_misfits(transaction: &Transaction<'_>, index: &Index) -> Result<bool, StoreError> {
+    let mut is_found = false;
+    let bounds = bounds_of_misfits(index.id);
+    transaction.scan_raw::<StoreError>(&bounds, Direction::Forward, |_, stored| {
+        is_found = !row::decode_head(stored)?.is_expired(transaction.timestamp());
+        Ok(if is_found { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
+    })?;
+    Ok(is_found)
+}
+
+/// Starts to build an index that has no entries, and indexes the first rows.
+fn start(
+    transaction: &mut Transaction<'_>,
+    table: TableId,
+    rule: &IndexRule,
+    index: &Index,
+) -> Result<(), StoreError> {
+    let mut rows = IndexedRows::new(transaction, table, rule, index)?;
+    let portion = rows.read(transaction, &[], None, INSTALLED_ROWS_MAX)?;
+    let mut state = BuildState::default();
+    portion.write(transaction, &mut state);
+    state.put(transaction, index.id);
     Ok(())
 }
 

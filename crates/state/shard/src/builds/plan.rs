@@ -69,7 +69,7 @@ pub fn next_step(
 ) -> Result<Option<Step>, StoreError> {
     let mut transaction = Transaction::new(shard);
     transaction.begin(now);
-    let mut rows = IndexedRows::new(table, rule, index);
+    let mut rows = IndexedRows::new(&transaction, table, rule, index)?;
     let action = match BuildState::read(&transaction, index.id)? {
         Some(BuildState { build: Some(from), .. }) => {
             Action::Build { to: rows.end_of_step(&transaction, &from)?, from }

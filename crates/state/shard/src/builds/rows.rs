@@ -12,6 +12,7 @@ use bytes::Bytes;
 use super::BuildState;
 use crate::entries::{Encoder, EntryRef, StoredEntry};
 use crate::rules::IndexRule;
+use crate::upgrade::level_in;
 
 /// The number of rows after which a step ends. Writes to the shard wait while a step is applied.
 /// Replicas must agree on this limit and the next, so a change needs a feature level.
@@ -35,9 +36,15 @@ pub(super) struct Portion {
 }
 
 impl IndexedRows {
-    pub(super) fn new(table: TableId, rule: &IndexRule, index: &Index) -> Self {
+    pub(super) fn new(
+        transaction: &Transaction<'_>,
+        table: TableId,
+        rule: &IndexRule,
+        index: &Index,
+    ) -> Result<Self, StoreError> {
         let table = rule.table(table);
-        Self { table, encoder: Encoder::new(table, rule.partition, index) }
+        let encoder = Encoder::new(table, rule.partition, index, level_in(transaction)?);
+        Ok(Self { table, encoder })
     }
 
     /// Computes the entries of the first rows between two raw keys. Only visible rows count toward

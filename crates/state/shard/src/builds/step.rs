@@ -127,7 +127,7 @@ impl Step {
         let Some(rule) = installed(transaction)?.remove(&self.table) else { return Ok(()) };
         let Some(index) = rule.indexes.iter().find(|it| it.id == self.index) else { return Ok(()) };
         let Some(mut state) = BuildState::read(transaction, index.id)? else { return Ok(()) };
-        let mut rows = IndexedRows::new(self.table, &rule, index);
+        let mut rows = IndexedRows::new(transaction, self.table, &rule, index)?;
         match self.action {
             Action::Build { from, to } => {
                 if state.build.as_ref() != Some(&from) {

@@ -30,6 +30,10 @@ struct Replica {
 
 impl Replica {
     fn new(is_versioned: bool) -> Self {
+        Self::at_level(is_versioned, Level::KNOWN)
+    }
+
+    fn at_level(is_versioned: bool, level: Level) -> Self {
         let engine = MemoryEngine::default();
         let shard = engine.open_shard(SHARD).expect("opens");
         let columns = vec![IndexColumn {
@@ -40,7 +44,7 @@ impl Replica {
         let indexes = vec![Index { id: INDEX, name: "n".into(), columns }];
         let rule = IndexRule { partition: Partition::WholeKey, is_versioned, indexes };
         let mut replica = Self { engine, shard, rule, now: Timestamp::from_micros(1) };
-        replica.apply(vec![raise_to(Level::KNOWN)]);
+        replica.apply(vec![raise_to(level)]);
         replica
     }
 
@@ -62,6 +66,10 @@ impl Replica {
     }
 
     fn put(&mut self, rows: Range<usize>, number: u32) {
+        self.apply(self.puts(rows, &number.to_string()));
+    }
+
+    fn puts(&self, rows: Range<usize>, number: &str) -> Vec<Command> {
         let table = self.rule.table(TABLE);
         let put = |row| {
             let value = format!(r#"{{"n":{number}}}"#).into();
@@ -73,7 +81,7 @@ impl Replica {
                 payload: kv::codec::encode_write(&put),
             }
         };
-        self.apply(rows.map(put).collect());
+        rows.map(put).collect()
     }
 
     /// Deletes rows as a range deletion does that is too large to remove its entries at once.
@@ -213,4 +221,44 @@ fn a_renamed_column_keeps_the_entries_of_rows_with_either_name() {
         assert_eq!(replica.missing(), 0);
         assert_eq!(replica.entries(), entries);
     }
+}
+
+#[test]
+fn whole_numbers_with_a_point_get_their_entries_when_the_level_rises() {
+    let mut replica = Replica::at_level(false, Level::SQL_TRANSACTIONS);
+    replica.install(1);
+    replica.apply(replica.puts(0..100, "5.0"));
+    let misfits = bounds_of_misfits(INDEX);
+    assert!(replica.entries().iter().all(|entry| *entry < misfits.upper));
+    replica.finish_with(100);
+    // The writes around the raise share its batch.
+    let raise = vec![raise_to(Level::SAFE_DEFAULTS)];
+    replica.apply([replica.puts(0..1, "6.0"), raise, replica.puts(1..2, "1e3")].concat());
+    assert!(!replica.is_readable());
+    replica.finish_with(100);
+    assert!(replica.entries().iter().all(|entry| *entry >= misfits.upper));
+}
+
+#[test]
+fn an_index_without_misfits_stays_readable_when_the_level_rises() {
+    let mut replica = Replica::at_level(false, Level::SQL_TRANSACTIONS);
+    replica.install(1);
+    replica.put(0..100, 5);
+    replica.apply(vec![raise_to(Level::SAFE_DEFAULTS)]);
+    assert!(replica.is_readable());
+}
+
+#[test]
+fn an_index_on_the_metadata_of_redis_collections_is_rebuilt_when_the_level_rises() {
+    let mut replica = Replica::at_level(false, Level::SQL_TRANSACTIONS);
+    replica.rule.indexes[0].columns[0].name = "count".into();
+    let table = breccia_types::redis::Database::SPREAD.table_id();
+    let indexes = BTreeMap::from([(table, replica.rule.clone())]);
+    replica.apply(vec![TableRules { revision: 1, indexes, ..TableRules::default() }.command()]);
+    let mut batch = ShardBatch::default();
+    let entry = crate::entries::Prefix::new(INDEX).with(&crate::cells::Scalar::Integer(3));
+    batch.put(entry.as_bytes().to_vec(), row::encode(&[], None));
+    replica.write(batch);
+    replica.apply(vec![raise_to(Level::SAFE_DEFAULTS)]);
+    assert!(replica.entries().is_empty());
 }

@@ -31,7 +31,7 @@ pub fn count_missing(
         if !is_readable(shard, index.id)? {
             continue;
         }
-        let mut rows = IndexedRows::new(table, rule, index);
+        let mut rows = IndexedRows::new(&transaction, table, rule, index)?;
         // Two sequential reads suffice unless an entry is missing or waits for a sweep.
         let expected =
             sum_expected(&transaction, &mut rows, |it| Ok(hash(&it.raw, it.expires_at)))?;

@@ -4,14 +4,14 @@ use std::ops::ControlFlow;
 
 use breccia_ring::slot_of;
 use breccia_store::collection::bitmap;
-use breccia_store::{StoreError, Transaction, key, row};
+use breccia_store::{RowRef, StoreError, Transaction, key, row};
 use breccia_types::kv::Direction;
 use breccia_types::table::{RowKind, TableRef};
-use breccia_types::{Index, Partition, Timestamp};
+use breccia_types::{Index, Level, Partition, Timestamp};
 use bytes::Bytes;
 
 use super::layout::{HEADER_BYTES, ROW_KEY, put_header, put_row_key, put_value};
-use crate::cells::{Cell, CellReader};
+use crate::cells::{Cell, CellReader, NO_FIELDS, fields_of};
 
 /// The capacity with which the buffer for an entry's key starts.
 const KEY_BYTES_TYPICAL: usize = 96;
@@ -21,6 +21,7 @@ const KEY_BYTES_TYPICAL: usize = 96;
 pub struct Encoder {
     table: TableRef,
     partition: Partition,
+    level: Level,
     reader: CellReader,
     /// For each column that is being renamed, the reader's column with the former name.
     formers: Vec<Option<usize>>,
@@ -38,13 +39,13 @@ pub struct StoredEntry {
 }
 
 impl Encoder {
-    /// Creates an encoder for an index of a table with this partition rule.
+    /// Creates an encoder for an index of a table with this partition rule, in a shard at this level.
     #[must_use]
-    pub fn new(table: TableRef, partition: Partition, index: &Index) -> Self {
+    pub fn new(table: TableRef, partition: Partition, index: &Index, level: Level) -> Self {
         let columns = index.columns.iter().map(|it| (it.name.as_str(), it.column_type));
         let mut raw = Vec::with_capacity(KEY_BYTES_TYPICAL);
         put_header(&mut raw, index.id);
-        let mut reader = CellReader::new(columns);
+        let mut reader = CellReader::new(columns).at_level(level);
         let mut formers = Vec::with_capacity(index.columns.len());
         for column in &index.columns {
             formers.push(column.former_name.as_ref().map(|name| {
@@ -52,7 +53,7 @@ impl Encoder {
                 reader.columns() - 1
             }));
         }
-        Self { table, partition, reader, formers, raw }
+        Self { table, partition, level, reader, formers, raw }
     }
 
     /// Returns the entry that a row must have at the transaction's timestamp, or `None` if the row
@@ -105,23 +106,25 @@ impl Encoder {
         // A string in pages gets no values, because its pages change without its row.
         if !row::is_collection(stored) {
             self.put_values(stored.get(head.bytes..).unwrap_or_default());
-        } else if !bitmap::is_head(stored)
-            && let Some(collection) = row::decode(stored.clone(), now)?
-        {
-            self.put_values(&collection.value);
+        } else if !bitmap::is_head(stored) {
+            if self.level >= Level::SAFE_DEFAULTS {
+                self.put_values(NO_FIELDS);
+            } else if let Some(collection) = row::decode(stored.clone(), now)? {
+                self.put_values(&collection.value);
+            }
         }
         put_row_key(&mut self.raw, row_key);
         self.raw.extend_from_slice(&slot_of(self.partition, row_key).get().to_be_bytes());
         Ok(Some(StoredEntry { raw: self.raw.clone(), expires_at: head.expires_at }))
     }
 
-    /// Whether an entry has the values of a row, given the row's value as a query reads it.
+    /// Whether an entry has the values of a row, given the row as a query reads it.
     ///
     /// The result is not meaningful for an entry without values: a Redis string that is stored in
     /// pages has such an entry even if it fits the columns.
-    pub fn matches(&mut self, raw_entry: &[u8], value: &[u8]) -> bool {
+    pub fn matches(&mut self, raw_entry: &[u8], row: RowRef<'_>) -> bool {
         self.raw.truncate(HEADER_BYTES);
-        self.put_values(value);
+        self.put_values(fields_of(self.table.id, row));
         self.raw.push(ROW_KEY);
         raw_entry.starts_with(&self.raw)
     }

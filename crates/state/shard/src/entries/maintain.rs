@@ -8,8 +8,8 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use breccia_store::{Bounds, Replaced, ReplacedRow, StoreError, Transaction, key};
-use breccia_types::TableId;
 use breccia_types::kv::Direction;
+use breccia_types::{Level, TableId};
 use bytes::Bytes;
 
 use super::{Encoder, bounds_of_index};
@@ -27,6 +27,7 @@ pub(crate) struct IndexedTables {
 /// Maintains the entries during one transaction.
 pub(crate) struct Maintainer {
     tables: IndexedTables,
+    level: Level,
     /// The encoders for the tables that the transaction has written to.
     encoders: BTreeMap<TableId, Vec<Encoder>>,
 }
@@ -49,9 +50,13 @@ impl IndexedTables {
 
 impl Maintainer {
     /// Starts to capture the transaction's writes to indexed tables.
-    pub(crate) fn start(tables: IndexedTables, transaction: &mut Transaction<'_>) -> Self {
+    pub(crate) fn start(
+        tables: IndexedTables,
+        level: Level,
+        transaction: &mut Transaction<'_>,
+    ) -> Self {
         transaction.capture_previous(tables.captured.clone());
-        Self { tables, encoders: BTreeMap::new() }
+        Self { tables, level, encoders: BTreeMap::new() }
     }
 
     pub(crate) fn into_tables(self) -> IndexedTables {
@@ -118,7 +123,10 @@ impl Maintainer {
         let Some(id) = rows.first().and_then(|row| key::table_of(&row.raw)) else { return Ok(()) };
         let Some(rule) = self.tables.rules.get(&id) else { return Ok(()) };
         let encoders = self.encoders.entry(id).or_insert_with(|| {
-            rule.indexes.iter().map(|it| Encoder::new(rule.table(id), rule.partition, it)).collect()
+            rule.indexes
+                .iter()
+                .map(|it| Encoder::new(rule.table(id), rule.partition, it, self.level))
+                .collect()
         });
         if rule.is_versioned {
             for versions in rows.chunk_by(|a, b| without_version(a) == without_version(b)) {

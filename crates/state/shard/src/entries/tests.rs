@@ -81,7 +81,7 @@ fn texts_that_are_cut_share_a_range_after_their_common_start() {
 
 #[test]
 fn the_bytes_of_an_entry_are_stable() {
-    let cases: [(&str, &str, &[u8]); 13] = [
+    let cases: [(&str, &str, &[u8]); 14] = [
         ("boolean", "true", b"\x01\x01"),
         ("integer", "-2", b"\x02\x7f\xff\xff\xff\xff\xff\xff\xfe"),
         ("float", "1", b"\x03\xbf\xf0\0\0\0\0\0\0"),
@@ -94,6 +94,7 @@ fn the_bytes_of_an_entry_are_stable() {
         ("text", r#""x\u0000""#, b"\x07x\0\xff\0\x01"),
         ("text", &format!("{:?}", "x".repeat(257)), &[&[7][..], &[b'x'; 256], &[0, 2]].concat()),
         ("text", "null", b"\xfe"),
+        ("integer", "-2.0", b"\x02\x7f\xff\xff\xff\xff\xff\xff\xfe"),
         ("integer", "1.5", b""),
     ];
     let table = TableRef { id: TableId::new(16), kind: RowKind::Plain };
@@ -102,12 +103,17 @@ fn the_bytes_of_an_entry_are_stable() {
         let column_type = column_type.parse().expect("a type");
         let columns = vec![IndexColumn { name: "a".to_owned(), column_type, former_name: None }];
         let index = Index { id: INDEX, name: "a".to_owned(), columns };
-        let mut encoder = Encoder::new(table, Partition::Slot(Slot::from_crc(0x0304)), &index);
+        let partition = Partition::Slot(Slot::from_crc(0x0304));
+        let mut encoder = Encoder::new(table, partition, &index, breccia_types::Level::KNOWN);
         let value = format!(r#"{{"a":{json}}}"#);
         let stored = row::encode(value.as_bytes(), Some(expiry)).into();
         let raw = [&b"\0\0\0\x06\0\0\0\xff"[..], encoded, b"\0k\0\x01\x03\x04"].concat();
-        assert!(encoder.matches(&raw, value.as_bytes()), "{json}");
-        assert_eq!(encoder.matches(&raw, b"{}"), json == "null");
+        let row = breccia_store::RowRef { key: b"k", value: value.as_bytes(), version: None };
+        assert!(encoder.matches(&raw, row), "{json}");
+        assert_eq!(
+            encoder.matches(&raw, breccia_store::RowRef { value: b"{}", ..row }),
+            json == "null"
+        );
         let expected = StoredEntry { raw, expires_at: Some(expiry) };
         assert_eq!(encoder.entry_of_stored(b"k", &stored, Timestamp::MIN), Ok(Some(expected)));
         assert_eq!(encoder.entry_of_stored(b"k", &stored, expiry), Ok(None));

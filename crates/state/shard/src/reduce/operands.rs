@@ -14,7 +14,8 @@ use bytes::Bytes;
 use super::field::find;
 use super::merge::{combine_states, decode_monoid, present_state, take_text};
 use super::{Misfit, Reduce, ReduceError, Rows};
-use crate::json::{Value, explain};
+use crate::cells::fields_of;
+use crate::json::{Value, explain, whole_number};
 
 const KEY: u8 = 1;
 const VALUE: u8 = 2;
@@ -24,6 +25,7 @@ const FIELD: u8 = 3;
 ///
 /// For `top`, the input is the numeric score, and the item is the row's key. For `last`, the input
 /// is the value, and its timestamp is the row's version. For `count`, the input only has to exist.
+/// As in SQL, a field that is null or missing is no operand and no error; its row counts as skipped.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Operands {
     /// The monoid that merges the operands.
@@ -73,11 +75,17 @@ impl Reduce for Operands {
         let mut whole = self.monoid.accumulator();
         let (mut scalar, mut operand) = (Vec::new(), Vec::new());
         let mut too_long = None;
+        let mut nulls = 0;
+        let table = rows.table().id;
         rows.visit_shown_while(|row| {
-            let text: &[u8] = match &self.input {
-                Input::Key => row.key,
-                Input::Value => row.value,
-                Input::Field(path) => self.scalar(row.value, path, &mut scalar)?,
+            let text = match &self.input {
+                Input::Key => Some(row.key),
+                Input::Value => Some(self.value(row.value, &mut scalar)),
+                Input::Field(path) => self.scalar(fields_of(table, row), path, &mut scalar)?,
+            };
+            let Some(text) = text else {
+                nulls += 1;
+                return Ok(ControlFlow::Continue(()));
             };
             match whole.add(self.operand(row, text, &mut operand)?) {
                 Ok(()) => Ok(ControlFlow::Continue(())),
@@ -87,9 +95,13 @@ impl Reduce for Operands {
                     too_long = Some(format!("the row whose key begins with {key:?}: {error}"));
                     Ok(ControlFlow::Break(()))
                 }
-                Err(error) => Err(Misfit(error.to_string().into())),
+                Err(error) => Err(Misfit(match &self.input {
+                    Input::Field(path) => format!("the field \"{path}\": {error}").into(),
+                    Input::Key | Input::Value => error.to_string().into(),
+                })),
             }
         })?;
+        rows.count_skipped(nulls);
         match too_long {
             Some(reason) => Err(ReduceError::Refused { reason }),
             None => Ok(whole.encode()),
@@ -141,50 +153,61 @@ impl Operands {
         Ok(out.as_slice())
     }
 
-    /// The text of the scalar at a path of a document.
+    /// A whole value as text, without the point or exponent of an integer such as `5.0`.
+    fn value<'s>(&self, value: &'s [u8], out: &'s mut Vec<u8>) -> &'s [u8] {
+        if Scalars::of(self.monoid) == Scalars::Integers
+            && value.iter().any(|byte| matches!(byte, b'.' | b'e' | b'E'))
+            && let Ok(Ok(integer)) = std::str::from_utf8(value.trim_ascii()).map(whole_number)
+        {
+            *out = integer.to_string().into_bytes();
+            return out;
+        }
+        value
+    }
+
+    /// The text of the scalar at a path of a document, or `None` if it is null or missing.
     fn scalar<'s>(
         &self,
         json: &'s [u8],
         path: &FieldPath,
         out: &'s mut Vec<u8>,
-    ) -> Result<&'s [u8], Misfit> {
+    ) -> Result<Option<&'s [u8]>, Misfit> {
+        let misfit = |what: &str| Misfit(format!("the field \"{path}\" is {what}").into());
         let malformed = |_| {
             let why = explain::<serde_json::Value>(json);
-            Misfit(format!("the value is not valid JSON: {why}").into())
+            misfit(&format!("in a value that is not valid JSON: {why}"))
         };
         let scalars = Scalars::of(self.monoid);
-        let text = match find(json, path.steps()).map_err(malformed)? {
+        let text: Cow<'_, str> = match find(json, path.steps()).map_err(malformed)? {
+            None | Some(Value::Null) => return Ok(None),
+            Some(_) if self.monoid == Monoid::Count => "".into(),
             Some(Value::Number(number)) => match scalars {
-                Scalars::Floats if number.is_surely_finite() => number.text().into(),
-                _ => {
-                    number.canonical().ok_or(Misfit("the field overflows a 64-bit float".into()))?
+                Scalars::Integers if number.is_integer() => number.text().into(),
+                Scalars::Integers => {
+                    whole_number(number.text()).map_err(misfit)?.to_string().into()
                 }
+                Scalars::Floats if number.is_surely_finite() => number.text().into(),
+                _ => number
+                    .canonical()
+                    .ok_or_else(|| misfit("outside the range of a 64-bit float"))?,
             },
             Some(Value::Text(text)) if scalars == Scalars::Texts => {
                 text.unescaped().map_err(malformed)?
             }
             Some(Value::Boolean(value)) if scalars == Scalars::Texts => {
-                if value {
-                    "true".into()
-                } else {
-                    "false".into()
-                }
+                if value { "true" } else { "false" }.into()
             }
-            Some(Value::Text(_)) => return misfit("the field is text, not a number"),
-            Some(Value::Boolean(_)) => return misfit("the field is a boolean, not a number"),
-            Some(Value::Null) => return misfit("the field is null"),
-            Some(Value::Array | Value::Object) => {
-                return misfit("the field is an array or an object");
-            }
-            None => return misfit("the field is missing"),
+            Some(Value::Text(_)) => return Err(misfit("text, not a number")),
+            Some(Value::Boolean(_)) => return Err(misfit("a boolean, not a number")),
+            Some(Value::Array | Value::Object) => return Err(misfit("an array or an object")),
         };
-        Ok(match text {
+        Ok(Some(match text {
             Cow::Borrowed(text) => text.as_bytes(),
             Cow::Owned(text) => {
                 *out = text.into_bytes();
                 out
             }
-        })
+        }))
     }
 }
 
@@ -222,8 +245,4 @@ impl Scalars {
             | Monoid::CountMin(_) => Self::Texts,
         }
     }
-}
-
-fn misfit<T>(reason: &'static str) -> Result<T, Misfit> {
-    Err(Misfit(reason.into()))
 }

@@ -121,7 +121,7 @@ impl<'a> Rows<'a> {
     }
 
     /// Calls `on_row` once for each row, in key order. A row for which `on_row` returns [`Misfit`]
-    /// is skipped and counted, or fails the reduction if it is strict.
+    /// fails the reduction, unless the caller has asked to skip and count such rows.
     ///
     /// # Errors
     /// [`ReduceError::Unfit`], [`ReduceError::Stopped`], [`ReduceError::Late`] or
@@ -299,6 +299,17 @@ impl<'a> Rows<'a> {
     #[must_use]
     pub const fn stop(&self) -> &Stop {
         &self.stop
+    }
+
+    /// The policy for rows that do not fit the reduction.
+    #[must_use]
+    pub const fn misfits(&self) -> Misfits {
+        self.misfits
+    }
+
+    /// Counts rows that were visited without a [`Misfit`], but are not part of the result.
+    pub const fn count_skipped(&mut self, rows: u64) {
+        self.read.skipped += rows;
     }
 
     /// The amount that has been read so far.

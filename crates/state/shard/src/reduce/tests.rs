@@ -112,7 +112,20 @@ fn rows_that_do_not_fit_are_counted_or_named() {
     let Err(ReduceError::Unfit { key, reason }) = strict else {
         panic!("{strict:?}");
     };
-    assert_eq!((&key[..], reason.as_str()), (&b"key-0001"[..], "the field is null"));
+    assert_eq!(key, "key-0002");
+    assert_eq!(reason, r#"the field "times.delay" is an array or an object"#);
+}
+
+#[test]
+fn nulls_fail_no_reduction_and_whole_numbers_are_exact_however_they_are_written() {
+    let values = [r#"{"n":9007199254740993.0}"#, r#"{"n":1e3}"#, r#"{"n":null}"#, "{}"];
+    let rows = values.map(|value| (value.to_owned(), value.to_owned()));
+    let sum = operands("sum:i64", field("n"));
+    let (partial, read) = reduced(&sum, &rows, Misfits::default()).expect("reduces");
+    assert!(sum.present_bytes(partial).expect("presents").contains("9007199254741993"));
+    assert_eq!(read.skipped, 2);
+    let rows = ["10", "5.0", "1e3"].map(|value| (value.to_owned(), value.to_owned()));
+    assert_eq!(shown(&operands("sum:i64", Input::Value), &rows), json!(1015));
 }
 
 #[test]

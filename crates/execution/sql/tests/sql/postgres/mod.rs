@@ -178,18 +178,23 @@ async fn a_skipped_row_raises_a_warning() {
     let node = node().await;
     loaded(&node, "t", "a:integer", [r#"{"a":1}"#, r#"{"a":"one"}"#]).await;
     let warning = "skipped 1 row that does not fit the table's columns";
-    assert_eq!(answer(&node, "select sum(a) from t").await, format!("{warning}; 1"));
-    assert_eq!(answer(&node, "select a from t where _key = '000001'").await, warning);
+    let catalog = catalog_of(&node).await;
+    let answer = async |query| {
+        let skipping = Asked { misfits: Misfits::Count, ..Asked::default() };
+        run(&node, &catalog, query, &[], Mode::Rows, skipping).await.unwrap()
+    };
+    assert_eq!(answer("select sum(a) from t").await, [warning, "1"]);
+    assert_eq!(answer("select a from t where _key = '000001'").await, [warning]);
 }
 
 #[tokio::test]
-async fn a_strict_query_names_the_row_that_does_not_fit() {
+async fn a_query_names_the_row_that_does_not_fit() {
     let node = node().await;
     loaded(&node, "t", "a:integer", [r#"{"a":"one"}"#]).await;
     let catalog = catalog_of(&node).await;
     for query in ["select sum(a) from t", "select a from t where _key = '000000'"] {
-        let strict = Asked { misfits: Misfits::Refuse, ..Asked::default() };
-        let error = run(&node, &catalog, query, &[], Mode::Rows, strict).await.unwrap_err();
+        let error =
+            run(&node, &catalog, query, &[], Mode::Rows, Asked::default()).await.unwrap_err();
         assert_eq!(error.state().as_str(), "22000");
         let start = r#"row "000000" does not fit the table's columns: "a" is text"#;
         assert!(error.message().starts_with(start), "{error}");

@@ -71,7 +71,7 @@ async fn responses(
             v1::QueryFormat::Arrow => Format::Arrow,
         },
         asked: Asked {
-            misfits: if request.strict { Misfits::Refuse } else { Misfits::Count },
+            misfits: Misfits::skipped_if(request.skip_unfit_rows),
             gaps: if request.allow_partial { Gaps::Allow } else { Gaps::Refuse },
             within: reduction::within(deadline.of_step()),
         },

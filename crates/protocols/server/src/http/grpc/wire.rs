@@ -271,7 +271,7 @@ pub(super) fn reduction(
     };
     let scope = Scope {
         keys: KeyRange { prefix: request.prefix, from: request.from, to: request.to },
-        misfits: if request.strict { Misfits::Refuse } else { Misfits::Count },
+        misfits: Misfits::skipped_if(request.skip_unfit_rows),
         gaps: if request.allow_partial { Gaps::Allow } else { Gaps::Refuse },
         within,
         ..Scope::default()

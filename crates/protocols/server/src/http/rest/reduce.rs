@@ -29,7 +29,7 @@ pub(super) struct ReduceBody {
     from: Option<Octets>,
     to: Option<Octets>,
     #[serde(default)]
-    strict: bool,
+    skip_unfit_rows: bool,
     #[serde(default)]
     allow_partial: bool,
 }
@@ -96,7 +96,7 @@ impl ReduceBody {
         let keys = KeyRange { prefix: self.prefix.0, from: bytes(self.from), to: bytes(self.to) };
         let scope = Scope {
             keys,
-            misfits: if self.strict { Misfits::Refuse } else { Misfits::Count },
+            misfits: Misfits::skipped_if(self.skip_unfit_rows),
             gaps: if self.allow_partial { Gaps::Allow } else { Gaps::Refuse },
             within: reduction::within(deadline),
             ..Scope::default()

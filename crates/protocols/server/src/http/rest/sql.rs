@@ -42,7 +42,10 @@ pub(super) struct QueryBody {
     /// Kept as text, so that numbers are not rounded.
     parameters: Option<Box<RawValue>>,
     #[serde(default)]
-    strict: bool,
+    skip_unfit_rows: bool,
+    /// Has no effect, because every query is strict unless it asks to skip rows.
+    #[serde(default, rename = "strict")]
+    _strict: bool,
     #[serde(default)]
     allow_partial: bool,
     #[serde(default)]
@@ -74,7 +77,7 @@ pub(super) async fn query(
         parameters: parameters::from_json(body.parameters.as_deref().map_or("[]", RawValue::get))?,
         format: chosen.map_or(Format::Ndjson, |(_, format)| format),
         asked: Asked {
-            misfits: if body.strict { Misfits::Refuse } else { Misfits::Count },
+            misfits: Misfits::skipped_if(body.skip_unfit_rows),
             gaps: if body.allow_partial { Gaps::Allow } else { Gaps::Refuse },
             within: reduction::within(deadline.of_step()),
         },
