@@ -12,7 +12,7 @@ use breccia_types::limits::MEMORY_BYTES_MIN;
 use serde_json::json;
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::support::{disk_config, loaded, on_disk, put, scratch_files, sql, text};
+use crate::support::{disk_config, loaded, on_disk, put, scratch_files, skipping, sql, text};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_invalid_value_in_another_column_changes_no_result() {
@@ -33,7 +33,9 @@ async fn an_invalid_value_in_another_column_changes_no_result() {
             ("select count(*), sum(b) from t", by_b),
             ("select count(*), sum(a + d) from t", "11,135"),
         ] {
-            assert_eq!(text(&sql, query).await.unwrap(), expected, "{query} with {invalid}");
+            let (rows, skipped) = skipping(&sql, query).await;
+            assert_eq!(rows, expected, "{query} with {invalid}");
+            assert_eq!(text(&sql, query).await.is_err(), skipped > 0, "{query} with {invalid}");
         }
         node.shutdown().await;
     }
