@@ -26,6 +26,7 @@
 //!     draining: none,
 //!     retiring: none,
 //!     damaged: whole,
+//!     behind: whole,
 //! };
 //! let plan = Plan::whole(&placement, goal);
 //! let steps: Vec<String> = plan.steps.iter().map(ToString::to_string).collect();

@@ -17,6 +17,8 @@
 //!   loss.
 //! - A draining node is emptied even if that leaves fewer replicas than configured, because the
 //!   operator requested it. A lost node that is draining is given up.
+//! - No step lowers the number of good copies below that of the target. A replica that leaves stays
+//!   until its successor has caught up, unless it is damaged or its node has been given up.
 //! - A shard that waits for disk space loses no replica and no vote without a replacement, not even
 //!   on a draining node.
 //! - A retiring node may keep a replica but does not vote, so that its shutdown has no effect.
@@ -59,6 +61,8 @@ pub struct Goal<'a> {
     pub retiring: &'a BTreeSet<NodeId>,
     /// The replicas on live nodes whose data can no longer be read.
     pub damaged: &'a BTreeSet<ReplicaId>,
+    /// The replicas that are still being copied, or that lag behind their leaders.
+    pub behind: &'a BTreeSet<ReplicaId>,
 }
 
 /// The next steps toward a goal.
@@ -133,9 +137,11 @@ impl Plan {
         plan
     }
 
-    /// Returns all steps to the goal in a valid order, so that they can be previewed.
+    /// Returns all steps to the goal in a valid order, so that they can be previewed. Replicas that
+    /// are behind are expected to catch up.
     #[must_use]
     pub fn whole(placement: &Placement, goal: Goal<'_>) -> Self {
+        let goal = Goal { behind: &BTreeSet::new(), ..goal };
         let mut whole = Self::default();
         let mut reached = placement.clone();
         for _ in 0..ROUNDS_MAX {
@@ -180,7 +186,7 @@ impl ShardState<'_> {
         } else if target.voters.difference(self.goal.lost).count() * 2 <= target.voters.len() {
             // No target voter is left, or too many of them are lost to form a majority.
             Some(Stuck::NowhereToGo)
-        } else if self.damaged().next().is_some() && self.surplus(target).is_none() {
+        } else if self.damaged().next().is_some() && self.removable_damaged().is_none() {
             Some(Stuck::Damaged)
         } else {
             None
@@ -189,13 +195,51 @@ impl ShardState<'_> {
 
     fn next_step(&self, target: &Target) -> Option<Step> {
         let shard = self.shard;
-        self.learners()
-            .map(|place| place.replica)
-            .find(|replica| self.goal.wanted.is_canceled(*replica))
-            .or_else(|| self.surplus(target))
-            .map(|replica| Step::Remove { shard, replica })
-            .or_else(|| self.change_of_voters(target))
-            .or_else(|| self.missing_copy(target).map(|node| Step::AddLearner { shard, node }))
+        let canceled = self.learners().find(|place| self.goal.wanted.is_canceled(place.replica));
+        if let Some(place) = canceled.or_else(|| self.removable_damaged()) {
+            return Some(Step::Remove { shard, replica: place.replica });
+        }
+        let unwanted = self.learners().filter(|place| !target.holds(place.node));
+        let removals = unwanted.map(|place| Step::Remove { shard, replica: place.replica });
+        let mut steps: Vec<Step> = removals.chain(self.change_of_voters(target)).collect();
+        // A step that only waits for a replica to catch up is no reason to start another copy.
+        steps.retain(|step| self.leaves_enough(step, target, &BTreeSet::new()));
+        if steps.is_empty() {
+            return self.missing_copy(target).map(|node| Step::AddLearner { shard, node });
+        }
+        steps.into_iter().find(|step| self.leaves_enough(step, target, self.goal.behind))
+    }
+
+    /// Whether the shard can spare the replica that a step removes, if it removes one.
+    fn leaves_enough(&self, step: &Step, target: &Target, behind: &BTreeSet<ReplicaId>) -> bool {
+        let (Step::Remove { replica, .. } | Step::Replace { remove: replica, .. }) = step else {
+            return true;
+        };
+        let Some(leaving) = self.replicas.iter().find(|place| place.replica == *replica) else {
+            return true;
+        };
+        // A retiring node only loses its vote.
+        if self.is_given_up(leaving) || self.goal.retiring.contains(&leaving.node) {
+            return true;
+        }
+        let is_good = |place: &ReplicaPlace| {
+            !behind.contains(&place.replica) && !self.goal.absent.contains(&place.node)
+        };
+        // Two voters that lag must not wait for each other to be replaced.
+        let counts = |place: &&ReplicaPlace| {
+            place.replica != *replica
+                && !self.is_given_up(place)
+                && !self.goal.damaged.contains(&place.replica)
+                && (is_good(place) || (place.role == Role::Voter && !is_good(leaving)))
+        };
+        let holders = target.voters.iter().chain(&target.learners);
+        let needed = holders.filter(|node| !self.goal.lost.contains(node)).count();
+        self.replicas.iter().filter(counts).count() >= needed.min(self.goal.wanted.replicas())
+    }
+
+    fn is_given_up(&self, place: &ReplicaPlace) -> bool {
+        self.goal.lost.contains(&place.node)
+            || self.goal.absent.contains(&place.node) && self.goal.draining.contains(&place.node)
     }
 
     /// Whether a step takes away a vote, or a live replica that the shard does not have to spare.
@@ -211,18 +255,15 @@ impl ShardState<'_> {
         }
     }
 
-    /// Returns a replica to remove without a replacement: an unwanted learner, or a damaged replica
-    /// if the remaining voters have a majority without it. A damaged replica is then rebuilt like
-    /// any missing one, possibly on the same node.
-    fn surplus(&self, target: &Target) -> Option<ReplicaId> {
-        let is_damaged = |place: &ReplicaPlace| self.goal.damaged.contains(&place.replica);
-        let unwanted = self.learners().find(|place| is_damaged(place) || !target.holds(place.node));
+    /// Returns a damaged learner, or a damaged voter if the remaining voters have a majority without
+    /// it. The replica is then rebuilt like any missing one, possibly on the same node.
+    fn removable_damaged(&self) -> Option<&ReplicaPlace> {
+        let is_damaged = |place: &&ReplicaPlace| self.goal.damaged.contains(&place.replica);
         let voters = self.voters().count();
         let is_whole =
             |place: &&ReplicaPlace| !is_damaged(place) && !self.goal.lost.contains(&place.node);
         let has_majority_without_one = self.voters().filter(is_whole).count() * 2 > voters - 1;
-        let damaged = self.voters().find(|place| is_damaged(place) && has_majority_without_one);
-        unwanted.or(damaged).map(|place| place.replica)
+        self.learners().chain(self.voters().filter(|_| has_majority_without_one)).find(is_damaged)
     }
 
     fn damaged(&self) -> impl Iterator<Item = &ReplicaPlace> {
@@ -265,10 +306,7 @@ impl ShardState<'_> {
     /// nodes.
     fn outgoing(&self, target: &Target) -> Vec<ReplicaId> {
         let is_away = |place: &ReplicaPlace| self.goal.absent.contains(&place.node);
-        let is_given_up = |place: &ReplicaPlace| {
-            self.goal.lost.contains(&place.node)
-                || is_away(place) && self.goal.draining.contains(&place.node)
-        };
+        let is_given_up = |place: &ReplicaPlace| self.is_given_up(place);
         let is_one_awaited = self.voters().any(|place| is_away(place) && !is_given_up(place));
         let mut outgoing: Vec<&ReplicaPlace> = self
             .voters()

@@ -52,6 +52,42 @@ async fn a_drain_ends_in_the_placement_that_was_planned_for_it() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_drain_with_two_replicas_copies_before_it_removes_and_ends_with_both_caught_up() {
+    let mut cluster = Cluster::start(1).await;
+    cluster.nodes[0].cluster().set_replicas(2).await.expect("sets");
+    cluster.join().await;
+    cluster.join().await;
+    let node = &cluster.nodes[0];
+    let leaving = &cluster.nodes[1];
+    wait_until("the replicas have stopped moving", async || {
+        node.placement().held_by(leaving.id()).next().is_some()
+            && node.cluster().plan(PlanOptions::default()).await.is_ok_and(|it| it.moves.is_empty())
+    })
+    .await;
+    let mut options = PlanOptions::default();
+    options.drain = vec![leaving.cluster().peer_address()];
+    let plan = node.cluster().plan(options).await.expect("a plan");
+    let mut copied = BTreeSet::new();
+    for step in &plan.moves {
+        copied.extend((step.action == MoveAction::Copy).then_some(step.shard));
+        assert!(step.action != MoveAction::Remove || copied.contains(&step.shard), "{plan:?}");
+    }
+
+    let address = leaving.cluster().peer_address();
+    node.cluster().mark(&address, MemberStatus::Draining).await.expect("drains");
+    wait_until("the node is empty", async || {
+        let placement = node.placement();
+        assert!(placement.shards().all(|(shard, _)| placement.replicas(shard).len() >= 2));
+        placement.held_by(leaving.id()).next().is_none()
+    })
+    .await;
+    for shard in node.reports().overview().await.expect("an overview").shards {
+        assert!(shard.replicas.iter().all(|it| it.lag.is_none_or(|lag| lag < 8)), "{shard:?}");
+    }
+    cluster.shut_down().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_drain_waits_for_disk_space_and_says_so() {
     let mut cluster = Cluster::start(1).await;
     cluster.nodes[0].cluster().set_replicas(1).await.expect("sets");

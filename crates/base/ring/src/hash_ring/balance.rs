@@ -345,12 +345,6 @@ impl<'a> Balance<'a> {
         self.remove(from, row.cost);
         self.give(from, row.bytes);
         self.copy(row, to);
-        // If the shard has a permanent learner, the plan would drop the old replica first, and the
-        // next round could not tell where it was meant to go. So it stays until the new one exists.
-        if self.replicas.is_multiple_of(2) {
-            row.seats.push(from);
-            row.is_settled = false;
-        }
     }
 
     fn copy(&mut self, row: &mut Row, to: usize) {
@@ -445,8 +439,15 @@ mod tests {
         for round in 0..1_000_usize {
             let size = |shard: ShardId| sizes.get(shard.get() as usize).copied();
             let wanted = &ring.balance(placement, replicas, size);
-            let goal =
-                Goal { wanted, lost: none, absent: none, draining: none, retiring: none, damaged };
+            let goal = Goal {
+                wanted,
+                lost: none,
+                absent: none,
+                draining: none,
+                retiring: none,
+                damaged,
+                behind: damaged,
+            };
             let steps = Plan::next(placement, goal).steps;
             let Some(step) = steps.get(round * 7 % steps.len().max(1)) else { return copies };
             copies += usize::from(matches!(step, Step::AddLearner { .. }));

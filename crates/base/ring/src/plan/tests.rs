@@ -1,3 +1,5 @@
+mod copies;
+
 use breccia_types::Epoch;
 use proptest::prelude::*;
 
@@ -60,7 +62,15 @@ impl World {
         let wanted = self.wanted();
         let (lost, draining, damaged) = (&self.lost, &self.draining, &self.damaged);
         let (absent, retiring) = (&BTreeSet::new(), &self.retiring);
-        let goal = Goal { wanted: &wanted, lost, absent, draining, retiring, damaged };
+        let goal = Goal {
+            wanted: &wanted,
+            lost,
+            absent,
+            draining,
+            retiring,
+            damaged,
+            behind: &BTreeSet::new(),
+        };
         then(&self.placement, goal)
     }
 
@@ -224,6 +234,7 @@ fn a_node_that_is_merely_missing_from_the_wish_keeps_what_it_has_until_it_is_rep
             draining: &set([]),
             retiring: &set([]),
             damaged: &BTreeSet::new(),
+            behind: &BTreeSet::new(),
         };
         assert_eq!(Plan::next(&world.placement, goal).steps.len(), steps);
     }
@@ -246,6 +257,7 @@ fn a_copy_on_a_node_that_does_not_answer_is_not_waited_for() {
         draining: &set([]),
         retiring: &set([]),
         damaged: &BTreeSet::new(),
+        behind: &BTreeSet::new(),
     };
     assert_eq!(Plan::next(&placement, goal).steps, [add(4)]);
     let placement = placement.after(&add(4)).expect("possible");
@@ -289,6 +301,7 @@ fn no_other_voter_leaves_while_one_is_away_and_not_given_up() {
             draining: &set(draining),
             retiring: &set([]),
             damaged: &BTreeSet::new(),
+            behind: &BTreeSet::new(),
         };
         let steps = Plan::next(&placement, goal).steps;
         steps.iter().map(ToString::to_string).collect::<Vec<_>>()
@@ -323,6 +336,7 @@ fn repairs_come_before_the_emptying_of_nodes_and_that_before_evening_out() {
         draining: &set([2]),
         retiring: &set([]),
         damaged: &BTreeSet::new(),
+        behind: &BTreeSet::new(),
     };
     let shards: Vec<u32> =
         Plan::next(&placement, goal).steps.iter().map(|step| step.shard().get()).collect();

@@ -168,6 +168,7 @@ impl Cluster {
             draining: &self.draining,
             retiring: &BTreeSet::new(),
             damaged: &BTreeSet::new(),
+            behind: &self.ages.keys().copied().filter(|it| self.is_copying(*it)).collect(),
         };
         let plan = Plan::next(&self.placement, goal);
         assert_eq!(plan.stuck, []);

@@ -332,11 +332,28 @@ impl Look {
             draining: &self.emptied(of),
             retiring: &self.retiring(of),
             damaged: &self.damaged.iter().chain(&rebuilds).filter_map(in_placement).collect(),
+            behind: &self.behind(of),
         };
         let mut plan = planner(self.placement(of), goal);
         let damaged = self.damaged.union(&self.damaged_files).filter_map(in_placement).collect();
         keep_intact_copies(&mut plan, self.placement(of), &damaged, &self.lost);
         Ok(plan)
+    }
+
+    /// The replicas that do not count as copies yet. A short log makes even an empty replica seem
+    /// close to its leader, so it must also have reported that it has caught up.
+    fn behind(&self, of: PlacementOf) -> BTreeSet<ReplicaId> {
+        let placement = self.placement(of);
+        let mut behind = BTreeSet::new();
+        for (placed, _) in placement.shards() {
+            let shard = real(of, placed);
+            let replicas = placement.replicas(placed).iter().map(|place| place.replica);
+            behind.extend(replicas.filter(|replica| {
+                self.replaying.contains(&(shard, *replica))
+                    || self.led.get(&shard).is_none_or(|(_, led)| !led.has_caught_up(*replica))
+            }));
+        }
+        behind
     }
 
     /// The replicas that are still in service, but should now be rebuilt. In each shard, a replica

@@ -185,7 +185,7 @@ fn deferred_steps(placement: &Placement, goal: Goal<'_>) -> Plan {
             reached = after;
         }
     }
-    Plan::next(&reached, Goal { absent: goal.lost, ..goal })
+    Plan::next(&reached, Goal { absent: goal.lost, behind: &BTreeSet::new(), ..goal })
 }
 
 fn moves_of(step: &Step, before: &Placement) -> Vec<PlannedMove> {
