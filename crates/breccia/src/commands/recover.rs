@@ -54,10 +54,7 @@ pub(crate) async fn run(args: RecoverArgs) -> Result<Exit> {
         write_line(&view.to_string())?;
     }
     if !recovery.aborted_transactions.is_empty() {
-        write_line(
-            "These parts of transactions had no decision, and were aborted. Check their rows, \
-             because other shards may have applied the rest:",
-        )?;
+        write_line("These transactions may be applied in only some shards, so check their rows:")?;
         for part in &recovery.aborted_transactions {
             write_line(&format!("  {part}"))?;
         }

@@ -15,6 +15,7 @@ use tokio::time::Instant;
 use super::backups::{newest_backup, protect_backups};
 use super::decision::{ClusterSurvey, Step, Verdict};
 use super::protocol::{NodeSurvey, RecoveryRequest, RecoveryResponse};
+use super::transactions::lost_parts;
 use super::{RecoverOptions, RecoveredShard, Recovery};
 use crate::base::context::{self, RequestContext};
 use crate::base::meta::MetaLog;
@@ -78,6 +79,8 @@ impl Coordinator {
             aborted_transactions: Vec::new(),
         };
         check_plan(&recovery, &survey, &options)?;
+        let owed = survey.survivors.values().flat_map(|node| &node.owed_parts);
+        recovery.aborted_transactions = lost_parts(owed, &survey.placement, &recovery.shards);
         if survey.has_damaged_meta(self.member.node) {
             let reason = "this node's replica is damaged; run the recovery on another node";
             let reason = reason.to_owned();
@@ -104,7 +107,7 @@ impl Coordinator {
                     protect_backups(store, cluster, bans, reported).await.err();
             }
             let survivors = survey.survivors.keys().copied().collect();
-            recovery.aborted_transactions = self.resolve_transactions(survivors).await?;
+            recovery.aborted_transactions.extend(self.resolve_transactions(survivors).await?);
         }
         Ok(recovery)
     }

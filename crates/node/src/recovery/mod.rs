@@ -12,7 +12,7 @@
 //! 4. The best replica of every other shard without a majority becomes the only voter.
 //! 5. The tables of the shards are reconciled with the catalog (`tables.rs`).
 //! 6. The store of backups records the ban, and keeps its newest backup (`backups.rs`).
-//! 7. The leaders abort the parts of transactions that have no decision (`transactions.rs`).
+//! 7. The leaders finish or abort the remaining parts of transactions (`transactions.rs`).
 //!
 //! The placement driver then copies the new memberships from the logs, removes the lost nodes, and
 //! adds replicas as it always does. Each step is atomic and shows up in the next survey, so there
@@ -56,8 +56,8 @@ pub struct Recovery {
     pub backup: Option<RecoveryBackup>,
     /// Why the backup store could not be read or, after a recovery, could not be protected.
     pub backup_failure: Option<String>,
-    /// Describes each part of a transaction that was aborted because it had no decision. Other
-    /// shards may have applied their parts before the decision was lost. Empty in a plan.
+    /// Describes each commit that may have lost its part in a shard and, except in a plan, each part
+    /// that was aborted because it had no decision. Other shards may have applied the rest.
     pub aborted_transactions: Vec<String>,
 }
 

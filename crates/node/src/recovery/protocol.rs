@@ -12,6 +12,7 @@ use breccia_types::{
 use serde::{Deserialize, Serialize};
 
 use super::tables::TableSurvey;
+use super::transactions::{OwedPart, owed_parts};
 use crate::storage::local::LocalShard;
 use crate::storage::replicas::LocalReplicas;
 use crate::transactions::Resolver;
@@ -69,6 +70,9 @@ pub(crate) struct NodeSurvey {
     /// The encoded placement of the data shards.
     pub(super) placement: Vec<u8>,
     pub(super) replicas: Vec<ReplicaSurvey>,
+    /// The participants of the open decisions in those replicas.
+    #[serde(default)]
+    pub(super) owed_parts: Vec<OwedPart>,
 }
 
 /// The state of one replica.
@@ -193,6 +197,7 @@ impl Survivor {
             bans: self.replicas.cluster.bans(),
             placement: state.placement.encode(),
             replicas: shards.values().map(|shard| self.survey_replica(shard)).collect(),
+            owed_parts: owed_parts(shards.values()),
         })
     }
 

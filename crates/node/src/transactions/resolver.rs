@@ -145,10 +145,14 @@ impl Resolver {
     async fn end_part(&self, record: Record, deadline: Duration) -> Result<(), RequestError> {
         let Record { shard, attempt, .. } = record;
         let found = self.read(shard, |table| {
-            table.part(&attempt).map(|part| (part.slot(), self.describe(shard, part)))
+            table
+                .part(&attempt)
+                .map(|part| (part.slot(), part.prepared_at, self.describe(shard, part)))
         });
-        let Some((slot, description)) = found else { return Ok(()) };
-        let Some(verdict) = resolve(self.cluster.as_ref(), attempt, slot, deadline).await? else {
+        let Some((slot, prepared_at, description)) = found else { return Ok(()) };
+        let Some(verdict) =
+            resolve(self.cluster.as_ref(), attempt, slot, prepared_at, deadline).await?
+        else {
             return Ok(());
         };
         let committed = verdict != Verdict::Discard;
@@ -177,7 +181,7 @@ impl Resolver {
         if part.keys().len() > KEYS_SHOWN_MAX {
             rows.push(format!("and {} more", part.keys().len() - KEYS_SHOWN_MAX));
         }
-        format!("{} in {shard}: {}", part.attempt, rows.join(", "))
+        format!("{} has no decision, and was aborted in {shard}: {}", part.attempt, rows.join(", "))
     }
 
     /// Finishes and settles the decisions that are open in this node's replica of a shard.

@@ -4,15 +4,15 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use breccia_shard::transactions::{Attempt, Decision, Finish, Reply, Request, Verdict};
-use breccia_types::{RequestError, Slot};
+use breccia_types::{RequestError, Slot, Timestamp};
 use futures::future::join_all;
 
 use crate::Cluster;
 use crate::delivery::{deliver, exchange, finish_part, unexpected};
 
-/// Ends an old part, which has a row in `slot`, as the attempt's home says. The home aborts an
-/// attempt that it has not decided. Returns `None`, and does nothing, if the coordinator is still
-/// working. The deadline is a reading of [`Cluster::elapsed`].
+/// Ends an old part, which has a row in `slot` and was stored at `prepared_at`, as the attempt's home
+/// says. The home aborts an attempt that it has not decided. Returns `None`, and does nothing, if the
+/// coordinator is still working. The deadline is a reading of [`Cluster::elapsed`].
 ///
 /// # Errors
 /// The last error of a shard that did not reply by the deadline. The call may be repeated.
@@ -20,12 +20,20 @@ pub async fn resolve(
     cluster: &impl Cluster,
     attempt: Attempt,
     slot: Slot,
+    prepared_at: Timestamp,
     deadline: Duration,
 ) -> Result<Option<Verdict>, RequestError> {
     if cluster.is_working(&attempt).await {
         return Ok(None);
     }
     let finish = match ask_home(cluster, attempt, deadline).await? {
+        // A settled decision lists no parts. A duplicate prepare recreates a part only after the
+        // decision, so an older part has lost its finish with the end of its log.
+        Reply::Committed(Decision { at, participants, .. })
+            if participants.is_empty() && prepared_at < at =>
+        {
+            Finish { attempt, verdict: Verdict::Commit { prepared_at, decided_at: at } }
+        }
         Reply::Committed(decision) => decision.finish_at(slot),
         // A commit is forgotten only after all its parts are finished, so this is not one of them.
         Reply::Aborted | Reply::Expired { .. } => Finish { attempt, verdict: Verdict::Discard },

@@ -67,6 +67,7 @@ fn survey(replicas: Vec<ReplicaSurvey>) -> ClusterSurvey {
             bans: [LOST].into(),
             placement: Vec::new(),
             replicas: vec![state, meta],
+            owed_parts: Vec::new(),
         };
         (NodeId::new(number), survey)
     };

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use breccia_node::{Node, NodeConfig, RecoverOptions, RequestContext};
-use breccia_shard::transactions::Reply;
+use breccia_shard::transactions::{Reply, Request};
 use breccia_testkit::cluster::{Cluster, SHARDS, config, open_again, shut_down, single, trimmed};
 use breccia_testkit::phases::{Phased, blocked};
 use breccia_testkit::waiting::{PATIENCE, wait_until};
@@ -197,6 +197,31 @@ async fn a_recovery_finishes_decided_parts_and_lists_those_that_it_aborts() {
     assert!(matches!(&aborted[..], [only] if only.contains(&row)), "{aborted:?}");
     assert_eq!(rows(survivor, &table).await, RESOLVED);
     resolve_all([survivor]).await;
+    survivor.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_recovery_applies_a_part_whose_finish_was_lost_after_its_home_had_settled() {
+    let cluster = Cluster::start(3).await;
+    cluster.spread().await;
+    pause_resolvers(&cluster.nodes, true);
+    let (survivor, lost) = cluster.nodes.split_last().expect("three nodes");
+    let table = create(&lost[0], "t", "plain").await;
+    let held = Phased::prepare(&lost[0], puts(&table, &[0, 2], "a")).await;
+    held.decide().await;
+    // The survivor has all of the home's log, but the participant's log ends before the finish.
+    let settle = Request::Settle(vec![*held.attempt()]).command(None);
+    let sent = lost[0].transactions().send_raw(ShardId::new(0), settle).await;
+    sent.expect("is sent").expect("is applied");
+    cluster.settled(3, 0).await;
+    shut_down(lost).await;
+
+    let mut options = RecoverOptions::default();
+    options.lost = lost.iter().map(|node| node.cluster().peer_address()).collect();
+    options.is_confirmed = true;
+    let recovery = survivor.cluster().recover(options).await.expect("recovers");
+    assert_eq!(rows(survivor, &table).await, "0=a 2=a");
+    assert_eq!(recovery.aborted_transactions, [""; 0]);
     survivor.shutdown().await;
 }
 

@@ -7,7 +7,7 @@ use breccia_types::edit::Changed;
 use breccia_types::kv::KvWrite;
 use breccia_types::limits::TRANSACTION_PARTS_BYTES_MAX;
 use breccia_types::transaction::Step;
-use breccia_types::{Outcome, Rejected, RequestId, ShardId, TableId};
+use breccia_types::{Outcome, Rejected, RequestId, ShardId, TableId, Timestamp};
 
 use super::evaluation::evaluate;
 use super::locks::LockedRow;
@@ -46,10 +46,7 @@ impl Applier<'_, '_> {
                 return self.decide_alone(decide, id);
             }
             Request::Decide(decide) => return self.decide_across_shards(decide, id),
-            Request::Resolve(attempt) => self.ended(&attempt)?.unwrap_or_else(|| {
-                records::put_outcome(self.transaction, &attempt, None);
-                Reply::Aborted
-            }),
+            Request::Resolve(attempt) => self.resolve(&attempt)?,
             Request::Finish(finishes) => {
                 finishes.iter().try_for_each(|finish| self.finish(finish))?;
                 Reply::Done { shard: self.shard }
@@ -60,6 +57,22 @@ impl Applier<'_, '_> {
             }
         };
         Ok(outcome_of(&reply, waits))
+    }
+
+    fn resolve(&mut self, attempt: &Attempt) -> Result<Reply, StoreError> {
+        Ok(match self.ended(attempt)? {
+            // A participant may return from a recovery long after the marker has expired. Whether a
+            // compaction has dropped the marker changes only this reply, which is not stored.
+            Some(expired @ Reply::Expired { .. }) => {
+                let found = records::outcome_at(self.transaction, attempt, Timestamp::MIN)?;
+                found.filter(|reply| matches!(reply, Reply::Committed(_))).unwrap_or(expired)
+            }
+            Some(reply) => reply,
+            None => {
+                records::put_outcome(self.transaction, attempt, None);
+                Reply::Aborted
+            }
+        })
     }
 
     fn prepare(&mut self, prepare: Prepare) -> Result<Reply, StoreError> {
@@ -166,7 +179,7 @@ impl Applier<'_, '_> {
     fn ended(&self, attempt: &Attempt) -> Result<Option<Reply>, StoreError> {
         let now = self.transaction.timestamp();
         let expired = (attempt.expires_at <= now).then_some(Reply::Expired { now });
-        Ok(records::outcome(self.transaction, attempt)?.or(expired))
+        Ok(records::outcome_at(self.transaction, attempt, now)?.or(expired))
     }
 
     /// Decides, unless the request id has an outcome or the attempt has `ended`.

@@ -289,13 +289,15 @@ pub(super) fn put_outcome(
     transaction.put_raw(raw_key(DECISION, attempt), stored);
 }
 
-/// Returns [`Reply::Committed`] or [`Reply::Aborted`], if the attempt has a decision or a marker.
-pub(super) fn outcome(
+/// Returns [`Reply::Committed`] or [`Reply::Aborted`], if the attempt has a decision, or a marker
+/// that has not expired at `now`.
+pub(super) fn outcome_at(
     transaction: &Transaction<'_>,
     attempt: &Attempt,
+    now: Timestamp,
 ) -> Result<Option<Reply>, StoreError> {
     let Some(stored) = transaction.get_raw(&raw_key(DECISION, attempt))? else { return Ok(None) };
-    let live = row::decode(stored, transaction.timestamp())?;
+    let live = row::decode(stored, now)?;
     live.map(|row| decode(row.value, |from| take_outcome(*attempt, from))).transpose()
 }
 

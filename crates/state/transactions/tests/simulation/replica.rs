@@ -109,6 +109,16 @@ impl Replica {
         *self = reopened;
     }
 
+    /// Removes the markers, as a compaction does once they have expired.
+    pub(crate) fn drop_markers(&mut self) {
+        let mut rows = self.raw_rows();
+        rows.retain(|raw, stored| {
+            key::table_of(raw) != Some(TRANSACTIONS_TABLE_ID)
+                || row::decode_head(stored).unwrap().expires_at.is_none()
+        });
+        *self = Self::open(self.id, rows);
+    }
+
     /// Derives a child from this sealed shard.
     pub(crate) fn child(&self, id: ShardId, child: &Child) -> Self {
         let rules = SlotRules::of(&Table::ALL.map(|table| breccia_types::Table {

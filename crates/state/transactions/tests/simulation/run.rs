@@ -143,7 +143,9 @@ async fn resolve_old_records(node: Node, spawner: LocalSpawner) {
         let deadline = node.elapsed() + 2 * SECOND;
         for part in node.with(|it| parts(it)).into_iter().filter(|it| old_parts.contains(it)) {
             let node = node.clone();
-            let task = async move { _ = resolve(&node, part.attempt, part.slot, deadline).await };
+            let task = async move {
+                _ = resolve(&node, part.attempt, part.slot, part.prepared_at, deadline).await
+            };
             spawner.spawn_local(task).unwrap();
         }
         let decisions = node.with(|world| open_decisions(world)).into_values();
@@ -165,13 +167,18 @@ async fn resolve_old_records(node: Node, spawner: LocalSpawner) {
 pub(crate) struct HeldPart {
     attempt: Attempt,
     slot: Slot,
+    prepared_at: breccia_types::Timestamp,
 }
 
 pub(crate) fn parts(world: &World) -> Vec<HeldPart> {
     let mut all = Vec::new();
     for leader in world.leaders.values() {
         let locks = leader.replica.locks().read();
-        all.extend(locks.parts().map(|it| HeldPart { attempt: it.attempt, slot: it.slot() }));
+        all.extend(locks.parts().map(|it| HeldPart {
+            attempt: it.attempt,
+            slot: it.slot(),
+            prepared_at: it.prepared_at,
+        }));
     }
     all
 }

@@ -188,6 +188,7 @@ fn a_decision_that_is_gone_is_never_reported_as_an_abort() {
     let call = start_until(&mut run, |it| matches!(it.request, Some(Request::Resolve(_))));
     run.until(is_idle);
     run.world().leader(HOME).skew = SKEW_MAX;
+    run.world().leader(HOME).replica.drop_markers();
     run.world().release();
     assert_eq!(run.join(call), Err(RequestError::OutcomeUnknown { shard: HOME }));
     assert!(has_reached(&run, Situation::AttemptExpired));

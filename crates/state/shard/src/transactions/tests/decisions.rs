@@ -27,10 +27,12 @@ fn a_decision_is_kept_until_it_is_both_settled_and_expired() {
     let open = replica.send(&commit(2));
     replica.send(&Request::Settle(vec![attempt(1), attempt(3)]));
     let settled = Decision { attempt: attempt(1), at: at(2), participants: Vec::new() };
-    assert_eq!(replica.send(&commit(1)), Reply::Committed(settled));
+    assert_eq!(replica.send(&commit(1)), Reply::Committed(settled.clone()));
     replica.seconds = 119;
     assert_eq!(replica.send(&commit(1)), Reply::Expired { now: at(120) });
-    assert_eq!(replica.send(&Request::Resolve(attempt(1))), Reply::Expired { now: at(121) });
+    assert_eq!(replica.send(&Request::Resolve(attempt(3))), Reply::Expired { now: at(121) });
+    // Until a compaction drops it, the marker still serves a part that has lost its finish.
+    assert_eq!(replica.send(&Request::Resolve(attempt(1))), Reply::Committed(settled));
     assert_eq!(replica.send(&Request::Resolve(attempt(2))), open);
     replica.send(&Request::Settle(vec![attempt(2)]));
     assert_eq!(replica.value(SUMS, "m"), Some(sum(2)));
