@@ -14,6 +14,7 @@ use breccia_types::limits::{
 use breccia_types::time::{Clock, JumpGuard, SystemClock};
 use rustix::time::{ClockId, clock_gettime};
 
+use crate::backup::BackupConfig;
 use crate::cluster::discovery::Discovery;
 use crate::requests::route::Routes;
 use crate::restore::ClusterRestore;
@@ -98,6 +99,9 @@ pub struct NodeConfig {
     /// directory, and fetches its shards during [`Node::wait_until_formed`](crate::Node::wait_until_formed),
     /// before which it must serve no requests.
     pub restore: Option<ClusterRestore>,
+    /// Where the node sends its part of each backup. An unreachable store does not keep the node
+    /// from starting.
+    pub backups: Option<BackupConfig>,
     /// The node's share of replicas and leaders, relative to the weights of the other nodes.
     pub weight: Weight,
     /// Whether nodes must authenticate each other. If so, a cluster that this node bootstraps has a
@@ -167,6 +171,7 @@ impl NodeConfig {
             peering: None,
             discovery: Discovery::default(),
             restore: None,
+            backups: None,
             weight: Weight::default(),
             is_secured: false,
             tls_names: Vec::new(),

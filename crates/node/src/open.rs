@@ -51,10 +51,15 @@ impl Node {
     /// Returns an [`OpenError`], for example with
     /// [`StoreError::InUse`](breccia_store::StoreError::InUse) if the directory is still in use
     /// after a few seconds.
-    pub fn open(config: NodeConfig) -> BoxFuture<'static, Result<Self, OpenError>> {
+    pub fn open(mut config: NodeConfig) -> BoxFuture<'static, Result<Self, OpenError>> {
         Box::pin(async move {
             check(&config)?;
+            let backups = config.backups.take();
             let node = Self::of(Arc::new(start(config).await?));
+            // Other nodes can ask for the settings as soon as the tasks run.
+            if let Some(backups) = backups {
+                node.inner.backups.enable(backups);
+            }
             node.run_tasks();
             node.wait_for_leaders().await;
             cluster::upgrade::finish_at_start(&node).await;

@@ -13,6 +13,9 @@ use thiserror::Error;
 pub(crate) type Rpc<Q, A> =
     Arc<dyn Fn(NodeId, Q, Duration) -> BoxFuture<'static, Result<A, AskError>> + Send + Sync>;
 
+/// The reason of an [`AskError::NotDone`] from a node that is not yet open.
+pub(crate) const STILL_STARTING: &str = "the node is still starting";
+
 /// Why a control request failed.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub(crate) enum AskError {

@@ -38,8 +38,8 @@ async fn open(
     extensions: &Extensions,
     restore: Option<ClusterRestore>,
 ) -> Result<Node> {
-    let backups = config.backup.load()?;
     let mut chosen = node_config(config);
+    chosen.backups = config.backup.load()?;
     chosen.restore.clone_from(&restore);
     extensions.extend(&mut chosen);
     let node = Node::open(chosen).await;
@@ -52,9 +52,6 @@ async fn open(
         }
         node => node.with_context(|| format!("cannot open {}", config.data.display()))?,
     };
-    if let Some(backups) = backups {
-        node.backups().enable_backups(backups);
-    }
     if let (Some(asked), Some(wanted)) = (config.replicas, node.cluster().replicas_wanted())
         && asked != wanted
     {

@@ -23,11 +23,8 @@ const PROGRESS_WITHIN: Duration = Duration::from_secs(2);
 const CANCEL_WITHIN: Duration = Duration::from_secs(5);
 
 impl BackupsHandle {
-    /// Lets this node take part in backups and drills. Call this right after
-    /// [`Node::open`](crate::Node::open).
-    ///
-    /// The call does not contact the store, so an unreachable store cannot keep a node from
-    /// starting. Another call replaces the settings for the backups that begin after it.
+    /// Replaces [`NodeConfig::backups`](crate::NodeConfig::backups) for the backups that begin after
+    /// the call, which does not contact the store.
     pub fn enable_backups(&self, config: BackupConfig) {
         self.node.inner.backups.enable(config);
     }

@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use breccia_backup::{Attempt, Completion, Receipt, Summary};
 use breccia_meta::ClusterState;
-use breccia_meta::backups::{AttemptRecord, BackupChange, CompleteRecord};
-use breccia_types::{NodeId, ShardId};
+use breccia_meta::backups::{AttemptRecord, BackupChange, CompleteRecord, DamageRecord};
+use breccia_types::{Level, NodeId, ShardId};
 use futures::future::{join_all, try_join_all};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
@@ -56,12 +56,21 @@ impl BackupAttempt<'_> {
         let mut senders = self.choose_senders().await.map_err(WorkError::Failed)?;
         self.record(&senders).await.map_err(WorkError::Interrupted)?;
         let processes = self.probe(&senders).await?;
-        let summary = match self.send(&mut senders).await {
+        let mut damaged_shards = 0;
+        let summary = match self.send(&mut senders, &mut damaged_shards).await {
             Ok(summary) => summary,
             Err(WorkError::Failed(reason)) => return Err(self.classify(reason, &processes).await),
             Err(interrupted) => return Err(interrupted),
         };
+        let found = DamageRecord {
+            backup: self.number,
+            found_at: summary.taken_at,
+            shards: damaged_shards,
+        };
+        let is_recorded = damaged_shards > 0 && self.state.level >= Level::SAFE_DEFAULTS;
+        let earlier = self.state.backups.complete.as_ref().and_then(|last| last.damage);
         Ok(CompleteRecord {
+            damage: is_recorded.then_some(found).or(earlier),
             number: self.number,
             taken_at: summary.taken_at,
             key_fingerprint: summary.key_fingerprint,
@@ -143,7 +152,11 @@ impl BackupAttempt<'_> {
         if is_unchanged { WorkError::Failed(reason) } else { WorkError::Interrupted(reason) }
     }
 
-    async fn send(&self, senders: &mut Senders) -> Result<Summary, WorkError> {
+    async fn send(
+        &self,
+        senders: &mut Senders,
+        damaged_shards: &mut u64,
+    ) -> Result<Summary, WorkError> {
         let repository = &self.store.repository;
         self.coordinator.fence(self.store).await.map_err(WorkError::Failed)?;
         let attempt = match repository.begin(self.state.id, self.number).await {
@@ -159,6 +172,7 @@ impl BackupAttempt<'_> {
 
         let mut completion = Completion::new(attempt, cut.timestamp, after.level, cut.held);
         for receipt in receipts {
+            *damaged_shards += u64::from(receipt.found_damage);
             let is_meta = receipt.shard == ShardId::META;
             let slots = after.placement.slots_ever(receipt.shard).filter(|_| !is_meta);
             completion.add(receipt, slots);

@@ -3,15 +3,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use breccia_backup::Retention;
+use breccia_backup::{Damage, Retention};
 use breccia_meta::ClusterState;
 use breccia_meta::backups::{BackupChange, CompleteRecord};
 use tokio::time::{sleep, timeout};
 
-use super::BackupSchedule;
 use super::attempt::BackupAttempt;
 use super::config::Store;
 use super::scheduler::{CANCELED, Coordinator, INTERRUPTED, RENUMBERED, WorkError};
+use super::{BackupError, BackupSchedule};
 
 /// How long a backup waits for the highest number in the store before it begins provisionally.
 const NUMBER_WITHIN: Duration = Duration::from_secs(3);
@@ -155,11 +155,12 @@ impl Coordinator {
         let now = self.clock.now();
         let pruning = async {
             self.fence(store).await?;
-            store
-                .repository
-                .prune(state.id, retention, now)
-                .await
-                .map_err(|error| error.to_string())
+            let pruned = store.repository.prune(state.id, retention, now).await;
+            // The store may not show this damage, so the next backup could reuse the object.
+            if matches!(pruned, Err(BackupError::Damaged { damage: Damage::Altered, .. })) {
+                self.record(BackupChange::Suspect).await?;
+            }
+            pruned.map_err(|error| error.to_string())
         };
         let is_unchanged = |state: &ClusterState| state.backups.schedule == schedule;
         let failure = match self.while_leading(is_unchanged, pruning).await {

@@ -1,7 +1,7 @@
 //! Online backups of the whole cluster, their schedule and retention, and restore drills.
 //!
-//! Call [`BackupsHandle::enable_backups`](crate::handles::BackupsHandle::enable_backups) on every
-//! node, with the same location and key. No request can name a destination. To read a backup, see
+//! Give every node the same location and key in [`NodeConfig::backups`](crate::NodeConfig::backups).
+//! No request can name a destination. To read a backup, see
 //! [`restore`](crate::restore).
 //!
 //! # Source layout
@@ -64,8 +64,7 @@ impl Backups {
 
     pub(crate) fn store(&self) -> Result<Arc<config::Store>, String> {
         self.store.load_full().ok_or_else(|| {
-            "no backup settings; start every node with the same --backup-url and --backup-key, or \
-             retry if the node is still starting"
+            "no backup settings; start every node with the same --backup-url and --backup-key"
                 .to_owned()
         })
     }

@@ -21,7 +21,7 @@ use super::protocol::{BackupRequest, BackupResponse, Job, JobId, JobOutput, Prob
 use super::{BackupProgress, Backups};
 use crate::base::meta::MetaLog;
 use crate::cut::CutCoordinator;
-use crate::rpc::{AskError, Rpc};
+use crate::rpc::{AskError, Rpc, STILL_STARTING};
 use crate::storage::local::LocalShard;
 use crate::storage::replicas::ShardMap;
 
@@ -194,6 +194,9 @@ impl Coordinator {
             Ok(_) => "unexpected response".to_owned(),
             Err(AskError::Transport(error)) => {
                 return Err(WorkError::Interrupted(self.blame(node, &error.to_string())));
+            }
+            Err(AskError::NotDone { reason }) if reason == STILL_STARTING => {
+                return Err(WorkError::Interrupted(self.blame(node, &reason)));
             }
             Err(error) => error.to_string(),
         };

@@ -14,6 +14,9 @@ use crate::report::doctor::{Finding, Severity};
 /// be late by that interval.
 const LATENESS_MIN: Duration = Duration::from_secs(10 * 60);
 
+/// How long damage is reported after a backup has replaced the objects.
+const DAMAGE_REPORTED_FOR: Duration = Duration::from_hours(7 * 24);
+
 impl ReportsHandle {
     pub(crate) fn backup_findings(&self) -> Vec<Finding> {
         let Some(state) = self.node.inner.shared.view.state() else { return Vec::new() };
@@ -36,6 +39,7 @@ fn findings(record: &BackupRecord, has_settings: bool, now: Timestamp) -> Vec<Fi
         failed_retention(record),
         failed_drill(record).or_else(|| overdue_drill(record, now)),
         suspect_shards(record),
+        replaced_objects(record, now),
     ];
     all.into_iter().flatten().collect()
 }
@@ -90,7 +94,11 @@ fn slow_backup(record: &BackupRecord) -> Option<Finding> {
 
 fn failed_retention(record: &BackupRecord) -> Option<Finding> {
     let message = format!("old backups cannot be deleted: {}", record.retention_failure.as_ref()?);
-    Some(warning(message, "allow deletions in the store, or use a schedule with `--keep forever`"))
+    Some(warning(
+        message,
+        "if an object is damaged or missing, run `breccia backup now`; otherwise allow deletions \
+         in the store, or use a schedule with `--keep forever`",
+    ))
 }
 
 fn failed_drill(record: &BackupRecord) -> Option<Finding> {
@@ -126,6 +134,20 @@ fn suspect_shards(record: &BackupRecord) -> Option<Finding> {
         shards.join(", ")
     );
     Some(warning(message, "run `breccia backup now`, which sends those shards again"))
+}
+
+fn replaced_objects(record: &BackupRecord, now: Timestamp) -> Option<Finding> {
+    let damage = record.complete.as_ref()?.damage?;
+    (now <= damage.found_at.saturating_add(DAMAGE_REPORTED_FOR)).then(|| {
+        let message = format!(
+            "backup {} found damaged or missing objects of {} shards in the store, and sent them \
+             again",
+            damage.backup, damage.shards
+        );
+        let advice = "check the store and what writes to it, and run `breccia backup verify` on \
+                      the earlier backups that you rely on; this finding ends after a week";
+        warning(message, advice)
+    })
 }
 
 fn overdue_drill(record: &BackupRecord, now: Timestamp) -> Option<Finding> {

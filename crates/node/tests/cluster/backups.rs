@@ -141,10 +141,9 @@ async fn restart(cluster: &mut Cluster, at: usize, backups: &BackupConfig) {
     let node = open_again(|| {
         let mut config = NodeConfig { shards: None, ..cluster::config(path, &[]) };
         config.peering.as_mut().expect("peers").listen.clone_from(&address);
-        config
+        NodeConfig { backups: Some(backups.clone()), ..config }
     })
     .await;
-    node.backups().enable_backups(backups.clone());
     cluster.nodes.insert(at, node);
 }
 
@@ -258,6 +257,30 @@ async fn a_shard_that_fails_its_drill_is_reported_and_sent_again() {
     assert!(warnings(&node).await.contains("verification has failed"));
     back_up(&node).await.expect("completes");
     node.backups().verify_backup(None).await.expect("is intact");
+    node.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_backup_after_damage_in_the_store_can_be_restored_and_doctor_reports_the_damage() {
+    let store = tempfile::tempdir().expect("a directory");
+    let config = settings(store.path(), &new_key());
+    let data = tempfile::tempdir().expect("a directory");
+    let chosen = NodeConfig { backups: Some(config.clone()), ..single(data.path()) };
+    let node = Node::open(chosen).await.expect("opens");
+    fill(&node).await;
+    wait_until("a backup reuses the files of the previous one", async || {
+        back_up(&node).await.expect("completes").new_bytes < FILL_BYTES / 20
+    })
+    .await;
+    drill(&node, 1).await.outcome.expect("passes");
+
+    damage_pieces(store.path());
+    let number = back_up(&node).await.expect("completes").number;
+    let expected = filled_values(&node).await;
+    assert!(restored_values(&config).await == expected);
+    back_up(&node).await.expect("completes");
+    let found = warnings(&node).await;
+    assert!(found.contains(&format!("backup {number} found damaged or missing")), "{found}");
     node.shutdown().await;
 }
 

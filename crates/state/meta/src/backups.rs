@@ -88,6 +88,20 @@ pub struct CompleteRecord {
     pub duration_millis: u64,
     /// How long writes were held back for the cut.
     pub writes_held_micros: u64,
+    /// The last damage that this backup or an earlier one found. Requires feature level 28.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub damage: Option<DamageRecord>,
+}
+
+/// Damaged or missing objects in the store, which a backup has replaced.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DamageRecord {
+    /// The number of the backup that found them.
+    pub backup: u64,
+    /// The time of that backup's cut.
+    pub found_at: Timestamp,
+    /// The number of shards that had such objects.
+    pub shards: u64,
 }
 
 /// A backup that failed.
@@ -307,6 +321,7 @@ mod tests {
             new_bytes: 3,
             duration_millis: 2,
             writes_held_micros: 1,
+            damage: None,
         };
         BackupChange::Complete { backup }
     }

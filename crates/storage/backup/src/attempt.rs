@@ -178,7 +178,7 @@ impl Completion {
     fn into_done(self) -> Result<Done, Error> {
         let mut shards = Vec::new();
         for (receipt, slots) in self.shards {
-            let Receipt { shard: id, size_bytes, new_bytes, attempt, list } = receipt;
+            let Receipt { shard: id, size_bytes, new_bytes, attempt, list, .. } = receipt;
             if attempt != self.attempt.id {
                 let reason = format!("shard {id} was uploaded for another attempt");
                 return Err(Error::Invalid { reason });

@@ -26,6 +26,7 @@ mod attempt;
 mod throttle;
 mod upload;
 
+mod checking;
 mod reading;
 
 mod protection;
@@ -43,7 +44,7 @@ mod store;
 pub use attempt::{Attempt, Completion};
 pub use error::{Damage, Error};
 pub use key::Key;
-pub use limits::{FORMAT, PIECE_BYTES_MAX};
+pub use limits::{FORMAT, PIECE_BYTES_MAX, REREAD_WITHIN_BACKUPS};
 pub use location::Location;
 pub use progress::Progress;
 pub use pruning::Pruned;

@@ -8,6 +8,12 @@ pub const FORMAT: u32 = 1;
 /// The largest piece of a file that one object holds, before encryption.
 pub const PIECE_BYTES_MAX: u64 = 8 << 20;
 
+/// The number of backups within which every piece that they reuse is read again.
+pub const REREAD_WITHIN_BACKUPS: u64 = 24;
+
+/// The size up to which retention reads all of a backup before it deletes older ones.
+pub(crate) const REREAD_ALL_BYTES_MAX: u64 = 1 << 30;
+
 /// The smallest slice in which a throttled upload reads a piece, or writes it to a directory. A
 /// sync of the Raft log waits for whatever the disk is transferring: tens of milliseconds for a
 /// whole piece, but about one for a slice.

@@ -29,6 +29,18 @@ pub(crate) struct Piece {
     pub(crate) name: String,
     pub(crate) bytes: u64,
     pub(crate) sha256: String,
+    /// `None` in the lists of versions up to 0.4.0, which also ignore the field.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) checked: Option<Checked>,
+}
+
+/// The last time that a piece's object was known to be intact.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct Checked {
+    /// The number of the backup that wrote or read the object.
+    pub(crate) backup: u64,
+    /// A digest of the object's length, ETag and modification time.
+    pub(crate) stamp: String,
 }
 
 /// Identifies a list in its backup's folder. The length and hash are those of the stored object.

@@ -43,8 +43,8 @@ impl Repository {
     /// is safe during a backup, from several processes at once, and after an interruption.
     ///
     /// # Errors
-    /// An error of the store. If the last complete backup cannot be opened or lacks an object,
-    /// nothing is deleted, and the error gives the reason.
+    /// An error of the store. If the last complete backup cannot be opened or lacks an object, or if
+    /// no intact backup succeeds the expired ones, nothing is deleted, and the error gives the reason.
     pub fn prune(
         &self,
         cluster: ClusterId,
@@ -61,6 +61,7 @@ impl Repository {
             };
             last.check_present().await?;
             let mut plan = self.plan(&last, retention, now).await?;
+            self.check_successor(&last, &plan, retention).await?;
             for number in plan.expired.iter().chain(&plan.incomplete) {
                 if self.keep_if_pinned(cluster, *number).await?
                     || !self.delete_records(cluster, *number).await?
@@ -105,9 +106,39 @@ impl Repository {
         }
         plan.expired.extend(retention.expired(&dated, now));
         plan.expired.sort_unstable();
+        let pins = self.pins(cluster).await?;
+        plan.kept.extend(plan.expired.extract_if(.., |number| pins.contains(number)));
         let numbers = dated.into_iter().map(|(number, _)| number);
         plan.kept.extend(numbers.filter(|number| plan.expired.binary_search(number).is_err()));
+        plan.kept.sort_unstable();
+        plan.kept.dedup();
         Ok(plan)
+    }
+
+    /// Checks that a later backup stays, and is intact if any of the expired ones is. The next kept
+    /// backup is tried before the last one, because it shares the most pieces with them.
+    async fn check_successor(
+        &self,
+        last: &Backup,
+        plan: &Plan,
+        retention: Retention,
+    ) -> Result<(), Error> {
+        let Some(expired) = plan.expired.last() else { return Ok(()) };
+        let cluster = last.summary().cluster;
+        if last.summary().size_bytes <= retention.reread_all_bytes_max {
+            return last.reread_except(&HashSet::new()).await;
+        }
+        let shared = self.needed_by_all(cluster, &plan.expired).await?;
+        let next = plan.kept.iter().copied().find(|number| number > expired);
+        if let Some(number) = next.filter(|number| *number != last.summary().number) {
+            let checked = match self.open(cluster, Some(number)).await {
+                Ok(backup) => backup.reread_except(&shared).await,
+                Err(error) => Err(error),
+            };
+            let Err(error) = checked else { return Ok(()) };
+            tracing::warn!(number, %error, "cannot rely on a backup; reading the last one instead");
+        }
+        last.reread_except(&shared).await
     }
 
     /// Deletes the markers before `done`, so that a late coordinator notices the deletion, and
@@ -148,7 +179,7 @@ impl Repository {
         Ok(needed)
     }
 
-    async fn add_pieces(
+    pub(crate) async fn add_pieces(
         &self,
         cluster: ClusterId,
         number: u64,

@@ -19,7 +19,7 @@ use crate::{Damage, Error, Progress, Repository, Summary, hashes, key, layout};
 /// A complete backup whose `done` object has been authenticated.
 #[derive(Debug, Clone)]
 pub struct Backup {
-    repository: Repository,
+    pub(crate) repository: Repository,
     summary: Summary,
     shards: Vec<DoneShard>,
 }
@@ -205,14 +205,10 @@ impl Backup {
         progress: &Progress,
     ) -> Result<(), Error> {
         let _permit = self.repository.fetching.acquire().await.map_err(Error::internal)?;
-        let (object, bytes) = (piece.object(self.summary.cluster), piece.bytes);
-        let stored = self.get(shard, &object, self.repository.stored_bytes(&piece)).await?;
-        let key = self.repository.key.clone();
+        let bytes = piece.bytes;
+        let contents = self.repository.read_piece(self.summary.cluster, shard, piece).await?;
         blocking(move || {
             let (partial, offset) = destination;
-            let contents = unseal(key.as_ref(), &object, stored.into())
-                .filter(|contents| hashes::sha256(contents) == piece.sha256)
-                .ok_or_else(|| Error::damaged(&object, Damage::Altered, Some(shard)))?;
             let written = partial.file.write_all_at(&contents, offset);
             written.map_err(|error| Error::local(&partial.path, &error))
         })
@@ -229,13 +225,34 @@ impl Backup {
             return Err(Error::NotInBackup { number, what: format!("shard {shard}") });
         };
         let object = layout::record(cluster, number, &reference.name);
-        let stored = self.get(shard, &object, reference.bytes.min(RECORD_BYTES_MAX)).await?;
+        let stored =
+            self.repository.get(shard, &object, reference.bytes.min(RECORD_BYTES_MAX)).await?;
         let key = self.repository.key.clone();
         blocking(move || {
             Some(stored)
                 .filter(|stored| hashes::sha256(stored) == reference.sha256)
                 .and_then(|stored| unseal(key.as_ref(), &object, stored.into()))
                 .and_then(|json| List::decode(&json, shard, number))
+                .ok_or_else(|| Error::damaged(&object, Damage::Altered, Some(shard)))
+        })
+        .await
+    }
+}
+
+impl Repository {
+    /// Returns the contents of a piece, if they have its hash.
+    pub(crate) async fn read_piece(
+        &self,
+        cluster: ClusterId,
+        shard: ShardId,
+        piece: Piece,
+    ) -> Result<Vec<u8>, Error> {
+        let object = piece.object(cluster);
+        let stored = self.get(shard, &object, self.stored_bytes(&piece)).await?;
+        let key = self.key.clone();
+        blocking(move || {
+            unseal(key.as_ref(), &object, stored.into())
+                .filter(|contents| hashes::sha256(contents) == piece.sha256)
                 .ok_or_else(|| Error::damaged(&object, Damage::Altered, Some(shard)))
         })
         .await
@@ -247,7 +264,7 @@ impl Backup {
         object: &str,
         expected_bytes: u64,
     ) -> Result<bytes::Bytes, Error> {
-        let damage = match self.repository.store.get(object, expected_bytes).await? {
+        let damage = match self.store.get(object, expected_bytes).await? {
             Found::Bytes(bytes) if bytes.len() as u64 == expected_bytes => return Ok(bytes),
             Found::Bytes(bytes) => {
                 Damage::Length { expected_bytes, found_bytes: bytes.len() as u64 }
@@ -257,11 +274,9 @@ impl Backup {
         };
         Err(Error::damaged(object, damage, Some(shard)))
     }
-}
 
-impl Repository {
     /// Returns the length of a piece's object.
-    pub(crate) fn stored_bytes(&self, piece: &Piece) -> u64 {
+    fn stored_bytes(&self, piece: &Piece) -> u64 {
         piece.bytes + self.key.as_ref().map_or(0, |_| key::OVERHEAD_BYTES as u64)
     }
 }

@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use breccia_types::Timestamp;
 
+use crate::limits::REREAD_ALL_BYTES_MAX;
+
 const DAY_MICROS: i64 = 24 * 60 * 60 * 1_000_000;
 
 /// How long backups are kept. The last complete backup is always kept.
@@ -13,6 +15,7 @@ const DAY_MICROS: i64 = 24 * 60 * 60 * 1_000_000;
 pub struct Retention {
     keep: Duration,
     keep_daily: Duration,
+    pub(crate) reread_all_bytes_max: u64,
 }
 
 impl Retention {
@@ -23,7 +26,14 @@ impl Retention {
     /// Keeps every backup for `keep`, and the last backup of each day, in UTC, for `keep_daily`.
     #[must_use]
     pub const fn new(keep: Duration, keep_daily: Duration) -> Self {
-        Self { keep, keep_daily }
+        Self { keep, keep_daily, reread_all_bytes_max: REREAD_ALL_BYTES_MAX }
+    }
+
+    /// Sets the size up to which all of a kept backup is read before older ones are deleted. In a
+    /// larger backup, the pieces that all of those need too are skipped.
+    #[must_use]
+    pub const fn reread_all_up_to(self, reread_all_bytes_max: u64) -> Self {
+        Self { reread_all_bytes_max, ..self }
     }
 
     /// Takes the numbers and times of the complete backups, in any order, and returns the numbers

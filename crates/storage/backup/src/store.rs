@@ -22,7 +22,10 @@ use crate::limits::{
 };
 use crate::location::Root;
 use crate::throttle::Throttle;
-use crate::{Error, Location};
+use crate::{Error, Location, hashes};
+
+/// The length of a stamp, in hexadecimal digits.
+const STAMP_DIGITS: usize = 16;
 
 /// The objects below a location's root. The store connects at its first use, so a node can start
 /// while the store is unreachable.
@@ -160,6 +163,20 @@ impl Store {
         let Some(backend) = self.backend().await? else { return Ok(None) };
         let path = self.path(name)?;
         Ok(self.unless_missing(backend.head(&path)).await?.map(|object| object.size))
+    }
+
+    /// Returns a digest of an object's length, ETag and modification time, or `None` if it does not
+    /// exist.
+    pub(crate) async fn stamp(&self, name: &str) -> Result<Option<String>, Error> {
+        let Some(backend) = self.backend().await? else { return Ok(None) };
+        let path = self.path(name)?;
+        Ok(self.unless_missing(backend.head(&path)).await?.map(|object| {
+            let tag = object.e_tag.unwrap_or_default();
+            let text = format!("{}/{tag}/{}", object.size, object.last_modified.timestamp_micros());
+            let mut stamp = hashes::sha256(text.as_bytes());
+            stamp.truncate(STAMP_DIGITS);
+            stamp
+        }))
     }
 
     /// Deletes those of the objects that exist.

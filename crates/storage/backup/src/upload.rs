@@ -1,11 +1,14 @@
 //! A node's part of a backup: sending the files of a shard.
 
-use std::collections::HashMap;
+mod reuse;
+
+use std::collections::{HashMap, HashSet};
 use std::fs::{self, File};
 use std::io::{self, Read, Seek, SeekFrom};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::SystemTime;
 
 use breccia_types::{ClusterId, ShardId};
@@ -19,7 +22,7 @@ use crate::limits::{
     PIECE_BYTES_MAX, PIECES_IN_FLIGHT_MAX, READ_RATE_FACTOR, READ_RATE_MIN, RECORD_BYTES_MAX,
     REMEMBERED_AGE_MIN,
 };
-use crate::list::{List, ListReference, ListedFile, Piece};
+use crate::list::{Checked, List, ListReference, ListedFile, Piece};
 use crate::store::blocking;
 use crate::throttle::Throttle;
 use crate::{Attempt, Backup, Error, Progress, Repository, hashes, key, layout};
@@ -101,6 +104,9 @@ pub struct Receipt {
     pub size_bytes: u64,
     /// The size of the pieces that were not taken over from the last complete backup.
     pub new_bytes: u64,
+    /// Whether an object that the last complete backup has for the shard was damaged or missing.
+    #[serde(default)]
+    pub found_damage: bool,
     pub(crate) attempt: String,
     pub(crate) list: ListReference,
 }
@@ -110,8 +116,11 @@ struct Sending<'a> {
     shared: &'a Shared,
     upload: &'a Upload,
     progress: &'a Progress,
-    /// The pieces that may be reused if they are still in the store, by hash.
+    /// The pieces that may be reused if they are still intact, by hash.
     reusable: HashMap<String, Piece>,
+    /// The hashes of the reusable pieces that are not.
+    unusable: Mutex<HashSet<String>>,
+    found_damage: AtomicBool,
 }
 
 impl Upload {
@@ -180,8 +189,14 @@ impl Uploader {
         progress: &'a Progress,
     ) -> BoxFuture<'a, Result<Receipt, Error>> {
         Box::pin(async move {
-            let mut sending =
-                Sending { shared: &self.0, upload: &upload, progress, reusable: HashMap::new() };
+            let mut sending = Sending {
+                shared: &self.0,
+                upload: &upload,
+                progress,
+                reusable: HashMap::new(),
+                unusable: Mutex::default(),
+                found_damage: AtomicBool::new(false),
+            };
             sending.check_attempt().await?;
             let directory = upload.directory.clone();
             let sources = blocking(move || read_sources(&directory)).await?;
@@ -241,6 +256,7 @@ impl Sending<'_> {
                 }
                 Err(Error::NotInBackup { .. }) => {}
                 Err(error) if error.concerns_one_backup() => {
+                    self.found_damage.store(error.damaged_object().is_some(), Ordering::Relaxed);
                     tracing::info!(shard = %self.upload.shard, %error, "sending the whole shard");
                 }
                 Err(error) => return Err(error),
@@ -293,7 +309,7 @@ impl Sending<'_> {
         remembered: Option<String>,
     ) -> Result<Piece, Error> {
         if let Some(sha256) = &remembered
-            && let Some(piece) = self.reuse(sha256).await?
+            && let Some(piece) = self.reuse(sha256).await
         {
             return Ok(piece);
         }
@@ -304,18 +320,24 @@ impl Sending<'_> {
                           `breccia check`";
             return Err(Error::local(&path, &std::io::Error::other(reason)));
         }
-        if let Some(piece) = self.reuse(&sha256).await? {
+        if let Some(piece) = self.reuse(&sha256).await {
             return Ok(piece);
         }
         let attempt = &self.upload.attempt;
         let name = self.piece_name(&path, offset, &sha256);
-        let piece = Piece { backup: attempt.number, name, bytes, sha256 };
-        if self.upload.resume && self.is_stored(&piece).await? {
+        let mut piece = Piece { backup: attempt.number, name, bytes, sha256, checked: None };
+        if self.upload.resume
+            && let Ok(confirmed) = self.confirm(&piece).await
+        {
+            piece = confirmed;
             self.progress.add_reused(bytes);
         } else {
+            self.repair(&piece, &contents).await;
             let object = piece.object(attempt.cluster);
             let sealed = self.seal(object.clone(), contents).await?;
             self.put(&object, sealed).await?;
+            let stamp = self.shared.repository.store.stamp(&object).await?;
+            piece.checked = stamp.map(|stamp| Checked { backup: attempt.number, stamp });
             self.progress.add_transferred(bytes);
         }
         self.with_memory(|memory| memory.sent.insert(piece.sha256.clone(), piece.clone()));
@@ -360,22 +382,6 @@ impl Sending<'_> {
         Ok((contents, hasher.finish()))
     }
 
-    /// Returns a piece with this hash that is in the store with the right length.
-    async fn reuse(&self, sha256: &str) -> Result<Option<Piece>, Error> {
-        let Some(piece) = self.reusable.get(sha256) else { return Ok(None) };
-        if !self.is_stored(piece).await? {
-            return Ok(None);
-        }
-        self.progress.add_reused(piece.bytes);
-        Ok(Some(piece.clone()))
-    }
-
-    async fn is_stored(&self, piece: &Piece) -> Result<bool, Error> {
-        let repository = &self.shared.repository;
-        let found = repository.store.length(&piece.object(self.upload.attempt.cluster)).await?;
-        Ok(found == Some(repository.stored_bytes(piece)))
-    }
-
     async fn send_list(&self, list: List) -> Result<Receipt, Error> {
         let Upload { attempt, shard, .. } = self.upload;
         let size_bytes = list.pieces().map(|piece| piece.bytes).sum();
@@ -395,7 +401,15 @@ impl Sending<'_> {
         let (sha256, sealed) = blocking(move || Ok((hashes::sha256(&sealed), sealed))).await?;
         self.put(&object, sealed).await?;
         let list = ListReference { name, bytes, sha256 };
-        Ok(Receipt { shard: *shard, size_bytes, new_bytes, attempt: attempt.id.clone(), list })
+        let found_damage = self.found_damage.load(Ordering::Relaxed);
+        Ok(Receipt {
+            shard: *shard,
+            size_bytes,
+            new_bytes,
+            found_damage,
+            attempt: attempt.id.clone(),
+            list,
+        })
     }
 
     async fn seal(&self, object: String, mut contents: Vec<u8>) -> Result<Vec<u8>, Error> {

@@ -352,13 +352,13 @@ pub(crate) fn failure(error: RestoreError) -> Failure {
     Failure::new(exit, error.to_string())
 }
 
-/// Adds the remedy for a damaged object. A backup checks only the length of a piece that it reuses,
-/// so the damage would otherwise carry over into new backups.
+/// Adds the remedy for a damaged object. If the store shows no change, backups find the damage only
+/// when the object has its turn, but they always notice a missing one.
 fn verify_failure(error: RestoreError) -> Failure {
     match &error {
         RestoreError::Backup { cause, .. } if cause.damaged_object().is_some() => {
-            let advice = "new backups may reuse a damaged object, so delete it from the store if \
-                          it exists, and then run `breccia backup now`";
+            let advice = "to have the object sent again at once, delete it from the store if it \
+                          exists, and then run `breccia backup now`";
             Failure::new(Exit::Operator, format!("{error}; {advice}"))
         }
         _ => failure(error),

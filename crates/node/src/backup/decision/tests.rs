@@ -77,6 +77,7 @@ fn change(record: &BackupRecord, event: Event) -> BackupChange {
                 new_bytes: 0,
                 duration_millis: 0,
                 writes_held_micros: 0,
+                damage: None,
             },
         },
         Fail => BackupChange::Fail { number, reason },

@@ -231,7 +231,7 @@ impl Control {
         answer: impl FnOnce(T) -> Answer,
     ) -> Answer {
         let Some(node) = self.reporter.node() else {
-            return Answer::NotDone { reason: "the node is still starting".to_owned() };
+            return Answer::NotDone { reason: crate::rpc::STILL_STARTING.to_owned() };
         };
         serve(node).await.map_or_else(|reason| Answer::NotDone { reason }, answer)
     }

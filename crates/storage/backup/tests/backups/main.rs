@@ -9,5 +9,6 @@ mod damage;
 mod fixture;
 mod pins;
 mod pruning;
+mod rereading;
 mod s3;
 mod uploads;

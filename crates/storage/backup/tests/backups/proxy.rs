@@ -8,6 +8,9 @@ use std::thread;
 use std::time::Duration;
 
 use breccia_backup::Location;
+use futures::TryStreamExt;
+use object_store::aws::AmazonS3Builder;
+use object_store::{ObjectStore, ObjectStoreExt};
 use parking_lot::Mutex;
 use tokio::sync::mpsc::UnboundedSender;
 
@@ -92,6 +95,25 @@ impl S3 {
         ];
         let options = options.iter().chain(extra).map(|(k, v)| (k.to_string(), v.to_string()));
         Location::parse(url).unwrap().with_s3_options(options)
+    }
+
+    /// Replaces the contents of every object below a prefix with as many zeros.
+    pub(crate) async fn overwrite_objects(&self, prefix: &str) {
+        let bucket = AmazonS3Builder::new()
+            .with_bucket_name("backups")
+            .with_endpoint(format!("http://{}", self.proxy))
+            .with_allow_http(true)
+            .with_access_key_id("test")
+            .with_secret_access_key("test")
+            .with_proxy_url(format!("http://{}", self.proxy))
+            .with_proxy_excludes("127.0.0.1")
+            .build()
+            .unwrap();
+        let objects: Vec<_> = bucket.list(Some(&prefix.into())).try_collect().await.unwrap();
+        for object in objects {
+            let zeros = vec![0_u8; usize::try_from(object.size).unwrap()];
+            bucket.put(&object.location, zeros.into()).await.unwrap();
+        }
     }
 
     /// Applies `fault` to the next `times` matching requests, and replaces the previous fault.
