@@ -109,7 +109,7 @@ def main() -> None:
     moments.append(comparison.mark())
     comparison.random.shuffle(moments)
     for moment, expected in moments:
-        run("backup", "restore", table, "--replace", "--at", str(moment))
+        run("backup", "restore", table, "--replace", "--discard-writes", "--at", str(moment))
         if keys := differing_keys(contents_of(comparison.breccia), expected):
             sys.exit(f"SEED={SEED}: the restore to {moment} differs from Valkey in {keys}")
     keys_compared = sum(len(expected) for _, expected in moments)

@@ -121,7 +121,8 @@ class Round:
 
     def restore(self) -> None:
         data = self.data
-        self.finish("backup", "restore", data.source, "--as", data.target, "--replace", "--discard")
+        options = ["--replace", "--discard", "--discard-writes"]
+        self.finish("backup", "restore", data.source, "--as", data.target, *options)
         compare(data.facts, lambda: data.read(data.target))
 
     def follow(self) -> None:

@@ -120,7 +120,7 @@ impl Client {
     /// Brings back the rows that the last publish replaced, and drops the live ones.
     pub fn roll_back_table(&self, name: &str) -> Request<RollBackTable> {
         let table = name.to_owned();
-        self.request(RollBackTable(v1::RollbackRequest { table, previous_id: None }))
+        self.request(RollBackTable(v1::RollbackRequest { table, ..Default::default() }))
     }
 
     /// Lists the previous copies that the caller may see, sorted by name.
@@ -168,6 +168,12 @@ impl Request<PublishTable> {
         self
     }
 
+    /// Discards the writes to the live table since the copy was staged, which are otherwise an error.
+    pub const fn discard_writes(mut self) -> Self {
+        self.operation.message.discard_writes = true;
+        self
+    }
+
     /// Fails if any load into the copy has not finished, even one of only a part of its rows.
     pub const fn require_finished(mut self) -> Self {
         self.operation.require_finished = true;
@@ -200,6 +206,12 @@ impl Request<RollBackTable> {
     /// Brings back only the previous copy with this id. The client can then retry the request.
     pub const fn previous(mut self, id: TableId) -> Self {
         self.operation.0.previous_id = Some(id.get());
+        self
+    }
+
+    /// Discards the writes and schema changes since the publish, which are otherwise an error.
+    pub const fn discard_writes(mut self) -> Self {
+        self.operation.0.discard_writes = true;
         self
     }
 }

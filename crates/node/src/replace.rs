@@ -4,21 +4,26 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use breccia_meta::MetaWrite;
 pub use breccia_meta::rules::LoadStep;
-use breccia_meta::rules::{LOAD_NAME_BYTES_MAX, RulesChange};
+use breccia_meta::rules::{HOLD_LEASE, LOAD_NAME_BYTES_MAX, RulesChange};
+use breccia_meta::{MetaReply, MetaWrite};
 use breccia_shard::rules::TableRules;
+use breccia_shard::watched::{Probe, WRITTEN};
 use breccia_types::limits::{KEPT_FOR_MAX, PREVIOUS_KEPT_DEFAULT};
 use breccia_types::redis::Database;
 use breccia_types::table::{PREVIOUS_SUFFIX, check_name, staged_name};
-use breccia_types::{RequestError, Table, TableId, TableOptions, Timestamp};
+use breccia_types::{Level, RequestError, ShardId, Table, TableId, TableOptions, Timestamp};
 use futures::future::BoxFuture;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use crate::base::catalog::Catalog;
 use crate::base::context;
-use crate::base::outcome::after_change;
+use crate::base::meta::MetaLog;
+use crate::base::outcome::{after_change, definite};
 use crate::base::view::ClusterView;
+
+/// How often a frozen table is checked for prepared transactions.
+const PROBE_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The options of [`Replacer::publish`](crate::Replacer::publish).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -82,9 +87,41 @@ pub struct StagedStatus {
 pub struct Replacer {
     pub(crate) view: Arc<ClusterView>,
     pub(crate) catalog: Arc<dyn Catalog>,
+    pub(crate) meta: MetaLog,
+    pub(crate) discards_writes: bool,
 }
 
+/// The check that a switch discards no writes.
+struct Guard {
+    copy: TableId,
+    hold: u64,
+    probe: Probe,
+    /// The error if the live table has been written.
+    rejection: RequestError,
+}
+
+/// The words in which errors describe a publish or a rollback.
+struct Wording {
+    since: &'static str,
+    remedy: &'static str,
+}
+
+const PUBLISH: Wording = Wording {
+    since: "its copy was staged",
+    remedy: "stop its writers and load it again with --discard, or publish",
+};
+const ROLLBACK: Wording =
+    Wording { since: "it was published", remedy: "export the rows that you need, and roll back" };
+
 impl Replacer {
+    /// Sets whether a publish or rollback may discard the writes that the live table has received
+    /// since its copy was staged, or since it was published. By default, they make it fail.
+    #[must_use]
+    pub const fn discard_writes(mut self, discards: bool) -> Self {
+        self.discards_writes = discards;
+        self
+    }
+
     /// Creates the empty table `NAME:next`, which [`Self::publish`] makes live. Without
     /// `options`, it has those of the live table, which need not exist. With `discard`, an existing
     /// staged copy is dropped.
@@ -101,6 +138,10 @@ impl Replacer {
         Box::pin(async move {
             self.check_replaceable(name).await?;
             options.as_ref().map(TableOptions::check).transpose()?;
+            if self.view.table(name).is_ok() {
+                // The copy cannot be used until every shard watches the live table.
+                self.catalog.send_rules(&TableRules::default()).await.map_err(definite)?;
+            }
             let change = RulesChange::Stage { name: name.to_owned(), options, discard };
             match self.catalog.change_table(name, &MetaWrite::Rules { change }).await {
                 Err(RequestError::TableExists { .. }) => Err(RequestError::rejected(format!(
@@ -156,7 +197,9 @@ impl Replacer {
     ///
     /// # Errors
     /// [`RequestError::UnknownTable`] if there is no staged copy; [`RequestError::InvalidArgument`]
-    /// if it is empty or has another id. After [`RequestError::OutcomeUnknown`] or
+    /// if it is empty or has another id, or if the live table has been written since it was staged;
+    /// [`RequestError::LockTimeout`] if a transaction on that table does not end.
+    /// After [`RequestError::OutcomeUnknown`] or
     /// [`RequestError::DeadlineExceeded`], the switch may have happened, and the table is then
     /// available again as soon as all shards are.
     pub fn publish<'a>(
@@ -171,17 +214,20 @@ impl Replacer {
                 return Err(RequestError::InvalidArgument { argument: "keep_previous", reason });
             }
             let live = self.view.table(name).ok();
-            let staged = match live.filter(|live| Some(live.id) == options.staged) {
+            let staged = match live.as_ref().filter(|live| Some(live.id) == options.staged) {
                 Some(published) => published.id,
                 None => self.check_staged(name, options).await?,
             };
             let unfinished_loads = self.check_loads(name, staged, options)?;
-            let publish = if options.if_absent {
-                RulesChange::PublishIfAbsent { name: name.to_owned(), staged }
+            let (publish, guard) = if options.if_absent || live.is_none() && !self.discards_writes {
+                (RulesChange::PublishIfAbsent { name: name.to_owned(), staged }, None)
             } else {
-                RulesChange::Publish { name: name.to_owned(), staged, keep: options.keep_previous }
+                let hold = self.new_hold()?;
+                let keep = options.keep_previous;
+                let guard = self.guard(live.as_deref(), staged, hold, &PUBLISH)?;
+                (RulesChange::Publish { name: name.to_owned(), staged, keep, hold }, guard)
             };
-            match self.switch(name, publish, staged_name(name)).await {
+            match self.switch(name, publish, staged_name(name), guard).await {
                 Err(RequestError::TableExists { .. }) => {
                     Err(RequestError::TableExists { name: name.to_owned() })
                 }
@@ -194,7 +240,8 @@ impl Replacer {
     /// is set, the previous copy must have that id, and a retry succeeds if it is live already.
     ///
     /// # Errors
-    /// [`RequestError::InvalidArgument`] if there is no such copy, or as [`Self::publish`].
+    /// [`RequestError::InvalidArgument`] if there is no such copy, or if the live table has been
+    /// written or altered since it was published; or as [`Self::publish`].
     pub fn roll_back<'a>(
         &'a self,
         name: &'a str,
@@ -214,8 +261,11 @@ impl Replacer {
                 self.view.table(name)?;
             }
             let previous = previous.or(kept).ok_or_else(missing)?;
-            let rollback = RulesChange::Rollback { name: name.to_owned(), previous };
-            match self.switch(name, rollback, name.to_owned()).await {
+            let hold = self.new_hold()?;
+            let live = self.view.table(name).ok().filter(|_| kept == Some(previous));
+            let guard = self.guard(live.as_deref(), previous, hold, &ROLLBACK)?;
+            let rollback = RulesChange::Rollback { name: name.to_owned(), previous, hold };
+            match self.switch(name, rollback, name.to_owned(), guard).await {
                 Err(RequestError::UnknownTable { .. }) => Err(missing()),
                 switched => switched,
             }
@@ -276,6 +326,7 @@ impl Replacer {
                 "another load has discarded and replaced the staged copy of table {name:?}"
             )));
         }
+        self.catalog.fence_predecessors(&staged.name).await?;
         if !options.allow_empty && self.catalog.is_empty(&staged).await? {
             return Err(RequestError::rejected(format!(
                 "{:?} has no rows; load it first, or publish it with --allow-empty (allow_empty)",
@@ -313,22 +364,72 @@ impl Replacer {
         )))
     }
 
+    /// Returns the id of a hold, without which the meta shard would not protect the live table.
+    fn new_hold(&self) -> Result<Option<u64>, RequestError> {
+        let has_holds = self.view.known_state()?.level >= Level::SAFE_DEFAULTS;
+        Ok((has_holds && !self.discards_writes).then(rand::random))
+    }
+
+    /// Returns the check that must pass before `copy` replaces `live`, if one is needed.
+    fn guard(
+        &self,
+        live: Option<&Table>,
+        copy: TableId,
+        hold: Option<u64>,
+        wording: &Wording,
+    ) -> Result<Option<Guard>, RequestError> {
+        let Some(live) = live.filter(|live| live.id != copy && !self.discards_writes) else {
+            return Ok(None);
+        };
+        let Wording { since, remedy } = wording;
+        let reject = |fact: &str, cause: &str| {
+            RequestError::rejected(format!(
+                "table {:?} {fact} written since {since}{cause}, and those writes would be lost; \
+                 {remedy} with --discard-writes (discard_writes)",
+                live.name
+            ))
+        };
+        let Some((watch, hold)) = self.view.known_state()?.rules.watches.of(copy).zip(hold) else {
+            let cause = " (there is no record from before the table's creation, an upgrade or a \
+                         recovery)";
+            return Err(reject("may have been", cause));
+        };
+        let rejection = reject("has been", "");
+        if watch.table != live.id {
+            return Err(rejection);
+        }
+        Ok(Some(Guard {
+            copy,
+            hold,
+            probe: Probe { table: live.id, since: watch.since },
+            rejection,
+        }))
+    }
+
     /// Applies a publish or a rollback. `copy` is the table that errors name.
     async fn switch(
         &self,
         name: &str,
         change: RulesChange,
         copy: String,
+        guard: Option<Guard>,
     ) -> Result<Switched, RequestError> {
-        // A switch that a shard cannot record would make the whole table unavailable. Every shard
-        // ignores these empty rules, but must commit them.
-        self.catalog.send_rules(&TableRules::default()).await?;
+        // A switch that a shard cannot record would make the whole table unavailable, so every
+        // shard must first commit a command that changes nothing.
+        match &guard {
+            Some(guard) => drop(self.probe(guard).await?),
+            None => self.catalog.send_rules(&TableRules::default()).await?,
+        }
         let replacer = self.clone();
         let name = name.to_owned();
         // Use a separate task, so that a disconnecting client cannot interrupt the switch.
         let switching = tokio::spawn(context::detached(async move {
             let began = Instant::now();
-            let table = replacer.catalog.change_table(&copy, &MetaWrite::Rules { change }).await?;
+            let write = MetaWrite::Rules { change };
+            let table = match &guard {
+                Some(guard) => replacer.change_held(&copy, &write, guard).await?,
+                None => replacer.catalog.change_table(&copy, &write).await?,
+            };
             replacer.catalog.fence_predecessors(&name).await.map_err(after_change)?;
             let pause = began.elapsed();
             replacer.catalog.finish_changes().await;
@@ -336,5 +437,54 @@ impl Replacer {
             Ok(Switched { table, pause, kept_until, unfinished_loads: Vec::new() })
         }));
         switching.await.map_err(RequestError::internal)?
+    }
+
+    /// Records a switch while the live table is frozen, and thaws that table if this fails.
+    async fn change_held(
+        &self,
+        copy: &str,
+        write: &MetaWrite,
+        guard: &Guard,
+    ) -> Result<Arc<Table>, RequestError> {
+        let switched = match self.hold(guard).await {
+            Ok(()) => self.catalog.change_table(copy, write).await,
+            Err(error) => Err(definite(error)),
+        };
+        if switched.is_err() {
+            let release = MetaWrite::Rules { change: RulesChange::Release { hold: guard.hold } };
+            match self.meta.change(&release).await {
+                Ok(_) => self.catalog.try_install_rules().await,
+                Err(error) => tracing::warn!(%error, "cannot thaw a table; its hold will expire"),
+            }
+        }
+        switched
+    }
+
+    /// Freezes the live table, and waits until every shard confirms that it has not been written.
+    async fn hold(&self, guard: &Guard) -> Result<(), RequestError> {
+        self.catalog.check_changeable()?;
+        let deadline = Instant::now() + HOLD_LEASE / 2;
+        let change =
+            RulesChange::Hold { copy: guard.copy, since: guard.probe.since, hold: guard.hold };
+        if self.meta.change(&MetaWrite::Rules { change }).await? != MetaReply::Done {
+            return Err(RequestError::Busy { shard: ShardId::META });
+        }
+        self.catalog.install_rules().await?;
+        while let Some(shard) = self.probe(guard).await? {
+            if Instant::now() >= deadline {
+                return Err(RequestError::LockTimeout { shard });
+            }
+            sleep(PROBE_INTERVAL).await;
+        }
+        Ok(())
+    }
+
+    /// Fails if the live table has been written. Returns a shard in which it still can be, if any.
+    async fn probe(&self, guard: &Guard) -> Result<Option<ShardId>, RequestError> {
+        let replies = self.catalog.probe(&guard.probe.command()).await.map_err(definite)?;
+        if replies.iter().any(|(_, reply)| *reply == WRITTEN) {
+            return Err(guard.rejection.clone());
+        }
+        Ok(replies.first().map(|(shard, _)| *shard))
     }
 }

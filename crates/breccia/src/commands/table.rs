@@ -89,6 +89,9 @@ enum TableCommand {
     Rollback {
         /// The table
         name: String,
+        /// Roll back even if the table has been written or altered since the publish
+        #[arg(long)]
+        discard_writes: bool,
     },
     /// Drop a table with all its rows and grants, or its copy NAME:next or NAME:previous
     Drop {
@@ -268,8 +271,10 @@ pub(crate) async fn run(args: TableArgs) -> Result<Exit> {
             write_line(&if json { document(staged.description()).to_string() } else { text })?;
         }
         TableCommand::Publish(publish) => publish.run(&server, json).await?,
-        TableCommand::Rollback { name } => {
-            let done = server.ask(server.roll_back_table(&name)).await?;
+        TableCommand::Rollback { name, discard_writes } => {
+            let request = server.roll_back_table(&name);
+            let done =
+                server.ask(if discard_writes { request.discard_writes() } else { request }).await?;
             let text = format!("rolled back {name} in {} ms", done.pause.as_millis());
             write_line(&if json { switch_document(&done).to_string() } else { text })?;
         }

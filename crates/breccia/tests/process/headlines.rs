@@ -120,7 +120,10 @@ fn a_publish_replaces_a_table_on_every_node_and_a_rollback_brings_it_back() {
     assert_eq!(rows_on_each_node(), ["shoe\t80\n"; 3]);
     run(&cluster.nodes[1], "table publish prices").ok();
     assert_eq!(rows_on_each_node(), ["sock\t5\n"; 3]);
-    run(&cluster.nodes[2], "table rollback prices").ok();
+    run(&cluster.nodes[0], "put prices hat 9").ok();
+    let unasked = run(&cluster.nodes[2], "table rollback prices");
+    assert!(unasked.code == 4 && unasked.err.contains("--discard-writes"), "{unasked:?}");
+    run(&cluster.nodes[2], "table rollback prices --discard-writes").ok();
     assert_eq!(rows_on_each_node(), ["shoe\t80\n"; 3]);
 }
 

@@ -169,7 +169,9 @@ fn a_cursor_resumes_and_the_copies_of_a_table_are_kept_after_an_upgrade() {
     let day = || json(&node.run(&["get", "daily", "1"]).ok())["day"].clone();
     assert_eq!(day(), "tuesday");
     for (switch, expected) in [("rollback", "monday"), ("publish", "wednesday")] {
-        node.run(&["table", switch, "daily"]).ok();
+        let unasked = node.run(&["table", switch, "daily"]);
+        assert!(unasked.code == 4 && unasked.err.contains("may have been written"), "{unasked:?}");
+        node.run(&["table", switch, "daily", "--discard-writes"]).ok();
         assert_eq!(day(), expected);
     }
 }
@@ -295,9 +297,9 @@ fn a_held_upgrade_of_old_data_serves_keys_but_no_sql_until_it_is_finished() {
 fn assert_copies(node: &Node) {
     let rows = || node.run(&["sql", "--format", "csv", "select id, day from daily order by id"]);
     assert_eq!(json(&node.run(&["get", "daily:next", "c"]).ok()), json!({"id": "c", "day": 3}));
-    node.run(&["table", "rollback", "daily"]).ok();
+    node.run(&["table", "rollback", "daily", "--discard-writes"]).ok();
     assert_eq!(rows().ok(), "id,day\na,1\nb,1\n");
-    node.run(&["table", "publish", "daily"]).ok();
+    node.run(&["table", "publish", "daily", "--discard-writes"]).ok();
     assert_eq!(rows().ok(), "id,day\nc,3\n");
 }
 

@@ -222,6 +222,9 @@ struct Import {
     /// Drop the staged copy that an earlier --replace has left
     #[arg(long, requires = "replace")]
     discard: bool,
+    /// Replace the table even if other clients write to it during the load
+    #[arg(long, requires = "replace")]
+    discard_writes: bool,
     /// Keep the replaced rows this long for a rollback; 0s drops them at once [default: 1d]
     #[arg(long, value_name = "D", value_parser = parse_duration, requires = "replace")]
     keep_previous: Option<Duration>,

@@ -31,6 +31,7 @@ pub(super) struct Replacement {
     table: String,
     key: Option<String>,
     pub(super) discard: bool,
+    discard_writes: bool,
     keep_previous: Option<Duration>,
     guards: Guards,
     unique: bool,
@@ -58,6 +59,7 @@ impl Replacement {
             table,
             key,
             discard: *discard,
+            discard_writes: import.discard_writes,
             keep_previous: *keep_previous,
             guards: import.guards.clone(),
             unique: import.unique,
@@ -142,6 +144,7 @@ impl Replacement {
             eprintln!("warning: the keys of {name} change from {old} to {new}");
         }
         let publish = server.publish_table(name).staged(staged.description().id);
+        let publish = if self.discard_writes { publish.discard_writes() } else { publish };
         let published = server.ask(set(publish, self.keep_previous, Request::keep_previous)).await;
         let switched = published.map_err(|failure| {
             let advice = format!(

@@ -323,6 +323,8 @@ fn of_rules(change: &RulesChange) -> String {
         RulesChange::DropIndex { name, index } => format!("drop index {index} of table {name}"),
         RulesChange::Pass { step } => of_pass(step),
         RulesChange::Typed { typed } => crate::typed::action(typed),
+        RulesChange::Hold { copy, .. } => format!("freeze the table that {copy} would replace"),
+        RulesChange::Release { .. } => "thaw a table".to_owned(),
         RulesChange::Expire => "drop the expired copies of tables".to_owned(),
         RulesChange::Recover => "restart the feeds and verify the tables for a recovery".to_owned(),
         RulesChange::Installed { .. } => "install the rules of tables".to_owned(),

@@ -10,8 +10,9 @@ use breccia_types::access::Keys;
 use breccia_types::index::IndexError;
 use breccia_types::kv::Scan;
 use breccia_types::limits::INDEX_NAME_BYTES_MAX;
-use breccia_types::{Index, RequestError, Right, ShardId, Table, TableId, TableKind};
-use futures::future::BoxFuture;
+use breccia_types::{Command, Index, RequestError, Right, ShardId, Table, TableId, TableKind};
+use bytes::Bytes;
+use futures::future::{BoxFuture, try_join_all};
 
 use crate::base::catalog::Catalog;
 use crate::base::outcome::applied;
@@ -114,12 +115,25 @@ impl Catalog for NodeCatalog {
         table: TableId,
     ) -> BoxFuture<'_, Result<Option<ShardId>, RequestError>> {
         Box::pin(async move {
-            for (shard, outcomes) in self.node.command_everywhere(&frozen::probe(table)).await {
-                if !applied(shard, outcomes?.into_iter().next())?.is_empty() {
-                    return Ok(Some(shard));
-                }
-            }
-            Ok(None)
+            Ok(self.probe(&frozen::probe(table)).await?.first().map(|(shard, _)| *shard))
+        })
+    }
+
+    fn probe<'a>(
+        &'a self,
+        command: &'a Command,
+    ) -> BoxFuture<'a, Result<Vec<(ShardId, Bytes)>, RequestError>> {
+        // A command that followed a split would return the reply of only one of the new shards.
+        let ask = move |shard| async move {
+            let outcomes =
+                self.node.write_shard(shard, (vec![command.clone()], Vec::new())).await?;
+            applied(shard, outcomes.into_iter().next()).map(|reply| (shard, reply))
+        };
+        Box::pin(async move {
+            let ask_all = || try_join_all(self.node.all_shards().into_iter().map(ask));
+            let mut replies = self.node.splits().across_splits(ask_all).await?;
+            replies.retain(|(_, reply)| !reply.is_empty());
+            Ok(replies)
         })
     }
 

@@ -62,6 +62,8 @@ impl Node {
         Replacer {
             view: Arc::clone(&self.inner.shared.view),
             catalog: Arc::new(NodeCatalog { node: self.clone() }),
+            meta: self.inner.cluster.meta.clone(),
+            discards_writes: false,
         }
     }
 }

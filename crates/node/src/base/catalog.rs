@@ -5,7 +5,8 @@ use std::sync::Arc;
 use breccia_meta::rules::RulesChange;
 use breccia_meta::{MetaReply, MetaWrite};
 use breccia_shard::rules::TableRules;
-use breccia_types::{RequestError, ShardId, Table, TableId};
+use breccia_types::{Command, RequestError, ShardId, Table, TableId};
+use bytes::Bytes;
 use futures::future::BoxFuture;
 
 use super::reasons::Reasons;
@@ -64,6 +65,13 @@ pub(crate) trait Catalog: Send + Sync {
         &self,
         table: TableId,
     ) -> BoxFuture<'_, Result<Option<ShardId>, RequestError>>;
+
+    /// Commits a command that writes nothing to every shard, and returns the replies that are not
+    /// empty.
+    fn probe<'a>(
+        &'a self,
+        command: &'a Command,
+    ) -> BoxFuture<'a, Result<Vec<(ShardId, Bytes)>, RequestError>>;
 
     /// Records a change in the meta shard and the audit log, without any check.
     fn change_audited<'a>(

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use breccia_meta::{ClusterState, MetaRefusal, MetaReply, MetaWrite};
 use breccia_router::{Consistency, Router, ShardRead};
+use breccia_schema::{Error, SqlState, violation};
 use breccia_types::limits::TABLES_MAX;
 use breccia_types::{Command, LogIndex, RequestError, RequestId, ShardId};
 use bytes::Bytes;
@@ -99,6 +100,9 @@ pub(crate) fn table_error(name: &str, refusal: MetaRefusal) -> RequestError {
         MetaRefusal::TooManyTables => RequestError::TooManyTables { max: TABLES_MAX },
         MetaRefusal::Superseded => RequestError::Busy { shard: ShardId::META },
         MetaRefusal::Typed { reason } => RequestError::rejected(reason),
+        MetaRefusal::InUse { reason } => {
+            violation(&Error::new(SqlState::OBJECT_IN_USE, reason), &[]).into()
+        }
         other => unexpected(&other),
     }
 }

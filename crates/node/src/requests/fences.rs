@@ -13,7 +13,7 @@ use breccia_types::kv::KvWrite;
 use breccia_types::table::live_name;
 use breccia_types::{Outcome, Rejected, RequestError, Right, ShardId, Table, TableId};
 use futures::future::BoxFuture;
-use tokio::time::{sleep, timeout, timeout_at};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
 
 use crate::base::context;
@@ -24,6 +24,8 @@ use crate::node::{Node, NodeInner};
 
 /// How long a change may be in progress before the leader of the meta shard finishes it.
 const CHANGE_PATIENCE: Duration = Duration::from_secs(30);
+/// How often that leader looks for a table that an abandoned switch has left frozen.
+const THAW_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a change to indexes waits for all shards to install it.
 const INSTALL_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -192,10 +194,10 @@ impl CatalogHandle {
     /// Finishes abandoned changes until the node stops. Changes that were unfinished at startup are
     /// finished at once. While this node leads the meta shard, it also finishes changes that have
     /// been in progress for too long.
-    pub(crate) async fn keep_finishing_changes(node: Weak<NodeInner>, stop: CancellationToken) {
+    pub(crate) async fn keep_finishing_changes(weak: Weak<NodeInner>, stop: CancellationToken) {
         let mut seen: Option<Unfinished> = None;
         loop {
-            let Some(inner) = node.upgrade() else { return };
+            let Some(inner) = weak.upgrade() else { return };
             let node = Node::of(inner);
             let unfinished = node.catalog().unfinished();
             let is_due = match &seen {
@@ -203,7 +205,10 @@ impl CatalogHandle {
                 Some(seen) => {
                     let is_late = unfinished.has_rules && seen.has_rules
                         || unfinished.drops.iter().any(|table| seen.drops.contains(table));
-                    node.leads(ShardId::META) && (is_late || node.catalog().has_expired_copy())
+                    node.leads(ShardId::META)
+                        && (is_late
+                            || node.catalog().has_expired_copy()
+                            || node.catalog().must_thaw())
                 }
             };
             if is_due && stop.run_until_cancelled(node.catalog().finish_changes()).await.is_none() {
@@ -211,10 +216,28 @@ impl CatalogHandle {
             }
             seen = Some(unfinished);
             drop(node);
-            if stop.run_until_cancelled(sleep(CHANGE_PATIENCE)).await.is_none() {
+            if stop.run_until_cancelled(Self::wait_for_next_round(&weak)).await.is_none() {
                 return;
             }
         }
+    }
+
+    async fn wait_for_next_round(node: &Weak<NodeInner>) {
+        let until = Instant::now() + CHANGE_PATIENCE;
+        while Instant::now() < until {
+            sleep(THAW_INTERVAL).await;
+            let node = node.upgrade().map(Node::of);
+            if node.is_none_or(|node| node.catalog().must_thaw() && node.leads(ShardId::META)) {
+                return;
+            }
+        }
+    }
+
+    fn must_thaw(&self) -> bool {
+        self.node.inner.shared.view.state().is_some_and(|state| {
+            let watches = &state.rules.watches;
+            watches.is_thawing() || watches.has_expired_hold(self.node.clock().now())
+        })
     }
 
     fn unfinished(&self) -> Unfinished {
@@ -230,6 +253,7 @@ impl CatalogHandle {
         state.is_some_and(|state| {
             state.previous.values().any(|copy| copy.kept_until <= now)
                 || state.rules.typed.expired(now).next().is_some()
+                || state.rules.watches.has_expired_hold(now)
         })
     }
 }
@@ -244,6 +268,8 @@ fn all_applied(
 
 #[cfg(test)]
 mod tests {
+    use breccia_meta::rules::HOLD_LEASE;
+    use breccia_meta::{MetaRefusal, MetaReply};
     use breccia_types::TableOptions;
     use breccia_types::changes::{Event, Part, Start};
     use bytes::Bytes;
@@ -304,8 +330,13 @@ mod tests {
         let new = node.replacements().stage("t", None, false).await.expect("stages");
         let (name, keep) = (|| "t".to_owned(), Duration::from_secs(3_600));
         for (change, live, rows, replaced) in [
-            (RulesChange::Publish { name: name(), staged: new.id, keep }, &new, 0, &old),
-            (RulesChange::Rollback { name: name(), previous: old.id }, &old, 1, &new),
+            (
+                RulesChange::Publish { name: name(), staged: new.id, keep, hold: None },
+                &new,
+                0,
+                &old,
+            ),
+            (RulesChange::Rollback { name: name(), previous: old.id, hold: None }, &old, 1, &new),
         ] {
             node.inner.cluster.meta.change(&MetaWrite::Rules { change }).await.expect("switches");
             assert!(node.count(replaced).await.is_ok(), "no shard knows of the switch yet");
@@ -316,6 +347,29 @@ mod tests {
                 Err(RequestError::TableDropped { id: replaced.id })
             );
         }
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_table_thaws_when_its_hold_is_abandoned_and_the_late_publish_fails() {
+        let node = Node::open(NodeConfig::in_memory()).await.expect("opens");
+        let live = node.create_table("t", TableOptions::default()).await.expect("creates");
+        let staged = node.replacements().stage("t", None, false).await.expect("stages").id;
+        let state = || node.inner.shared.view.known_state().expect("is known");
+        let change = async |change| {
+            node.inner.cluster.meta.change(&MetaWrite::Rules { change }).await.expect("applies")
+        };
+        let since = state().rules.watches.of(staged).expect("watches").since;
+        change(RulesChange::Hold { copy: staged, since, hold: 7 }).await;
+        node.catalog().install_rules().await.expect("installs");
+        assert!(state().rules.wanted.frozen.contains(&live.id));
+        // The node that holds the watch stops here.
+        let deadline = Instant::now() + 2 * HOLD_LEASE;
+        while let Err(error) = node.write(&live, live.put("k".into(), "v".into()), None).await {
+            assert!(Instant::now() < deadline, "{error}");
+        }
+        let keep = Duration::ZERO;
+        let late = change(RulesChange::Publish { name: "t".into(), staged, keep, hold: Some(7) });
+        assert_eq!(late.await, MetaReply::Refused { refusal: MetaRefusal::Superseded });
     }
 
     #[tokio::test]

@@ -337,7 +337,9 @@ async fn a_cursor_from_before_a_recovery_is_rejected_and_the_previous_copy_survi
         (lost.iter().map(|node| node.cluster().peer_address()).collect(), true);
     survivor.cluster().recover(options).await.expect("recovers");
     assert!(matches!(read(&survivor, start).await, Err(RequestError::FeedChanged { .. })));
-    survivor.replacements().roll_back("t", None).await.expect("rolls back");
+    let unknown = survivor.replacements().roll_back("t", None).await.expect_err("has no record");
+    assert!(unknown.to_string().contains("may have been written"), "{unknown}");
+    survivor.replacements().discard_writes(true).roll_back("t", None).await.expect("rolls back");
     let copy = read(&survivor, Start::Initial).await.expect("reads").changes;
     assert_eq!(sorted_keys(&copy), keys(0..crate::replacing::ROWS));
     assert!(copy.iter().all(|it| matches!(&it.event, Event::Put { row, .. } if row.value == "1")));

@@ -37,6 +37,7 @@ mod single_node;
 mod split_races;
 mod splitting;
 mod support;
+mod switching;
 mod tables;
 mod tasks;
 mod transactions;

@@ -320,6 +320,11 @@ pub enum MetaRefusal {
         /// The message for the user.
         reason: String,
     },
+    /// The table's schema is being changed.
+    InUse {
+        /// The message for the user.
+        reason: String,
+    },
     /// The table cannot have the index.
     Index {
         /// The reason.

@@ -13,6 +13,7 @@
 //! mr          -> the table rules: change feeds and retired tables
 //! mT | table id, u32 BE  -> the schema of a typed table
 //! mI | table id, u32 BE  -> the counters of the identities of a table and its copies
+//! mI | 0, u32 BE | table name  -> the counters of the dropped tables with this name
 //! mH | expiry, i64 BE | table id, u32 BE  -> a recent schema of a table with a feed
 //! mS | service name      -> the stored schema of a service
 //! mf | function name                        -> a function

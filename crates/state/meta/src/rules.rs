@@ -7,13 +7,15 @@ mod indexes;
 mod loads;
 mod partitions;
 mod passes;
+mod switches;
 pub mod typed;
+mod watches;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use breccia_types::redis::Database;
-use breccia_types::table::{PREVIOUS_SUFFIX, RowKind, staged_name};
+use breccia_types::table::RowKind;
 use breccia_types::{Level, Table, TableId, TableOptions, Timestamp};
 use serde::{Deserialize, Serialize};
 
@@ -22,8 +24,9 @@ pub use self::loads::{LOAD_NAME_BYTES_MAX, LoadStep, UnfinishedLoads};
 pub use self::partitions::FormerPartitions;
 pub use self::passes::{PassId, PassOrigin, PassRecord, PassResult, PassStep};
 use self::typed::{TypedChange, TypedRecord, set_schema};
+pub use self::watches::{HOLD_LEASE, Watch, Watches};
 use super::records::Records;
-use super::{MetaError, MetaRefusal, MetaReply, begin_drop, create, refused};
+use super::{MetaError, MetaRefusal, MetaReply, refused};
 use breccia_shard::rules::{FeedRule, TableRules};
 
 /// The number of revisions that a recovery skips.
@@ -57,6 +60,9 @@ pub enum RulesChange {
         staged: TableId,
         /// How long the retired table is kept.
         keep: Duration,
+        /// The hold that must still last, or `None` if writes to the live table are discarded.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        hold: Option<u64>,
     },
     /// Gives a table's name back to its previous copy, and drops the live one.
     Rollback {
@@ -64,8 +70,11 @@ pub enum RulesChange {
         name: String,
         /// The id that the previous copy must have.
         previous: TableId,
+        /// The hold that must still last, or `None` if writes to the live table are discarded.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        hold: Option<u64>,
     },
-    /// Drops the previous and private copies whose time is up.
+    /// Drops the previous and private copies whose time is up, and ends such holds.
     Expire,
     /// Records that every shard has the rules of a revision.
     Installed {
@@ -120,6 +129,20 @@ pub enum RulesChange {
     },
     /// Restarts the feeds and has the tables verified, for a recovery that bans no further node.
     Recover,
+    /// Freezes the table that a copy would replace.
+    Hold {
+        /// The staged or previous copy.
+        copy: TableId,
+        /// The revision in which the copy's watch must have begun.
+        since: u64,
+        /// A random number that identifies the hold.
+        hold: u64,
+    },
+    /// Ends a hold without a switch.
+    Release {
+        /// The hold.
+        hold: u64,
+    },
 }
 
 /// The wanted table rules, and the progress of their installation.
@@ -149,6 +172,9 @@ pub struct RulesRecord {
     /// The running and the recently ended passes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub passes: Vec<PassRecord>,
+    /// The watches of the staged and previous copies.
+    #[serde(default, skip_serializing_if = "Watches::is_empty")]
+    pub watches: Watches,
 }
 
 /// A table that a publish has replaced, and that a rollback can bring back.
@@ -180,8 +206,14 @@ pub(crate) fn change(
     let reply = match change {
         RulesChange::SetFeed { name, retention } => changing.set_feed(&name, retention)?,
         RulesChange::Stage { name, options, discard } => changing.stage(&name, options, discard)?,
-        RulesChange::Publish { name, staged, keep } => changing.publish(&name, staged, keep)?,
-        RulesChange::Rollback { name, previous } => changing.roll_back(&name, previous)?,
+        RulesChange::Publish { name, staged, keep, hold } => {
+            changing.publish(&name, staged, keep, hold)?
+        }
+        RulesChange::Rollback { name, previous, hold } => {
+            changing.roll_back(&name, previous, hold)?
+        }
+        RulesChange::Hold { copy, since, hold } => changing.hold(copy, since, hold),
+        RulesChange::Release { hold } => changing.release(hold),
         RulesChange::PublishIfAbsent { name, staged } => {
             changing.publish_if_absent(&name, staged)?
         }
@@ -201,6 +233,7 @@ pub(crate) fn change(
         RulesChange::Installed { revision } => {
             changing.rules.installed = changing.rules.installed.max(revision);
             changing.rules.switches.retain(|_, needed| *needed > revision);
+            changing.rules.watches.on_installed(revision);
             MetaReply::Done
         }
     };
@@ -224,6 +257,7 @@ pub(crate) fn on_dropped(
     }
     rules.staged_at.remove(&table);
     rules.loads.remove(&table);
+    rules.end_watch(table, now);
     rules.on_typed_dropped(records, table, now)?;
     if let Some((returning, name)) = rules.returning.remove(&table) {
         rules.wanted.retired.remove(&returning);
@@ -241,6 +275,7 @@ pub(crate) fn on_recovery(records: &mut Records<'_, '_>, now: Timestamp) -> Resu
     let revision = rules.revise(now);
     rules.wanted.feeds.values_mut().for_each(|feed| feed.id = revision);
     rules.interrupt_edits(now);
+    rules.end_watches(now);
     let mut changing = Changing { records, rules, now, level: Level::TABLE_RULES };
     changing.recover_typed()?;
     changing.records.put_rules(&changing.rules);
@@ -307,151 +342,6 @@ impl Changing<'_, '_, '_> {
         };
         self.rules.set_feed(&table, retention, self.now);
         Ok(MetaReply::Table { table })
-    }
-
-    fn stage(
-        &mut self,
-        name: &str,
-        options: Option<TableOptions>,
-        discard: bool,
-    ) -> Result<MetaReply, MetaError> {
-        let (live, staged) = (self.records.table(name)?, staged_name(name));
-        if self.is_protected(live.as_ref())? {
-            return Ok(refused(MetaRefusal::TableProtected));
-        }
-        if let Some(refusal) = self.unfinished_change(live.as_ref())? {
-            return Ok(refusal);
-        }
-        if discard {
-            begin_drop(self.records, &staged)?;
-        }
-        let options = options.or_else(|| live.as_ref().map(|live| live.options.clone()));
-        let mut reply = create(self.records, staged, options.unwrap_or_default())?;
-        if let MetaReply::Table { table } = &mut reply {
-            self.rules.staged_at.insert(table.id, self.now);
-            if let Some(live) = live {
-                self.records.copy_inferred(live.id, table.id)?;
-                self.inherit_schema(&live, table)?;
-                self.stage_indexes(&live, table)?;
-            }
-        }
-        Ok(reply)
-    }
-
-    fn record_load(
-        &mut self,
-        name: &str,
-        id: TableId,
-        load: String,
-        step: LoadStep,
-    ) -> Result<MetaReply, MetaError> {
-        let staged = self.records.table(&staged_name(name))?.filter(|staged| staged.id == id);
-        let Some(table) = staged else { return Ok(refused(MetaRefusal::UnknownTable)) };
-        self.rules.loads.entry(id).or_default().record(load, step);
-        Ok(MetaReply::Table { table })
-    }
-
-    fn publish_if_absent(&mut self, name: &str, id: TableId) -> Result<MetaReply, MetaError> {
-        if self.records.table(name)?.is_some_and(|live| live.id != id) {
-            return Ok(refused(MetaRefusal::TableExists));
-        }
-        self.publish(name, id, Duration::ZERO)
-    }
-
-    fn publish(&mut self, name: &str, id: TableId, keep: Duration) -> Result<MetaReply, MetaError> {
-        let live = self.records.table(name)?;
-        let staged = self.records.table(&staged_name(name))?.filter(|staged| staged.id == id);
-        let staged = match self.check_switch(name, live.as_ref(), staged, id)? {
-            Ok(staged) => staged,
-            Err(reply) => return Ok(reply),
-        };
-        if let Some(refusal) = self.outdated_copy(live.as_ref(), &staged)? {
-            return Ok(refusal);
-        }
-        self.records.delete_table(&staged.name);
-        self.rules.staged_at.remove(&id);
-        self.rules.loads.remove(&id);
-        drop_previous(self.records, name)?;
-        let table = self.make_live(name, staged, live.as_ref());
-        let Some(live) = live else { return Ok(MetaReply::Table { table }) };
-        self.count_tables(-1)?;
-        self.rules.wanted.retired.insert(live.id);
-        self.rules.switch(name, self.now);
-        let retired = Table { name: format!("{name}{PREVIOUS_SUFFIX}"), ..live };
-        let kept_until = self.now.saturating_add(keep);
-        self.records.put_previous(name, &PreviousTable { table: retired, kept_until });
-        if keep.is_zero() {
-            drop_previous(self.records, name)?;
-        }
-        Ok(MetaReply::Table { table })
-    }
-
-    fn roll_back(&mut self, name: &str, id: TableId) -> Result<MetaReply, MetaError> {
-        let live = self.records.table(name)?;
-        let previous = self.records.previous(name)?.map(|it| it.table).filter(|it| it.id == id);
-        let previous = match self.check_switch(name, live.as_ref(), previous, id)? {
-            Ok(previous) => previous,
-            Err(reply) => return Ok(reply),
-        };
-        self.records.delete_previous(name);
-        begin_drop(self.records, name)?;
-        self.count_tables(1)?;
-        let table = self.make_live(name, previous, live.as_ref());
-        match live {
-            Some(live) => {
-                self.keep_indexes(&live, &table)?;
-                self.rules.returning.insert(live.id, (id, name.to_owned()));
-            }
-            None => {
-                self.rules.wanted.retired.remove(&id);
-                self.rules.switch(name, self.now);
-            }
-        }
-        Ok(MetaReply::Table { table })
-    }
-
-    /// Returns the copy with this id if it may become live now, and otherwise the reply. A switch
-    /// that has already happened succeeds again.
-    fn check_switch(
-        &self,
-        name: &str,
-        live: Option<&Table>,
-        copy: Option<Table>,
-        id: TableId,
-    ) -> Result<Result<Table, MetaReply>, MetaError> {
-        Ok(match (live, copy) {
-            (Some(live), _) if live.id == id => Err(MetaReply::Table { table: live.clone() }),
-            (_, None) => Err(refused(MetaRefusal::UnknownTable)),
-            _ if self.is_protected(live)? => Err(refused(MetaRefusal::TableProtected)),
-            _ if self.rules.is_switching(name) => Err(refused(MetaRefusal::Superseded)),
-            (_, Some(copy)) => self.unfinished_change(live)?.map_or(Ok(copy), Err),
-        })
-    }
-
-    /// Gives the name to a copy, together with the feed setting of the table that it replaces.
-    fn make_live(&mut self, name: &str, copy: Table, replaced: Option<&Table>) -> Table {
-        let table = Table { name: name.to_owned(), ..copy };
-        self.records.put_table(&table);
-        if let Some(replaced) = replaced {
-            self.rules.set_feed(&table, self.rules.retention(replaced.id), self.now);
-            let former = replaced.options.partition;
-            if self.level >= Level::TRANSACTIONS && former != table.options.partition {
-                self.rules.former_partitions.record(name, former, self.now);
-            }
-        }
-        table
-    }
-
-    fn expire(&mut self) -> Result<MetaReply, MetaError> {
-        self.discard_expired(self.now)?;
-        for PreviousTable { table, kept_until } in self.records.all_previous()? {
-            if let Some(name) = table.name.strip_suffix(PREVIOUS_SUFFIX)
-                && kept_until <= self.now
-            {
-                drop_previous(self.records, name)?;
-            }
-        }
-        Ok(MetaReply::Done)
     }
 
     /// Redis databases have fixed ids, and services hold the ids of their tables.

@@ -58,7 +58,7 @@ impl Schema {
     pub fn alter(&self, alterations: &[Alteration]) -> Result<Self> {
         if self.change.is_some() {
             let message = "another schema change of this table is in progress";
-            return Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message));
+            return Err(Error::new(SqlState::OBJECT_IN_USE, message));
         }
         let current = Self { revision: self.revision.saturating_add(1), ..self.clone() };
         let mut draft =

@@ -77,7 +77,7 @@ fn a_change_has_only_the_phases_that_it_needs() {
     }
     assert_eq!(phases(&schema(&[Type::INT4], 0), &[add_key()]), "rekey");
     let checking = before.alter(&[add("x", true, None)]).unwrap();
-    assert_eq!(phases(&checking, &[remove("b")]), "55000");
+    assert_eq!(phases(&checking, &[remove("b")]), "55006");
     assert_eq!(checking.abandoned(), Some(Schema { revision: 3, ..before }));
 }
 

@@ -43,6 +43,7 @@ pub mod transactions;
 pub mod typed;
 pub mod unique;
 pub mod upgrade;
+pub mod watched;
 
 pub use machine::{Prepared, ShardMachine};
 pub use reduce::{Count, Reduce, ReduceError, Reductions};

@@ -19,7 +19,7 @@ use crate::requests::{self, IdentifiedRequest, NewRequests};
 use crate::service::{DroppedTables, ServiceContext, Services, WriteError};
 use crate::transactions::{self, Applier, LockChanges, LockTable, Locks, Request, WorkingLocks};
 use crate::typed::{Enforcer, Schemas};
-use crate::{builds, frozen, rules, split, upgrade};
+use crate::{builds, frozen, rules, split, upgrade, watched};
 
 /// The name prefix of the records of dropped tables. The table's id follows as u32 BE.
 pub(crate) const DROPPED: &[u8] = b"d";
@@ -315,6 +315,11 @@ impl ShardMachine {
         {
             let reply = if locks.is_final(table) { Bytes::new() } else { frozen::UNSETTLED.into() };
             return Ok(Ok(reply));
+        }
+        if command.service == rules::SERVICE_ID
+            && let Some(probe) = watched::Probe::decode(&command.payload)
+        {
+            return probe.reply(transaction, locks.is_final(probe.table)).map(Ok);
         }
         if command.service == upgrade::SERVICE_ID {
             return raise(transaction, level, command);

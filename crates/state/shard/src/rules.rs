@@ -25,7 +25,7 @@ use crate::passes::{self, PassRule, PhaseId};
 use crate::schema_rules::{self, SchemaRule};
 use crate::service::{Service, ServiceContext, WriteError};
 use crate::upgrade::level_in;
-use crate::{builds, frozen};
+use crate::{builds, frozen, watched};
 
 /// The id of this service in log entries.
 pub const SERVICE_ID: ServiceId = ServiceId::new(9);
@@ -58,6 +58,9 @@ pub struct TableRules {
     /// The running phases of passes.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub passes: BTreeMap<PhaseId, PassRule>,
+    /// The [watched] tables, with the revision in which the latest watch of each began.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub watched: BTreeMap<TableId, u64>,
 }
 
 /// The indexes of a table.
@@ -122,7 +125,9 @@ impl Service for RulesService {
     }
 
     fn knows(&self, command: &Bytes) -> bool {
-        frozen::probed(command).is_some() || decode(command).is_some()
+        frozen::probed(command).is_some()
+            || watched::Probe::decode(command).is_some()
+            || decode(command).is_some()
     }
 
     /// Rules are small, and removing a feed or an index must be possible when the disk is full.
@@ -144,6 +149,7 @@ impl TableRules {
         let level = level_in(transaction)?;
         Feeds::of(transaction)?.change_to(&self.feeds, transaction, dropped, level);
         frozen::install(transaction, &self.frozen)?;
+        watched::install(transaction, &self.watched)?;
         builds::install(transaction, &self.indexes)?;
         passes::install(transaction, &self.passes)?;
         for table in dropped.retired().filter(|it| !self.retired.contains(it)).collect::<Vec<_>>() {

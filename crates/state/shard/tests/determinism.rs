@@ -359,9 +359,17 @@ fn table_rules() -> impl Strategy<Value = Bytes> {
         let retired = retired.into_iter().filter(|table| *table != REDIS_TABLE_ID).collect();
         let mut indexes = indexes::rules();
         indexes.retain(|table, _| !(revision + u64::from(table.get())).is_multiple_of(4));
-        TableRules { revision, retired, feeds: feeds.collect(), indexes, ..TableRules::default() }
-            .command()
-            .payload
+        let watched = tables.iter().map(|table| (*table, revision)).collect();
+        TableRules {
+            revision,
+            retired,
+            feeds: feeds.collect(),
+            indexes,
+            watched,
+            ..TableRules::default()
+        }
+        .command()
+        .payload
     })
 }
 

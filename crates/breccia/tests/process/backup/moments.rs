@@ -82,7 +82,8 @@ fn versions_sums_and_redis_collections_return_as_they_were_before_a_mistake() {
     redis.ask(&["FLUSHALL"]);
     run_all(&node, &["del versions a", "merge sums k 100"]);
     for (table, rows) in tables.iter().zip(before) {
-        run(&node, &format!("backup restore {table} --replace --at {moment}")).ok();
+        run(&node, &format!("backup restore {table} --replace --discard-writes --at {moment}"))
+            .ok();
         assert!(contents(&node, table).1 == rows, "{table} differs");
     }
 }

@@ -4,6 +4,7 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
+use breccia_prove::clients::service::SERVICE;
 use breccia_prove::history::{Answer, Call, Outcome};
 use breccia_testkit::process::{self, Node, breccia, in_folder, program, serve};
 use breccia_testkit::redis::blocking::Connection;
@@ -107,6 +108,8 @@ fn newer_versions_do_not_hide_restored_rows_and_a_repeated_restore_counts_nothin
         run(&node, "backup restore sums --replace").ok();
         assert_eq!(run(&node, "get sums k").ok().trim(), "7");
     }
+    run_all(&node, &["del sums k", "backup restore sums"]);
+    assert_eq!(run(&node, "get sums k").ok().trim(), "7");
 }
 
 #[test]
@@ -127,7 +130,9 @@ fn a_redis_database_is_restored_with_its_large_collections() {
 
     assert_fails(&run(&node, "backup restore redis"), 4, &["--replace"]);
     assert_eq!(json(&node, "backup restore redis --as redis:3")["rows"], 3);
-    run(&node, "backup restore redis --replace").ok();
+    let unasked = run(&node, "backup restore redis --replace");
+    assert_fails(&unasked, 4, &["--discard-writes", "nothing was changed"]);
+    run(&node, "backup restore redis --replace --discard-writes").ok();
     assert_eq!(contents(&node, "redis:3").1, before);
     assert_eq!(contents(&node, "redis").1, before);
 
@@ -154,10 +159,18 @@ fn the_tables_of_a_service_are_replaced_while_it_runs() {
 
     assert_fails(&run(&node, "backup restore notes_by_target --replace"), 4, &["is an index"]);
     for table in ["values", "lengths", "notes"] {
-        node.run(&["backup", "restore", table, "--replace"]).ok();
+        node.run(&["backup", "restore", table, "--replace", "--discard-writes"]).ok();
     }
     assert_eq!(call(&node, &Call::Read), Outcome::Answered(Answer::Found(Some("kept".into()))));
     assert_eq!(contents(&node, "notes_by_target"), index);
+
+    let lengths = contents(&node, "lengths");
+    node.run(&["table", "drop", "lengths", "--service", SERVICE]).ok();
+    drop(node);
+    let command = in_folder(Command::new(program("register")), folder.path());
+    let node = Node::launch(folder.path(), serve(command, &[]));
+    run(&node, "backup restore lengths").ok();
+    assert_eq!(contents(&node, "lengths").1, lengths.1);
 }
 
 #[test]

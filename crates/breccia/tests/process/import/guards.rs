@@ -201,13 +201,15 @@ async fn paused_restore(folder: &Path, node: &Node, option: &str) -> Process {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_restore_replaces_a_table_that_appears_meanwhile_only_with_replace() {
+async fn a_restore_replaces_a_table_that_appears_meanwhile_only_if_it_may_discard_writes() {
     let folder = tempfile::tempdir().expect("a folder");
     write(folder.path(), "breccia.toml", "backup_url = \"backups\"\nbackup_key = \"none\"\n");
     let node = Node::start_with(folder.path(), &["--shards", "8"]);
     write_prices(folder.path(), "rows.csv", 30_000, 1);
     run_all(&node, &["import t rows.csv --key {id}", "backup now"]);
-    for (option, code, rows) in [("", 4, "1"), (" --replace", 0, "30000")] {
+    for (option, code, rows) in
+        [("", 4, "1"), (" --replace", 4, "1"), (" --replace --discard-writes", 0, "30000")]
+    {
         let mut restore = paused_restore(folder.path(), &node, option).await;
         run_all(&node, &["table create t", "put t new 1"]);
         restore.signal(Signal::CONT).expect("signals");
@@ -216,6 +218,23 @@ async fn a_restore_replaces_a_table_that_appears_meanwhile_only_with_replace() {
         if code != 0 {
             run(&node, "table drop t:next").ok();
         }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_import_replaces_a_table_that_is_written_meanwhile_only_if_it_may_discard_writes() {
+    let (folder, node) = Node::alone();
+    write_prices(folder.path(), "rows.csv", 30_000, 1);
+    run(&node, "table create t").ok();
+    let client = Client::connect([&node.http]).await.expect("connects");
+    for (option, code) in [("", 4), (" --discard-writes", 0)] {
+        let line = format!("import t rows.csv --key {{id}} --replace --discard{option}");
+        let mut import = start(folder.path(), &node, &line);
+        while import.ended().expect("polls").is_none() {
+            client.table("t").await.expect("opens").put("new", "{}").await.expect("writes");
+        }
+        assert_eq!(import.wait(PATIENCE).expect("waits").and_then(|it| it.code()), Some(code));
+        assert_eq!(run(&node, "get t 7").code == 0, code == 0);
     }
 }
 

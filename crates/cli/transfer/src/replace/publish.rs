@@ -35,6 +35,9 @@ pub struct PublishArgs {
     /// Fail instead of warning if an import into NAME:next has not finished
     #[arg(long, conflicts_with = "allow_unfinished")]
     require_finished: bool,
+    /// Publish even if the live table has been written since the copy was staged
+    #[arg(long)]
+    discard_writes: bool,
     #[command(flatten)]
     guards: Guards,
 }
@@ -75,6 +78,9 @@ impl PublishArgs {
         }
         if self.allow_unfinished {
             publish = publish.allow_unfinished();
+        }
+        if self.discard_writes {
+            publish = publish.discard_writes();
         }
         if self.require_finished {
             publish = publish.require_finished();

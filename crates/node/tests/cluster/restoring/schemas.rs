@@ -36,7 +36,7 @@ async fn a_restore_has_the_schema_of_its_moment_and_continues_with_a_fresh_ident
     node.write(&table, table.delete("k".into()), None).await.expect("deletes");
     store.back_up(std::slice::from_ref(&node)).await;
 
-    for (moment, column) in [(before_rename, "n"), (before_delete, "units")] {
+    for (moment, column, id) in [(before_rename, "n", 5_001), (before_delete, "units", 6_001)] {
         let found =
             BackupTable::open_at(store.newest(), "t", moment, scratch.path()).await.expect("opens");
         assert_eq!(found.indexes()[0].column_names(), [column]);
@@ -56,7 +56,7 @@ async fn a_restore_has_the_schema_of_its_moment_and_continues_with_a_fresh_ident
             .expect("publishes")
             .table;
         assert_eq!(live.options.columns[1].name, column);
-        assert_eq!(next_id(&node, "t").await, 5_001);
+        assert_eq!(next_id(&node, "t").await, id);
     }
     node.shutdown().await;
 

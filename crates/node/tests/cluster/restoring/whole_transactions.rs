@@ -110,7 +110,7 @@ async fn a_moment_has_a_transaction_from_its_decision_on_whenever_that_was_finis
     bank.node.replacements().stage("b", None, false).await.expect("stages");
     let mut options = PublishOptions::default();
     options.allow_empty = true;
-    bank.node.replacements().publish("b", options).await.expect("publishes");
+    bank.node.replacements().discard_writes(true).publish("b", options).await.expect("publishes");
     bank.back_up().await;
     bank.node.shutdown().await;
 

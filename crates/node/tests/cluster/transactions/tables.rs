@@ -62,7 +62,8 @@ async fn a_finish_writes_to_a_retired_table_and_skips_a_dropped_one() {
 
     let staged = node.replacements().stage("retired", None, false).await.expect("stages");
     write(&node, put(&staged, 7, "loaded")).await;
-    node.replacements().publish("retired", PublishOptions::default()).await.expect("does not wait");
+    let replacer = node.replacements().discard_writes(true);
+    replacer.publish("retired", PublishOptions::default()).await.expect("does not wait");
     node.drop_table("dropped").await.expect("does not wait");
     let recreated = create(&node, "dropped", "plain").await;
     for fenced in [&retired, &dropped] {
@@ -169,7 +170,13 @@ async fn a_retry_finds_its_outcome_after_a_publish_or_rollback_has_moved_its_hom
     let after = send(&new, 4).await.expect("commits");
     // A node that has missed the publish must look the table up again, and not report the guard.
     assert_eq!(send(&old, 4).await, Err(RequestError::TableDropped { id: old.id }));
-    let restored = node.replacements().roll_back("t", None).await.expect("rolls back").table;
+    let restored = node
+        .replacements()
+        .discard_writes(true)
+        .roll_back("t", None)
+        .await
+        .expect("rolls back")
+        .table;
     assert_eq!(send(&restored, 4).await, Ok(after));
     assert_eq!(node.transactions().metrics().locks, 0);
 }

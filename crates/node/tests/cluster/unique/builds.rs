@@ -180,7 +180,7 @@ async fn a_restored_copy_gets_its_own_entries_and_a_rollback_finds_the_old_ones(
     put(&node, &table, 20, 50).await.expect("writes");
 
     assert_eq!(node.transactions().sweep_entries().await, 0);
-    node.replacements().roll_back("numbers", None).await.expect("rolls back");
+    node.replacements().discard_writes(true).roll_back("numbers", None).await.expect("rolls back");
     let table = node.table("numbers").await.expect("exists");
     assert_duplicate(put(&node, &table, 20, 50).await, 20);
     put(&node, &table, 20, 3).await.expect("writes");

@@ -55,7 +55,7 @@ function previousCopy(name, keptUntilMicros) {
     copy,
     h('p', {}, h('strong', {}, `${left} left for a rollback`)),
     note(
-      `Until ${time(keptUntilMicros)}, a rollback brings back the rows that the last publish replaced, and discards the live ones.`,
+      `Until ${time(keptUntilMicros)}, a rollback brings back the rows that the last publish replaced. It fails if the table has been written since.`,
     ),
     comparison(name, copy),
     may('manage', name) && note(prose(`To roll back, run \`breccia table rollback ${quoted(name)}\`.`)),

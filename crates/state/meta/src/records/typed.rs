@@ -1,9 +1,11 @@
 //! The records of typed tables.
 
-use breccia_types::{TableId, Timestamp};
+use breccia_shard::upgrade::level_in;
+use breccia_types::{Level, TableId, Timestamp};
 
 use super::{COUNTERS, Records, SCHEMA_HISTORY, TABLE_SCHEMAS};
 use crate::MetaError;
+use crate::rules::typed::NamedCounter;
 use crate::rules::typed::history::HistoryEntry;
 use crate::rules::typed::identities::Counter;
 use breccia_shard::schema_rules::SchemaRule;
@@ -37,6 +39,18 @@ impl Records<'_, '_> {
         self.0.delete_own(&counters(family));
     }
 
+    pub(crate) fn former_counters(&self, name: &str) -> Result<Vec<NamedCounter>, MetaError> {
+        Ok(self.get(&former_counters(name))?.unwrap_or_default())
+    }
+
+    pub(crate) fn put_former_counters(&mut self, name: &str, all: &[NamedCounter]) {
+        self.put(&former_counters(name), &all);
+    }
+
+    pub(crate) fn level(&self) -> Result<Level, MetaError> {
+        Ok(level_in(self.0)?)
+    }
+
     pub(crate) fn put_history(
         &mut self,
         kept_until: Timestamp,
@@ -63,6 +77,11 @@ pub(crate) fn schema_rule(table: TableId) -> Vec<u8> {
 
 pub(crate) fn counters(family: TableId) -> Vec<u8> {
     [COUNTERS, &family.get().to_be_bytes()].concat()
+}
+
+/// No family has the id 0.
+fn former_counters(name: &str) -> Vec<u8> {
+    [&counters(TableId::new(0)), name.as_bytes()].concat()
 }
 
 fn history(kept_until: Timestamp, table: TableId) -> Vec<u8> {

@@ -7,6 +7,7 @@ mod copies;
 pub mod history;
 pub mod identities;
 mod schemas;
+mod successors;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -14,7 +15,7 @@ use std::time::Duration;
 use breccia_schema::Schema;
 use breccia_types::limits::SCHEMAS_BYTES_MAX;
 use breccia_types::table::staged_name;
-use breccia_types::{RequestError, Table, TableId, TableOptions, Timestamp};
+use breccia_types::{Level, RequestError, Table, TableId, TableOptions, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use self::copies::PrivateRecord;
@@ -23,6 +24,7 @@ pub use self::copies::{BlockChange, COPY_LEASE, CopySource, Switch, is_private, 
 use self::identities::{Counter, CounterChange};
 pub(crate) use self::schemas::{keep_columns, set_schema};
 pub use self::schemas::{mirrored, renamed_columns};
+pub(crate) use self::successors::NamedCounter;
 use super::{Changing, RulesRecord, drop_previous};
 use crate::records::Records;
 use crate::{MetaError, MetaRefusal, MetaReply, create, drop_with_grants, refused};
@@ -246,10 +248,14 @@ impl Changing<'_, '_, '_> {
         let Some(table) = table else { return Ok(None) };
         let rule = self.records.schema_rule(table.id)?.filter(|it| it.schema.change.is_some());
         Ok(rule.map(|rule| {
-            rejected(format!(
+            let reason = format!(
                 "the schema of table {:?} is being changed; try again when that has finished",
                 rule.name
-            ))
+            );
+            if self.level < Level::SAFE_DEFAULTS {
+                return rejected(reason);
+            }
+            refused(MetaRefusal::InUse { reason })
         }))
     }
 
@@ -262,20 +268,28 @@ impl Changing<'_, '_, '_> {
         let Some(live) = live.filter(|_| !self.rules.typed.restored.contains(&staged.id)) else {
             return Ok(None);
         };
-        let Some(wanted) = self.records.schema_rule(live.id)? else { return Ok(None) };
-        // A change that has failed leaves only a higher revision behind.
-        let is_same = self.records.schema_rule(staged.id)?.is_some_and(|own| {
-            own.schema.columns == wanted.schema.columns
-                && own.schema.checks == wanted.schema.checks
-                && own.schema.uniques == wanted.schema.uniques
-                && own.schema.key == wanted.schema.key
-        });
-        Ok((!is_same).then(|| {
+        let is_outdated = self.records.schema_rule(live.id)?.is_some()
+            && !self.have_same_schema(live.id, staged.id)?;
+        Ok(is_outdated.then(|| {
             rejected(format!(
                 "{:?} does not have the current schema of table {:?}; load it again with --discard",
                 staged.name, live.name
             ))
         }))
+    }
+
+    /// Whether two tables are typed alike. A change that has failed leaves only a higher revision
+    /// behind.
+    pub(super) fn have_same_schema(&self, one: TableId, other: TableId) -> Result<bool, MetaError> {
+        Ok(match (self.records.schema_rule(one)?, self.records.schema_rule(other)?) {
+            (Some(one), Some(other)) => {
+                one.schema.columns == other.schema.columns
+                    && one.schema.checks == other.schema.checks
+                    && one.schema.uniques == other.schema.uniques
+                    && one.schema.key == other.schema.key
+            }
+            (one, other) => one.is_none() && other.is_none(),
+        })
     }
 
     /// A recovery may have lost rows of private copies, reservations of identities, and one side
@@ -313,6 +327,7 @@ impl RulesRecord {
         self.typed.restored.remove(&table);
         self.typed.unverified.remove(&table);
         self.end_private(table, now);
+        self.keep_counters(records, table)?;
         self.remove_schema(records, table).map(drop)
     }
 }

@@ -12,6 +12,7 @@ use super::Feeds;
 use super::record::{self, Recorded, Sequence};
 use crate::rules::FeedRule;
 use crate::service::DroppedTables;
+use crate::watched;
 
 impl Feeds {
     /// Stores the changes of the command that has just run: first its range deletions, and then the
@@ -57,6 +58,9 @@ impl Feeds {
         decided_at: Option<Timestamp>,
     ) -> Result<(), StoreError> {
         let Some(Captured { ranges, keys }) = transaction.take_captured() else { return Ok(()) };
+        if !self.unmarked.is_empty() {
+            self.mark_watched(transaction, ranges.iter().map(|range| &range.lower).chain(&keys))?;
+        }
         for range in &ranges {
             let Some((table, rule)) = self.owner(&range.lower) else { continue };
             let change = if dropped.is_gone(table) {
@@ -79,6 +83,22 @@ impl Feeds {
             };
             self.store(transaction, table, slot, &change, decided_at);
             changed.insert(table);
+        }
+        Ok(())
+    }
+
+    /// Marks the watched tables of these raw keys, and stops capturing their writes for that.
+    fn mark_watched<'k>(
+        &mut self,
+        transaction: &mut Transaction<'_>,
+        keys: impl Iterator<Item = &'k Vec<u8>>,
+    ) -> Result<(), StoreError> {
+        let tables = keys.filter_map(|raw| key::table_of(raw));
+        let written: BTreeSet<_> = tables.filter(|table| self.unmarked.contains(table)).collect();
+        if !written.is_empty() {
+            watched::mark(transaction, &written)?;
+            *self = Self { next_number: self.next_number, ..Self::of(transaction)? };
+            self.capture_in(transaction);
         }
         Ok(())
     }

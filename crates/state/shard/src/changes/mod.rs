@@ -29,6 +29,7 @@ use serde::{Deserialize, Serialize};
 use self::periods::Periods;
 use crate::rules::{FeedRule, decode_record, encode};
 use crate::service::DroppedTables;
+use crate::watched;
 
 /// The name prefix of the records of feeds.
 const FEED: &[u8] = b"T";
@@ -134,6 +135,8 @@ pub(crate) struct Feeds {
     all: Arc<BTreeMap<TableId, Feed>>,
     /// The tables whose writes are captured, or `None` if there are none.
     captured: Option<Arc<BTreeSet<TableId>>>,
+    /// The [watched] tables that have no mark yet. Their writes are captured too.
+    unmarked: Arc<BTreeSet<TableId>>,
     /// The number of the current command's next change, or 0 between commands.
     next_number: u32,
 }
@@ -152,8 +155,10 @@ impl Feeds {
         if captured.iter().any(|table| Database::of_table(*table).is_some()) {
             captured.insert(MEMBERS_TABLE_ID);
         }
+        let unmarked = Arc::new(watched::unmarked(transaction)?);
+        captured.extend(unmarked.iter());
         let captured = (!captured.is_empty()).then(|| Arc::new(captured));
-        Ok(Self { all: Arc::new(all), captured, next_number: 0 })
+        Ok(Self { all: Arc::new(all), captured, unmarked, next_number: 0 })
     }
 
     /// Makes a transaction list the writes that these feeds must record.

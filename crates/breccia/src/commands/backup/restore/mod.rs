@@ -45,9 +45,9 @@ The table is restored with its options, columns or schema, indexes, expiry times
 The command reads the store itself, one shard at a time, so the directory TMPDIR needs room for \
 the largest shard.
 
-The rows are loaded into the copy NAME:next, which then replaces the table at once. A Redis \
-database, a service's table and an existing empty table are written directly instead, so stop \
-their clients first.
+The rows are loaded into the copy NAME:next, which then replaces the table at once, unless \
+the table has been written in the meantime. A Redis database, a service's table and an existing \
+empty table are written directly instead.
 
 With --at, the table is restored from the last backup before that moment, and the changes in the \
 next one. The table must have had a change feed since the earlier backup: see `breccia table alter \
@@ -73,6 +73,9 @@ pub(super) struct RestoreArgs {
     /// Replace the existing table's rows and options
     #[arg(long)]
     replace: bool,
+    /// Also discard the writes that the table receives during the restore
+    #[arg(long, requires = "replace")]
+    discard_writes: bool,
     /// Drop the staged copy that an earlier restore or import has left
     #[arg(long)]
     discard: bool,
@@ -98,7 +101,7 @@ pub(super) async fn run(args: RestoreArgs, server_args: &ServerArgs) -> Result<E
             });
             advice = format!(
                 "table {name} may be missing or incomplete: run the command again with {same} and \
-                 --replace"
+                 --replace --discard-writes"
             );
             let target = target::prepare(&server, &plan).await?;
             return Ok((copy_into(&server, table, &plan, &target).await?, plan, backup));
@@ -174,6 +177,7 @@ async fn prepare(args: RestoreArgs, server: &Server) -> Result<(BackupTable, Pla
     }
     let existing = target::inspect(server, name).await?;
     let mut plan = Plan::new(&original, name, existing.as_ref(), args.replace)?;
+    plan.permit_discarding(args.discard_writes)?;
     target::check_permissions(server, &plan).await?;
     if args.at.is_some() && !table.is_typed() {
         plan.notes.extend(moment::note_on_columns(server, &original).await);
@@ -216,7 +220,8 @@ async fn copy_into(
         server.ask_if_permitted(server.set_inferred_columns(name, columns, key, names)).await?;
     }
     table.report_to(show_progress(&bar, "restoring from"));
-    let copied = rows::copy(table, &mut Sender::new(server, target)).await?;
+    let copied =
+        rows::copy(table, &mut Sender::new(server, target, plan.yields_to_writers())).await?;
     target::check_undisturbed(server, target).await?;
     Ok(copied)
 }

@@ -48,6 +48,8 @@ pub(super) struct Plan {
     pub(super) rights: Vec<Right>,
     /// The ways in which the result differs from the original.
     pub(super) notes: Vec<&'static str>,
+    /// Whether the writes that the target receives during the restore may be lost.
+    pub(super) discards_writes: bool,
 }
 
 impl Plan {
@@ -81,7 +83,34 @@ impl Plan {
         if preparation == Preparation::Recreate {
             notes.push("for one day, `breccia table rollback` brings back the replaced rows");
         }
-        Ok(Self { name: name.to_owned(), options, preparation, rights, notes })
+        Ok(Self {
+            name: name.to_owned(),
+            options,
+            preparation,
+            rights,
+            notes,
+            discards_writes: false,
+        })
+    }
+
+    /// Records whether the user accepts the loss of concurrent writes, which clearing a table
+    /// cannot detect.
+    pub(super) fn permit_discarding(&mut self, is_permitted: bool) -> Result<(), Failure> {
+        self.discards_writes = is_permitted;
+        if is_permitted || self.preparation != Preparation::Clear {
+            return Ok(());
+        }
+        Err(Failure::fix(format!(
+            "table {} is replaced row by row, so writes during the restore would be lost: stop its \
+             clients and add --discard-writes, or use --as NAME",
+            self.name
+        )))
+    }
+
+    /// Whether a row is restored only if its key is still absent. A restored version needs no such
+    /// condition, because it hides no later one.
+    pub(super) fn yields_to_writers(&self) -> bool {
+        !self.is_staged() && !self.discards_writes && self.options.kind != TableKind::Versioned
     }
 
     /// Whether the rows are loaded into a staged copy, which is then published.

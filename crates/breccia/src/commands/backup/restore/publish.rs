@@ -6,8 +6,8 @@ use breccia_command::exit::Failure;
 
 use super::plan::{Plan, Preparation};
 
-/// Publishes the copy. A table that was created during the restore is replaced only with
-/// `may_replace`, and the plan then says so.
+/// Publishes the copy. A table that was created during the restore is replaced only if the
+/// plan discards writes, and the plan then says so.
 pub(super) async fn publish(
     server: &Server,
     plan: &mut Plan,
@@ -18,6 +18,9 @@ pub(super) async fn publish(
     let mut request = server.publish_table(name).allow_empty().staged(staged);
     if !may_replace {
         request = request.if_absent();
+    }
+    if plan.discards_writes {
+        request = request.discard_writes();
     }
     let switched = request.await.map_err(|error| match error.code() {
         Some(Code::TableExists) => Failure::fix(format!(

@@ -68,10 +68,11 @@ async fn copy_rows(table: BackupTable, sender: &mut Sender<'_>) -> Result<Copied
     let is_monoid = matches!(table.description().options.kind, TableKind::Monoid(_));
     let (mut pages, mut copied) = (table.rows(Bytes::new()), Copied::default());
     while let Some(page) = pages.next_page().await.map_err(failure)? {
-        for row in page {
+        for mut row in page {
             if !copied.admit(row.expires_at) {
                 continue;
             }
+            row.version = row.version.map(|revision| sender.version_of(revision));
             let bytes = row.key.len() + row.value.len();
             if is_monoid {
                 // A state replaces the row, so a retry cannot count it twice.

@@ -48,7 +48,7 @@ pub(super) async fn prepare(server: &Server, plan: &Plan) -> Result<Table, Failu
         server.ask(set_columns(server, name, columns, &fixed, key_template.clone())).await?;
     }
     if *preparation == Preparation::Clear {
-        let mut sender = Sender::new(server, &table);
+        let mut sender = Sender::new(server, &table, false);
         let mut rows = table.scan().exact_keys().unordered().rows();
         while let Some(row) = server.ask(rows.try_next()).await? {
             // The key would otherwise keep the values of its whole page in memory.

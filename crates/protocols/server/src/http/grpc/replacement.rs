@@ -33,7 +33,8 @@ async fn stage(app: App, request: Request<v1::StageRequest>) -> Result<v1::Table
 
 async fn publish(app: App, request: Request<v1::PublishRequest>) -> Result<v1::SwitchResponse> {
     let publish = request.into_inner();
-    Ok(response(&app.node.replacements().publish(&publish.table, options_of(&publish)).await?))
+    let replacer = app.node.replacements().discard_writes(publish.discard_writes);
+    Ok(response(&replacer.publish(&publish.table, options_of(&publish)).await?))
 }
 
 async fn publish_if(
@@ -45,7 +46,8 @@ async fn publish_if(
     let mut options = options_of(&publish);
     options.if_absent = if_absent;
     options.require_finished = require_finished;
-    Ok(response(&app.node.replacements().publish(&publish.table, options).await?))
+    let replacer = app.node.replacements().discard_writes(publish.discard_writes);
+    Ok(response(&replacer.publish(&publish.table, options).await?))
 }
 
 fn options_of(publish: &v1::PublishRequest) -> PublishOptions {
@@ -86,8 +88,9 @@ async fn restore_schema(
 }
 
 async fn rollback(app: App, request: Request<v1::RollbackRequest>) -> Result<v1::SwitchResponse> {
-    let v1::RollbackRequest { table, previous_id } = request.into_inner();
-    Ok(response(&app.node.replacements().roll_back(&table, previous_id.map(TableId::new)).await?))
+    let v1::RollbackRequest { table, previous_id, discard_writes } = request.into_inner();
+    let replacer = app.node.replacements().discard_writes(discard_writes);
+    Ok(response(&replacer.roll_back(&table, previous_id.map(TableId::new)).await?))
 }
 
 fn response(switched: &Switched) -> v1::SwitchResponse {

@@ -35,12 +35,16 @@ pub(super) struct PublishBody {
     require_finished: bool,
     #[serde(default)]
     if_absent: bool,
+    #[serde(default)]
+    discard_writes: bool,
 }
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct RollbackBody {
     previous_id: Option<TableId>,
+    #[serde(default)]
+    discard_writes: bool,
 }
 
 #[derive(Debug, Serialize)]
@@ -73,7 +77,8 @@ pub(super) async fn publish(
     options.allow_unfinished = body.allow_unfinished;
     options.require_finished = body.require_finished;
     options.if_absent = body.if_absent;
-    Ok(response(&app, &app.node.replacements().publish(&name, options).await?))
+    let replacer = app.node.replacements().discard_writes(body.discard_writes);
+    Ok(response(&app, &replacer.publish(&name, options).await?))
 }
 
 pub(super) async fn rollback(
@@ -81,7 +86,8 @@ pub(super) async fn rollback(
     PathParts(name): PathParts<String>,
     JsonBody(body): JsonBody<RollbackBody>,
 ) -> Result<Json<SwitchedBody>, Problem> {
-    Ok(response(&app, &app.node.replacements().roll_back(&name, body.previous_id).await?))
+    let replacer = app.node.replacements().discard_writes(body.discard_writes);
+    Ok(response(&app, &replacer.roll_back(&name, body.previous_id).await?))
 }
 
 fn response(app: &App, switched: &Switched) -> Json<SwitchedBody> {

@@ -103,9 +103,10 @@ impl RulesRecord {
         Some(record)
     }
 
-    fn update_frozen(&mut self, now: Timestamp) {
+    pub(in crate::rules) fn update_frozen(&mut self, now: Timestamp) {
         let freezing = self.typed.private.values().filter(|record| record.has_frozen);
-        let frozen: BTreeSet<_> = freezing.filter_map(|record| record.replaces).collect();
+        let replaced = freezing.filter_map(|record| record.replaces);
+        let frozen: BTreeSet<_> = replaced.chain(self.watches.held_tables()).collect();
         if frozen != self.wanted.frozen {
             self.wanted.frozen = frozen;
             self.revise(now);

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use breccia_schema::{Column, Schema, Type};
 use breccia_store::{Reader, key};
-use breccia_types::TableId;
+use breccia_types::{Level, TableId};
 use serde::{Deserialize, Serialize};
 
 use super::TypedRecord;
@@ -112,6 +112,13 @@ impl Changing<'_, '_, '_> {
     ) -> Result<MetaReply, MetaError> {
         let superseded = Ok(refused(MetaRefusal::Superseded));
         let Some(rule) = self.records.schema_rule(table)? else { return superseded };
+        // The successor of a replaced table may have a copy of its counters.
+        if matches!(step, CounterChange::Reserve(_))
+            && self.level >= Level::SAFE_DEFAULTS
+            && self.rules.wanted.retired.contains(&table)
+        {
+            return superseded;
+        }
         let Some(column) = rule.schema.columns.iter().find(|it| it.id.0 == column) else {
             return superseded;
         };
@@ -143,21 +150,28 @@ impl Changing<'_, '_, '_> {
         table: TableId,
         schema: &Schema,
     ) -> Result<(), MetaError> {
-        let family = self.rules.typed.family(table);
-        let mut counters = self.records.counters(family)?;
-        let count = counters.len();
+        let mut family = self.rules.typed.family(table);
         // A dropped column keeps its counter, because a rollback can bring it back.
-        counters.retain(|counter| {
-            let is_obsolete =
-                schema.columns.iter().any(|it| it.id.0 == counter.column && it.identity.is_none());
-            if is_obsolete {
-                self.invalidate_blocks(family, counter.column);
-            }
-            !is_obsolete
-        });
-        if counters.len() < count {
-            self.records.put_counters(family, &counters);
+        let (obsolete, kept): (Vec<_>, Vec<_>) =
+            self.records.counters(family)?.into_iter().partition(|counter| {
+                schema.columns.iter().any(|it| it.id.0 == counter.column && it.identity.is_none())
+            });
+        if obsolete.is_empty() {
+            return Ok(());
         }
+        // So does a previous copy, whose family the table then leaves.
+        let typed = &mut self.rules.typed;
+        if self.records.level()? >= Level::SAFE_DEFAULTS
+            && !typed.private.contains_key(&table)
+            && self.rules.wanted.retired.iter().any(|other| typed.family(*other) == family)
+        {
+            typed.families.remove(&table);
+            family = table;
+        }
+        for counter in obsolete {
+            self.invalidate_blocks(family, counter.column);
+        }
+        self.records.put_counters(family, &kept);
         Ok(())
     }
 
