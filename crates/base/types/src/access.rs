@@ -11,7 +11,7 @@ pub use self::denial::Denial;
 use crate::digest::SecretDigest;
 use crate::error::RequestError;
 use crate::limits::{ENDED_SESSIONS_MAX, GRANTS_MAX, TOKENS_MAX, USER_NAME_BYTES_MAX};
-use crate::redis::Database;
+use crate::redis::{Database, RedisRules};
 use crate::reduce::KeyRange;
 use crate::table::{REDIS_TABLE, live_name};
 use crate::time::Timestamp;
@@ -97,6 +97,9 @@ pub struct User {
     pub name: String,
     /// The user's permissions.
     pub grants: Vec<Grant>,
+    /// The user's rules for Redis channels and commands.
+    #[serde(default, skip_serializing_if = "RedisRules::is_empty")]
+    pub redis: RedisRules,
     /// The tokens that applications can sign in with.
     pub tokens: Vec<Token>,
     /// The latest sessions that were signed out, in ascending order. A session is identified by
@@ -124,6 +127,11 @@ pub enum UserChange {
     Revoke {
         /// The permission to revoke, exactly as it was granted.
         grant: Grant,
+    },
+    /// Replaces the user's rules for Redis channels and commands.
+    SetRedisRules {
+        /// The new rules.
+        rules: RedisRules,
     },
     /// Adds a token that the user can sign in with.
     AddToken {
@@ -329,6 +337,7 @@ impl User {
         Self {
             name,
             grants: Vec::new(),
+            redis: RedisRules { commands: Vec::new(), channels: None },
             tokens: Vec::new(),
             ended_sessions: Vec::new(),
             password: None,
@@ -394,6 +403,7 @@ impl User {
             UserChange::Grant { grant } if !self.grants.contains(&grant) => self.grants.push(grant),
             UserChange::Grant { .. } => {}
             UserChange::Revoke { grant } => self.grants.retain(|own| *own != grant),
+            UserChange::SetRedisRules { rules } => self.redis = rules,
             UserChange::AddToken { token } => {
                 let counts = |own: &Token| own.expires_at.is_none_or(|end| token.created_at < end);
                 self.tokens.retain(|own| own.id != token.id && counts(own));

@@ -179,6 +179,25 @@ pub struct KeyPrefixes {
     pub publish: Vec<Bytes>,
 }
 
+/// The ACL rules of a user that concern only the Redis protocol. The default adds no restriction to
+/// the user's grants.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct RedisRules {
+    /// Rules such as `-@all` and `+subscribe` for the commands that no grant covers. The last rule
+    /// that names a command decides, and a command that no rule names is allowed.
+    pub commands: Vec<String>,
+    /// The patterns of the permitted channels. With `None`, a channel counts as a key of `redis`.
+    pub channels: Option<Vec<String>>,
+}
+
+impl RedisRules {
+    /// Whether these are the default rules.
+    #[must_use]
+    pub const fn is_empty(&self) -> bool {
+        self.commands.is_empty() && self.channels.is_none()
+    }
+}
+
 /// The Lua libraries of a cluster, whose functions Redis clients call with FCALL.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Libraries {

@@ -51,12 +51,12 @@ def refused(kind, call):
 def users():
     admin = Redis(HOSTS[0], 7379, password=TOKEN, decode_responses=True, **TLS)
     password = admin.acl_genpass()
-    rules = {"passwords": [f"+{password}"], "categories": ["+@read", "+@write"], "keys": ["shop:*"]}
+    rules = {"passwords": [f"+{password}"], "categories": ["+@all"], "keys": ["shop:*"]}
     cluster = RedisCluster(HOSTS[1], 7379, password=TOKEN, **TLS)
     # As in Redis Cluster, where each node has users of its own.
     cluster.acl_setuser("shop", enabled=True, target_nodes=RedisCluster.ALL_NODES, **rules)
     assert admin.acl_users() == ["admin", "shop"]
-    assert "user shop on ~shop:* -@all +@read +@write" in admin.acl_list()
+    assert "user shop on ~shop:* resetchannels +@all" in admin.acl_list()
     assert admin.acl_getuser("shop")["enabled"] and admin.acl_getuser("nobody") is None
     shop = RedisCluster(HOSTS[2], 7379, username="shop", password=password, **TLS)
     assert len(shop.get_nodes()) == 3

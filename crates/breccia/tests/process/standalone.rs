@@ -1,5 +1,6 @@
 //! The standalone endpoint of the Redis protocol, and the commands that treat all nodes as one server.
 
+mod acl;
 mod functions;
 mod tracking;
 
@@ -300,4 +301,62 @@ fn an_import_from_another_cluster_keeps_the_expiry_times_of_fields() {
     Client::standalone(&source).expect(&[("HSETEX h PXAT 4000000000000 FIELDS 1 f v", ":1")]);
     target.run(&["import", "redis:0", &format!("redis://{}", address_of(&source))]).ok();
     Client::standalone(&target).expect(&[("HPEXPIRETIME h FIELDS 1 f", ":4000000000000")]);
+}
+
+#[test]
+fn cluster_clients_count_each_key_once_and_scripts_count_subscribers_on_all_nodes() {
+    let (_folders, nodes) = three(&[]);
+    let mut plain = Client::cluster(&nodes[0]);
+    (0..10).for_each(|key| plain.expect(&[(&format!("SET key{key} v EX 900"), "+OK")]));
+    let mut aware = nodes.each_ref().map(Client::cluster);
+    for client in &mut aware {
+        client.ask("CLUSTER NODES");
+    }
+    wait_for("the counts of the nodes add up", || {
+        let mut totals = [0; 3];
+        for client in &mut aware {
+            let info = client.info("db0").unwrap_or_default();
+            let counts = format!("{},{info}", client.ask("DBSIZE"));
+            let numbers = counts.split([':', '=', ',']).filter_map(|it| it.parse::<u64>().ok());
+            totals.iter_mut().zip(numbers).for_each(|(total, count)| *total += count);
+        }
+        totals == [10; 3]
+    });
+    plain.expect(&[("DBSIZE", ":10")]);
+
+    let mut subscribers = [&nodes[0], &nodes[2]].map(Client::standalone);
+    for subscriber in &mut subscribers {
+        subscriber.expect(&[("SUBSCRIBE c", "subscribe c :1")]);
+    }
+    let publishing = "redis.call('publish','c',1)return{'?0',redis.call('publish','c',2),redis.call('publish','d',3)}";
+    let library = "#!lua name=l\nredis.register_function('f', function() return redis.call('publish', 'c', 3) end)";
+    plain.0.ask(&["FUNCTION", "LOAD", library]);
+    plain.expect(&[
+        (&format!("EVAL {publishing} 0"), "?0 :2 :0"),
+        ("MULTI", "+OK"),
+        ("FCALL f 0", "+QUEUED"),
+        ("PUBLISH d 4", "+QUEUED"),
+        ("EXEC", ":2 :0"),
+    ]);
+    for subscriber in &mut subscribers {
+        assert_eq!(
+            [(); 3].map(|()| subscriber.receive()),
+            ["message c 1", "message c 2", "message c 3"]
+        );
+    }
+}
+
+#[test]
+fn options_that_would_have_no_effect_are_rejected() {
+    let (_folder, node) = alone(&[]);
+    let mut client = Client::cluster(&node);
+    client.expect(&[("SET k v", "+OK")]);
+    for command in [
+        "CLIENT TRACKING ON NOLOOP",
+        "CONFIG SET notify-keyspace-events Em",
+        "CONFIG SET save 900",
+        "OBJECT IDLETIME k",
+    ] {
+        assert!(client.ask(command).starts_with("-ERR"), "{command}");
+    }
 }

@@ -368,6 +368,11 @@ fn of_user(change: &UserChange) -> String {
     match change {
         UserChange::Grant { grant } => format!("grant {grant}"),
         UserChange::Revoke { grant } => format!("revoke {grant}"),
+        UserChange::SetRedisRules { rules } => {
+            let channels = rules.channels.iter().flatten().map(|pattern| format!("&{pattern}"));
+            let rules: Vec<_> = channels.chain(rules.commands.iter().cloned()).collect();
+            format!("set Redis rules [{}]", rules.join(" "))
+        }
         UserChange::AddToken { token } => format!("add token {}", token.id),
         UserChange::RemoveToken { id } => format!("remove token {id}"),
         UserChange::EndSession { .. } => "sign out".to_owned(),

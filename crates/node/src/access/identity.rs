@@ -228,8 +228,7 @@ impl AccessHandle {
         let state = self.node.inner.shared.view.present();
         let user = match (&self.node.identity, state.as_ref()) {
             (Identity::User(signed_in), Some(state))
-                if state.access != AccessMode::Open
-                    && !self.node.inner.shared.view.is_outdated(state) =>
+                if !self.node.inner.shared.view.is_outdated(state) =>
             {
                 signed_in.user_in(state, self.node.inner.shared.clock.now())
             }

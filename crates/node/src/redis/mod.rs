@@ -20,7 +20,9 @@ use breccia_store::Reader;
 use breccia_types::redis::{CommandList, Database, Expiring, Libraries};
 use breccia_types::reduce::Scope;
 use breccia_types::strings::StringReply;
-use breccia_types::{RequestError, Right, Slot, Table, Timestamp};
+use breccia_types::{
+    Level, RequestError, Right, ShardId, Slot, Table, Timestamp, User, UserChange,
+};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 
@@ -62,17 +64,19 @@ impl RedisHandle {
         self.node.inner.shared.view.table(database.name()).ok()
     }
 
-    /// Counts the rows of a table that have an expiry time. Every row is visited.
+    /// Counts the rows of a table that have an expiry time, in one shard or in all. Every row is
+    /// visited.
     ///
     /// # Errors
     /// As [`ScansHandle::count_within`](crate::handles::ScansHandle::count_within).
     pub fn count_expiring<'a>(
         &'a self,
         table: &'a Table,
+        shard: Option<ShardId>,
         within: Duration,
     ) -> BoxFuture<'a, Result<Expiring, RequestError>> {
         Box::pin(async move {
-            let scope = Scope { within, ..Scope::default() };
+            let scope = Scope { shard, within, ..Scope::default() };
             let (found, _) =
                 self.node.reduce_with(table, &CountExpiring, &scope, &Arc::default()).await?;
             Ok(found.unwrap_or_default())
@@ -181,10 +185,58 @@ impl RedisHandle {
         Arc::clone(&self.node.inner.shared.messenger.hub)
     }
 
+    /// Returns the current record of the caller, or `None` if the caller has not signed in and need
+    /// not.
+    ///
+    /// # Errors
+    /// [`RequestError::Unauthenticated`], or [`RequestError::ShardUnavailable`] if the record may be
+    /// outdated.
+    pub fn caller(&self) -> Result<Option<Arc<User>>, RequestError> {
+        self.node.access().check_signed_in()?;
+        let Some(name) = self.node.identity().user() else { return Ok(None) };
+        let view = &self.node.inner.shared.view;
+        let state = view.present();
+        let state = state.as_ref().filter(|state| !view.is_outdated(state));
+        let user = state.and_then(|state| state.users.get(name).cloned());
+        user.map(Some).ok_or_else(|| RequestError::ShardUnavailable {
+            shard: ShardId::META,
+            reason: "this node cannot keep its permissions up to date; use another node".to_owned(),
+        })
+    }
+
+    /// Records in the audit log that the caller's ACL rules have rejected an action.
+    pub fn record_refusal(&self, action: String) {
+        self.node.inner.cluster.audit.refused(self.node.identity().author(), action);
+    }
+
+    /// Applies the changes of ACL SETUSER.
+    ///
+    /// # Errors
+    /// As [`AccessHandle::set_user`](crate::handles::AccessHandle::set_user), or
+    /// [`RequestError::InvalidArgument`] if some node would not enforce the rules.
+    pub async fn set_user(&self, name: &str, changes: Vec<UserChange>) -> Result<(), RequestError> {
+        let has_rules = changes.iter().any(|it| matches!(it, UserChange::SetRedisRules { .. }));
+        if has_rules && self.level() < Level::SAFE_DEFAULTS {
+            let reason =
+                "nodes of the previous version would not enforce the rules for channels and \
+                          commands; finish the upgrade first"
+                    .to_owned();
+            return Err(RequestError::InvalidArgument { argument: "user", reason });
+        }
+        self.node.access().set_user(name, changes).await
+    }
+
     /// Encodes a command list together with the caller's permissions.
     pub(crate) fn encode_commands(&self, list: &CommandList) -> Result<Bytes, RequestError> {
         let prefixes = self.node.access().key_prefixes(list.database)?;
-        let conditions = Conditions { events: self.keyspace_events(), prefixes };
-        Ok(batch::encode(list, &conditions))
+        let user = self.node.identity().user().map(|_| self.caller()).transpose()?.flatten();
+        let rules = user.map(|user| user.redis.clone()).unwrap_or_default();
+        let conditions = Conditions { events: self.keyspace_events(), prefixes, rules };
+        Ok(batch::encode(list, &conditions, self.level()))
+    }
+
+    fn level(&self) -> Level {
+        let state = self.node.inner.shared.view.present();
+        state.as_ref().map_or(Level::PREVIOUS_RELEASE, |state| state.level)
     }
 }

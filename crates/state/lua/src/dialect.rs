@@ -12,6 +12,8 @@ pub enum Dialect {
     Legacy,
     /// The compiler of Lua 5.1.5, with the interpreter and the libraries corrected to match Redis.
     Reference,
+    /// Like `Reference`, but a function cannot change the state of its library.
+    Strict,
 }
 
 /// Returns the dialect of the running script.

@@ -7,7 +7,7 @@ use rilua::{LuaError, LuaResult, Val, runtime_error};
 
 use crate::frame::new_string;
 use crate::limits::REPLY_DEPTH_MAX;
-use crate::{meter, tables};
+use crate::{meter, receivers, tables};
 
 /// Decodes one RESP2 or RESP3 reply.
 pub(crate) fn decode(lua: &mut LuaState, reply: &[u8]) -> LuaResult<Val> {
@@ -43,6 +43,7 @@ impl<'a> Decoder<'a> {
     fn scalar(&mut self, kind: u8, line: &[u8]) -> LuaResult<Val> {
         let (name, value) = match kind {
             b':' => return parse(line).map(Val::Num),
+            b'?' => return parse(line).map(receivers::placeholder),
             b'_' => return Ok(Val::Nil),
             b'#' => return Ok(Val::Bool(line == b"t")),
             b'$' => {

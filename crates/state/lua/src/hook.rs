@@ -6,7 +6,9 @@ use rilua::vm::state::{LuaState, MASK_COUNT};
 use rilua::{LuaResult, Val, runtime_error};
 
 use crate::meter::{self, COPIED_PER_UNIT, Meter, SCANNED_PER_UNIT};
-use crate::{Dialect, arithmetic, concatenation, corrections, frame, strings, tables};
+use crate::{
+    Dialect, arithmetic, concatenation, corrections, frame, frozen, receivers, strings, tables,
+};
 
 pub(crate) fn install(lua: &mut LuaState) {
     meter::disable_automatic_collection(lua);
@@ -34,12 +36,16 @@ fn before_instruction(lua: &mut LuaState) -> LuaResult<u32> {
         }
         // A collection can clear weak entries, so it must precede the inspection of a table.
         meter.make_room(lua, 0)?;
+        if meter.has_published.get() {
+            check_placeholders(lua)?;
+        }
         let step = Step::next(lua).ok_or_else(|| runtime_error("no instruction to run"))?;
         meter.charge(1 + meter.metamethod_cost.get() + step.extra_cost())?;
         let Step { instruction, base, .. } = step;
         let target = base + instruction.a() as usize;
         match instruction.opcode() {
             OpCode::SetGlobal => return Err(runtime_error(tables::READ_ONLY)),
+            OpCode::SetUpval => frozen::check_variable(lua, lua.ci - 1, instruction.b() as usize)?,
             OpCode::SetTable => {
                 let key = step.operand(instruction.b());
                 tables::prepare_assignment(lua, lua.stack_get(target), key)?;
@@ -79,6 +85,19 @@ fn before_instruction(lua: &mut LuaState) -> LuaResult<u32> {
         }
         Ok(0)
     })
+}
+
+/// Stops the script if the next instruction needs the number behind a [placeholder](receivers).
+fn check_placeholders(lua: &mut LuaState) -> LuaResult<()> {
+    let Some(step) = Step::next(lua) else { return Ok(()) };
+    let is_placeholder = |value: &Val| receivers::message_of(*value).is_some();
+    let Some(used) = step.inputs().into_iter().find(is_placeholder) else { return Ok(()) };
+    let is_call = matches!(step.instruction.opcode(), OpCode::Call | OpCode::TailCall);
+    let function = step.operand(step.instruction.a());
+    if is_call && receivers::is_accepted_by(lua, function) {
+        return Ok(());
+    }
+    receivers::check_use(used)
 }
 
 /// The instruction that is about to run, and its frame.
@@ -139,6 +158,35 @@ impl<'a> Step<'a> {
             OpCode::NewTable => 1,
             _ => 0,
         }
+    }
+
+    /// Returns the values that the instruction examines or passes to a function, as opposed to those
+    /// that it only stores or tests for truth.
+    fn inputs(&self) -> Vec<Val> {
+        let first = self.base + self.instruction.a() as usize;
+        let b = self.instruction.b() as usize;
+        let slots = match self.instruction.opcode() {
+            OpCode::Add
+            | OpCode::Sub
+            | OpCode::Mul
+            | OpCode::Div
+            | OpCode::Mod
+            | OpCode::Pow
+            | OpCode::Eq
+            | OpCode::Lt
+            | OpCode::Le
+            | OpCode::GetTable => {
+                return <[Val; 2]>::from(self.operands()).into();
+            }
+            OpCode::Unm | OpCode::SetTable => return vec![self.operand(self.instruction.b())],
+            OpCode::Concat => self.base + b..self.base + self.instruction.c() as usize + 1,
+            OpCode::ForPrep => first..first + 3,
+            // The hook's own function follows a list of unknown length.
+            OpCode::Call | OpCode::TailCall if b == 0 => first + 1..self.lua.base - 1,
+            OpCode::Call | OpCode::TailCall => first + 1..first + b,
+            _ => 0..0,
+        };
+        slots.map(|slot| self.lua.stack_get(slot)).collect()
     }
 
     fn operands(&self) -> (Val, Val) {

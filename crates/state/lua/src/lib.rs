@@ -19,9 +19,11 @@ mod run;
 
 mod concatenation;
 mod corrections;
+mod frozen;
 mod hashing;
 mod hook;
 mod meter;
+mod receivers;
 
 mod arithmetic;
 mod frame;

@@ -13,6 +13,7 @@ use rilua::vm::state::LuaState;
 use rilua::{LuaError, LuaResult, Val};
 use scoped_tls_hkt::scoped_thread_local;
 
+use crate::frozen::Frozen;
 use crate::hashing::Hashing;
 use crate::limits::MEMORY_BYTES_MAX;
 use crate::strings::LongStrings;
@@ -45,6 +46,9 @@ pub(crate) struct Meter {
     pub(crate) hashing: RefCell<Hashing>,
     pub(crate) long_strings: RefCell<LongStrings>,
     pub(crate) read_only: RefCell<Vec<TableRef>>,
+    pub(crate) frozen: RefCell<Frozen>,
+    /// Whether the script may hold a [placeholder](crate::receivers).
+    pub(crate) has_published: Cell<bool>,
     /// For each large table's index, the hash node that `next` returned last.
     pub(crate) cursors: RefCell<BTreeMap<u32, u32>>,
 }
@@ -66,6 +70,8 @@ impl Meter {
             hashing: RefCell::default(),
             long_strings: RefCell::default(),
             read_only: RefCell::default(),
+            frozen: RefCell::default(),
+            has_published: Cell::new(false),
             cursors: RefCell::default(),
         }
     }

@@ -18,7 +18,8 @@ pub struct Aborted;
 /// The database, as a script sees it.
 pub trait Host {
     /// Runs a command of at least one word and returns its reply in RESP2, or in RESP3 if
-    /// `is_resp3` is set. A failed command returns the reply `-CODE text\r\n`.
+    /// `is_resp3` is set. A failed command returns the reply `-CODE text\r\n`. The reply `?N\r\n`
+    /// stands for a number that is not known yet, and that the script can only pass on in its reply.
     fn call(&mut self, words: &[Vec<u8>], is_resp3: bool) -> Result<Vec<u8>, Aborted>;
 
     /// Returns whether the user may run the command, or `None` if the command is unknown.
@@ -59,6 +60,10 @@ pub enum Stopped {
     /// hold less.
     #[error("the script ran out of memory")]
     Memory,
+    /// The script would give a wrong result, and the caller must undo its writes. The text is a
+    /// whole Redis error.
+    #[error("{0}")]
+    Rejected(&'static str),
     /// The host returned [`Aborted`].
     #[error("the script was aborted")]
     Aborted,

@@ -142,7 +142,7 @@ impl Chunk {
     ) -> Result<Self, CompileError> {
         let main = match dialect {
             Dialect::Legacy => compile_legacy(source, name)?,
-            Dialect::Reference => compiler::compile(source, name)?,
+            Dialect::Reference | Dialect::Strict => compiler::compile(source, name)?,
         };
         Ok(Self { bytes: estimate_bytes(&main), main })
     }

@@ -6,7 +6,7 @@ use rilua::vm::state::LuaState;
 use rilua::vm::table::Table;
 use rilua::{LuaResult, Val, runtime_error};
 
-use crate::{dialect, frame, hashing, meter, number, strings};
+use crate::{dialect, frame, frozen, hashing, meter, number, strings};
 
 pub(crate) type TableRef = GcRef<Table>;
 
@@ -177,6 +177,7 @@ pub(crate) fn prepare_assignment(lua: &LuaState, mut object: Val, key: Val) -> L
         check_key(key)?;
         object = metamethod(lua, object, TMS::NewIndex);
         if object.is_nil() || !get(lua, table, key).is_nil() {
+            frozen::check_table(table)?;
             return hashing::charge_insertion(lua, table, key);
         }
         meter::charge(1)?;
@@ -209,6 +210,7 @@ pub(crate) fn writable_argument(lua: &mut LuaState) -> LuaResult<TableRef> {
         let message = frame::new_string(lua, READ_ONLY.as_bytes())?;
         return Err(frame::raise(lua, message));
     }
+    frozen::check_table(table)?;
     Ok(table)
 }
 

@@ -7,7 +7,7 @@ use crate::library::redis;
 use crate::limits::REPLY_DEPTH_MAX;
 use crate::meter::{self, Buffer};
 use crate::tables::{self, Cursor, TableRef};
-use crate::{frame, number};
+use crate::{frame, number, receivers};
 
 /// Encodes `value` for a client that speaks RESP3 or RESP2.
 pub(crate) fn encode(lua: &mut LuaState, value: Val, is_resp3: bool) -> LuaResult<Vec<u8>> {
@@ -35,6 +35,9 @@ struct Encoder<'a> {
 
 impl Encoder<'_> {
     fn value(&mut self, value: Val, depth: usize) -> LuaResult<()> {
+        if let Some(message) = receivers::message_of(value) {
+            return write_header(&mut self.output, b'?', number::from_count(message));
+        }
         match value {
             Val::Str(text) => write_bulk(&mut self.output, b'$', frame::bytes(self.lua, text)),
             Val::Num(value) => write_header(&mut self.output, b':', number::truncate(value)),
@@ -73,6 +76,9 @@ impl Encoder<'_> {
     /// Writes a table such as `{ok = "OK"}`. Returns false if the table has no such field.
     fn tagged_scalar(&mut self, table: TableRef) -> LuaResult<bool> {
         let Self { lua, output, is_resp3, .. } = self;
+        if meter::with(|meter| meter.has_published.get()) {
+            receivers::check_use(tables::field(lua, table, "double"))?;
+        }
         let mut write_text = |kind: u8, text: &[u8]| match kind {
             b'=' if *is_resp3 => write_bulk(output, kind, text),
             b',' | b'(' | b'=' if !*is_resp3 => write_bulk(output, b'$', text),

@@ -3,7 +3,8 @@
 //! The front end encodes the commands, and the node adds the conditions under which they run:
 //!
 //! ```text
-//! 01 | 22 | level | database u8 | slot | events | optional prefixes | commands
+//! 01 | 22 | level | database u8 | slot | events | optional prefixes | rules | commands
+//! rules:    command rules | optional channel patterns      (from level 28 on)
 //! commands: mode u8 | flags u8 | guards | (number of words | words)*
 //! guard:    key | digest of its row
 //! ```
@@ -12,7 +13,7 @@
 
 use breccia_ring::slot_of;
 use breccia_store::{Reader as ShardReader, StoreError, Transaction};
-use breccia_types::redis::{CommandList, Database, KeyPrefixes};
+use breccia_types::redis::{CommandList, Database, KeyPrefixes, RedisRules};
 use breccia_types::strings::StringReply;
 use breccia_types::wire::{DecodeError, Reader, Writer};
 use breccia_types::{Level, Slot, Timestamp};
@@ -105,16 +106,20 @@ pub struct Conditions {
     pub events: KeyspaceEvents,
     /// The keys that the client may access, unless it may access all.
     pub prefixes: Option<KeyPrefixes>,
+    /// The client's rules for the commands and channels of its scripts.
+    pub rules: RedisRules,
 }
 
-/// The feature level that last changed the rules of command lists.
-const NEWEST_RULES: Level = Level::GUARDED_LOADS;
-
-/// Encodes a command list for the log, or for a read on another node. The list follows the rules of
-/// this release, also when it is replayed after an upgrade.
+/// Encodes a command list for the log, or for a read on another node. The list follows the newest
+/// rules that a cluster of this feature level has, also when it is replayed after an upgrade.
 #[must_use]
-pub fn encode(list: &CommandList, conditions: &Conditions) -> Bytes {
-    encode_at(list, conditions, NEWEST_RULES)
+pub fn encode(list: &CommandList, conditions: &Conditions, cluster: Level) -> Bytes {
+    let is_upgraded = cluster >= Level::SAFE_DEFAULTS;
+    encode_at(
+        list,
+        conditions,
+        if is_upgraded { Level::SAFE_DEFAULTS } else { Level::GUARDED_LOADS },
+    )
 }
 
 /// Encodes a command list that follows the rules of a feature level.
@@ -131,6 +136,13 @@ pub(crate) fn encode_at(list: &CommandList, conditions: &Conditions, level: Leve
             to.put_many(prefixes, |to, prefix| to.put_bytes(prefix));
         }
     });
+    if level >= Level::SAFE_DEFAULTS {
+        let put_texts = |to: &mut Writer<'_>, texts: &[String]| {
+            to.put_many(texts, |to, text| to.put_bytes(text.as_bytes()));
+        };
+        put_texts(&mut to, &conditions.rules.commands);
+        to.put_option(conditions.rules.channels.as_deref(), put_texts);
+    }
     to.put_array(&list.encoded);
     encoded.into()
 }
@@ -170,8 +182,13 @@ impl Batch {
             let mut prefixes = || from.take_many(1, Reader::take_bytes);
             Ok(KeyPrefixes { read: prefixes()?, write: prefixes()?, publish: prefixes()? })
         })?;
+        let mut rules = RedisRules::default();
+        if level >= Level::SAFE_DEFAULTS {
+            rules.commands = from.take_many(1, Reader::take_text)?;
+            rules.channels = from.take_option(|from| from.take_many(1, Reader::take_text))?;
+        }
         let list = CommandList { database, slot, encoded: command.slice(from.position()..) };
-        Ok(Self { list, conditions: Conditions { events, prefixes }, level })
+        Ok(Self { list, conditions: Conditions { events, prefixes, rules }, level })
     }
 
     /// Whether the commands may run when the disk is full.
@@ -206,9 +223,9 @@ impl Batch {
 
 impl Conditions {
     fn scope(self, list: &CommandList, level: Level, is_read: bool) -> Scope {
-        let Self { events, prefixes } = self;
+        let Self { events, prefixes, rules } = self;
         let (database, slot) = (list.database, Some(list.slot));
-        Scope { database, slot, events, prefixes, is_read, level, ..Scope::default() }
+        Scope { database, slot, events, prefixes, rules, is_read, level, ..Scope::default() }
     }
 }
 

@@ -56,7 +56,7 @@ pub(crate) const COMMANDS: u8 = 22;
 #[must_use]
 pub fn encode_write(command: &StringWrite) -> Bytes {
     if let StringWrite::Commands(list) = command {
-        return batch::encode(list, &Conditions::default());
+        return batch::encode(list, &Conditions::default(), breccia_types::Level::PREVIOUS_RELEASE);
     }
     let mut out = Vec::with_capacity(bytes_of(command).saturating_add(FIELDS_BYTES));
     let mut to = Writer::new(&mut out);

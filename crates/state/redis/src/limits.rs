@@ -69,6 +69,9 @@ pub const SUBSCRIBER_BACKLOG_BYTES_MAX: usize = 32 << 20;
 pub const BACKLOG_BYTES_MAX: usize = 128 << 20;
 /// The maximum size of a message together with its channel, in bytes.
 pub const MESSAGE_BYTES_MAX: usize = 16 << 20;
+/// The total size of the patterns in a user's channel rules, in bytes. Each of the user's command
+/// lists carries them.
+pub const CHANNEL_RULE_BYTES_MAX: usize = 4 << 10;
 /// The maximum number of subscriptions on a node, and of keys that its blocked clients wait for.
 pub const SUBSCRIPTIONS_MAX: usize = 1_000_000;
 /// The maximum total size of the channels and patterns of a node's subscriptions, in bytes.

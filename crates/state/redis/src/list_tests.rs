@@ -563,13 +563,15 @@ fn only_a_key_that_really_expires_is_notified_of_and_only_once() {
 #[test]
 fn a_command_list_keeps_its_encoding() {
     let prefixes = KeyPrefixes { read: vec!["r".into()], ..KeyPrefixes::default() };
-    let conditions = Conditions { events: KeyspaceEvents(5), prefixes: Some(prefixes) };
+    let conditions =
+        Conditions { events: KeyspaceEvents(5), prefixes: Some(prefixes), ..Conditions::default() };
     let encoded = batch::encode_at(&single("LPOP k"), &conditions, Level::REDIS_COLLECTIONS);
     assert_eq!(
         encoded,
         &b"\x01\x16\x0a\x09\x80\x48\x05\x01\x01\x01r\x00\x00\x00\x02\x00\x02\x04LPOP\x01k"[..]
     );
-    assert_eq!(batch::encode(&single("LPOP k"), &conditions)[2], 20);
+    assert_eq!(batch::encode(&single("LPOP k"), &conditions, Level::PREVIOUS_RELEASE)[2], 20);
+    assert_eq!(batch::encode(&single("LPOP k"), &conditions, Level::SAFE_DEFAULTS)[2], 28);
     let mut newer = encoded.to_vec();
     newer[2] = 0x7f;
     assert!(Batch::decode(newer.into()).is_err());

@@ -73,12 +73,14 @@ pub(crate) fn take_line(rest: &mut Bytes) -> Option<(u8, Bytes)> {
     Some((line.try_get_u8().ok()?, line))
 }
 
-fn take_value(rest: &mut Bytes, bytes: usize) -> Option<Bytes> {
+/// Splits a value of this length, and the line break after it, off encoded replies.
+pub(crate) fn take_value(rest: &mut Bytes, bytes: usize) -> Option<Bytes> {
     let mut value = (bytes + 2 <= rest.len()).then(|| rest.split_to(bytes + 2))?;
     value.truncate(bytes);
     Some(value)
 }
 
-fn length(line: &[u8]) -> Option<usize> {
+/// The number in the text of a line, unless it is negative.
+pub(crate) fn length(line: &[u8]) -> Option<usize> {
     usize::try_from(parse_integer(line)?).ok()
 }

@@ -7,7 +7,7 @@ use std::cell::{Cell, OnceCell};
 use breccia_store::collection::{Body, Head, Kind, Large};
 use breccia_store::{Savepoint, StoreError, StoredRow, Transaction, key, row};
 use breccia_types::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
-use breccia_types::redis::{Database, KeyPrefixes};
+use breccia_types::redis::{Database, KeyPrefixes, RedisRules};
 use breccia_types::strings::{ExpiryChange, StringRefusal, StringReply};
 use breccia_types::table::{RowKind, TableRef};
 use breccia_types::{Level, RequestError, Slot, Timestamp};
@@ -83,6 +83,8 @@ pub(crate) struct Scope {
     pub(crate) events: KeyspaceEvents,
     /// The keys that the client may access; `None` for all.
     pub(crate) prefixes: Option<KeyPrefixes>,
+    /// The client's rules for the commands and channels of its scripts.
+    pub(crate) rules: RedisRules,
     /// Whether the writes are discarded, because the commands run outside the log.
     pub(crate) is_read: bool,
     /// The feature level whose rules the commands follow.
@@ -432,6 +434,11 @@ impl<'c, 't> Rows<'c, 't> {
     /// Adds a signal, which the node of the client handles after the commands have taken effect.
     pub(crate) fn signal(&mut self, signal: Signal) {
         self.signals.push(signal);
+    }
+
+    /// The position that the next signal will have among the signals of the command list.
+    pub(crate) const fn next_signal(&self) -> usize {
+        self.signals.len()
     }
 
     /// Asks for the rank index of a sorted set to be built. The request outlasts a rollback.

@@ -13,8 +13,8 @@ use crate::arguments::Arguments;
 use crate::batch::{ListReader, Mode};
 use crate::bits::paged::{Source, pages_of};
 use crate::command::{Command, ReadMany, kind_of};
-use crate::connection::ConnectionCommand;
 use crate::connection::transaction::digest_of;
+use crate::connection::{ConnectionCommand, rules};
 use crate::encoder::Encoder;
 use crate::error::ReplyError;
 use crate::front::metrics::Lookups;
@@ -22,7 +22,8 @@ use crate::front::replies::encode_reply;
 use crate::hyperloglog::sketch;
 use crate::keys::keyspace;
 use crate::limits::{REPLY_BYTES_MAX, WORK_AT_ONCE_MAX, WORK_MAX};
-use crate::messages::signal::{self, Signal};
+use crate::messages::signal::{self, Audience, Signal};
+use crate::messages::subscriptions::Topic;
 use crate::rows::{ApplyError, Caller, Outcome, Rows, Scope, Value, reject};
 use crate::server::{self, ServerCommand};
 use crate::strings::lcs::Lcs;
@@ -179,6 +180,9 @@ fn dispatch(
     reply: &mut Encoder,
 ) -> Outcome {
     rows.charge_work(1)?;
+    if rows.scope.caller == Caller::Script {
+        check_rules(rows, spec, arguments)?;
+    }
     if let Run::Execute(execute) = spec.run {
         check_keys(rows, spec, arguments, spec.key_rights())?;
         return execute(rows, arguments, reply);
@@ -231,17 +235,49 @@ fn dispatch(
         Command::Answer(answer) => answer(reply),
         Command::Server(ServerCommand::Time) => server::encode_time(reply, now),
         Command::Messages(messages::MessageCommand::Publish { audience, channel, payload }) => {
-            if !permits(rows, |prefixes| &prefixes.publish, &channel) {
-                return Err(ReplyError::ChannelNotPermitted.into());
-            }
-            rows.charge(channel.len() + payload.len())?;
-            rows.signal(Signal::Message { audience, channel, payload });
-            // The message is sent later, so its receivers are not known.
-            reply.integer(0);
+            publish(rows, audience, channel, payload, reply)?;
         }
         _ => return reject(NOT_IN_SCRIPT),
     }
     Ok(())
+}
+
+/// Queues the message of a script. It is sent later, so its receivers are not known yet.
+fn publish(
+    rows: &mut Rows<'_, '_>,
+    audience: Audience,
+    channel: Bytes,
+    payload: Bytes,
+    reply: &mut Encoder,
+) -> Outcome {
+    if rows.scope.rules.channels.is_none() && !permits(rows, |it| &it.publish, &channel) {
+        return Err(ReplyError::ChannelNotPermitted.into());
+    }
+    rows.charge(channel.len() + payload.len())?;
+    if rows.scope.level >= Level::SAFE_DEFAULTS {
+        messages::receivers::encode_placeholder(reply, rows.next_signal());
+    } else {
+        reply.integer(0);
+    }
+    rows.signal(Signal::Message { audience, channel, payload });
+    Ok(())
+}
+
+/// Rejects a command of a script that its client's rules for commands or channels forbid.
+pub(crate) fn check_rules(rows: &Rows<'_, '_>, spec: &Spec, arguments: Arguments<'_>) -> Outcome {
+    if !rules::allow_command(&rows.scope.rules, spec) {
+        return Err(ReplyError::NotPermitted { command: spec.name }.into());
+    }
+    match &rows.scope.rules.channels {
+        Some(patterns) if spec.name.ends_with("publish") => {
+            // Matching can take as many steps as the product of the two lengths.
+            let bytes: usize = patterns.iter().map(String::len).sum();
+            rows.charge(arguments.get(1).len() * (1 + bytes / 16))?;
+            let is_allowed = rules::allow_channel(patterns, Topic::Channel, arguments.get(1));
+            if is_allowed { Ok(()) } else { Err(ReplyError::ChannelNotPermitted.into()) }
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Rejects a command whose keys are in another slot, or that the client may not access.

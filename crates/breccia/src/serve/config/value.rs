@@ -117,7 +117,7 @@ impl From<MembershipChoice> for MembershipKind {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, ValueEnum)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum RespKeys {
-    /// Keys of the whole cluster.
+    /// Keys of the whole cluster, except in the counts for a client that has the slot map.
     Cluster,
     /// Keys of the shards that this node leads.
     Node,

@@ -91,8 +91,20 @@ impl Databases for NodeBackend {
         self.node.redis().known_database(database).is_some()
     }
 
-    fn count_expiring(&self, within: Duration) -> Pending<'_, Expiring> {
-        self.node.redis().count_expiring(self.table(), within)
+    fn count_expiring(&self, of: KeysOf, within: Duration) -> Pending<'_, Expiring> {
+        let shards = match self.covered(of) {
+            KeysOf::Cluster => vec![None],
+            KeysOf::Node => self.node.cluster().led_shards().into_iter().map(Some).collect(),
+        };
+        Box::pin(async move {
+            let mut total = Expiring::default();
+            for shard in shards {
+                let found = self.node.redis().count_expiring(self.table(), shard, within).await?;
+                total.keys += found.keys;
+                total.ttl_sum_ms = total.ttl_sum_ms.saturating_add(found.ttl_sum_ms);
+            }
+            Ok(total)
+        })
     }
 
     fn used(&self) -> Pending<'_, Vec<Database>> {
@@ -349,6 +361,14 @@ impl Backend for NodeBackend {
         self.node.identity().user()
     }
 
+    fn caller(&self) -> Result<Option<Arc<User>>, RequestError> {
+        self.node.redis().caller()
+    }
+
+    fn record_refusal(&self, action: String) {
+        self.node.redis().record_refusal(action);
+    }
+
     fn is_open(&self) -> bool {
         self.node.access().access_mode() == AccessMode::Open
     }
@@ -398,7 +418,7 @@ impl Backend for NodeBackend {
     }
 
     fn set_user<'a>(&'a self, name: &'a str, changes: Vec<UserChange>) -> Pending<'a, ()> {
-        self.node.access().set_user(name, changes)
+        Box::pin(self.node.redis().set_user(name, changes))
     }
 
     fn remove_user<'a>(&'a self, name: &'a str) -> Pending<'a, ()> {

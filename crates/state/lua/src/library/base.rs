@@ -10,7 +10,9 @@ use super::tonumber::tonumber;
 use crate::complexity::Complexity;
 use crate::limits::{CHUNK_NAME_BYTES_MAX, RESULTS_MAX, SOURCE_BYTES_MAX};
 use crate::script::Chunk;
-use crate::{CompileError, Stopped, dialect, frame, globals, hashing, hook, meter, number, tables};
+use crate::{
+    CompileError, Stopped, dialect, frame, globals, hashing, hook, meter, number, receivers, tables,
+};
 
 /// Fuel for starting the compiler.
 const COMPILE_COST: usize = 4000;
@@ -33,7 +35,7 @@ pub(crate) const FUNCTIONS: &[(&str, RustFn)] = &[
     ("setmetatable", setmetatable),
     ("tonumber", tonumber),
     ("tostring", tostring),
-    ("type", builtin::lua_type),
+    ("type", type_of),
     ("unpack", unpack),
     ("xpcall", xpcall),
 ];
@@ -286,6 +288,13 @@ fn tostring(lua: &mut LuaState) -> LuaResult<u32> {
         (method, _) => frame::call(lua, method, &[value])?,
     };
     frame::finish(lua, &[text])
+}
+
+fn type_of(lua: &mut LuaState) -> LuaResult<u32> {
+    match receivers::message_of(frame::argument(lua, 1)) {
+        Some(_) => frame::finish_string(lua, b"number"),
+        None => builtin::lua_type(lua),
+    }
 }
 
 fn unpack(lua: &mut LuaState) -> LuaResult<u32> {

@@ -8,7 +8,7 @@ use super::json_parser;
 use crate::limits::DOCUMENT_DEPTH_MAX;
 use crate::meter::{self, Buffer};
 use crate::tables::{self, Cursor, TableRef};
-use crate::{frame, globals, number};
+use crate::{frame, globals, number, receivers};
 
 pub(super) const NULL: Val = Val::LightUserdata(0);
 
@@ -141,6 +141,7 @@ impl Encoder<'_> {
     }
 
     fn scalar(&mut self, value: Val) -> LuaResult<()> {
+        receivers::check_use(value)?;
         match value {
             Val::Nil | Val::LightUserdata(_) => self.output.write(b"null"),
             Val::Bool(value) => self.output.write(if value { b"true" } else { b"false" }),

@@ -49,7 +49,7 @@ impl Encoder<'_> {
                 self.output.write(text)
             }
             Val::Table(table) if depth < PACK_DEPTH_MAX => self.table(table, depth),
-            _ => self.output.write(&[0xc0]),
+            _ => crate::receivers::check_use(value).and_then(|()| self.output.write(&[0xc0])),
         }
     }
 

@@ -5,7 +5,9 @@ use rilua::{LuaResult, RustFn, Val};
 
 use crate::run::with_host;
 use crate::tables::{self, TableRef};
-use crate::{Aborted, Digest, Stopped, frame, from_resp, globals, meter, number};
+use crate::{
+    Aborted, Dialect, Digest, Stopped, dialect, frame, from_resp, frozen, globals, meter, number,
+};
 
 /// Fuel for the host's work on a command, apart from its arguments and its reply.
 const COMMAND_COST: usize = 20;
@@ -43,6 +45,10 @@ pub(crate) fn open(lua: &mut LuaState) -> LuaResult<TableRef> {
     }
     let version = frame::new_string(lua, b"7.0.15")?;
     tables::set_field(lua, library, "REDIS_VERSION", version)?;
+    if dialect::current() == Dialect::Strict {
+        let freeze = frame::function(lua, frozen::freeze, Vec::new());
+        tables::set_field(lua, library, "__freeze", freeze)?;
+    }
     Ok(library)
 }
 

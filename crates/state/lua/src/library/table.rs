@@ -6,7 +6,7 @@ use rilua::{LuaResult, RustFn, Val, runtime_error};
 use super::sort::Sorter;
 use crate::meter::{self, Buffer};
 use crate::tables::{self, Cursor, TableRef};
-use crate::{dialect, frame, number};
+use crate::{dialect, frame, number, receivers};
 
 pub(crate) const FUNCTIONS: &[(&str, RustFn)] = &[
     ("concat", concat),
@@ -43,6 +43,7 @@ fn concat(lua: &mut LuaState) -> LuaResult<u32> {
             Val::Str(_) => {}
             Val::Num(_) => meter::charge(frame::FORMAT_COST)?,
             _ => {
+                receivers::check_use(item)?;
                 let kind = item.type_name();
                 return Err(runtime_error(format!(
                     "invalid value ({kind}) at index {index} in table for 'concat'"

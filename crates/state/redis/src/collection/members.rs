@@ -23,7 +23,7 @@ use crate::number::parse_integer;
 use crate::rows::{Outcome, Rows};
 
 /// The longest name that is stored whole in the key of a row, in bytes.
-const NAME_IN_KEY_BYTES_MAX: usize = 1_024;
+pub(super) const NAME_IN_KEY_BYTES_MAX: usize = 1_024;
 const HASH_BYTES: usize = 8;
 const HASH_SEED: u64 = 0;
 /// The lower bits of a hash value that are not part of a cursor. The rest is exact as a float.

@@ -15,6 +15,7 @@ pub(crate) mod members;
 pub(crate) mod order;
 pub(crate) mod ranks;
 mod rewrite;
+pub(crate) mod ties;
 
 use std::ops::ControlFlow;
 

@@ -19,7 +19,7 @@ use super::members::{is_long, name_in_key};
 use super::{Collection, continue_if, ranks};
 use crate::rows::{Outcome, Rows};
 
-const SCORE_BYTES: usize = 8;
+pub(super) const SCORE_BYTES: usize = 8;
 /// The number of bytes of an order key that the head holds.
 const MARK_BYTES_MAX: usize = SCORE_BYTES + 128;
 /// Up to this many members are skipped or counted one by one, even if there is a rank index.
@@ -58,13 +58,13 @@ pub(crate) fn score_bound(score: f64, is_above: bool) -> Vec<u8> {
 }
 
 /// The order key of a member with an encoded score.
-pub(crate) fn order_key(score: &[u8], name: &[u8]) -> Vec<u8> {
+pub(super) fn order_key(score: &[u8], name: &[u8]) -> Vec<u8> {
     [score, &name_in_key(name)].concat()
 }
 
 impl Collection {
-    /// The members of a span within a window, in its direction.
-    pub(crate) fn range(
+    /// Like [`Collection::range`], but with [tied members](super::ties) in the order of their rows.
+    pub(super) fn stored_range(
         &self,
         rows: &Rows<'_, '_>,
         span: &Span,
@@ -87,11 +87,11 @@ impl Collection {
         if skip > WALKED_MAX {
             let (bound, rank) = match direction {
                 Direction::Forward => {
-                    let rank = Some(self.count_below(rows, &span.lower)? + skip);
+                    let rank = Some(self.count_rows_below(rows, &span.lower)? + skip);
                     (&mut span.lower, rank.filter(|rank| *rank < large.count))
                 }
                 Direction::Reverse => {
-                    let rank = self.count_below(rows, &span.upper)?.checked_sub(skip);
+                    let rank = self.count_rows_below(rows, &span.upper)?.checked_sub(skip);
                     (&mut span.upper, rank)
                 }
             };
@@ -118,6 +118,7 @@ impl Collection {
     /// The number of members in a span.
     pub(crate) fn count_within(&self, rows: &Rows<'_, '_>, span: &Span) -> Outcome<usize> {
         if let Body::Large(large) = &self.head.body
+            && !self.may_divide_ties(rows, span)
             && let Some(count) = count_up_to(rows, large, span, WALKED_MAX)?
         {
             return Ok(count);
@@ -127,7 +128,7 @@ impl Collection {
     }
 
     /// The number of members whose order keys are below `key`.
-    pub(crate) fn count_below(&self, rows: &Rows<'_, '_>, key: &[u8]) -> Outcome<usize> {
+    pub(super) fn count_rows_below(&self, rows: &Rows<'_, '_>, key: &[u8]) -> Outcome<usize> {
         let large = match &self.head.body {
             Body::Small(items) => return Ok(below(items, key)),
             Body::Large(large) if key <= large.low.as_ref() => return Ok(0),

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use breccia_types::RequestError;
 use bytes::Bytes;
 
-use super::{ConnectionCommand, connection};
+use super::{ConnectionCommand, connection, rules};
 use crate::arguments::Arguments;
 use crate::command::{Command, Now, Parsed};
 use crate::error::ReplyError;
@@ -58,7 +58,17 @@ pub(crate) fn check(node: &dyn Backend, spec: &Spec) -> Result<(), ReplyError> {
     node.check(spec.right()).map_err(|error| match error {
         RequestError::NotPermitted { .. } => ReplyError::NotPermitted { command: spec.name },
         error => error.into(),
-    })
+    })?;
+    // A node with outdated users rejects every access to keys and channels, but answers PING.
+    if rules::govern(spec)
+        && node.user().is_some()
+        && let Ok(Some(user)) = node.caller()
+        && !rules::allow_command(&user.redis, spec)
+    {
+        node.record_refusal(format!("Redis command {}", spec.name));
+        return Err(ReplyError::NotPermitted { command: spec.name });
+    }
+    Ok(())
 }
 
 /// Rejects a whole command whose parts take effect separately, if any part would be rejected.

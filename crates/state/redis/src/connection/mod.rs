@@ -4,6 +4,7 @@ pub(crate) mod access;
 pub(crate) mod client;
 pub(crate) mod clients;
 pub(crate) mod filter;
+pub(crate) mod rules;
 pub(crate) mod transaction;
 
 use std::sync::Arc;

@@ -85,6 +85,10 @@ pub trait Backend: Send + Sync {
 
     /// The user that the client has signed in as.
     fn user(&self) -> Option<&str>;
+    /// The current record of that user. Rejects a client that must sign in first.
+    fn caller(&self) -> Result<Option<Arc<User>>, RequestError>;
+    /// Records in the audit log that the client's ACL rules have rejected an action.
+    fn record_refusal(&self, action: String);
     /// Whether the cluster's mode is `open`.
     fn is_open(&self) -> bool;
     /// Signs in with a password or a token, and returns a handle for that user.
@@ -128,7 +132,7 @@ pub trait Databases: Send + Sync {
     /// Whether this node knows that a database has been used. Does not need a majority.
     fn is_known(&self, database: Database) -> bool;
     /// Counts the keys that have an expiry time, with the timeout `within`.
-    fn count_expiring(&self, within: Duration) -> Pending<'_, Expiring>;
+    fn count_expiring(&self, of: KeysOf, within: Duration) -> Pending<'_, Expiring>;
     /// The databases that have one slot and have ever been used.
     fn used(&self) -> Pending<'_, Vec<Database>>;
     /// Runs commands on one state of their shard, and discards their writes.

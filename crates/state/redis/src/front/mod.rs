@@ -31,6 +31,7 @@ use tokio_util::sync::CancellationToken;
 use self::connection::Connection;
 use self::metrics::Metrics;
 use self::ranges::RangeCache;
+use crate::connection::clients::Client;
 use crate::keys::cursors::Cursors;
 use crate::messages::Hub;
 use crate::messages::events::KeyspaceEvents;
@@ -56,7 +57,7 @@ pub struct Options {
 /// The keys that a node reports in SCAN, KEYS and DBSIZE.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum KeysOf {
-    /// All keys of the cluster. Every node returns the same result.
+    /// All keys of the cluster, except in the counts for a client that has requested the slot map.
     #[default]
     Cluster,
     /// The keys in the shards that the node leads, for libraries that query every master and
@@ -147,6 +148,12 @@ impl Front {
     /// The node's support for everything beyond the strings of database 0.
     pub(crate) fn databases(&self) -> &dyn Databases {
         self.node.databases()
+    }
+
+    /// The keys that DBSIZE and INFO count for a client. One that has the slot map adds up the counts
+    /// of the nodes.
+    pub(crate) fn counted_for(&self, client: &Client) -> KeysOf {
+        if client.follows_slots() { KeysOf::Node } else { self.shared.options.keys_of }
     }
 
     /// The keyspace notifications that are enabled in the cluster.

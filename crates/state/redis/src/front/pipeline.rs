@@ -327,9 +327,14 @@ impl Pipeline {
             Command::ReadMany(read) => return self.read_many(&read, socket).await,
             Command::Keyspace(query) => {
                 self.settle().await;
-                let result =
-                    keyspace::execute(&self.front, self.database, &query, self.replies.place())
-                        .await;
+                let result = keyspace::execute(
+                    &self.front,
+                    &self.client,
+                    self.database,
+                    &query,
+                    self.replies.place(),
+                )
+                .await;
                 self.placed(result);
             }
             Command::Answer(answer) => self.replies.encode(answer),

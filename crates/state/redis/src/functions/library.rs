@@ -19,7 +19,10 @@ const CALLING: &str = "local __found, __api = {}, redis \
       __found[name] = callback \
     end}, {__index = __api})";
 /// Calls the function with the `redis` of scripts, which is read-only and registers nothing.
-const CALL: &str = "redis, server = __api, __api return __found[table.remove(ARGV)](KEYS, ARGV)";
+/// Command lists below level 28 have no `__freeze`.
+const CALL: &str = "redis, server = __api, __api \
+    if __api.__freeze then __api.__freeze() end \
+    return __found[table.remove(ARGV)](KEYS, ARGV)";
 const FLAGS: [&str; 5] =
     ["no-writes", "allow-oom", "allow-stale", "no-cluster", "allow-cross-slot-keys"];
 /// Every call runs the library's top-level code again, so that code gets only part of the fuel.
@@ -112,7 +115,7 @@ fn checked_name(name: &[u8]) -> Result<String, ReplyError> {
 }
 
 fn compile(source: &str) -> Result<Script, ReplyError> {
-    Script::compile(Dialect::Reference, source.as_bytes()).map_err(|error| match error {
+    Script::compile(Dialect::Strict, source.as_bytes()).map_err(|error| match error {
         CompileError::Invalid(text) | CompileError::Resources(text) => failure(
             "compiling function",
             text.find("user_script").and_then(|at| text.get(at..)).unwrap_or(&text),

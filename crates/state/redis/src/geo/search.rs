@@ -9,7 +9,8 @@ use super::point::{Point, truncate};
 use super::query::{Form, Query};
 use crate::arguments::Arguments;
 use crate::collection::Collection;
-use crate::collection::order::{Span, Window, order_key, score_bound};
+use crate::collection::order::{Span, Window, score_bound};
+use crate::collection::ties::bound_at;
 use crate::encoder::Encoder;
 use crate::limits::SMALL_MEMBERS_MAX;
 use crate::rows::{Outcome, Rows};
@@ -75,7 +76,7 @@ fn find(
         while let Some(lower) = next {
             let page = set.range(rows, &Span { lower, upper: upper.clone() }, PAGE)?;
             let last = page.get(PAGE.take - 1);
-            next = last.map(|last| [order_key(&last.value, &last.name), vec![0]].concat());
+            next = last.map(|last| [bound_at(rows, &last.value, &last.name), vec![0]].concat());
             for item in page {
                 let score = decode_score(&item.value);
                 let meters = area.meters_to(Point::from_score(score));

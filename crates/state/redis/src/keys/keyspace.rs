@@ -14,6 +14,7 @@ use bytes::Bytes;
 use crate::arguments::Arguments;
 use crate::collection::continue_if;
 use crate::command::{Command, Now, Parsed, WriteReply, type_name};
+use crate::connection::clients::Client;
 use crate::encoder::Encoder;
 use crate::error::ReplyError;
 use crate::front::read::in_time;
@@ -165,6 +166,7 @@ fn flush(arguments: Arguments<'_>, _: &dyn Now) -> Parsed {
 /// Any error from the node. Nothing is encoded in that case.
 pub(crate) async fn execute(
     front: &Front,
+    client: &Client,
     database: Database,
     query: &KeyspaceQuery,
     encoder: &mut Encoder,
@@ -177,7 +179,7 @@ pub(crate) async fn execute(
             encode_keys(encoder, &keys);
         }
         KeyspaceQuery::Size => {
-            let count = in_time(front.node.count(front.shared.options.keys_of)).await?;
+            let count = in_time(front.node.count(front.counted_for(client))).await?;
             encoder.integer(i64::try_from(count).unwrap_or(i64::MAX));
         }
         KeyspaceQuery::RandomKey => {

@@ -42,6 +42,26 @@ const SUBCOMMANDS: &[Spec] = commands! { Generic
     "object|freq" 3 [READ KEYSPACE] SECOND parse(frequency),
         "4.0.0" "O(1)" "Not supported: access frequencies are not tracked.";
     "object|idletime" 3 [READ KEYSPACE] SECOND parse(idle_time),
+        "2.2.3" "O(1)" "Not supported: access times are not tracked.";
+    "object|refcount" 3 [READ KEYSPACE] SECOND parse(references),
+        "2.2.3" "O(1)" "Returns 1 for a key that exists.";
+    "object|help" 2 [LOADING STALE KEYSPACE] NO_KEYS parse(help),
+        "6.2.0" "O(1)" "Lists the subcommands.";
+};
+
+/// The definition in which IDLETIME returns 0, for [`find_at`](crate::table::find_at).
+pub(crate) const NEVER_IDLE: &[Spec] = commands! { Generic
+    "object" -2 [] NO_KEYS contain(NEVER_IDLE_SUBCOMMANDS),
+        "2.2.3" "O(N)" "Describes how a value is stored.";
+};
+
+const NEVER_IDLE_SUBCOMMANDS: &[Spec] = commands! { Generic
+    "object|encoding" 3 [READ KEYSPACE] SECOND parse(encoding),
+        "2.2.3" "O(1)" "Returns how Redis would encode a value.";
+    "object|freq" 3 [READ KEYSPACE] SECOND parse(frequency),
+        "4.0.0" "O(1)" "Not supported: access frequencies are not tracked.";
+    "object|idletime" 3 [READ KEYSPACE] SECOND
+        parse(|words, _| object(words, |_, reply| reply.integer(0))),
         "2.2.3" "O(1)" "Returns 0: access times are not tracked.";
     "object|refcount" 3 [READ KEYSPACE] SECOND parse(references),
         "2.2.3" "O(1)" "Returns 1 for a key that exists.";
@@ -115,12 +135,20 @@ fn references(arguments: Arguments<'_>, _: &dyn Now) -> Parsed {
 }
 
 fn idle_time(arguments: Arguments<'_>, _: &dyn Now) -> Parsed {
-    object(arguments, |_, reply| reply.integer(0))
+    untracked(
+        arguments,
+        ReplyError::Text("ERR idle time is not tracked, because keys are never evicted"),
+    )
 }
 
 fn frequency(arguments: Arguments<'_>, _: &dyn Now) -> Parsed {
+    untracked(arguments, ReplyError::NoFrequency)
+}
+
+/// Creates a read that fails for an existing value, and replies with null otherwise.
+fn untracked(arguments: Arguments<'_>, error: ReplyError) -> Parsed {
     let show = |row: Option<&_>, _: &dyn Now, reply: &mut Encoder| match row {
-        Some(_) => Err(ReplyError::NoFrequency),
+        Some(_) => Err(error),
         None => {
             reply.null();
             Ok(())

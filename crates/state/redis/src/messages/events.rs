@@ -6,6 +6,7 @@ use breccia_store::collection::Kind;
 use breccia_types::redis::Database;
 use bytes::Bytes;
 
+use super::mailbox::Message;
 use super::signal::{Audience, Signal};
 
 /// The letters of the setting `notify-keyspace-events`. The index of a letter is its bit, which is
@@ -96,6 +97,18 @@ impl KeyspaceEvents {
             }
         })
     }
+}
+
+/// The database and the key that a notification names.
+pub(crate) fn key_of(message: &Message) -> Option<(Database, &[u8])> {
+    let rest = message.channel.get("__keyspace@".len()..)?;
+    let (number, rest) = rest.split_at(rest.iter().position(|byte| *byte == b'_')?);
+    let database = match message.audience {
+        Audience::StandaloneReaders => Database::STANDALONE,
+        _ => Database::new(str::from_utf8(number).ok()?.parse().ok()?)?,
+    };
+    let is_in_channel = message.channel.starts_with(b"__keyspace@");
+    Some((database, if is_in_channel { rest.strip_prefix(b"__:")? } else { &message.payload }))
 }
 
 /// Whether the channel of a notification belongs to a database with the number 0.

@@ -4,6 +4,7 @@ pub mod events;
 mod hub;
 pub(crate) mod mailbox;
 pub(crate) mod monitor;
+pub(crate) mod receivers;
 pub(crate) mod signal;
 pub(crate) mod subscriptions;
 pub(crate) mod waiters;

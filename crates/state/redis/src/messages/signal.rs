@@ -44,7 +44,7 @@ pub(crate) enum Audience {
     All = 0,
     /// The subscribers of the shard channel.
     Shard = 1,
-    /// Like `All`, but only those that may read all keys, because the message names a key.
+    /// Like `All`, but only those that may read the key that the message names.
     Readers = 2,
     /// Like `Readers`, for a key in database 0 of the standalone endpoint.
     StandaloneReaders = 3,

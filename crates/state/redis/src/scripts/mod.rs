@@ -102,7 +102,11 @@ fn compile(rows: &mut Rows<'_, '_>, source: &[u8]) -> Outcome<Script> {
 
 /// The level comes from the log entry, so a replay follows the same rules as the first run.
 fn dialect(rows: &Rows<'_, '_>) -> Dialect {
-    if rows.scope.level >= Level::REFERENCE_LUA { Dialect::Reference } else { Dialect::Legacy }
+    match rows.scope.level {
+        level if level >= Level::SAFE_DEFAULTS => Dialect::Strict,
+        level if level >= Level::REFERENCE_LUA => Dialect::Reference,
+        _ => Dialect::Legacy,
+    }
 }
 
 fn compile_error(error: CompileError) -> ApplyError {
@@ -166,6 +170,7 @@ fn eval(
     reply.raw(&finished.outcome.map_err(|stopped| match stopped {
         Stopped::Fuel => ApplyError::Limit(OUT_OF_FUEL),
         Stopped::Memory => ApplyError::Limit(OUT_OF_MEMORY),
+        Stopped::Rejected(text) => ReplyError::Text(text).into(),
         Stopped::Aborted => failure.unwrap_or(ApplyError::Limit(OUT_OF_FUEL)),
         Stopped::Resources(detail) => lacks_resources(detail),
     })?);
@@ -232,7 +237,11 @@ impl Host for ScriptHost<'_, '_, '_> {
     fn is_permitted(&mut self, words: &[Vec<u8>]) -> Option<bool> {
         let words = Words::new(words);
         let spec = table::find_at(words.arguments().get(0), self.rows.scope.level)?;
-        Some(run::check_keys(self.rows, spec, words.arguments(), spec.key_rights()).is_ok())
+        let called = spec.called(words.arguments()).unwrap_or(spec);
+        Some(
+            run::check_keys(self.rows, spec, words.arguments(), spec.key_rights()).is_ok()
+                && run::check_rules(self.rows, called, words.arguments()).is_ok(),
+        )
     }
 }
 

@@ -1,11 +1,16 @@
 //! ACL, which presents the users of the cluster in Redis's terms.
 //!
-//! A rule is accepted only if every protocol can enforce it. Rules for individual commands are
-//! therefore rejected, because gRPC and REST have different commands.
+//! A rule is accepted only if it is enforced. Rules for keys become grants, which apply in every
+//! protocol. Rules for individual commands on keys are therefore rejected, because gRPC and REST
+//! have different commands.
 
+mod edits;
+
+use breccia_types::redis::Database;
 use breccia_types::table::REDIS_TABLE;
 use breccia_types::{Grant, Right, User, UserChange};
 
+use self::edits::Edits;
 use super::{ServerCommand, help, server};
 use crate::arguments::Arguments;
 use crate::command::{Command, Now, Parsed, answer};
@@ -77,6 +82,8 @@ pub(crate) struct Rules {
     keys: Vec<(String, Right)>,
     /// Commands that are allowed or forbidden, in their order.
     commands: Vec<(Right, bool)>,
+    /// The rules that do not become grants.
+    edits: Edits,
 }
 
 /// Secrets are not for logs.
@@ -107,6 +114,9 @@ impl Rules {
             self.keys.extend(rights.iter().map(|right| (prefix.clone(), *right)));
             return Ok(());
         }
+        if let Some(pattern) = rule.strip_prefix('&') {
+            return self.edits.take_channel(pattern);
+        }
         match rule.to_ascii_lowercase().as_str() {
             "on" => self.is_on = Some(true),
             "off" => self.is_on = Some(false),
@@ -115,25 +125,28 @@ impl Rules {
             "resetpass" => (self.resets_password, self.password) = (true, None),
             "reset" => {
                 self.resets_all = true;
-                let all = ["resetpass", "resetkeys", "off", "-@all"];
+                let all = ["resetpass", "resetkeys", "resetchannels", "off", "-@all"];
                 return all.into_iter().try_for_each(|rule| self.take(rule));
             }
-            "+@all" | "allcommands" => self.commands.extend(BOTH.iter().map(|it| (*it, true))),
-            "-@all" | "nocommands" => self.commands.extend(BOTH.iter().map(|it| (*it, false))),
+            "allchannels" => return self.take("&*"),
+            "resetchannels" => self.edits.reset_channels(),
+            "allcommands" => return self.take("+@all"),
+            "nocommands" => return self.take("-@all"),
+            all @ ("+@all" | "-@all") => {
+                self.commands.extend(BOTH.iter().map(|it| (*it, all.starts_with('+'))));
+                return self.edits.take_command(all);
+            }
             "+@read" | "-@read" => self.commands.push((Right::Read, rule.starts_with('+'))),
             "+@write" | "-@write" => self.commands.push((Right::Write, rule.starts_with('+'))),
-            // Every user may run these commands, and there are no channels or selectors.
-            "+@connection" | "+ping" | "+info" | "allchannels" | "resetchannels"
-            | "clearselectors" => {}
-            _ if rule.starts_with('&') => {}
+            // No user has selectors, and RESTORE checks every payload.
+            "clearselectors" | "sanitize-payload" => {}
+            "skip-sanitize-payload" => return Err("payloads are always checked"),
+            _ if rule.starts_with('(') => {
+                return Err("selectors are not supported: use several users");
+            }
             "nopass" => return Err("every user needs a password or a token"),
             _ if rule.starts_with(['#', '!', '<']) => return Err("use resetpass and >password"),
-            _ if rule.starts_with(['+', '-']) => {
-                return Err(
-                    "only @read, @write and @all are supported; use `breccia grant` for other \
-                     permissions",
-                );
-            }
+            command if command.starts_with(['+', '-']) => return self.edits.take_command(command),
             _ => return Err("Syntax error"),
         }
         Ok(())
@@ -150,11 +163,18 @@ impl Rules {
             |grant: &Grant| BOTH.contains(&grant.right) && grant.on.as_deref() == Some(REDIS_TABLE);
         let (gone, kept): (Vec<_>, Vec<_>) = grants.iter().cloned().partition(|grant| {
             let key = (grant.prefix.clone().unwrap_or_default(), grant.right);
-            self.resets_all || is_of_redis(grant) && !wanted.contains(&key)
+            self.resets_all
+                || self.revokes_in_database(grant)
+                || is_of_redis(grant) && !wanted.contains(&key)
         });
         let left = keys_of(&kept);
         if before.iter().any(|key| left.contains(key) && !wanted.contains(key)) {
             let reason = "the user has permissions on all tables: use reset, or `breccia revoke`";
+            return Err(ReplyError::AclRules { reason });
+        }
+        let operates = |grant: &Grant| matches!(grant.right, Right::Operate | Right::Admin);
+        if self.edits.forbids_operating && kept.iter().any(operates) {
+            let reason = "the user may operate the cluster: use reset, or `breccia revoke`";
             return Err(ReplyError::AclRules { reason });
         }
         let mut changes: Vec<_> =
@@ -164,6 +184,9 @@ impl Rules {
             let grant = Grant { right, on: Some(REDIS_TABLE.to_owned()), prefix };
             changes.push(UserChange::Grant { grant });
         }
+        let present = user.map(|user| &user.redis);
+        let rules = self.edits.apply(present).map_err(|reason| ReplyError::AclRules { reason })?;
+        changes.extend((present != Some(&rules)).then_some(UserChange::SetRedisRules { rules }));
         if let Some(user) = user.filter(|_| self.resets_password) {
             changes
                 .extend(user.tokens.iter().map(|token| UserChange::RemoveToken { id: token.id }));
@@ -174,18 +197,37 @@ impl Rules {
         Ok(changes)
     }
 
+    /// Whether the rules end a grant on a single database, such as `redis:3`.
+    fn revokes_in_database(&self, grant: &Grant) -> bool {
+        let database = grant.on.as_deref().and_then(Database::named);
+        database.is_some_and(|database| database != Database::SPREAD)
+            && BOTH.contains(&grant.right)
+            && (self.resets_keys || self.said(grant.right) == Some(false))
+    }
+
+    /// Whether the last rule for the commands of this permission allows them, if there is one.
+    fn said(&self, right: Right) -> Option<bool> {
+        self.commands.iter().rfind(|of| of.0 == right).map(|of| of.1)
+    }
+
     /// Returns the permissions on keys after the rules are applied. Redis keeps key rules and
     /// command rules separate, but a Breccia permission is both, so one without the other would be
     /// lost.
     fn keys_after(&self, grants: &[Grant]) -> Result<Vec<(String, Right)>, ReplyError> {
         let before = keys_of(grants);
-        let said = |right| self.commands.iter().rev().find(|of| of.0 == right).map(|of| of.1);
-        let may = |right| said(right).unwrap_or_else(|| before.iter().any(|key| key.1 == right));
+        let may =
+            |right| self.said(right).unwrap_or_else(|| before.iter().any(|key| key.1 == right));
         let all = before.iter().filter(|_| !self.resets_keys).chain(&self.keys);
         let wanted: Vec<_> = all.filter(|key| may(key.1)).cloned().collect();
-        let lacks_keys =
-            |right: &Right| said(*right) == Some(true) && wanted.iter().all(|key| key.1 != *right);
-        if if self.keys.is_empty() { BOTH.iter().any(lacks_keys) } else { wanted.is_empty() } {
+        let lacks_keys = |right: &Right| {
+            self.said(*right) == Some(true) && wanted.iter().all(|key| key.1 != *right)
+        };
+        let is_incomplete = match (self.keys.is_empty(), wanted.is_empty()) {
+            (true, true) if self.edits.adds_channels() => false,
+            (true, _) => BOTH.iter().any(lacks_keys),
+            (false, is_empty) => is_empty,
+        };
+        if is_incomplete {
             let reason = "give key rules and command rules together, as in ~shop:* +@read +@write";
             return Err(ReplyError::AclRules { reason });
         }
@@ -218,45 +260,61 @@ fn keys_of(grants: &[Grant]) -> Vec<(String, Right)> {
     keys
 }
 
-/// Whether a user is on, their keys, and their commands.
-fn rules_of(user: &User) -> [String; 3] {
+/// Whether a user is on, their keys, their channels, and their commands.
+fn rules_of(user: &User) -> [String; 4] {
     let keys = keys_of(&user.grants);
-    let patterns = keys.chunk_by(|left, right| left.0 == right.0).filter_map(|same| {
+    let by_prefix = || keys.chunk_by(|left, right| left.0 == right.0);
+    let patterns = by_prefix().filter_map(|same| {
         let kind = match same {
             [(_, Right::Read)] => "%R",
             [_] => "%W",
             _ => "",
         };
-        let letters = same.first()?.0.chars();
-        let quoted =
-            letters.flat_map(|it| SPECIAL.contains(&it).then_some('\\').into_iter().chain([it]));
-        Some(format!("{kind}~{}*", quoted.collect::<String>()))
+        Some(format!("{kind}~{}", pattern_of(&same.first()?.0)))
     });
-    let allowed = BOTH.iter().filter(|right| keys.iter().any(|key| key.1 == **right));
-    let commands = match user.has(Right::Admin) {
-        true => "+@all".to_owned(),
-        false => allowed.fold("-@all".to_owned(), |all, right| format!("{all} +@{right}")),
-    };
+    let like_keys = || by_prefix().filter_map(|same| Some(pattern_of(&same.first()?.0))).collect();
+    let channels = user.redis.channels.clone().unwrap_or_else(like_keys);
+    let channels: Vec<_> = channels.iter().map(|pattern| format!("&{pattern}")).collect();
+    let starts_with_all = user.redis.commands.first().is_none_or(|first| first != "-@all");
+    let (base, other) = if starts_with_all { ('+', '-') } else { ('-', '+') };
+    let differs = |right: &&Right| keys.iter().any(|key| key.1 == **right) != starts_with_all;
+    let mut commands = vec![format!("{base}@all")];
+    commands.extend(BOTH.iter().filter(differs).map(|right| format!("{other}@{right}")));
+    commands.extend(user.redis.commands.iter().filter(|rule| *rule != "-@all").cloned());
     let state = if user.is_disabled { "off" } else { "on" };
-    [state.to_owned(), patterns.collect::<Vec<_>>().join(" "), commands]
+    [
+        state.to_owned(),
+        patterns.collect::<Vec<_>>().join(" "),
+        channels.join(" "),
+        commands.join(" "),
+    ]
+}
+
+/// The pattern that matches the names with a prefix.
+fn pattern_of(prefix: &str) -> String {
+    let quote = |letter| SPECIAL.contains(&letter).then_some('\\').into_iter().chain([letter]);
+    prefix.chars().flat_map(quote).chain(['*']).collect()
 }
 
 /// A user as ACL LIST shows them.
 pub(crate) fn line_of(user: &User) -> String {
-    let rules = rules_of(user).into_iter().filter(|rules| !rules.is_empty());
+    let [state, keys, channels, commands] = rules_of(user);
+    let reset = if channels == "&*" { "" } else { "resetchannels" };
+    let rules = [&state, &keys, reset, &channels, &commands];
+    let rules = rules.into_iter().filter(|rules| !rules.is_empty());
     format!("user {} {}", user.name, rules.collect::<Vec<_>>().join(" "))
 }
 
 /// Encodes a user as ACL GETUSER does, but without the hash of the password.
 pub(crate) fn describe(user: &User, reply: &mut Encoder) {
-    let [state, keys, commands] = rules_of(user);
+    let [state, keys, channels, commands] = rules_of(user);
     reply.map(6);
     reply.bulk(b"flags");
     reply.set(1);
     reply.bulk(state.as_bytes());
     reply.bulk(b"passwords");
     reply.array(0);
-    for word in ["commands", &commands, "keys", &keys, "channels", "", "selectors"] {
+    for word in ["commands", &commands, "keys", &keys, "channels", &channels, "selectors"] {
         reply.bulk(word.as_bytes());
     }
     reply.array(0);
@@ -276,7 +334,7 @@ fn setuser(arguments: Arguments<'_>, _: &dyn Now) -> Parsed {
         let taken = str::from_utf8(rule)
             .map_or(Err("the rule is not valid UTF-8"), |rule| rules.take(rule));
         // Anything other than a key or command rule may be a password.
-        let is_plain = rule == b"nopass" || rule.first().is_some_and(|it| b"+-~%(".contains(it));
+        let is_plain = rule == b"nopass" || rule.first().is_some_and(|it| b"+-~%(&".contains(it));
         let rule = if is_plain { shown(rule) } else { "(redacted)".to_owned() };
         taken.map_err(|reason| ReplyError::AclRule { rule, reason })?;
     }
@@ -401,14 +459,23 @@ mod tests {
     #[test]
     fn rules_become_rights_and_read_back_as_rules() {
         for (commands, line) in [
-            ("", "off -@all"),
-            ("ON allkeys allcommands &*", "on ~* -@all +@read +@write"),
-            ("on ~a:* %R~b:* %w~c:* +@all", "on ~a:* %R~b:* %W~c:* -@all +@read +@write"),
-            ("on ~a:* +@all -@write", "on %R~a:* -@all +@read"),
-            ("on ~a:* +@read; ~b:*", "on %R~a:* %R~b:* -@all +@read"),
-            ("on ~a:* +@all; resetkeys ~b\\**; off", "off ~b\\** -@all +@read +@write"),
-            ("on ~a:* +@all; -@read", "on %W~a:* -@all +@write"),
-            ("on ~a:* +@all; reset", "off -@all"),
+            ("", "off resetchannels -@all"),
+            ("ON allkeys allcommands &*", "on ~* &* +@all"),
+            ("on ~a:* %R~b:* %w~c:* +@all", "on ~a:* %R~b:* %W~c:* resetchannels +@all"),
+            ("on ~a:* +@all -@write", "on %R~a:* resetchannels +@all -@write"),
+            ("on ~a:* +@read; ~b:*", "on %R~a:* %R~b:* resetchannels -@all +@read"),
+            ("on ~a:* +@all; resetkeys ~b\\**; off", "off ~b\\** resetchannels +@all"),
+            ("on ~a:* +@all; -@read", "on %W~a:* resetchannels +@all -@read"),
+            ("on ~a:* &b +@all; reset", "off resetchannels -@all"),
+            (
+                "on &a &B?; &a +subscribe +@PubSub -subscribe",
+                "on resetchannels &a &B? -@all +@pubsub -subscribe",
+            ),
+            ("on &a +@all -@admin", "on resetchannels &a +@all -@read -@write -@admin"),
+            (
+                "&a allchannels +ping; resetchannels nocommands +cluster|slots",
+                "off resetchannels -@all +cluster|slots",
+            ),
         ] {
             assert_eq!(after(None, commands).as_deref(), Ok(line), "{commands}");
             assert_eq!(after(None, line).as_deref(), Ok(line));
@@ -431,6 +498,14 @@ mod tests {
             "+@read",
             "~a:* +@read; +@write",
             "(~a* +@read)",
+            "~* +@all -del",
+            "~* +@all -@hash",
+            "+@admin",
+            "+config",
+            "+select|0",
+            "&* &a",
+            "allchannels; &a",
+            "skip-sanitize-payload",
         ] {
             assert!(after(None, commands).is_err(), "{commands}");
         }
@@ -439,7 +514,38 @@ mod tests {
             for narrower in ["-@read", "resetkeys ~a*"] {
                 assert!(after(Some(user.clone()), narrower).is_err(), "{narrower}");
             }
-            assert_eq!(after(Some(user), "reset on").as_deref(), Ok("on -@all"));
+            assert_eq!(after(Some(user), "reset on").as_deref(), Ok("on resetchannels -@all"));
+        }
+    }
+
+    #[test]
+    fn a_user_without_redis_rules_keeps_its_access_until_a_rule_changes_it() {
+        let grant = |on: &str| Grant {
+            right: Right::Read,
+            on: Some(on.to_owned()),
+            prefix: Some("a".to_owned()),
+        };
+        let user =
+            User { grants: vec![grant("redis"), grant("redis:3")], ..User::new("u".to_owned()) };
+        let after = |commands| after(Some(user.clone()), commands);
+        assert_eq!(after("on").as_deref(), Ok("on %R~a* resetchannels &a* +@all -@write"));
+        assert!(after("&b").is_err());
+        assert_eq!(
+            after("resetchannels &b -info").as_deref(),
+            Ok("on %R~a* resetchannels &b +@all -@write -info")
+        );
+        let mut rules = Rules::default();
+        rules.take("resetkeys").expect("a rule");
+        let revoked = ["redis", "redis:3"].map(|on| UserChange::Revoke { grant: grant(on) });
+        assert_eq!(rules.changes(Some(&user)).expect("accepted"), revoked);
+    }
+
+    #[test]
+    fn a_rule_that_a_grant_would_override_is_rejected() {
+        let user =
+            User { grants: vec![Grant::everywhere(Right::Operate)], ..User::new("u".to_owned()) };
+        for commands in ["-@all", "-@admin", "-config|set", "-@connection"] {
+            assert!(after(Some(user.clone()), commands).is_err(), "{commands}");
         }
     }
 }

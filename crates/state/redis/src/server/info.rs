@@ -12,7 +12,7 @@ use futures::future::join_all;
 
 use crate::connection::clients::Client;
 use crate::encoder::Encoder;
-use crate::front::{Front, Status};
+use crate::front::{Endpoint, Front, KeysOf, Status};
 use crate::messages::subscriptions::Topic;
 
 /// The version of Redis whose behaviour this front end has. Clients decide by it what they
@@ -55,7 +55,7 @@ pub(crate) async fn text(
     let mut sections = Vec::new();
     for name in chosen {
         sections.push(match name {
-            "keyspace" => keyspace(front).await,
+            "keyspace" => keyspace(front, front.counted_for(client)).await,
             "commandstats" => commandstats(front),
             _ => section(name, front, client, &status),
         });
@@ -183,13 +183,17 @@ fn cpu() -> Fields {
 }
 
 /// Describes the endpoint's databases that have keys.
-async fn keyspace(front: &Front) -> String {
+async fn keyspace(front: &Front, of: KeysOf) -> String {
+    let of = if front.endpoint == Endpoint::Cluster { of } else { KeysOf::Cluster };
     let line = async |database: Database| {
+        if of == KeysOf::Node && database.slot().is_some_and(|it| !front.node.serves(it, false)) {
+            return None;
+        }
         let databases = front.databases();
         let node = databases.is_known(database).then(|| databases.peek(database))?;
         // The counts cover all keys, so only clients that may read all keys see them.
         let node = Some(node).filter(|node| node.may_read_all())?;
-        let (keys, expiring) = front.shared.key_counts.of(database, node).await?;
+        let (keys, expiring) = front.shared.key_counts.of(database, of, node).await?;
         // The two counts can be of different ages.
         let expires = expiring.keys.min(keys);
         let average = expiring.ttl_sum_ms.checked_div(expiring.keys).unwrap_or_default();

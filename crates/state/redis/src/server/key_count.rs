@@ -8,7 +8,7 @@ use breccia_types::redis::{Database, Expiring};
 use parking_lot::Mutex;
 use tokio::time::timeout;
 
-use crate::front::Backend;
+use crate::front::{Backend, KeysOf};
 
 /// The time that a client waits for a new count before it gets the previous one.
 const PATIENCE: Duration = Duration::from_millis(250);
@@ -20,10 +20,18 @@ const FRESH_PER_COUNT: u32 = 100;
 /// How long a count may take.
 const COUNT_WITHIN: Duration = Duration::from_secs(600);
 
-/// The last counts of each database, by its id. The shards cache the number of keys, so it is
-/// cheaper to refresh than the number of keys that expire.
+/// The last counts of the keys.
 #[derive(Debug, Default)]
-pub(crate) struct KeyCounts([(Cached<u64>, Cached<Expiring>); Database::COUNT as usize + 1]);
+pub(crate) struct KeyCounts {
+    /// The counts of each database, by its id.
+    whole: [Counts; Database::COUNT as usize + 1],
+    /// The counts of database 0 in the shards that this node leads.
+    led: Counts,
+}
+
+/// The shards cache the number of keys, so it is cheaper to refresh than the number of keys that
+/// expire.
+type Counts = (Cached<u64>, Cached<Expiring>);
 
 /// The last result of a count, which monitoring may ask for every second.
 #[derive(Debug, Default)]
@@ -43,13 +51,18 @@ impl KeyCounts {
     pub(crate) async fn of(
         &self,
         database: Database,
+        of: KeysOf,
         node: Arc<dyn Backend>,
     ) -> Option<(u64, Expiring)> {
-        let (keys, expiring) = self.0.get(usize::from(database.get()))?;
+        let is_part = of == KeysOf::Node && database == Database::SPREAD;
+        let (keys, expiring) =
+            if is_part { &self.led } else { self.whole.get(usize::from(database.get()))? };
         let other = Arc::clone(&node);
-        let keys = keys.get(async move { node.count_within(COUNT_WITHIN).await });
+        let keys = keys.get(async move {
+            if is_part { node.count(of).await } else { node.count_within(COUNT_WITHIN).await }
+        });
         let expiring =
-            expiring.get(async move { other.databases().count_expiring(COUNT_WITHIN).await });
+            expiring.get(async move { other.databases().count_expiring(of, COUNT_WITHIN).await });
         let (keys, expiring) = tokio::join!(keys, expiring);
         Some((keys?, expiring.unwrap_or_default()))
     }

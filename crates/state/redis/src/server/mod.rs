@@ -225,9 +225,12 @@ async fn change_settings(front: &Front, changes: &[(Bytes, Bytes)]) -> Result<()
     let (of_cluster, of_node): (Vec<_>, Vec<_>) =
         changes.iter().cloned().partition(|(name, _)| name == EVENTS);
     let events = of_cluster.last().map(|(_, letters)| {
-        let reason = "Invalid event class character. Use 'Ag$lshzxeKEtmdn'.";
+        let refused = |reason| ReplyError::SettingRefused { name: EVENTS.to_owned(), reason };
+        if letters.contains(&b'm') {
+            return Err(refused("key misses cause no notifications; omit 'm'"));
+        }
         KeyspaceEvents::parse(letters)
-            .ok_or_else(|| ReplyError::SettingRefused { name: EVENTS.to_owned(), reason })
+            .ok_or_else(|| refused("Invalid event class character. Use 'Ag$lshzxeKEtmdn'."))
     });
     let events = events.transpose()?.filter(|events| *events != front.keyspace_events());
     front.shared.settings.change(&of_node)?;

@@ -10,7 +10,7 @@ use bytes::Bytes;
 
 use crate::arguments::Arguments;
 use crate::collection::Collection;
-use crate::collection::order::order_key;
+use crate::collection::ties::bound_at;
 use crate::encoder::Encoder;
 use crate::error::ReplyError;
 use crate::hashes::remove_members;
@@ -194,7 +194,7 @@ fn rank(
     let (set, name) = (open(rows, arguments)?, arguments.get(2));
     match set.get(rows, name)? {
         Some(score) => {
-            let rank = set.count_below(rows, &order_key(&score, name))?;
+            let rank = set.count_below(rows, &bound_at(rows, &score, name))?;
             let rank = if is_reverse { set.len().saturating_sub(rank + 1) } else { rank };
             if with_score {
                 reply.array(2);

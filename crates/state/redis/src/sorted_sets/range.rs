@@ -6,7 +6,8 @@ use breccia_types::kv::Direction;
 use super::open;
 use crate::arguments::Arguments;
 use crate::collection::Collection;
-use crate::collection::order::{END, Span, Window, order_key, score_bound};
+use crate::collection::order::{END, Span, Window, score_bound};
+use crate::collection::ties::bound_at;
 use crate::encoder::Encoder;
 use crate::error::ReplyError;
 use crate::number::{index_range, integer};
@@ -130,13 +131,14 @@ impl<'a> Bounds<'a> {
         };
         let score = score_at(Forward)?;
         if score == score_at(Reverse)? {
-            return Ok(Span { lower: lower.key(&score), upper: upper.key(&score) });
+            return Ok(Span { lower: lower.key(rows, &score), upper: upper.key(rows, &score) });
         }
         // With different scores, the range is the first run of members whose names are within it.
         let items = set.range(rows, &Span::all(), EVERYTHING)?;
         let mut run = items.iter().skip_while(|item| !lower.is_below(&item.name)).peekable();
-        let key =
-            |item: Option<&Item>| item.map_or(END.to_vec(), |it| order_key(&it.value, &it.name));
+        let key = |item: Option<&Item>| {
+            item.map_or(END.to_vec(), |it| bound_at(rows, &it.value, &it.name))
+        };
         let first = key(run.peek().copied());
         Ok(Span { lower: first, upper: key(run.find(|item| upper.is_below(&item.name))) })
     }
@@ -144,11 +146,11 @@ impl<'a> Bounds<'a> {
 
 impl NameBound<'_> {
     /// The order key of the bound among members that all have this score.
-    fn key(self, score: &[u8]) -> Vec<u8> {
+    fn key(self, rows: &Rows<'_, '_>, score: &[u8]) -> Vec<u8> {
         match self {
             Self::Lowest => Vec::new(),
-            Self::Below(name) => order_key(score, name),
-            Self::Above(name) => [order_key(score, name), vec![0]].concat(),
+            Self::Below(name) => bound_at(rows, score, name),
+            Self::Above(name) => [bound_at(rows, score, name), vec![0]].concat(),
             Self::Highest => END.to_vec(),
         }
     }

@@ -39,6 +39,7 @@ const CHANGES: &[Change] = &[
         added: &[hashes::expiry::COMMANDS],
         legacy: &[functions::LEGACY, connection::client::WITHOUT_TRACKING],
     },
+    Change { level: Level::SAFE_DEFAULTS, added: &[], legacy: &[keys::object::NEVER_IDLE] },
 ];
 
 /// The command of this name, in any case, at a feature level.

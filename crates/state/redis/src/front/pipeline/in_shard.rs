@@ -204,7 +204,10 @@ impl Pipeline {
         if is_read {
             return Ran::of(Some(in_time(self.reader.databases().read(list)).await));
         }
-        Ran::of(self.front.node.write(vec![StringWrite::Commands(list)]).await.pop())
+        let mut ran =
+            Ran::of(self.front.node.write(vec![StringWrite::Commands(list)]).await.pop())?;
+        self.count_receivers(&mut ran.reply, &mut ran.signals).await;
+        Ok(ran)
     }
 
     /// Like [`Pipeline::run_list`] for a read, which is never stale.

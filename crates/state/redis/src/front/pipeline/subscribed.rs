@@ -1,22 +1,25 @@
 //! A client's subscriptions, the messages that it receives, and those that it publishes.
 //!
-//! For permissions, a channel counts as a key of database 0, and a pattern as its literal prefix.
+//! For a user without channel rules, a channel counts as a key of database 0, and a pattern as its
+//! literal prefix.
 
 use std::io;
 use std::sync::Arc;
 
+use breccia_types::access::Keys;
 use breccia_types::redis::Database;
-use breccia_types::{RequestError, Right};
+use breccia_types::{RequestError, Right, User};
 use bytes::{Bytes, BytesMut};
 
 use super::Pipeline;
 use crate::arguments::Arguments;
+use crate::connection::rules;
 use crate::encoder::{Encoder, Protocol};
 use crate::front::socket::Socket;
-use crate::messages::MessageCommand;
 use crate::messages::mailbox::{Delivery, Message};
 use crate::messages::signal::{Audience, Signal};
 use crate::messages::subscriptions::{Subscriber, Topic};
+use crate::messages::{MessageCommand, events};
 use crate::table::Spec;
 use crate::{ReplyError, glob};
 
@@ -53,16 +56,19 @@ impl Pipeline {
         let Some(mailbox) = self.subscriber.as_ref().map(|it| Arc::clone(&it.mailbox)) else {
             return Ok(());
         };
-        let reads_everything = self.front.databases().reads_everything();
+        if mailbox.len() == 0 {
+            return Ok(());
+        }
+        let user = self.front.node.caller().map_err(io::Error::other)?;
         for Delivery { message, pattern, .. } in (0..mailbox.len()).map_while(|_| mailbox.pop()) {
             if !message.database_zero().is_none_or(|it| self.front.endpoint.has(it)) {
                 continue;
             }
-            match message.audience {
-                Audience::Monitors => self.check_monitoring().map_err(io::Error::other)?,
-                _ if reads_everything => {}
-                Audience::Readers | Audience::StandaloneReaders => continue,
-                _ => self.check_channel(Right::Read, &message.channel).map_err(io::Error::other)?,
+            if !self
+                .may_receive(user.as_deref(), &message, pattern.as_ref())
+                .map_err(io::Error::other)?
+            {
+                continue;
             }
             self.replies.encode(|encoder| encode_message(encoder, &message, pattern.as_ref()));
             if self.must_send() {
@@ -70,6 +76,33 @@ impl Pipeline {
             }
         }
         Ok(())
+    }
+
+    /// Whether a message is for this client: a notification is only for the readers of its key.
+    ///
+    /// # Errors
+    /// If the client has lost the permission for its subscription.
+    fn may_receive(
+        &self,
+        user: Option<&User>,
+        message: &Message,
+        pattern: Option<&Bytes>,
+    ) -> Result<bool, ReplyError> {
+        if message.audience == Audience::Monitors {
+            return self.check_monitoring().map(|()| true);
+        }
+        let Some(user) = user else { return Ok(true) };
+        let may_read = |(database, key): (Database, &[u8])| {
+            user.may(Right::Read, database.name(), Keys::One(key))
+        };
+        if matches!(message.audience, Audience::Readers | Audience::StandaloneReaders)
+            && !events::key_of(message).is_some_and(may_read)
+        {
+            return Ok(false);
+        }
+        let topic = if pattern.is_some() { Topic::Pattern } else { Topic::Channel };
+        let name = pattern.unwrap_or(&message.channel);
+        self.check_channel(Some(user), Right::Read, topic, name).map(|()| true)
     }
 
     /// Replies to a command that has another meaning, or none, while a RESP2 client has
@@ -136,9 +169,9 @@ impl Pipeline {
     }
 
     fn subscribe(&mut self, topic: Topic, names: &[Bytes]) -> Result<(), ReplyError> {
+        let user = self.front.node.caller()?;
         for name in names {
-            let covered = if topic == Topic::Pattern { glob::literal_prefix(name) } else { name };
-            self.check_channel(Right::Read, covered)?;
+            self.check_channel(user.as_deref(), Right::Read, topic, name)?;
         }
         for name in names {
             self.subscriber().add(topic, name)?;
@@ -203,17 +236,17 @@ impl Pipeline {
         let (hub, peers) = (&self.front.shared.hub, self.front.databases().peers());
         match command {
             MessageCommand::Publish { audience, channel, payload } => {
-                self.check_channel(Right::Write, &channel)?;
+                self.check_publishing(&channel)?;
                 encoder.count(
                     hub.publish(Signal::Message { audience, channel, payload }, peers).await,
                 );
             }
             MessageCommand::List(topic, pattern) => {
-                self.check_channel(Right::Read, glob::literal_prefix(&pattern))?;
+                self.check_census(glob::literal_prefix(&pattern))?;
                 encoder.bulks(hub.census(topic, Some(&pattern), &[], peers).await.into_keys());
             }
             MessageCommand::Count(topic, names) => {
-                names.iter().try_for_each(|name| self.check_channel(Right::Read, name))?;
+                names.iter().try_for_each(|name| self.check_census(name))?;
                 let counts = hub.census(topic, None, &names, peers).await;
                 encoder.array(2 * names.len());
                 for name in &names {
@@ -226,7 +259,40 @@ impl Pipeline {
         Ok(())
     }
 
-    fn check_channel(&self, right: Right, channel: &[u8]) -> Result<(), ReplyError> {
+    /// Rejects a client that may not publish on a channel.
+    pub(super) fn check_publishing(&self, channel: &[u8]) -> Result<(), ReplyError> {
+        let user = self.front.node.caller()?;
+        self.check_channel(user.as_deref(), Right::Write, Topic::Channel, channel)
+    }
+
+    /// Rejects PUBSUB for a channel. As in Redis, channel rules do not restrict that command.
+    fn check_census(&self, channel: &[u8]) -> Result<(), ReplyError> {
+        match self.front.node.caller()? {
+            Some(user) if user.redis.channels.is_none() => self.check_as_key(Right::Read, channel),
+            _ => Ok(()),
+        }
+    }
+
+    fn check_channel(
+        &self,
+        user: Option<&User>,
+        right: Right,
+        topic: Topic,
+        name: &[u8],
+    ) -> Result<(), ReplyError> {
+        let Some(user) = user else { return Ok(()) };
+        match &user.redis.channels {
+            Some(patterns) if rules::allow_channel(patterns, topic, name) => Ok(()),
+            Some(_) => {
+                self.front.node.record_refusal(format!("{right} Redis channel"));
+                Err(ReplyError::ChannelNotPermitted)
+            }
+            None if topic == Topic::Pattern => self.check_as_key(right, glob::literal_prefix(name)),
+            None => self.check_as_key(right, name),
+        }
+    }
+
+    fn check_as_key(&self, right: Right, channel: &[u8]) -> Result<(), ReplyError> {
         let checked = self.front.databases().check_key(right, Database::SPREAD, Some(channel));
         checked.map_err(|error| match error {
             RequestError::NotPermitted { .. } | RequestError::KeysNotPermitted(_) => {

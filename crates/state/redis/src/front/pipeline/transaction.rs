@@ -69,6 +69,9 @@ impl Pipeline {
             let (spec, words) = script?.with_source()?;
             return self.enqueue(spec, words.arguments(), true).await;
         }
+        if let Ok(Command::Messages(MessageCommand::Publish { channel, .. })) = &parsed {
+            self.check_publishing(channel)?;
+        }
         let is_in_shard = match parsed {
             Ok(Command::FlushAll) => None,
             Ok(Command::Write(StringWrite::Flush, _)) if is_spread => None,
@@ -290,7 +293,7 @@ impl Pipeline {
                 self.reply(Ok(&reply::split_first(&mut replies).unwrap_or_default()));
                 continue;
             }
-            match self.parse(spec, words.arguments()) {
+            match self.check_command(spec).and_then(|()| self.parse(spec, words.arguments())) {
                 Ok(command) => self.execute(command, socket).await?,
                 Err(error) => self.reply(Err(error)),
             }

@@ -12,6 +12,7 @@ use super::Pipeline;
 use crate::command::WriteReply;
 use crate::front::InFlight;
 use crate::limits::WRITE_BYTES_GATHERED_MAX;
+use crate::messages::receivers;
 use crate::messages::waiters::Baton;
 
 /// How long a command waits for the blocked clients that earlier writes of its connection woke.
@@ -114,8 +115,9 @@ impl Pipeline {
                 outcomes.extend(some);
             }
         }
-        for outcome in &outcomes {
-            if let Ok(StringReply::Encoded { signals, .. }) = outcome {
+        for outcome in &mut outcomes {
+            if let Ok(StringReply::Encoded { reply, signals }) = outcome {
+                self.count_receivers(reply, signals).await;
                 self.signal(signals, Vec::new());
             }
         }
@@ -124,6 +126,14 @@ impl Pipeline {
         pending.keys.clear();
         pending.listed_keys.clear();
         (pending.noted, pending.affect_all) = (0, false);
+    }
+
+    /// Completes the reply of a script that returns the result of PUBLISH.
+    pub(super) async fn count_receivers(&mut self, reply: &mut Bytes, signals: &mut Bytes) {
+        if receivers::may_be_missing(reply, signals) {
+            let peers = self.front.databases().peers();
+            Box::pin(receivers::fill_in(&self.front.shared.hub, peers, reply, signals)).await;
+        }
     }
 
     /// Handles the signals of a command list. The clients that it wakes receive these batons.
