@@ -50,10 +50,10 @@ class System:
         with urllib.request.urlopen(call) as reply:
             return json.load(reply)
 
-    def export(self, table: str, *flags: str) -> str:
+    def export(self, table: str) -> str:
         """Writes a table into a CSV file."""
         file = self.folder / "export.csv"
-        command = [self.program, "export", table, "--format", "csv", "--server", self.server, *flags]
+        command = [self.program, "export", table, "--format", "csv", "--columns-only", "--server", self.server]
         with file.open("wb") as out:
             subprocess.run(command, stdout=out, stderr=subprocess.DEVNULL, check=True)
         return str(file)
@@ -98,7 +98,7 @@ def agree(found: Sequence[object], expected: Sequence[object]) -> None:
 
 
 def prices(system: System) -> None:
-    file, lite, duck = system.export("prices", "--versions"), system.sqlite(), duckdb.connect(system.folder / "duckdb")
+    file, lite, duck = system.export("prices"), system.sqlite(), duckdb.connect(system.folder / "duckdb")
     columns = "product text, store text, since text, cents bigint, primary key (product, store, since)"
     toys = "from prices where product >= 'toys-' and product < 'toys.'"
 

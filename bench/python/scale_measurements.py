@@ -159,7 +159,7 @@ def distant_backup(cluster: Cluster, _: Sizes) -> Figures:
         while not running.done():
             slowest = max(slowest, time_write(node, uuid.uuid4().hex))
     backup = json.loads(running.result())
-    lines = node.run("backup", "export", "items", *store).splitlines()
+    lines = node.run("backup", "export", "items", "--rows-only", *store).splitlines()
     ids = sorted(json.loads(line)["value"]["id"] for line in lines)
     require(ids == list(range(SAMPLE_ROWS)), f"the backup's {len(ids)} rows are not the table's")
     return figures | {

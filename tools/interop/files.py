@@ -100,10 +100,10 @@ class Parquet(unittest.TestCase):
         run("put", "expiring", "base64:k", "v", "--ttl", "1d")
         run("merge", "counts", "k", "5")
         for table in ["history", "expiring", "counts"]:
-            run("export", table, "--versions", "--values", "--format", "parquet", "--to", table)
+            run("export", table, "--values", "--format", "parquet", "--to", table)
             run("import", f"{table}-copy", table)
-            original = run("export", table, "--versions").stdout
-            self.assertEqual(run("export", f"{table}-copy", "--versions").stdout, original)
+            original = run("export", table, "--rows-only").stdout
+            self.assertEqual(run("export", f"{table}-copy", "--rows-only").stdout, original)
             self.assertEqual(pq.read_table(table).num_rows, len(original.splitlines()))
 
     def test_the_partitions_that_duckdb_writes_become_columns(self) -> None:

@@ -80,7 +80,7 @@ def types_of(table: str) -> dict[str, str]:
 
 def values_of(table: str) -> list[Any]:
     """Returns the JSON values of a table in key order, with fractions as the text that is stored."""
-    lines = run("export", table).stdout.splitlines()
+    lines = run("export", table, "--rows-only", "--latest").stdout.splitlines()
     return [json.loads(line, parse_float=str)["value"] for line in lines]
 
 

@@ -39,7 +39,7 @@ def exported(table: str) -> dict[bytes, bytes]:
         text: str | None = row.get(name)
         return base64.b64decode(row[f"{name}_base64"]) if text is None else text.encode()
 
-    rows = map(json.loads, run("export", table).stdout.split("\n")[:-1])
+    rows = map(json.loads, run("export", table, "--rows-only").stdout.split("\n")[:-1])
     return {field(row, "key"): field(row, "value") for row in rows}
 
 

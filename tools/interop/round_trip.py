@@ -101,7 +101,7 @@ class Round:
 
     def export_and_import(self) -> None:
         data = self.data
-        export = ["export", data.source, *data.export_options]
+        export = ["export", data.source]
         files = self.folder / "export"
         if self.dice.random() < 0.5:
             export += ["--format", "parquet", "--to", str(files)]
@@ -128,7 +128,7 @@ class Round:
     def follow(self) -> None:
         """Applies all output of a consumer, between whose crashes the table changes."""
         command = ["changes", self.data.source, "--initial", "--until-current"]
-        command += ["--cursor-file", str(self.folder / "cursor")]
+        command += ["--cursor-file", str(self.folder / "cursor"), "--exec", "cat"]
         output = ""
         for _ in range(self.dice.randint(1, 3)):
             output += self.output_until_killed(command)

@@ -82,7 +82,6 @@ class Data(ABC):
     source = "original"
     target = "copy"
     options: tuple[str, ...] = ()
-    export_options: tuple[str, ...] = ()
     key_count = 2_500
 
     def __init__(self, dice: Random) -> None:
@@ -164,7 +163,6 @@ class Versioned(Plain):
     """Each call of `write` or `delete` is one version. The model has the table as of each."""
 
     options = ("--kind", "versioned")
-    export_options = ("--versions",)
     version = 0
 
     def write(self, keys: list[bytes]) -> None:

@@ -54,7 +54,7 @@ is_healthy() { # NODES
   call "${hosts[0]}" /v1/shards | jq -e '.shards | all(.replicas | map(select(.votes and .lag != null)) | length >= 3)'
 }
 check_rows() {
-  ask 0 export redis | jq -r .key | sort >"$work/stored"
+  ask 0 export redis --rows-only | jq -r .key | sort >"$work/stored"
   [ -s "$work/acknowledged" ] && [ -z "$(sort "$work/acknowledged" | comm -23 - "$work/stored")" ]
 }
 

@@ -7,7 +7,7 @@ use breccia_api::v1;
 
 use crate::client::Client;
 use crate::request::Request;
-use crate::service::{Call, Repeats, Sets};
+use crate::service::{Asks, Call, Repeats, Sets};
 
 pub use breccia_api::v1::{
     BlockedSplit, CheckRequest, CheckResponse, CheckedReplica, ConfigureResponse, DoctorResponse,
@@ -85,6 +85,29 @@ impl Client {
         let table = Some(v1::SetColumnsRequest { name: table.to_owned(), columns, key_template });
         let message = v1::SetInferredRequest { table, names };
         Call::new(self, "/breccia.v1.InferredColumns/SetInferred", None, message)
+    }
+
+    /// Returns the schema of a typed table in the form that an export carries.
+    #[doc(hidden)]
+    pub fn export_schema(
+        &self,
+        table: &str,
+    ) -> Question<v1::DescribeTableRequest, v1::ExportSchemaResponse> {
+        let message = v1::DescribeTableRequest { name: table.to_owned() };
+        Call::new(self, "/breccia.v1.Tables/ExportSchema", None, message)
+    }
+
+    /// Creates a typed table with a schema from [`Client::export_schema`].
+    #[doc(hidden)]
+    pub fn create_from_schema(
+        &self,
+        table: &str,
+        options: &crate::TableOptions,
+        schema: String,
+    ) -> Request<Call<v1::CreateFromSchemaRequest, v1::Table, Asks>> {
+        let options = Some(options.into());
+        let message = v1::CreateFromSchemaRequest { name: table.to_owned(), options, schema };
+        Call::new(self, "/breccia.v1.Tables/CreateFromSchema", None, message)
     }
 
     /// Lists the shards with their leaders and replicas.

@@ -21,12 +21,16 @@ pub mod authority;
 pub mod changes;
 pub mod column;
 pub mod condition;
+#[doc(hidden)]
+pub mod csv;
 pub mod date;
 pub mod decimal;
 #[doc(hidden)]
 pub mod edit;
 pub mod entry;
 pub mod error;
+#[doc(hidden)]
+pub mod export;
 pub mod function;
 pub mod index;
 pub mod kv;

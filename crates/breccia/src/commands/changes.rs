@@ -1,10 +1,10 @@
 //! `changes`: follows the change feed of a table.
 
+mod consumer;
 mod lag;
 
 use std::fs;
 use std::io::{self, ErrorKind, IsTerminal, Write};
-use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -25,6 +25,7 @@ use futures::stream::{BoxStream, TryStreamExt};
 use serde_json::{Map, json};
 use tokio::time::{Instant, sleep, sleep_until};
 
+use self::consumer::Consumer;
 use self::lag::{LagWatch, STALL_TIMEOUT, Stall};
 
 /// The shortest interval between two cursors that are saved or printed.
@@ -52,7 +53,7 @@ the \"slot\" of the key:
 The third line deletes the rows that are both in a range of slots and in a range of keys. Cursor \
 lines are omitted with --cursor-file, and on a terminal unless --json is given. To process each \
 change exactly once, store a cursor together with the effects of the lines before it, and resume \
-with --cursor.
+with --cursor. With --cursor-file, redirect the output to a file, or use --exec instead of a pipe.
 
 The command runs until it is stopped. If its node fails, it reconnects, or continues through \
 another address of --server. It exits with code 4 if changes after the cursor have expired, or the \
@@ -81,6 +82,10 @@ pub(crate) struct ChangesArgs {
     /// Continue after the cursor in this file if it exists, and keep the latest cursor in it
     #[arg(long, value_name = "FILE")]
     cursor_file: Option<PathBuf>,
+    /// Run this shell command for each batch of changes, with their lines as its input, and save
+    /// the cursor only after it has succeeded
+    #[arg(long, value_name = "COMMAND", requires = "cursor_file")]
+    exec: Option<String>,
     /// Exit once all changes that were committed before the command began are printed
     #[arg(long)]
     until_current: bool,
@@ -97,6 +102,7 @@ pub(crate) struct ChangesArgs {
 /// Prints changes, and records the cursor that follows them.
 struct Printer<'a> {
     args: &'a ChangesArgs,
+    consumer: Consumer,
     is_monoid: bool,
     /// The cursor after the changes that were printed.
     cursor: Option<String>,
@@ -118,6 +124,7 @@ pub(crate) async fn run(args: ChangesArgs) -> Result<Exit> {
         Err(Failure::fix(format!("{since} is in the future; a time without a zone is in UTC")))?;
     }
     let prefix = payload::read(args.prefix.as_deref().unwrap_or_default(), args.key_base64)?;
+    let consumer = Consumer::new(args.exec.clone(), args.cursor_file.is_some())?;
     let saved = args.cursor_file.as_deref().map(read_cursor).transpose()?.flatten();
     let server = args.server.connect().await?;
     let table = server.ask(server.table(&args.table)).await?;
@@ -126,6 +133,7 @@ pub(crate) async fn run(args: ChangesArgs) -> Result<Exit> {
     let request = if args.initial { request.initial() } else { request };
     let mut printer = Printer {
         args: &args,
+        consumer,
         is_monoid: matches!(table.description().options.kind, TableKind::Monoid(_)),
         cursor: saved.or_else(|| args.cursor.clone()),
         unrecorded: None,
@@ -140,7 +148,7 @@ pub(crate) async fn run(args: ChangesArgs) -> Result<Exit> {
     followed.and(printer.record()).map(|()| Exit::Done)
 }
 
-/// Ends the process after a signal if it is blocked, usually by a pipe that is not read. The
+/// Ends the process after a signal if it is blocked, by a pipe or by the command of --exec. The
 /// recorded cursor then precedes the page that was cut off. Prints nothing, because standard error
 /// may be the same pipe.
 async fn exit_if_blocked(mut signals: Signals) {
@@ -255,8 +263,9 @@ impl Printer<'_> {
         for change in std::mem::take(&mut page.changes) {
             write_change(change, self.is_monoid, &mut lines)?;
         }
-        io::stdout().write_all(&lines)?;
-        io::stdout().flush()?;
+        // After a partial write, no cursor may be saved for the lines before it either.
+        self.unrecorded = None;
+        self.consumer.write(&lines)?;
         self.cursor = Some(page.cursor.clone());
         self.unrecorded = Some(page);
         Ok(())
@@ -265,9 +274,11 @@ impl Printer<'_> {
     /// Saves or prints the latest cursor.
     fn record(&mut self) -> Result<()> {
         let Some(page) = self.unrecorded.take() else { return Ok(()) };
+        if self.args.cursor_file.is_some() {
+            self.consumer.commit()?;
+        }
         self.record_at = Instant::now() + CURSOR_EVERY;
         if let Some(file) = &self.args.cursor_file {
-            sync_output()?;
             return Ok(save_cursor(file, &page.cursor).map_err(|error| unusable(file, &error))?);
         }
         if self.args.server.json || !io::stdout().is_terminal() {
@@ -351,16 +362,6 @@ fn read_cursor(file: &Path) -> Result<Option<String>, Failure> {
 fn save_cursor(file: &Path, cursor: &str) -> io::Result<()> {
     let file = fs::canonicalize(file).unwrap_or_else(|_| file.to_owned());
     atomic_file::write(&file, format!("{cursor}\n").as_bytes(), Readers::Default)
-}
-
-/// Syncs standard output if it is a file, so that a power failure cannot keep a cursor and lose
-/// the lines before it.
-fn sync_output() -> io::Result<()> {
-    let output = fs::File::from(io::stdout().as_fd().try_clone_to_owned()?);
-    if output.metadata()?.is_file() {
-        output.sync_data()?;
-    }
-    Ok(())
 }
 
 fn directory_of(file: &Path) -> &Path {

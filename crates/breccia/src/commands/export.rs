@@ -6,18 +6,22 @@ mod writer;
 use std::path::PathBuf;
 
 use anyhow::Result;
-use breccia_client::{Code, Members, Part, Request, Row, Scan, Table, TableKind, TableOptions};
+use breccia_client::{
+    Code, Error, Members, Page, Part, Request, Row, Scan, Table, TableKind, TableOptions,
+};
 use breccia_command::client::{Server, ServerArgs, set};
-use breccia_command::exit::Exit;
+use breccia_command::exit::{Exit, Failure};
 use breccia_command::{payload, progress};
 use breccia_transfer::collection::omits_members;
 use breccia_transfer::exported::csv::Versions;
+use breccia_transfer::exported::definition::Definition;
 use breccia_transfer::exported::summary::Share;
-use breccia_transfer::index::definitions;
 use breccia_transfer::s3::S3Args;
 use bytes::Bytes;
 use clap::{Args, ValueEnum};
+use futures::stream::BoxStream;
 
+pub(crate) use self::typed::Defaulted;
 pub(crate) use self::writer::RowWriter;
 use crate::commands::scan::readable::{Range, ReadablePages};
 
@@ -27,17 +31,20 @@ const PAGE_ROWS: u32 = 5_000;
 /// Arguments of `export`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-To restore an export, run `breccia import` without --key. Create the table first if it needs a \
-schema, a time to live, a retention policy, a partition rule or a monoid.
+An export has all rows with their versions and expiry times, and the table's definition: its \
+options, columns, indexes and schema. `breccia import` without --key creates a copy from it.
 
-The format ndjson has one document per line, {\"key\":...,\"value\":...}, and preserves \
-everything, including versions and expiry times. JSON objects and arrays are written unchanged, \
-other text as a string, and other bytes as \"value_base64\".
+The format ndjson has the definition in its first line, and then one line for each row, \
+{\"key\":...,\"value\":...}. JSON objects and arrays are written unchanged, other text as a \
+string, and other bytes as \"value_base64\".
 
-The format csv has _key, _version (in a versioned table) and the declared columns; null is an \
-empty field. It does not preserve undeclared fields, the difference between null and absent \
-fields, or the expiry times of a plain table. In a table without declared columns, _value holds \
-the whole value, and bytes that are not text are written as base64:...
+The format csv has _key, the declared columns, the versions or expiry times, and _other for \
+undeclared fields. Null is an empty field, and the empty string is \"\". In a table without \
+declared columns, _value holds the whole value, and bytes that are not text are written as \
+base64:... CSV has no place for the definition, so it is kept only with --to.
+
+The format spreadsheet is CSV with an apostrophe before any text that could become a formula. It \
+is meant for reading, not for an import.
 
 The format parquet has _key, the declared columns with their types, and the versions or expiry \
 times. _value holds the whole value of each row that the declared columns do not describe, or of \
@@ -46,17 +53,13 @@ every row with --values.
 With --to, the rows are written to files named part-00000 and so on, followed by _SUCCESS. For S3, \
 the credentials and the endpoint come from the AWS_… environment variables.
 
-A monoid table is exported as states that can be merged again. If its rows expire, their time to \
-live restarts when they are imported.
+A monoid table is exported as states that can be merged again. An import is a write, so it \
+restarts their time to live.
 
-A Redis collection is exported as JSON with all its members, in several rows if it is large. The \
-CSV form of a Redis database has _version and _expires_at too, unless the table declares columns.
+A Redis collection is exported as JSON with all its members, in several rows if it is large.
 
-A service's table is exported with keys as text and values as JSON. A key or value that its text \
-would not restore exactly is written as its stored bytes.
-
-If you may read only some prefixes of the table, the export contains the rows with those prefixes, \
-and lists the prefixes on standard error.")]
+A service's table is exported with keys as text and values as JSON. In ndjson, a key or value that \
+its text would not restore exactly is written as its stored bytes.")]
 pub(crate) struct ExportArgs {
     /// The table
     table: String,
@@ -69,6 +72,9 @@ pub(crate) struct ExportArgs {
     /// export a table together. Each needs its own --to
     #[arg(long, value_name = "I/N")]
     part: Option<Part>,
+    /// Write only the keys that you may read, if that is not all of them
+    #[arg(long)]
+    readable: bool,
     #[command(flatten)]
     server: ServerArgs,
 }
@@ -79,10 +85,18 @@ pub(crate) struct Selection {
     /// The output format
     #[arg(long, value_enum, default_value = "ndjson")]
     format: ExportFormat,
-    /// Write all versions and deletions of a versioned table, not only the latest version of
-    /// each row
+    /// Write only the latest version of each row of a versioned table, and no deletions
     #[arg(long)]
+    latest: bool,
+    /// Write all versions and deletions, which is the default
+    #[arg(long, hide = true, conflicts_with = "latest")]
     versions: bool,
+    /// Omit the table's definition, so that every line of NDJSON is a row
+    #[arg(long)]
+    rows_only: bool,
+    /// In CSV, omit the expiry times and the undeclared fields
+    #[arg(long)]
+    columns_only: bool,
     /// Restrict to keys with this prefix
     #[arg(long, value_name = "P", allow_hyphen_values = true)]
     prefix: Option<String>,
@@ -105,9 +119,13 @@ impl Selection {
         Ok(payload::read(self.prefix.as_deref().unwrap_or_default(), self.key_base64)?)
     }
 
+    pub(crate) const fn has_definition(&self) -> bool {
+        !self.rows_only
+    }
+
     pub(crate) fn versions(&self, options: &TableOptions) -> Versions {
         // Rows of other tables have one version each.
-        let is_all = self.versions && options.kind == TableKind::Versioned;
+        let is_all = (self.versions || !self.latest) && options.kind == TableKind::Versioned;
         if is_all { Versions::All } else { Versions::Latest }
     }
 }
@@ -115,10 +133,12 @@ impl Selection {
 /// How rows are written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum ExportFormat {
-    /// One JSON document per line; preserves everything.
+    /// One JSON document per line.
     Ndjson,
     /// A header, then the key and the columns of each row.
     Csv,
+    /// CSV in which no text can become a formula.
+    Spreadsheet,
     /// Apache Parquet, with the types of the declared columns.
     Parquet,
 }
@@ -129,13 +149,16 @@ pub(crate) async fn run(args: ExportArgs) -> Result<Exit> {
     let server = args.server.connect().await?;
     let schema = typed::settled_schema(&server, &args.table).await?;
     let table = server.ask(server.table(&args.table)).await?;
-    let indexes = definitions::of(&server, &args.table).await?;
+    let mut definition = None;
+    if args.selection.has_definition() {
+        definition = Some(Definition::of(&server, &table, schema.is_some()).await?);
+    }
     let options = &table.description().options;
     let scan = |prefix: &[u8]| {
         let scan = match args.selection.format {
             ExportFormat::Ndjson => table.scan().exact(),
             // The columns are the fields of the JSON form.
-            ExportFormat::Csv | ExportFormat::Parquet => table.scan().exact_keys(),
+            _ => table.scan().exact_keys(),
         };
         let scan = if args.unordered { scan.unordered() } else { scan };
         let scan = set(scan, args.part, Request::<Scan>::part);
@@ -143,9 +166,9 @@ pub(crate) async fn run(args: ExportArgs) -> Result<Exit> {
     };
     // The scan starts first, so that an export which is denied writes nothing.
     let begin = || {
-        let mut writer = RowWriter::new(&args.selection, &args.table, options)?;
-        writer.set_schema(schema.as_ref());
-        writer.indexes = indexes.iter().map(Into::into).collect();
+        let defaulted = schema.as_ref().map(Defaulted::of);
+        let mut writer =
+            RowWriter::new(&args.selection, table.description(), definition.as_ref(), defaulted)?;
         writer.share = args.part.map(|part| Share {
             part: part.to_string(),
             table_id: table.description().id.get(),
@@ -157,7 +180,7 @@ pub(crate) async fn run(args: ExportArgs) -> Result<Exit> {
     let (writer, bar) = match args.selection.versions(options) {
         Versions::Latest => {
             let open = |prefix: &[u8]| scan(prefix).pages();
-            let mut pages = ReadablePages::start(&server, &args.table, &range, open).await?;
+            let mut pages = start(&server, &args, &range, open).await?;
             let (mut writer, bar) = begin()?;
             while let Some(page) = pages.next().await? {
                 for row in page.rows {
@@ -172,7 +195,7 @@ pub(crate) async fn run(args: ExportArgs) -> Result<Exit> {
         }
         Versions::All => {
             let open = |prefix: &[u8]| scan(prefix).version_pages();
-            let mut pages = ReadablePages::start(&server, &args.table, &range, open).await?;
+            let mut pages = start(&server, &args, &range, open).await?;
             let (mut writer, bar) = begin()?;
             while let Some(page) = pages.next().await? {
                 page.rows.into_iter().try_for_each(|row| writer.write_version(row))?;
@@ -184,6 +207,18 @@ pub(crate) async fn run(args: ExportArgs) -> Result<Exit> {
     typed::check_unchanged(&server, &args.table, schema.as_ref()).await?;
     writer.finish(&bar)?;
     Ok(Exit::Done)
+}
+
+async fn start<'a, R>(
+    server: &'a Server,
+    args: &ExportArgs,
+    range: &Range,
+    open: impl Fn(&[u8]) -> BoxStream<'static, Result<Page<R>, Error>> + Send + 'a,
+) -> Result<ReadablePages<'a, R>, Failure> {
+    if args.readable {
+        return ReadablePages::start(server, &args.table, range, open).await;
+    }
+    ReadablePages::start_whole(server, &range.prefix, open).await
 }
 
 /// Writes the parts of a large Redis collection.
@@ -217,11 +252,14 @@ async fn write_collection(
             }
             (Some(_), Some(error)) => return Err(server.failed(error).into()),
             (None, _) if is_first => {}
-            _ => eprintln!(
-                "warning: the collection {} was deleted or replaced during the export, which has \
-                 only some of its members",
-                payload::show(&row.key)
-            ),
+            _ => Err(Failure::new(
+                Exit::Retry,
+                format!(
+                    "the collection {} was deleted or replaced while it was being exported: \
+                     export the table again, or use `breccia backup export`",
+                    payload::show(&row.key)
+                ),
+            ))?,
         }
         return Ok(());
     }

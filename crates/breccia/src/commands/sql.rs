@@ -104,6 +104,8 @@ enum Format {
     Ndjson,
     /// CSV with a header
     Csv,
+    /// CSV in which no text can become a formula
+    Spreadsheet,
     /// An Arrow IPC stream
     Arrow,
 }
@@ -118,6 +120,7 @@ impl SqlArgs {
         let format = match self.format() {
             Format::Table | Format::Json | Format::Ndjson => QueryFormat::Ndjson,
             Format::Csv => QueryFormat::Csv,
+            Format::Spreadsheet => QueryFormat::Spreadsheet,
             Format::Arrow => QueryFormat::Arrow,
         };
         let query = self.staleness.of(server.sql(sql));
@@ -139,7 +142,7 @@ pub(crate) async fn run(args: SqlArgs) -> Result<Exit> {
     if args.once.is_given() && !args.write {
         return Err(Failure::usage("--request-id requires --write").into());
     }
-    if args.write && matches!(args.format(), Format::Csv | Format::Arrow) {
+    if args.write && matches!(args.format(), Format::Csv | Format::Spreadsheet | Format::Arrow) {
         return Err(Failure::usage("--write supports the formats table, json and ndjson").into());
     }
     let server = args.server.connect().await?;

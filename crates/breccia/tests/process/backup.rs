@@ -37,7 +37,7 @@ fn dev_backs_up_with_one_option_and_restores_the_chosen_backup_into_three_nodes(
     for (key, value) in [("a/1", "1"), ("a/1", "2"), ("a/2", "3"), ("b/1", "4")] {
         node.run(&["put", "prices", key, value]).ok();
     }
-    let selections: [&[&str]; 3] = [&[], &["--versions"], &["--prefix", "a/", "--format", "csv"]];
+    let selections: [&[&str]; 3] = [&["--latest"], &[], &["--prefix", "a/", "--format", "csv"]];
     let exports = selections.map(|more| node.run(&[&["export", "prices"], more].concat()).ok());
     let first: Value =
         serde_json::from_str(&node.run(&["backup", "now", "--json"]).ok()).expect("JSON");
@@ -64,7 +64,7 @@ fn dev_backs_up_with_one_option_and_restores_the_chosen_backup_into_three_nodes(
     assert!(in_use.code == 4 && in_use.err.contains("not empty"), "{in_use:?}");
     let node =
         dev(folder, &["--data", "new", "--nodes", "3", "--restore", "backups", "--backup", "1"]);
-    assert_eq!(node.run(&["export", "prices", "--versions"]).ok(), exports[1]);
+    assert_eq!(node.run(&["export", "prices"]).ok(), exports[1]);
     assert!(node.run(&["backup", "status"]).ok().contains("no schedule"));
     node.run(&["put", "prices", "c/1", "anew"]).ok();
 }

@@ -202,12 +202,13 @@ fn the_rest_import_accepts_the_export_of_every_kind_of_table() {
     run(&node, "put t1 --key-base64 --value-base64 /w== /g==").ok();
     run_all(&node, &["put v1 k a", "del v1 k", "put v1 k b", "merge m1 k a"]);
     fill_redis(&node);
-    let tables = [("t", ""), ("v", ""), ("v", " --versions"), ("m", ""), ("redis:", "")];
+    let tables = [("t", ""), ("v", " --latest"), ("v", ""), ("m", ""), ("redis:", "")];
     for (table, options) in tables {
         let export = run(&node, &format!("export {table}1{options}")).ok();
         let summary = send(&node, &format!("POST {table}2/import?strict=true"), &[NDJSON], &export);
-        assert_eq!(summary.json()["rows_written"], export.lines().count(), "{summary:?}");
-        assert_eq!(run(&node, &format!("export {table}2{options}")).ok(), export);
+        assert_eq!(summary.json()["rows_written"], export.lines().count() - 1, "{summary:?}");
+        let copy = run(&node, &format!("export {table}2{options} --rows-only")).ok();
+        assert!(copy.lines().eq(export.lines().skip(1)), "{copy}");
     }
 
     send(&node, "POST t2/import?strict=true", &[NDJSON], "\n{}").assert_has(422, "line 2");
@@ -258,7 +259,7 @@ fn an_import_of_absent_rows_undoes_deletions_and_keeps_later_writes() {
 fn an_import_of_absent_collections_writes_all_parts_or_none_or_says_so() {
     let (_folder, node) = Node::alone();
     let mut redis = fill_redis(&node);
-    let export = run(&node, "export redis:1").ok();
+    let export = run(&node, "export redis:1 --rows-only").ok();
     let parts: Vec<_> = export.lines().filter(|line| line.contains(r#""key":"list""#)).collect();
     redis.ask(&["HDEL", "hash", "0"]);
     redis.ask(&["SET", "string", "new"]);

@@ -2,6 +2,7 @@
 
 mod arbitrary;
 mod collections;
+mod definitions;
 
 use std::io::Read;
 use std::process::Stdio;
@@ -12,7 +13,7 @@ use serde_json::Value;
 /// Exports a table in a format and imports that, as through a pipe. Returns what was exported.
 #[track_caller]
 fn copy(node: &Node, from: &str, to: &str, format: &str) -> String {
-    let export = node.run(&["export", from, "--versions", "--format", format]).ok();
+    let export = node.run(&["export", from, "--format", format]).ok();
     node.run_with(&["import", to, "-"], export.as_bytes()).ok();
     export
 }
@@ -20,7 +21,7 @@ fn copy(node: &Node, from: &str, to: &str, format: &str) -> String {
 /// Everything that there is to know of a table's rows.
 #[track_caller]
 fn all_of(node: &Node, table: &str) -> String {
-    node.run(&["export", table, "--versions"]).ok()
+    node.run(&["export", table, "--rows-only"]).ok()
 }
 
 #[track_caller]
@@ -53,7 +54,7 @@ fn a_table_with_all_its_versions_comes_back_from_either_format() {
 
     let all = all_of(&node, "t");
     assert_eq!(all.lines().count(), 9, "{all}");
-    assert_eq!(copy(&node, "t", "from-ndjson", "ndjson"), all);
+    assert!(copy(&node, "t", "from-ndjson", "ndjson").ends_with(&all));
     let csv = copy(&node, "t", "from-csv", "csv");
     assert!(csv.starts_with("_key,_version,_deleted,_value\n"), "{csv}");
     for table in ["from-ndjson", "from-csv"] {
@@ -63,23 +64,23 @@ fn a_table_with_all_its_versions_comes_back_from_either_format() {
         let then = ["get", table, "gone", "--as-of", "2026-01-02"];
         assert_eq!(node.run(&then).ok(), "was here\n");
     }
-    let latest = node.run(&["export", "t"]).ok();
+    let latest = node.run(&["export", "t", "--latest", "--rows-only"]).ok();
     assert_eq!(latest.lines().count(), 3, "{latest}");
 }
 
 #[test]
 fn columns_come_back_with_their_types_and_versions() {
     let (_dir, node) = Node::alone();
-    let csv = "id,zip,price,at\na,00501,1.50,2013-01-01\na,10001,NA,2013-01-02\nb,\"x,y\",2,1\n";
+    let csv = "id,zip,price,at\na,00501,1.50,2013-01-01,\na,10001,NA,2013-01-02\nb,\"x,y\",2,1\n";
     let args = ["import", "t", "-", "--format", "csv", "--key", "{id}", "--version", "at"];
     node.run_with(&args, csv.as_bytes()).ok();
     let export = copy(&node, "t", "from-csv", "csv");
     assert_eq!(
         export,
-        "_key,_version,_deleted,id,zip,price,at\n\
-         a,2013-01-02T00:00:00Z,,a,\"10001\",,2013-01-02\n\
-         a,2013-01-01T00:00:00Z,,a,00501,1.50,2013-01-01\n\
-         b,1970-01-01T00:00:00.000001Z,,b,\"x,y\",2,\"1\"\n"
+        "_key,_version,_deleted,id,zip,price,at,_other\n\
+         a,2013-01-02T00:00:00Z,,a,\"10001\",,2013-01-02,\n\
+         a,2013-01-01T00:00:00Z,,a,00501,1.50,2013-01-01,\n\
+         b,1970-01-01T00:00:00.000001Z,,b,\"x,y\",2,\"1\",\n"
     );
     copy(&node, "t", "from-ndjson", "ndjson");
     // As a spreadsheet saves it where commas are decimal ones.
@@ -90,8 +91,11 @@ fn columns_come_back_with_their_types_and_versions() {
         assert_eq!(options_of(&node, table), options_of(&node, "t"), "{table}");
     }
     node.run(&["put", "t", "c", "{\"id\":\"c\",\"more\":1}"]).ok();
-    let said = node.run(&["export", "t", "--format", "csv"]);
-    assert!(said.code == 0 && said.err.contains("1 rows have fields"), "{said:?}");
+    let whole = copy(&node, "t", "with-more", "csv");
+    assert!(whole.ends_with(",c,,,,\"{\"\"more\"\":1}\"\n"), "{whole}");
+    assert!(node.run(&["get", "with-more", "c"]).ok().contains("\"more\":1"));
+    let less = node.run(&["export", "t", "--format", "csv", "--latest", "--columns-only"]).ok();
+    assert!(less.starts_with("_key,_version,id,zip,price,at\n"), "{less}");
 }
 
 #[test]
@@ -120,16 +124,19 @@ fn expiries_come_back_where_rows_have_their_own_and_else_the_table_says() {
     let (_dir, node) = Node::alone();
     node.run(&["table", "create", "plain"]).ok();
     node.run(&["put", "plain", "a", "1", "--ttl", "1h"]).ok();
-    let all = copy(&node, "plain", "copy", "ndjson");
+    let all = all_of(&node, "plain");
     assert!(all.contains("expires_at"), "{all}");
-    assert_eq!(all_of(&node, "copy"), all);
+    for format in ["ndjson", "csv"] {
+        copy(&node, "plain", format, format);
+        assert_eq!(all_of(&node, format), all);
+    }
     for table in ["versioned", "again"] {
         node.run(&["table", "create", table, "--kind", "versioned", "--ttl", "1h"]).ok();
     }
     node.run(&["put", "versioned", "a", "1"]).ok();
-    let latest = node.run(&["export", "versioned"]).ok();
+    let latest = node.run(&["export", "versioned", "--latest"]).ok();
     node.run_with(&["import", "again", "-"], latest.as_bytes()).ok();
-    assert_eq!(node.run(&["export", "again"]).ok(), latest);
+    assert_eq!(node.run(&["export", "again", "--latest"]).ok(), latest);
 }
 
 #[test]
@@ -137,7 +144,7 @@ fn an_export_of_an_empty_table_is_no_mistake_where_there_is_a_table() {
     let (_dir, node) = Node::alone();
     node.run(&["table", "create", "empty"]).ok();
     let said = copy(&node, "empty", "empty", "ndjson");
-    assert_eq!(said, "");
+    assert_eq!(said.lines().count(), 1);
     copy(&node, "empty", "empty", "csv");
     let said = node.run_with(&["import", "absent", "-"], b"");
     assert!(said.code == 4 && said.err.contains("breccia table create absent"), "{said:?}");
@@ -163,7 +170,7 @@ fn an_export_of_versions_goes_on_when_the_leader_of_a_shard_dies() {
 
     // 20 MB are far more than all buffers hold on the way to a reader that has stopped.
     let mut export = breccia(cluster.folders[0].path())
-        .args(["export", "t", "--versions", "--server", &node.http])
+        .args(["export", "t", "--rows-only", "--server", &node.http])
         .stdout(Stdio::piped())
         .spawn()
         .expect("the binary starts");

@@ -53,7 +53,7 @@ fn an_export_and_an_import_outlive_a_node_that_hangs_or_dies() {
     cluster.nodes[1].run_with(&["import", "t", "-"], lines(0..8_000).as_bytes()).ok();
 
     let mut command = breccia(folder);
-    command.args(["export", "t"]).env("BRECCIA_SERVER", &all).stdout(Stdio::piped());
+    command.args(["export", "t", "--rows-only"]).env("BRECCIA_SERVER", &all).stdout(Stdio::piped());
     let mut export = Process::start(&mut command).expect("starts");
     let mut out = BufReader::new(export.pipes().stdout.take().expect("piped"));
     let mut exported = String::new();
@@ -70,7 +70,7 @@ fn an_export_and_an_import_outlive_a_node_that_hangs_or_dies() {
     cluster.nodes.remove(0).end_by(Signal::KILL);
     import.send(&lines(1_100..2_000));
     assert!(import.end().ok().starts_with("imported 2000 rows"));
-    let copy = run_with(folder, &["export", "copy", "--server", &all], b"");
+    let copy = run_with(folder, &["export", "copy", "--rows-only", "--server", &all], b"");
     assert!(copy.err.contains("continuing without"), "{}", copy.err);
     assert!(copy.ok() == lines(0..2_000));
 }
@@ -105,7 +105,9 @@ fn an_import_at_the_leaders_keeps_the_last_row_of_each_key_when_they_change_spli
     send_rounds();
     let said = import.end().ok();
     assert!(said.starts_with(&format!("imported {} rows", 1_100 + rounds * KEYS)), "{said}");
-    assert!(given.run(&["export", "t"]).ok() == round(rounds - 1) + &lines(KEYS..1_100));
+    assert!(
+        given.run(&["export", "t", "--rows-only"]).ok() == round(rounds - 1) + &lines(KEYS..1_100)
+    );
 }
 
 /// Returns the address of a proxy that dies once it has passed 3 MB of a connection to the node.
@@ -148,10 +150,10 @@ fn unconfirmed_rows_are_sent_again_only_if_that_changes_nothing() {
 
     node.run(&["table", "create", "sums", "--monoid", "sum:i64"]).ok();
     node.run(&["merge", "sums", "KEY", "5"]).ok();
-    let state = node.run(&["export", "sums"]).ok();
+    let state = node.run(&["export", "sums", "--rows-only"]).ok();
     let states: String = (0..4_000).map(|n| state.replace("KEY", &format!("{n:01000}"))).collect();
     resend("sums", &states);
-    assert!(node.run(&["export", "sums", "--prefix", "0"]).ok() == states);
+    assert!(node.run(&["export", "sums", "--rows-only", "--prefix", "0"]).ok() == states);
 
     let element = |index| format!(r#"{{"value":"{index:01000}","index":{index}}}"#);
     let parts: String = (0..4_000).map(|n| crate::expiry::part("list", &element(n))).collect();

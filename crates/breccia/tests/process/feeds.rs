@@ -141,7 +141,7 @@ fn a_command_that_is_killed_after_its_first_row_later_prints_the_deletion_of_tha
     run_all(&node, &["table create t --changes 1h", "put t a 1"]);
     // This row blocks the command, because a pipe holds 64 KiB.
     node.run_with(&["put", "t", "b", "-"], &vec![b'v'; 500_000]).ok();
-    let line = "changes t --initial --cursor-file cursor --until-current";
+    let line = "changes t --initial --cursor-file cursor --exec cat --until-current";
     let mut command = breccia(folder.path());
     command.args(line.split(' ')).args(["--server", &node.http]).stdout(Stdio::piped());
     let mut consumer = Process::start(&mut command).expect("starts");

@@ -57,7 +57,7 @@ fn the_published_figures_of_the_flights_come_out_of_the_loaded_sample() {
     reductions_give_the_figures(&node);
     queries_give_the_figures(&node);
     let mut figures = Figures::default();
-    for line in node.run(&["export", "flights"]).ok().lines() {
+    for line in node.run(&["export", "flights", "--rows-only"]).ok().lines() {
         let row: Value = line.parse().expect("a row a line");
         figures.add(&row["value"]);
     }

@@ -67,14 +67,16 @@ fn two_nodes_take_over_from_a_killed_leader_which_catches_up_after_its_restart()
     cluster.nodes.remove(leader).end_by(Signal::KILL);
 
     for survivor in &cluster.nodes {
-        wait_for("every shard serves again", || run(survivor, "export orders").code == 0);
-        assert_eq!(run(survivor, "export orders").ok(), orders);
+        wait_for("every shard serves again", || {
+            run(survivor, "export orders --rows-only").code == 0
+        });
+        assert_eq!(run(survivor, "export orders --rows-only").ok(), orders);
     }
     cluster.nodes[1].run_with(&["import", "copy", "-"], orders.as_bytes()).ok();
 
     let restarted = start_again(cluster.folders[leader].path());
     cluster.wait_until_whole();
-    assert_eq!(run(&restarted, "export copy").ok(), orders);
+    assert_eq!(run(&restarted, "export copy --rows-only").ok(), orders);
 }
 
 #[test]
@@ -88,9 +90,12 @@ fn a_destroyed_cluster_is_restored_from_its_backup() {
     drop(original);
 
     let restored = start_cluster(&program("breccia"), &["--restore", store], &[]);
-    assert_eq!(run(&restored.nodes[2], "export orders").ok(), orders);
+    assert_eq!(run(&restored.nodes[2], "export orders --rows-only").ok(), orders);
     run(&restored.nodes[1], "del orders 1").ok();
-    assert_eq!(run(&restored.nodes[0], "export orders").ok().lines().count(), ORDERS - 1);
+    assert_eq!(
+        run(&restored.nodes[0], "export orders --rows-only").ok().lines().count(),
+        ORDERS - 1
+    );
 }
 
 #[test]
@@ -98,7 +103,16 @@ fn a_change_feed_continues_from_its_cursor_on_any_node() {
     let cluster = Cluster::start();
     let file = cluster.folders[0].path().join("cursor");
     let cursor = file.to_str().expect("text");
-    let follow = ["changes", "prices", "--initial", "--until-current", "--cursor-file", cursor];
+    let follow = [
+        "changes",
+        "prices",
+        "--initial",
+        "--until-current",
+        "--cursor-file",
+        cursor,
+        "--exec",
+        "cat",
+    ];
     let only_change = |node: usize| parse(&cluster.nodes[node].run(&follow).ok());
 
     run_all(&cluster.nodes[0], &["table create prices --changes 1h", "put prices shoe 80"]);
@@ -139,7 +153,7 @@ fn curl(node: &Node, path: &str, args: &[&str]) -> String {
 fn import_orders(node: &Node) -> String {
     let rows: Vec<_> = (1..=ORDERS).map(|id| format!("{id},{},{id}", id % 2)).collect();
     import(node, "orders", &format!("id,shop,cents\n{}\n", rows.join("\n")));
-    let export = run(node, "export orders").ok();
+    let export = run(node, "export orders --rows-only").ok();
     assert_eq!(export.lines().count(), ORDERS);
     export
 }

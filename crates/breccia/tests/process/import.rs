@@ -136,7 +136,7 @@ fn an_import_of_an_export_restores_the_same_bytes() {
     node.run_with(&["put", "t", "lines", "-"], b"{\n}").ok();
     node.run(&["put", "t", "/w==", "/v8=", "--key-base64", "--value-base64"]).ok();
     let export = node.run(&["export", "t"]).ok();
-    assert_eq!(export.lines().count(), 4);
+    assert_eq!(export.lines().count(), 1 + 4);
     write(dir.path(), "t.ndjson", &export);
     node.run(&["import", "copy", "t.ndjson"]).ok();
     assert_eq!(node.run(&["export", "copy"]).ok(), export);
@@ -148,7 +148,7 @@ fn a_csv_export_has_the_key_and_the_columns() {
     write(dir.path(), "a.csv", "id,text,n\n1,\"x,y\",NA\n2,z,1.5\n");
     node.run(&["import", "t", "a.csv", "--key", "k{id}"]).ok();
     let export = node.run(&["export", "t", "--format", "csv"]).ok();
-    assert_eq!(export, "_key,id,text,n\nk1,1,\"x,y\",\nk2,2,z,1.5\n");
+    assert_eq!(export, "_key,id,text,n,_expires_at,_other\nk1,1,\"x,y\",,,\nk2,2,z,1.5,,\n");
 }
 
 #[test]
@@ -251,7 +251,7 @@ fn rows_that_the_node_refuses_are_reported_with_their_lines() {
     let (_dir, node) = Node::alone();
     node.run(&["table", "create", "sums", "--monoid", "sum:i64"]).ok();
     node.run(&["merge", "sums", "good", "5"]).ok();
-    let good = node.run(&["export", "sums"]).ok();
+    let good = node.run(&["export", "sums", "--rows-only"]).ok();
     let bad = "{\"key\":\"bad\",\"state_base64\":\"AAAA\"}\n";
     let file = format!("{good}\nnope\n{bad}{}\n{bad}", good.replace("good", "better"));
     let said = node.run_with(&["import", "sums", "-"], file.as_bytes());
@@ -437,7 +437,7 @@ impl Sample {
 
 /// The values of a table by their keys, without row numbers that had no name.
 fn documents_of(node: &Node, table: &str) -> Vec<(String, Value)> {
-    let export = node.run(&["export", table]).ok();
+    let export = node.run(&["export", table, "--rows-only"]).ok();
     let rows = export.lines().map(|line| {
         let mut row: Value = serde_json::from_str(line).expect("JSON");
         row["value"].as_object_mut().expect("an object").remove("column_1");
@@ -541,11 +541,11 @@ fn what_the_table_declares_wins_over_what_a_file_looks_like() {
     let (_dir, node) = Node::alone();
     let key = ["--key", "{id}"];
     import(&node, "t", "id,zip,price,on\n1,00501,2.5,true\n2,10001,1250,false\n", &key).ok();
-    let before = node.run(&["export", "t"]).ok();
+    let before = node.run(&["export", "t", "--rows-only"]).ok();
     // An export that a spreadsheet saved again.
     let again = "_key;id;zip;price;on\r\n1;1;00501;2,5;TRUE\r\n2;2;10001;1.250;FALSE\r\n;;;;\r\n";
     import(&node, "t", again, &[]).ok();
-    assert_eq!(node.run(&["export", "t"]).ok(), before);
+    assert_eq!(node.run(&["export", "t", "--rows-only"]).ok(), before);
     assert_eq!(types_of(&node, "t"), ["integer", "text", "float", "boolean"]);
 
     import(&node, "shirts", "id,size\n1,38\n2,40\n", &key).ok();

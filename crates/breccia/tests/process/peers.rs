@@ -75,7 +75,7 @@ ask 0 table create t > /dev/null
 head -c 45000000 /dev/urandom | base64 -w 40000 | awk '{ printf "{\"key\":\"k%d\",\"value\":\"%s\"}\n", NR, $0 }' |
   ask 0 import t - > /dev/null
 ask 0 backup now > /dev/null
-expected=$(ask 0 export t | cksum)
+expected=$(ask 0 export t --rows-only | cksum)
 bytes=$(ask 0 backup list --json | grep -o '"bytes": *[0-9]*' | tr -dc 0-9)
 stop 0
 
@@ -99,7 +99,7 @@ mv hidden "${pieces[0]}"
 for node in 1 2 3 4 5; do start $node; done
 for node in 1 2 3 4 5; do await grep -x ready $node.log; done
 [[ $(cat ?.log | grep -c 'fetching a shard') -lt 15 ]] && echo resumed
-[[ $(ask 3 export t | cksum) = "$expected" ]] && echo complete
+[[ $(ask 3 export t --rows-only | cksum) = "$expected" ]] && echo complete
 
 # From now on, the option changes nothing, and does not need the store.
 ask 2 put t k1 new > /dev/null

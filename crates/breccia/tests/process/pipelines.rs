@@ -26,8 +26,11 @@ fn assert_rejected(said: &Said, text: &str) {
 /// The changes since the last call for this table, in the order of their timestamps.
 #[track_caller]
 fn new_changes(node: &Node, table: &str) -> Vec<Value> {
-    let lines =
-        run(node, &format!("changes {table} --cursor-file {table}.cursor --until-current")).ok();
+    let lines = run(
+        node,
+        &format!("changes {table} --cursor-file {table}.cursor --exec cat --until-current"),
+    )
+    .ok();
     let mut changes: Vec<Value> =
         lines.lines().map(|it| serde_json::from_str(it).expect("JSON")).collect();
     changes.sort_by_key(|change| change["at"].as_i64().expect("a timestamp"));
@@ -109,7 +112,16 @@ fn a_consumer_whose_output_is_not_read_exits_at_a_signal_without_skipping_change
     // A pipe holds 64 KiB.
     node.run_with(&["put", "t", "k", "-"], &[b'v'; 500_000]).ok();
     let mut command = breccia(folder.path());
-    command.args(["changes", "t", "--cursor-file", "t.cursor", "--server", &node.http]);
+    command.args([
+        "changes",
+        "t",
+        "--cursor-file",
+        "t.cursor",
+        "--exec",
+        "cat",
+        "--server",
+        &node.http,
+    ]);
     let mut consumer = Process::start(command.stdout(Stdio::piped())).expect("starts");
     let mut pipe = consumer.pipes().stdout.take().expect("a pipe");
     pipe.read_exact(&mut [0]).expect("the line begins");
@@ -118,6 +130,20 @@ fn a_consumer_whose_output_is_not_read_exits_at_a_signal_without_skipping_change
     assert_eq!(status.and_then(|status| status.code()), Some(5));
     let again = new_changes(&node, "t");
     assert!(again.iter().map(|it| it["value"].as_str().map(str::len)).eq([Some(500_000)]));
+}
+
+#[test]
+fn a_cursor_is_saved_only_after_the_consumer_has_processed_the_changes() {
+    let (_folder, node) = Node::alone();
+    run(&node, "table create t --changes 1h").ok();
+    new_changes(&node, "t");
+    run(&node, "put t k 1").ok();
+    let follow = ["changes", "t", "--cursor-file", "t.cursor", "--until-current"];
+    assert_fails(&node.run(&follow), 2, &["pipe", "--exec"]);
+    let crash = ["--exec", "cat > /dev/null; exit 1"];
+    assert_rejected(&node.run(&[&follow[..], &crash].concat()), "delivers its changes again");
+    assert_eq!(new_changes(&node, "t").len(), 1);
+    assert_eq!(new_changes(&node, "t").len(), 0);
 }
 
 #[test]
@@ -131,12 +157,12 @@ fn a_wrong_cursor_is_rejected_with_its_cause() {
     let cursor = fs::read_to_string(folder.path().join("t.cursor")).expect("reads");
     fs::write(folder.path().join("cut"), &cursor[..cursor.len() / 2]).expect("writes");
     for (arguments, cause) in [
-        ("t --cursor-file cut", "damaged or incomplete"),
-        ("u --cursor-file t.cursor", "another table"),
-        ("t --cursor-file t.cursor --prefix a", "repeat the --prefix"),
+        ("t --exec cat --cursor-file cut", "damaged or incomplete"),
+        ("u --exec cat --cursor-file t.cursor", "another table"),
+        ("t --exec cat --cursor-file t.cursor --prefix a", "repeat the --prefix"),
         ("t --since 2h", "but not those since"),
         ("t --since 2999-01-01T14:00:00", "in the future"),
-        ("t --cursor-file missing/cursor", "cannot keep the cursor"),
+        ("t --exec cat --cursor-file missing/cursor", "cannot keep the cursor"),
         ("v", "table alter v --changes"),
     ] {
         assert_rejected(&run(&node, &format!("changes {arguments} --until-current")), cause);
@@ -154,11 +180,12 @@ fn the_parts_of_an_export_have_every_row_once() {
         lines
     };
     for (count, option) in [(3, ""), (7, " --unordered")] {
-        let parts = (1..=count)
-            .map(|part| run(&node, &format!("export t --part {part}/{count}{option}")).ok());
+        let parts = (1..=count).map(|part| {
+            run(&node, &format!("export t --rows-only --part {part}/{count}{option}")).ok()
+        });
         let parts: Vec<_> = parts.collect();
         assert!(parts.iter().all(|part| part.lines().count() > 6_000 / count));
-        assert!(sorted(parts.concat()) == sorted(run(&node, "export t").ok()));
+        assert!(sorted(parts.concat()) == sorted(run(&node, "export t --rows-only").ok()));
     }
 }
 

@@ -110,8 +110,8 @@ fn assert_tables_and_rows(node: &Node, version: &Path, stored: fn(&str) -> Optio
         // File names avoid the colon of `redis:1`.
         let table = &table.replace('+', ":");
         let exported = match table.strip_suffix("-versions") {
-            Some(table) => node.run(&["export", table, "--versions"]),
-            None => node.run(&["export", table]),
+            Some(table) => node.run(&["export", table, "--rows-only"]),
+            None => node.run(&["export", table, "--rows-only", "--latest"]),
         };
         let exported = exported.ok();
         let mut rows: Vec<&str> = exported.lines().collect();
@@ -157,8 +157,10 @@ fn a_cursor_resumes_and_the_copies_of_a_table_are_kept_after_an_upgrade() {
     let now = UNIX_EPOCH + Duration::from_secs(1_798_724_772);
     set_wall_clock(&mut command, folder.path(), now).expect("sets the clock");
     let node = Node::launch(folder.path(), command);
-    let follow =
-        || node.run(&["changes", "t", "--cursor-file", "t.cursor", "--until-current"]).ok();
+    let follow = || {
+        node.run(&["changes", "t", "--cursor-file", "t.cursor", "--exec", "cat", "--until-current"])
+            .ok()
+    };
     let changes = follow();
     let mut lines: Vec<_> = changes.lines().collect();
     lines.sort_unstable();
@@ -262,8 +264,18 @@ fn assert_cursor_copies_and_library(version: &Path) {
     let node = launch_after(1, folder.path(), command);
     std::fs::write(folder.path().join("cursor"), expected(version, "followed.cursor"))
         .expect("writes");
-    let follow =
-        || node.run(&["changes", "followed", "--cursor-file", "cursor", "--until-current"]).ok();
+    let follow = || {
+        node.run(&[
+            "changes",
+            "followed",
+            "--cursor-file",
+            "cursor",
+            "--exec",
+            "cat",
+            "--until-current",
+        ])
+        .ok()
+    };
     let mut changes: Vec<Value> = follow().lines().map(json).collect();
     changes.sort_by_key(|change| change["at"].as_i64().expect("a timestamp"));
     let put = |number: u32| json!({"key": format!("after-{number}"), "value": number.to_string()});
@@ -324,7 +336,7 @@ fn exports_of_released_versions_are_imported_whole() {
             let table = format!("{format}-{number}");
             let export = expected(version, &format!("export.{format}"));
             node.run_with(&["import", &table, "-"], export.as_bytes()).ok();
-            let rows = node.run(&["export", &table, "--versions"]).ok();
+            let rows = node.run(&["export", &table, "--rows-only"]).ok();
             assert_eq!(rows, expected(version, "export.ndjson"), "{table}");
         }
     }

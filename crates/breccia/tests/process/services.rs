@@ -21,7 +21,9 @@ fn a_table_of_a_service_is_restored_from_exports_and_from_a_backup() {
     let options = ["--shards", "2", "--backup-url", "backups", "--backup-key", "none"];
     let node = Node::launch(folder, serve(register(folder), &options));
     let columns = || node.run(&["table", "describe", "notes", "--json"]).ok();
-    let exports = || ["notes", "notes_by_target"].map(|table| node.run(&["export", table]).ok());
+    let exports = || {
+        ["notes", "notes_by_target"].map(|table| node.run(&["export", table, "--rows-only"]).ok())
+    };
     let declared = columns();
     let listed = node.run(&["table", "list"]).ok();
     for expected in [["notes", "plain"], ["notes_by_target", "index"]] {

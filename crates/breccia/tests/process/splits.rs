@@ -257,7 +257,7 @@ fn unordered_scans_return_every_key_once_even_across_a_split() {
         sets.iter().for_each(|_| assert_eq!(connection.reply().expect("a reply"), "+OK"));
     }
     let [ordered, unordered] = [&[][..], &["--unordered"]]
-        .map(|more| node.run(&[&["export", "redis"], more].concat()).ok());
+        .map(|more| node.run(&[&["export", "redis", "--rows-only"], more].concat()).ok());
     assert_ne!(ordered, unordered);
     let mut lines: Vec<_> = unordered.lines().collect();
     lines.sort_unstable();

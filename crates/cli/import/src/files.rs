@@ -7,11 +7,12 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use anyhow::{Context, Result};
-use breccia_client::{Column, ColumnType};
+use breccia_client::{Column, ColumnType, TableKind};
 use breccia_command::exit::Failure;
 use breccia_command::progress;
 use breccia_files::Input;
 use breccia_transfer::collection::{is_part, is_redis};
+use breccia_transfer::exported::definition::Definition;
 use breccia_transfer::exported::{Content, ExportedRow};
 use breccia_transfer::field::{write_declared, write_json};
 use indexmap::IndexMap;
@@ -24,7 +25,7 @@ use super::lines::Numbered;
 use super::schema::Schema;
 use super::source::Source;
 use super::table::{RowForm, merge_columns, notes_on_disagreements};
-use super::{AllRows, Import, Rows};
+use super::{AllRows, Import, Rows, definition};
 
 /// A line number has the index of its file in the bits above these.
 const LINE_BITS: u32 = 40;
@@ -48,6 +49,8 @@ pub(super) struct Files {
     /// The columns that the names of directories stand for.
     partitions: Vec<Column>,
     kind: Option<RowForm>,
+    /// The different definitions that the files carry, if they are exports.
+    definitions: Vec<Definition>,
     bar: ProgressBar,
     current: Option<Current>,
     next_index: usize,
@@ -85,6 +88,7 @@ impl Files {
             fields,
             partitions,
             kind,
+            definitions: Vec::new(),
             bar,
             current,
             next_index,
@@ -95,14 +99,20 @@ impl Files {
         }
         files.open_next()?;
         files.kind = files.kind.or(files.current.as_ref().and_then(|it| files.kind_of(&*it.rows)));
+        if let ([only], Some(current)) = (files.inputs.as_slice(), &files.current) {
+            files.definitions = Vec::from_iter(files.definition_of(only, &*current.rows)?);
+        }
         Ok(files)
     }
 
     /// Checks that all files can be opened and agree, and chooses the types of their columns.
     fn survey(&mut self) -> Result<()> {
         let (mut first, mut joint) = (None::<(&str, BTreeSet<String>)>, Vec::new());
-        for (index, Input { name, .. }) in self.inputs.iter().enumerate() {
+        for (index, input @ Input { name, .. }) in self.inputs.iter().enumerate() {
             let (_, rows) = self.rows_of(index, "reading columns", None)?;
+            let own = self.definition_of(input, &*rows)?;
+            let own = own.filter(|own| !self.definitions.iter().any(|it| it.agrees_with(own)));
+            self.definitions.extend(own);
             let names = rows.names().map(BTreeSet::from_iter);
             let has_line_column = names.as_ref().is_some_and(|names| names.contains(LINE));
             if self.keys.as_ref().is_some_and(|it| it.contains(LINE) && !it.contains(FILE))
@@ -140,6 +150,15 @@ impl Files {
         Ok(())
     }
 
+    /// The definition that an export carries, in the file itself or beside it.
+    fn definition_of(&self, input: &Input, rows: &dyn Rows) -> Result<Option<Definition>, Failure> {
+        match rows.definition() {
+            _ if self.keys.is_some() => Ok(None),
+            Some(json) => Definition::read(json).map(Some),
+            None => definition::beside(input),
+        }
+    }
+
     /// What the table must be able to hold for the rows of one file. In the export of a Redis
     /// database, a version marks a collection and does not require a versioned table.
     fn kind_of(&self, rows: &dyn Rows) -> Option<RowForm> {
@@ -153,7 +172,10 @@ impl Files {
         match row.version {
             // The fields of a collection's JSON form are not columns of the table.
             Some(_) if is_redis(&self.import.table) => self.found = Err(()),
-            Some(version) if is_part(row.content.bytes(), version) => {
+            Some(version)
+                if is_part(row.content.bytes(), version)
+                    || matches!(self.definitions.as_slice(), [only] if only.options.kind == TableKind::Plain) =>
+            {
                 return Err("the row is a part of a Redis collection: import it into one of the \
                             tables redis and redis:0 to redis:15"
                     .to_owned());
@@ -268,12 +290,17 @@ impl AllRows for Files {
         self.kind
     }
 
+    fn definitions(&self) -> &[Definition] {
+        &self.definitions
+    }
+
     fn fields(&self) -> Option<&BTreeSet<String>> {
         self.found.is_ok().then_some(&self.fields)
     }
 
     fn columns(&self) -> Option<Vec<Column>> {
-        let mut columns = self.found.clone().ok()??;
+        let found = self.found.clone().ok().flatten();
+        let mut columns = definition::columns(&self.definitions, &self.schema.columns, found)?;
         let is_new = |new: &&Column| columns.iter().all(|column| column.name != new.name);
         let partitions: Vec<_> = self.partitions.iter().filter(is_new).cloned().collect();
         columns.extend(partitions);

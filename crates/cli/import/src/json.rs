@@ -10,6 +10,7 @@ use breccia_client::{Column, ColumnType};
 use breccia_command::exit::Failure;
 use breccia_transfer::exported::{Content, ExportedRow};
 use breccia_transfer::field::whole;
+use breccia_types::export::is_definition;
 use bytes::Bytes;
 use indexmap::IndexMap;
 use serde_json::value::RawValue;
@@ -34,6 +35,8 @@ struct Documents {
     /// `None` for an export, whose rows have their keys.
     keys: Option<Keys>,
     kind: Option<RowForm>,
+    /// The line of an export that defines its table.
+    definition: Option<Vec<u8>>,
     members: Members,
     /// The names of the columns that the table has a type for.
     known: HashSet<String>,
@@ -55,7 +58,7 @@ pub(super) fn open(
     let mut lines = if keys.is_none() { Lines::of_export(text) } else { Lines::new(text) };
     let first = lines.peek(FIRST_LINES, FIRST_BYTES)?;
     let (mut members, mut objects, mut faults) = (Members::default(), Vec::new(), Vec::new());
-    for line in first.iter().filter(|line| !line.is_blank()) {
+    for line in first.iter().filter(|line| is_row(line)) {
         match object(line) {
             Ok(object) => {
                 members.observe(&object);
@@ -100,7 +103,19 @@ pub(super) fn open(
     let known = schema.columns.iter().map(|column| column.name.clone()).collect();
     let (members, spelling) = (Members::with_rules(rules), Spelling::default());
     let json_columns = schema.json_columns.clone();
-    Ok(Box::new(Documents { lines, keys, kind, members, known, json_columns, notes, spelling }))
+    let definition = first.iter().find(|line| keys.is_none() && is_definition(&line.bytes));
+    let definition = definition.map(|line| line.bytes.clone());
+    Ok(Box::new(Documents {
+        lines,
+        keys,
+        kind,
+        definition,
+        members,
+        known,
+        json_columns,
+        notes,
+        spelling,
+    }))
 }
 
 /// Returns the rules for a file that starts with these objects, and notes on its new columns.
@@ -150,7 +165,7 @@ fn array_of_objects(object: &Map<String, Value>) -> Option<String> {
 
 impl Rows for Documents {
     fn next(&mut self) -> Result<Option<Numbered<ExportedRow>>> {
-        let Some(line) = self.lines.find(|line| !line.is_blank())? else { return Ok(None) };
+        let Some(line) = self.lines.find(is_row)? else { return Ok(None) };
         let row = match &self.keys {
             None => exported(&line).map(|mut row| {
                 self.members.observe_content(&mut row.content);
@@ -179,6 +194,10 @@ impl Rows for Documents {
         self.kind
     }
 
+    fn definition(&self) -> Option<&[u8]> {
+        self.definition.as_deref()
+    }
+
     fn columns(&self) -> Option<Vec<Column>> {
         self.members.columns()
     }
@@ -193,6 +212,10 @@ impl Rows for Documents {
         let numbers = self.keys.iter().flat_map(|_| self.members.notes_on_numbers(&self.known));
         notes.chain(numbers).chain(self.spelling.warning()).collect()
     }
+}
+
+fn is_row(line: &Line) -> bool {
+    !line.is_blank() && !is_definition(&line.bytes)
 }
 
 fn exported(line: &Line) -> Result<ExportedRow, String> {

@@ -12,6 +12,7 @@ mod amounts;
 mod conversions;
 mod csv;
 mod dates;
+mod definition;
 mod erasure;
 mod files;
 mod format;
@@ -53,6 +54,7 @@ use breccia_command::signals::until_signal;
 use breccia_command::units::{parse_bandwidth, parse_duration};
 use breccia_files::Input;
 use breccia_transfer::exported::ExportedRow;
+use breccia_transfer::exported::definition::Definition;
 use breccia_transfer::index::definitions::{self, IndexDefinition};
 use breccia_transfer::replace::{self, Guards, StagedLoad};
 use breccia_transfer::s3::S3Args;
@@ -63,6 +65,7 @@ use encoding_rs::Encoding;
 use indicatif::ProgressBar;
 
 use self::dates::DateOption;
+use self::definition::Creation;
 use self::erasure::ErasureCheck;
 use self::files::{Files, Names};
 use self::format::{Decimal, Format};
@@ -91,8 +94,8 @@ type that you declared. If the table does not exist, it is created: as a version
 --version, otherwise as a plain table. Each row replaces the whole row with the same key.
 
 Without --key, the file must come from `breccia export`, and its rows are restored with their \
-values, versions and expiry times. Create the table first if it needs a time to live, a retention \
-policy or a partition rule.
+values, versions and expiry times. A new table gets the definition that the export carries. An \
+existing table keeps its own, and must be able to hold the rows.
 
 A table from SQL's `create table` needs no --key for any file. Its rows get their keys from its \
 primary key, and its defaults and identities for the columns that they lack. Its columns never \
@@ -264,7 +267,7 @@ impl Sources {
         matches!(self, Self::Files(inputs) if inputs.iter().any(Input::is_pipe))
     }
 
-    /// The indexes that `breccia export` has listed beside the files.
+    /// The indexes that an export without a definition has listed beside its files.
     fn exported_indexes(&self) -> Vec<IndexDefinition> {
         let Self::Files(inputs) = self else { return Vec::new() };
         let marker = inputs.iter().find_map(|input| input.marker.as_deref());
@@ -284,6 +287,11 @@ trait AllRows: Send {
     /// What the table must be able to hold; `None` if the sources are too empty to tell.
     fn kind(&self) -> Option<RowForm>;
 
+    /// The different definitions of tables that the sources carry, if they are exports.
+    fn definitions(&self) -> &[Definition] {
+        &[]
+    }
+
     /// The names of the fields that the rows had; `None` if they are not all known.
     fn fields(&self) -> Option<&BTreeSet<String>>;
 
@@ -302,6 +310,11 @@ trait Rows: Send {
     /// The columns that have values, once all rows are read; `None` if columns do not describe
     /// every row.
     fn columns(&self) -> Option<Vec<Column>>;
+
+    /// The JSON of the definition that an export has in the file.
+    fn definition(&self) -> Option<&[u8]> {
+        None
+    }
 
     /// The names of all columns, in a format that lists them before the rows.
     fn names(&self) -> Option<Vec<String>> {
@@ -351,11 +364,7 @@ impl Import {
         let replacement = Replacement::of(&self, &sources)?;
         let load_name = replace::import_name(&self.files, &self.selection(), sources.has_pipe());
         let existing = existing(server, &name).await?;
-        let mut indexes = if key.is_none() { sources.exported_indexes() } else { Vec::new() };
-        if existing.is_some() {
-            definitions::report_missing(server, &name, &indexes).await;
-            indexes.clear();
-        }
+        let listed = if key.is_none() { sources.exported_indexes() } else { Vec::new() };
         let target = match live_name(&name) {
             Some(_) => server.ask(server.table(&name)).await?,
             None => server.rows_of(&name),
@@ -373,20 +382,24 @@ impl Import {
             if may_erase { ErasureCheck::of(server, &name, &options.columns).await } else { None };
         let bar = progress::bytes(None, "reading columns");
         let rows = self.open_sources(sources, schema, bar.clone()).await?;
-        let new = table::to_create(&name, existing.as_ref(), rows.kind()).context(NOTHING)?;
+        let needs = (rows.kind(), rows.definitions().to_vec());
+        let creation = Creation::plan(server, &name, existing.as_ref(), needs, listed);
+        let creation = creation.await.context(NOTHING)?;
         if let Some(replacement) = replacement {
             table::check_may_write(server, &name).await.context(NOTHING)?;
-            let staged = replace::stage(server, &name, new.as_ref(), replacement.discard).await?;
+            let staged = creation.stage(server, &name, replacement.discard).await?;
             let loading = replacement.load(server, &staged, &load_name, rows, &bar, allowed);
             let loaded = until_signal(loading).await.map(|report| report.after(started.elapsed()));
-            return replacement.finish(server, &staged, loaded, &indexes).await;
+            return replacement.finish(server, &staged, loaded, &creation.indexes).await;
         }
-        if let Some(new) = new {
+        if existing.is_none() {
             table::check_may_write(server, &name).await.context(NOTHING)?;
-            server.ask(server.create_table(&name, new)).await?;
+            creation.create(server, &name).await?;
         }
         let sent = send::send(server, &target, (rows, erasure), &bar, allowed).await;
-        if existing.is_none() && !sent.as_ref().is_ok_and(|(report, _)| report.rows > 0) {
+        let is_kept =
+            |report: &Report| report.rows > 0 || creation.is_copy() && report.is_complete();
+        if existing.is_none() && !sent.as_ref().is_ok_and(|(report, _)| is_kept(report)) {
             let dropped = table::drop_if_empty(server, &name).await;
             // The first failure is the one to report.
             dropped.or_else(|error| if sent.is_err() { Ok(()) } else { Err(error) })?;
@@ -395,18 +408,18 @@ impl Import {
         match columns {
             // A recurring file, or an export, may well have no rows.
             _ if report.rows == 0 && report.skipped_rows == 0 => {
-                report.lacks_rows = existing.is_none() || !report.is_complete()
+                report.lacks_rows = existing.is_none() && !is_kept(&report) || !report.is_complete()
             }
             // A service declares the columns of its tables itself.
-            _ if has_service => {}
+            _ if has_service || creation.is_copy() => {}
             Some(columns) => table::declare(server, &name, &columns, key, Load::Adding).await?,
             None if key.is_some() => eprintln!(
                 "the rows have more than {COLUMNS_MAX} fields, so no columns were declared",
             ),
             None => {}
         }
-        if report.rows > 0 {
-            definitions::restore(server, &name, &indexes).await;
+        if is_kept(&report) {
+            definitions::restore(server, &name, &creation.indexes).await;
         }
         // The publisher of a copy may not see the exit code of each loader.
         if report.is_complete() && is_source_whole {

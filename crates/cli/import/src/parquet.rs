@@ -154,7 +154,9 @@ impl Rows for Table {
         let values = replaced(&keyed, &restored);
         self.blank.retain(|at| values.get(*at).is_some_and(|json| *json == b"null"));
         let row = match &self.form {
-            Form::Export(layout) => layout.row_of(&self.labels, &values),
+            Form::Export(layout) => layout
+                .check_unedited(original, &self.in_file)
+                .and_then(|()| layout.row_of(&self.labels, &values)),
             Form::Keyed(keys) => {
                 let position = |name: &str| self.names.iter().position(|it| it == name);
                 let field = |name: &str| text_of(keyed.get(position(name)?)?);
@@ -201,6 +203,10 @@ impl Rows for Table {
             Some(self.rules.typed(Column { name, column_type, nullable: column.nullable }))
         });
         Some(columns.collect())
+    }
+
+    fn definition(&self) -> Option<&[u8]> {
+        self.reader.definition().filter(|_| matches!(self.form, Form::Export(_))).map(str::as_bytes)
     }
 
     fn names(&self) -> Option<Vec<String>> {

@@ -4,6 +4,7 @@ use breccia_client::{ColumnType, TableOptions, TableSchema};
 use breccia_command::exit::Failure;
 use breccia_transfer::exported::csv::KEY;
 use breccia_transfer::exported::{Content, ExportedRow};
+use breccia_types::export::is_definition;
 
 use super::Import;
 use super::format::{Format, export_delimiter};
@@ -71,6 +72,9 @@ impl Schema {
 
     /// The line may have been cut short.
     fn is_exported_line(&self, line: &[u8]) -> bool {
+        if is_definition(line) {
+            return true;
+        }
         let line = String::from_utf8_lossy(line);
         let row = ExportedRow::read(&line);
         if self.type_in_table("key").is_none() {

@@ -8,6 +8,7 @@
 //! its parts.
 
 pub mod csv;
+pub mod definition;
 pub mod parquet;
 pub mod summary;
 

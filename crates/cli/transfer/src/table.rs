@@ -27,14 +27,24 @@ pub async fn fixed_columns(
         return Ok(HashSet::new());
     }
     let inferred = server.ask_if_permitted(server.inferred_columns(name)).await?;
-    let is_fixed = |column: &&Column| match inferred.recorded {
-        true => !inferred.names.contains(&column.name),
+    let recorded = inferred.recorded.then_some(inferred.names.as_slice());
+    let fixed = options.columns.iter().filter(|column| !is_inferred(options, recorded, column));
+    Ok(fixed.map(|column| column.name.clone()).collect())
+}
+
+/// Whether an import chose the type of a column. `recorded` is what the table records about that.
+pub(crate) fn is_inferred(
+    options: &TableOptions,
+    recorded: Option<&[String]>,
+    column: &Column,
+) -> bool {
+    match recorded {
+        Some(names) => names.contains(&column.name),
         // Earlier releases left only the key template as the sign of an import.
-        false => {
-            options.key_template.is_none() || matches!(column.column_type, ColumnType::Decimal(_))
+        None => {
+            options.key_template.is_some() && !matches!(column.column_type, ColumnType::Decimal(_))
         }
-    };
-    Ok(options.columns.iter().filter(is_fixed).map(|column| column.name.clone()).collect())
+    }
 }
 
 /// Replaces the columns of a table, records which of them a user declared, and reports the effects

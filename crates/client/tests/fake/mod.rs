@@ -238,6 +238,20 @@ impl Tables for Fake {
         unused()
     }
 
+    async fn export_schema(
+        &self,
+        _: Request<v1::DescribeTableRequest>,
+    ) -> Answer<v1::ExportSchemaResponse> {
+        unused()
+    }
+
+    async fn create_from_schema(
+        &self,
+        _: Request<v1::CreateFromSchemaRequest>,
+    ) -> Answer<v1::Table> {
+        unused()
+    }
+
     async fn create_index(
         &self,
         _: Request<v1::CreateIndexRequest>,

@@ -1,9 +1,11 @@
 //! Encodes results as NDJSON, CSV or Arrow.
 
+mod csv;
+
 use std::str::FromStr;
 
+use breccia_types::csv::CsvForm;
 use datafusion::arrow::array::RecordBatch;
-use datafusion::arrow::csv::WriterBuilder;
 use datafusion::arrow::datatypes::Schema;
 use datafusion::arrow::error::ArrowError;
 use datafusion::arrow::ipc::writer::StreamWriter;
@@ -19,6 +21,8 @@ pub enum Format {
     Ndjson,
     /// CSV with a header line.
     Csv,
+    /// CSV in which no text can become a formula.
+    Spreadsheet,
     /// An Arrow IPC stream.
     Arrow,
 }
@@ -46,7 +50,7 @@ pub struct Encoder(Writer);
 
 enum Writer {
     Ndjson,
-    Csv { is_begun: bool },
+    Csv { form: CsvForm, is_begun: bool },
     Arrow(Box<StreamWriter<Vec<u8>>>),
 }
 
@@ -58,7 +62,8 @@ impl Encoder {
     pub fn new(format: Format, schema: &Schema) -> Result<Self, ArrowError> {
         Ok(Self(match format {
             Format::Ndjson => Writer::Ndjson,
-            Format::Csv => Writer::Csv { is_begun: false },
+            Format::Csv => Writer::Csv { form: CsvForm::Exact, is_begun: false },
+            Format::Spreadsheet => Writer::Csv { form: CsvForm::Spreadsheet, is_begun: false },
             Format::Arrow => Writer::Arrow(Box::new(StreamWriter::try_new(Vec::new(), schema)?)),
         }))
     }
@@ -76,12 +81,8 @@ impl Encoder {
                 writer.finish()?;
                 Ok(writer.into_inner())
             }
-            Writer::Csv { is_begun } => {
-                let mut out = Vec::new();
-                let builder = WriterBuilder::new().with_header(!*is_begun);
-                builder.build(&mut out).write(batch)?;
-                *is_begun = true;
-                Ok(out)
+            Writer::Csv { form, is_begun } => {
+                csv::encode(*form, batch, !std::mem::replace(is_begun, true))
             }
             Writer::Arrow(writer) => {
                 writer.write(batch)?;
@@ -97,13 +98,10 @@ impl Encoder {
     pub fn finish(self, schema: &Schema) -> Result<Vec<u8>, ArrowError> {
         match self.0 {
             Writer::Ndjson => Ok(Vec::new()),
-            Writer::Csv { is_begun: true } => Ok(Vec::new()),
+            Writer::Csv { is_begun: true, .. } => Ok(Vec::new()),
             // An empty result still has a header.
-            Writer::Csv { is_begun: false } => {
-                let mut out = Vec::new();
-                let empty = RecordBatch::new_empty(schema.clone().into());
-                WriterBuilder::new().with_header(true).build(&mut out).write(&empty)?;
-                Ok(out)
+            Writer::Csv { form, is_begun: false } => {
+                csv::encode(form, &RecordBatch::new_empty(schema.clone().into()), true)
             }
             Writer::Arrow(writer) => writer.into_inner(),
         }

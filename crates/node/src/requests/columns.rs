@@ -3,8 +3,12 @@
 use std::sync::Arc;
 
 use breccia_meta::inferred::{self, InferColumns};
+use breccia_meta::rules::typed::RestoredSchema;
+use breccia_meta::rules::typed::identities::{self, Counter};
 use breccia_meta::{MetaError, MetaReply, MetaWrite};
-use breccia_schema::Schema;
+use breccia_schema::{Change, Schema};
+use breccia_store::Reader;
+use breccia_types::access::Keys;
 use breccia_types::{Column, Index, RequestError, Right, ShardId, Table, TableId};
 use futures::future::BoxFuture;
 
@@ -122,19 +126,62 @@ impl CatalogHandle {
     ) -> BoxFuture<'a, Result<Option<Vec<String>>, RequestError>> {
         Box::pin(async move {
             let table = self.table_now(name).await?;
-            let meta = self.node.inner.shared.shards.load().get(&ShardId::META).cloned();
-            let meta = meta.ok_or_else(|| RequestError::ShardUnavailable {
-                shard: ShardId::META,
-                reason: "this node has no replica of it".to_owned(),
-            })?;
-            let reading = tokio::task::spawn_blocking(move || {
-                let engine = meta.data.engine();
-                inferred::read(engine.as_ref(), &table).map_err(|error| match error {
-                    MetaError::Store(error) => meta.on_read_error(&error),
-                    other => unexpected(&other),
-                })
-            });
-            reading.await.map_err(|_| RequestError::ShuttingDown)?
+            self.read_meta(move |meta| inferred::read(meta, &table)).await
         })
+    }
+
+    /// Returns the schema of a typed table for an export, without a change in progress. It has the
+    /// counters of the identities only if the caller may read the whole table.
+    ///
+    /// # Errors
+    /// [`RequestError::InvalidArgument`] if the table has no schema or its rows are being
+    /// rewritten, or as [`Node::table`](crate::Node::table).
+    #[doc(hidden)]
+    pub fn exported_schema<'a>(
+        &'a self,
+        name: &'a str,
+    ) -> BoxFuture<'a, Result<RestoredSchema, RequestError>> {
+        Box::pin(async move {
+            let table = self.table_now(name).await?;
+            let state = self.node.inner.shared.view.known_state()?;
+            let schema = state.schema(table.id).and_then(|schema| match schema.change {
+                None => Some(Schema::clone(schema)),
+                Some(Change::Check { .. }) => {
+                    Some(Schema { change: None, ..Schema::clone(schema) })
+                }
+                Some(_) => None,
+            });
+            let schema = schema.ok_or_else(|| {
+                RequestError::rejected(format!(
+                    "table {name:?} has no schema, or `alter table` is still changing its rows"
+                ))
+            })?;
+            let mut counters = Vec::new();
+            if self.node.access().check_keys(Right::Read, &table, Keys::ALL).is_ok() {
+                let family = state.rules.typed.family(table.id);
+                let stored = self.read_meta(move |meta| identities::read(meta, family)).await?;
+                counters.extend(schema.columns.iter().filter_map(|it| Counter::of(it, &stored)));
+            }
+            Ok(RestoredSchema { schema, counters })
+        })
+    }
+
+    /// Reads this node's replica of the meta shard.
+    async fn read_meta<T: Send + 'static>(
+        &self,
+        read: impl FnOnce(&dyn Reader) -> Result<T, MetaError> + Send + 'static,
+    ) -> Result<T, RequestError> {
+        let meta = self.node.inner.shared.shards.load().get(&ShardId::META).cloned();
+        let meta = meta.ok_or_else(|| RequestError::ShardUnavailable {
+            shard: ShardId::META,
+            reason: "this node has no replica of it".to_owned(),
+        })?;
+        let reading = tokio::task::spawn_blocking(move || {
+            read(meta.data.engine().as_ref()).map_err(|error| match error {
+                MetaError::Store(error) => meta.on_read_error(&error),
+                other => unexpected(&other),
+            })
+        });
+        reading.await.map_err(|_| RequestError::ShuttingDown)?
     }
 }

@@ -193,6 +193,12 @@ impl BackupTable {
         self.typed.is_some()
     }
 
+    /// Returns the table's schema and counters as the backup has recorded them, if it was typed.
+    #[must_use]
+    pub fn schema(&self) -> Option<&RestoredSchema> {
+        self.typed.as_ref().map(|typed| &typed.restored)
+    }
+
     /// Returns the service that owned the table at the time of the backup, if any.
     #[must_use]
     pub fn service(&self) -> Option<&str> {

@@ -64,6 +64,32 @@ impl TypedTables {
         })
     }
 
+    /// Creates a typed table with the schema of an export. Its identities continue above the
+    /// export's counters.
+    ///
+    /// # Errors
+    /// As [`TypedTables::create`] and [`TypedTables::raise_identity`].
+    #[doc(hidden)]
+    pub fn create_exported<'a>(
+        &'a self,
+        name: &'a str,
+        options: TableOptions,
+        exported: RestoredSchema,
+    ) -> BoxFuture<'a, Result<Arc<Table>, RequestError>> {
+        Box::pin(async move {
+            let RestoredSchema { schema, counters } = exported;
+            let definition = Definition { options, schema: schema.clone(), feed: None };
+            let table = self.create(name, definition).await?;
+            for column in schema.columns.iter().filter(|column| column.identity.is_some()) {
+                if let Some(counter) = counters.iter().find(|it| it.column == column.id.0) {
+                    let raising = self.raise_identity(&table, &column.name, counter.last);
+                    raising.await.map_err(after_change)?;
+                }
+            }
+            Ok(table)
+        })
+    }
+
     /// Deletes all rows of several tables at once, whether or not they are typed. The tables get
     /// new ids, and their feeds restart.
     ///

@@ -75,6 +75,18 @@ export async function send(method, path, { parts = {}, query = {}, headers, body
 }
 
 /**
+ * Saves a response as a file, once it has arrived completely.
+ * @param {string} name @param {string} method @param {string} path @param {Options} options
+ */
+export async function download(name, method, path, options) {
+  const response = await send(method, path, { ...options, timeoutMs: LONG_TIMEOUT_MS });
+  const href = URL.createObjectURL(await response.blob());
+  Object.assign(document.createElement('a'), { href, download: name }).click();
+  setTimeout(() => URL.revokeObjectURL(href), 60_000);
+  return null;
+}
+
+/**
  * @template {keyof Paths} Path
  * @param {Path} path @param {Options} [options]
  * @returns {Promise<Got<Path>>}

@@ -71,7 +71,7 @@ fn transfers_keep_the_sum_and_a_wrong_sum_fails_the_run() {
         let slowest = round["slowest_connection_operations"].as_u64().expect("a count");
         assert!(slowest * 4 <= count, "{round}");
     }
-    let rows = node.run(&["export", "bench_accounts"]).ok();
+    let rows = node.run(&["export", "bench_accounts", "--rows-only"]).ok();
     let changed = rows.lines().map(report).find(|row| row["value"] != "1000").expect("a transfer");
     node.run(&["put", "bench_accounts", changed["key"].as_str().expect("a key"), "1000"]).ok();
     let said = bench(&["--workload", "transfer", "--no-load"]);

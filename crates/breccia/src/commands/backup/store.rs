@@ -19,6 +19,7 @@ use breccia_node::restore::{
 use breccia_server::http::backup_list;
 use breccia_transfer::collection::omits_members;
 use breccia_transfer::exported::csv::Versions;
+use breccia_transfer::exported::definition::Definition;
 use breccia_types::{TableKind, Timestamp, kv};
 use bytes::Bytes;
 use clap::Args;
@@ -26,7 +27,7 @@ use indicatif::ProgressBar;
 use serde_json::json;
 
 use super::print;
-use crate::commands::export::{RowWriter, Selection};
+use crate::commands::export::{Defaulted, RowWriter, Selection};
 use crate::serve::config::{Settings, open_store};
 use crate::serve::layered;
 
@@ -67,8 +68,8 @@ pub(super) struct VerifyArgs {
 The output has the formats of `breccia export`, but keys are in order only within a shard. Each \
 shard is restored into the directory TMPDIR, which needs room for the largest one.
 
-To restore a table, use `breccia backup restore`. An export lacks the table's options, and when it \
-is imported into a versioned table, newer versions and deletions hide its rows."
+To put a table back in its place, use `breccia backup restore`. An import into an existing \
+versioned table adds the exported versions, but does not remove newer ones."
 )]
 pub(super) struct ExportArgs {
     /// The number of the backup [default: the newest]
@@ -205,8 +206,15 @@ async fn write_table(
             );
         });
     }
-    let mut writer = RowWriter::new(selection, name, &options)?;
-    writer.indexes = table.indexes().iter().map(Into::into).collect();
+    let definition = Definition::new(
+        &options,
+        table.inferred_columns().await.map_err(failure)?.as_deref(),
+        table.indexes().iter().map(Into::into).collect(),
+        table.schema().map(serde_json::to_value).transpose()?,
+    );
+    let definition = selection.has_definition().then_some(&definition);
+    let defaulted = table.schema().map(Defaulted::of_backup);
+    let mut writer = RowWriter::new(selection, table.description(), definition, defaulted)?;
     match selection.versions(&options) {
         Versions::Latest => {
             let mut pages = table.rows(prefix);

@@ -5,6 +5,7 @@ use std::collections::HashMap;
 use breccia_client::TableSchema;
 use breccia_command::client::Server;
 use breccia_command::exit::Failure;
+use breccia_node::typed::RestoredSchema;
 use bytes::Bytes;
 use serde::de::IgnoredAny;
 use serde_json::json;
@@ -43,11 +44,17 @@ fn altered(table: &str) -> Failure {
 
 /// The columns whose absent members an import would replace with defaults.
 #[derive(Default)]
-pub(super) struct Defaulted(Vec<String>);
+pub(crate) struct Defaulted(Vec<String>);
 
 impl Defaulted {
     pub(super) fn of(schema: &TableSchema) -> Self {
         let columns = schema.columns.iter().filter(|it| !it.not_null && !it.default_sql.is_empty());
+        Self(columns.map(|column| column.name.clone()).collect())
+    }
+
+    pub(crate) fn of_backup(restored: &RestoredSchema) -> Self {
+        let columns = restored.schema.columns.iter();
+        let columns = columns.filter(|it| !it.is_not_null && it.default.is_some());
         Self(columns.map(|column| column.name.clone()).collect())
     }
 

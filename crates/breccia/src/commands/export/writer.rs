@@ -3,17 +3,19 @@
 use std::io::{self, BufWriter, IsTerminal, Stdout, Write};
 
 use anyhow::Result;
-use breccia_client::{Row, RowVersion, TableKind, TableOptions, TableSchema, Timestamp};
+use breccia_client::{Row, RowVersion, TableDescription, TableKind, Timestamp};
 use breccia_command::exit::Failure;
 use breccia_files::{Part, Target, parquet};
 use breccia_transfer::collection::{self, is_redis};
-use breccia_transfer::exported::csv::Header;
+use breccia_transfer::exported::csv::{self, Extent};
+use breccia_transfer::exported::definition::Definition;
 use breccia_transfer::exported::parquet::Layout;
 use breccia_transfer::exported::summary::{Share, Summary};
 use breccia_transfer::exported::{Content, ExportedRow};
-use breccia_transfer::index::definitions::IndexDefinition;
+use breccia_types::csv::CsvForm;
 use bytes::Bytes;
 use indicatif::ProgressBar;
+use serde_json::value::{RawValue, to_raw_value};
 
 use super::typed::Defaulted;
 use super::{ExportFormat, Selection};
@@ -34,15 +36,15 @@ pub(crate) struct RowWriter {
     pub(crate) rows: u64,
     /// The share of the table that is exported, unless that is all of it.
     pub(crate) share: Option<Share>,
-    /// The indexes of the table.
-    pub(crate) indexes: Vec<IndexDefinition>,
+    /// The JSON of the table's definition, unless only rows are exported.
+    definition: Option<Box<RawValue>>,
     /// The number of rows that the declared columns do not describe.
     irregular_rows: u64,
 }
 
 enum Form {
     Ndjson,
-    Csv(Header),
+    Csv(csv::Writer),
     Parquet(Layout),
 }
 
@@ -57,23 +59,14 @@ enum Output {
 }
 
 impl RowWriter {
-    pub(crate) fn new(selection: &Selection, table: &str, options: &TableOptions) -> Result<Self> {
-        let versions = selection.versions(options);
-        let form = match selection.format {
-            ExportFormat::Parquet if selection.to.is_none() && io::stdout().is_terminal() => Err(
-                Failure::usage("Parquet is binary: use --to, or redirect the output to a file"),
-            )?,
-            ExportFormat::Parquet => {
-                let layout = Layout::of(options, versions, selection.values);
-                Form::Parquet(if is_redis(table) { layout.with_collections() } else { layout })
-            }
-            _ if selection.values => Err(Failure::usage("--values applies only to Parquet"))?,
-            ExportFormat::Ndjson => Form::Ndjson,
-            ExportFormat::Csv => {
-                let header = Header::of(options, versions);
-                Form::Csv(if is_redis(table) { header.with_collections() } else { header })
-            }
-        };
+    /// Starts an export. Only a typed table has `defaulted`.
+    pub(crate) fn new(
+        selection: &Selection,
+        table: &TableDescription,
+        definition: Option<&Definition>,
+        defaulted: Option<Defaulted>,
+    ) -> Result<Self> {
+        let form = Form::of(selection, table, defaulted.is_some())?;
         if let Form::Parquet(layout) = &form
             && let Some((one, other)) = layout.names_alike()
         {
@@ -89,31 +82,21 @@ impl RowWriter {
                 Err(error) => Err(unwritable(&name, &error)),
             }
         });
-        let (target, is_monoid) =
-            (target.transpose()?, matches!(options.kind, TableKind::Monoid(_)));
         let mut writer = Self {
             form,
-            target,
+            target: target.transpose()?,
             file: None,
             names: Vec::new(),
-            is_monoid,
-            defaulted: Defaulted::default(),
+            is_monoid: matches!(table.options.kind, TableKind::Monoid(_)),
+            defaulted: defaulted.unwrap_or_default(),
             rows: 0,
             share: None,
-            indexes: Vec::new(),
+            definition: definition.map(to_raw_value).transpose()?,
             irregular_rows: 0,
         };
         // Even an empty export has a file, with its header or schema.
         writer.file = Some(writer.start_file()?);
         Ok(writer)
-    }
-
-    /// Prepares for the rows of a typed table, if there is a schema.
-    pub(super) fn set_schema(&mut self, schema: Option<&TableSchema>) {
-        self.defaulted = schema.map(Defaulted::of).unwrap_or_default();
-        if let Form::Parquet(layout) = &mut self.form {
-            layout.spells_numbers = schema.is_some();
-        }
     }
 
     pub(crate) fn write_row(&mut self, row: Row) -> Result<()> {
@@ -144,25 +127,24 @@ impl RowWriter {
         self.write(&exported, None)
     }
 
-    /// Completes the output, removes the progress bar, and reports what was written or omitted.
+    /// Completes the output, removes the progress bar, and reports what was written.
     pub(crate) fn finish(mut self, bar: &ProgressBar) -> Result<()> {
         self.finish_file()?;
         bar.finish_and_clear();
-        match (&self.form, self.irregular_rows) {
-            (Form::Csv(_), rows @ 1..) => eprintln!(
-                "{rows} rows have fields that the table does not declare, which CSV omits; use \
-                 --format ndjson to keep them"
-            ),
-            (_, rows @ 1..) => eprintln!(
+        if let rows @ 1.. = self.irregular_rows {
+            eprintln!(
                 "{rows} rows do not match the declared columns, or have other fields; their whole \
                  values are in _value"
-            ),
-            _ => {}
+            );
         }
         if let Some((target, name)) = &self.target {
-            let share = self.share.take();
-            let indexes = self.indexes.clone();
-            let summary = Summary { files: self.names.clone(), rows: self.rows, share, indexes };
+            let summary = Summary {
+                files: self.names.clone(),
+                rows: self.rows,
+                share: self.share.take(),
+                definition: self.definition.take(),
+                indexes: Vec::new(),
+            };
             let summary = serde_json::to_string(&summary)? + "\n";
             target.complete(summary.as_bytes()).map_err(|error| unwritable(name, &error))?;
             let files = self.names.len();
@@ -187,10 +169,17 @@ impl RowWriter {
             }
         };
         Ok(match &self.form {
-            Form::Ndjson => File::Text(out),
-            Form::Csv(header) => header.write(&mut out).map(|()| File::Text(out))?,
+            Form::Ndjson => {
+                self.definition.iter().try_for_each(|json| writeln!(out, "{json}"))?;
+                File::Text(out)
+            }
+            Form::Csv(csv) => csv.write_header(&mut out).map(|()| File::Text(out))?,
             Form::Parquet(layout) => {
-                File::Parquet(parquet::Writer::new(out, &layout.columns)?.into())
+                let mut file = parquet::Writer::new(out, &layout.columns)?;
+                if let Some(json) = &self.definition {
+                    file.set_definition(json.to_string());
+                }
+                File::Parquet(file.into())
             }
         })
     }
@@ -204,8 +193,8 @@ impl RowWriter {
                 let (cells, is_irregular) = layout.cells(row, presented);
                 file.write(&cells).map(|()| (is_irregular, file.bytes_written()))?
             }
-            (Form::Csv(header), Some(File::Text(out))) => {
-                (header.write_row(out, row, presented)? > 0, out.bytes())
+            (Form::Csv(csv), Some(File::Text(out))) => {
+                csv.write_row(out, row, presented).map(|()| (false, out.bytes()))?
             }
             (_, Some(File::Text(out))) => row.write(&mut *out).map(|()| (false, out.bytes()))?,
             _ => anyhow::bail!("the export has no open file"),
@@ -225,6 +214,44 @@ impl RowWriter {
             Output::Standard(mut out) => Ok(out.flush()?),
             Output::Part { mut part, name, .. } => {
                 Ok(part.finish().map_err(|it| unwritable(&name, &it))?)
+            }
+        }
+    }
+}
+
+impl Form {
+    fn of(
+        selection: &Selection,
+        table: &TableDescription,
+        is_typed: bool,
+    ) -> Result<Self, Failure> {
+        let versions = selection.versions(&table.options);
+        let is_redis = is_redis(&table.name);
+        let csv = |form| {
+            let whole = if is_redis { Extent::Collections } else { Extent::Everything };
+            let extent = if selection.columns_only { Extent::DeclaredColumns } else { whole };
+            Ok(Self::Csv(csv::Writer::new(&table.options, versions, extent, form)))
+        };
+        match selection.format {
+            format if selection.values && format != ExportFormat::Parquet => {
+                Err(Failure::usage("--values applies only to Parquet"))
+            }
+            _ if selection.columns_only && is_redis => {
+                Err(Failure::usage("--columns-only cannot represent the collections of Redis"))
+            }
+            ExportFormat::Csv => csv(CsvForm::Exact),
+            ExportFormat::Spreadsheet => csv(CsvForm::Spreadsheet),
+            _ if selection.columns_only => {
+                Err(Failure::usage("--columns-only applies only to CSV"))
+            }
+            ExportFormat::Ndjson => Ok(Self::Ndjson),
+            ExportFormat::Parquet if selection.to.is_none() && io::stdout().is_terminal() => {
+                Err(Failure::usage("Parquet is binary: use --to, or redirect the output to a file"))
+            }
+            ExportFormat::Parquet => {
+                let mut layout = Layout::of(&table.options, versions, selection.values);
+                layout.is_typed = is_typed;
+                Ok(Self::Parquet(if is_redis { layout.with_collections() } else { layout }))
             }
         }
     }

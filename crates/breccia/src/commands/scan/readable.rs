@@ -71,6 +71,26 @@ impl<'a, R> ReadablePages<'a, R> {
         Ok(Self { server, open: Box::new(open), first, pages, remaining })
     }
 
+    /// Starts the scan of all keys with a prefix, for an export.
+    ///
+    /// # Errors
+    /// The node's denial unless the user may read all of them, or any other failure of the scan.
+    pub(crate) async fn start_whole(
+        server: &'a Server,
+        prefix: &[u8],
+        open: impl Fn(&[u8]) -> BoxStream<'static, Result<Page<R>, Error>> + Send + 'a,
+    ) -> Result<Self, Failure> {
+        let mut pages = open(prefix);
+        let first = pages.try_next().await.map_err(|error| {
+            let is_denial = error.code() == Some(Code::NotPermitted);
+            let failure = server.failed(error);
+            let advice =
+                if is_denial { "without --readable, an export needs every key: " } else { "" };
+            Failure::new(failure.exit(), format!("{advice}{failure}"))
+        })?;
+        Ok(Self { server, open: Box::new(open), first, pages, remaining: Vec::new() })
+    }
+
     /// The next page, or `None` at the end.
     ///
     /// # Errors

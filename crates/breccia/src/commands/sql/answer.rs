@@ -64,7 +64,7 @@ impl Rows {
 
     fn take(&mut self, piece: &[u8]) -> Result<()> {
         let kept_max = match self.format {
-            Format::Ndjson | Format::Csv | Format::Arrow => {
+            Format::Ndjson | Format::Csv | Format::Spreadsheet | Format::Arrow => {
                 std::io::stdout().lock().write_all(piece)?;
                 return Ok(());
             }
@@ -83,7 +83,7 @@ impl Rows {
     fn finish(self, end: &QueryEnd, took: Duration) -> Result<()> {
         let mut out = std::io::stdout().lock();
         match self.format {
-            Format::Ndjson | Format::Csv | Format::Arrow => {}
+            Format::Ndjson | Format::Csv | Format::Spreadsheet | Format::Arrow => {}
             Format::Json => writeln!(out, "{}", self.document(end, took)?)?,
             Format::Table => {
                 write!(out, "{}", table(&self.columns, self.kept.iter().map(|row| row.get()))?)?;

@@ -146,12 +146,12 @@ fn a_restored_cluster_keeps_feeds_and_previous_copies_but_rejects_old_cursors() 
     let (folder, node) = start();
     run_all(&node, &["table create t --changes 1h", "put t k good", "table stage t"]);
     run_all(&node, &["put t:next k bad", "table publish t", "split --to 3"]);
-    run_all(&node, &["changes t --cursor-file cursor --until-current", "backup now"]);
+    run_all(&node, &["changes t --cursor-file cursor --exec cat --until-current", "backup now"]);
     drop(node);
     std::fs::rename(folder.path().join("data"), folder.path().join("lost")).expect("renames");
     let node =
         Node::launch(folder.path(), serve(breccia(folder.path()), &["--restore", "backups"]));
-    let resumed = run(&node, "changes t --cursor-file cursor --until-current");
+    let resumed = run(&node, "changes t --cursor-file cursor --exec cat --until-current");
     assert_fails(&resumed, 4, &["before this one was restored", "delete cursor"]);
     run(&node, "table rollback t").ok();
     let copy = run(&node, "changes t --initial --until-current").ok();

@@ -39,7 +39,7 @@ pub(super) fn contents(node: &Node, table: &str) -> (Value, String) {
     let mut description = json(node, &format!("table describe {table}"));
     (description["id"], description["name"]) = (Value::Null, Value::Null);
     description["previous_kept_until_micros"] = Value::Null;
-    (description, node.run(&["export", table, "--versions"]).ok())
+    (description, node.run(&["export", table, "--rows-only"]).ok())
 }
 
 #[test]

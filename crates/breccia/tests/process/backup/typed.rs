@@ -22,9 +22,9 @@ fn a_restored_table_has_the_rows_and_the_schema_of_its_time_and_a_fresh_identity
     write(&node, CREATE);
     write(&node, "insert into t values (default, 1), (5000, 2)");
     run(&node, "backup now").ok();
-    let in_backup = run(&node, "export t").ok();
+    let in_backup = run(&node, "export t --rows-only").ok();
     write(&node, "alter table t rename n to units");
-    let at_moment = run(&node, "export t").ok();
+    let at_moment = run(&node, "export t --rows-only").ok();
     assert_eq!(at_moment.matches("units").count(), 2, "{at_moment}");
     let moment = now();
     write(&node, "delete from t");
@@ -33,7 +33,7 @@ fn a_restored_table_has_the_rows_and_the_schema_of_its_time_and_a_fresh_identity
     run(&node, "backup restore t --as copied").ok();
     run(&node, &format!("backup restore t --replace --at {moment}")).ok();
     for (table, column, rows) in [("copied", "n", in_backup), ("t", "units", at_moment)] {
-        assert_eq!(node.run(&["export", table]).ok(), rows);
+        assert_eq!(node.run(&["export", table, "--rows-only"]).ok(), rows);
         let inserted =
             write(&node, &format!("insert into {table} ({column}) values (3) returning id"));
         assert!(inserted["rows"][0]["id"].as_i64() > Some(5_000), "{inserted}");
@@ -47,8 +47,8 @@ fn a_feed_shows_rewritten_rows_and_restarts_after_a_truncate() {
     let (_folder, node) = start();
     write(&node, CREATE);
     write(&node, "insert into t (n) values (1), (2)");
-    run(&node, "changes t --initial --cursor-file cursor --until-current").ok();
-    let follow = || run(&node, "changes t --cursor-file cursor --until-current");
+    run(&node, "changes t --initial --cursor-file cursor --exec cat --until-current").ok();
+    let follow = || run(&node, "changes t --cursor-file cursor --exec cat --until-current");
     write(&node, "alter table t rename n to units");
     let changes = follow().ok();
     assert_eq!(changes.matches("units").count(), 2, "{changes}");

@@ -189,7 +189,10 @@ impl Trial<'_> {
         {
             let mut export = in_folder(Command::new(self.exporter), self.folder);
             export.args(["export", "original", "--format", format, "--server", &self.node.http]);
-            let export = run(export.args(all_versions.then_some("--versions")), b"").ok();
+            let is_this_build = self.exporter == program("breccia");
+            let latest = is_this_build.then_some("--latest");
+            let export =
+                run(export.args(all_versions.then_some("--versions").or(latest)), b"").ok();
             let start: String = export.chars().take(1_000).collect();
             let case = format!("seed {seed}, {}, {format}: {start:?}", options.kind);
             // An import creates all but monoid tables by itself; declared types must agree with it.
@@ -199,8 +202,11 @@ impl Trial<'_> {
             let imported = self.node.run_with(&["import", "copy", "-"], export.as_bytes());
             assert_eq!(imported.code, 0, "{}{case}", imported.err);
             let mut expected = stored(&table, *all_versions).await;
-            // CSV has no column for expiries.
-            expected.iter_mut().filter(|_| format == "csv").for_each(|row| row.3 = None);
+            // The CSV of earlier releases has no column for expiries.
+            expected
+                .iter_mut()
+                .filter(|_| format == "csv" && !is_this_build)
+                .for_each(|row| row.3 = None);
             let copy = self.client.table("copy").await.expect("exists");
             let found = stored(&copy, *all_versions).await;
             assert_eq!(found.len(), expected.len(), "{case}");

@@ -89,7 +89,13 @@ fn a_user_with_prefixes_exports_and_scans_the_rows_that_they_may_read() {
     let shop = cluster.user("shop", &grants.each_ref().map(String::as_str));
     cluster.as_admin("grant shop write t --prefix b/").ok();
     let readable = ["a/1", "a/2", "d/1", "d/2"];
-    for command in ["export t --format csv", "export t --format csv --versions"] {
+    let whole = cluster.run(&shop, "export t", "");
+    assert!(
+        whole.code == 4 && whole.out.is_empty() && whole.err.contains("--readable"),
+        "{whole:?}"
+    );
+    for command in ["export t --format csv --readable", "export t --format csv --readable --latest"]
+    {
         let export = cluster.run(&shop, command, "");
         assert!(export.err.contains(r#"begin with "a/" or "c/" or "d/""#), "{export:?}");
         assert_eq!(keys(&export.ok())[1..], readable);

@@ -65,7 +65,7 @@ fn evidence_of_missing_rows_stops_a_replacement_and_is_reported_by_any_import() 
     create(dir.path(), &["in/a.csv", "in/b -> gone"]);
     let said = import(&node, "in", &["--replace", "--allow-incomplete-source"]);
     assert_eq!(left_out(said), json!({ "in/b": "missing" }));
-    assert_eq!(node.run(&["export", "t"]).ok().lines().count(), 1);
+    assert_eq!(node.run(&["export", "t", "--rows-only"]).ok().lines().count(), 1);
 }
 
 #[test]

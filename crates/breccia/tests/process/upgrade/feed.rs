@@ -38,7 +38,7 @@ impl Consumer {
     /// Asserts that each increment arrived once and in order, and that this build's command reads
     /// them all again from the first cursor. The load must have ended.
     pub(super) fn assert_complete(mut self, node: &Node) {
-        let mut expected = values_by_key(&node.run(&["export", "redis"]).ok());
+        let mut expected = values_by_key(&node.run(&["export", "redis", "--rows-only"]).ok());
         assert!(!expected.is_empty(), "the load wrote no counter");
         for values in expected.values_mut() {
             let final_count = values[0];
@@ -57,7 +57,12 @@ impl Consumer {
 fn follow(binary: &Path, folder: &Path, node: &Node) -> String {
     let mut command = in_folder(Command::new(binary), folder);
     command.args(["changes", "redis", "--until-current", "--cursor-file", CURSOR_FILE]);
-    run(command.args(["--server", &node.http]), b"").ok()
+    command.args(["--server", &node.http]);
+    // Only this build has --exec, and only an earlier one accepts a pipe.
+    if binary == program("breccia") {
+        command.args(["--exec", "cat"]);
+    }
+    run(&mut command, b"").ok()
 }
 
 /// The values of each counter in the lines of an export or a feed, in the order of the lines.

@@ -21,9 +21,9 @@ use parquet::file::reader::{ChunkReader, Length};
 use parquet::schema::types::SchemaDescriptor;
 use serde_json::value::RawValue;
 
-use super::JSON_COLUMNS;
 use super::encode::Encoders;
 use super::hints::{self, RangeIndex};
+use super::{DEFINITION, JSON_COLUMNS};
 use crate::Blob;
 
 const MAGIC: &[u8] = b"PAR1";
@@ -46,6 +46,7 @@ pub struct Reader {
     index: Option<RangeIndex>,
     to_text: ToText,
     rows: u64,
+    definition: Option<String>,
     /// The number of rows of the current batch, and the index of the next one.
     batch_rows: usize,
     next: usize,
@@ -134,7 +135,9 @@ impl Reader {
         let builder = ParquetRecordBatchReaderBuilder::new_with_metadata(blob.at(0), file);
         let batches = builder.with_batch_size(batch_rows.try_into().unwrap_or(1)).build();
         let rows = metadata.file_metadata().num_rows().try_into().unwrap_or(0);
+        let mut pairs = metadata.file_metadata().key_value_metadata().into_iter().flatten();
         Ok(Self {
+            definition: pairs.find(|it| it.key == DEFINITION).and_then(|it| it.value.clone()),
             batches: batches.map_err(damaged)?,
             columns,
             index,
@@ -149,6 +152,12 @@ impl Reader {
     #[must_use]
     pub const fn rows(&self) -> u64 {
         self.rows
+    }
+
+    /// Returns the definition of the table, if the file is an export that has one.
+    #[must_use]
+    pub fn definition(&self) -> Option<&str> {
+        self.definition.as_deref()
     }
 
     /// Returns the names of all columns.

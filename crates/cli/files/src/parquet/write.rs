@@ -17,7 +17,7 @@ use parquet::file::metadata::KeyValue;
 use parquet::file::properties::WriterProperties;
 use serde_json::value::RawValue;
 
-use super::JSON_COLUMNS;
+use super::{DEFINITION, JSON_COLUMNS};
 
 /// The size and the number of rows after which the collected rows are encoded.
 const BATCH_BYTES: usize = 8 << 20;
@@ -112,6 +112,11 @@ impl<W: Write + Send> Writer<W> {
             .set_key_value_metadata(Some(vec![json]));
         let file = ArrowWriter::try_new(out, Arc::clone(&schema), Some(properties.build()));
         Ok(Self { file: file.map_err(failed)?, schema, builders, rows: 0, text_bytes: 0 })
+    }
+
+    /// Adds the definition of the exported table to the file's metadata.
+    pub fn set_definition(&mut self, json: String) {
+        self.file.append_key_value_metadata(KeyValue::new(DEFINITION.into(), json));
     }
 
     /// Adds a row, which has a cell of the right type for each column.

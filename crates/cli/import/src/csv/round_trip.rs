@@ -1,7 +1,8 @@
 //! Tests that the rows of a CSV export come back through the importer's reader.
 
-use breccia_transfer::exported::csv::{Header, Versions};
+use breccia_transfer::exported::csv::{Extent, Header, Versions, Writer};
 use breccia_transfer::exported::{Content, ExportedRow};
+use breccia_types::csv::CsvForm;
 use breccia_types::{ColumnType, TableOptions, Timestamp};
 use bytes::Bytes;
 
@@ -26,9 +27,13 @@ fn value(value: &'static [u8]) -> Content {
     Content::Value(Bytes::from_static(value))
 }
 
-fn written(header: &Header, rows: &[ExportedRow]) -> String {
+fn writer(options: &TableOptions, versions: Versions) -> Writer {
+    Writer::new(options, versions, Extent::Everything, CsvForm::Exact)
+}
+
+fn written(header: &Writer, rows: &[ExportedRow]) -> String {
     let mut out = Vec::new();
-    header.write(&mut out).expect("writes");
+    header.write_header(&mut out).expect("writes");
     for row in rows {
         header.write_row(&mut out, row, Some("12")).expect("writes");
     }
@@ -44,7 +49,7 @@ fn read(text: &str) -> Vec<ExportedRow> {
 
 #[test]
 fn members_are_columns_and_come_back_as_they_were() {
-    let header = Header::of(&options("versioned", &["a", "b"]), Versions::All);
+    let header = writer(&options("versioned", &["a", "b"]), Versions::All);
     let rows: Vec<_> = [
         r#"{"a":1.50,"b":"x"}"#,
         r#"{"a":"1.50","b":null}"#,
@@ -62,14 +67,14 @@ fn members_are_columns_and_come_back_as_they_were() {
     .chain([row(b"k", Content::Deleted)])
     .collect();
     let text = written(&header, &rows);
-    let start = "_key,_version,_deleted,a,b\nk,1970-01-01T00:00:01.000007Z,,1.50,x\n";
+    let start = "_key,_version,_deleted,a,b,_other\nk,1970-01-01T00:00:01.000007Z,,1.50,x,\n";
     assert!(text.starts_with(start), "{text}");
     assert_eq!(read(&text), rows);
 }
 
 #[test]
 fn whole_values_come_back_where_no_columns_are_known() {
-    let header = Header::of(&options("versioned", &[]), Versions::All);
+    let header = writer(&options("versioned", &[]), Versions::All);
     let values = [&b""[..], b"\xff\x00", b"{\"a\": 1}", b"base64:", b"a\r\n\n,\"", b"NA", b" "];
     let rows: Vec<_> = values.into_iter().map(|text| row(b"\xfe", value(text))).collect();
     let text = written(&header, &rows);
@@ -79,7 +84,7 @@ fn whole_values_come_back_where_no_columns_are_known() {
 
 #[test]
 fn states_come_back_and_what_people_see_of_them_does_not_count() {
-    let header = Header::of(&options("monoid:count", &[]), Versions::Latest);
+    let header = writer(&options("monoid:count", &[]), Versions::Latest);
     let state = Content::State(Bytes::from_static(b"\x01\xff"));
     let rows = [ExportedRow { version: None, ..row(b"k", state) }];
     let text = written(&header, &rows);
@@ -88,20 +93,32 @@ fn states_come_back_and_what_people_see_of_them_does_not_count() {
 }
 
 #[test]
-fn members_that_are_no_columns_are_counted_and_values_without_members_refused() {
-    let header = Header::of(&options("plain", &["a", "_value"]), Versions::Latest);
-    let plain = |text| ExportedRow { version: None, ..row(b"k", value(text)) };
-    let write = |text| header.write_row(&mut Vec::new(), &plain(text), None);
-    assert_eq!(write(b"{\"a\":1,\"b\":2,\"c\":3,\"d\":null}").expect("an object"), 2);
-    assert!(write(b"5").is_err() && write(b"text").is_err());
+fn expiry_times_undeclared_fields_and_values_without_members_come_back() {
+    let header = writer(&options("plain", &["a", "_value"]), Versions::Latest);
+    let expires_at = Some(Timestamp::from_micros(2_000_000));
+    let values = [
+        &br#"{"a":1,"z":"x,y","_value":3,"d":null}"#[..],
+        br#"{"a":""}"#,
+        b"5",
+        b"",
+        b" ",
+        b"{not JSON}",
+        b"\xff",
+    ];
+    let rows =
+        values.map(|text| ExportedRow { version: None, expires_at, ..row(b"k", value(text)) });
+    let text = written(&header, &rows);
+    assert!(text.starts_with("_key,a,_expires_at,_other\n"), "{text}");
+    assert_eq!(read(&text), rows);
 }
 
 #[test]
-fn a_collection_keeps_its_version_and_expiry_unless_the_table_declares_columns() {
+fn a_collection_keeps_its_version_and_expiry_whatever_the_table_declares() {
     let expires_at = Some(Timestamp::from_micros(2_000_000));
-    let rows = [ExportedRow { expires_at, ..row(b"k", value(b"{}")) }];
-    let header = |columns| Header::of(&options("plain", columns), Versions::Latest);
-    assert_eq!(read(&written(&header(&[]).with_collections(), &rows)), rows);
-    let refused = header(&["a"]).with_collections().write_row(&mut Vec::new(), &rows[0], None);
-    assert!(refused.expect_err("a collection").to_string().contains("--format ndjson"));
+    let rows = [ExportedRow { expires_at, ..row(b"k", value(br#"{"type":"set"}"#)) }];
+    for columns in [&[][..], &["a", "type"]] {
+        let options = options("plain", columns);
+        let header = Writer::new(&options, Versions::Latest, Extent::Collections, CsvForm::Exact);
+        assert_eq!(read(&written(&header, &rows)), rows);
+    }
 }

@@ -5,20 +5,20 @@
 //! member's field is read as JSON if it is valid JSON, as null if it is empty, and as text
 //! otherwise. Ambiguous text is quoted: a quoted field is text unless it is an array, an object or
 //! a JSON string. Programs that save an export again do not preserve the quotes, so a type that the
-//! table declares takes precedence. The export of a Redis database also has `_expires_at`.
+//! table declares takes precedence. `_expires_at` and `_other` hold what the other columns
+//! cannot.
 
-use std::borrow::Cow;
-use std::collections::{HashMap, HashSet};
-use std::io::{self, Write};
+mod write;
 
 use anyhow::Result;
 use breccia_command::exit::Failure;
-use breccia_command::payload::{from_base64, from_field, show, to_base64, to_field};
-use breccia_command::units::{parse_instant, show_instant};
-use breccia_types::{ColumnType, TableKind, TableOptions};
+use breccia_command::payload::{from_base64, from_field};
+use breccia_command::units::parse_instant;
+use breccia_types::ColumnType;
 use bytes::Bytes;
 use serde_json::value::RawValue;
 
+pub use self::write::{Extent, Writer};
 use super::{Content, ExportedRow};
 use crate::field::{Commas, Field, Marks, boolean, marks, with_point, write_declared};
 
@@ -32,9 +32,8 @@ pub(super) const STATE: &str = "_state";
 /// The reason to reject a row that is not a deletion, in a file that can only hold deletions.
 pub(super) const NO_VALUE: &str = "_deleted is not true, and the file has no values, so the row is \
                                    left unchanged; select only the rows to delete";
-/// The column of a service's table whose values are scalars.
-const SCALAR: &str = "value";
-const RESERVED: [&str; 5] = [KEY, VERSION, DELETED, VALUE, STATE];
+/// The column for the members that have none of their own, or for a value that has no members.
+const OTHER: &str = "_other";
 
 /// The columns of an export.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -42,21 +41,21 @@ pub struct Header {
     columns: Vec<Column>,
     /// How numbers are written, where a table declares them.
     commas: Commas,
-    /// Whether the table may be a service's table of scalars, whose only column is the whole value.
-    may_have_scalars: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Column {
     Key,
     Version,
-    /// The expiry time. This name is reserved only next to the whole value.
+    /// The expiry time. This name is reserved only next to `_value` or `_other`.
     ExpiresAt,
     /// `true` if the version is a deletion.
     Deleted,
     /// The whole value or, next to a state, the readable form of that state.
     Value,
     State,
+    /// The undeclared members as an object, or a whole value that the members cannot describe.
+    Other,
     Member(String),
     /// A member whose type the table declares.
     Typed(String, ColumnType),
@@ -72,45 +71,6 @@ pub enum Versions {
 }
 
 impl Header {
-    /// The columns for the rows of a table: those of its description if it has any.
-    pub fn of(options: &TableOptions, versions: Versions) -> Self {
-        let mut columns = vec![Column::Key];
-        if matches!(options.kind, TableKind::Monoid(_)) {
-            columns.extend([Column::Value, Column::State]);
-            return Self::with(columns);
-        }
-        if options.kind == TableKind::Versioned {
-            columns.push(Column::Version);
-            if versions == Versions::All {
-                columns.push(Column::Deleted);
-            }
-        }
-        let described = options.columns.iter().map(|column| column.name.clone());
-        // A table can declare a name twice, but a header cannot.
-        let mut taken = HashSet::from(RESERVED.map(str::to_owned));
-        let members: Vec<_> = described.filter(|name| taken.insert(name.clone())).collect();
-        match members.is_empty() {
-            true => columns.push(Column::Value),
-            false => columns.extend(members.into_iter().map(Column::Member)),
-        }
-        let may_have_scalars = options.partition.has_components()
-            && matches!(options.columns.as_slice(), [only] if only.name == SCALAR);
-        Self { may_have_scalars, ..Self::with(columns) }
-    }
-
-    /// Adds the columns that the collections of a Redis database need, unless the values are split
-    /// into declared columns.
-    pub fn with_collections(mut self) -> Self {
-        if self.columns.contains(&Column::Value) {
-            self.columns.extend([Column::Version, Column::ExpiresAt]);
-        }
-        self
-    }
-
-    const fn with(columns: Vec<Column>) -> Self {
-        Self { columns, commas: Commas::Never, may_have_scalars: false }
-    }
-
     /// Parses the names of a header line.
     ///
     /// # Errors
@@ -120,9 +80,9 @@ impl Header {
         if names.first().is_none_or(|name| name != KEY) {
             return Err(Failure::fix(format!("the header of an export must start with {KEY}")));
         }
-        let has_value = names.iter().any(|name| name == VALUE);
+        let has_whole = names.iter().any(|name| name == VALUE || name == OTHER);
         let column = |name: &String| match name.as_str() {
-            EXPIRES_AT if has_value => Column::ExpiresAt,
+            EXPIRES_AT if has_whole => Column::ExpiresAt,
             name => Column::named(name),
         };
         let columns: Vec<_> = names.iter().map(column).collect();
@@ -133,75 +93,7 @@ impl Header {
                  fields: remove one or the other",
             )));
         }
-        Ok(Self::with(columns))
-    }
-
-    /// Writes the header line.
-    ///
-    /// # Errors
-    /// If the output cannot be written.
-    pub fn write(&self, out: &mut impl Write) -> io::Result<()> {
-        // Without quotes, an import would trim the name, or number the column if it has none.
-        let names = self.columns.iter().map(Column::name);
-        write_record(out, names.map(|name| (name.into(), name.is_empty() || name.trim() != name)))
-    }
-
-    /// Writes a row; `presented` is the readable form of a state. Returns the number of members of
-    /// the value that have no column.
-    ///
-    /// # Errors
-    /// If the header has member columns but the value is not a JSON object or is a Redis
-    /// collection, or if the output cannot be written.
-    pub fn write_row(
-        &self,
-        out: &mut impl Write,
-        row: &ExportedRow,
-        presented: Option<&str>,
-    ) -> Result<usize> {
-        let has_members = self.columns.iter().any(|column| matches!(column, Column::Member(_)));
-        if row.version.is_some() && !self.has_versions() {
-            Err(Failure::fix(format!(
-                "key {} is a Redis collection, which the CSV form of a table with declared columns \
-                 cannot hold: use --format ndjson or parquet",
-                show(&row.key)
-            )))?;
-        }
-        let mut members = match &row.content {
-            Content::Value(value)
-                if self.may_have_scalars
-                    && !value.starts_with(b"{")
-                    && let Ok(scalar) = serde_json::from_slice(value) =>
-            {
-                HashMap::from([(SCALAR.to_owned(), scalar)])
-            }
-            Content::Value(value) if has_members => members_of(&row.key, value)?,
-            _ => HashMap::new(),
-        };
-        let mut fields = Vec::with_capacity(self.columns.len());
-        for column in &self.columns {
-            fields.push(match (column, &row.content) {
-                // An empty key is quoted, because an import skips blank records.
-                (Column::Key, _) => (to_field(&row.key), row.key.is_empty()),
-                (Column::Version, _) => {
-                    (row.version.map_or_else(String::new, show_instant).into(), false)
-                }
-                (Column::ExpiresAt, _) => {
-                    (row.expires_at.map_or_else(String::new, show_instant).into(), false)
-                }
-                (Column::Deleted, Content::Deleted) => ("true".into(), false),
-                (Column::Value, Content::Value(value)) => (to_field(value), false),
-                (Column::Value, Content::State(_)) => (presented.unwrap_or_default().into(), false),
-                (Column::State, Content::State(state)) => (to_base64(state).into(), false),
-                (Column::Member(name) | Column::Typed(name, _), _) => match members.remove(name) {
-                    Some(value) => to_member(value),
-                    None => ("".into(), false),
-                },
-                _ => ("".into(), false),
-            });
-        }
-        write_record(out, fields.into_iter())?;
-        // Null members are not counted: a member that is always null has no column yet.
-        Ok(members.values().filter(|value| value.get() != "null").count())
+        Ok(Self { columns, commas: Commas::Never })
     }
 
     /// Converts a record to a row.
@@ -215,6 +107,7 @@ impl Header {
         let (mut key, mut version, mut whole) = (Bytes::new(), None, None);
         let (mut state, mut is_deleted, mut expires_at) = (None, false, None);
         let mut members = Vec::new();
+        let mut other = None;
         let said = |failure: Failure| failure.to_string();
         for (column, field) in self.columns.iter().zip(fields) {
             match column {
@@ -231,11 +124,20 @@ impl Header {
                 Column::Deleted => is_deleted = is_true(field.text)?,
                 Column::Value => whole = Some(field.text),
                 Column::State => state = Some(from_base64(field.text).map_err(said)?),
+                Column::Other => other = Some(field.text).filter(|text| !text.is_empty()),
                 Column::Member(name) => put_member(&mut members, name, field)?,
                 Column::Typed(name, declared) => {
                     put_declared(&mut members, name, *declared, field, self.commas)?;
                 }
             }
+        }
+        match other.map(|text| (text, inner_members(text))) {
+            Some((_, Some(inner))) if !inner.is_empty() => {
+                members.push(if members.is_empty() { b'{' } else { b',' });
+                members.extend_from_slice(inner.as_bytes());
+            }
+            Some((text, None)) => whole = Some(text),
+            _ => {}
         }
         let content = match (is_deleted, state, whole) {
             (true, ..) => Content::Deleted,
@@ -263,7 +165,7 @@ impl Header {
             other => other,
         });
         let commas = if has_commas { Commas::Perhaps } else { Commas::Never };
-        Self { columns: columns.collect(), commas, ..self }
+        Self { columns: columns.collect(), commas }
     }
 
     /// Learns from a record whether numbers have decimal commas.
@@ -300,6 +202,7 @@ impl Column {
             DELETED => Self::Deleted,
             VALUE => Self::Value,
             STATE => Self::State,
+            OTHER => Self::Other,
             member => Self::Member(member.to_owned()),
         }
     }
@@ -312,41 +215,21 @@ impl Column {
             Self::Deleted => DELETED,
             Self::Value => VALUE,
             Self::State => STATE,
+            Self::Other => OTHER,
             Self::Member(name) | Self::Typed(name, _) => name,
         }
     }
 }
 
+/// The text between the braces of a JSON object.
+fn inner_members(text: &str) -> Option<&str> {
+    let object = serde_json::from_str::<&RawValue>(text).ok()?;
+    Some(object.get().strip_prefix('{')?.strip_suffix('}')?.trim())
+}
+
 fn is_true(text: &str) -> Result<bool, String> {
     let is_true = if text.is_empty() { Some(false) } else { boolean(text) };
     is_true.ok_or_else(|| format!("{DELETED} is {text:?}, but must be true or empty"))
-}
-
-fn members_of<'v>(key: &[u8], value: &'v [u8]) -> Result<HashMap<String, &'v RawValue>, Failure> {
-    serde_json::from_slice(value).map_err(|_| {
-        Failure::fix(format!(
-            "the value of key {} is not a JSON object, so it has no columns: use --format ndjson",
-            show(key)
-        ))
-    })
-}
-
-/// A member as a field: its text, and whether that must be in quotes.
-fn to_member(value: &RawValue) -> (Cow<'_, str>, bool) {
-    let json = value.get();
-    if json == "null" {
-        return ("".into(), false);
-    }
-    if !json.starts_with('"') {
-        return (json.into(), false);
-    }
-    // A string with half of a surrogate pair has no form in UTF-8, and stays JSON.
-    let Ok(text) = serde_json::from_str::<String>(json) else { return (json.into(), true) };
-    match (json_of(Field { text: &text, quoted: false }), text.is_empty()) {
-        (None, false) => (text.into(), false),
-        _ if json_of(Field { text: &text, quoted: true }).is_none() => (text.into(), true),
-        _ => (json.into(), true),
-    }
 }
 
 /// Adds a member to an object that is not closed.
@@ -406,24 +289,6 @@ fn json_of(field: Field<'_>) -> Option<&str> {
     };
     let json = serde_json::from_str::<&RawValue>(field.text).ok().filter(|_| may_be)?;
     (json.get().len() == field.text.len()).then_some(field.text)
-}
-
-/// Writes a record. A field is quoted if its flag is set or its text requires it.
-fn write_record<'f>(
-    out: &mut impl Write,
-    fields: impl Iterator<Item = (Cow<'f, str>, bool)>,
-) -> io::Result<()> {
-    for (position, (text, quoted)) in fields.enumerate() {
-        if position > 0 {
-            out.write_all(b",")?;
-        }
-        if quoted || text.contains([',', '"', '\n', '\r']) {
-            write!(out, "\"{}\"", text.replace('"', "\"\""))?;
-        } else {
-            out.write_all(text.as_bytes())?;
-        }
-    }
-    out.write_all(b"\n")
 }
 
 #[cfg(test)]

@@ -10,7 +10,7 @@ use std::collections::{HashMap, HashSet};
 use breccia_command::payload::{from_base64, from_field, to_base64, to_field};
 use breccia_command::units::parse_instant;
 use breccia_files::parquet::{Cell, FieldType};
-use breccia_types::{ColumnType, TableKind, TableOptions, Timestamp};
+use breccia_types::{Column, ColumnType, TableKind, TableOptions, Timestamp};
 use bytes::Bytes;
 use serde_json::value::RawValue;
 
@@ -28,8 +28,9 @@ pub struct Layout {
     has_all_values: bool,
     /// Whether a row with a version is a Redis collection, which columns do not describe.
     has_collections: bool,
-    /// Whether a column of text takes the digits of a number, as for a `numeric` of any precision.
-    pub spells_numbers: bool,
+    /// Whether the table has a schema. An absent member is then null, and a column of text takes the
+    /// digits of a `numeric`.
+    pub is_typed: bool,
 }
 
 impl Layout {
@@ -49,7 +50,7 @@ impl Layout {
         let declared: Vec<_> = declared.map(|it| own(&it.name, it.column_type)).collect();
         let has_all_values = has_all_values || declared.is_empty();
         columns.extend(declared.into_iter().chain([own(VALUE, ColumnType::Text)]));
-        Self { columns, has_all_values, has_collections: false, spells_numbers: false }
+        Self { columns, has_all_values, has_collections: false, is_typed: false }
     }
 
     /// Adds the column that distinguishes the collections of a Redis database from its strings.
@@ -62,7 +63,7 @@ impl Layout {
     pub fn of_names(names: &[String]) -> Option<Self> {
         let columns = names.iter().map(|name| (name.clone(), ColumnType::Json)).collect();
         let layout =
-            Self { columns, has_all_values: false, has_collections: false, spells_numbers: false };
+            Self { columns, has_all_values: false, has_collections: false, is_typed: false };
         names.iter().any(|name| name == KEY).then_some(layout)
     }
 
@@ -109,6 +110,7 @@ impl Layout {
             Content::State(_) | Content::Deleted => None,
         };
         let mut is_irregular = members.is_none();
+        let mut is_inexact = false;
         let timestamp =
             |at: Option<Timestamp>| at.map_or(Cell::Null, |at| Cell::Integer(at.as_micros()));
         let mut cell = |(name, column_type): &FieldType| match (name.as_str(), &row.content) {
@@ -121,7 +123,8 @@ impl Layout {
             // This is the last column, so all declared members have been removed.
             (VALUE, Content::Value(value)) => {
                 is_irregular |= members.iter().flatten().any(|(_, other)| other.get() != "null");
-                if is_irregular || self.has_all_values {
+                is_inexact |= members.as_ref().is_some_and(|members| !members.is_empty());
+                if is_irregular || self.has_all_values || is_inexact && !self.is_typed {
                     Cell::Text(to_field(value))
                 } else {
                     Cell::Null
@@ -130,15 +133,51 @@ impl Layout {
             _ => {
                 let member = members.as_mut().and_then(|members| members.remove(name));
                 let cell = member.map_or(Some(Cell::Null), |it| Cell::of_json(it, *column_type));
-                let spelled =
-                    member.filter(|_| self.spells_numbers && *column_type == ColumnType::Text);
+                let spelled = member.filter(|_| self.is_typed && *column_type == ColumnType::Text);
                 let cell = cell.or_else(|| Some(Cell::Text(spelled?.get().into())));
                 is_irregular |= cell.is_none();
+                is_inexact |= member.is_none_or(|it| loses_detail(it.get(), *column_type));
                 cell.unwrap_or_default()
             }
         };
         let cells = self.columns.iter().map(&mut cell).collect();
         (cells, is_irregular && !self.has_all_values && matches!(row.content, Content::Value(_)))
+    }
+
+    /// Rejects a row in which a program has changed a column but not `_value`, which would hide the
+    /// change. `values` are the JSON values of the row's columns, and `types` the file's columns.
+    pub fn check_unedited(&self, values: &[&[u8]], types: &[Column]) -> Result<(), String> {
+        if !self.columns.iter().any(|(name, _)| Self::is_member(name)) {
+            return Ok(());
+        }
+        let position = |wanted: &str| self.columns.iter().position(|(name, _)| name == wanted);
+        let value_of = |name: &str| values.get(position(name)?).copied();
+        let Some(whole) = value_of(VALUE).and_then(text_of) else { return Ok(()) };
+        let members =
+            serde_json::from_str::<HashMap<String, &RawValue>>(&whole).unwrap_or_default();
+        for Column { name, column_type, .. } in types.iter().filter(|it| Self::is_member(&it.name))
+        {
+            let own =
+                value_of(name).and_then(|json| serde_json::from_slice::<&RawValue>(json).ok());
+            // A member that does not fit its column is exported as null.
+            let Some(own) = own.filter(|own| own.get() != "null") else { continue };
+            let cell = Cell::of_json(own, *column_type);
+            let is_same = members.get(name).is_some_and(|member| {
+                // An offset can move a timestamp beyond the last day that a reader can spell.
+                *column_type == ColumnType::Json
+                    || *column_type == ColumnType::Timestamp
+                        && member.get().starts_with("\"9999-12-31")
+                    || Cell::of_json(member, *column_type) == cell
+                    || cell == Some(Cell::Text(member.get().into()))
+            });
+            if !is_same {
+                return Err(format!(
+                    "column {name} differs from the whole row in {VALUE}: change that too, or set \
+                     it to null"
+                ));
+            }
+        }
+        Ok(())
     }
 
     /// Converts the JSON values of a row's columns. `labels` has each name as JSON, and a colon.
@@ -169,6 +208,22 @@ impl Layout {
             version: timestamp(VERSION)?,
             expires_at: timestamp(EXPIRES_AT)?,
         })
+    }
+}
+
+/// Whether a column of this type drops an offset, or digits, from a member's JSON.
+fn loses_detail(json: &str, column_type: ColumnType) -> bool {
+    match column_type {
+        // A float preserves 15 digits.
+        ColumnType::Float if json.len() > 15 => json.parse::<f64>().is_ok_and(|float| {
+            [format!("{float}"), format!("{float:?}")].iter().all(|shortest| shortest != json)
+        }),
+        ColumnType::Timestamp => {
+            let time = json.get("\"2026-01-01".len()..).unwrap_or_default();
+            let fraction = time.split_once('.').map_or("", |(_, fraction)| fraction);
+            time.contains(['+', '-']) || fraction.bytes().take_while(u8::is_ascii_digit).count() > 6
+        }
+        _ => false,
     }
 }
 

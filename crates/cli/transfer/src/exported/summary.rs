@@ -1,6 +1,7 @@
 //! The file `_SUCCESS`, which marks an export as complete.
 
 use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
 
 use crate::index::definitions::IndexDefinition;
 
@@ -14,8 +15,11 @@ pub struct Summary {
     /// The share of the table that is exported, unless that is all of it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub share: Option<Share>,
-    /// The indexes of the table.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    /// The JSON of the table's [definition](super::definition).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub definition: Option<Box<RawValue>>,
+    /// The indexes of the table, in the exports of releases that wrote no definition.
+    #[serde(default, skip_serializing)]
     pub indexes: Vec<IndexDefinition>,
 }
 

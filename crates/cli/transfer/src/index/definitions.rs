@@ -7,8 +7,8 @@ use breccia_types::Index;
 use breccia_types::table::live_name;
 use serde::{Deserialize, Serialize};
 
-/// An index as `table describe --json` and the file `_SUCCESS` of an export list it.
-#[derive(Debug, Clone, Serialize, Deserialize)]
+/// An index as `table describe --json` and the definition in an export list it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IndexDefinition {
     name: String,
     columns: Vec<String>,

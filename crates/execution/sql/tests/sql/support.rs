@@ -12,6 +12,7 @@ use breccia_types::reduce::Misfits;
 use breccia_types::{Column, ColumnType, Table, TableOptions};
 use bytes::Bytes;
 use datafusion::arrow::array::RecordBatch;
+use datafusion::arrow::csv::Writer;
 use datafusion::arrow::util::pretty::pretty_format_batches;
 use futures::{StreamExt, TryStreamExt};
 use serde_json::{Value, json};
@@ -84,8 +85,9 @@ pub(crate) async fn skipping(sql: &Sql, query: &str) -> (String, u64) {
 pub(crate) fn as_text(batches: &[RecordBatch]) -> String {
     let mut lines = Vec::new();
     for batch in batches {
-        let csv = Encoder::new(Format::Csv, &batch.schema()).and_then(|mut it| it.encode(batch));
-        let csv = String::from_utf8(csv.expect("encodes")).expect("text");
+        let mut csv = Vec::new();
+        Writer::new(&mut csv).write(batch).expect("encodes");
+        let csv = String::from_utf8(csv).expect("text");
         lines.extend(csv.lines().skip(1).map(str::to_owned));
     }
     lines.join(" ")

@@ -1,8 +1,8 @@
 // What does an SQL query return, and where does it run?
 
-import { get, LONG_TIMEOUT_MS, readLines, send } from '../api.js';
+import { download, get, LONG_TIMEOUT_MS, readLines, send } from '../api.js';
 import { chart } from '../chart.js';
-import { address, failure, fill, form, h, live, note, section, table } from '../dom.js';
+import { action, address, failure, fill, form, h, live, note, section, table } from '../dom.js';
 import { count, duration, shortened } from '../format.js';
 import { fromReadable, mayReadSome } from '../permissions.js';
 import { cell, keepDigits, numeric } from '../values.js';
@@ -35,7 +35,8 @@ export function query(page) {
     fill(result, null);
     const began = performance.now();
     const signal = AbortSignal.any([own.signal, page.signal]);
-    const outcome = await execute(prefix + editor.value, skip.checked, signal).then(
+    const query = { sql: prefix + editor.value, skip_unfit_rows: skip.checked };
+    const outcome = await execute(query, signal).then(
       ({ rows, isComplete, skipped = 0, notes }) => {
         const extent = isComplete ? count(rows.length, 'row') : `The first ${count(rows.length, 'row')}`;
         const advice = !isComplete && ' The rest is too large for this page: add a limit, or use the command line.';
@@ -51,7 +52,7 @@ export function query(page) {
     if (running !== own) return;
     stop.disabled = true;
     fill(status, outcome.message);
-    fill(result, outcome.rows.length > 0 && show(outcome.rows));
+    fill(result, outcome.rows.length > 0 && show(outcome.rows, query, page.signal));
   };
   explain.addEventListener('click', () => run('explain analyze '));
   stop.addEventListener('click', () => running.abort());
@@ -70,10 +71,10 @@ export function query(page) {
   return [section('Query', 'breccia sql QUERY', live(page, 0, fields), status), result];
 }
 
-/** @param {string} sql @param {boolean} skips @param {AbortSignal} signal */
-async function execute(sql, skips, signal) {
+/** @param {Schemas['Query']} query @param {AbortSignal} signal */
+async function execute(query, signal) {
   const headers = { accept: 'application/x-ndjson' };
-  const body = { sql, summary: true, skip_unfit_rows: skips };
+  const body = { ...query, summary: true };
   const response = await send('POST', '/v1/sql', { body, headers, signal, timeoutMs: LONG_TIMEOUT_MS });
   /** @type {Row[]} */
   const rows = [];
@@ -95,8 +96,8 @@ async function execute(sql, skips, signal) {
   };
 }
 
-/** @param {Row[]} rows */
-function show(rows) {
+/** @param {Row[]} rows @param {Schemas['Query']} query @param {AbortSignal} signal */
+function show(rows, query, signal) {
   const names = [...new Set(rows.flatMap(Object.keys))];
   if (names.join() === 'runs,plan')
     return section(
@@ -123,7 +124,16 @@ function show(rows) {
         : note('A chart needs a column for its x axis, followed by numeric columns.');
     fill(view, choice.value === 'Table' ? grid : drawn());
   });
-  return section('Result', undefined, h('div', { class: 'controls' }, h('label', {}, 'Show as', choice)), view);
+  const status = h('div', { role: 'status' });
+  const save = action('Download CSV', status, () =>
+    download('result.csv', 'POST', '/v1/sql', {
+      body: { ...query, csv: 'spreadsheet' },
+      headers: { accept: 'text/csv' },
+      signal,
+    }),
+  );
+  const controls = h('div', { class: 'controls' }, h('label', {}, 'Show as', choice), save);
+  return section('Result', undefined, controls, status, view);
 }
 
 /** @param {Row[]} rows @param {string} across @param {string[]} measures @param {boolean} isNumeric */

@@ -1,6 +1,6 @@
 // What is in one row, and how has it changed?
 
-import { get, LONG_TIMEOUT_MS, send } from '../api.js';
+import { download, get } from '../api.js';
 import { chart } from '../chart.js';
 import { action, h, link, live, note, section, table } from '../dom.js';
 import { count, quoted, shortened, size, text, time } from '../format.js';
@@ -32,15 +32,9 @@ async function value(name, options) {
   const route = '/v1/tables/{table}/rows/{key}';
   const found = await get(route, { ...options, query: { ...options.query, value_bytes_max: VALUE_BYTES_MAX } });
   const status = h('div', { role: 'status' });
-  const download = action('Download the value', status, async () => {
-    const headers = { accept: 'application/octet-stream' };
-    const href = URL.createObjectURL(
-      await (await send('GET', route, { ...options, headers, timeoutMs: LONG_TIMEOUT_MS })).blob(),
-    );
-    h('a', { href, download: 'value.bin' }).click();
-    setTimeout(() => URL.revokeObjectURL(href), 60_000);
-    return null;
-  });
+  const save = action('Download the value', status, () =>
+    download('value.bin', 'GET', route, { ...options, headers: { accept: 'application/octet-stream' } }),
+  );
   const head = parsed(found.value);
   const isLargeCollection = /^redis(:|$)/.test(name) && isObject(head) && 'type' in head && !('members' in head);
   // A string can look like the head of a collection.
@@ -67,7 +61,7 @@ async function value(name, options) {
       table('Members', members.members, [
         ['First members', (member) => shortened(JSON.stringify(member), 300), 'wide'],
       ]),
-    h('div', { class: 'controls' }, download),
+    h('div', { class: 'controls' }, save),
     status,
   );
 }

@@ -89,7 +89,8 @@ const FOR_READERS: &str = "\
     POST /v1/tables/{table}/call/{function}, POST /v1/tables/{table}/changes, \
     POST /v1/tables/{table}/multi-get, POST /v1/tables/{table}/reduce, POST /v1/transactions";
 const METHODS_FOR_READERS: &str = "\
-    Call Count Describe DescribeSchema Follow Get GetInferred History Members MultiGet Query \
+    Call Count Describe DescribeSchema ExportSchema Follow Get GetInferred History Members \
+    MultiGet Query \
     Reduce Scan ScanVersions Transact";
 
 /// A server whose users must sign in, and the headers of some.

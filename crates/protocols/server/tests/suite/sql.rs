@@ -173,6 +173,15 @@ async fn the_short_path_returns_the_same_response_in_every_format() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn csv_distinguishes_null_from_empty_text_and_has_a_form_for_spreadsheets() {
+    let server = start().await;
+    let sql = "select '=1' f, -2 n, '' e, null z";
+    assert_eq!(csv(&server, sql, "[]").await.text(), "f,n,e,z\n=1,-2,\"\",\n");
+    let guarded = send(&server, CSV, json!({ "sql": sql, "csv": "spreadsheet" })).await;
+    assert_eq!(guarded.text(), "\u{feff}f,n,e,z\n'=1,-2,\"\",\n");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn wrong_parameters_are_rejected_with_the_reason() {
     let server = start().await;
     let long = json!(["x".repeat(200_000)]).to_string();

@@ -194,7 +194,8 @@ async fn restore(
 
 /// Returns the keys with a prefix that the node in a folder has.
 async fn restored_keys(binary: &Path, folder: &Path, prefix: &str) -> Result<HashSet<String>> {
-    let export = ["export", "redis", "--prefix", prefix, "--server", "data/admin.sock"];
+    let export =
+        ["export", "redis", "--rows-only", "--prefix", prefix, "--server", "data/admin.sock"];
     let rows = output(binary, folder, &export).await?;
     let key_of = |line: &str| {
         let row: Value = serde_json::from_str(line)?;

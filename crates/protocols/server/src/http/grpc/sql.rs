@@ -68,6 +68,7 @@ async fn responses(
         format: match request.format() {
             v1::QueryFormat::Unspecified | v1::QueryFormat::Ndjson => Format::Ndjson,
             v1::QueryFormat::Csv => Format::Csv,
+            v1::QueryFormat::Spreadsheet => Format::Spreadsheet,
             v1::QueryFormat::Arrow => Format::Arrow,
         },
         asked: Asked {

@@ -3,6 +3,7 @@
 use breccia_api::v1;
 use breccia_api::v1::inferred_columns_server::InferredColumns;
 use breccia_api::v1::tables_server::Tables;
+use breccia_node::typed::RestoredSchema;
 use breccia_types::{Column, RequestError};
 use tonic::Request;
 
@@ -17,6 +18,8 @@ impl Tables for App {
         list []: v1::ListTablesRequest => v1::ListTablesResponse,
         describe []: v1::DescribeTableRequest => v1::Table,
         describe_schema []: v1::DescribeTableRequest => v1::DescribeSchemaResponse,
+        export_schema []: v1::DescribeTableRequest => v1::ExportSchemaResponse,
+        create_from_schema [Manage]: v1::CreateFromSchemaRequest => v1::Table,
         drop [Manage]: v1::DropTableRequest => v1::DropTableResponse,
         set_columns [Manage]: v1::SetColumnsRequest => v1::Table,
         create_index [Manage]: v1::CreateIndexRequest => v1::CreateIndexResponse,
@@ -56,6 +59,25 @@ async fn describe_schema(
     let app = reading(&app, &request)?;
     let table = app.node.catalog().table_now(&request.get_ref().name).await?;
     Ok(v1::DescribeSchemaResponse { schema: table_schema::describe(&app.node, &table) })
+}
+
+async fn export_schema(
+    app: App,
+    request: Request<v1::DescribeTableRequest>,
+) -> Result<v1::ExportSchemaResponse> {
+    let exported = app.node.catalog().exported_schema(&request.get_ref().name).await?;
+    let schema = serde_json::to_string(&exported).map_err(RequestError::internal)?;
+    Ok(v1::ExportSchemaResponse { schema })
+}
+
+async fn create_from_schema(
+    app: App,
+    request: Request<v1::CreateFromSchemaRequest>,
+) -> Result<v1::Table> {
+    let v1::CreateFromSchemaRequest { name, options, schema } = request.into_inner();
+    let options = options.unwrap_or_default().try_into()?;
+    let exported = RestoredSchema::from_json(&schema)?;
+    Ok(v1::Table::from(&*app.node.typed_tables().create_exported(&name, options, exported).await?))
 }
 
 /// Applies the requested consistency. Table descriptions can be read stale like rows, although

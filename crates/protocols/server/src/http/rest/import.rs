@@ -7,6 +7,7 @@ use axum::body::Body;
 use axum::extract::Request;
 use breccia_schema::Key;
 use breccia_types::RequestError;
+use breccia_types::export::is_definition;
 use breccia_types::limits::HTTP_BODY_BYTES_MAX;
 use breccia_types::table::RowKind;
 use bytes::Bytes;
@@ -106,6 +107,7 @@ pub(super) async fn import(
     let deadline = Deadline::of(request.extensions());
     let body = HeldBody::of(request.extensions());
     let kind = table.options.kind.row_kind();
+    let monoid = (kind == RowKind::Monoid).then(|| table.options.kind.to_string());
     let derives_keys =
         app.node.catalog().schema_of(table.id).is_some_and(|schema| schema.key != Key::Opaque);
     let options = ImportOptions {
@@ -115,7 +117,7 @@ pub(super) async fn import(
         lease: None,
     };
     let importer = Importer::start(&app, table, options, body).await?;
-    let intake = RestImport { importer, mode: params.mode, kind, derives_keys, line: 0 };
+    let intake = RestImport { importer, mode: params.mode, kind, monoid, derives_keys, line: 0 };
     let summary = deadline.limit(intake.run(request.into_body())).await??;
     if let Some(first) = summary.failures.first().filter(|_| params.strict) {
         return Err(Problem::rows_rejected(format!(
@@ -131,6 +133,8 @@ struct RestImport {
     importer: Importer,
     mode: Mode,
     kind: RowKind,
+    /// The kind of the table with its parameters, if it is a monoid table.
+    monoid: Option<String>,
     /// Whether the table's schema supplies the key of a row that has none.
     derives_keys: bool,
     line: u64,
@@ -159,6 +163,9 @@ impl RestImport {
         let origin = RowOrigin { position: self.line, line: self.line };
         let row = match &line {
             Line::Whole(text) if text.iter().all(u8::is_ascii_whitespace) => return Ok(()),
+            Line::Whole(text) if is_definition(text) => {
+                return check_export(text, self.monoid.as_deref());
+            }
             Line::Whole(text) => {
                 serde_json::from_slice::<RowLine<'_>>(text).map_err(|error| error.to_string())
             }
@@ -171,5 +178,18 @@ impl RestImport {
         };
         drop(line);
         self.importer.add(origin, key, command).await
+    }
+}
+
+/// Rejects the export of another monoid, whose states could be mistaken for the table's own.
+fn check_export(definition: &[u8], monoid: Option<&str>) -> Result<(), RequestError> {
+    let definition: serde_json::Value =
+        serde_json::from_slice(definition).map_err(|error| invalid("line", error.to_string()))?;
+    let exported = definition.pointer("/options/kind").and_then(serde_json::Value::as_str);
+    match monoid.zip(exported) {
+        Some((own, exported)) if exported.starts_with("monoid:") && own != exported => {
+            Err(invalid("body", format!("the exported table is {exported}, but this one is {own}")))
+        }
+        _ => Ok(()),
     }
 }

@@ -50,6 +50,16 @@ pub(super) struct QueryBody {
     allow_partial: bool,
     #[serde(default)]
     summary: bool,
+    #[serde(default)]
+    csv: CsvParam,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum CsvParam {
+    #[default]
+    Exact,
+    Spreadsheet,
 }
 
 #[derive(Debug, Serialize)]
@@ -69,7 +79,8 @@ pub(super) async fn query(
 ) -> Result<Response, Problem> {
     let consistency = headers.get(consistency::HEADER).map(HeaderValue::as_bytes);
     let app = app.of(&extensions).querying(consistency)?;
-    let formats = [(NDJSON, Format::Ndjson), (CSV, Format::Csv), (ARROW, Format::Arrow)];
+    let csv = if body.csv == CsvParam::Spreadsheet { Format::Spreadsheet } else { Format::Csv };
+    let formats = [(NDJSON, Format::Ndjson), (CSV, csv), (ARROW, Format::Arrow)];
     let chosen = formats.into_iter().find(|(media_type, _)| accepts(&headers, media_type));
     let deadline = Deadline::of(&extensions);
     let mut query = Query {

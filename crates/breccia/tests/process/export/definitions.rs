@@ -1,0 +1,147 @@
+//! An export carries its table's definition, and CSV has a form for spreadsheets.
+
+use breccia_testkit::process::{Node, run_with};
+
+use crate::lines::{assert_fails, run, run_all};
+
+fn write(node: &Node, sql: &str) -> String {
+    node.run(&["sql", "--write", sql]).ok()
+}
+
+fn select(node: &Node, sql: &str, format: &str) -> String {
+    node.run(&["sql", sql, "--format", format]).ok()
+}
+
+/// Copies a table in every way that carries its definition, and returns the names of the copies.
+fn copies(node: &Node, table: &str) -> Vec<String> {
+    let mut names = vec![format!("{table}_pipe")];
+    let export = node.run(&["export", table]).ok();
+    node.run_with(&["import", &names[0], "-"], export.as_bytes()).ok();
+    for format in ["ndjson", "csv", "parquet"] {
+        let name = format!("{table}_{format}");
+        run(node, &format!("export {table} --format {format} --to {name}")).ok();
+        run(node, &format!("import {name} {name}")).ok();
+        names.push(name);
+    }
+    for name in &names {
+        assert_eq!(node.run(&["export", name]).ok(), export, "{name}");
+    }
+    names
+}
+
+#[test]
+fn a_copy_has_the_options_columns_indexes_and_rows_of_its_table() {
+    let (_folder, node) = Node::alone();
+    run_all(
+        &node,
+        &[
+            "table create t --kind versioned --keep 5 --ttl 1d --partition first:1 --column p:decimal(20,2)",
+            "index create t p --name by_price",
+        ],
+    );
+    let file = b"{\"p\":1.00,\"id\":\"a\",\"s\":\"x\"}\n";
+    node.run_with(&["import", "t", "-", "--key", "{id}"], file).ok();
+    run(&node, r#"put t a {"p":12345678901234567.89,"id":"a","s":"","more":[1]}"#).ok();
+    let export = run(&node, "export t").ok();
+    for part in [r#""inferred":["id","s"]"#, "by_price", "{id}", "first:1", "1.00"] {
+        assert!(export.contains(part), "{part}: {export}");
+    }
+    for copy in copies(&node, "t") {
+        let price = select(&node, &format!("select p from {copy}"), "csv");
+        assert_eq!(price, "p\n12345678901234567.89\n");
+    }
+    run(&node, "import replaced t_parquet --replace").ok();
+    assert_eq!(run(&node, "export replaced").ok(), export);
+
+    run_all(
+        &node,
+        &["table create floats --kind versioned --column p:float", "table create plain"],
+    );
+    assert_fails(&run(&node, "import floats t_csv"), 4, &["decimal(20,2)", "nothing was written"]);
+    assert_fails(&run(&node, "import plain t_ndjson"), 4, &["versioned", "nothing was written"]);
+}
+
+#[test]
+fn empty_tables_and_monoids_are_copied_but_not_into_another_monoid() {
+    let (_folder, node) = Node::alone();
+    run_all(
+        &node,
+        &[
+            "table create empty --ttl 1h --column d:date",
+            "table create sums --monoid sum:i64",
+            "table create floats --monoid sum:f64",
+            "merge sums k 5",
+        ],
+    );
+    copies(&node, "empty");
+    copies(&node, "sums");
+    assert_fails(&run(&node, "import floats sums_ndjson"), 4, &["sum:i64", "sum:f64"]);
+}
+
+#[test]
+fn parquet_keeps_what_its_columns_cannot_represent() {
+    let (_folder, node) = Node::alone();
+    run_all(
+        &node,
+        &[
+            "table create t --column f:float --column at:timestamp",
+            r#"put t absent {"f":1.5} --ttl 1h"#,
+            r#"put t digits {"f":9007199254740993,"at":null}"#,
+            r#"put t null {"f":1.5,"at":null,"other":null}"#,
+            r#"put t offset {"f":1.5,"at":"2026-02-01T10:00:00+01:00"}"#,
+            "export t --format parquet --to out",
+            "import copy out",
+        ],
+    );
+    assert_eq!(run(&node, "export copy").ok(), run(&node, "export t").ok());
+}
+
+#[test]
+fn the_copy_of_a_typed_table_has_its_constraints_defaults_and_identities() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let dev = "dev --memory 192MiB --http 127.0.0.1:0 --resp 127.0.0.1:0 --shards 2 --backup-url b";
+    let node = Node::spawn(folder.path(), &dev.split(' ').collect::<Vec<_>>());
+    write(
+        &node,
+        "create table t (id serial primary key, e text unique, n numeric(20,2) check (n > 0),
+         s text default 'new')",
+    );
+    write(
+        &node,
+        "insert into t (e, n, s) values ('a', 12345678901234567.89, ''), ('b', 1.25, null)",
+    );
+    write(&node, "delete from t where e = 'b'");
+    let mut names = copies(&node, "t");
+    run(&node, "import replaced t_ndjson --replace").ok();
+    run_all(&node, &[r#"put t 9 {"id":9}"#, "backup now"]);
+    let offline = ["backup", "export", "t", "--backup-url", "b"];
+    let export = run_with(folder.path(), &offline, b"").ok();
+    node.run_with(&["import", "restored", "-"], export.as_bytes()).ok();
+    assert_eq!(
+        select(&node, "select id, s from restored order by id", "csv"),
+        "id,s\n1,\"\"\n9,\n"
+    );
+    names.extend(["replaced", "restored"].map(str::to_owned));
+    for name in names {
+        for (values, state) in [("'a', 1", "23505"), ("'c', 0", "23514")] {
+            let insert = format!("insert into {name} (e, n) values ({values})");
+            assert_fails(&node.run(&["sql", "--write", &insert]), 4, &[state]);
+        }
+        write(&node, &format!("insert into {name} (e) values ('c')"));
+        let new =
+            select(&node, &format!("select id > 9 later, s from {name} where e = 'c'"), "csv");
+        assert_eq!(new, "later,s\ntrue,new\n", "{name}");
+    }
+}
+
+#[test]
+fn no_text_in_the_form_for_spreadsheets_becomes_a_formula() {
+    let (_folder, node) = Node::alone();
+    node.run(&["table", "create", "t", "--column==s:text", "--column", "n:float"]).ok();
+    run(&node, r#"put t @k {"=s":"=1+1","n":-1.5}"#).ok();
+    let export = run(&node, "export t --format spreadsheet --columns-only").ok();
+    assert_eq!(export, "\u{feff}row_key,'=s,n\n'@k,'=1+1,-1.5\n");
+    let query = r#"select "=s", n, '' e, null z from t"#;
+    assert_eq!(select(&node, query, "spreadsheet"), "\u{feff}'=s,n,e,z\n'=1+1,-1.5,\"\",\n");
+    assert_eq!(select(&node, query, "csv"), "=s,n,e,z\n=1+1,-1.5,\"\",\n");
+}
