@@ -313,7 +313,8 @@ class MixedFormats(unittest.TestCase):
         Path("both.csv").write_text("id\n1\n2\n")
         for file in ["deletions.csv", parquet_of(_key=["1", "2"], _deleted=[True, None])]:
             run("import", "deletions", "both.csv", "--key={id}")
-            self.assertIn("_deleted is not true", run("import", "deletions", file, code=4).stderr)
+            said = run("import", "deletions", file, "--skip-invalid", code=4)
+            self.assertIn("_deleted is not true", said.stderr)
             self.assertEqual(values_of("deletions"), [{"id": 2}])
 
     def test_error_cells_are_null_and_date_cells_are_never_swapped(self) -> None:

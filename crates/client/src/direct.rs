@@ -254,7 +254,7 @@ impl OpenImport {
         let sent: usize = messages.iter().map(Vec::len).sum();
         // If the call has ended, its events say why.
         let _ = self.rows.send(messages);
-        let summary = summary_of(self.events).await?;
+        let summary = summary_of(self.events, None).await?;
         let counted = summary.rows_written + summary.rows_skipped + summary.rows_failed;
         if counted + summary.rows_returned.len() as u64 != sent as u64 {
             return Err(Error::Unreadable { what: "an import whose summary lacks rows" });

@@ -7,6 +7,7 @@ use breccia_types::kv::Expiry;
 use breccia_types::{TableId, Timestamp};
 use bytes::Bytes;
 use futures::stream::{self, Stream, StreamExt, TryStreamExt};
+use tokio::sync::watch;
 use tokio::time::timeout;
 use tonic::Streaming;
 use tonic::metadata::AsciiMetadataValue;
@@ -16,7 +17,7 @@ use crate::events::until_last;
 use crate::request::{Caller, Operation, Request};
 use crate::retry::{READ_DEADLINE_MAX, Repetition, broken_off};
 
-pub use breccia_api::v1::{ImportFailure, ImportSummary};
+pub use breccia_api::v1::{ImportFailure, ImportProgress, ImportSummary};
 
 /// A row to import.
 #[derive(Debug, Clone, PartialEq)]
@@ -81,6 +82,7 @@ pub struct Import<S> {
     pub(crate) if_absent: bool,
     /// The id that the table must have. It is always set for a staged copy.
     pub(crate) staged: Option<TableId>,
+    pub(crate) progress: Option<watch::Sender<ImportProgress>>,
     pub(crate) rows: S,
 }
 
@@ -96,6 +98,13 @@ impl<S> Request<Import<S>> {
     /// with a version in a versioned table, are rejected.
     pub const fn if_absent(mut self) -> Self {
         self.operation.if_absent = true;
+        self
+    }
+
+    /// Publishes the numbers of written and rejected rows about twice a second, while rows are
+    /// being sent. To stop at a rejected row, end the stream of rows when `rows_failed` rises.
+    pub fn progress(mut self, progress: watch::Sender<ImportProgress>) -> Self {
+        self.operation.progress = Some(progress);
         self
     }
 
@@ -155,7 +164,7 @@ impl<S: Stream<Item = Vec<ImportRow>> + Send + 'static> Operation for Import<S> 
         }
         let importing = async move {
             let answer = node.import().import(request).await;
-            summary_of(answer.map_err(broken_off)?.into_inner()).await
+            summary_of(answer.map_err(broken_off)?.into_inner(), self.progress).await
         };
         let ended = match caller.given_deadline() {
             None => importing.await,
@@ -171,12 +180,15 @@ impl<S: Stream<Item = Vec<ImportRow>> + Send + 'static> Operation for Import<S> 
 /// Reads the events of an import up to its summary.
 pub(crate) async fn summary_of(
     events: Streaming<v1::ImportResponse>,
+    progress: Option<watch::Sender<ImportProgress>>,
 ) -> Result<ImportSummary, Error> {
     let is_last = |event: &Event| matches!(event, Event::Summary(_));
     let mut events = until_last(events, |message| message.event, is_last);
     while let Some(event) = events.try_next().await? {
-        if let Event::Summary(summary) = event {
-            return Ok(summary);
+        match (event, &progress) {
+            (Event::Summary(summary), _) => return Ok(summary),
+            (Event::Progress(counts), Some(progress)) => _ = progress.send_replace(counts),
+            (Event::Progress(_), None) => {}
         }
     }
     Err(Error::Unreadable { what: "an import without a summary" })

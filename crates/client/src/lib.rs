@@ -166,7 +166,7 @@ pub use config::ClientBuilder;
 pub use consistency::Consistency;
 pub use error::Error;
 pub use functions::{CallFunction, DeployFunction, ListFunctions, RemoveFunction};
-pub use import::{Import, ImportFailure, ImportRow, ImportSummary};
+pub use import::{Import, ImportFailure, ImportProgress, ImportRow, ImportSummary};
 pub use indexes::{CreateIndex, CreatedIndex, DropIndex, IndexState, ListIndexes, TableIndex};
 pub use members::{MemberPage, Members};
 pub use multi_get::MultiGet;
@@ -184,6 +184,8 @@ pub use scan::Scan;
 pub use sql::{MissingShard, Query, QueryColumn, QueryEnd, QueryEvent, QueryFormat};
 pub use statement::{Execute, Executed};
 pub use table::Table;
+#[doc(hidden)]
+pub use tables::StoredSchema;
 pub use tables::{
     CreateTable, DescribeSchema, DropTable, ListTables, OpenTable, SchemaCheck, SchemaColumn,
     SetColumns, TableDescription, TableSchema,

@@ -209,6 +209,7 @@ impl Table {
             mode: v1::ImportMode::Put,
             may_overwrite: false,
             if_absent: false,
+            progress: None,
             rows,
         })
     }

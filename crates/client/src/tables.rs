@@ -61,6 +61,29 @@ impl Operation for DescribeSchema {
     }
 }
 
+/// Reads the schema of a typed table in the form in which nodes store it.
+#[derive(Debug, Clone)]
+pub struct StoredSchema(v1::DescribeTableRequest);
+
+impl Client {
+    /// Returns the stored JSON of a table's schema, whose form can change in any release.
+    #[doc(hidden)]
+    pub fn stored_schema(&self, name: &str) -> Request<StoredSchema> {
+        self.request(StoredSchema(v1::DescribeTableRequest { name: name.to_owned() }))
+    }
+}
+
+impl Operation for StoredSchema {
+    type Answer = String;
+
+    async fn run(self, caller: Caller) -> Result<String, Error> {
+        let response = caller.ask(Repetition::Harmless, self.0, |node, request| async move {
+            node.tables().describe_schema(request).await
+        });
+        Ok(response.await?.stored_json)
+    }
+}
+
 /// Lists all tables, sorted by name.
 #[derive(Debug, Clone)]
 pub struct ListTables;

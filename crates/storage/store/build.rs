@@ -4,8 +4,9 @@ use std::env;
 use std::error::Error;
 use std::path::Path;
 
-const SOURCES: [&str; 5] = [
+const SOURCES: [&str; 6] = [
     "src/rocks/damage.cc",
+    "src/rocks/foreign/rows.cc",
     "src/rocks/memtable.cc",
     "src/rocks/page_cache.cc",
     "src/rocks/resumable.cc",

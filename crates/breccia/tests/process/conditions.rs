@@ -251,7 +251,9 @@ fn an_import_of_absent_rows_undoes_deletions_and_keeps_later_writes() {
         {"key":"new","value":"second"}
         {"key":"new","deleted":true}"#;
     send(&node, "POST t/import?mode=if_absent", &[NDJSON], lines)
-        .assert_has(200, r#""rows_written":1,"rows_skipped":1,"rows_failed":1"#);
+        .assert_has(422, r#""rows_failed":1"#);
+    send(&node, "POST t/import?mode=if_absent&strict=false", &[NDJSON], lines)
+        .assert_has(200, r#""rows_written":0,"rows_skipped":2,"rows_failed":1"#);
     assert_eq!(run(&node, "get t new").ok().trim(), "first");
 }
 

@@ -17,6 +17,7 @@ impl PipedImport {
     pub(crate) fn start(folder: &Path, server: &str, table: &str) -> Self {
         let mut command = breccia(folder);
         command.args(["import", table, "-", "--format", "ndjson", "--server", server]);
+        command.arg("--on-duplicate=last");
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut import = Self(Process::start(&mut command).expect("starts"));
         import.send(&lines(0..1_100));
@@ -140,7 +141,7 @@ fn unconfirmed_rows_are_sent_again_only_if_that_changes_nothing() {
     let import = |table: &str, rows: &str| {
         std::fs::write(folder.path().join("rows.ndjson"), rows).expect("writes");
         let both = format!("{},{}", dying_proxy(&node), node.http);
-        run_with(folder.path(), &["import", table, "rows.ndjson", "--server", &both], b"")
+        run_with(folder.path(), &["import", table, "rows.ndjson", "--server", &both, "--stream", "--on-duplicate=last"], b"")
     };
     let resend = |table: &str, rows: &str| {
         let said = import(table, rows);

@@ -1,5 +1,6 @@
 //! Files in, files out.
 
+mod checks;
 mod guards;
 mod layouts;
 mod numbers;
@@ -34,13 +35,17 @@ fn write(folder: &Path, name: &str, bytes: impl AsRef<[u8]>) {
 }
 
 #[test]
-fn good_lines_are_kept_and_bad_ones_are_reported_with_their_numbers() {
+fn bad_lines_are_reported_with_their_numbers_and_skipped_only_on_request() {
     let (dir, node) = Node::alone();
     write(dir.path(), "flights.csv", FLIGHTS);
-    let said = node.run(&["import", "flights", "flights.csv", "--key", "{carrier}/{flight}"]);
+    let import = ["import", "flights", "flights.csv", "--key", "{carrier}/{flight}"];
+    let rejected = node.run(&import);
+    assert!(rejected.code == 4 && rejected.err.contains("use --skip-invalid"), "{rejected:?}");
+    assert_eq!(node.run(&["table", "describe", "flights"]).code, 4);
+    let said = node.run(&[&import[..], &["--skip-invalid"]].concat());
     assert_eq!(said.code, 4, "{said:?}");
     for line in ["line 3:", "line 5:", "line 7:"] {
-        assert!(said.err.contains(line), "{}", said.err);
+        assert!(said.err.contains(line) && rejected.err.contains(line), "{said:?} {rejected:?}");
     }
     assert!(said.out.contains("4 rows") && said.out.contains("3 invalid lines"), "{}", said.out);
 
@@ -83,7 +88,7 @@ fn compressed_tab_separated_and_json_files_are_read() {
     node.run(&["import", "t", "a.tsv.zst", "--key", "{a}"]).ok();
     assert_eq!(node.run(&["get", "t", "2"]).ok(), "{\"a\":2,\"b\":\"y\"}\n");
     write(dir.path(), "b.txt", "{\"k\":\"x\",\"n\":1}\n{\"k\":\"y\"}\nnope\n");
-    let said = node.run(&["import", "u", "b.txt", "--format", "ndjson", "--key", "{k}"]);
+    let said = node.run(&["import", "u", "b.txt", "--format", "ndjson", "--key", "{k}", "--skip-invalid"]);
     assert_eq!(said.code, 4);
     assert!(said.err.contains("line 3"), "{}", said.err);
     assert_eq!(node.run(&["get", "u", "x"]).ok(), "{\"k\":\"x\",\"n\":1}\n");
@@ -95,7 +100,7 @@ fn compressed_tab_separated_and_json_files_are_read() {
 }
 
 #[test]
-fn the_rows_before_a_file_breaks_off_are_written_and_counted() {
+fn the_rows_before_a_file_breaks_off_are_written_and_counted_only_if_they_are_streamed() {
     let (dir, node) = Node::alone();
     // Bytes that do not compress, so that half of the file is about half of the rows.
     let row = |n: u64| format!("{{\"id\":{n},\"v\":{}}}\n", n.wrapping_mul(0x9e37_79b9_7f4a_7c15));
@@ -105,6 +110,10 @@ fn the_rows_before_a_file_breaks_off_are_written_and_counted() {
     let first = zstd::encode_all(halves[0], 1).expect("encodes");
     write(dir.path(), "half.ndjson.zst", [&first[..], &whole[..whole.len() / 2]].concat());
     let said = node.run(&["import", "t", "half.ndjson.zst", "--key", "{id}"]);
+    assert!(said.code == 4 && said.err.contains("nothing was written"), "{said:?}");
+    assert_eq!(node.run(&["table", "describe", "t"]).code, 4);
+    let stream = ["--stream", "--skip-invalid", "--on-duplicate=last"];
+    let said = node.run(&[&["import", "t", "half.ndjson.zst", "--key", "{id}"][..], &stream].concat());
     assert_eq!(said.code, 4, "{said:?}");
     let all = ["scan", "t", "--json", "--limit", "5000"];
     let count = node.run(&all).ok().lines().count();
@@ -216,7 +225,7 @@ fn the_types_of_a_pipe_hold_for_all_of_its_rows() {
     let mut lines = "{\"id\":1,\"n\":1}\n".repeat(5_000);
     lines.push_str("\n{\"id\":2,\"n\":2.5,\"more\":true}\n");
     let compressed = zstd::encode_all(lines.as_bytes(), 1).expect("encodes");
-    node.run_with(&["import", "u", "-", "--key", "{id}"], &compressed).ok();
+    node.run_with(&["import", "u", "-", "--key", "{id}", "--on-duplicate=last"], &compressed).ok();
     assert_eq!(types_of(&node, "u"), ["integer", "float", "boolean"]);
 }
 
@@ -254,14 +263,14 @@ fn rows_that_the_node_refuses_are_reported_with_their_lines() {
     let good = node.run(&["export", "sums", "--rows-only"]).ok();
     let bad = "{\"key\":\"bad\",\"state_base64\":\"AAAA\"}\n";
     let file = format!("{good}\nnope\n{bad}{}\n{bad}", good.replace("good", "better"));
-    let said = node.run_with(&["import", "sums", "-"], file.as_bytes());
+    let said = node.run_with(&["import", "sums", "-", "--skip-invalid"], file.as_bytes());
     assert_eq!(said.code, 4, "{said:?}");
     for line in ["line 3: ", "line 4: key bad: ", "line 7: key bad: "] {
         assert!(said.err.contains(line), "{line}: {}", said.err);
     }
     assert!(said.out.contains("2 rows into") && said.out.contains("2 rows rejected"), "{said:?}");
     assert_eq!(node.run(&["get", "sums", "better"]).ok(), "5\n");
-    let said = node.run_with(&["import", "sums", "-", "--json"], file.as_bytes());
+    let said = node.run_with(&["import", "sums", "-", "--skip-invalid", "--json"], file.as_bytes());
     let said: Value = serde_json::from_str(&said.out).expect("JSON");
     assert_eq!(said["first_refused_rows"][1]["line"], 7);
     assert_eq!(said["first_refused_rows"][1]["code"], "invalid-operand");
@@ -492,7 +501,7 @@ fn types_do_not_depend_on_blank_columns_or_on_lines_that_are_left_out() {
     assert_eq!(types_of(&node, "refunds"), ["integer", "float"]);
 
     let text = "id,n,at\na,1,2026-01-01\nb,x,never\n,y,2026-01-02\n";
-    let said = import(&node, "prices", text, &["--key", "{id}", "--version", "at"]);
+    let said = import(&node, "prices", text, &["--key", "{id}", "--version", "at", "--skip-invalid"]);
     assert!(said.code == 4 && said.out.contains("2 invalid lines"), "{said:?}");
     assert_eq!(types_of(&node, "prices"), ["text", "integer", "date"]);
 }
@@ -526,14 +535,6 @@ fn an_import_without_rows_fails_and_leaves_nothing_behind() {
     let said = node.run(&["import", "new", "book.xlsx", "--key", "{id}"]);
     let cause = "the ZIP archive or workbook is damaged or truncated";
     assert!(said.code == 4 && said.err.contains(cause), "{said:?}");
-}
-
-#[test]
-fn rows_that_replace_others_of_the_file_are_counted() {
-    let (_dir, node) = Node::alone();
-    let said = import(&node, "t", "id,n\n1,1\n2,2\n1,3\n", &["--key", "{id}"]).ok();
-    assert!(said.contains("; 1 replaced an earlier row with the same key"), "{said}");
-    assert_eq!(node.run(&["get", "t", "1"]).ok(), "{\"id\":1,\"n\":3}\n");
 }
 
 #[test]

@@ -204,7 +204,7 @@ fn a_load_that_lacks_a_part_or_rows_of_an_export_or_collapses_its_keys_is_not_pu
         .expect("writes");
     assert_rejected(&run(&node, "import t out --replace"), "had 100 rows, but its files have 99");
     let collapsed = run(&node, "import t rows.csv --key {day} --replace --discard");
-    assert_rejected(&collapsed, "99 of 100 rows replaced");
+    assert_rejected(&collapsed, "repeats the key of line 2 (99 in total)");
     assert_eq!(summary(&node), "1,1,100");
 }
 
@@ -253,7 +253,8 @@ fn an_incomplete_empty_or_killed_load_leaves_the_live_table_unchanged() {
         ("job", "no file _SUCCESS"),
         ("job/part-00000.csv", "no file _SUCCESS"),
         ("empty.csv", "no valid rows"),
-        ("ragged.csv", "table publish t"),
+        ("ragged.csv", "nothing was written"),
+        ("ragged.csv --skip-invalid", "table publish t"),
         ("good.csv", "--discard"),
     ] {
         assert_rejected(&replace(source), cause);

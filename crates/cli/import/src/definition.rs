@@ -20,7 +20,7 @@ const FLOAT_DIGITS: u8 = 15;
 /// The table that an import creates. It is empty if the table exists.
 #[derive(Default)]
 pub(super) struct Creation {
-    options: Option<TableOptions>,
+    pub(super) options: Option<TableOptions>,
     export: Option<Definition>,
     /// The indexes to create once the rows are written.
     pub(super) indexes: Vec<IndexDefinition>,

@@ -1,105 +1,191 @@
-//! Warns if an import erases fields, because its rows replace rows that have more of them.
+//! Finds the rows of an import that would erase a field, because they replace a row that has more.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
+use std::borrow::Cow;
+use std::collections::HashMap;
 
-use breccia_client::{Column, Right, Table};
+use breccia_client::{Code, Error, Row, Table};
 use breccia_command::client::Server;
+use breccia_command::exit::Failure;
 use breccia_command::payload;
-use breccia_transfer::collection::is_part;
+use breccia_schema::DefaultKind;
 use breccia_transfer::exported::{Content, ExportedRow};
+use breccia_types::table::live_name;
 use futures::TryStreamExt;
-use serde::de::IgnoredAny;
-use tokio::runtime::Handle;
-use tokio::time::timeout;
+use serde::Deserialize;
+use serde::de::{Deserializer, MapAccess, Visitor};
+use serde_json::value::RawValue;
 
-/// The number of first rows that are compared with the rows that they replace.
-const COMPARED_ROWS: u64 = 4;
-/// The number of first rows that are compared if they lack a column. Of the later rows, those whose
-/// number is a power of two are examined.
-const EXAMINED_ROWS: u64 = 32;
-/// The time after which the import continues without reading the table.
-const READ_WITHIN: Duration = Duration::from_secs(5);
-/// The number of fields that a warning names.
+use super::check::Destination;
+use super::validation::ValidRow;
+
+/// The number of fields that a message names.
 const SHOWN_FIELDS_MAX: usize = 10;
-const ADVICE: &str = "an import replaces whole rows, so the file must have every field to keep";
+const ADVICE: &str = "an import replaces whole rows, so add the missing fields to the file, or use \
+                      --overwrite to erase them, or --if-absent to leave existing rows alone";
 
-/// The members of an object; a null member is `None`.
-type Fields = BTreeMap<String, Option<IgnoredAny>>;
-
-/// Examines a sample of the imported rows before they are written.
+/// Compares the rows of an import with those that they would replace.
 pub(super) struct ErasureCheck {
     table: Table,
-    runtime: Handle,
     /// The prefixes of the keys that the user may read.
     readable: Vec<String>,
     columns: Vec<String>,
-    rows: u64,
-    compared: u64,
+    is_typed: bool,
+    is_redis: bool,
+    /// The JSON of the constant defaults, by column.
+    defaults: HashMap<String, String>,
 }
+
+/// The name of a member, which is borrowed unless it has escapes.
+#[derive(Deserialize)]
+struct Name<'j>(#[serde(borrow)] Cow<'j, str>);
+
+/// The names and values of the members of an object.
+#[derive(Default)]
+struct Members<'j>(Vec<(Name<'j>, &'j RawValue)>);
 
 impl ErasureCheck {
     /// Returns `None` if the table is known to be empty.
-    pub(super) async fn of(server: &Server, name: &str, columns: &[Column]) -> Option<Self> {
-        let readable = match server.signed_in_user().await {
-            Some(user) => user.prefixes(Right::Read, name).into_iter().map(Into::into).collect(),
-            None => vec![String::new()],
-        };
-        let table = server.rows_of(name);
-        if readable.iter().any(String::is_empty) {
-            let mut pages = table.scan().page_rows(1).limit(1).pages();
-            if let Ok(Ok(None)) = timeout(READ_WITHIN, pages.try_next()).await {
-                return None;
+    pub(super) async fn of(server: &Server, table: &Destination) -> Result<Option<Self>, Failure> {
+        let rows = server.rows_of(&table.name);
+        if table.readable.iter().any(String::is_empty) {
+            let mut pages = rows.scan().page_rows(1).limit(1).pages();
+            let mut is_empty = true;
+            while is_empty && let Some(page) = server.ask(pages.try_next()).await? {
+                is_empty = page.rows.is_empty();
             }
+            if is_empty {
+                return Ok(None);
+            }
+        } else if live_name(&table.name).is_some() {
+            // A staged copy starts out empty, and its loaders need not be able to read.
+            return Ok(None);
         }
-        let columns = columns.iter().map(|column| column.name.clone()).collect();
-        Some(Self { table, runtime: Handle::current(), readable, columns, rows: 0, compared: 0 })
+        let typed = table.schema.iter().flat_map(|schema| &schema.columns);
+        let defaults = typed.filter_map(|column| match &column.default.as_ref()?.kind {
+            DefaultKind::Constant(json) => Some((column.name.clone(), json.clone())),
+            _ => None,
+        });
+        Ok(Some(Self {
+            table: rows,
+            readable: table.readable.clone(),
+            columns: table.columns.clone(),
+            is_typed: table.schema.is_some(),
+            is_redis: table.is_redis,
+            defaults: defaults.collect(),
+        }))
     }
 
-    /// Returns a warning if this row is found to erase fields. Blocks while it reads the old row.
-    pub(super) fn examine(&mut self, row: &ExportedRow) -> Option<String> {
-        let Content::Value(value) = &row.content else { return None };
-        // A part adds members to its collection, and does not replace the collection's row.
-        if row.version.is_some_and(|version| is_part(value, version)) {
-            return None;
+    /// Returns the line of the first row that would erase a field, and what it would erase.
+    pub(super) async fn first(&self, rows: &[ValidRow]) -> Result<Option<(u64, String)>, Error> {
+        let mut compared = Vec::with_capacity(rows.len());
+        let mut unreadable = None;
+        for valid @ ValidRow { line, row, .. } in rows {
+            let Content::Value(value) = &row.content else { continue };
+            // Only the rows of an untyped table can have fields that are not columns.
+            if self.is_typed && (row.key.is_empty() || self.lacking(value).is_none()) {
+                continue;
+            }
+            if self.readable.iter().any(|prefix| row.key.starts_with(prefix.as_bytes())) {
+                compared.push(valid);
+            } else if let Some(doubt) = self.doubt(row) {
+                unreadable = Some((*line, doubt));
+                break;
+            }
         }
-        self.rows += 1;
-        if self.rows > EXAMINED_ROWS && !self.rows.is_power_of_two() {
-            return None;
+        // A stack of the parts that remain, because a response has a maximum size.
+        let mut parts = vec![compared.as_slice()];
+        while let Some(part) = parts.pop().filter(|part| !part.is_empty()) {
+            let stored = match part {
+                [only] => self.table.get(&only.row.key).await.map(|row| vec![row]),
+                _ => {
+                    self.table
+                        .multi_get(part.iter().map(|it| &it.row.key).collect::<Vec<_>>())
+                        .await
+                }
+            };
+            if let Err(error) = &stored
+                && error.code() == Some(Code::InvalidArgument)
+                && part.len() > 1
+            {
+                let (first, second) = part.split_at(part.len() / 2);
+                parts.extend([second, first]);
+                continue;
+            }
+            for (new, old) in part.iter().zip(stored?) {
+                if let Some(erased) = old.and_then(|old| self.erased(&new.row, &old)) {
+                    return Ok(Some((new.line, erased)));
+                }
+            }
         }
-        let new: Fields = serde_json::from_slice(value).ok()?;
-        let is_complete = self.columns.iter().all(|name| new.contains_key(name));
-        let may_read = self.readable.iter().any(|prefix| row.key.starts_with(prefix.as_bytes()));
-        if !may_read || is_complete && self.rows > COMPARED_ROWS {
-            return None;
-        }
-        let reading = async { timeout(READ_WITHIN, self.table.get(&row.key)).await };
-        let Ok(Ok(old)) = self.runtime.block_on(reading) else {
-            self.readable.clear();
-            return None;
-        };
-        self.compared += 1;
-        // Another version is added to the history, and replaces nothing.
-        let old = old.filter(|old| row.version.is_none() || row.version == old.version)?;
-        let old: Fields = serde_json::from_slice(&old.value).ok()?;
-        let erased = old.iter().filter(|(name, value)| value.is_some() && !new.contains_key(*name));
-        let (fields, key) = (list(erased.map(|(name, _)| name))?, payload::show(&row.key));
+        Ok(unreadable)
+    }
+
+    /// Lists the columns that a value lacks.
+    fn lacking(&self, value: &[u8]) -> Option<String> {
+        let members = Members::of(value);
+        let columns = self.columns.iter().enumerate();
+        list(columns.filter(|(at, name)| !members.has(name, *at)).map(|(_, name)| name.as_str()))
+    }
+
+    /// Describes what a row may erase from one that the user may not read.
+    fn doubt(&self, row: &ExportedRow) -> Option<String> {
+        let undeclared = || self.columns.is_empty().then(|| "fields".to_owned());
+        let fields = self.lacking(row.content.bytes()).or_else(undeclared)?;
+        let key = payload::show(&row.key);
         Some(format!(
-            "warning: the import erases {fields} from the row {key}, and possibly from others; {ADVICE}"
+            "could erase {fields} from the row {key}, which the user may not read; {ADVICE}"
         ))
     }
 
-    /// Returns a warning if the files lacked columns, unless every row was compared.
-    pub(super) fn finish(&self, in_files: &BTreeSet<String>) -> Option<String> {
-        let absent = list(self.columns.iter().filter(|name| !in_files.contains(*name)))?;
-        (self.compared < self.rows).then(|| {
-            format!("warning: the import erases {absent} from any rows that it replaces; {ADVICE}")
-        })
+    /// Describes what a row would erase from a stored one.
+    fn erased(&self, new: &ExportedRow, old: &Row) -> Option<String> {
+        // An earlier version is added to the history, and a Redis collection has no fields.
+        if new.version.is_some() && new.version < old.version
+            || self.is_redis && old.version.is_some()
+        {
+            return None;
+        }
+        let kept = Members::of(new.content.bytes());
+        let stored = Members::of(&old.value);
+        let erased = stored.0.iter().enumerate().filter(|(at, (Name(name), value))| {
+            !kept.has(name, *at)
+                && value.get() != "null"
+                && self.defaults.get(&**name).is_none_or(|default| default != value.get())
+        });
+        let fields = list(erased.map(|(_, (Name(name), _))| &**name))?;
+        Some(format!("would erase {fields} from the row {}; {ADVICE}", payload::show(&new.key)))
     }
 }
 
-fn list<'n>(names: impl Iterator<Item = &'n String>) -> Option<String> {
-    let mut names = names.map(String::as_str);
+impl<'j> Members<'j> {
+    /// A value that is not an object has no members.
+    fn of(json: &'j [u8]) -> Self {
+        let mut parser = serde_json::Deserializer::from_slice(json);
+        parser.deserialize_map(Self::default()).unwrap_or_default()
+    }
+
+    /// Whether a member has this name. Most rows have it at the `likely` position.
+    fn has(&self, name: &str, likely: usize) -> bool {
+        self.0.get(likely).into_iter().chain(&self.0).any(|(own, _)| own.0 == name)
+    }
+}
+
+impl<'j> Visitor<'j> for Members<'j> {
+    type Value = Self;
+
+    fn expecting(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        out.write_str("an object")
+    }
+
+    fn visit_map<A: MapAccess<'j>>(mut self, mut object: A) -> Result<Self, A::Error> {
+        while let Some(member) = object.next_entry()? {
+            self.0.push(member);
+        }
+        Ok(self)
+    }
+}
+
+fn list<'n>(mut names: impl Iterator<Item = &'n str>) -> Option<String> {
     let shown: Vec<_> = names.by_ref().take(SHOWN_FIELDS_MAX).collect();
     let more = if names.next().is_some() { " and more" } else { "" };
     (!shown.is_empty()).then(|| shown.join(", ") + more)

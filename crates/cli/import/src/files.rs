@@ -44,8 +44,8 @@ pub(super) struct Files {
     inputs: Vec<Input>,
     keys: Option<Keys>,
     schema: Schema,
-    /// The names of the fields that the rows have had.
-    fields: BTreeSet<String>,
+    /// Whether [`Rows::has_whole_rows`] holds for every file that has been opened.
+    has_whole_rows: bool,
     /// The columns that the names of directories stand for.
     partitions: Vec<Column>,
     kind: Option<RowForm>,
@@ -61,6 +61,7 @@ pub(super) struct Files {
 struct Current {
     rows: Box<dyn Rows>,
     has_rows: bool,
+    is_stream: bool,
     /// The text before each note.
     prefix: String,
     /// The members for the partition columns, each followed by a comma.
@@ -78,14 +79,13 @@ impl Files {
         let keys = import.key.as_ref().map(|key| Keys::parse(key, import.version.clone()));
         let keys = keys.transpose()?;
         let partitions = partition_columns(&inputs, &schema)?;
-        let fields = partitions.iter().map(|column| column.name.clone()).collect();
         let (kind, current, next_index, found) = (None, None, 0, Ok(None));
         let mut files = Self {
             import,
             inputs,
             keys,
             schema,
-            fields,
+            has_whole_rows: true,
             partitions,
             kind,
             definitions: Vec::new(),
@@ -140,6 +140,7 @@ impl Files {
                 )))?;
             }
             self.kind = self.kind.or(kind);
+            self.has_whole_rows &= rows.has_whole_rows();
             joint = merge_columns(&joint, &rows.columns().unwrap_or_default());
         }
         joint.retain(|column| self.schema.type_in_table(&column.name).is_none());
@@ -228,7 +229,6 @@ impl Files {
                 notes.extend(notes_on_disagreements(earlier, &own));
             }
             self.bar.suspend(|| notes.iter().for_each(|note| eprintln!("{prefix}{note}")));
-            self.fields.extend(rows.fields());
             let columns =
                 self.found.clone().and_then(|found| Ok((found, rows.columns().ok_or(())?)));
             self.found = columns.map(|(found, own)| match found {
@@ -241,8 +241,8 @@ impl Files {
         let prefix =
             if self.inputs.len() > 1 { format!("{}: ", input.name) } else { String::new() };
         let (source, rows) = self.rows_of(index, "reading columns", Some(&prefix))?;
-        let label = self.label(&format!("importing {}", self.import.table), index);
-        progress::go_on(&self.bar, source.bytes(), &label);
+        self.has_whole_rows &= rows.has_whole_rows();
+        progress::go_on(&self.bar, source.bytes(), &self.label("reading rows", index));
         let own = rows.names().unwrap_or_default();
         let mut members = Vec::new();
         for (name, value) in input.partition().into_iter().filter(|(name, _)| !own.contains(name)) {
@@ -257,8 +257,9 @@ impl Files {
             }
             members.push(b',');
         }
-        (self.current, self.next_index) =
-            (Some(Current { rows, has_rows: false, prefix, members }), index + 1);
+        let is_stream = source.blob().is_none();
+        self.current = Some(Current { rows, has_rows: false, is_stream, prefix, members });
+        self.next_index = index + 1;
         Ok(())
     }
 }
@@ -294,8 +295,12 @@ impl AllRows for Files {
         &self.definitions
     }
 
-    fn fields(&self) -> Option<&BTreeSet<String>> {
-        self.found.is_ok().then_some(&self.fields)
+    fn has_whole_rows(&self) -> bool {
+        self.has_whole_rows
+    }
+
+    fn is_stream(&self) -> bool {
+        self.current.as_ref().is_some_and(|current| current.is_stream)
     }
 
     fn columns(&self) -> Option<Vec<Column>> {

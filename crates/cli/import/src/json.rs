@@ -202,8 +202,8 @@ impl Rows for Documents {
         self.members.columns()
     }
 
-    fn fields(&self) -> Vec<String> {
-        self.members.names()
+    fn has_whole_rows(&self) -> bool {
+        self.keys.is_none()
     }
 
     fn notes(&self) -> Vec<String> {

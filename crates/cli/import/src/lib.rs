@@ -1,14 +1,16 @@
 //! `breccia import`: loads files or a pipe into a table.
 //!
 //! `Files` opens each file as a `Source`, the reader for its format (`csv`, `json`, `parquet`)
-//! turns it into `Rows`, and `send` streams them to the node. The columns are declared last, so a
-//! table with columns is one whose import has completed. The module `rocksdb` reads the rows from
-//! RocksDB databases instead, and `redis` imports from a Redis server.
+//! turns it into `Rows`, `check` examines them all, and `send` writes them. The columns are
+//! declared last, so a table with columns is one whose import was not interrupted. The module
+//! `rocksdb` reads the rows from RocksDB databases instead, and `redis` imports from a Redis server.
 //!
 //! This crate is internal to Breccia. Its items can change in any release. See "API stability" in
 //! `docs/rust.md`.
 
 mod amounts;
+mod backlog;
+mod check;
 mod conversions;
 mod csv;
 mod dates;
@@ -25,6 +27,7 @@ mod local_days;
 mod omissions;
 mod open;
 mod parquet;
+mod reading;
 mod redis;
 mod repeats;
 mod replacement;
@@ -35,12 +38,14 @@ mod schema;
 mod send;
 mod source;
 mod spool;
+mod streaming;
 mod table;
 #[cfg(test)]
 mod tests;
 mod typed;
+mod validation;
 
-use std::collections::BTreeSet;
+use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -51,10 +56,9 @@ use breccia_command::exit::{Exit, Failure};
 use breccia_command::output::write_line;
 use breccia_command::progress;
 use breccia_command::signals::until_signal;
-use breccia_command::units::{parse_bandwidth, parse_duration};
+use breccia_command::units::parse_duration;
 use breccia_files::Input;
 use breccia_transfer::exported::ExportedRow;
-use breccia_transfer::exported::definition::Definition;
 use breccia_transfer::index::definitions::{self, IndexDefinition};
 use breccia_transfer::replace::{self, Guards, StagedLoad};
 use breccia_transfer::s3::S3Args;
@@ -64,21 +68,19 @@ use clap::{ArgGroup, Args};
 use encoding_rs::Encoding;
 use indicatif::ProgressBar;
 
+use self::check::{CheckArgs, Destination};
 use self::dates::DateOption;
 use self::definition::Creation;
-use self::erasure::ErasureCheck;
-use self::files::{Files, Names};
+use self::files::Files;
 use self::format::{Decimal, Format};
-use self::inference::COLUMNS_MAX;
 use self::lines::Numbered;
 use self::omissions::{Omissions, Severity, SourceArgs};
+use self::reading::AllRows;
 use self::replacement::Replacement;
 pub use self::report::Report;
 use self::rocksdb::Databases;
 use self::rule::Strictness;
 use self::schema::Schema;
-use self::send::Allowed;
-use self::table::Load;
 use self::table::RowForm;
 
 /// The context for every failure that occurs before rows are sent.
@@ -93,20 +95,25 @@ them. A later import widens inferred types if it must, but rejects the lines tha
 type that you declared. If the table does not exist, it is created: as a versioned table with \
 --version, otherwise as a plain table. Each row replaces the whole row with the same key.
 
+All rows are checked before the first is written, and are kept in TMPDIR meanwhile. Nothing is \
+written if a line is invalid, if two rows have the same key, or if a row would erase a field that \
+the file lacks. NDJSON and exports from a pipe are instead written as they arrive, up to the first \
+such line. An import that stops early says which rows it has written.
+
 Without --key, the file must come from `breccia export`, and its rows are restored with their \
 values, versions and expiry times. A new table gets the definition that the export carries. An \
 existing table keeps its own, and must be able to hold the rows.
 
 A table from SQL's `create table` needs no --key for any file. Its rows get their keys from its \
 primary key, and its defaults and identities for the columns that they lack. Its columns never \
-change, and lines that violate its schema are skipped.
+change, and lines that violate its schema are invalid.
 
 FILE is a CSV, TSV, NDJSON, JSON, Parquet or Excel file. It can also be a directory, a pattern such \
 as 'logs/**/*.csv', a ZIP archive, or a URL such as s3://bucket/prefix, whose credentials and \
 endpoint come from the AWS_… environment variables. Text can be compressed with gzip, zstd, xz or \
 bzip2, and can come from - or a pipe. CSV and TSV from a \
 pipe are first stored in a temporary file (in TMPDIR, compressed, up to 16 GiB), because the types \
-depend on every row. NDJSON and exports are written as they arrive.
+depend on every row.
 
 FILE can also be the directory of a RocksDB database, or with --format rocksdb a pattern for \
 several. Its keys and values are copied as bytes, without --key, and the directory is not changed.
@@ -126,10 +133,7 @@ writes the rows into an existing table and prints the command that declares thei
 
 An import into a service's table requires the permission admin, and an empty table or --overwrite. \
 Each row must match the table's key and value types, and the table's indexes are updated. The \
-service's functions are not called.
-
-Invalid lines and rejected rows are skipped and reported with their line numbers. The other rows \
-are written, and the exit code is 4. Importing the same file again writes the same rows again.")]
+service's functions are not called.")]
 pub struct ImportArgs {
     #[command(flatten)]
     import: Import,
@@ -140,7 +144,7 @@ pub struct ImportArgs {
 #[derive(Debug, Default, Args)]
 // The conflicts are repeated, because clap waives a required option that conflicts with a given one.
 #[command(group = ArgGroup::new("guard")
-    .args(["checks", "max_shrink", "unique"])
+    .args(["checks", "max_shrink"])
     .multiple(true)
     .requires("replace")
     .conflicts_with_all(["overwrite", "follow", "if_absent"]))]
@@ -165,8 +169,8 @@ struct Import {
     /// accepted
     #[arg(long)]
     allow_future_versions: bool,
-    /// Import into a service's table although it has rows. Imported rows replace those with the
-    /// same keys, and the others remain
+    /// Replace existing rows even if that erases fields which the file lacks, or if the table
+    /// belongs to a service
     #[arg(long)]
     overwrite: bool,
     /// Write only the rows whose keys are absent from the table, and leave the others alone
@@ -212,6 +216,9 @@ struct Import {
     /// The column family of a RocksDB database [default: the only one that has rows]
     #[arg(long, value_name = "NAME")]
     column_family: Option<String>,
+    /// The time to live of a RocksDB database that was opened with DBWithTTL; 0s for none
+    #[arg(long, value_name = "D", value_parser = parse_duration)]
+    source_ttl: Option<Duration>,
     /// Accept files whose columns differ; a row has no value for a column that its file lacks
     #[arg(long)]
     allow_different_columns: bool,
@@ -233,9 +240,8 @@ struct Import {
     keep_previous: Option<Duration>,
     #[command(flatten)]
     guards: Guards,
-    /// Publish only if no two rows have the same key, or the same key and version
-    #[arg(long)]
-    unique: bool,
+    #[command(flatten)]
+    check: CheckArgs,
     /// Send at most this many bytes of keys and values per second, such as 20MiB/s [default:
     /// unlimited]
     #[arg(long, value_name = "SIZE/s")]
@@ -276,29 +282,6 @@ impl Sources {
     }
 }
 
-/// The rows of all sources of an import.
-trait AllRows: Send {
-    /// The next row, or the reason why the next line is invalid; `None` at the end.
-    fn next(&mut self) -> Result<Option<Numbered<ExportedRow>>>;
-
-    /// The names of the sources, for messages.
-    fn names(&self) -> Names;
-
-    /// What the table must be able to hold; `None` if the sources are too empty to tell.
-    fn kind(&self) -> Option<RowForm>;
-
-    /// The different definitions of tables that the sources carry, if they are exports.
-    fn definitions(&self) -> &[Definition] {
-        &[]
-    }
-
-    /// The names of the fields that the rows had; `None` if they are not all known.
-    fn fields(&self) -> Option<&BTreeSet<String>>;
-
-    /// The columns that have values; `None` if columns do not describe every row.
-    fn columns(&self) -> Option<Vec<Column>>;
-}
-
 /// A file that is being read.
 trait Rows: Send {
     /// The next row, or the reason why the next line is invalid; `None` at the end.
@@ -321,8 +304,10 @@ trait Rows: Send {
         None
     }
 
-    /// The names of the fields that the rows had, including those that were always null.
-    fn fields(&self) -> Vec<String>;
+    /// Whether the file is an export from which no column of the table is missing.
+    fn has_whole_rows(&self) -> bool {
+        false
+    }
 
     /// Describes the values that were changed, once all rows are read.
     fn notes(&self) -> Vec<String>;
@@ -377,26 +362,27 @@ impl Import {
         let is_checked = existing.is_some() && !has_service;
         let schema = self.schema_of_table(server, &options, is_checked).await?;
         allowed.derived_keys = schema.primary_key.is_some();
-        let may_erase = is_checked && !self.replace && !self.if_absent;
-        let erasure =
-            if may_erase { ErasureCheck::of(server, &name, &options.columns).await } else { None };
+        let destination = Destination::of(server, &name, &options, schema.is_typed).await;
+        let mut destination = destination.context(NOTHING)?;
+        destination.protects_fields = is_checked && !(self.replace || self.if_absent || self.overwrite);
         let bar = progress::bytes(None, "reading columns");
         let rows = self.open_sources(sources, schema, bar.clone()).await?;
         let needs = (rows.kind(), rows.definitions().to_vec());
         let creation = Creation::plan(server, &name, existing.as_ref(), needs, listed);
         let creation = creation.await.context(NOTHING)?;
+        destination.kind = creation.options.as_ref().unwrap_or(&options).kind.clone();
+        let rows = match destination.prepare(server, rows, &bar, allowed).await.context(NOTHING)? {
+            ControlFlow::Continue(rows) => rows,
+            ControlFlow::Break(report) => return Ok(report.after(started.elapsed())),
+        };
         if let Some(replacement) = replacement {
-            table::check_may_write(server, &name).await.context(NOTHING)?;
             let staged = creation.stage(server, &name, replacement.discard).await?;
             let loading = replacement.load(server, &staged, &load_name, rows, &bar, allowed);
             let loaded = until_signal(loading).await.map(|report| report.after(started.elapsed()));
             return replacement.finish(server, &staged, loaded, &creation.indexes).await;
         }
-        if existing.is_none() {
-            table::check_may_write(server, &name).await.context(NOTHING)?;
-            creation.create(server, &name).await?;
-        }
-        let sent = send::send(server, &target, (rows, erasure), &bar, allowed).await;
+        creation.create(server, &name).await?;
+        let sent = send::send(server, &target, rows, &bar, allowed).await;
         let is_kept =
             |report: &Report| report.rows > 0 || creation.is_copy() && report.is_complete();
         if existing.is_none() && !sent.as_ref().is_ok_and(|(report, _)| is_kept(report)) {
@@ -405,18 +391,13 @@ impl Import {
             dropped.or_else(|error| if sent.is_err() { Ok(()) } else { Err(error) })?;
         }
         let (mut report, columns) = sent?;
-        match columns {
+        if report.rows == 0 && report.skipped_rows == 0 {
             // A recurring file, or an export, may well have no rows.
-            _ if report.rows == 0 && report.skipped_rows == 0 => {
-                report.lacks_rows = existing.is_none() && !is_kept(&report) || !report.is_complete()
-            }
+            let lacks_rows = existing.is_none() && !is_kept(&report) || !report.is_complete();
+            report.lacks_rows = lacks_rows && !report.is_stopped();
+        } else if !has_service && !creation.is_copy() {
             // A service declares the columns of its tables itself.
-            _ if has_service || creation.is_copy() => {}
-            Some(columns) => table::declare(server, &name, &columns, key, Load::Adding).await?,
-            None if key.is_some() => eprintln!(
-                "the rows have more than {COLUMNS_MAX} fields, so no columns were declared",
-            ),
-            None => {}
+            send::declare(server, &report, columns, key).await?;
         }
         if is_kept(&report) {
             definitions::restore(server, &name, &creation.indexes).await;
@@ -463,27 +444,13 @@ impl Import {
                 Sources::Databases(paths) => Box::new(Databases::open(self, paths, bar)?),
             })
         });
-        opening.await.context(send::THREAD_FAILED)?.context(NOTHING)
+        opening.await.context(reading::THREAD_FAILED)?.context(NOTHING)
     }
 
     /// The options with which the same files yield other rows.
     fn selection(&self) -> String {
         let Self { key, format, rows, sheet, column_family, .. } = self;
         format!("{key:?} {format:?} {rows:?} {sheet:?} {column_family:?}")
-    }
-
-    fn allowed(&self) -> Result<Allowed> {
-        let bandwidth = self.bandwidth.as_ref().map(|text| parse_bandwidth("--bandwidth", text));
-        Ok(Allowed {
-            // An export must be restored completely.
-            future_versions: self.allow_future_versions
-                || (self.key.is_none() && self.version.is_none()),
-            overwrite: self.overwrite,
-            if_absent: self.if_absent,
-            direct: !self.no_direct,
-            derived_keys: false,
-            bandwidth: bandwidth.transpose()?.flatten(),
-        })
     }
 
     /// Whether an option is given that says how the contents of a file become rows.

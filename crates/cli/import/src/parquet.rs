@@ -48,6 +48,8 @@ struct Table {
     /// Each stored name as JSON, and a colon.
     labels: Vec<String>,
     form: Form,
+    /// Whether the file has every column of the table.
+    is_covering: bool,
     /// The number of the last row that was read, which messages call its line.
     line: u64,
     bar: ProgressBar,
@@ -110,6 +112,7 @@ pub(super) fn open(
     let labels = labels.collect::<Result<_>>()?;
     let (name, bar, bytes) = (source.name.clone(), source.bar.clone(), blob.length());
     Ok(Box::new(Table {
+        is_covering: schema.is_covered_by(&names),
         reader,
         name,
         names,
@@ -213,8 +216,8 @@ impl Rows for Table {
         Some(self.names.clone())
     }
 
-    fn fields(&self) -> Vec<String> {
-        self.stored.clone()
+    fn has_whole_rows(&self) -> bool {
+        self.is_covering && matches!(self.form, Form::Export(_))
     }
 
     fn notes(&self) -> Vec<String> {

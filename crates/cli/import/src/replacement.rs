@@ -6,7 +6,7 @@ use std::io::Read;
 use std::time::Duration;
 
 use anyhow::Result;
-use breccia_client::{Part, Request, Table, TableKind};
+use breccia_client::{Part, Request, Table};
 use breccia_command::client::{Server, set};
 use breccia_command::exit::{Exit, Failure, exit_of};
 use breccia_command::signals::until_signal;
@@ -14,14 +14,14 @@ use breccia_files::{Input, Opened};
 use breccia_transfer::exported::summary::Summary;
 use breccia_transfer::index::builds;
 use breccia_transfer::index::definitions::{self, IndexDefinition};
-use breccia_transfer::replace::{Guards, Published, StagedLoad, abandon, count_stored};
+use breccia_transfer::replace::{Guards, Published, StagedLoad, abandon};
 use indicatif::ProgressBar;
 
-use super::repeats::KEYS_REMEMBERED_MAX;
+use super::check::Prepared;
 use super::report::Report;
 use super::send::{Allowed, send};
 use super::table::{Load, declare};
-use super::{AllRows, Import, Sources};
+use super::{Import, Sources};
 
 /// The most bytes that are read of a file `_SUCCESS`.
 const MARKER_BYTES_MAX: u64 = 16 << 20;
@@ -34,7 +34,6 @@ pub(super) struct Replacement {
     discard_writes: bool,
     keep_previous: Option<Duration>,
     guards: Guards,
-    unique: bool,
     /// The number of rows that the sources should have, if they are exports.
     exported_rows: Option<u64>,
 }
@@ -62,7 +61,6 @@ impl Replacement {
             discard_writes: import.discard_writes,
             keep_previous: *keep_previous,
             guards: import.guards.clone(),
-            unique: import.unique,
             exported_rows,
         }))
     }
@@ -73,12 +71,15 @@ impl Replacement {
         server: &Server,
         staged: &Table,
         load_name: &str,
-        rows: Box<dyn AllRows>,
+        rows: Prepared,
         bar: &ProgressBar,
         allowed: Allowed,
     ) -> Result<Report> {
         let load = StagedLoad::whole(server, staged, load_name).await?;
-        let (report, columns) = send(server, staged, (rows, None), bar, allowed).await?;
+        let (report, columns) = send(server, staged, rows, bar, allowed).await?;
+        if report.is_stopped() || report.refused_rows > 0 && !allowed.checks.skip_invalid {
+            return Err(Failure::fix("not all rows could be written").into());
+        }
         if let Some(columns) = columns.filter(|_| report.rows > 0) {
             let name = &staged.description().name;
             declare(server, name, &columns, self.key.clone(), Load::Replacing).await?;
@@ -130,11 +131,10 @@ impl Replacement {
             );
             Failure::new(failure.exit(), message)
         };
-        if let Some(doubt) = self.doubt(&report, staged) {
+        let rows = report.rows + report.repeated_keys;
+        if let Some(exported) = self.exported_rows.filter(|exported| *exported != rows) {
+            let doubt = format!("the export had {exported} rows, but its files have {rows}");
             return Err(unchanged(Failure::fix(doubt)).into());
-        }
-        if self.unique {
-            check_unique(server, &report, staged).await.map_err(unchanged)?;
         }
         self.build_indexes(server, staged, indexes).await?;
         let counts = self.guards.run(server, name).await.map_err(unchanged)?;
@@ -178,44 +178,6 @@ impl Replacement {
             Failure::new(exit_of(&error), message)
         })
     }
-
-    /// Returns the reason to suspect a load in which every line became a row, if there is one.
-    fn doubt(&self, report: &Report, staged: &Table) -> Option<String> {
-        let Report { rows, repeated_keys, .. } = report;
-        match (self.exported_rows, &staged.description().options.key_template, &self.key) {
-            (Some(exported), ..) if exported != *rows => {
-                Some(format!("the export had {exported} rows, but its files have {rows}"))
-            }
-            (_, Some(old), Some(new)) if old != new && *repeated_keys > 0 => Some(format!(
-                "its keys were {old}, and with {new}, {repeated_keys} of {rows} rows replaced an \
-                 earlier one"
-            )),
-            _ => None,
-        }
-    }
-}
-
-/// Checks that no row has replaced another one.
-async fn check_unique(server: &Server, report: &Report, staged: &Table) -> Result<(), Failure> {
-    let Report { rows, repeated_keys, .. } = *report;
-    if repeated_keys > 0 {
-        return Err(Failure::fix(format!(
-            "{repeated_keys} of {rows} rows have the key of an earlier one, which --unique forbids"
-        )));
-    }
-    // The import remembers neither versions nor all keys of a large load.
-    let staged = staged.description();
-    if staged.options.kind != TableKind::Versioned && rows <= KEYS_REMEMBERED_MAX as u64 {
-        return Ok(());
-    }
-    let stored = count_stored(server, staged).await?;
-    if stored < rows {
-        return Err(Failure::fix(format!(
-            "--unique found only {stored} of {rows} rows: the others were duplicates or \
-             deletions, or have already expired"
-        )));
-    }
-    Ok(())
 }
 
 /// Checks that the producer of the files has finished. Returns the number of their rows, if all of

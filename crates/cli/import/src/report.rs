@@ -3,14 +3,17 @@
 use std::fmt;
 use std::time::Duration;
 
-use breccia_client::{ImportFailure, ImportSummary};
+use breccia_client::{ImportFailure, ImportSummary, Timestamp};
 use breccia_command::payload::{self, Key};
 use breccia_transfer::replace::Published;
+use breccia_types::time::{Clock, SystemClock};
+use breccia_types::version::too_far_ahead;
 use indicatif::ProgressBar;
 use serde::Serialize;
 
 use super::files::Names;
 use super::omissions::Finding;
+use super::validation::ValidRow;
 
 /// The maximum number of invalid lines, and of rejected rows, that are printed. The rest are only
 /// counted.
@@ -19,19 +22,19 @@ const SHOWN_MAX: usize = 20;
 /// The report of `--json`.
 #[derive(Debug, Default, Serialize)]
 pub struct Report {
-    table: String,
+    pub(super) table: String,
     #[serde(rename = "files", serialize_with = "Names::serialize_count")]
     pub(super) names: Names,
     /// Rows written.
     pub(super) rows: u64,
     pub(super) bad_lines: u64,
     first_bad_lines: Vec<BadLine>,
-    refused_rows: u64,
-    /// Rows that had the key of an earlier one, whether they were written or rejected.
+    pub(super) refused_rows: u64,
+    /// Rows that lost to another one with the same key.
     pub(super) repeated_keys: u64,
-    /// Rows that replaced an earlier one. `None` if keys repeat and rows were rejected, because the
-    /// node names only the first rejected rows.
-    replaced_rows: Option<u64>,
+    /// The last line whose row was sent, if the import stopped early.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    stopped_after: Option<Place>,
     /// Rows that were left alone because their keys exist.
     pub(super) skipped_rows: u64,
     first_refused_rows: Vec<RefusedRow>,
@@ -46,6 +49,16 @@ pub struct Report {
     /// Whether there should have been rows, and there was none.
     #[serde(skip)]
     pub(super) lacks_rows: bool,
+    /// The time that versions are compared with, which is the end of time after the first warning.
+    #[serde(skip)]
+    now: Option<Timestamp>,
+}
+
+#[derive(Debug, Serialize)]
+struct Place {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    file: Option<String>,
+    line: u64,
 }
 
 #[derive(Debug, Serialize)]
@@ -68,8 +81,19 @@ struct RefusedRow {
 }
 
 impl Report {
-    pub(super) fn new(names: Names) -> Self {
-        Self { names, ..Self::default() }
+    pub(super) fn new(table: &str, names: Names) -> Self {
+        Self { table: table.to_owned(), names, ..Self::default() }
+    }
+
+    /// Warns of the first version that is far in the future.
+    pub(super) fn note_version(&mut self, valid: &ValidRow, bar: &ProgressBar) {
+        let Some(version) = valid.row.version else { return };
+        let now = self.now.get_or_insert_with(|| SystemClock.wall());
+        if let Some(problem) = too_far_ahead(version, *now) {
+            *now = Timestamp::MAX;
+            let line = self.names.show(valid.line);
+            bar.suspend(|| eprintln!("warning: {line} (and possibly others): {problem}"));
+        }
     }
 
     /// Counts an invalid line, and prints it if it is one of the first.
@@ -82,8 +106,20 @@ impl Report {
         }
     }
 
+    /// Says that nothing is written because of the invalid lines.
+    pub(super) fn rejected(self) -> Self {
+        say_more(self.bad_lines, self.first_bad_lines.len(), "invalid lines");
+        let (lines, them) = if self.bad_lines == 1 { ("line", "it") } else { ("lines", "them") };
+        eprintln!(
+            "nothing was written, because of {} invalid {lines}: correct {them}, or use \
+             --skip-invalid to import the other rows",
+            self.bad_lines
+        );
+        self
+    }
+
     /// Adds the node's summary, and prints the first rows that it rejected.
-    pub(super) fn answered(mut self, table: &str, summary: ImportSummary) -> Self {
+    pub(super) fn answered(mut self, summary: ImportSummary) -> Self {
         say_more(self.bad_lines, self.first_bad_lines.len(), "invalid lines");
         for ImportFailure { line, key, code, message: reason, .. } in summary.failures {
             if self.first_refused_rows.len() < SHOWN_MAX {
@@ -100,10 +136,33 @@ impl Report {
         }
         let (rows, refused_rows) = (summary.rows_written, summary.rows_failed);
         say_more(refused_rows, self.first_refused_rows.len().min(SHOWN_MAX), "rejected rows");
-        let skipped_rows = summary.rows_skipped;
-        let is_known = refused_rows == 0 || self.repeated_keys == 0;
-        let replaced_rows = is_known.then_some(self.repeated_keys);
-        Self { table: table.to_owned(), rows, refused_rows, replaced_rows, skipped_rows, ..self }
+        Self { rows, refused_rows, skipped_rows: summary.rows_skipped, ..self }
+    }
+
+    /// Says what an import has written that sent the rows up to `last_line`.
+    pub(super) fn describe_stop(&self, last_line: u64) -> String {
+        if last_line == 0 {
+            return "the import stopped before it wrote any row".to_owned();
+        }
+        let unit = if self.rows == 1 { "row" } else { "rows" };
+        let others = match self.bad_lines + self.refused_rows {
+            0 => "",
+            _ => " that was not reported",
+        };
+        let last = self.names.show(last_line);
+        format!(
+            "the import stopped after writing {} {unit} (every row up to {last}{others})",
+            self.rows
+        )
+    }
+
+    pub(super) fn stop_after(&mut self, last_line: u64) {
+        let (file, line) = self.names.locate(last_line);
+        self.stopped_after = Some(Place { file, line });
+    }
+
+    pub(super) const fn is_stopped(&self) -> bool {
+        self.stopped_after.is_some()
     }
 
     /// Adds how long the import took.
@@ -114,7 +173,7 @@ impl Report {
 
     /// Whether every line became a row.
     pub(crate) const fn is_complete(&self) -> bool {
-        self.bad_lines == 0 && self.refused_rows == 0 && !self.lacks_rows
+        self.bad_lines == 0 && self.refused_rows == 0 && !self.lacks_rows && !self.is_stopped()
     }
 }
 
@@ -135,10 +194,7 @@ impl fmt::Display for Report {
                 self.refused_rows,
                 if self.refused_rows == 1 { "row rejected" } else { "rows rejected" },
             ),
-            match self.replaced_rows {
-                Some(replaced) => (replaced, "replaced an earlier row with the same key"),
-                None => (self.repeated_keys, "repeated an earlier key (written or rejected)"),
-            },
+            (self.repeated_keys, "superseded by another row with the same key"),
             (self.skipped_rows, "left alone because their keys exist"),
         ];
         for (count, what) in counts.into_iter().filter(|(count, _)| *count > 0) {

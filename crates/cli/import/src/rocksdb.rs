@@ -1,14 +1,12 @@
 //! Reads the RocksDB databases of other programs as the rows of an import.
-//!
-//! Each database is read twice. The first pass finds damage and unmerged operands before any row
-//! is written.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 use std::vec;
 
 use anyhow::{Context, Result};
-use breccia_client::Column;
+use breccia_client::{Column, Timestamp};
 use breccia_command::exit::Failure;
 use breccia_command::progress;
 use breccia_files::Input;
@@ -30,9 +28,11 @@ const PAGE_BYTES: usize = 4 << 20;
 /// The rows of several databases, one database after another.
 pub(super) struct Databases {
     names: Names,
-    /// The databases that have not been opened for the second pass, each with its index.
+    /// The databases that have not been read, each with its index.
     remaining: vec::IntoIter<(usize, PathBuf)>,
     family: Option<String>,
+    /// The time to live of `DBWithTTL`, if the values end in the time of their write.
+    ttl: Option<Duration>,
     current: Option<(usize, Reader)>,
     bar: ProgressBar,
 }
@@ -50,7 +50,9 @@ struct Reader {
 pub(super) fn list(import: &Import, omissions: &mut Omissions) -> Result<Option<Vec<PathBuf>>> {
     // Without --format, a pattern stands for files, and it may cover a large tree.
     let is_detected = || import.files.iter().any(|file| ForeignDatabase::exists(file));
-    let is_requested = import.format == Some(Format::Rocksdb) || import.column_family.is_some();
+    let is_requested = import.format == Some(Format::Rocksdb)
+        || import.column_family.is_some()
+        || import.source_ttl.is_some();
     if !is_requested && !is_detected() {
         return Ok(None);
     }
@@ -105,22 +107,26 @@ pub(super) fn mistaken_for_files(argument: &Path, inputs: &[Input]) -> Option<Fa
 }
 
 impl Databases {
-    /// Checks that every row of every database can be read.
+    /// Checks that every row of every database can be read completely.
     pub(super) fn open(
         import: Import,
         directories: Vec<PathBuf>,
         bar: ProgressBar,
     ) -> Result<Self> {
-        let (family, mut total) = (import.column_family, 0);
+        let family = import.column_family;
         let mut families = BTreeSet::new();
         for directory in &directories {
             progress::go_on(&bar, None, &format!("checking {}", directory.display()));
             let mut reader = Reader::open(directory, family.as_deref())?;
-            while let Some((key, value)) = reader.next()? {
-                total += size_of_row(&key, &value);
-                bar.set_position(total);
+            if reader.database.has_ttl() && import.source_ttl.is_none() {
+                return Err(Failure::usage(format!(
+                    "{} was opened with DBWithTTL, which does not store its time to live: give \
+                     that time with --source-ttl, or 0s if the rows do not expire",
+                    directory.display()
+                )))?;
             }
-            families.extend((reader.rows > 0).then(|| reader.database.family().to_owned()));
+            reader.database.verify_rows().map_err(|error| unreadable(directory, &error))?;
+            families.extend(reader.next()?.map(|_| reader.database.family().to_owned()));
         }
         if families.len() > 1 {
             let families = Vec::from_iter(families).join(", ");
@@ -129,10 +135,10 @@ impl Databases {
                  one with --column-family"
             )))?;
         }
-        progress::go_on(&bar, Some(total), &format!("importing {}", import.table));
+        progress::go_on(&bar, None, "reading rows");
         let names = Names::of_databases(directories.iter().map(|it| it.display().to_string()));
         let remaining = Vec::from_iter(directories.into_iter().enumerate()).into_iter();
-        Ok(Self { names, remaining, family, current: None, bar })
+        Ok(Self { names, remaining, family, ttl: import.source_ttl, current: None, bar })
     }
 }
 
@@ -143,9 +149,10 @@ impl AllRows for Databases {
                 && let Some((key, value)) = reader.next()?
             {
                 self.bar.inc(size_of_row(&key, &value));
-                let content = Content::Value(value);
-                let row = ExportedRow { key, content, version: None, expires_at: None };
-                return Ok(Some((Names::number(*index, reader.rows), Ok(row))));
+                return Ok(Some((
+                    Names::number(*index, reader.rows),
+                    row_of(key, value, self.ttl),
+                )));
             }
             self.current = None;
             let Some((index, directory)) = self.remaining.next() else { return Ok(None) };
@@ -161,8 +168,12 @@ impl AllRows for Databases {
         Some(RowForm::default())
     }
 
-    fn fields(&self) -> Option<&BTreeSet<String>> {
-        None
+    fn has_whole_rows(&self) -> bool {
+        true
+    }
+
+    fn is_stream(&self) -> bool {
+        false
     }
 
     fn columns(&self) -> Option<Vec<Column>> {
@@ -189,6 +200,19 @@ impl Reader {
     }
 }
 
+/// With a time to live, a value ends in the time of its write, in seconds since 1970.
+fn row_of(key: Bytes, mut value: Bytes, ttl: Option<Duration>) -> Result<ExportedRow, String> {
+    let mut expires_at = None;
+    if let Some(ttl) = ttl {
+        let (own, seconds) = value.split_last_chunk().ok_or("the value has no timestamp")?;
+        let written_at =
+            Timestamp::from_micros(i64::from(u32::from_le_bytes(*seconds)) * 1_000_000);
+        expires_at = (!ttl.is_zero()).then(|| written_at.saturating_add(ttl));
+        value.truncate(own.len());
+    }
+    Ok(ExportedRow { key, content: Content::Value(value), version: None, expires_at })
+}
+
 fn size_of_row(key: &[u8], value: &[u8]) -> u64 {
     (key.len() + value.len()) as u64
 }
@@ -207,4 +231,21 @@ fn unreadable(directory: &Path, error: &ForeignError) -> Failure {
         _ => "",
     };
     Failure::fix(format!("cannot read {}: {error}{remedy}", directory.display()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_timestamp_of_a_database_with_a_time_to_live_becomes_the_expiry_time() {
+        let row = |seconds| {
+            let value = Bytes::from_static(b"tea\x02\0\0\0");
+            let row = row_of("k".into(), value, Some(Duration::from_secs(seconds))).expect("valid");
+            assert_eq!(row.content.bytes(), b"tea");
+            row.expires_at
+        };
+        assert_eq!(row(3), Some(Timestamp::from_micros(5_000_000)));
+        assert_eq!(row(0), None);
+    }
 }

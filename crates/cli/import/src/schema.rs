@@ -76,6 +76,12 @@ impl Schema {
         self.type_in_table(name).is_some() || self.forgotten.contains(name)
     }
 
+    /// Whether an export with these columns has whole values, or else every column of the table.
+    pub(super) fn is_covered_by(&self, names: &[String]) -> bool {
+        names.iter().any(|name| name == "_value")
+            || self.columns.iter().all(|column| names.contains(&column.name))
+    }
+
     pub(super) fn type_in_table(&self, name: &str) -> Option<ColumnType> {
         self.columns.iter().find(|column| column.name == name).map(|column| column.column_type)
     }

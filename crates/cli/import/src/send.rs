@@ -1,38 +1,33 @@
-//! Sends the rows of an import. A thread reads the file, and a stream carries batches to the node.
-//! Backpressure from the node slows down the thread.
+//! Writes the rows of an import, and says how far it got if it stops early.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::task::Poll;
 
 use anyhow::{Context, Result};
-use breccia_client::{Column, Expiry, ImportRow, Table};
+use breccia_client::{Column, Expiry, ImportRow, ImportSummary, Table};
 use breccia_command::client::{Server, set};
+use breccia_command::exit::{Exit, Failure, exit_of};
+use breccia_command::progress;
+use breccia_command::signals::Signals;
+use breccia_command::units::parse_bandwidth;
 use breccia_transfer::collection::is_redis;
 use breccia_transfer::exported::{Content, ExportedRow};
-use breccia_transfer::upload::{MESSAGE_BYTES, MESSAGE_ROWS_MAX, Upload, UploadOptions};
-use breccia_types::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
-use breccia_types::time::{Clock, SystemClock};
-use breccia_types::version::too_far_ahead;
-use futures::stream::{Stream, unfold};
+use breccia_transfer::upload::{Upload, UploadOptions, add_summary};
+use futures::stream::{BoxStream, StreamExt, poll_fn};
 use indicatif::ProgressBar;
 use parking_lot::Mutex;
-use tokio::sync::mpsc;
-use tokio::time::{Instant, timeout};
+use tokio::sync::oneshot;
 
-use super::AllRows;
-use super::erasure::ErasureCheck;
-use super::repeats::Repeats;
+use super::backlog::Replay;
+use super::check::{CheckArgs, Checked, Examiner, Prepared};
+use super::inference::COLUMNS_MAX;
+use super::lines::Numbered;
+use super::reading::{self, Batch, THREAD_FAILED};
+use super::repeats::Duplicates;
 use super::report::Report;
-
-/// Messages that wait to be sent.
-const MESSAGES_WAITING_MAX: usize = 4;
-/// The delay after which a partly filled message is sent, because a pipe may stall for a long time.
-const PAUSE: Duration = Duration::from_secs(1);
-/// The longest interval between two messages. The node aborts an import that is silent for five
-/// minutes.
-const SILENCE_MAX: Duration = Duration::from_secs(60);
-
-pub(super) const THREAD_FAILED: &str = "the thread that reads the file failed";
+use super::streaming::Gate;
+use super::table::{self, Load};
+use super::{AllRows, Import};
 
 /// What an import may do.
 #[derive(Debug, Clone, Copy)]
@@ -49,145 +44,260 @@ pub(super) struct Allowed {
     pub(super) derived_keys: bool,
     /// Send at most this many bytes of keys and values per second.
     pub(super) bandwidth: Option<u64>,
+    pub(super) checks: CheckArgs,
 }
 
-/// Sends all rows to a table, and returns their columns. If the file cannot be read to its end,
-/// or the node ends the import early, the rows sent before may have been written.
+/// The writing of one import.
+struct Sender<'a> {
+    server: &'a Server,
+    table: &'a Table,
+    upload: Upload<'a>,
+    bar: &'a ProgressBar,
+    allowed: Allowed,
+}
+
+/// How far the input has been sent.
+#[derive(Clone, Copy, Default)]
+struct Extent {
+    /// The line of the last row that was sent; 0 before the first.
+    last_line: u64,
+    has_ended: bool,
+    is_interrupted: bool,
+}
+
+/// The rows of a backlog that have won, or those that have lost.
+struct Selection {
+    rows: Replay,
+    duplicates: Duplicates,
+    wants_losers: bool,
+}
+
+impl Import {
+    pub(super) fn allowed(&self) -> Result<Allowed> {
+        let bandwidth = self.bandwidth.as_ref().map(|text| parse_bandwidth("--bandwidth", text));
+        Ok(Allowed {
+            // An export must be restored completely.
+            future_versions: self.allow_future_versions
+                || (self.key.is_none() && self.version.is_none()),
+            overwrite: self.overwrite,
+            if_absent: self.if_absent,
+            direct: !self.no_direct,
+            derived_keys: false,
+            checks: self.check,
+            bandwidth: bandwidth.transpose()?.flatten(),
+        })
+    }
+}
+
+/// Sends the rows to a table, and returns their columns if they are known. A failure says which
+/// rows have been written.
 pub(super) async fn send(
     server: &Server,
     table: &Table,
-    (mut rows, erasure): (Box<dyn AllRows>, Option<ErasureCheck>),
+    rows: Prepared,
     bar: &ProgressBar,
     allowed: Allowed,
 ) -> Result<(Report, Option<Vec<Column>>)> {
-    let (sender, receiver) = mpsc::channel(MESSAGES_WAITING_MAX);
-    let draft = Arc::<Mutex<Draft>>::default();
-    let (messages, shown) = (messages(receiver, Arc::clone(&draft)), bar.clone());
-    let name = &table.description().name;
-    let is_redis = is_redis(name);
-    let reading = tokio::task::spawn_blocking(move || {
-        let mut report = Report::new(rows.names());
-        let read = read(
-            (&mut *rows, erasure),
-            (is_redis, allowed),
-            (&draft, &sender),
-            &mut report,
-            &shown,
-        );
-        let last = std::mem::take(&mut *draft.lock());
-        // If the node has ended the import, it says why.
-        let _ = sender.blocking_send(last.rows);
-        (report, read.map(|()| rows.columns()))
-    });
     let Allowed { future_versions, overwrite, if_absent, derived_keys, .. } = allowed;
-    let upload = Upload::new(
-        server,
-        table.clone(),
-        UploadOptions { future_versions, overwrite, if_absent, derived_keys },
-    );
-    // The leader of a row is not known before its key.
-    let summary = if allowed.direct && !derived_keys {
-        upload.send_directly(messages).await
-    } else {
-        upload.send(messages).await
+    let options = UploadOptions { future_versions, overwrite, if_absent, derived_keys };
+    let upload = Upload::new(server, table.clone(), options);
+    let sender = Sender { server, table, upload, bar, allowed };
+    let (mut report, columns) = match rows {
+        Prepared::Checked(checked) => sender.send_checked(*checked).await?,
+        Prepared::Streaming(rows, examiner) => sender.stream(rows, &examiner).await?,
     };
-    let (report, read) = reading.await.context(THREAD_FAILED)?;
-    bar.finish_and_clear();
-    match (summary, read) {
-        (Ok(summary), Ok(columns)) => {
-            // A rejected part also leaves its collection incomplete, and is the better explanation.
-            if summary.rows_failed == 0 {
-                upload.check_collections().await?;
-            }
-            Ok((report.answered(name, summary), columns))
-        }
-        // The read error ended the import, so it is reported as the cause.
-        (Ok(summary), Err(error)) => Err(error.context(format!(
-            "the import stopped after writing {} rows and rejecting {} lines",
-            summary.rows_written,
-            summary.rows_failed + report.bad_lines,
-        ))),
-        (Err(_), Err(error)) => {
-            Err(error.context("the import stopped, and some rows may have been written"))
-        }
-        (Err(failure), Ok(_)) => Err(failure.into()),
+    report.table.clone_from(&table.description().name);
+    // A rejected part also leaves its collection incomplete, and is the better explanation.
+    if report.refused_rows == 0 && !report.is_stopped() {
+        sender.upload.check_collections().await?;
     }
+    Ok((report, columns))
 }
 
-/// A message that is being filled.
-#[derive(Default)]
-struct Draft {
-    rows: Vec<ImportRow>,
-    bytes: usize,
-}
-
-/// Fills the draft and sends it whenever it is full, until the file ends or the receiver is
-/// dropped.
-fn read(
-    (rows, mut erasure): (&mut dyn AllRows, Option<ErasureCheck>),
-    (is_redis, allowed): (bool, Allowed),
-    (draft, sender): (&Mutex<Draft>, &mpsc::Sender<Vec<ImportRow>>),
-    report: &mut Report,
-    bar: &ProgressBar,
-) -> Result<()> {
-    let mut repeats = Repeats::default();
-    let (now, mut has_warned) = (SystemClock.wall(), false);
-    let mut sent_at = Instant::now();
-    while let Some((line, row)) = rows.next()? {
-        let row = match row.and_then(within_limits) {
-            Ok(row) => row,
-            Err(reason) => {
-                report.note(line, reason, bar);
-                continue;
-            }
-        };
-        if !has_warned && let Some(problem) = row.version.and_then(|at| too_far_ahead(at, now)) {
-            has_warned = true;
-            bar.suspend(|| {
-                eprintln!("warning: {} (and possibly others): {problem}", report.names.show(line))
-            });
-        }
-        let is_new = allowed.derived_keys && row.key.is_empty();
-        if !is_new && let Some(warning) = erasure.as_mut().and_then(|check| check.examine(&row)) {
-            erasure = None;
-            bar.suspend(|| eprintln!("{warning}"));
-        }
-        // Versions of a row share its key without replacing each other.
-        if row.version.is_none() && !allowed.if_absent && !is_new {
-            repeats.add(&row.key);
-        }
-        let mut open = draft.lock();
-        open.bytes += row.key.len() + row.content.bytes().len();
-        open.rows.push(to_import(row, is_redis).line(line));
-        if open.rows.len() >= MESSAGE_ROWS_MAX || open.bytes >= MESSAGE_BYTES {
-            let full = std::mem::take(&mut *open);
-            open.rows.reserve_exact(full.rows.len());
-            drop(open);
-            let Ok(()) = sender.blocking_send(full.rows) else { return Ok(()) };
-            if let Some(bandwidth) = allowed.bandwidth {
-                let share = Duration::from_secs_f64(full.bytes as f64 / bandwidth as f64);
-                while sent_at.elapsed() < share && !sender.is_closed() {
-                    std::thread::sleep(share.saturating_sub(sent_at.elapsed()).min(PAUSE));
-                }
-                sent_at = Instant::now();
-            }
-        }
+/// Declares the columns of the rows that were written, if they are known.
+pub(super) async fn declare(
+    server: &Server,
+    report: &Report,
+    columns: Option<Vec<Column>>,
+    key: Option<String>,
+) -> Result<(), Failure> {
+    if let Some(columns) = columns {
+        return table::declare(server, &report.table, &columns, key, Load::Adding).await;
     }
-    report.repeated_keys = repeats.count();
-    if let Some(warning) = erasure.and_then(|check| check.finish(rows.fields()?)) {
-        bar.suspend(|| eprintln!("{warning}"));
+    if key.is_some() && !report.is_stopped() {
+        eprintln!("the rows have more than {COLUMNS_MAX} fields, so no columns were declared");
     }
     Ok(())
 }
 
-fn within_limits(row: ExportedRow) -> Result<ExportedRow, String> {
-    let key = ("key", row.key.len(), KEY_BYTES_MAX);
-    for (part, bytes, max) in [key, ("value", row.content.bytes().len(), VALUE_BYTES_MAX)] {
-        if bytes > max {
-            return Err(format!("the {part} has {bytes} bytes; at most {max} are allowed"));
+impl Sender<'_> {
+    async fn send_checked(&self, checked: Checked) -> Result<(Report, Option<Vec<Column>>)> {
+        let Checked { report, columns, rows, duplicates, merges } = checked;
+        let has_merges = merges && duplicates.count > 0;
+        self.bar.finish_and_clear();
+        let label = format!("importing {}", self.table.description().name);
+        let bar = progress::count(rows.rows() - duplicates.count, &label);
+        let winners = Selection { rows, duplicates, wants_losers: false };
+        let (batches, ended) = reading::start(winners, Selection::next, self.allowed.bandwidth);
+        let shown = bar.clone();
+        let written = self.write(batches.inspect(move |it| shown.inc(it.len() as u64)).boxed());
+        let written = written.await;
+        bar.finish_and_clear();
+        let (mut summary, extent) = written?;
+        let must_stop = summary.rows_failed > 0 && !self.allowed.checks.skip_invalid;
+        if extent.is_interrupted || !extent.has_ended || has_merges && must_stop {
+            return Ok((stopped(report.answered(summary), extent, None)?, columns));
+        }
+        let winners = match ended.await.context(THREAD_FAILED)? {
+            Ok(winners) => winners,
+            Err(error) => return Err(failed(&report.answered(summary), extent, &error)),
+        };
+        if has_merges {
+            let merged = self.merge_losers(winners).await;
+            add_summary(&mut summary, merged.context("only some rows of each key were merged")?);
+        }
+        Ok((report.answered(summary), columns))
+    }
+
+    /// Merges the later states of each key into the first, which has replaced the stored state.
+    async fn merge_losers(&self, mut selection: Selection) -> Result<ImportSummary> {
+        selection.rows.rewind()?;
+        selection.wants_losers = true;
+        let (batches, ended) = reading::start(selection, Selection::next, self.allowed.bandwidth);
+        let messages = batches.map(|batch| to_message(batch, false)).boxed();
+        let summary = self.server.ask(self.table.import(messages).merge()).await?;
+        ended.await.context(THREAD_FAILED)??;
+        Ok(summary)
+    }
+
+    async fn stream(
+        &self,
+        rows: Box<dyn AllRows>,
+        examiner: &Examiner,
+    ) -> Result<(Report, Option<Vec<Column>>)> {
+        let names = rows.names();
+        let report = Report::new(&self.table.description().name, names.clone());
+        let gate = Arc::new(Mutex::new(Gate::new(report, self.allowed.checks, self.bar.clone())));
+        let (batches, ended) = reading::start(rows, |rows| rows.next(), self.allowed.bandwidth);
+        let written =
+            self.write(Gate::passing(Arc::clone(&gate), examiner.examine(batches, names)));
+        let written = written.await;
+        self.bar.finish_and_clear();
+        let (summary, extent) = written?;
+        let (report, stop) = {
+            let mut gate = gate.lock();
+            gate.finish()?;
+            (std::mem::take(&mut gate.report).answered(summary), gate.stop.take())
+        };
+        if extent.is_interrupted || !extent.has_ended || stop.is_some() {
+            return Ok((stopped(report, extent, stop)?, None));
+        }
+        match ended.await.context(THREAD_FAILED)? {
+            Ok(rows) => Ok((report, rows.columns())),
+            Err(error) => Err(failed(&report, extent, &error)),
         }
     }
-    Ok(row)
+
+    /// Writes batches until they end, a signal arrives, or a row is rejected that may not be
+    /// skipped. The summary covers every row that was taken from `batches`.
+    async fn write(&self, batches: BoxStream<'static, Batch>) -> Result<(ImportSummary, Extent)> {
+        let extent = Arc::<Mutex<Extent>>::default();
+        let (stop, stopping) = oneshot::channel::<()>();
+        let messages = self.messages(batches, stopping, &extent);
+        let uploading = async {
+            // The leader of a row is not known before its key.
+            if self.allowed.direct && !self.allowed.derived_keys {
+                self.upload.send_directly(messages).await
+            } else {
+                self.upload.send(messages).await
+            }
+        };
+        let mut signals = Signals::listen()?;
+        let mut progress = self.upload.progress();
+        let watching = async {
+            let rejection = async { progress.wait_for(|it| it.rows_failed > 0).await.is_ok() };
+            tokio::select! {
+                () = signals.next() => extent.lock().is_interrupted = true,
+                true = rejection, if !self.allowed.checks.skip_invalid => {}
+            }
+            drop(stop);
+            // The rows that are under way are confirmed first, unless a signal insists.
+            signals.next().await;
+        };
+        let summary = tokio::select! {
+            summary = uploading => summary,
+            () = watching => Err(interrupted()),
+        };
+        let summary =
+            summary.map_err(|failure| match self.upload.progress().borrow().rows_written {
+                0 => failure,
+                rows => Failure::new(
+                    failure.exit(),
+                    format!("the import stopped after writing at least {rows} rows: {failure}"),
+                ),
+            })?;
+        let extent = *extent.lock();
+        Ok((summary, extent))
+    }
+
+    /// Converts batches to messages until `stopping` resolves, and records their extent.
+    fn messages(
+        &self,
+        batches: BoxStream<'static, Batch>,
+        stopping: oneshot::Receiver<()>,
+        extent: &Arc<Mutex<Extent>>,
+    ) -> BoxStream<'static, Vec<ImportRow>> {
+        let is_redis = is_redis(&self.table.description().name);
+        let extent = Arc::clone(extent);
+        let mut batches = batches.take_until(stopping);
+        let messages = poll_fn(move |context| {
+            let batch = std::task::ready!(batches.poll_next_unpin(context));
+            let mut extent = extent.lock();
+            match &batch {
+                Some(batch) => extent.last_line = batch.last().map_or(extent.last_line, |it| it.0),
+                None => extent.has_ended |= batches.take_result().is_none(),
+            }
+            Poll::Ready(batch.map(|batch| to_message(batch, is_redis)))
+        });
+        messages.fuse().boxed()
+    }
+}
+
+impl Selection {
+    fn next(&mut self) -> Result<Option<Numbered<ExportedRow>>> {
+        let found = self.rows.find(|at| self.duplicates.has_lost(at) == self.wants_losers)?;
+        Ok(found.map(|(line, row)| (line, Ok(row))))
+    }
+}
+
+fn interrupted() -> Failure {
+    Failure::new(Exit::Retry, "interrupted by a signal")
+}
+
+/// Explains an early end. Without a `cause` or a signal, the node has rejected a row.
+fn stopped(mut report: Report, extent: Extent, cause: Option<Failure>) -> Result<Report> {
+    let cause = if extent.is_interrupted { Some(interrupted()) } else { cause };
+    let advice = "the node rejected a row; correct it, or use --skip-invalid";
+    let cause = cause.unwrap_or_else(|| Failure::fix(advice));
+    if cause.exit() != Exit::Fix {
+        return Err(failed(&report, extent, &cause.into()));
+    }
+    eprintln!("{}: {cause}", report.describe_stop(extent.last_line));
+    report.stop_after(extent.last_line);
+    Ok(report)
+}
+
+fn failed(report: &Report, extent: Extent, cause: &anyhow::Error) -> anyhow::Error {
+    let message = format!("{}: {cause:#}", report.describe_stop(extent.last_line));
+    Failure::new(exit_of(cause), message).into()
+}
+
+fn to_message(batch: Batch, is_redis: bool) -> Vec<ImportRow> {
+    let mut message = Vec::with_capacity(batch.len());
+    for (line, row) in batch {
+        message.extend(row.map(|row| to_import(row, is_redis).line(line)));
+    }
+    message
 }
 
 fn to_import(row: ExportedRow, is_redis: bool) -> ImportRow {
@@ -201,54 +311,4 @@ fn to_import(row: ExportedRow, is_redis: bool) -> ImportRow {
     let expires_at = expires_at.filter(|_| has_expiry).map(Expiry::At);
     let import = set(import, expires_at, ImportRow::expiry);
     set(import, version, ImportRow::version)
-}
-
-/// The messages of an import, in row order. A message is sent when it is full, or after a pause.
-/// After a long pause an empty message is sent, because a node aborts the import of a silent
-/// client.
-fn messages(
-    full: mpsc::Receiver<Vec<ImportRow>>,
-    draft: Arc<Mutex<Draft>>,
-) -> impl Stream<Item = Vec<ImportRow>> {
-    unfold((full, draft), |(mut full, draft)| async move {
-        let began = Instant::now();
-        let message = loop {
-            if let Ok(message) = timeout(PAUSE, full.recv()).await {
-                break message?;
-            }
-            let mut open = draft.lock();
-            // A message that was filled since the pause ended has earlier rows than the draft.
-            if let Ok(message) = full.try_recv() {
-                break message;
-            }
-            if !open.rows.is_empty() || began.elapsed() >= SILENCE_MAX {
-                break std::mem::take(&mut *open).rows;
-            }
-        };
-        Some((message, (full, draft)))
-    })
-}
-
-#[cfg(test)]
-mod tests {
-    use futures::StreamExt;
-
-    use super::*;
-
-    #[tokio::test(start_paused = true)]
-    async fn a_pipe_that_pauses_has_its_rows_sent_in_order_and_does_not_silence_the_import() {
-        let (sender, receiver) = mpsc::channel(2);
-        let draft: Arc<Mutex<Draft>> = Arc::default();
-        let mut messages = Box::pin(messages(receiver, Arc::clone(&draft)));
-        let rows = |line| vec![ImportRow::put("k", "v").line(line)];
-        draft.lock().rows = rows(2);
-        sender.send(rows(1)).await.expect("somebody listens");
-        assert_eq!(messages.next().await, Some(rows(1)));
-        assert_eq!(messages.next().await, Some(rows(2)), "after a pause");
-        let began = Instant::now();
-        assert_eq!(messages.next().await, Some(Vec::new()));
-        assert!(began.elapsed() >= SILENCE_MAX);
-        drop(sender);
-        assert_eq!(messages.next().await, None);
-    }
 }

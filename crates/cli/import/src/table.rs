@@ -1,12 +1,9 @@
 //! Creates the table of an import, and declares its columns.
 
-use breccia_client::{
-    Code, Column, ColumnType, DecimalType, Grant, Right, TableKind, TableOptions,
-};
+use breccia_client::{Code, Column, ColumnType, DecimalType, TableKind, TableOptions};
 use breccia_command::client::Server;
 use breccia_command::exit::Failure;
 use breccia_transfer::table::{fixed_columns, set_columns};
-use breccia_types::RequestError;
 use breccia_types::table::live_name;
 
 use super::schema::has_long_fraction;
@@ -77,21 +74,6 @@ pub(super) fn to_create(
         )),
         (Some(_), _) => Ok(None),
     }
-}
-
-/// Rejects a user who could create the table, but could write no row into it.
-pub(super) async fn check_may_write(server: &Server, name: &str) -> Result<(), Failure> {
-    let Some(user) = server.signed_in_user().await else { return Ok(()) };
-    let writes = |grant: &Grant| {
-        matches!(grant.right, Right::Write | Right::Admin)
-            && grant.on.as_deref().is_none_or(|on| on == name)
-    };
-    if user.grants.iter().any(writes) {
-        return Ok(());
-    }
-    let table = Some(name.to_owned());
-    let denial = RequestError::NotPermitted { user: user.name, right: Right::Write, table };
-    Err(Failure::fix(denial.to_string()))
 }
 
 /// Drops a table that this import has created, unless it has rows, so that a failure leaves

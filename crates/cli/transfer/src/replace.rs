@@ -9,7 +9,7 @@ use breccia_command::client::{Server, set};
 use breccia_command::exit::Failure;
 use serde_json::{Value, json};
 
-pub use self::guards::{Guards, RowCounts, count_stored};
+pub use self::guards::{Guards, RowCounts};
 pub use self::load::{StagedLoad, import_name};
 pub use self::publish::{PublishArgs, Published};
 

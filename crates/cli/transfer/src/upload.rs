@@ -15,7 +15,9 @@ use std::time::Duration;
 
 use breccia_api::v1;
 use breccia_api::v1::import_row::Content;
-use breccia_client::{Code, Error, Import, ImportRow, ImportSummary, Request, Table, TableKind};
+use breccia_client::{
+    Code, Error, Import, ImportProgress, ImportRow, ImportSummary, Request, Table, TableKind,
+};
 use breccia_command::client::{Server, set};
 use breccia_command::exit::{Exit, Failure};
 use breccia_command::payload;
@@ -23,6 +25,7 @@ use bytes::Bytes;
 use futures::stream::{self, Stream, StreamExt};
 use parking_lot::Mutex;
 use prost::Message;
+use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
 use self::collections::Collections;
@@ -66,12 +69,30 @@ pub struct Upload<'a> {
     options: UploadOptions,
     collections: Arc<Mutex<Collections>>,
     unconfirmed: Arc<Mutex<Unconfirmed>>,
+    progress: watch::Sender<ImportProgress>,
 }
 
 impl<'a> Upload<'a> {
     /// Begins an upload, without sending anything.
     pub fn new(server: &'a Server, table: Table, options: UploadOptions) -> Self {
-        Self { server, table, options, collections: Arc::default(), unconfirmed: Arc::default() }
+        Self {
+            server,
+            table,
+            options,
+            collections: Arc::default(),
+            unconfirmed: Arc::default(),
+            progress: watch::Sender::default(),
+        }
+    }
+
+    /// The rows that the current call of a sending method is known to have written and rejected.
+    pub fn progress(&self) -> watch::Receiver<ImportProgress> {
+        self.progress.subscribe()
+    }
+
+    fn announce(&self, total: &ImportSummary) {
+        let ImportSummary { rows_written, rows_failed, rows_skipped, .. } = *total;
+        self.progress.send_replace(ImportProgress { rows_written, rows_failed, rows_skipped });
     }
 
     /// Writes rows. After a failure, any of them may have been written.
@@ -82,7 +103,7 @@ impl<'a> Upload<'a> {
         let has_collections = is_redis(&self.table.description().name);
         if has_collections && self.options.if_absent {
             // Only a node that sees all parts can tell a skipped collection from a disturbed one.
-            return self.server.ask(self.request(messages)).await;
+            return self.server.ask(self.request(messages).progress(self.progress.clone())).await;
         }
         let collections = Arc::clone(&self.collections);
         let messages = messages.inspect(move |rows| {
@@ -94,7 +115,7 @@ impl<'a> Upload<'a> {
         if self.server.can_fail_over() {
             return self.send_segments(messages, &self.target().await?).await;
         }
-        self.server.ask(self.request(messages)).await
+        self.server.ask(self.request(messages).progress(self.progress.clone())).await
     }
 
     /// Fails if a Redis collection that was sent since the last check has lost members.
@@ -144,6 +165,7 @@ impl<'a> Upload<'a> {
             let (summary, following) = tokio::try_join!(writing, reading)?;
             next = following;
             add_summary(&mut total, summary);
+            self.announce(&total);
         }
         Ok(total)
     }
@@ -183,7 +205,7 @@ impl<'a> Upload<'a> {
 }
 
 /// Adds the outcome of one import, and keeps the failures with the lowest line numbers.
-fn add_summary(total: &mut ImportSummary, summary: ImportSummary) {
+pub fn add_summary(total: &mut ImportSummary, summary: ImportSummary) {
     total.rows_written += summary.rows_written;
     total.rows_skipped += summary.rows_skipped;
     total.rows_failed += summary.rows_failed;

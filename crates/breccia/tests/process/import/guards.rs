@@ -55,14 +55,12 @@ fn a_publish_prints_its_row_counts_and_shrinks_a_table_only_as_far_as_allowed() 
     for invalid in ["0.1", "101%", "NaN%"] {
         assert_fails(&replace(&node, "most.csv", &["--max-shrink", invalid]), 2, &["0% to 100%"]);
     }
-    for guard in ["--max-shrink 1%", "--unique", "--check t:next"] {
+    for guard in ["--max-shrink 1%", "--check t:next"] {
         let unguarded = run(&node, &format!("import t most.csv --key {{id}} {guard}"));
         assert_fails(&unguarded, 2, &["--replace"]);
     }
     assert_fails(
-        &run(&node, "import t most.csv --key {id} --unique --overwrite"),
-        2,
-        &["--unique"],
+        &run(&node, "import t most.csv --key {id} --max-shrink 1% --overwrite"), 2, &["--max-shrink"],
     );
     let report = document(run(&node, "table publish t --max-shrink 5.7% --json"));
     assert_eq!(json!([report["old_rows"], report["new_rows"]]), json!([1_000, 943]));
@@ -99,14 +97,15 @@ fn a_check_passes_only_if_it_reads_the_new_rows_and_returns_nothing_but_true() {
 }
 
 #[test]
-fn unique_rejects_a_repeated_key_or_version() {
+fn a_replacement_rejects_a_repeated_key_or_version_before_it_stages_a_copy() {
     let (folder, node) = Node::alone();
     write(folder.path(), "days.csv", "id,day\n1,2024-01-01\n1,2024-01-02\n2,2024-01-01\n");
     write(folder.path(), "twice.csv", "id,day\n1,2024-01-01\n1,2024-01-01\n2,2024-01-01\n");
-    assert_fails(&replace(&node, "days.csv", &["--unique"]), 4, &["1 of 3 rows have the key"]);
+    assert_fails(&replace(&node, "days.csv", &[]), 4, &["line 3 (key 1) repeats the key of line 2"]);
+    assert_fails(&run(&node, "table publish t"), 4, &["no staged copy"]);
     run(&node, "import u days.csv --key {id}/{day} --replace --unique").ok();
-    let versions = ["--unique", "--version", "day"];
-    assert_fails(&replace(&node, "twice.csv", &versions), 4, &["only 2 of 3 rows"]);
+    let versions = ["--version", "day"];
+    assert_fails(&replace(&node, "twice.csv", &versions), 4, &["repeats the key and version"]);
     assert!(replace(&node, "days.csv", &versions).ok().contains("(0 → 2 rows)"));
 }
 

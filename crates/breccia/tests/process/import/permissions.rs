@@ -137,7 +137,8 @@ fn no_command_stops_halfway_for_lack_of_a_permission() {
     assert_eq!((again.code, again.err.as_str()), (0, ""), "there is nothing left to declare");
     let blind = cluster.user("blind", &["write t"]);
     let partial = cluster.run(&blind, "import t - --format csv --key {id}", "id\n1\n");
-    assert!(partial.code == 0 && partial.err.contains("erases price from any"), "{partial:?}");
+    assert_fails(&partial, 4, &["nothing was written", "could erase price", "--overwrite"]);
+    import(&blind, "t").ok();
 
     for token in [writer, cluster.user("manager", &["manage"])] {
         let denied = import(&token, "new");
@@ -148,8 +149,8 @@ fn no_command_stops_halfway_for_lack_of_a_permission() {
     }
     let loader = cluster.user("loader", &["manage", "write new --prefix shop/"]);
     let denied = import(&loader, "new");
-    assert!(denied.code == 4 && denied.out.contains("1 row rejected"), "{denied:?}");
-    assert_eq!(cluster.follow(&denied.err), "table drop new --keep-grants");
+    assert!(denied.code == 4 && denied.err.contains("only for keys that begin with shop/"), "{denied:?}");
+    assert_eq!(cluster.as_admin("table describe new").code, 4);
 
     let leaving = cluster.user("leaving", &["admin,read"]);
     cluster.run(&leaving, "revoke leaving admin,read", "").ok();

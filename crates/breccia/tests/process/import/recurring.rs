@@ -42,7 +42,7 @@ fn a_declared_column_keeps_its_type_and_rejects_the_lines_that_do_not_fit() {
             node.run(&["table", "create", &table, "--column", &format!("v:{declared}")]).ok();
             // The first import must not make the column count as inferred.
             load(&node, &table, format, &texts[..1], &[]).ok();
-            let said = load(&node, &table, format, texts, &[]);
+            let said = load(&node, &table, format, texts, &["--skip-invalid"]);
             assert!(said.code == 4 && said.err.contains(message), "{table}: {said:?}");
             assert_eq!(values(&node, &table), stored, "{table}");
             assert_eq!(types_of(&node, &table)[0], declared);
@@ -55,7 +55,7 @@ fn declaring_an_inferred_column_fixes_its_type_and_no_other() {
     let (_dir, node) = Node::alone();
     import(&node, "t", "id,v,w\n1,1,1\n", &KEY).ok();
     node.run(&["table", "alter", "t", "--column", "v:integer"]).ok();
-    let said = import(&node, "t", "id,v,w\n2,\"1,200\",2.5\n3,x,3\n", &KEY);
+    let said = import(&node, "t", "id,v,w\n2,\"1,200\",2.5\n3,x,3\n", &["--key", "{id}", "--skip-invalid"]);
     assert!(said.code == 4 && said.out.contains("; 1 invalid line"), "{said:?}");
     let export = "_key,id,v,w\n4,4,2.5,1\n";
     let said = import(&node, "t", export, &[]);
@@ -90,31 +90,6 @@ fn local_and_serial_dates_are_read_with_the_option_that_the_note_names() {
 }
 
 #[test]
-fn an_import_warns_if_it_erases_fields_of_the_rows_that_it_replaces() {
-    let (_dir, node) = Node::alone();
-    import(&node, "t", "id,v,name\n1,1,Tea\n2,2,\n40,3,Milk\n", &KEY).ok();
-    for (text, options) in [
-        ("id,v,name\n1,2,Tea\n", &KEY[..]),
-        ("id,v\n2,3\n7,1\n", &KEY),
-        ("_key,_deleted\n7,true\n", &[]),
-    ] {
-        let said = import(&node, "t", text, options);
-        assert_eq!((said.code, said.err.as_str()), (0, ""), "{text}");
-    }
-    let said = import(&node, "t", "_key,v\n1,4\n", &[]);
-    assert!(said.code == 0 && said.err.contains("erases id, name from the row 1,"), "{said:?}");
-    let said = load(&node, "t", "csv", &["1"; 50], &[]);
-    assert!(said.err.contains("erases name from any rows that it replaces"), "{said:?}");
-
-    let part = r#"{"type":"set","version":5,"members":[{"member":"red"}]}"#;
-    let line = format!(r#"{{"key":"colors","value":{part},"version":5}}"#);
-    for _ in 0..2 {
-        let said = node.run_with(&["import", "redis", "-"], line.as_bytes());
-        assert_eq!((said.code, said.err.as_str()), (0, ""));
-    }
-}
-
-#[test]
 fn an_ambiguous_amount_is_rejected_unless_its_column_or_the_option_decides() {
     let (_dir, node) = Node::alone();
     let cases = [
@@ -131,7 +106,7 @@ fn an_ambiguous_amount_is_rejected_unless_its_column_or_the_option_decides() {
         node.run(&["table", "create", &declared, "--column", "v:decimal(9,2)"]).ok();
         load(&node, &inferred, "csv", &["0.5"], &[]).ok();
         node.run(&["del", &inferred, "0"]).ok();
-        let options: Vec<_> = KEY.into_iter().chain(option.split_whitespace()).collect();
+        let options: Vec<_> = KEY.into_iter().chain(["--skip-invalid"]).chain(option.split_whitespace()).collect();
         for table in [declared, inferred] {
             let said = import(&node, &table, text, &options);
             assert!(said.code == code && said.err.contains(message), "{table}: {said:?}");

@@ -18,7 +18,7 @@ fn each_column_gets_one_type_for_all_files_and_messages_name_the_file() {
 
     write(dir.path(), "in/b.csv", "n;id;zip;at\n2,5;2;01234;2026-01-01 10:30\nshort\n");
     write(dir.path(), "in/year=2026/c.csv", "id,zip,n,at\n3,,,\n");
-    let said = node.run(&["import", "t", "in", "--key", "{id}", "--json"]);
+    let said = node.run(&["import", "t", "in", "--key", "{id}", "--json", "--skip-invalid"]);
     assert!(said.code == 4 && said.err.contains("in/b.csv: line 3: "), "{said:?}");
     let report: Value = serde_json::from_str(&said.out).expect("JSON");
     let bad = &report["first_bad_lines"][0];

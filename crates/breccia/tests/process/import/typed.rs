@@ -25,7 +25,7 @@ fn an_import_takes_keys_defaults_and_identities_from_the_schema() {
     assert_eq!(document["schema"]["primary_key"], json!(["id"]));
     assert!(node.run(&["table", "describe", "t"]).ok().contains("identity (serial)"));
     let import = |format: &str, text: &str| {
-        node.run_with(&["import", "t", "-", "--format", format], text.as_bytes())
+        node.run_with(&["import", "t", "-", "--format", format, "--skip-invalid"], text.as_bytes())
     };
 
     let said = import("csv", "id,n,tags\n7,1,\"{1,2}\"\n2,40000,\n3,0,\n4,1.5,\n5,2,[3]\n");
@@ -44,30 +44,6 @@ fn an_import_takes_keys_defaults_and_identities_from_the_schema() {
     assert!(format!("{:?}", import("csv", "n,s\n5,a\n")).contains("23505"));
     let other_key = node.run_with(&["import", "t", "-", "--key", "{n}"], b"id,n\n1,1\n");
     assert!(other_key.err.contains("omit --key"), "{other_key:?}");
-}
-
-#[test]
-fn rejected_rows_are_not_reported_as_replacing_earlier_ones() {
-    let (_folder, node) = Node::alone();
-    write(&node, "create table t (id int primary key, email text unique)");
-    write(&node, "insert into t values (1, 'taken')");
-    let rejected = "id,email\n2,a\n2,taken\n";
-    let said = node.run_with(&["import", "t", "-", "--format", "csv"], rejected.as_bytes());
-    let counts = "; 1 row rejected; 1 repeated an earlier key (written or rejected)\n";
-    assert!(said.out.ends_with(counts), "{said:?}");
-
-    for (text, repeated, replaced) in [
-        (rejected, 1, Value::Null),
-        ("id,email\n3,b\n3,c\n", 1, json!(1)),
-        ("id,email\n4,d\n5,taken\n", 0, json!(0)),
-    ] {
-        let arguments = ["import", "t", "-", "--format", "csv", "--json"];
-        let said = node.run_with(&arguments, text.as_bytes());
-        let report: Value = serde_json::from_str(&said.out).expect("JSON");
-        assert_eq!(report["repeated_keys"], json!(repeated), "{said:?}");
-        assert_eq!(report.get("replaced_rows"), Some(&replaced), "{said:?}");
-    }
-    assert_eq!(select(&node, "select * from t order by id"), "id,email\n1,taken\n2,a\n3,c\n4,d\n");
 }
 
 #[test]

@@ -123,5 +123,6 @@ pub(super) fn open_export(text: Text, delimiter: u8, schema: &Schema) -> Result<
     let first = first.iter().filter_map(|line| split_line(line, delimiter));
     first.for_each(|record| header.learn(record.fields()));
     let members = Members::with_rules(schema.rules());
-    Ok(Box::new(Exported { records, header, members, has_begun: false }))
+    let has_whole_rows = schema.is_covered_by(&names);
+    Ok(Box::new(Exported { records, header, members, has_begun: false, has_whole_rows }))
 }

@@ -68,10 +68,6 @@ impl Rows for Table {
         Some(self.survey.columns.iter().map(|column| column.name.clone()).collect())
     }
 
-    fn fields(&self) -> Vec<String> {
-        self.survey.columns.iter().map(|column| column.stored.clone()).collect()
-    }
-
     fn notes(&self) -> Vec<String> {
         let columns = &self.survey.columns;
         let amounts = columns.iter().filter_map(|it| it.amounts.as_ref()?.note(&it.name));
@@ -207,6 +203,7 @@ pub(super) struct Exported {
     pub(super) members: Members,
     /// Whether a record was read.
     pub(super) has_begun: bool,
+    pub(super) has_whole_rows: bool,
 }
 
 impl Rows for Exported {
@@ -234,8 +231,8 @@ impl Rows for Exported {
         self.members.columns()
     }
 
-    fn fields(&self) -> Vec<String> {
-        self.members.names()
+    fn has_whole_rows(&self) -> bool {
+        self.has_whole_rows
     }
 
     fn notes(&self) -> Vec<String> {

@@ -76,6 +76,8 @@ pub(super) fn url_of(import: &Import) -> Result<Option<&str>, Failure> {
     let has_file_option = import.has_parsing_option()
         || import.format.is_some()
         || import.column_family.is_some()
+        || import.source_ttl.is_some()
+        || import.check.is_given()
         || import.overwrite
         || import.if_absent
         || import.replace

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use breccia_client::{Code, Request, TableDescription, TableKind};
+use breccia_client::{Code, Request};
 use breccia_command::client::{Server, set};
 use breccia_command::exit::Failure;
 use breccia_types::table::staged_name;
@@ -96,19 +96,6 @@ impl RowCounts {
             "it would shrink from {old} to {new} rows, by more than --max-shrink {percent_max}%"
         ))
     }
-}
-
-/// Counts the rows of a table, or the versions of a versioned one, for a check.
-pub async fn count_stored(server: &Server, table: &TableDescription) -> Result<u64, Failure> {
-    if table.options.kind != TableKind::Versioned {
-        let count = server.rows_of(&table.name).count();
-        let count = count.deadline(server.timeout.unwrap_or(COUNT_TIMEOUT));
-        return server.ask(count).await.map_err(not_counted);
-    }
-    let query = format!("select count(*) as stored from versions('{}')", table.name);
-    let mut rows = server.sql(query).rows::<Value>();
-    let row = server.ask(rows.try_next()).await.map_err(not_counted)?;
-    Ok(row.and_then(|row| row.get("stored")?.as_u64()).unwrap_or(0))
 }
 
 fn not_counted(failure: Failure) -> Failure {

@@ -72,15 +72,10 @@ impl Upload<'_> {
         };
         drop(on_found);
         let mut total = starting.await?;
-        let sent = tokio::select! {
-            sent = self.send_divided(remaining(), &leaders, &target, &mut total) => sent,
+        self.announce(&total);
+        tokio::select! {
+            sent = self.send_divided(remaining(), &leaders, &target, &mut total) => sent?,
             never = leaders.follow() => match never {},
-        };
-        if let Err(failure) = sent {
-            let written = total.rows_written;
-            let message =
-                format!("the import stopped after writing at least {written} rows: {failure}");
-            return Err(Failure::new(failure.exit(), message));
         }
         Ok(total)
     }
@@ -93,7 +88,8 @@ impl Upload<'_> {
         if self.server.can_fail_over() {
             return self.send_segments(messages, target).await;
         }
-        self.server.ask(self.request(messages).table_id(target.description().id)).await
+        let import = self.request(messages).table_id(target.description().id);
+        self.server.ask(import.progress(self.progress.clone())).await
     }
 
     async fn send_divided(
@@ -142,6 +138,7 @@ impl Upload<'_> {
         }
         add_summary(total, forwarded?);
         add_summary(total, self.forward(returned, target).await?);
+        self.announce(total);
         Ok(())
     }
 

@@ -152,9 +152,9 @@ impl Secured {
         let mut headers = vec![if path.ends_with("/import") { NDJSON } else { JSON }];
         headers.extend(bearer.as_deref().map(|bearer| ("authorization", bearer)));
         let answer = self.server.send(method, path, &headers, body.to_string().as_bytes()).await;
-        // An import names the problems of its lines.
+        // An import names the problems of its lines after its own.
         let code =
-            answer.text().split_once("\"code\":\"").and_then(|(_, rest)| rest.split('"').next());
+            answer.text().rsplit_once("\"code\":\"").and_then(|(_, rest)| rest.split('"').next());
         (answer.status, code.unwrap_or_default().to_owned())
     }
 

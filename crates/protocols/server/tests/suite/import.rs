@@ -21,7 +21,10 @@ async fn bad_lines_are_reported_by_number_and_good_ones_are_kept() {
         "{\"key\":\"d\",\"value\":{\"base64\":\"/w==\"}}",
     );
     let path = "/v1/tables/t/import";
-    let summary = server.send("POST", path, &[NDJSON], body.as_bytes()).await.ok();
+    let answer = server.send("POST", path, &[NDJSON], body.as_bytes()).await;
+    let problem: serde_json::Value = serde_json::from_slice(&answer.body).expect("JSON");
+    assert_eq!((answer.status, &problem["code"]), (422, &json!("rows-rejected")));
+    let summary = &problem["summary"];
     assert_eq!(summary["rows_written"], 2);
     assert_eq!(summary["rows_failed"], 3);
     let failures = summary["failures"].as_array().expect("failures");
@@ -53,7 +56,7 @@ async fn a_version_far_in_the_future_is_rejected_on_every_route_unless_it_is_all
         assert!(why.contains("366 days") && why.contains(allow.0), "{why}");
     }
     let lines = format!("{put}\n{}\n", json!({ "key": "n", "value": "x", "version_micros": 7 }));
-    let path = "/v1/tables/v/import";
+    let path = "/v1/tables/v/import?strict=false";
     let summary = server.send("POST", path, &[NDJSON], lines.as_bytes()).await.ok();
     assert_eq!((&summary["rows_written"], &summary["rows_failed"]), (&json!(1), &json!(1)));
     let history = server.get("/v1/tables/v/rows/k/history").await.ok();
@@ -90,7 +93,7 @@ async fn many_failures_are_counted_and_the_first_are_told() {
     let server = Running::start().await;
     server.create("m", "monoid:sum:i64").await;
     let body = "{\"key\":\"k\",\"value\":\"x\"}\n".repeat(250) + "{\"key\":\"k\",\"value\":\"5\"}";
-    let path = "/v1/tables/m/import?mode=merge";
+    let path = "/v1/tables/m/import?mode=merge&strict=false";
     let summary = server.send("POST", path, &[NDJSON], body.as_bytes()).await.ok();
     assert_eq!(summary["rows_failed"], 250);
     assert_eq!(summary["failures"].as_array().map(Vec::len), Some(100));
@@ -107,7 +110,7 @@ async fn overlapping_batches_keep_the_order_of_a_key_and_report_the_earliest_fai
         _ => format!("{}\n", json!({ "key": format!("k{}", line % 7), "value": line.to_string() })),
     };
     let body: String = (1..=20_999).map(row).collect();
-    let summary = server.send("POST", "/v1/tables/t/import", &[NDJSON], body.as_bytes()).await.ok();
+    let summary = server.send("POST", "/v1/tables/t/import?strict=false", &[NDJSON], body.as_bytes()).await.ok();
     assert_eq!([&summary["rows_written"], &summary["rows_failed"]], [20_790, 209]);
     assert_eq!(summary["failures"][99]["line"], 10_000);
     for line in 20_993..=20_999 {
@@ -172,7 +175,7 @@ async fn refused_lines_give_their_memory_back_however_many_they_are() {
     let oversize = Account::new(pool, 0).reservation();
     assert!(oversize.try_grow(usize::MAX / 2));
     let lines = pool.usage().capacity_bytes / line.len() + 2;
-    let answer = server.send("POST", "/v1/tables/t/import", &[NDJSON], &line.repeat(lines)).await;
+    let answer = server.send("POST", "/v1/tables/t/import?strict=false", &[NDJSON], &line.repeat(lines)).await;
     assert_eq!(answer.ok()["rows_failed"], lines);
 }
 

@@ -12,7 +12,7 @@ fn part(key: &str, version: i64, kind: &str, members: &[Value]) -> Value {
 
 async fn import(server: &Running, table: &str, rows: &[Value]) -> Value {
     let lines: String = rows.iter().map(|row| format!("{row}\n")).collect();
-    let path = format!("/v1/tables/{table}/import");
+    let path = format!("/v1/tables/{table}/import?strict=false");
     server.send("POST", &path, &[NDJSON], lines.as_bytes()).await.ok()
 }
 

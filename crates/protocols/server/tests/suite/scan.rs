@@ -80,7 +80,7 @@ async fn a_stream_of_lines_goes_on_over_pages_and_can_be_imported_again() {
     assert_eq!(limited.text().lines().count(), 1_200);
 
     server.create("copy", "plain").await;
-    let path = "/v1/tables/copy/import";
+    let path = "/v1/tables/copy/import?strict=false";
     let imported = server.send("POST", path, &[NDJSON], &stream.body).await.ok();
     assert_eq!(imported["rows_written"], 2_500);
     let copy = server.send("GET", "/v1/tables/copy/rows", &accept, b"").await;

@@ -234,7 +234,7 @@ async fn a_conflicting_release_is_reported_until_the_conflict_is_accepted() {
 async fn an_import_needs_an_admin_and_does_not_replace_rows_unless_asked() {
     let bank = Bank::start().await;
     let lines = "{\"key\":\"anna\",\"value\":\"5\"}\n{\"key\":\"bert\",\"value\":\"-5\"}\n";
-    let summary = bank.import("", lines).await.ok();
+    let summary = bank.import("?strict=false", lines).await.ok();
     assert_eq!((&summary["rows_written"], &summary["failures"][0]["line"]), (&json!(1), &json!(2)));
     let again = r#"{"key":"anna","value":"6"}"#;
     assert!(bank.import("", again).await.problem(400, "invalid-argument").contains("not empty"));

@@ -2,6 +2,7 @@
 
 mod damage;
 mod records;
+mod rows;
 
 use std::fs::{self, File};
 use std::path::Path;
@@ -69,6 +70,15 @@ pub enum ForeignError {
          compaction with the database's own program"
     )]
     UnmergedOperands,
+    /// A row has several values, for which there is no common representation.
+    #[error(
+        "the row {key} was written with PutEntity, and has other columns than the default one: \
+         export the rows with the database's own program"
+    )]
+    WideColumns {
+        /// The first such key, with escapes.
+        key: String,
+    },
     /// The requested column family does not exist.
     #[error("it has no column family {name:?}; its column families are {}", .families.join(", "))]
     UnknownFamily {
@@ -163,6 +173,19 @@ impl ForeignDatabase {
         &self.family
     }
 
+    /// Whether the column family was last opened with `DBWithTTL`, which ends each value with the
+    /// time of its write.
+    #[must_use]
+    pub fn has_ttl(&self) -> bool {
+        let options = latest_options(self.database.path()).unwrap_or_default();
+        let header = format!("[CFOptions \"{}\"]", self.family);
+        let section = options.lines().map(str::trim).skip_while(|line| *line != header).skip(1);
+        let mut section = section.take_while(|line| !line.starts_with('['));
+        section.any(|line| {
+            line.starts_with("compaction_filter") && line.contains("TtlCompactionFilter")
+        })
+    }
+
     /// Returns the keys and values that follow the key `after`, in order. The page ends with the
     /// row that reaches `bytes`, and is empty only at the end of the database.
     ///
@@ -240,18 +263,27 @@ fn is_locked(directory: &Path) -> bool {
 /// The directory of the write-ahead log, if the database's latest options name one and its own
 /// directory has no log.
 fn separate_log(directory: &Path) -> Option<String> {
-    let entries = fs::read_dir(directory).ok()?.filter_map(Result::ok);
-    let names: Vec<_> = entries.filter_map(|entry| entry.file_name().into_string().ok()).collect();
-    if names.iter().any(|name| file_number(name, ".log").is_some()) {
+    if file_names(directory)?.iter().any(|name| file_number(name, ".log").is_some()) {
         return None;
     }
-    let number = |name: &String| name.strip_prefix("OPTIONS-")?.parse::<u64>().ok();
-    let (_, latest) = names.iter().filter_map(|name| Some((number(name)?, name))).max()?;
-    let options = fs::read_to_string(directory.join(latest)).ok()?;
+    let options = latest_options(directory)?;
     let named = options.lines().find_map(|line| line.trim().strip_prefix("wal_dir="))?;
     // Older versions name the database's own directory, from which a copy may have been made.
     let is_own = named.is_empty() || ForeignDatabase::exists(Path::new(named));
     (!is_own).then(|| named.to_owned())
+}
+
+/// The text of the latest OPTIONS file.
+fn latest_options(directory: &Path) -> Option<String> {
+    let names = file_names(directory)?;
+    let number = |name: &String| name.strip_prefix("OPTIONS-")?.parse::<u64>().ok();
+    let (_, latest) = names.iter().filter_map(|name| Some((number(name)?, name))).max()?;
+    fs::read_to_string(directory.join(latest)).ok()
+}
+
+fn file_names(directory: &Path) -> Option<Vec<String>> {
+    let entries = fs::read_dir(directory).ok()?.filter_map(Result::ok);
+    Some(entries.filter_map(|entry| entry.file_name().into_string().ok()).collect())
 }
 
 /// The number in a name such as `000012.log`; `None` if RocksDB does not name its files so.

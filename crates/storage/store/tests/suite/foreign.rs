@@ -5,7 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use breccia_store::{ForeignDamage, ForeignDatabase, ForeignError};
-use rocksdb::{DB, DBCompressionType, MergeOperands, Options};
+use rocksdb::{DB, DBCompressionType, MergeOperands, Options, WriteBatch};
 use tempfile::{TempDir, tempdir};
 
 type Rows = BTreeMap<Vec<u8>, Vec<u8>>;
@@ -21,6 +21,7 @@ fn database(configure: impl FnOnce(&mut Options), fill: impl FnOnce(&DB)) -> Tem
 
 fn read(directory: &Path, family: Option<&str>) -> Result<Rows, ForeignError> {
     let (database, mut rows) = (ForeignDatabase::open(directory, family)?, Rows::new());
+    database.verify_rows()?;
     loop {
         let page = database.read(rows.keys().next_back().map(Vec::as_slice), 1_000)?;
         if page.is_empty() {
@@ -261,4 +262,38 @@ fn no_truncation_of_the_manifest_loses_rows_unnoticed() {
         }
     }
     assert!(proven > 100, "{proven}");
+}
+
+#[test]
+fn a_row_with_wide_columns_is_rejected_unless_it_has_only_the_default_one() {
+    for (name, is_flushed) in [("", true), ("age", true), ("age", false)] {
+        // The bindings lack `PutEntity`. An entity has a version, a count, and then each name and
+        // value size, followed by the values.
+        let length = u8::try_from(name.len()).expect("is short");
+        let entity = [&[1, 1, length], name.as_bytes(), &[2], b"42"].concat();
+        let header = [0, 0, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0];
+        let batch = [&header[..], &[0x16, 3], b"ada", &[length + 6], &entity].concat();
+        let fill = |database: &DB| {
+            database.write(&WriteBatch::from_data(&batch)).expect("writes");
+            if is_flushed {
+                database.flush().expect("flushes");
+            }
+        };
+        let expected = match name {
+            "" => Ok(Rows::from([(b"ada".into(), b"42".into())])),
+            _ => Err(ForeignError::WideColumns { key: "ada".to_owned() }),
+        };
+        assert_eq!(read(database(|_| {}, fill).path(), None), expected);
+    }
+}
+
+#[test]
+fn a_database_with_a_time_to_live_is_recognized() {
+    let has_ttl =
+        |directory: &Path| ForeignDatabase::open(directory, None).expect("opens").has_ttl();
+    let directory = database(|_| {}, |_| {});
+    assert!(!has_ttl(directory.path()));
+    let ttl = std::time::Duration::from_secs(60);
+    drop(DB::open_with_ttl(&Options::default(), directory.path(), ttl).expect("opens"));
+    assert!(has_ttl(directory.path()));
 }

@@ -58,7 +58,12 @@ async fn describe_schema(
 ) -> Result<v1::DescribeSchemaResponse> {
     let app = reading(&app, &request)?;
     let table = app.node.catalog().table_now(&request.get_ref().name).await?;
-    Ok(v1::DescribeSchemaResponse { schema: table_schema::describe(&app.node, &table) })
+    let stored = app.node.catalog().schema_of(table.id).map(|it| serde_json::to_string(&*it));
+    let stored_json = stored.transpose().map_err(RequestError::internal)?.unwrap_or_default();
+    Ok(v1::DescribeSchemaResponse {
+        schema: table_schema::describe(&app.node, &table),
+        stored_json,
+    })
 }
 
 async fn export_schema(

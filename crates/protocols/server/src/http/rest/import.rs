@@ -35,9 +35,8 @@ pub(super) struct ImportParams {
     /// Allows an import into a service's table that already has rows.
     #[serde(default)]
     overwrite: bool,
-    /// Responds with an error if any row was rejected.
-    #[serde(default)]
-    strict: bool,
+    /// Responds with an error if any row was rejected, unless it is false.
+    strict: Option<bool>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Deserialize)]
@@ -119,13 +118,16 @@ pub(super) async fn import(
     let importer = Importer::start(&app, table, options, body).await?;
     let intake = RestImport { importer, mode: params.mode, kind, monoid, derives_keys, line: 0 };
     let summary = deadline.limit(intake.run(request.into_body())).await??;
-    if let Some(first) = summary.failures.first().filter(|_| params.strict) {
-        return Err(Problem::rows_rejected(format!(
+    let summary = SummaryBody::new(summary, params.mode);
+    if let Some(first) = summary.failures.first().filter(|_| params.strict != Some(false)) {
+        let detail = format!(
             "{} rows were written and {} were rejected, the first in line {}: {}",
-            summary.rows_written, summary.rows_failed, first.origin.line, first.error
-        )));
+            summary.rows_written, summary.rows_failed, first.line, first.message
+        );
+        let summary = serde_json::to_value(summary).map_err(RequestError::internal)?;
+        return Err(Problem::rows_rejected(detail, summary));
     }
-    Ok(Json(SummaryBody::new(summary, params.mode)))
+    Ok(Json(summary))
 }
 
 /// An import in progress, with the number of lines read so far.

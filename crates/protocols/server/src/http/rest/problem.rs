@@ -29,6 +29,8 @@ pub(crate) struct Problem {
     /// The gRPC code with which a service function rejected the call.
     grpc: Option<tonic::Code>,
     sqlstate: Option<Box<str>>,
+    /// The outcome of an import that has rejected rows.
+    summary: Option<Box<serde_json::Value>>,
 }
 
 /// A problem as JSON.
@@ -45,6 +47,8 @@ pub(crate) struct ProblemBody {
     grpc: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     sqlstate: Option<Box<str>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    summary: Option<Box<serde_json::Value>>,
 }
 
 impl Problem {
@@ -70,9 +74,11 @@ impl Problem {
         )
     }
 
-    /// A strict import has rejected some of its rows.
-    pub(super) const fn rows_rejected(detail: String) -> Self {
-        Self::fix(StatusCode::UNPROCESSABLE_ENTITY, "rows-rejected", "Rows rejected", detail)
+    /// An import has rejected some of its rows.
+    pub(super) fn rows_rejected(detail: String, summary: serde_json::Value) -> Self {
+        let status = StatusCode::UNPROCESSABLE_ENTITY;
+        let summary = Some(Box::new(summary));
+        Self { summary, ..Self::fix(status, "rows-rejected", "Rows rejected", detail) }
     }
 
     /// No route matches this path.
@@ -122,6 +128,7 @@ impl Problem {
             actor: Actor::Operator,
             grpc: None,
             sqlstate: None,
+            summary: None,
         }
     }
 
@@ -173,6 +180,7 @@ impl Problem {
             actor: Actor::Operator,
             grpc: None,
             sqlstate: None,
+            summary: None,
         }
     }
 
@@ -193,6 +201,7 @@ impl Problem {
             instance,
             grpc: self.grpc.map(|code| format!("{code:?}")),
             sqlstate: self.sqlstate,
+            summary: self.summary,
         }
     }
 
@@ -202,7 +211,16 @@ impl Problem {
         title: &'static str,
         detail: String,
     ) -> Self {
-        Self { status, code, title, detail, actor: Actor::Fix, grpc: None, sqlstate: None }
+        Self {
+            status,
+            code,
+            title,
+            detail,
+            actor: Actor::Fix,
+            grpc: None,
+            sqlstate: None,
+            summary: None,
+        }
     }
 }
 
@@ -217,6 +235,7 @@ impl From<RequestError> for Problem {
             actor: error.actor(),
             grpc: None,
             sqlstate: None,
+            summary: None,
         }
     }
 }
@@ -240,6 +259,7 @@ impl From<Overload> for Problem {
             actor: Actor::Retry,
             grpc: None,
             sqlstate: None,
+            summary: None,
         }
     }
 }
