@@ -141,7 +141,11 @@ fn unconfirmed_rows_are_sent_again_only_if_that_changes_nothing() {
     let import = |table: &str, rows: &str| {
         std::fs::write(folder.path().join("rows.ndjson"), rows).expect("writes");
         let both = format!("{},{}", dying_proxy(&node), node.http);
-        run_with(folder.path(), &["import", table, "rows.ndjson", "--server", &both, "--stream", "--on-duplicate=last"], b"")
+        run_with(
+            folder.path(),
+            &["import", table, "rows.ndjson", "--server", &both, "--stream", "--on-duplicate=last"],
+            b"",
+        )
     };
     let resend = |table: &str, rows: &str| {
         let said = import(table, rows);

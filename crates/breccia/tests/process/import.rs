@@ -88,7 +88,8 @@ fn compressed_tab_separated_and_json_files_are_read() {
     node.run(&["import", "t", "a.tsv.zst", "--key", "{a}"]).ok();
     assert_eq!(node.run(&["get", "t", "2"]).ok(), "{\"a\":2,\"b\":\"y\"}\n");
     write(dir.path(), "b.txt", "{\"k\":\"x\",\"n\":1}\n{\"k\":\"y\"}\nnope\n");
-    let said = node.run(&["import", "u", "b.txt", "--format", "ndjson", "--key", "{k}", "--skip-invalid"]);
+    let said =
+        node.run(&["import", "u", "b.txt", "--format", "ndjson", "--key", "{k}", "--skip-invalid"]);
     assert_eq!(said.code, 4);
     assert!(said.err.contains("line 3"), "{}", said.err);
     assert_eq!(node.run(&["get", "u", "x"]).ok(), "{\"k\":\"x\",\"n\":1}\n");
@@ -113,7 +114,8 @@ fn the_rows_before_a_file_breaks_off_are_written_and_counted_only_if_they_are_st
     assert!(said.code == 4 && said.err.contains("nothing was written"), "{said:?}");
     assert_eq!(node.run(&["table", "describe", "t"]).code, 4);
     let stream = ["--stream", "--skip-invalid", "--on-duplicate=last"];
-    let said = node.run(&[&["import", "t", "half.ndjson.zst", "--key", "{id}"][..], &stream].concat());
+    let said =
+        node.run(&[&["import", "t", "half.ndjson.zst", "--key", "{id}"][..], &stream].concat());
     assert_eq!(said.code, 4, "{said:?}");
     let all = ["scan", "t", "--json", "--limit", "5000"];
     let count = node.run(&all).ok().lines().count();
@@ -501,7 +503,8 @@ fn types_do_not_depend_on_blank_columns_or_on_lines_that_are_left_out() {
     assert_eq!(types_of(&node, "refunds"), ["integer", "float"]);
 
     let text = "id,n,at\na,1,2026-01-01\nb,x,never\n,y,2026-01-02\n";
-    let said = import(&node, "prices", text, &["--key", "{id}", "--version", "at", "--skip-invalid"]);
+    let said =
+        import(&node, "prices", text, &["--key", "{id}", "--version", "at", "--skip-invalid"]);
     assert!(said.code == 4 && said.out.contains("2 invalid lines"), "{said:?}");
     assert_eq!(types_of(&node, "prices"), ["text", "integer", "date"]);
 }

@@ -299,7 +299,10 @@ fn a_bitmap_in_pages_is_a_string_to_every_reader() {
 fn an_import_from_another_cluster_keeps_the_expiry_times_of_fields() {
     let ((_folder, source), (_other, target)) = (alone(&[]), alone(&[]));
     Client::standalone(&source).expect(&[("HSETEX h PXAT 4000000000000 FIELDS 1 f v", ":1")]);
-    target.run(&["import", "redis:0", &format!("redis://{}", address_of(&source))]).ok();
+    let url = format!("redis://{}", address_of(&source));
+    let following = target.run(&["import", "redis:0", &url, "--follow"]);
+    assert!(following.code == 4 && following.err.contains("omit --follow"), "{following:?}");
+    target.run(&["import", "redis:0", &url]).ok();
     Client::standalone(&target).expect(&[("HPEXPIRETIME h FIELDS 1 f", ":4000000000000")]);
 }
 

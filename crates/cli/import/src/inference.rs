@@ -259,14 +259,25 @@ impl Members {
 
     /// Takes a row of an export into account, after applying the rules to it.
     pub(super) fn observe_content(&mut self, content: &mut Content) {
-        match content {
-            _ if self.is_irregular && self.rules.0.is_empty() => {}
-            Content::Deleted => {}
-            Content::Value(value) if let Ok(mut object) = serde_json::from_slice(value) => {
-                if let Ok(Some(fitted)) = self.rules.fit(&mut object, value) {
+        if !self.is_irregular || !self.rules.0.is_empty() {
+            let mut object = serde_json::from_slice(content.bytes()).ok();
+            self.observe_parsed(content, object.as_mut());
+        }
+    }
+
+    /// Like [`Members::observe_content`], with the members of the value if it is an object.
+    pub(super) fn observe_parsed(
+        &mut self,
+        content: &mut Content,
+        object: Option<&mut Map<String, Value>>,
+    ) {
+        match (content, object) {
+            (Content::Deleted, _) => {}
+            (Content::Value(value), Some(object)) => {
+                if let Ok(Some(fitted)) = self.rules.fit(object, value) {
                     *value = fitted;
                 }
-                self.observe(&object);
+                self.observe(object);
             }
             _ => self.is_irregular = true,
         }

@@ -1,5 +1,6 @@
 //! Rows of NDJSON files and JSON arrays. Each row has its own types, so the file is read once.
 
+mod ahead;
 mod layout;
 
 use std::borrow::Cow;
@@ -16,6 +17,7 @@ use indexmap::IndexMap;
 use serde_json::value::RawValue;
 use serde_json::{Map, Value};
 
+use self::ahead::Ahead;
 use super::Rows;
 use super::dates::DateSample;
 use super::inference::Members;
@@ -30,8 +32,13 @@ use super::table::RowForm;
 const FIRST_LINES: usize = 1_000;
 const FIRST_BYTES: usize = 4 << 20;
 
+type Object = Map<String, Value>;
+
 struct Documents {
     lines: Lines,
+    /// The next lines of a file with keys, or those of an export.
+    objects: Ahead<Result<Object, String>>,
+    exported: Ahead<Result<(ExportedRow, Option<Object>), String>>,
     /// `None` for an export, whose rows have their keys.
     keys: Option<Keys>,
     kind: Option<RowForm>,
@@ -53,6 +60,7 @@ pub(super) fn open(
     keys: Option<Keys>,
     array: Option<&str>,
     schema: &Schema,
+    is_pipe: bool,
 ) -> Result<Box<dyn Rows>> {
     let text = layout::lines_of(first, text, array);
     let mut lines = if keys.is_none() { Lines::of_export(text) } else { Lines::new(text) };
@@ -107,6 +115,8 @@ pub(super) fn open(
     let definition = definition.map(|line| line.bytes.clone());
     Ok(Box::new(Documents {
         lines,
+        objects: Ahead::new(object, is_pipe),
+        exported: Ahead::new(exported_with_members, is_pipe),
         keys,
         kind,
         definition,
@@ -165,28 +175,32 @@ fn array_of_objects(object: &Map<String, Value>) -> Option<String> {
 
 impl Rows for Documents {
     fn next(&mut self) -> Result<Option<Numbered<ExportedRow>>> {
-        let Some(line) = self.lines.find(is_row)? else { return Ok(None) };
-        let row = match &self.keys {
-            None => exported(&line).map(|mut row| {
-                self.members.observe_content(&mut row.content);
-                row
-            }),
-            Some(keys) => object(&line).and_then(|mut object| {
-                let json = line.bytes.trim_ascii();
-                let fitted = self.members.rules.fit(&mut object, json)?;
-                let (key, version) = keys.of(line.number, |name| member(&object, &line, name))?;
-                self.spelling.compare(keys, line.number, &key, |name| {
-                    other_spelling(&object, &line, name, fitted.is_some())
-                });
-                self.members.observe(&object);
-                let mut value = fitted.unwrap_or_else(|| Bytes::copy_from_slice(json));
-                if self.json_columns.iter().any(|it| object.get(it).is_some_and(Value::is_string)) {
-                    value = quote_strings(&value, &self.json_columns)?;
-                }
-                let content = Content::Value(value);
-                Ok(ExportedRow { key, content, version, expires_at: None })
-            }),
+        let read = || self.lines.find(is_row);
+        let Some(keys) = &self.keys else {
+            let Some((line, parsed)) = self.exported.next(read)? else { return Ok(None) };
+            let row = parsed.as_mut().map_err(std::mem::take).map(|(row, members)| {
+                self.members.observe_parsed(&mut row.content, members.as_mut());
+                row.clone()
+            });
+            return Ok(Some((line.number, row)));
         };
+        let Some((line, object)) = self.objects.next(read)? else { return Ok(None) };
+        let line = &*line;
+        let row = object.as_mut().map_err(std::mem::take).and_then(|object| {
+            let json = line.bytes.trim_ascii();
+            let fitted = self.members.rules.fit(object, json)?;
+            let (key, version) = keys.of(line.number, |name| member(object, line, name))?;
+            self.spelling.compare(keys, line.number, &key, |name| {
+                other_spelling(object, line, name, fitted.is_some())
+            });
+            self.members.observe(object);
+            let mut value = fitted.unwrap_or_else(|| Bytes::copy_from_slice(json));
+            if self.json_columns.iter().any(|it| object.get(it).is_some_and(Value::is_string)) {
+                value = quote_strings(&value, &self.json_columns)?;
+            }
+            let content = Content::Value(value);
+            Ok(ExportedRow { key, content, version, expires_at: None })
+        });
         Ok(Some((line.number, row)))
     }
 
@@ -216,6 +230,12 @@ impl Rows for Documents {
 
 fn is_row(line: &Line) -> bool {
     !line.is_blank() && !is_definition(&line.bytes)
+}
+
+fn exported_with_members(line: &Line) -> Result<(ExportedRow, Option<Object>), String> {
+    let row = exported(line)?;
+    let members = serde_json::from_slice(row.content.bytes()).ok();
+    Ok((row, members))
 }
 
 fn exported(line: &Line) -> Result<ExportedRow, String> {

@@ -364,7 +364,8 @@ impl Import {
         allowed.derived_keys = schema.primary_key.is_some();
         let destination = Destination::of(server, &name, &options, schema.is_typed).await;
         let mut destination = destination.context(NOTHING)?;
-        destination.protects_fields = is_checked && !(self.replace || self.if_absent || self.overwrite);
+        destination.protects_fields =
+            is_checked && !(self.replace || self.if_absent || self.overwrite);
         let bar = progress::bytes(None, "reading columns");
         let rows = self.open_sources(sources, schema, bar.clone()).await?;
         let needs = (rows.kind(), rows.definitions().to_vec());

@@ -20,7 +20,11 @@ fn rows_with_the_same_key_are_rejected_unless_a_winner_is_chosen_or_all_are_kept
     const ROWS: &str = "id,item\n1,tea\n2,salt\n1,milk\n";
     let (_folder, node) = Node::alone();
     let said = import(&node, "t", ROWS, &["--key={id}", "--skip-invalid"]);
-    assert_fails(&said, 4, &[NOTHING, "line 4 (key 1) repeats the key of line 2", "--on-duplicate"]);
+    assert_fails(
+        &said,
+        4,
+        &[NOTHING, "line 4 (key 1) repeats the key of line 2", "--on-duplicate"],
+    );
     assert_eq!(run(&node, "table describe t").code, 4);
     for (table, options, item) in [
         ("t", &["--on-duplicate=first"][..], "tea"),
@@ -49,7 +53,7 @@ fn a_field_that_the_file_lacks_is_erased_only_on_request() {
     let (_folder, node) = Node::alone();
     import(&node, "t", "id,price,name\n1,1,Tea\n2,2,\n", &["--key={id}"]).ok();
     run(&node, r#"put t 3 {"id":3,"note":"undeclared"}"#).ok();
-    let before = run(&node, "export t").ok();
+    let before = run(&node, "scan t").ok();
     let many: String = (4..5_000).map(|id| format!("{id},1\n")).collect();
     for (text, options, cause) in [
         (format!("id,price\n{many}1,25\n"), &["--key={id}"][..], "line 4998 would erase name"),
@@ -57,7 +61,7 @@ fn a_field_that_the_file_lacks_is_erased_only_on_request() {
         ("_key,price\n1,25\n".to_owned(), &[], "erase id, name from the row 1"),
     ] {
         assert_fails(&import(&node, "t", &text, options), 4, &[cause, "--overwrite"]);
-        assert_eq!(run(&node, "export t").ok(), before);
+        assert_eq!(run(&node, "scan t").ok(), before);
     }
     import(&node, "t", "id,price\n2,3\n7,1\n", &["--key={id}"]).ok();
     import(&node, "t", "id,price\n1,25\n", &["--key={id}", "--overwrite"]).ok();
@@ -118,11 +122,17 @@ fn a_pipe_is_written_up_to_its_first_failure() {
         ("repeated", r#"{"id":1}"#, "line 3 (key 1) repeats the key"),
         ("erasing", r#"{"id":0}"#, "line 3 would erase name"),
     ] {
-        run_all(&node, &[&format!("table create {table}"), &format!(r#"put {table} 0 {{"name":1}}"#)]);
+        run_all(
+            &node,
+            &[&format!("table create {table}"), &format!(r#"put {table} 0 {{"name":1}}"#)],
+        );
         let lines = format!("{{\"id\":1}}\n{{\"id\":2}}\n{third}\n{{\"id\":4}}\n");
         let said = node.run_with(&["import", table, "-", "--key={id}"], lines.as_bytes());
         let written = "stopped after writing 2 rows (every row up to line 2";
-        assert!(said.code == 4 && said.err.contains(cause) && said.err.contains(written), "{said:?}");
+        assert!(
+            said.code == 4 && said.err.contains(cause) && said.err.contains(written),
+            "{said:?}"
+        );
         assert_eq!(select(&node, &format!("select max(_key), count(*) from {table}")), "2,3\n");
     }
 }

@@ -60,7 +60,9 @@ fn a_publish_prints_its_row_counts_and_shrinks_a_table_only_as_far_as_allowed() 
         assert_fails(&unguarded, 2, &["--replace"]);
     }
     assert_fails(
-        &run(&node, "import t most.csv --key {id} --max-shrink 1% --overwrite"), 2, &["--max-shrink"],
+        &run(&node, "import t most.csv --key {id} --max-shrink 1% --overwrite"),
+        2,
+        &["--max-shrink"],
     );
     let report = document(run(&node, "table publish t --max-shrink 5.7% --json"));
     assert_eq!(json!([report["old_rows"], report["new_rows"]]), json!([1_000, 943]));
@@ -101,7 +103,11 @@ fn a_replacement_rejects_a_repeated_key_or_version_before_it_stages_a_copy() {
     let (folder, node) = Node::alone();
     write(folder.path(), "days.csv", "id,day\n1,2024-01-01\n1,2024-01-02\n2,2024-01-01\n");
     write(folder.path(), "twice.csv", "id,day\n1,2024-01-01\n1,2024-01-01\n2,2024-01-01\n");
-    assert_fails(&replace(&node, "days.csv", &[]), 4, &["line 3 (key 1) repeats the key of line 2"]);
+    assert_fails(
+        &replace(&node, "days.csv", &[]),
+        4,
+        &["line 3 (key 1) repeats the key of line 2"],
+    );
     assert_fails(&run(&node, "table publish t"), 4, &["no staged copy"]);
     run(&node, "import u days.csv --key {id}/{day} --replace --unique").ok();
     let versions = ["--version", "day"];

@@ -149,7 +149,10 @@ fn no_command_stops_halfway_for_lack_of_a_permission() {
     }
     let loader = cluster.user("loader", &["manage", "write new --prefix shop/"]);
     let denied = import(&loader, "new");
-    assert!(denied.code == 4 && denied.err.contains("only for keys that begin with shop/"), "{denied:?}");
+    assert!(
+        denied.code == 4 && denied.err.contains("only for keys that begin with shop/"),
+        "{denied:?}"
+    );
     assert_eq!(cluster.as_admin("table describe new").code, 4);
 
     let leaving = cluster.user("leaving", &["admin,read"]);

@@ -55,7 +55,12 @@ fn declaring_an_inferred_column_fixes_its_type_and_no_other() {
     let (_dir, node) = Node::alone();
     import(&node, "t", "id,v,w\n1,1,1\n", &KEY).ok();
     node.run(&["table", "alter", "t", "--column", "v:integer"]).ok();
-    let said = import(&node, "t", "id,v,w\n2,\"1,200\",2.5\n3,x,3\n", &["--key", "{id}", "--skip-invalid"]);
+    let said = import(
+        &node,
+        "t",
+        "id,v,w\n2,\"1,200\",2.5\n3,x,3\n",
+        &["--key", "{id}", "--skip-invalid"],
+    );
     assert!(said.code == 4 && said.out.contains("; 1 invalid line"), "{said:?}");
     let export = "_key,id,v,w\n4,4,2.5,1\n";
     let said = import(&node, "t", export, &[]);
@@ -106,7 +111,8 @@ fn an_ambiguous_amount_is_rejected_unless_its_column_or_the_option_decides() {
         node.run(&["table", "create", &declared, "--column", "v:decimal(9,2)"]).ok();
         load(&node, &inferred, "csv", &["0.5"], &[]).ok();
         node.run(&["del", &inferred, "0"]).ok();
-        let options: Vec<_> = KEY.into_iter().chain(["--skip-invalid"]).chain(option.split_whitespace()).collect();
+        let options: Vec<_> =
+            KEY.into_iter().chain(["--skip-invalid"]).chain(option.split_whitespace()).collect();
         for table in [declared, inferred] {
             let said = import(&node, &table, text, &options);
             assert!(said.code == code && said.err.contains(message), "{table}: {said:?}");

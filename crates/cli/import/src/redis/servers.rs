@@ -40,6 +40,18 @@ async fn check_is_alone(connection: &mut Connection) -> Result<(), Failure> {
     Ok(())
 }
 
+/// Rejects Breccia as a source to follow, because it reports a change only after a delay.
+pub(super) async fn check_can_follow(connection: &mut Connection) -> Result<(), Failure> {
+    if info(connection, "server").await?.contains("breccia_version:") {
+        return Err(Failure::fix(format!(
+            "--follow could miss the last changes of {}, which is a Breccia node: stop the \
+             programs that write to it, and omit --follow",
+            connection.address
+        )));
+    }
+    Ok(())
+}
+
 /// Whether the server is a replica that has lost its master, and therefore serves outdated keys.
 pub(super) async fn is_disconnected_replica(connection: &mut Connection) -> Result<bool, Failure> {
     let replication = info(connection, "replication").await?;

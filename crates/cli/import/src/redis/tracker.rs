@@ -38,6 +38,7 @@ impl Tracker {
     /// Starts tracking. No change after the return is missed.
     pub(super) async fn start(address: &Address) -> Result<Self, Failure> {
         let mut connection = Connection::open(address).await?;
+        super::servers::check_can_follow(&mut connection).await?;
         connection.add(&[b"HELLO", b"3"]);
         connection.add(&[b"CLIENT", b"TRACKING", b"ON", b"BCAST"]);
         for _ in 0..2 {

@@ -110,7 +110,10 @@ async fn overlapping_batches_keep_the_order_of_a_key_and_report_the_earliest_fai
         _ => format!("{}\n", json!({ "key": format!("k{}", line % 7), "value": line.to_string() })),
     };
     let body: String = (1..=20_999).map(row).collect();
-    let summary = server.send("POST", "/v1/tables/t/import?strict=false", &[NDJSON], body.as_bytes()).await.ok();
+    let summary = server
+        .send("POST", "/v1/tables/t/import?strict=false", &[NDJSON], body.as_bytes())
+        .await
+        .ok();
     assert_eq!([&summary["rows_written"], &summary["rows_failed"]], [20_790, 209]);
     assert_eq!(summary["failures"][99]["line"], 10_000);
     for line in 20_993..=20_999 {
@@ -175,7 +178,9 @@ async fn refused_lines_give_their_memory_back_however_many_they_are() {
     let oversize = Account::new(pool, 0).reservation();
     assert!(oversize.try_grow(usize::MAX / 2));
     let lines = pool.usage().capacity_bytes / line.len() + 2;
-    let answer = server.send("POST", "/v1/tables/t/import?strict=false", &[NDJSON], &line.repeat(lines)).await;
+    let answer = server
+        .send("POST", "/v1/tables/t/import?strict=false", &[NDJSON], &line.repeat(lines))
+        .await;
     assert_eq!(answer.ok()["rows_failed"], lines);
 }
 
