@@ -20,6 +20,7 @@ use clap::Args;
 use futures::stream::{BoxStream, StreamExt};
 use indicatif::ProgressBar;
 use tokio::runtime::Handle;
+use tokio_util::sync::CancellationToken;
 
 use super::AllRows;
 use super::backlog::{Backlog, Replay};
@@ -192,7 +193,10 @@ impl Examiner {
             return Ok(ControlFlow::Continue(Prepared::Streaming(rows, self)));
         }
         let shown = bar.clone();
-        let checked = tokio::task::spawn_blocking(move || self.check(rows, &shown)).await;
+        let cancelled = CancellationToken::new();
+        let _cancel_on_drop = cancelled.clone().drop_guard();
+        let checked = tokio::task::spawn_blocking(move || self.check(rows, &shown, &cancelled));
+        let checked = checked.await;
         if !matches!(checked, Ok(Ok(ControlFlow::Continue(_)))) {
             bar.finish_and_clear();
         }
@@ -240,6 +244,7 @@ impl Examiner {
         &self,
         rows: Box<dyn AllRows>,
         bar: &ProgressBar,
+        cancelled: &CancellationToken,
     ) -> Result<ControlFlow<Report, Prepared>> {
         let runtime = Handle::current();
         let names = rows.names();
@@ -254,6 +259,7 @@ impl Examiner {
         };
         let skips = self.allowed.checks.skip_invalid;
         while let Some(examined) = runtime.block_on(batches.next()) {
+            anyhow::ensure!(!cancelled.is_cancelled(), "the check was cancelled");
             if let Some((_, objection)) = examined.objection {
                 return Err(objection.into());
             }

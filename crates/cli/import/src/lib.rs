@@ -372,16 +372,18 @@ impl Import {
         let creation = Creation::plan(server, &name, existing.as_ref(), needs, listed);
         let creation = creation.await.context(NOTHING)?;
         destination.kind = creation.options.as_ref().unwrap_or(&options).kind.clone();
-        let rows = match destination.prepare(server, rows, &bar, allowed).await.context(NOTHING)? {
-            ControlFlow::Continue(rows) => rows,
-            ControlFlow::Break(report) => return Ok(report.after(started.elapsed())),
-        };
+        let rows = destination.prepare(server, rows, &bar, allowed);
         if let Some(replacement) = replacement {
+            // The copy is staged before the check, so that its publish notices writes meanwhile.
             let staged = creation.stage(server, &name, replacement.discard).await?;
             let loading = replacement.load(server, &staged, &load_name, rows, &bar, allowed);
             let loaded = until_signal(loading).await.map(|report| report.after(started.elapsed()));
             return replacement.finish(server, &staged, loaded, &creation.indexes).await;
         }
+        let rows = match rows.await.context(NOTHING)? {
+            ControlFlow::Continue(rows) => rows,
+            ControlFlow::Break(report) => return Ok(report.after(started.elapsed())),
+        };
         creation.create(server, &name).await?;
         let sent = send::send(server, &target, rows, &bar, allowed).await;
         let is_kept =

@@ -3,6 +3,7 @@
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read;
+use std::ops::ControlFlow;
 use std::time::Duration;
 
 use anyhow::Result;
@@ -71,11 +72,14 @@ impl Replacement {
         server: &Server,
         staged: &Table,
         load_name: &str,
-        rows: Prepared,
+        rows: impl Future<Output = Result<ControlFlow<Report, Prepared>>>,
         bar: &ProgressBar,
         allowed: Allowed,
     ) -> Result<Report> {
         let load = StagedLoad::whole(server, staged, load_name).await?;
+        let ControlFlow::Continue(rows) = rows.await? else {
+            return Err(Failure::fix("the import has invalid lines").into());
+        };
         let (report, columns) = send(server, staged, rows, bar, allowed).await?;
         if report.is_stopped() || report.refused_rows > 0 && !allowed.checks.skip_invalid {
             return Err(Failure::fix("not all rows could be written").into());

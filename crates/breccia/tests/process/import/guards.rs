@@ -99,7 +99,7 @@ fn a_check_passes_only_if_it_reads_the_new_rows_and_returns_nothing_but_true() {
 }
 
 #[test]
-fn a_replacement_rejects_a_repeated_key_or_version_before_it_stages_a_copy() {
+fn a_replacement_rejects_a_repeated_key_or_version_and_leaves_no_copy() {
     let (folder, node) = Node::alone();
     write(folder.path(), "days.csv", "id,day\n1,2024-01-01\n1,2024-01-02\n2,2024-01-01\n");
     write(folder.path(), "twice.csv", "id,day\n1,2024-01-01\n1,2024-01-01\n2,2024-01-01\n");
