@@ -115,9 +115,9 @@ class Parquet(unittest.TestCase):
             "from range(100) rows(i)"
         )
         peer.execute("copy sales to 'lake' (format parquet, partition_by day)")
-        imported = run("import", "sales", "lake", "--key", "{id}", "--version", "day")
+        imported = run("import", "sales", "lake", "--key={id}", "--version=day", "--null=NaN")
         self.assertIn("100 rows from 3 files", imported.stdout)
-        self.assertIn("weight is read as null (1 in total)", imported.stderr)
+        self.assertEqual(query("select id from sales where weight is null"), [(5,)])
         sql = "select day, sum(price), count(*), max(token::text) from sales group by 1 order by 1"
         self.assertEqual(query(sql), peer.execute(sql).fetchall())
         self.assertEqual(values_of("sales")[0]["more"], {"a": 1})
@@ -151,18 +151,20 @@ def load(table: str, rows: Any, code: int = 0) -> str:
 
 
 class ParquetValues(unittest.TestCase):
-    def test_the_infinities_and_intervals_of_duckdb_can_be_queried(self) -> None:
+    def test_the_infinities_and_intervals_of_duckdb_are_kept_or_rejected(self) -> None:
         open_duckdb().execute(
             "copy (select 1 id, date 'infinity' d, timestamp '-infinity' t, date '12000-01-01' far, "
             "date '0044-03-15 (BC)' bc, [timestamptz 'infinity'] ts, time '24:00' midnight, "
             "interval '2 years' i, [interval '13 months 2 days 61.5 seconds'] spans) to 'e.parquet'"
         )
-        said = run("import", "edges", "e.parquet", "--key", "{id}").stderr
-        self.assertEqual(said.count("is read as 9999-12-31 or 0001-01-01"), 5)
-        expected = (dt.date.max, dt.datetime.min, dt.date.max, dt.date.min, "2 years")
+        self.assertIn("--null='Infinity'", rejected("e.parquet"))
+        texts = [f"--column={name}:text" for name in ["d", "t", "far", "bc"]]
+        run("table", "create", "edges", *texts)
+        run("import", "edges", "e.parquet", "--key", "{id}")
+        expected = ("Infinity", "-Infinity", "+12000-01-01", "-0043-03-15", "2 years")
         self.assertEqual(query("select d, t, far, bc, i from edges"), [expected])
         [row] = values_of("edges")
-        self.assertEqual(row["ts"], ["9999-12-31T23:59:59.999999Z"])
+        self.assertEqual(row["ts"], ["Infinity"])
         self.assertEqual(row["midnight"], "24:00:00")
         self.assertEqual(row["spans"], ["1 year 1 month 2 days 1 minute 1.5 seconds"])
 
@@ -222,8 +224,8 @@ class Workbooks(unittest.TestCase):
                 saved[entry.header_offset + 10] ^= 1
         Path("cells.xlsx").write_bytes(saved)
         run("table", "create", "cells", "--column", "Net\nprice:decimal(9,2)")
-        said = run("import", "cells", "cells.xlsx", "--key", "{id}", "--round").stderr
-        self.assertIn("the formula in F2 has no saved result", said)
+        self.assertIn("the formula in F2 has no saved result", rejected("cells.xlsx"))
+        run("import", "cells", "cells.xlsx", "--key", "{id}", "--round", "--null", "=")
         self.assertEqual(
             [list(value.values()) for value in values_of("cells")],
             [
@@ -231,7 +233,7 @@ class Workbooks(unittest.TestCase):
                 ["1.13", 2, "1.10", "7E2", None, None],
             ],
         )
-        run("import", "commas", "cells.xlsx", "--key", "{id}", "--decimal", "comma")
+        run("import", "commas", "cells.xlsx", "--key", "{id}", "--decimal=comma", "--null", "=")
         self.assertEqual(values_of("commas")[1]["Net\nprice"], "1.125")
 
     def test_text_cells_with_decimal_commas_get_advice_that_works(self) -> None:
@@ -303,7 +305,7 @@ class MixedFormats(unittest.TestCase):
             self.assertEqual(query(f"select _key from {table}"), [(key,)])
 
     def test_whole_floats_keep_a_column_of_integers(self) -> None:
-        for value, expected in [(7, "integer"), (8.0, "integer"), (8.5, "float")]:
+        for value, expected in [(7, "integer"), (8.0, "integer"), (8.5, "decimal(20,1)")]:
             run("import", "whole", parquet_of(id=[1, 2], n=[value, None]), "--key={id}")
             self.assertEqual(types_of("whole")["n"], expected)
             self.assertEqual(query("select sum(n) from whole"), [(value,)])
@@ -317,14 +319,16 @@ class MixedFormats(unittest.TestCase):
             self.assertIn("_deleted is not true", said.stderr)
             self.assertEqual(values_of("deletions"), [{"id": 2}])
 
-    def test_error_cells_are_null_and_date_cells_are_never_swapped(self) -> None:
+    def test_error_cells_are_rejected_and_date_cells_are_never_swapped(self) -> None:
         book = openpyxl.Workbook()
         for row in [["id", "n", "day"], [1, 9.5, dt.date(2026, 1, 2)], [2, "#DIV/0!"]]:
             book.active.append(row)
         book.save("errors.xlsx")
-        command = ["import", "errors", "errors.xlsx", "--key={id}"]
+        said = run("import", "with_errors", "errors.xlsx", "--key={id}", code=4).stderr
+        self.assertIn("--null='#DIV/0!'", said)
+        command = ["import", "errors", "errors.xlsx", "--key={id}", "--null=#DIV/0!"]
         for options in [[], ["--date-format=%d.%m.%Y"]]:
-            self.assertIn("in column n is read as null", run(*command, *options).stderr)
+            run(*command, *options)
         self.assertIn("would swap", run(*command, "--date-format=%Y-%d-%m", code=2).stderr)
         rows = [(9.5, dt.date(2026, 1, 2)), (None, None)]
         self.assertEqual(query("select n, day from errors order by id"), rows)

@@ -322,7 +322,7 @@ const SAMPLES: [Sample; 3] = [
             ["Ann", "1985-12-31", "", "true", "new"],
         ],
         units: ",,UTC,,",
-        total: "Total:,,,,3",
+        total: "",
         first: r#"{"name":"Ann","born":"1985-12-31","joined":null,"active":true,"note":"new"}"#,
     },
     Sample {
@@ -377,7 +377,8 @@ impl Sample {
         let Self { units, total, .. } = self;
         let clean = self.text(",", "\n", plain);
         let (header, rows) = clean.split_once('\n').expect("a header");
-        let quoted = |field: &str| format!("\"{field}\"");
+        // In a column of text, `""` is the empty string.
+        let quoted = |field: &str| format!("\"{field}\"").replace("\"\"", "");
         let shouted = |field: &str| match field {
             "true" | "false" => field.to_uppercase(),
             _ => plain(field),
@@ -394,7 +395,7 @@ impl Sample {
             Saved::csv("bars", self.text("|", "\n", plain)),
             Saved::csv("spaces after commas", self.text(", ", "\n", plain)),
             Saved::csv("a comma at each line's end", self.text(",", ",\n", plain)),
-            Saved::csv("everything in quotes", self.text(",", "\n", quoted)),
+            Saved::csv("every value in quotes", self.text(",", "\n", quoted)),
             Saved::csv("TRUE", self.text(",", "\n", shouted)),
             Saved::csv("a title", format!("Report\n\n{clean}")),
             Saved::csv("a title with a comma", format!("Report, January 2026\n{clean}")),
@@ -510,13 +511,13 @@ fn types_do_not_depend_on_blank_columns_or_on_lines_that_are_left_out() {
 }
 
 #[test]
-fn na_in_quotes_is_text() {
+fn na_is_text_if_no_column_of_numbers_has_it() {
     let (_dir, node) = Node::alone();
     let text = "country,name\n\"NA\",\"Windhoek\"\n\"DE\",NA\n";
     import(&node, "capitals", text, &["--key", "{country}"]).ok();
     let row = node.run(&["get", "capitals", "NA"]).ok();
     assert_eq!(row, "{\"country\":\"NA\",\"name\":\"Windhoek\"}\n");
-    assert_eq!(node.run(&["get", "capitals", "DE"]).ok(), "{\"country\":\"DE\",\"name\":null}\n");
+    assert_eq!(node.run(&["get", "capitals", "DE"]).ok(), "{\"country\":\"DE\",\"name\":\"NA\"}\n");
 }
 
 #[test]
@@ -554,20 +555,15 @@ fn what_the_table_declares_wins_over_what_a_file_looks_like() {
 
     import(&node, "shirts", "id,size\n1,38\n2,40\n", &key).ok();
     let said = import(&node, "shirts", "id,size\n3,42.0\n4,XL\n", &key);
-    let told =
-        "changed the type of column size to json, because it has values that are not integer";
-    assert!(said.code == 0 && said.err.contains(told), "{said:?}");
-    assert_eq!(node.run(&["get", "shirts", "4"]).ok(), "{\"id\":4,\"size\":\"XL\"}\n");
-    assert_eq!(types_of(&node, "shirts"), ["integer", "json"]);
-    node.run(&["del", "shirts", "4"]).ok();
-    node.run(&["table", "alter", "shirts", "--column", "size:integer"]).ok();
+    assert!(said.code == 4 && said.err.contains("line 3: XL is not a number"), "{said:?}");
     assert_eq!(types_of(&node, "shirts"), ["integer", "integer"]);
 
-    import(&node, "prices", "id,price\n1,2\n", &key).ok();
+    import(&node, "prices", "id,price\n1,9007199254740993\n", &key).ok();
     let said = import(&node, "prices", "id,price\n2,2.5\n", &key);
-    let told = "changed the type of column price to float";
+    let told = "changed the type of column price to decimal(20,1)";
     assert!(said.code == 0 && said.err.contains(told), "{said:?}");
-    assert_eq!(types_of(&node, "prices"), ["integer", "float"]);
+    let sum = node.run(&["sql", "--format", "csv", "select sum(price) as n from prices"]).ok();
+    assert_eq!(sum, "n\n9007199254740995.5\n");
 }
 
 #[test]
@@ -598,5 +594,5 @@ fn restoring_an_export_keeps_the_key_template() {
     import(&node, "t", "id,n\n1,2\n", &["--key", "{id}"]).ok();
     node.run_with(&["import", "t", "-"], br#"{"key":"2","value":{"id":2,"n":2.5}}"#).ok();
     let table = node.run(&["table", "describe", "t", "--json"]).ok();
-    assert!(table.contains(r#""key_template":"{id}""#) && table.contains("float"), "{table}");
+    assert!(table.contains(r#""key_template":"{id}""#) && table.contains("decimal"), "{table}");
 }

@@ -102,7 +102,7 @@ fn an_index_follows_its_table_through_publishes_exports_restores_and_new_types()
     fs::write(folder.path().join("lists.json"), r#"{"id":1,"a":"s","b":[1],"tags":[]}"#)
         .expect("writes");
     let replaced = run(&node, "import restored lists.json --key {id} --replace");
-    assert_eq!(replaced.err.matches("is disabled").count(), 1, "{replaced:?}");
+    assert!(replaced.code == 4 && replaced.err.contains("does not fit column b"), "{replaced:?}");
 
     let disabled = run(&node, "table alter t --column b:json");
     assert!(disabled.err.contains("warning: index by_b of t is disabled"), "{disabled:?}");

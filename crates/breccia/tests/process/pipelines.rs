@@ -292,8 +292,8 @@ fn a_load_with_values_of_the_wrong_type_does_not_affect_the_types_of_the_next_on
         run(&node, "import t day.csv --key {id} --replace")
     };
     let good = "id,price,zip\n1,999,01234\n2,1099,10001\n";
-    load(good).ok();
-    assert!(load("id,price,zip\n1,cheap,10001\n").err.contains("column price to json"));
+    let mixed = "{\"id\":1,\"price\":1,\"zip\":\"01234\"}\n{\"id\":2,\"price\":\"cheap\"}\n";
+    node.run_with(&["import", "t", "-", "--key", "{id}"], mixed.as_bytes()).ok();
     assert!(load("id,price,zip\n1,999,10001\n2,1099,10002\n").err.contains("json to integer"));
     let query = "select max(price), max(zip) = '10002' from t";
     assert!(node.run(&["sql", "--format", "csv", query]).ok().ends_with("1099,true\n"));

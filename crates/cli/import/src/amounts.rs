@@ -1,8 +1,6 @@
 //! Reads the accounting spellings of numbers, and rounds numbers without converting them to floats.
 
-use std::collections::BTreeSet;
-
-use breccia_transfer::field::{Commas, Marks, has_thousands_commas, marks, number};
+use breccia_transfer::field::{Marks, marks};
 use breccia_types::DecimalType;
 
 const CURRENCIES: [&str; 28] = [
@@ -50,66 +48,39 @@ pub(super) fn is_ambiguous(plain: &str) -> bool {
     matches!(marks(plain), Some(Marks::Point | Marks::Comma))
 }
 
-/// What the unambiguous numbers of a column show about its decimal separator.
-#[derive(Debug, Clone, Default)]
-pub(super) struct Notation {
-    has_point: bool,
-    has_comma: bool,
-    currencies: BTreeSet<&'static str>,
-}
-
-impl Notation {
-    pub(super) fn observe(&mut self, plain: &str, currency: Option<&'static str>) {
-        self.currencies.extend(currency);
-        if !plain.contains(['.', ',']) {
-            return;
-        }
-        match marks(plain) {
-            Some(Marks::Decimal) => self.has_comma = true,
-            None if !self.has_point => {
-                self.has_point = has_thousands_commas(plain) || number(plain).is_some();
-            }
-            _ => {}
-        }
-    }
-
-    /// The meaning of commas, if the numbers agree on it. Each currency may have its own notation.
-    pub(super) fn commas(&self) -> Option<Commas> {
-        let commas = if self.has_comma { Commas::Usual } else { Commas::Thousands };
-        (self.has_point != self.has_comma && self.currencies.len() <= 1).then_some(commas)
-    }
-}
-
 /// The accounting spellings that were read in a column.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Amounts {
     count: u64,
     first: Option<(String, String)>,
-    currencies: BTreeSet<&'static str>,
+    currency: Option<&'static str>,
 }
 
 impl Amounts {
-    /// Records the number that was stored for a text, if the text is an accounting spelling.
-    pub(super) fn record(&mut self, text: &str, plain: &str) {
-        let Some((_, currency)) = amount(text) else { return };
+    /// Records the number that is stored for a text, if the text is an accounting spelling. Rejects
+    /// a second currency, because currencies are not stored.
+    pub(super) fn record(&mut self, column: &str, text: &str, plain: &str) -> Result<(), String> {
+        let Some((_, currency)) = amount(text) else { return Ok(()) };
+        self.currency = self.currency.or(currency);
+        if let Some((first, _)) = self.currency.zip(currency).filter(|(first, own)| first != own) {
+            return Err(format!(
+                "{text:.40} has another currency than the {first} of earlier lines in column \
+                 {column}; move the currencies to a column of their own, or declare it as text"
+            ));
+        }
         self.count += 1;
         self.first.get_or_insert_with(|| (format!("{text:.40}"), format!("{plain:.40}")));
-        self.currencies.extend(currency);
+        Ok(())
     }
 
     pub(super) fn note(&self, column: &str) -> Option<String> {
-        let ((text, plain), count) = (self.first.as_ref()?, self.count);
-        let note = format!("{text:?} in column {column} is read as {plain} ({count} in total)");
-        let currencies = Vec::from_iter(self.currencies.iter().copied()).join(", ");
-        Some(match self.currencies.len() {
-            0 | 1 => note,
-            _ => format!("warning: {note}; its currencies differ and are not stored: {currencies}"),
-        })
+        let (text, plain) = self.first.as_ref()?;
+        Some(format!("{text:?} in column {column} is read as {plain} ({} in total)", self.count))
     }
 }
 
 /// Returns the significant digits of a number, and how many digits precede its decimal point.
-fn digits(number: &str) -> Option<(String, i64)> {
+pub(super) fn digits(number: &str) -> Option<(String, i64)> {
     let unsigned = number.strip_prefix(['-', '+']).unwrap_or(number);
     let (mantissa, exponent) = unsigned.split_once(['e', 'E']).unwrap_or((unsigned, "0"));
     let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));

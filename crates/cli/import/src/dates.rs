@@ -6,7 +6,7 @@
 use std::fmt::Write;
 use std::str::FromStr;
 
-use breccia_types::instant;
+use breccia_types::{Timestamp, instant};
 use jiff::SignedDuration;
 use jiff::civil::{Date, Time};
 use jiff::fmt::strtime;
@@ -178,6 +178,19 @@ fn patterned(pattern: &str, text: &str) -> Option<String> {
         write!(iso, " {}", parsed.to_time().ok()?).ok()?;
     }
     Some(iso)
+}
+
+/// Rounds a timestamp in ISO form to microseconds, as PostgreSQL does. Returns `None` unless it has
+/// more decimal places.
+pub(super) fn round_to_micros(iso: &str) -> Option<String> {
+    let (seconds, rest) = iso.split_once('.')?;
+    let (fraction, zone) = rest.split_at(rest.bytes().take_while(u8::is_ascii_digit).count());
+    if fraction.len() <= 6 {
+        return None;
+    }
+    let micros = (format!("0.{fraction}").parse::<f64>().ok()? * 1e6).round_ties_even();
+    let whole = instant::parse(&[seconds, zone].concat())?.instant.as_micros();
+    Some(instant::show(Timestamp::from_micros(whole + micros.to_string().parse::<i64>().ok()?)))
 }
 
 /// Names the arguments of `--date-format` that would read a text, each with its result.

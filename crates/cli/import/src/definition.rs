@@ -138,11 +138,15 @@ fn check_columns(
     fixed: &HashSet<String>,
     exported: &[Column],
 ) -> Result<(), Failure> {
+    let merged = merge_columns(own, exported);
     for Column { name: column, column_type: wanted, .. } in exported {
-        let Some(own) = own.iter().find(|own| own.name == *column) else { continue };
-        // An import widens an inferred column, but a float would remain one.
+        let Some((own, merged)) = own.iter().zip(&merged).find(|(own, _)| own.name == *column)
+        else {
+            continue;
+        };
+        // An import widens an inferred column only to a type that holds its values exactly.
         let may_widen = !fixed.contains(column)
-            && !matches!((own.column_type, wanted), (ColumnType::Float, ColumnType::Decimal(_)));
+            && matches!(merged.column_type, ColumnType::Decimal(_) | ColumnType::Timestamp);
         if !may_widen && !holds(own.column_type, *wanted) {
             return Err(Failure::fix(format!(
                 "column {column} is {wanted} in the export, but {} in table {name:?}: change its \
@@ -215,6 +219,7 @@ mod tests {
             ("float", false, "decimal(20,2)", false),
             ("float", true, "decimal(9,2)", true),
             ("integer", false, "decimal(20,2)", true),
+            ("integer", false, "float", false),
             ("integer", true, "decimal(20,2)", false),
             ("decimal(22,3)", true, "decimal(20,2)", true),
             ("decimal(20,1)", true, "decimal(20,2)", false),

@@ -46,6 +46,8 @@ pub(super) struct Files {
     schema: Schema,
     /// Whether [`Rows::has_whole_rows`] holds for every file that has been opened.
     has_whole_rows: bool,
+    /// The columns that must not become floats.
+    wide: BTreeSet<String>,
     /// The columns that the names of directories stand for.
     partitions: Vec<Column>,
     kind: Option<RowForm>,
@@ -86,6 +88,7 @@ impl Files {
             keys,
             schema,
             has_whole_rows: true,
+            wide: BTreeSet::new(),
             partitions,
             kind,
             definitions: Vec::new(),
@@ -229,6 +232,7 @@ impl Files {
                 notes.extend(notes_on_disagreements(earlier, &own));
             }
             self.bar.suspend(|| notes.iter().for_each(|note| eprintln!("{prefix}{note}")));
+            self.wide.extend(rows.wide_columns());
             let columns =
                 self.found.clone().and_then(|found| Ok((found, rows.columns().ok_or(())?)));
             self.found = columns.map(|(found, own)| match found {
@@ -306,6 +310,11 @@ impl AllRows for Files {
     fn columns(&self) -> Option<Vec<Column>> {
         let found = self.found.clone().ok().flatten();
         let mut columns = definition::columns(&self.definitions, &self.schema.columns, found)?;
+        for column in columns.iter_mut().filter(|it| it.column_type == ColumnType::Float) {
+            if self.wide.contains(&column.name) && !self.schema.is_in_table(&column.name) {
+                column.column_type = ColumnType::Json;
+            }
+        }
         let is_new = |new: &&Column| columns.iter().all(|column| column.name != new.name);
         let partitions: Vec<_> = self.partitions.iter().filter(is_new).cloned().collect();
         columns.extend(partitions);
@@ -325,7 +334,7 @@ fn partition_columns(inputs: &[Input], schema: &Schema) -> Result<Vec<Column>, F
         }
         let declared = schema.type_in_table(&name);
         let evidence = seen.entry(name).or_insert_with(|| Evidence::of_column(declared));
-        value.iter().for_each(|value| evidence.observe_text(value, false));
+        value.iter().for_each(|value| evidence.observe_text(value));
     }
     for note in rules.notes() {
         eprintln!("directory names: {note}");

@@ -1,27 +1,22 @@
 //! Infers the types of columns from all values in a file.
 //!
 //! A column gets a type only if every value in the file has that type and no information is lost:
-//! `007` and a number with twenty digits stay text, because no number would reproduce them. Empty
-//! fields and `NA` are missing values and do not affect the type.
+//! `007` and a number with twenty digits stay text, because no number would reproduce them.
 
 use std::collections::HashSet;
 
 use breccia_transfer::exported::Content;
-use breccia_transfer::field::{
-    Commas, Marks, boolean, fits, integer, marks, number, whole, with_point,
-};
-use breccia_types::{Column, ColumnType, date, instant};
+use breccia_transfer::field::{boolean, integer, number};
+use breccia_types::{Column, ColumnType, DecimalType, date, instant};
 use indexmap::IndexMap;
 use serde_json::{Map, Value};
 
+use super::amounts::digits;
+use super::floats::{self, EXACT_INTEGER_MAX, rounded_members};
 use super::schema::Rules;
 
 /// The maximum number of columns that an import declares.
 pub(super) const COLUMNS_MAX: usize = 4_096;
-/// Integers up to this size are exact as floating-point numbers.
-const EXACT_FLOAT_MAX: u64 = 1 << 53;
-/// The relative tolerance when a total is compared with a sum of floats.
-const SUM_ERROR: f64 = 1e-9;
 
 /// What the values of one column have in common.
 #[derive(Debug, Clone, Default)]
@@ -30,19 +25,13 @@ pub(super) struct Evidence {
     pub(super) declared: Option<ColumnType>,
     /// How many values were seen.
     pub(super) present: u64,
-    /// Whether a value is not of the declared type.
-    pub(super) is_misfit: bool,
     kinds: Kinds,
-    /// The sum of the values, as long as they are numbers.
-    sum: Readings,
+    /// The most digits that a number has before its decimal point, and after it.
+    whole_digits: usize,
+    places: usize,
     /// The first JSON string or boolean.
     first_non_number: Option<String>,
-    /// The first JSON integer that only an unsigned type could hold.
-    first_unsigned: Option<u64>,
 }
-
-/// A number in two readings: a single point may stand before decimals, or between thousands.
-type Readings = [f64; 2];
 
 bitflags::bitflags! {
     /// The kinds of value that were seen.
@@ -58,16 +47,14 @@ bitflags::bitflags! {
         const CIVIL = 1 << 5;
         const TEXT = 1 << 6;
         const NESTED = 1 << 7;
-        /// `2,50`, where a comma separates no fields.
-        const COMMA = 1 << 8;
-        /// `1.250`: a fraction, or thousands among numbers with decimal commas.
-        const GROUPED = 1 << 9;
-        /// Commas that separate no thousands: `2,5` and `0,125`, not `1,250`.
-        const DECIMAL = 1 << 10;
-        /// Decimals that are not all zeros, or an exponent; beside what else the number is.
-        const FRACTION = 1 << 11;
         /// A date without a time.
-        const DATE = 1 << 12;
+        const DATE = 1 << 8;
+        /// A JSON integer that only an unsigned type could hold.
+        const UNSIGNED = 1 << 9;
+        /// Any other number whose digits a floating-point number cannot hold.
+        const LONG = 1 << 10;
+        const NUMBERS = Self::INTEGER.bits() | Self::WIDE.bits() | Self::FLOAT.bits()
+            | Self::UNSIGNED.bits() | Self::LONG.bits();
     }
 }
 
@@ -77,28 +64,48 @@ impl Evidence {
         Self { declared, ..Self::default() }
     }
 
-    /// Takes a field of CSV or TSV into account; `has_commas` where commas separate no fields.
-    pub(super) fn observe_text(&mut self, text: &str, has_commas: bool) {
-        use ColumnType::{Boolean, Decimal, Float, Integer, Text, Timestamp};
+    /// Takes a text into account.
+    pub(super) fn observe_text(&mut self, text: &str) {
         self.present += 1;
-        self.is_misfit |= self.declared.is_some_and(|declared| match declared {
-            Integer | Float | Decimal(_) if has_commas => {
-                !fits(&with_point(text, Commas::Usual), declared)
-            }
-            _ => !fits(text, declared),
-        });
-        if !matches!(self.declared, Some(Boolean | Text | Timestamp)) && !self.has(Kinds::TEXT) {
-            let (kinds, numbers) = seen_in(text, has_commas);
-            self.kinds |= kinds;
-            self.sum.iter_mut().zip(numbers).for_each(|(sum, number)| *sum += number);
+        self.widen(text);
+    }
+
+    /// Widens an inferred type to hold a text, without counting it. Returns its value if it is a
+    /// number in a column that may be inferred as numbers.
+    pub(super) fn widen(&mut self, text: &str) -> Option<f64> {
+        if !self.is_inferred() || self.has(Kinds::TEXT) {
+            return None;
         }
+        if !text.starts_with(|c: char| matches!(c, '0'..='9' | '-' | '+' | '.')) {
+            self.kinds |= boolean(text).map_or(Kinds::TEXT, |_| Kinds::BOOLEAN);
+            return None;
+        }
+        if let Some(integer) = integer(text) {
+            self.kinds |= integer_kinds(integer);
+            self.whole_digits = self.whole_digits.max(text.len() - usize::from(integer < 0));
+            return Some(integer as f64);
+        }
+        let Some(float) = number(text) else {
+            self.kinds |= text_kind(text);
+            return None;
+        };
+        self.kinds |= if floats::holds(text) { Kinds::FLOAT } else { Kinds::LONG };
+        let (whole_digits, places) = digit_counts(text).unwrap_or((usize::MAX, 0));
+        self.whole_digits = self.whole_digits.max(whole_digits);
+        self.places = self.places.max(places);
+        Some(float)
+    }
+
+    const fn is_inferred(&self) -> bool {
+        matches!(self.declared, None | Some(ColumnType::Json))
     }
 
     fn observe_json(&mut self, value: &Value) {
         self.kinds |= match value {
             Value::Null => return,
             Value::Bool(_) => Kinds::BOOLEAN,
-            Value::Number(number) => number.as_i64().map_or(Kinds::FLOAT, integer_kinds),
+            Value::Number(number) if number.is_f64() => Kinds::FLOAT,
+            Value::Number(number) => number.as_i64().map_or(Kinds::UNSIGNED, integer_kinds),
             Value::String(text) => text_kind(text),
             Value::Array(_) | Value::Object(_) => Kinds::NESTED,
         };
@@ -106,23 +113,12 @@ impl Evidence {
         if value.is_string() || value.is_boolean() {
             self.first_non_number
                 .get_or_insert_with(|| value.to_string().chars().take(40).collect());
-        } else if !value.is_i64() {
-            self.first_unsigned = self.first_unsigned.or(value.as_u64());
         }
     }
 
     /// Returns a note if queries will not treat the JSON numbers of a column as the user expects.
     fn note_on_numbers(&self, name: &str) -> Option<String> {
-        let column_type = self.type_of_json();
-        if column_type == ColumnType::Float {
-            let number = self.first_unsigned?;
-            return Some(format!(
-                "warning: column {name} is float, so queries round {number}; to read every digit, \
-                 declare it as a decimal with `breccia table alter`"
-            ));
-        }
-        let has_numbers = self.has(Kinds::INTEGER | Kinds::WIDE | Kinds::FLOAT);
-        if column_type != ColumnType::Json || !has_numbers {
+        if self.type_of_json() != ColumnType::Json || !self.has(Kinds::NUMBERS) {
             return None;
         }
         let reason = match &self.first_non_number {
@@ -136,65 +132,33 @@ impl Evidence {
         ))
     }
 
-    /// Whether a number is the sum of those that were seen.
-    pub(super) fn adds_up_to(&self, total: &str, has_commas: bool) -> bool {
-        let (_, totals) = seen_in(total, has_commas);
-        let mut readings = self.sum.iter().zip(totals);
-        readings.any(|(sum, total)| total != 0.0 && (sum - total).abs() <= total.abs() * SUM_ERROR)
-    }
-
-    /// Whether the numbers have decimal commas.
-    pub(super) fn has_decimal_commas(&self) -> bool {
-        let marks = Kinds::GROUPED | Kinds::COMMA | Kinds::DECIMAL | Kinds::FRACTION;
-        self.has(Kinds::COMMA) && self.has_only(Kinds::INTEGER | marks)
-    }
-
-    /// Whether a number was seen that may have a comma or a period between its thousands.
-    pub(super) fn has_ambiguous_marks(&self) -> bool {
-        self.has(Kinds::GROUPED | Kinds::COMMA)
-    }
-
-    /// Whether all values are numbers, in any notation.
+    /// Whether the type is inferred, and the column has values, all of which are numbers.
     pub(super) fn has_only_numbers(&self) -> bool {
-        !self.has(
-            Kinds::BOOLEAN
-                | Kinds::DATE
-                | Kinds::ZONED
-                | Kinds::CIVIL
-                | Kinds::TEXT
-                | Kinds::NESTED,
-        )
+        self.is_inferred() && self.has_only(Kinds::NUMBERS)
     }
 
-    /// Whether the numbers are whole if their points stand between thousands.
-    pub(super) fn may_have_thousands(&self) -> bool {
-        self.has(Kinds::GROUPED) && self.has_only(Kinds::INTEGER | Kinds::GROUPED)
-    }
-
-    /// The type of a CSV or TSV column: the declared type, widened to fit the fields, or else the
-    /// type that all fields share, which may be text.
+    /// The type of a CSV or TSV column: the declared type, or else the type that all fields share,
+    /// which may be text.
     pub(super) fn type_of_texts(&self) -> ColumnType {
-        let has_point = self.has(Kinds::GROUPED) && !self.has_decimal_commas();
-        match self.declared {
-            None | Some(ColumnType::Json) => self.shared().unwrap_or(ColumnType::Text),
-            Some(ColumnType::Timestamp) if self.is_misfit => ColumnType::Text,
-            Some(ColumnType::Date) if self.is_misfit => {
-                self.shared().filter(|it| *it == ColumnType::Timestamp).unwrap_or(ColumnType::Text)
-            }
-            // The lines that do not fit are rejected, because widening would lose exactness.
-            Some(decimal @ ColumnType::Decimal(_)) => decimal,
-            Some(_) if self.is_misfit => ColumnType::Json,
-            Some(ColumnType::Integer) if has_point || self.has(Kinds::FRACTION) => {
-                ColumnType::Float
-            }
-            Some(declared) => declared,
-        }
+        let decimal = || {
+            let precision = self.whole_digits.checked_add(self.places)?.try_into().ok()?;
+            let decimal = DecimalType::new(precision, self.places.try_into().ok()?)?;
+            self.has_only(Kinds::NUMBERS).then_some(ColumnType::Decimal(decimal))
+        };
+        let declared = self.declared.filter(|_| !self.is_inferred());
+        declared.or_else(|| self.shared()).or_else(decimal).unwrap_or(ColumnType::Text)
     }
 
     /// The type of a column of JSON members: `Json` if they share nothing else.
     fn type_of_json(&self) -> ColumnType {
         let is_text = self.has_only(Kinds::TEXT | Kinds::DATE | Kinds::ZONED | Kinds::CIVIL);
-        self.shared().unwrap_or(if is_text { ColumnType::Text } else { ColumnType::Json })
+        let is_whole = self.has_only(Kinds::INTEGER | Kinds::WIDE | Kinds::UNSIGNED);
+        let decimal = DecimalType::new(20, 0).filter(|_| is_whole).map(ColumnType::Decimal);
+        self.shared().or(decimal).unwrap_or(if is_text {
+            ColumnType::Text
+        } else {
+            ColumnType::Json
+        })
     }
 
     /// The description of the column in a file of `rows` rows; `None` if it has no value, and so no
@@ -205,12 +169,11 @@ impl Evidence {
     }
 
     fn shared(&self) -> Option<ColumnType> {
-        let float = Kinds::INTEGER | Kinds::FLOAT | Kinds::GROUPED | Kinds::FRACTION;
         if self.has_only(Kinds::BOOLEAN) {
             Some(ColumnType::Boolean)
         } else if self.has_only(Kinds::INTEGER | Kinds::WIDE) {
             Some(ColumnType::Integer)
-        } else if self.has_decimal_commas() || self.has_only(float) {
+        } else if self.has_only(Kinds::INTEGER | Kinds::FLOAT) {
             Some(ColumnType::Float)
         } else if self.has_only(Kinds::DATE) {
             Some(ColumnType::Date)
@@ -245,7 +208,8 @@ impl Members {
         Self { rules, ..Self::default() }
     }
 
-    pub(super) fn observe(&mut self, object: &Map<String, Value>) {
+    /// Takes an object into account. `rounded` names its [`rounded_members`].
+    pub(super) fn observe(&mut self, object: &Map<String, Value>, rounded: &[String]) {
         self.objects += 1;
         for (name, value) in object {
             let is_full = self.evidence.len() >= COLUMNS_MAX;
@@ -254,6 +218,9 @@ impl Members {
                 None if is_full => self.is_irregular = true,
                 None => self.evidence.entry(name.clone()).or_default().observe_json(value),
             }
+        }
+        for name in rounded {
+            self.evidence.get_mut(name).into_iter().for_each(|seen| seen.kinds |= Kinds::LONG);
         }
     }
 
@@ -274,10 +241,11 @@ impl Members {
         match (content, object) {
             (Content::Deleted, _) => {}
             (Content::Value(value), Some(object)) => {
-                if let Ok(Some(fitted)) = self.rules.fit(object, value) {
+                let rounded = rounded_members(value);
+                if let Ok(Some(fitted)) = self.rules.fit(object, value, &rounded) {
                     *value = fitted;
                 }
-                self.observe(object);
+                self.observe(object, &rounded);
             }
             _ => self.is_irregular = true,
         }
@@ -287,6 +255,12 @@ impl Members {
     pub(super) fn notes_on_numbers(&self, known: &HashSet<String>) -> Vec<String> {
         let others = self.evidence.iter().filter(|(name, _)| !known.contains(*name));
         others.filter_map(|(name, seen)| seen.note_on_numbers(name)).collect()
+    }
+
+    /// The columns that have an integer which a float cannot hold.
+    pub(super) fn wide_columns(&self) -> Vec<String> {
+        let wide = self.evidence.iter().filter(|(_, seen)| seen.has(Kinds::WIDE | Kinds::UNSIGNED));
+        wide.map(|(name, _)| name.clone()).collect()
     }
 
     pub(super) fn names(&self) -> Vec<String> {
@@ -303,42 +277,20 @@ impl Members {
     }
 }
 
-/// Classifies a text, and returns its value if it is a number. `has_commas` means that the
-/// delimiter is not a comma.
-fn seen_in(text: &str, has_commas: bool) -> (Kinds, Readings) {
-    let marks = if has_commas { marks(text) } else { None };
-    let Some(marks) = marks else {
-        let (kinds, number) = kinds_of(text);
-        return (kinds, [number; 2]);
-    };
-    let readings = [Commas::Perhaps, Commas::Usual].map(|commas| with_point(text, commas));
-    let fraction = || fraction_of(&readings[0]);
-    let kinds = match marks {
-        Marks::Point => Kinds::GROUPED,
-        Marks::Comma => Kinds::COMMA | fraction(),
-        Marks::Decimal => Kinds::COMMA | Kinds::DECIMAL | fraction(),
-    };
-    (kinds, readings.map(|text| number(&text).unwrap_or_default()))
-}
-
-fn fraction_of(number: &str) -> Kinds {
-    if whole(number).is_some() { Kinds::default() } else { Kinds::FRACTION }
-}
-
-fn kinds_of(text: &str) -> (Kinds, f64) {
-    let may_be_number = text.starts_with(|c: char| matches!(c, '0'..='9' | '-' | '+' | '.'));
-    if !may_be_number {
-        (boolean(text).map_or(Kinds::TEXT, |_| Kinds::BOOLEAN), 0.0)
-    } else if let Some(integer) = integer(text) {
-        (integer_kinds(integer), integer as f64)
-    } else {
-        let float = number(text).map(|number| (Kinds::FLOAT | fraction_of(text), number));
-        float.unwrap_or_else(|| (text_kind(text), 0.0))
+/// Counts the digits of a number before its decimal point, and after it.
+fn digit_counts(number: &str) -> Option<(usize, usize)> {
+    let unsigned = number.strip_prefix(['-', '+']).unwrap_or(number);
+    let whole = unsigned.bytes().take_while(u8::is_ascii_digit).count();
+    if !unsigned.bytes().any(|byte| byte.eq_ignore_ascii_case(&b'e')) {
+        return Some((whole, unsigned.len().saturating_sub(whole + 1)));
     }
+    let (digits, point) = digits(number)?;
+    let places = i64::try_from(digits.len()).ok()? - point;
+    Some((point.try_into().unwrap_or(0), places.try_into().unwrap_or(0)))
 }
 
 const fn integer_kinds(value: i64) -> Kinds {
-    if value.unsigned_abs() > EXACT_FLOAT_MAX { Kinds::WIDE } else { Kinds::INTEGER }
+    if value.unsigned_abs() > EXACT_INTEGER_MAX { Kinds::WIDE } else { Kinds::INTEGER }
 }
 
 /// Distinguishes dates, and timestamps with and without a zone, from other text.
@@ -358,15 +310,13 @@ fn text_kind(text: &str) -> Kinds {
 
 #[cfg(test)]
 mod tests {
-    use breccia_transfer::field::Field;
     use bytes::Bytes;
 
     use super::*;
 
     fn type_of(texts: &[&str]) -> ColumnType {
         let mut evidence = Evidence::default();
-        let present = texts.iter().filter(|text| !Field { text, quoted: false }.is_missing());
-        present.for_each(|text| evidence.observe_text(text, false));
+        texts.iter().for_each(|text| evidence.observe_text(text));
         evidence.type_of_texts()
     }
 
@@ -374,11 +324,13 @@ mod tests {
     fn a_type_must_hold_every_value_without_loss() {
         use ColumnType::{Boolean, Date, Float, Integer, Text, Timestamp};
         for (texts, want) in [
-            (&["1", "-2", "0", "NA", ""][..], Integer),
+            (&["1", "-2", "0"][..], Integer),
             (&["9223372036854775807"], Integer),
             (&["9223372036854775808"], Text),
             (&["1", "1.5", "-.5", "1e3", "+2.0", "-0"], Float),
-            (&["9007199254740993", "1.5"], Text),
+            (&["9007199254740993", "1.5"], "decimal(17,1)".parse().expect("a type")),
+            (&["12345678901234567.89", "1e-3"], "decimal(20,3)".parse().expect("a type")),
+            (&["12345678901234567.89", "1e-30"], Text),
             (&["007", "1"], Text),
             (&["1.5", "01.5"], Text),
             (&["+5"], Text),
@@ -396,74 +348,11 @@ mod tests {
             (&["2013-01-01"], Date),
             (&["2013-02-30"], Text),
             (&["1", "2013-01-01T10:00:00Z"], Text),
-            (&["NA", ""], Text),
+            (&[], Text),
             (&[" 1"], Text),
         ] {
             assert_eq!(type_of(texts), want, "{texts:?}");
         }
-    }
-
-    #[test]
-    fn numbers_may_have_decimal_commas_where_commas_separate_no_fields() {
-        for (texts, want, number) in [
-            (&["2,50", "10", "-1.234,5"][..], Some(true), "1234.5"),
-            (&["1.250", "2"], Some(false), "1250"),
-            (&["1.250", "2,5"], Some(true), "1250"),
-            (&["3.664.088", "336.465"], Some(true), "336465"),
-            (&["192.168.100.200"], None, ""),
-            (&["1.25", "2,5"], None, ""),
-            (&["1,2,3"], None, ""),
-            (&["01,5"], None, ""),
-        ] {
-            let mut evidence = Evidence::default();
-            texts.iter().for_each(|text| evidence.observe_text(text, true));
-            let is_number = evidence.type_of_texts() == ColumnType::Float;
-            assert_eq!(is_number.then(|| evidence.has_decimal_commas()), want, "{texts:?}");
-            if want == Some(true) {
-                let written = texts.iter().map(|text| with_point(text, Commas::Usual));
-                assert!(written.map(|text| text.replace('-', "")).any(|text| text == number));
-            }
-        }
-    }
-
-    #[test]
-    fn what_the_table_declares_is_the_type_but_that_fractions_follow_whole_numbers() {
-        use ColumnType::{Boolean, Float, Integer, Json, Text, Timestamp};
-        for (declared, texts, want) in [
-            (Integer, &["5.0", "6"][..], Integer),
-            (Integer, &["5,00", "1.234"], Integer),
-            (Integer, &["5", "6.5"], Float),
-            (Float, &["5"], Float),
-            (Text, &["5"], Text),
-            (Timestamp, &["2026-02-01"], Timestamp),
-            (Json, &["5", "6"], Integer),
-            (Boolean, &[], Boolean),
-        ] {
-            let mut evidence = Evidence::of_column(Some(declared));
-            texts.iter().for_each(|text| evidence.observe_text(text, true));
-            assert_eq!(evidence.type_of_texts(), want, "{texts:?}");
-        }
-        for (declared, text, want) in [
-            (Integer, "x", Json),
-            (Float, "01", Json),
-            (Boolean, "1", Json),
-            (Timestamp, "1", Text),
-        ] {
-            let mut evidence = Evidence::of_column(Some(declared));
-            evidence.observe_text(text, true);
-            assert_eq!(evidence.type_of_texts(), want, "{text}");
-        }
-    }
-
-    #[test]
-    fn a_sum_is_told_from_other_numbers() {
-        let mut evidence = Evidence::default();
-        ["0,10", "0,20", "1.000,00"].iter().for_each(|text| evidence.observe_text(text, true));
-        assert!(evidence.adds_up_to("1.000,30", true));
-        assert!(!evidence.adds_up_to("1.000,31", true) && !evidence.adds_up_to("x", true));
-        let mut evidence = Evidence::default();
-        ["3.664.088", "183.154"].iter().for_each(|text| evidence.observe_text(text, true));
-        assert!(evidence.adds_up_to("3.847.242", true));
     }
 
     #[test]
@@ -510,7 +399,7 @@ mod tests {
             let object: Map<String, Value> =
                 [(name.to_string(), Value::Null)].into_iter().collect();
             assert_eq!(members.columns().is_some(), name > 0);
-            members.observe(&object);
+            members.observe(&object, &[]);
         }
         assert_eq!(members.columns(), None);
     }

@@ -2,6 +2,7 @@
 
 mod ahead;
 mod layout;
+mod spelling;
 
 use std::borrow::Cow;
 use std::collections::{HashMap, HashSet};
@@ -18,8 +19,10 @@ use serde_json::value::RawValue;
 use serde_json::{Map, Value};
 
 use self::ahead::Ahead;
+use self::spelling::Respelling;
 use super::Rows;
 use super::dates::DateSample;
+use super::floats::rounded_members;
 use super::inference::Members;
 use super::keys::{Keys, Spelling};
 use super::lines::{Line, Lines, Numbered};
@@ -48,6 +51,7 @@ struct Documents {
     /// The names of the columns that the table has a type for.
     known: HashSet<String>,
     json_columns: Vec<String>,
+    respelling: Respelling,
     notes: Vec<String>,
     spelling: Spelling,
 }
@@ -64,12 +68,14 @@ pub(super) fn open(
 ) -> Result<Box<dyn Rows>> {
     let text = layout::lines_of(first, text, array);
     let mut lines = if keys.is_none() { Lines::of_export(text) } else { Lines::new(text) };
-    let first = lines.peek(FIRST_LINES, FIRST_BYTES)?;
+    let mut first = lines.peek(FIRST_LINES, FIRST_BYTES)?;
+    let respelling = keys.as_ref().map(|_| Respelling::of(&first, schema)).unwrap_or_default();
+    first.iter_mut().for_each(|line| respelling.apply(line));
     let (mut members, mut objects, mut faults) = (Members::default(), Vec::new(), Vec::new());
     for line in first.iter().filter(|line| is_row(line)) {
         match object(line) {
             Ok(object) => {
-                members.observe(&object);
+                members.observe(&object, &[]);
                 objects.push(line);
             }
             // An export copies JSON values that are too deep to parse, or have huge numbers.
@@ -85,14 +91,6 @@ pub(super) fn open(
         return Err(Failure::fix(reason).into());
     }
     let outer = objects.first().copied().filter(|_| array.is_none());
-    let with_advice =
-        |failure: Failure| match outer.and_then(|line| array_of_objects(&object(line).ok()?)) {
-            Some(path) => Failure::new(
-                failure.exit(),
-                format!("{failure}; to import the objects in the array, use --rows {path:?}"),
-            ),
-            None => failure,
-        };
     let (keys, kind) = match objects.iter().copied().map(exported).collect::<Result<Vec<_>, _>>() {
         Ok(rows) if keys.is_none() => {
             let has_versions = rows.iter().any(|row| row.version.is_some());
@@ -101,7 +99,8 @@ pub(super) fn open(
         }
         Ok(rows) if rows.is_empty() && first.len() < FIRST_LINES => (keys, None),
         _ => {
-            let keys = Keys::require(keys, &members.names()).map_err(with_advice)?;
+            let keys = Keys::require(keys, &members.names())
+                .map_err(|failure| with_advice(failure, outer))?;
             schema.check_dates(&members.names())?;
             let kind = RowForm { has_versions: keys.version.is_some(), has_states: false };
             (Some(keys), Some(kind))
@@ -123,9 +122,21 @@ pub(super) fn open(
         members,
         known,
         json_columns,
+        respelling,
         notes,
         spelling,
     }))
+}
+
+/// Suggests `--rows` if the first object contains an array of objects.
+fn with_advice(failure: Failure, first: Option<&Line>) -> Failure {
+    match first.and_then(|line| array_of_objects(&object(line).ok()?)) {
+        Some(path) => Failure::new(
+            failure.exit(),
+            format!("{failure}; to import the objects in the array, use --rows {path:?}"),
+        ),
+        None => failure,
+    }
 }
 
 /// Returns the rules for a file that starts with these objects, and notes on its new columns.
@@ -175,7 +186,11 @@ fn array_of_objects(object: &Map<String, Value>) -> Option<String> {
 
 impl Rows for Documents {
     fn next(&mut self) -> Result<Option<Numbered<ExportedRow>>> {
-        let read = || self.lines.find(is_row);
+        let read = || {
+            let mut line = self.lines.find(is_row)?;
+            line.iter_mut().for_each(|line| self.respelling.apply(line));
+            Ok(line)
+        };
         let Some(keys) = &self.keys else {
             let Some((line, parsed)) = self.exported.next(read)? else { return Ok(None) };
             let row = parsed.as_mut().map_err(std::mem::take).map(|(row, members)| {
@@ -188,12 +203,13 @@ impl Rows for Documents {
         let line = &*line;
         let row = object.as_mut().map_err(std::mem::take).and_then(|object| {
             let json = line.bytes.trim_ascii();
-            let fitted = self.members.rules.fit(object, json)?;
+            let rounded = rounded_members(json);
+            let fitted = self.members.rules.fit(object, json, &rounded)?;
             let (key, version) = keys.of(line.number, |name| member(object, line, name))?;
             self.spelling.compare(keys, line.number, &key, |name| {
                 other_spelling(object, line, name, fitted.is_some())
             });
-            self.members.observe(object);
+            self.members.observe(object, &rounded);
             let mut value = fitted.unwrap_or_else(|| Bytes::copy_from_slice(json));
             if self.json_columns.iter().any(|it| object.get(it).is_some_and(Value::is_string)) {
                 value = quote_strings(&value, &self.json_columns)?;
@@ -214,6 +230,10 @@ impl Rows for Documents {
 
     fn columns(&self) -> Option<Vec<Column>> {
         self.members.columns()
+    }
+
+    fn wide_columns(&self) -> Vec<String> {
+        self.members.wide_columns()
     }
 
     fn has_whole_rows(&self) -> bool {

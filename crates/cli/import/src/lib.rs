@@ -17,6 +17,7 @@ mod dates;
 mod definition;
 mod erasure;
 mod files;
+mod floats;
 mod format;
 mod inference;
 mod json;
@@ -79,7 +80,6 @@ use self::reading::AllRows;
 use self::replacement::Replacement;
 pub use self::report::Report;
 use self::rocksdb::Databases;
-use self::rule::Strictness;
 use self::schema::Schema;
 use self::table::RowForm;
 
@@ -89,10 +89,9 @@ const NOTHING: &str = "nothing was written";
 /// Arguments of `import`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Each row becomes a JSON object with typed fields; empty fields and NA are null. The import uses \
-the types that the table declares. It infers the other types from the whole file and declares \
-them. A later import widens inferred types if it must, but rejects the lines that do not fit a \
-type that you declared. If the table does not exist, it is created: as a versioned table with \
+Each row becomes a JSON object with typed fields. The import uses the types that the table \
+has, and rejects values that do not fit them. It infers the other types from the whole file and \
+declares them. If the table does not exist, it is created: as a versioned table with \
 --version, otherwise as a plain table. Each row replaces the whole row with the same key.
 
 All rows are checked before the first is written, and are kept in TMPDIR meanwhile. Nothing is \
@@ -190,23 +189,22 @@ struct Import {
     /// The names of the columns of a CSV or TSV file that has no header, separated by commas
     #[arg(long, value_name = "NAMES", value_delimiter = ',')]
     columns: Vec<String>,
-    /// The decimal separator in a CSV or TSV file [default: detected for each column]
+    /// The decimal separator in a CSV or TSV file [default: the one that its numbers show]
     #[arg(long, value_enum)]
     decimal: Option<Decimal>,
-    /// A text that stands for a missing value in a CSV or TSV file; can be repeated
+    /// A text that stands for a missing value, such as n/a or NaN; can be repeated
     #[arg(long = "null", value_name = "TEXT", allow_hyphen_values = true)]
     nulls: Vec<String>,
     /// How dates are written: dmy, mdy or ymd for the order of their parts, excel or excel1904 for
     /// serial numbers, or a pattern such as %d%m%Y; can be repeated for different columns
     #[arg(long = "date-format", value_name = "[COLUMN=]FORMAT")]
     dates: Vec<DateOption>,
-    /// Round numbers that have more decimal places than their column, half away from zero
+    /// Round numbers that have more digits than their column holds
     #[arg(long)]
     round: bool,
-    /// Skip a line if a value would lose leading zeros, or if its type in JSON or Parquet is not
-    /// the one that you declared [default: convert the value, and warn]
+    /// Accept leading zeros and plus signs in a column of numbers, so that 0123 becomes 123
     #[arg(long)]
-    strict_types: bool,
+    drop_padding: bool,
     /// The member of a JSON object that holds the array of rows, such as items or result.rows
     #[arg(long, value_name = "PATH")]
     rows: Option<String>,
@@ -307,6 +305,11 @@ trait Rows: Send {
     /// Whether the file is an export from which no column of the table is missing.
     fn has_whole_rows(&self) -> bool {
         false
+    }
+
+    /// The columns with integers that no float holds, if their types are known only at the end.
+    fn wide_columns(&self) -> Vec<String> {
+        Vec::new()
     }
 
     /// Describes the values that were changed, once all rows are read.
@@ -468,9 +471,14 @@ impl Import {
     }
 
     fn schema(&self, columns: Vec<Column>) -> Schema {
-        let (dates, rounds, is_export) = (self.dates.clone(), self.round, self.key.is_none());
-        let strictness =
-            if self.strict_types { Strictness::Strict } else { Strictness::Converting };
-        Schema { columns, dates, strictness, rounds, is_export, ..Schema::default() }
+        Schema {
+            columns,
+            dates: self.dates.clone(),
+            nulls: self.nulls.clone(),
+            drops_padding: self.drop_padding,
+            rounds: self.round,
+            is_export: self.key.is_none(),
+            ..Schema::default()
+        }
     }
 }

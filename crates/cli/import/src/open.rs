@@ -47,12 +47,14 @@ impl Import {
                         "{prefix}reading the sheet {name}; for the others, use --sheet: {others}"
                     );
                 }
-                if let Some((prefix, (cell, count))) = notes.zip(uncomputed) {
-                    eprintln!(
-                        "{prefix}warning: the formula in {cell} has no saved result, so it is read \
-                         as null ({count} in total); open and save the workbook in a spreadsheet \
-                         program, and import it again"
-                    );
+                if let Some((cell, count)) = uncomputed
+                    && !self.nulls.iter().any(|null| null == "=")
+                {
+                    return Err(Failure::fix(format!(
+                        "the formula in {cell} has no saved result ({count} in total); open and \
+                         save the workbook in a spreadsheet program, or use --null '=' to read \
+                         such cells as null"
+                    )))?;
                 }
                 source.replace(sheet.csv);
                 self.open_text(source, keys, schema, (Some(Format::Xlsx), notes))?
@@ -123,7 +125,6 @@ impl Import {
             fields: csv::Fields {
                 schema,
                 decimal: self.decimal,
-                nulls: &self.nulls,
                 has_text_cells: converted.is_some() && self.decimal.is_none(),
             },
             notes,
@@ -142,7 +143,6 @@ impl Import {
             ("--no-header", self.no_header, csv),
             ("--columns", !self.columns.is_empty(), csv),
             ("--decimal", self.decimal.is_some(), csv),
-            ("--null", !self.nulls.is_empty(), csv),
             ("--rows", self.rows.is_some(), (format == Format::Ndjson, "JSON")),
             ("--sheet", self.sheet.is_some(), (format == Format::Xlsx, "Excel workbooks")),
         ];

@@ -1,6 +1,7 @@
 //! Rows of Parquet files. The types come from the file's footer, so the file is read once.
 
 mod restore;
+mod specials;
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, HashSet};
@@ -17,6 +18,7 @@ use breccia_transfer::field::whole;
 use indicatif::ProgressBar;
 
 use self::restore::Restore;
+use self::specials::Specials;
 use super::Rows;
 use super::inference::COLUMNS_MAX;
 use super::keys::{Keys, Spelling};
@@ -40,6 +42,7 @@ struct Table {
     positions: Vec<usize>,
     /// The conversions of columns without a rule, by position.
     restores: BTreeMap<usize, Restore>,
+    specials: Specials,
     /// The columns as the file describes them.
     in_file: Vec<Column>,
     /// The positions of the table's columns that have been null in every row so far.
@@ -69,13 +72,8 @@ pub(super) fn open(
     schema: &Schema,
 ) -> Result<Box<dyn Rows>> {
     let reader = Reader::open(blob, to_field).map_err(|error| unreadable(&source.name, &error))?;
-    let (names, mut seen) = (reader.names(), HashSet::new());
-    if let Some(twice) = names.iter().find(|name| !seen.insert(*name)) {
-        return Err(Failure::fix(format!("the file contains the column {twice:?} twice")).into());
-    }
-    if names.len() > COLUMNS_MAX {
-        return Err(Failure::fix(format!("the file has more than {COLUMNS_MAX} columns")).into());
-    }
+    let names = reader.names();
+    check_names(&names)?;
     let form = match Layout::of_names(&names).filter(|_| keys.is_none()) {
         Some(layout) => Form::Export(layout),
         None => Form::Keyed(Keys::require(keys.or(schema.primary_key.clone()), &names)?),
@@ -92,8 +90,9 @@ pub(super) fn open(
             rule.column_type = ColumnType::Decimal(reset.union(own).unwrap_or(own));
         }
         // Unsigned integers may turn out to be too large.
-        let fits =
-            rule.column_type == column.column_type && column.column_type != ColumnType::Integer;
+        let fits = rule.column_type == column.column_type
+            && column.column_type != ColumnType::Integer
+            && !rule.rounds_times();
         (!fits && (!schema.is_export || Layout::is_member(&column.name))).then_some((at, rule))
     });
     let (positions, rules) = checked.unzip();
@@ -102,10 +101,11 @@ pub(super) fn open(
     let is_exact = schema.is_export && names.iter().any(|name| name == "_value");
     let restores = in_file.iter().filter(|_| !is_exact).filter_map(|column| {
         let at = names.iter().position(|name| *name == column.name)?;
-        let name = stored.get(at).filter(|name| schema.rule(name).is_none())?;
-        Some((at, Restore::of(column.column_type, schema.type_in_table(name)?)?))
+        let types = (column.column_type, schema.type_in_table(stored.get(at)?)?);
+        (types == (ColumnType::Text, ColumnType::Json)).then(|| (at, Restore::default()))
     });
     let restores = restores.collect();
+    let specials = Specials::of(&in_file, &names, &stored, schema);
     let in_table = stored.iter().enumerate().filter(|(_, name)| schema.is_in_table(name));
     let blank = in_table.map(|(at, _)| at).collect();
     let labels = stored.iter().map(|name| Ok(serde_json::to_string(name)? + ":"));
@@ -121,6 +121,7 @@ pub(super) fn open(
         rules: Rules(rules),
         positions,
         restores,
+        specials,
         in_file,
         blank,
         spelling: Spelling::default(),
@@ -132,6 +133,17 @@ pub(super) fn open(
     }))
 }
 
+fn check_names(names: &[String]) -> Result<(), Failure> {
+    let mut seen = HashSet::new();
+    if let Some(twice) = names.iter().find(|name| !seen.insert(*name)) {
+        return Err(Failure::fix(format!("the file contains the column {twice:?} twice")));
+    }
+    if names.len() > COLUMNS_MAX {
+        return Err(Failure::fix(format!("the file has more than {COLUMNS_MAX} columns")));
+    }
+    Ok(())
+}
+
 impl Rows for Table {
     fn next(&mut self) -> Result<Option<Numbered<ExportedRow>>> {
         if self.line.is_multiple_of(PROGRESS_ROWS) {
@@ -140,8 +152,11 @@ impl Rows for Table {
             self.bar.set_position(done.try_into().unwrap_or(self.bytes));
         }
         let values = self.reader.next_row().map_err(|error| unreadable(&self.name, &error))?;
-        let Some(values) = values else { return Ok(None) };
+        let Some(mut values) = values else { return Ok(None) };
         self.line += 1;
+        if let Err(reason) = self.specials.check(&mut values) {
+            return Ok(Some((self.line, Err(reason))));
+        }
         let mut fitted = Vec::new();
         for (at, rule) in self.positions.iter().zip(&mut self.rules.0) {
             match values.get(*at).map_or(Ok(None), |json| rule.fit_json(json)) {
@@ -202,8 +217,9 @@ impl Rows for Table {
             }
             let name = self.stored.get(at)?.clone();
             let column_type =
-                self.restores.get(&at).map_or(column.column_type, Restore::column_type);
-            Some(self.rules.typed(Column { name, column_type, nullable: column.nullable }))
+                self.restores.get(&at).map_or(column.column_type, |_| ColumnType::Json);
+            let nullable = column.nullable || self.specials.has_nulls();
+            Some(self.rules.typed(Column { name, column_type, nullable }))
         });
         Some(columns.collect())
     }
@@ -221,7 +237,8 @@ impl Rows for Table {
     }
 
     fn notes(&self) -> Vec<String> {
-        let restored = self.restores.iter().filter_map(|(at, it)| it.note(self.stored.get(*at)?));
+        let restored =
+            self.restores.iter().filter_map(|(at, it)| Some(it.note(self.stored.get(*at)?)));
         let notes = self.notes.iter().cloned().chain(self.reader.notes()).chain(self.rules.notes());
         notes.chain(restored).chain(self.spelling.warning()).collect()
     }

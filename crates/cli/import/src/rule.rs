@@ -10,13 +10,14 @@ use serde_json::Value;
 
 use super::amounts::{Amounts, amount, decimal_type, is_ambiguous, round};
 use super::conversions::{Conversions, without_padding};
-use super::dates::{DateFormat, advice};
+use super::dates::{DateFormat, advice, round_to_micros};
+use super::floats::{self, EXACT_INTEGER_MAX};
 use super::local_days;
 
 /// A decimal type that holds every integer.
 const INTEGERS: Option<DecimalType> = DecimalType::new(19, 0);
 
-/// The rule for a column that a user declared, or that holds dates, timestamps or decimals.
+/// The rule for a column whose type is known before the file is read.
 #[derive(Debug, Clone)]
 pub(super) struct Rule {
     pub(super) name: String,
@@ -27,21 +28,19 @@ pub(super) struct Rule {
     pub(super) rounds: bool,
     /// Whether the file is an export, whose values are changed only as an option requests.
     pub(super) is_export: bool,
-    pub(super) strictness: Strictness,
+    /// Whether the import has only guessed that a new column holds dates.
+    pub(super) is_guess: bool,
+    /// Whether the column is a `numeric` that has no decimal type, so that it is sent as text.
+    pub(super) is_numeric_text: bool,
+    /// Whether the table is typed, so that its timestamps have only microseconds.
+    pub(super) is_typed: bool,
+    pub(super) drops_padding: bool,
     pub(super) format: DateFormat,
     pub(super) changes: Changes,
 }
 
-/// The values that a rule rejects.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) enum Strictness {
-    /// None, because the import has only guessed that a new column holds dates.
-    GuessedDates,
-    /// Those that cannot be converted.
-    #[default]
-    Converting,
-    /// Also those that would lose leading zeros, or that have another type in their file.
-    Strict,
+pub(super) const fn is_numeric(column_type: ColumnType) -> bool {
+    matches!(column_type, ColumnType::Integer | ColumnType::Float | ColumnType::Decimal(_))
 }
 
 /// What a rule has done that the user must be told.
@@ -51,11 +50,7 @@ pub(super) struct Changes {
     rounded: u64,
     /// The numbers that have lost leading zeros or a plus sign.
     unpadded: Conversions,
-    /// The values that have another type in their file.
-    retyped: Conversions,
     guessed_dates: Conversions,
-    /// The first value that contradicts the guess that the column holds dates.
-    not_a_date: Option<String>,
     /// The note on the first date whose year did not have four digits.
     implied_year: Option<String>,
     /// The first value of an export that does not fit, and the number of such values.
@@ -71,13 +66,27 @@ impl Rule {
     pub(super) fn accepts(&self, value: &Value) -> bool {
         match (value, self.column_type) {
             (Value::Number(number), ColumnType::Integer) => number.is_i64(),
-            (Value::String(text), _) if self.is_temporal() => self.is_iso(text),
-            (Value::Null, _)
-            | (Value::Bool(_), ColumnType::Boolean)
-            | (Value::Number(_), ColumnType::Float)
-            | (Value::String(_), ColumnType::Text) => true,
+            (Value::Number(number), ColumnType::Float) => {
+                let is_exact = |integer: i64| integer.unsigned_abs() <= EXACT_INTEGER_MAX;
+                number.is_f64() || number.as_i64().is_some_and(is_exact)
+            }
+            (Value::String(text), _) if self.is_temporal() => {
+                self.is_iso(text) && self.rounded_time(text).is_none()
+            }
+            (Value::String(_), ColumnType::Text) => !self.is_numeric_text,
+            (Value::Number(_), ColumnType::Text) => self.is_numeric_text,
+            (Value::Null, _) | (Value::Bool(_), ColumnType::Boolean) => true,
             _ => false,
         }
+    }
+
+    /// Whether the column is a timestamp that has only microseconds.
+    pub(super) fn rounds_times(&self) -> bool {
+        self.is_typed && self.column_type == ColumnType::Timestamp
+    }
+
+    fn rounded_time(&self, iso: &str) -> Option<String> {
+        self.rounds_times().then(|| round_to_micros(iso)).flatten()
     }
 
     fn is_iso(&self, text: &str) -> bool {
@@ -93,16 +102,23 @@ impl Rule {
             && json.iter().all(u8::is_ascii_digit)
         {
             return Ok(None);
-        } else if self.strictness == Strictness::GuessedDates && json != b"null" {
+        } else if self.is_guess && json != b"null" {
             let text = text_of(json).unwrap_or_else(|| String::from_utf8_lossy(json));
-            return Ok(self.guess_date(&text).map(|iso| format!("\"{iso}\"").into()));
+            return Ok(self.guess_date(&text)?.map(|iso| format!("\"{iso}\"").into()));
         } else if !self.is_export {
             return self.convert_json(json);
         }
         let has_format = self.format != DateFormat::Unambiguous;
         let may_change = if self.is_temporal() { has_format } else { self.rounds };
+        // Queries read 5.0 as an integer, and any scalar as text.
+        let is_readable = match self.column_type {
+            ColumnType::Integer => text_of(json).is_some() && !json.starts_with(b"\""),
+            ColumnType::Text => text_of(json).is_some(),
+            _ => false,
+        };
         match self.convert_json(json) {
             Ok(changed) if may_change || changed.is_none() => Ok(changed),
+            Ok(_) if is_readable => Ok(None),
             _ => {
                 let first = || (format!("{:.60}", String::from_utf8_lossy(json)), 0);
                 self.changes.misfits.get_or_insert_with(first).1 += 1;
@@ -112,14 +128,17 @@ impl Rule {
     }
 
     fn convert_json(&mut self, json: &[u8]) -> Result<Option<Vec<u8>>, String> {
-        let (is_string, is_text) = (json.starts_with(b"\""), self.column_type == ColumnType::Text);
-        if json == b"null" || is_string && is_text {
+        let is_string = json.starts_with(b"\"");
+        let is_text = self.column_type == ColumnType::Text;
+        if json == b"null" || is_string && is_text && !self.is_numeric_text {
             return Ok(None);
         } else if json == b"\"\"" {
-            self.retype(json, b"null")?;
             return Ok(Some(b"null".into()));
         }
         let text = text_of(json).unwrap_or_else(|| String::from_utf8_lossy(json));
+        if is_text && !self.is_fixed && matches!(json, [b'[' | b'{', ..]) {
+            return Err(self.misfit(&text, "is an array or an object", ""));
+        }
         let needs_string = is_text || self.is_temporal();
         let may_be_amount = is_string && !needs_string && !self.is_export;
         let plain = may_be_amount.then(|| amount(&text)).flatten().map(|(plain, _)| plain);
@@ -130,9 +149,9 @@ impl Rule {
         let spelling = plain.as_deref().unwrap_or(&text);
         let fitted = self.fit(spelling)?;
         if plain.is_some() {
-            self.changes.amounts.record(&text, &fitted);
+            self.changes.amounts.record(&self.name, &text, &fitted)?;
         }
-        let takes_both = matches!(self.column_type, ColumnType::Decimal(_));
+        let takes_both = self.is_numeric_text || matches!(self.column_type, ColumnType::Decimal(_));
         if fitted == text && (takes_both || is_string == needs_string) {
             return Ok(None);
         }
@@ -140,57 +159,34 @@ impl Rule {
         if !write_json(&mut out, self.column_type, &fitted) {
             return Err(self.misfit(&text, "is not valid", ""));
         }
-        let is_retyped = match self.column_type {
-            // A padded number already has a warning of its own.
-            ColumnType::Integer | ColumnType::Float => {
-                is_string && without_padding(spelling).is_none()
-            }
-            ColumnType::Boolean | ColumnType::Text => true,
-            // JSON has no type of its own for dates and decimals.
-            _ => false,
-        };
-        if is_retyped {
-            self.retype(json, &out)?;
-        }
         Ok(Some(out))
     }
 
-    /// Records that a value is stored with another JSON type, or returns the reason to reject it.
-    fn retype(&mut self, original: &[u8], converted: &[u8]) -> Result<(), String> {
-        let original = String::from_utf8_lossy(original);
-        if self.strictness == Strictness::Strict {
-            return Err(self.misfit(&original, "has another type", ""));
-        }
-        if !self.is_export {
-            self.changes.retyped.record(&original, &String::from_utf8_lossy(converted));
-        }
-        Ok(())
-    }
-
-    /// Returns the ISO form of a date that has another spelling.
-    fn guess_date(&mut self, text: &str) -> Option<String> {
+    /// Returns the ISO form of a date that has another spelling, or rejects any other text.
+    fn guess_date(&mut self, text: &str) -> Result<Option<String>, String> {
         let iso = local_days::read(text);
         if let Some(iso) = &iso {
             self.changes.guessed_dates.record(text, iso);
         } else if date::parse(text).is_none() {
-            self.changes.not_a_date.get_or_insert_with(|| format!("{text:.40}"));
+            let remedy = "to keep all its values as written, declare it as text";
+            return Err(self.misfit(text, "is not a date", remedy));
         }
-        iso
+        Ok(iso)
     }
 
     /// Returns the spelling of a value in the column's type, or the reason to reject its row.
     pub(super) fn fit<'t>(&mut self, text: &'t str) -> Result<Cow<'t, str>, String> {
-        use ColumnType::{Decimal, Float, Integer};
-        if self.strictness == Strictness::GuessedDates {
-            return Ok(self.guess_date(text).map_or(text.into(), Cow::Owned));
+        if self.is_guess {
+            return Ok(self.guess_date(text)?.map_or(text.into(), Cow::Owned));
         }
         let fitted = self.convert(text)?;
-        if matches!(self.column_type, Integer | Float | Decimal(_))
+        if (is_numeric(self.column_type) || self.is_numeric_text)
             && !self.is_export
             && let Some(number) = without_padding(text)
         {
-            if self.strictness == Strictness::Strict {
-                return Err(self.misfit(text, &format!("would become {number:.60}"), ""));
+            if !self.drops_padding {
+                let remedy = "to allow that, use --drop-padding, or declare the column as text";
+                return Err(self.misfit(text, &format!("would become {number:.60}"), remedy));
             }
             self.changes.unpadded.record(text, &number);
         }
@@ -200,19 +196,14 @@ impl Rule {
     fn convert<'t>(&mut self, text: &'t str) -> Result<Cow<'t, str>, String> {
         match self.column_type {
             ColumnType::Text | ColumnType::Json => Ok(text.into()),
-            ColumnType::Date | ColumnType::Timestamp => self.fit_date(text),
+            ColumnType::Date | ColumnType::Timestamp => {
+                let iso = self.fit_date(text)?;
+                Ok(self.rounded_time(&iso).map_or(iso, Cow::Owned))
+            }
             ColumnType::Decimal(decimal) => Ok(self.fit_decimal(text, decimal)?.0),
             ColumnType::Integer if integer(text).is_some() => Ok(text.into()),
-            ColumnType::Integer => {
-                let fitted = INTEGERS.map(|all| self.fit_decimal(text, all)).transpose()?;
-                let whole = fitted.and_then(|(_, units)| i64::try_from(units).ok());
-                Ok(whole.ok_or_else(|| self.misfit(text, "is too large", ""))?.to_string().into())
-            }
-            ColumnType::Float if fits(text, ColumnType::Float) => Ok(text.into()),
-            ColumnType::Float => match text.parse::<f64>() {
-                Ok(number) if number.is_finite() => Ok(number.to_string().into()),
-                _ => Err(self.misfit(text, "is not a number", "")),
-            },
+            ColumnType::Integer => self.fit_integer(text),
+            ColumnType::Float => self.fit_float(text),
             ColumnType::Boolean if boolean(text).is_some() => Ok(text.into()),
             ColumnType::Boolean => match text.to_lowercase().as_str() {
                 "1" | "t" | "y" | "yes" => Ok("true".into()),
@@ -220,6 +211,38 @@ impl Rule {
                 _ => Err(self.misfit(text, "is neither true nor false", "")),
             },
         }
+    }
+
+    /// An inferred column is widened to a decimal, because a float may not hold its old values.
+    fn fit_integer<'t>(&mut self, text: &'t str) -> Result<Cow<'t, str>, String> {
+        let fitted = INTEGERS.map(|all| self.fit_decimal(text, all)).transpose()?;
+        match fitted.map(|(text, units)| (text, i64::try_from(units))) {
+            Some((text, _)) if self.column_type != ColumnType::Integer => Ok(text),
+            Some((_, Ok(whole))) => Ok(whole.to_string().into()),
+            Some((text, Err(_))) if !self.is_fixed => {
+                self.column_type = INTEGERS.map_or(self.column_type, ColumnType::Decimal);
+                Ok(text)
+            }
+            _ => Err(self.misfit(text, "is too large", "")),
+        }
+    }
+
+    fn fit_float<'t>(&mut self, text: &'t str) -> Result<Cow<'t, str>, String> {
+        let fitted = match text.parse::<f64>() {
+            Ok(number) if number.is_finite() && without_padding(text).is_some() => {
+                number.to_string().into()
+            }
+            Ok(number) if number.is_finite() => text.into(),
+            _ => return Err(self.misfit(text, "is not a number", "")),
+        };
+        if !self.is_export && !floats::holds(text) {
+            if !self.rounds {
+                let remedy = "to round it, use --round, or declare the column as a decimal";
+                return Err(self.misfit(text, "has too many digits", remedy));
+            }
+            self.changes.rounded += 1;
+        }
+        Ok(fitted)
     }
 
     /// Returns the spelling of a number, and its value in units of the last decimal place.
@@ -248,7 +271,8 @@ impl Rule {
             self.column_type = ColumnType::Decimal(wider);
             return Ok((text.into(), units));
         }
-        let remedy = if is_inexact && !self.rounds { "to round it, use --round" } else { "" };
+        let may_round = self.is_fixed && !self.rounds;
+        let remedy = if is_inexact && may_round { "to round it, use --round" } else { "" };
         Err(self.misfit(text, &error.to_string(), remedy))
     }
 
@@ -294,7 +318,13 @@ impl Rule {
 
     fn misfit(&self, text: &str, problem: &str, remedy: &str) -> String {
         let Self { name, column_type, .. } = self;
-        let general = "correct it, or change the type with `breccia table alter`";
+        let may_be_missing = !text.contains(|c: char| c.is_ascii_digit());
+        let general = if may_be_missing {
+            "if it stands for a missing value, pass it to --null; otherwise correct it, or change \
+             the type of the column"
+        } else {
+            "correct it, or change the type of the column"
+        };
         let remedy = if remedy.is_empty() { general } else { remedy };
         let shown = format!("{text:.60}").replace(char::is_control, " ");
         format!(
@@ -310,28 +340,20 @@ impl Rule {
         let misfits = changes.misfits.as_ref().map(|(first, count)| {
             format!(
                 "warning: {first} does not fit column {name}, which is {column_type} ({count} in \
-                 total); the rows are written, but queries on that column skip them: import them \
+                 total); the rows are written, but queries on that column fail: import them \
                  again with --round or --date-format, or change the type with `breccia table alter`"
             )
         });
-        let notes = [changes.amounts.note(name), changes.implied_year.clone(), rounded, misfits];
-        notes.into_iter().chain(self.conversion_notes()).flatten()
-    }
-
-    fn conversion_notes(&self) -> [Option<String>; 3] {
-        const KEEP: &str = "to keep such values as written, declare the column as text with \
-                            `breccia table alter`, and import the file again";
-        const REJECT: &str = "to reject their lines, use --strict-types";
-        let Self { name, column_type, changes, .. } = self;
-        let unpadded =
-            changes.unpadded.describe(name).map(|it| format!("warning: {it}; {KEEP}; {REJECT}"));
-        let retyped = changes.retyped.describe(name).map(|conversion| {
-            format!("warning: {conversion}, because the column is {column_type}; {REJECT}")
+        let dates = changes.guessed_dates.describe(name).map(|it| {
+            format!(
+                "{it}; to keep such values as written, declare the column as text with `breccia \
+                 table alter`, and import the file again"
+            )
         });
-        let dates = changes.guessed_dates.describe(name).map(|it| match &changes.not_a_date {
-            Some(other) => format!("warning: {it}, but {other:?} is not read as a date; {KEEP}"),
-            None => format!("{it}; {KEEP}"),
-        });
-        [unpadded, retyped, dates]
+        let amounts = changes.amounts.note(name);
+        let unpadded = changes.unpadded.describe(name);
+        [amounts, changes.implied_year.clone(), rounded, misfits, unpadded, dates]
+            .into_iter()
+            .flatten()
     }
 }

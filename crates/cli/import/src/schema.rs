@@ -12,7 +12,7 @@ use serde_json::{Map, Value};
 
 use super::dates::{DateFormat, DateOption};
 use super::keys::Keys;
-use super::rule::{Changes, Rule, Strictness};
+use super::rule::{Changes, Rule};
 
 /// The names that SQL uses for the parts of every row.
 const RESERVED: [&str; 3] = ["_key", "_version", "_value"];
@@ -33,13 +33,17 @@ pub(super) struct Schema {
     /// The names of the table's columns whose types are inferred again.
     pub(super) forgotten: HashSet<String>,
     pub(super) dates: Vec<DateOption>,
-    pub(super) strictness: Strictness,
+    /// The texts that the user has declared to be missing values.
+    pub(super) nulls: Vec<String>,
+    pub(super) drops_padding: bool,
     pub(super) rounds: bool,
     pub(super) is_export: bool,
     /// Whether the table has a schema, so that it cannot get new columns.
     pub(super) is_typed: bool,
     /// The `json` and `jsonb` columns of a typed table.
     pub(super) json_columns: Vec<String>,
+    /// The `numeric` columns of a typed table that have no decimal type.
+    pub(super) numerics: HashSet<String>,
     /// The keys for a file that is not an export, if the node derives or generates the stored ones.
     pub(super) primary_key: Option<Keys>,
 }
@@ -125,26 +129,36 @@ impl Schema {
         given(Some(name)).or(given(None)).map(|option| option.format.clone()).unwrap_or_default()
     }
 
-    /// The rule for a column; `None` if the column can be widened to hold any value.
+    /// The rule for a column; `None` if its type is inferred, or it holds any value.
     pub(super) fn rule(&self, name: &str) -> Option<Rule> {
-        use ColumnType::{Date, Decimal, Json, Timestamp};
+        use ColumnType::{Date, Float, Json, Text};
         let column_type = match self.type_in_table(name) {
             Some(Json) => None,
-            Some(own @ (Date | Timestamp | Decimal(_))) => Some(own),
-            Some(own) => self.fixed.contains(name).then_some(own),
-            None => self.date_columns().any(|own| own == name).then_some(Date),
+            // The node parses the types that only it knows.
+            Some(Text) if self.is_typed => {
+                (self.fixed.contains(name) || self.numerics.contains(name)).then_some(Text)
+            }
+            Some(own) => Some(own),
+            None if self.date_columns().any(|own| own == name) => Some(Date),
+            // The integers of one file must fit the floats of another.
+            None => self.expected_type(name).filter(|agreed| *agreed == Float),
         };
         Some(self.rule_of_type(name, column_type?))
     }
 
     pub(super) fn rule_of_type(&self, name: &str, column_type: ColumnType) -> Rule {
+        let is_fixed = self.fixed.contains(name);
         Rule {
             name: name.to_owned(),
             column_type,
-            is_fixed: self.fixed.contains(name),
-            rounds: self.rounds,
+            is_fixed,
+            // A column is not meant for integers just because earlier files had only those.
+            rounds: self.rounds && (is_fixed || column_type != ColumnType::Integer),
             is_export: self.is_export,
-            strictness: self.strictness,
+            is_guess: false,
+            is_numeric_text: self.numerics.contains(name),
+            is_typed: self.is_typed,
+            drops_padding: self.drops_padding,
             format: self.date_format(name),
             changes: Changes::default(),
         }
@@ -156,10 +170,7 @@ impl Schema {
             self.expected_type(name),
             None | Some(ColumnType::Date | ColumnType::Timestamp)
         );
-        may_be_dates.then(|| Rule {
-            strictness: Strictness::GuessedDates,
-            ..self.rule_of_type(name, ColumnType::Date)
-        })
+        may_be_dates.then(|| Rule { is_guess: true, ..self.rule_of_type(name, ColumnType::Date) })
     }
 
     pub(super) fn rules(&self) -> Rules {
@@ -176,9 +187,25 @@ impl Schema {
             && self.type_in_table(name).is_none()
     }
 
-    /// Returns the names under which the columns of a file are stored, and a note on each change.
+    /// Returns the column of the table that differs from one of the `names` of a file only in case,
+    /// if neither the table nor the file has a second such name.
+    pub(super) fn in_other_case(&self, name: &str, names: &[String]) -> Option<&String> {
+        if self.is_export || self.is_in_table(name) {
+            return None;
+        }
+        let lowercase = name.to_lowercase();
+        let is_similar = |other: &&String| other.to_lowercase() == lowercase;
+        let mut in_table = self.columns.iter().map(|column| &column.name).filter(is_similar);
+        let found = in_table.next().filter(|_| in_table.next().is_none())?;
+        (names.iter().filter(is_similar).count() == 1).then_some(found)
+    }
+
+    /// Returns the names under which the columns of a file are stored, and a note on each reserved
+    /// one.
     pub(super) fn stored_names(&self, names: &[String]) -> (Vec<String>, Vec<String>) {
-        let (mut stored, mut notes) = (names.to_vec(), Vec::new());
+        let stored = names.iter().map(|name| self.in_other_case(name, names).unwrap_or(name));
+        let mut stored: Vec<_> = stored.cloned().collect();
+        let mut notes = Vec::new();
         for name in stored.iter_mut().filter(|name| self.is_reserved(name)) {
             let mut free = format!("{}_", name.trim_start_matches('_'));
             while names.contains(&free) {
@@ -203,33 +230,38 @@ pub(super) const fn has_long_fraction(column_type: ColumnType) -> bool {
 pub(super) struct Rules(pub(super) Vec<Rule>);
 
 impl Rules {
-    /// Fits an object, which was parsed from `json`. Returns its new text if a member has changed.
+    /// Fits an object, which was parsed from `json` and has lost digits of the members `rounded`.
+    /// Returns its new text if a member has changed.
     pub(super) fn fit(
         &mut self,
         object: &mut Map<String, Value>,
         json: &[u8],
+        rounded: &[String],
     ) -> Result<Option<Bytes>, String> {
-        if self.0.iter().all(|rule| object.get(&rule.name).is_none_or(|it| rule.accepts(it))) {
+        // Most files have the order of the table, which saves the lookups.
+        let mut members = object.iter();
+        let mut accepts = |rule: &Rule| {
+            let next = members.next().filter(|(name, _)| **name == rule.name).map(|it| it.1);
+            next.or_else(|| object.get(&rule.name)).is_none_or(|value| rule.accepts(value))
+        };
+        if self.0.iter().all(|rule| accepts(rule) && !rounded.contains(&rule.name)) {
             return Ok(None);
         }
-        let mut parser = serde_json::Deserializer::from_slice(json);
-        let spans = parser.deserialize_map(Spans(json)).map_err(|error| error.to_string())?;
-        let (mut text, mut copied) = (Vec::new(), 0);
-        for (name, span) in spans {
-            let Some(rule) = self.0.iter_mut().find(|rule| rule.name == name) else { continue };
-            if let Some(fitted) = rule.fit_json(json.get(span.clone()).unwrap_or_default())? {
-                text.extend(json.get(copied..span.start).into_iter().flatten().chain(&fitted));
-                object.insert(name, serde_json::from_slice(&fitted).unwrap_or_default());
-                copied = span.end;
+        let fitted = rewrite(json, |name, member| {
+            let Some(rule) = self.0.iter_mut().find(|it| it.name == name) else { return Ok(None) };
+            let fitted = rule.fit_json(member)?;
+            if let Some(fitted) = &fitted {
+                object.insert(name, serde_json::from_slice(fitted).unwrap_or_default());
             }
-        }
-        Ok((copied > 0).then(|| [&text, json.get(copied..).unwrap_or_default()].concat().into()))
+            Ok(fitted)
+        })?;
+        Ok(fitted.map(Bytes::from))
     }
 
     /// Gives a column the type of its rule, if it has one that all values fit.
     pub(super) fn typed(&self, column: Column) -> Column {
         let rule = self.0.iter().find(|rule| rule.name == column.name);
-        let rule = rule.filter(|rule| rule.strictness != Strictness::GuessedDates);
+        let rule = rule.filter(|rule| !rule.is_guess);
         Column { column_type: rule.map_or(column.column_type, |rule| rule.column_type), ..column }
     }
 
@@ -239,21 +271,34 @@ impl Rules {
 }
 
 /// Quotes the strings in these members a second time, because the node parses their content.
-pub(super) fn quote_strings(json: &[u8], names: &[String]) -> Result<Bytes, String> {
-    let mut parser = serde_json::Deserializer::from_slice(json);
-    let spans = parser.deserialize_map(Spans(json)).map_err(|error| error.to_string())?;
+pub(super) fn quote_strings(json: &Bytes, names: &[String]) -> Result<Bytes, String> {
+    let quoted = rewrite(json, |name, member| {
+        let is_quoted = member.starts_with(b"\"") && names.contains(&name);
+        Ok(is_quoted.then(|| Value::from(String::from_utf8_lossy(member)).to_string().into()))
+    })?;
+    Ok(quoted.map_or_else(|| json.clone(), Bytes::from))
+}
+
+/// Replaces the values of an object's members. Returns `None` if `replace` changes none.
+pub(super) fn rewrite(
+    json: &[u8],
+    mut replace: impl FnMut(String, &[u8]) -> Result<Option<Vec<u8>>, String>,
+) -> Result<Option<Vec<u8>>, String> {
     let mut text = Vec::new();
     let mut copied = 0;
-    for (name, span) in spans {
-        let member = json.get(span.clone()).unwrap_or_default();
-        if member.starts_with(b"\"") && names.contains(&name) {
-            text.extend_from_slice(json.get(copied..span.start).unwrap_or_default());
-            text.extend(Value::from(String::from_utf8_lossy(member)).to_string().bytes());
+    for (name, span) in spans(json)? {
+        if let Some(new) = replace(name, json.get(span.clone()).unwrap_or_default())? {
+            text.extend(json.get(copied..span.start).into_iter().flatten().chain(&new));
             copied = span.end;
         }
     }
-    text.extend_from_slice(json.get(copied..).unwrap_or_default());
-    Ok(text.into())
+    Ok((copied > 0).then(|| [&text, json.get(copied..).unwrap_or_default()].concat()))
+}
+
+/// Returns the name of each member of an object, and the position of its value.
+pub(super) fn spans(json: &[u8]) -> Result<Vec<(String, Range<usize>)>, String> {
+    let mut parser = serde_json::Deserializer::from_slice(json);
+    parser.deserialize_map(Spans(json)).map_err(|error| error.to_string())
 }
 
 /// Finds the name of each member of an object, and the position of its value in this text.

@@ -159,12 +159,6 @@ fn report_types(old: &[Column], new: &[Column]) {
                  the file with --round"
             );
         }
-        if new == ColumnType::Json && matches!(old, ColumnType::Integer | ColumnType::Float) {
-            eprintln!(
-                "warning: queries now sort column {name} as text, also in min and max; to undo \
-                 that, correct those values and declare it as {old} with `breccia table alter`"
-            );
-        }
     }
 }
 

@@ -1,5 +1,7 @@
 //! Opens texts as `import` opens files, for the tests of this module, and tests unusual exports.
 
+mod values;
+
 use indicatif::ProgressBar;
 
 use super::keys::Keys;
@@ -11,7 +13,6 @@ use super::*;
 pub(super) struct Asked<'a> {
     key: Option<&'a str>,
     version: Option<&'a str>,
-    declared: &'a [Column],
 }
 
 impl<'a> Asked<'a> {
@@ -23,22 +24,13 @@ impl<'a> Asked<'a> {
         Self { version: Some(column), ..self }
     }
 
-    pub(super) fn declared(self, declared: &'a [Column]) -> Self {
-        Self { declared, ..self }
-    }
-
     pub(super) fn keys(self) -> Option<Keys> {
         self.key.map(|key| Keys::parse(key, self.version.map(str::to_owned)).expect("a template"))
     }
 
     pub(super) fn open(self, name: &str, text: &str) -> Result<Box<dyn Rows>> {
         let import = Import { key: self.key.map(str::to_owned), ..Import::default() };
-        import.open(
-            &mut source(name, text),
-            self.keys(),
-            &import.schema(self.declared.to_vec()),
-            Some(""),
-        )
+        import.open(&mut source(name, text), self.keys(), &import.schema(Vec::new()), Some(""))
     }
 }
 

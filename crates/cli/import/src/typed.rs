@@ -30,6 +30,8 @@ impl Import {
                 column.column_type = ColumnType::Text;
             } else if column.column_type != ColumnType::Text || is_string {
                 schema.fixed.insert(column.name.clone());
+            } else if declared.sql_type.starts_with("numeric") {
+                schema.numerics.insert(column.name.clone());
             }
         }
         if typed.primary_key == [KEY] {
@@ -53,7 +55,7 @@ impl Import {
             (!self.columns.is_empty()).then_some("--columns"),
             self.decimal.map(|_| "--decimal"),
             (!self.nulls.is_empty()).then_some("--null"),
-            self.strict_types.then_some("--strict-types"),
+            self.drop_padding.then_some("--drop-padding"),
         ];
         options.into_iter().flatten().next()
     }

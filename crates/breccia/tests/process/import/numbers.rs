@@ -33,16 +33,15 @@ fn check<const N: usize>(cases: [Case<'_>; N]) {
 }
 
 #[test]
-fn placeholders_are_null_among_numbers_and_text_among_text() {
+fn na_is_null_among_numbers_and_placeholders_are_text_among_text() {
     check([
         (
-            (",", &["9.5", "NaN", "N/A", "\"NA\"", "20"], &[]),
+            (",", &["9.5", "NA", "\"NA\"", "20"], &[]),
             "float",
-            json!([9.5, null, null, null, 20]),
-            "line 3: \"NaN\" in column n is read as null (3 in total)",
+            json!([9.5, null, null, 20]),
+            "line 3: NA in column n is read as null (2 in total)",
         ),
-        ((",", &["-", "1", "2"], &[]), "integer", json!([null, 1, 2]), "line 2: \"-\""),
-        ((",", &["true", "NULL"], &[]), "boolean", json!([true, null]), "as null"),
+        ((",", &["true", "NA"], &[]), "boolean", json!([true, null]), "as null"),
         ((",", &["None", "Some", "-"], &[]), "text", json!(["None", "Some", "-"]), ""),
         ((",", &["N/A", "N/A"], &[]), "text", json!(["N/A", "N/A"]), ""),
         ((",", &["01234", "10001", "10002"], &[]), "text", json!(["01234", "10001", "10002"]), ""),
@@ -62,20 +61,15 @@ fn placeholders_are_null_among_numbers_and_text_among_text() {
 }
 
 #[test]
-fn thousands_separators_are_recognized_and_a_guess_names_the_line_and_the_option() {
+fn thousands_separators_are_recognized_if_the_file_or_the_option_shows_them() {
     let (point, comma) = (&["--decimal", "point"][..], &["--decimal", "comma"][..]);
-    let guess = "line 3: 1,500 in column n is read with a thousands separator";
     check([
-        ((",", &["9.5", "\"1,234.50\"", "N/A"], &[]), "float", json!([9.5, 1234.5, null]), "null"),
+        ((",", &["9.5", "\"1,234.50\"", "NA"], &[]), "float", json!([9.5, 1234.5, null]), "null"),
         (("\t", &["-1,234,567.25", "1,500"], &[]), "float", json!([-1_234_567.25, 1500]), ""),
-        (("\t", &["3", "1,500"], &[]), "integer", json!([3, 1500]), guess),
-        ((",", &["3", "\"1,500\""], &[]), "integer", json!([3, 1500]), "--decimal comma"),
         (("\t", &["3", "1,500"], comma), "float", json!([3, 1.5]), ""),
         (("\t", &["2,5", "1,500"], &[]), "float", json!([2.5, 1.5]), ""),
         (("\t", &["1,500", "2,5"], &[]), "float", json!([1.5, 2.5]), ""),
-        ((";", &["3", "1,500"], &[]), "float", json!([3, 1.5]), "--decimal point"),
         ((";", &["3", "1,500"], point), "integer", json!([3, 1500]), ""),
-        ((";", &["3", "1.500"], &[]), "float", json!([3, 1.5]), "line 3: 1.500"),
         ((";", &["3", "1.500"], comma), "integer", json!([3, 1500]), ""),
         ((",", &["3", "\"2,50\""], comma), "float", json!([3, 2.5]), ""),
         ((",", &["\"1,2\"", "\"1,500\""], &[]), "text", json!(["1,2", "1,500"]), "--decimal comma"),
@@ -86,7 +80,7 @@ fn thousands_separators_are_recognized_and_a_guess_names_the_line_and_the_option
 fn declared_types_and_keys_are_kept() {
     let (_dir, node) = Node::alone();
     read(&node, "numbers", (",", &["1.5"], &[]));
-    let (column_type, values, _) = read(&node, "numbers", (",", &["NaN", "\"1,234.5\""], &[]));
+    let (column_type, values, _) = read(&node, "numbers", (",", &["NA", "\"1,234.5\""], &[]));
     assert_eq!((column_type.as_str(), values), ("float", json!([null, 1234.5])));
     read(&node, "texts", (",", &["x"], &[]));
     let (column_type, values, _) = read(&node, "texts", (",", &["NaN", "\"1,500\""], &[]));

@@ -30,7 +30,7 @@ fn a_declared_column_keeps_its_type_and_rejects_the_lines_that_do_not_fit() {
     let amounts = ["(45.05)", "−45.05", "$12.50", "0.125"];
     let cases = [
         ("integer", &["5.0", "2.5", "XL", "(7)"][..], json!([5, -7]), "XL is not a number"),
-        ("float", &["€2.5", "$3", "x"], json!([2.5, 3]), "its currencies differ"),
+        ("float", &["€2.5", "$3", "x"], json!([2.5]), "has another currency"),
         ("boolean", &["yes", "0", "maybe"], json!([true, false]), "neither true nor false"),
         ("date", &days, json!(["2026-01-30", "2026-01-31"]), either),
         ("timestamp", &["2026/1/2 3:04 PM", "46053"], json!(["2026-01-02 15:04"]), "excel for"),
@@ -65,7 +65,7 @@ fn declaring_an_inferred_column_fixes_its_type_and_no_other() {
     let export = "_key,id,v,w\n4,4,2.5,1\n";
     let said = import(&node, "t", export, &[]);
     assert!(said.code == 0 && said.err.contains("warning: 2.5 does not fit column v"), "{said:?}");
-    assert_eq!(types_of(&node, "t"), ["integer", "integer", "float"]);
+    assert_eq!(types_of(&node, "t"), ["integer", "integer", "decimal(20,1)"]);
     let said = import(&node, "t", export, &["--round"]);
     assert!(said.err.contains("rounded the values of column v"), "{said:?}");
     assert_eq!(values(&node, "t"), json!([1, 1200, 3]));
@@ -98,13 +98,12 @@ fn local_and_serial_dates_are_read_with_the_option_that_the_note_names() {
 fn an_ambiguous_amount_is_rejected_unless_its_column_or_the_option_decides() {
     let (_dir, node) = Node::alone();
     let cases = [
-        ("id;v\n1;$1,500\n2;$20\n", "", 4, json!([20]), "--decimal point for 1500, or"),
-        ("id,v\n1,1.500 €\n2,20 €\n", "", 4, json!([20]), "--decimal comma for 1500"),
-        ("id;v\n1;€1.500\n2;$2.50\n", "", 4, json!([2.5]), "is read as 2.50 (1 in"),
+        ("id;v\n1;$1,500\n2;$20\n", "", 4, json!([]), "--decimal point for 1500, or"),
+        ("id,v\n1,1.500 €\n2,20 €\n", "", 4, json!([]), "--decimal comma for 1500"),
         ("id;v\n1;€1.500\n2;€2,50\n", "", 0, json!([1500, 2.5]), "is read as 1500 (2 in"),
         ("id;v\n1;$1,500\n2;2.50\n", "", 0, json!([1500, 2.5]), "is read as 1500"),
         ("id,v\n1,1.500 €\n", "--decimal=comma", 0, json!([1500]), "is read as 1500"),
-        ("id;v\n1;1.500\n", "", 0, json!([1.5]), "if that is wrong, import the file"),
+        ("id;v\n1;1.500\n", "", 4, json!([]), "line 2: 1.500 in column v is ambiguous"),
     ];
     for (number, (text, option, code, stored, message)) in cases.into_iter().enumerate() {
         let (declared, inferred) = (format!("d{number}"), format!("i{number}"));
@@ -121,15 +120,6 @@ fn an_ambiguous_amount_is_rejected_unless_its_column_or_the_option_decides() {
     }
     let said = load(&node, "d0", "ndjson", &["1.500 €"], &[]);
     assert!(said.code == 4 && said.err.contains("is ambiguous"), "{said:?}");
-}
-
-#[test]
-fn a_stray_text_does_not_change_how_the_other_fields_of_a_numeric_column_are_read() {
-    let (_dir, node) = Node::alone();
-    load(&node, "t", "csv", &["0.5"], &[]).ok();
-    let said = load(&node, "t", "csv", &["pending", "2,000.50", "N/A"], &[]);
-    assert!(said.err.contains("now sort column v as text"), "{said:?}");
-    assert_eq!(values(&node, "t"), json!(["pending", 2000.5, null]));
 }
 
 #[test]

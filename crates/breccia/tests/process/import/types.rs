@@ -40,7 +40,7 @@ fn a_decimal_column_keeps_every_digit_and_rejects_what_it_cannot_hold() {
     for table in ["t", "copy"] {
         node.run(&["table", "create", table, "--column", "price:decimal(22,2)"]).ok();
     }
-    let prices = "id,price\n1,\"12,345,678,901,234,567,890.10\"\n2,+.2\n3,N/A\n4,0.125\n5,1e20\n";
+    let prices = "id,price\n1,\"12,345,678,901,234,567,890.10\"\n2,+.2\n3,NA\n4,0.125\n5,1e20\n";
     let said = import(&node, "t", prices, &["--key", "{id}", "--skip-invalid"]);
     assert_eq!(said.code, 4, "{said:?}");
     assert!(said.err.contains("line 5: 0.125 has too many decimal places"), "{said:?}");

@@ -6,6 +6,7 @@ use std::time::UNIX_EPOCH;
 
 use breccia_files::parquet::{Cell, Writer};
 use breccia_testkit::process::{Node, Said};
+use breccia_types::ColumnType;
 use serde_json::Value;
 
 use super::{types_of, write};
@@ -50,37 +51,62 @@ fn row(node: &Node, table: &str, key: &str) -> Value {
 }
 
 #[test]
-fn a_conversion_to_a_declared_type_is_reported_or_rejected() {
+fn a_conversion_to_a_declared_type_is_lossless_or_rejected() {
     let (dir, node) = Node::alone();
     let cases = [
         ("integer", "a.json", r#"{"id":1,"v":"0123"}"#, "0123 in column v is read as 123"),
-        ("integer", "a.json", r#"{"id":1,"v":"5"}"#, r#""5" in column v is read as 5"#),
-        ("integer", "a.json", r#"{"id":1,"v":""}"#, r#""" in column v is read as null"#),
-        ("text", "a.json", r#"{"id":1,"v":123}"#, r#"123 in column v is read as "123""#),
         ("float", "a.csv", "id,v\n1,+4930123\n", "+4930123 in column v is read as 4930123"),
         ("decimal(20,0)", "a.csv", "id,v\n1,-007.0\n", "-007.0 in column v is read as -7.0"),
     ];
-    for (number, (declared, file, text, warning)) in cases.into_iter().enumerate() {
+    for (number, (declared, file, text, note)) in cases.into_iter().enumerate() {
         let table = format!("t{number}");
         run(&node, &format!("table create {table} --column v:{declared}")).ok();
-        let strict = load(dir.path(), &node, &format!("{table} --strict-types"), file, text);
-        assert_fails(&strict, 4, &["does not fit column v"]);
         let said = load(dir.path(), &node, &table, file, text);
-        assert_notes(&said, &format!("warning: {warning}"));
-        assert_eq!(said.err.matches("--strict-types").count(), 1, "{said:?}");
+        assert_fails(&said, 4, &["does not fit column v", "--drop-padding"]);
+        assert_notes(
+            &load(dir.path(), &node, &format!("{table} --drop-padding"), file, text),
+            note,
+        );
     }
-    let fields = r#"id:integer:1 v:text:"0456""#;
-    let strict = load_parquet(dir.path(), &node, "t0 --replace --strict-types", fields);
-    assert_fails(&strict, 4, &["0456 would become 456", "t0 is unchanged"]);
-    assert_notes(
-        &load_parquet(dir.path(), &node, "t0 --replace", fields),
-        "warning: 0456 in column v",
-    );
-    assert_silent(&load(dir.path(), &node, "t0 --strict-types", "a.csv", "id,v\n1,0\n2,5.0\n"));
+    let said = load_parquet(dir.path(), &node, "t0", r#"id:integer:1 v:text:"0456""#);
+    assert_fails(&said, 4, &["0456 would become 456"]);
+    assert_silent(&load(dir.path(), &node, "t0", "a.csv", "id,v\n1,0\n2,5.0\n"));
+    assert_silent(&load(dir.path(), &node, "t0", "a.json", r#"{"id":1,"v":"5"}"#));
+    assert_eq!(row(&node, "t0", "1")["v"], 5);
 
     std::fs::create_dir_all(dir.path().join("parts/v=01234")).expect("a folder");
     write(dir.path(), "parts/v=01234/a.csv", "id\n1\n");
-    assert_notes(&run(&node, "import t0 parts --key {id}"), "warning: 01234 in column v");
+    assert_fails(&run(&node, "import t0 parts --key {id}"), 4, &["01234 would become 1234"]);
+}
+
+#[test]
+fn a_parquet_float_that_is_not_finite_is_kept_as_text_or_rejected() {
+    let (dir, node) = Node::alone();
+    let columns = [("id".to_owned(), ColumnType::Integer), ("v".to_owned(), ColumnType::Float)];
+    let mut writer = Writer::new(Vec::new(), &columns).expect("starts");
+    for (id, v) in [(1, 0.5), (2, f64::NAN), (3, f64::NEG_INFINITY)] {
+        writer.write(&[Cell::Integer(id), Cell::Float(v)]).expect("writes");
+    }
+    write(dir.path(), "a.parquet", writer.finish().expect("finishes"));
+    let said = run(&node, "import a a.parquet --key {id}");
+    assert_fails(&said, 4, &["line 2: NaN", "--null='-Infinity'"]);
+    run(&node, "import b a.parquet --key {id} --null NaN --null=-Infinity").ok();
+    assert_eq!(row(&node, "b", "2")["v"], Value::Null);
+    run_all(&node, &["table create c --column v:text", "import c a.parquet --key {id}"]);
+    assert_eq!(row(&node, "c", "3")["v"], "-Infinity");
+}
+
+#[test]
+fn a_typed_table_keeps_the_texts_of_a_file_whose_header_has_another_case() {
+    let (dir, node) = Node::alone();
+    let create = "create table t (id text primary key, city text not null, n numeric, z timestamp)";
+    node.run(&["sql", "--write", create]).ok();
+    let text = "ID;CITY;N;Z\nNA;\"\";1.500;2026-01-01 10:00:00.1234567\nDE;NA;2,50;NA\n";
+    write(dir.path(), "a.csv", text);
+    run(&node, "import t a.csv").ok();
+    let delete = "delete from t where (id = 'DE' and city = 'NA' and n = 2.5 and z is null)
+        or (id = 'NA' and city = '' and n = 1500 and z = '2026-01-01 10:00:00.123457')";
+    assert_eq!(node.run(&["sql", "--write", delete]).ok().trim(), "DELETE 2");
 }
 
 #[test]
@@ -125,7 +151,6 @@ fn an_unexpected_type_or_key_gets_a_note() {
     let cases = [
         ("a.json", json("9.5", "\"n/a\""), "column v is json, because \"n/a\" is not a number"),
         ("a.json", json("9.5", "9007199254740993"), "neither integer nor float"),
-        ("a.json", json("1", "18446744073709551615"), "queries round 18446744073709551615"),
         ("a.csv", "id,v\n1,\"9,50\"\n2,\"100,25\"\n".to_owned(), "--decimal comma"),
         ("a.csv", "id\n1001.0\n".to_owned(), "may spell \"1001\""),
     ];
@@ -135,6 +160,9 @@ fn an_unexpected_type_or_key_gets_a_note() {
     write(dir.path(), "a.json", json("1", "2"));
     let said = load(dir.path(), &node, "two a.json", "b.json", r#"{"id":3,"v":"n/a"}"#);
     assert_notes(&said, "b.json: column v is json");
+    write(dir.path(), "a.json", json("1", "9007199254740993"));
+    load(dir.path(), &node, "wide a.json", "b.json", r#"{"id":3,"v":0.5}"#).ok();
+    assert_eq!(types_of(&node, "wide"), ["integer", "json"]);
 }
 
 #[test]
@@ -151,7 +179,7 @@ fn a_key_matches_the_only_column_that_differs_in_case() {
 }
 
 #[test]
-fn unambiguous_dates_make_a_new_date_column_without_changing_keys_or_rejecting_lines() {
+fn unambiguous_dates_make_a_new_date_column_without_changing_keys() {
     let (dir, node) = Node::alone();
     let csv = "id,a,b,version,part\n2026/01/05,2026/01/05,5 Jan 2026,2026.1.5,4711/1/2\n";
     let json = r#"{"id":"2026/01/05","a":"2026/01/05","b":"5 Jan 2026","n":"20260105","m":"x"}"#;
@@ -170,9 +198,9 @@ fn unambiguous_dates_make_a_new_date_column_without_changing_keys_or_rejecting_l
         load(dir.path(), &node, &format!("{table} a.csv"), "b.csv", &text).ok();
         assert_eq!(row(&node, table, "1")["a"], stored);
     }
-    let late = "{\"id\":1,\"a\":\"2026/01/05\"}\n".repeat(1_000) + r#"{"id":2,"a":"soon"}"#;
-    assert_notes(&load(dir.path(), &node, "late", "a.json", &late), "\"soon\" is not read as a");
-    assert_eq!(types_of(&node, "late"), ["integer", "text"]);
+    let early = (0..1_000).map(|id| format!("{{\"id\":{id},\"a\":\"2026/01/05\"}}\n"));
+    let late = early.collect::<String>() + r#"{"id":-1,"a":"soon"}"#;
+    assert_fails(&load(dir.path(), &node, "late", "a.json", &late), 4, &["soon is not a date"]);
 }
 
 #[test]

@@ -1,9 +1,8 @@
 //! Encodes the values that Arrow's JSON encoder would distort, at any depth of a column.
 
-use std::ops::Range;
 use std::sync::LazyLock;
+use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicBool, AtomicUsize};
 
 use arrow_array::cast::AsArray;
 use arrow_array::types::Float64Type;
@@ -14,21 +13,17 @@ use arrow_schema::{ArrowError, DataType, FieldRef, TimeUnit};
 
 use super::hints::INTERVAL_BYTES;
 
-/// The days since 1970 whose years have four digits.
-const CALENDAR_DAYS: Range<i64> = -719_528..2_932_897;
 const DAY_SECONDS: i64 = 86_400;
 
 static DEFAULTS: LazyLock<EncoderOptions> = LazyLock::new(EncoderOptions::default);
 
-/// Makes the encoders of one column, and counts the values that they cannot preserve.
+/// Makes the encoders of one column, and notes the values whose form they change.
 #[derive(Debug, Default)]
 pub(super) struct Encoders {
     has_intervals: bool,
     /// The frequency, if the column holds pandas periods.
     frequency: Option<String>,
     has_durations: AtomicBool,
-    not_finite: AtomicUsize,
-    clamped: AtomicUsize,
 }
 
 impl Encoders {
@@ -46,25 +41,9 @@ impl Encoders {
         }
     }
 
-    /// Returns how many NaNs and infinities were read as null.
-    pub(super) fn not_finite(&self) -> u64 {
-        self.not_finite.load(Relaxed) as u64
-    }
-
     /// Describes the values that were not stored as the file has them.
     pub(super) fn notes(&self, name: &str) -> Vec<String> {
         let mut notes = Vec::new();
-        if let count @ 1.. = self.not_finite() {
-            notes.push(format!(
-                "NaN or infinity in column {name} is read as null ({count} in total)"
-            ));
-        }
-        if let count @ 1.. = self.clamped.load(Relaxed) {
-            notes.push(format!(
-                "a date in column {name} that is infinite, after 9999 or BC is read as 9999-12-31 \
-                 or 0001-01-01 ({count} in total)"
-            ));
-        }
         if self.has_durations.load(Relaxed) {
             notes.push(format!("the durations in column {name} are read as seconds"));
         }
@@ -75,44 +54,6 @@ impl Encoders {
             ));
         }
         notes
-    }
-
-    /// Returns an encoder for dates or times, if some are outside the range that can be written.
-    fn clamping<'a>(
-        &self,
-        field: &'a FieldRef,
-        array: &'a dyn Array,
-    ) -> Result<Option<NullableEncoder<'a>>, ArrowError> {
-        const MOMENTS: [&str; 2] = ["0001-01-01T00:00:00", "9999-12-31T23:59:59.999999"];
-        let (days, per_day, [first, last]) = match array.data_type() {
-            DataType::Date32 => (CALENDAR_DAYS, 1, ["0001-01-01", "9999-12-31"]),
-            DataType::Date64 => (CALENDAR_DAYS, DAY_SECONDS * 1_000, MOMENTS),
-            DataType::Timestamp(unit, _) => {
-                (CALENDAR_DAYS, DAY_SECONDS * per_second(*unit), MOMENTS)
-            }
-            DataType::Time32(unit) | DataType::Time64(unit) => {
-                (0..1, DAY_SECONDS * per_second(*unit), ["00:00:00", "24:00:00"])
-            }
-            _ => return Ok(None),
-        };
-        // DuckDB writes the infinities as the largest integer and its negation.
-        let start = days.start.saturating_mul(per_day).max(1 - i64::MAX);
-        let (valid, values) = (start..days.end.saturating_mul(per_day), integers(array)?);
-        let outside: Vec<_> = values.iter().flatten().filter(|it| !valid.contains(it)).collect();
-        if outside.is_empty() {
-            return Ok(None);
-        } else if days == CALENDAR_DAYS {
-            self.clamped.fetch_add(outside.len(), Relaxed);
-        } else if outside.iter().any(|time| *time != valid.end) {
-            return Err(ArrowError::CastError("a time is outside the day".to_owned()));
-        }
-        let zone = if let DataType::Timestamp(_, Some(_)) = array.data_type() { "Z" } else { "" };
-        let mut default = make_encoder(field, array, &DEFAULTS)?;
-        Ok(Some(encoder(array, move |row, out| match values.value(row) {
-            value if valid.contains(&value) => default.encode(row, out),
-            ..0 => out.extend(format!("\"{first}{zone}\"").bytes()),
-            _ => out.extend(format!("\"{last}{zone}\"").bytes()),
-        })))
     }
 }
 
@@ -139,15 +80,50 @@ impl EncoderFactory for Encoders {
                 let values = integers(array)?;
                 encoder(array, move |row, out| out.extend(spell(values.value(row).into()).bytes()))
             }
-            float if float.is_floating() => {
-                let floats = cast(array, &DataType::Float64)?;
-                let floats = floats.as_primitive::<Float64Type>().iter().flatten();
-                self.not_finite.fetch_add(floats.filter(|it| !it.is_finite()).count(), Relaxed);
-                return Ok(None);
-            }
-            _ => return self.clamping(field, array),
+            _ => return with_specials(field, array),
         }))
     }
+}
+
+/// Returns an encoder that writes NaN, the infinities and the time 24:00 as strings, if the array
+/// has any of them.
+fn with_specials<'a>(
+    field: &'a FieldRef,
+    array: &'a dyn Array,
+) -> Result<Option<NullableEncoder<'a>>, ArrowError> {
+    let infinity = |is_negative| if is_negative { "-Infinity" } else { "Infinity" };
+    // DuckDB writes infinite dates as the largest integer and its negation.
+    let beyond = |largest: u64| -> Result<Vec<_>, ArrowError> {
+        let spell = |value: i64| (value.unsigned_abs() >= largest).then(|| infinity(value < 0));
+        Ok(integers(array)?.iter().map(|value| spell(value?)).collect())
+    };
+    let specials = match array.data_type() {
+        DataType::Date32 => beyond(i32::MAX.unsigned_abs().into())?,
+        DataType::Date64 | DataType::Timestamp(..) => beyond(i64::MAX.unsigned_abs())?,
+        DataType::Time32(unit) | DataType::Time64(unit) => {
+            let end = DAY_SECONDS * per_second(*unit);
+            let times = integers(array)?;
+            if times.iter().flatten().any(|time| !(0..=end).contains(&time)) {
+                return Err(ArrowError::CastError("a time is outside the day".to_owned()));
+            }
+            times.iter().map(|time| (time? == end).then_some("24:00:00")).collect()
+        }
+        float if float.is_floating() => {
+            let floats = cast(array, &DataType::Float64)?;
+            let spell = |it: f64| if it.is_nan() { "NaN" } else { infinity(it < 0.0) };
+            let floats = floats.as_primitive::<Float64Type>().iter();
+            floats.map(|float| float.filter(|it| !it.is_finite()).map(spell)).collect()
+        }
+        _ => return Ok(None),
+    };
+    if specials.iter().all(Option::is_none) {
+        return Ok(None);
+    }
+    let mut default = make_encoder(field, array, &DEFAULTS)?;
+    Ok(Some(encoder(array, move |row, out| match specials.get(row).copied().flatten() {
+        Some(text) => out.extend(format!("\"{text}\"").bytes()),
+        None => default.encode(row, out),
+    })))
 }
 
 fn encoder<'a>(

@@ -171,13 +171,6 @@ impl Reader {
         self.columns.iter().filter(|it| it.has_values).map(|it| &it.column)
     }
 
-    /// Returns the columns in which NaNs or infinities were read as null, each with their number.
-    pub fn not_finite(&self) -> impl Iterator<Item = (&str, u64)> {
-        let counts =
-            self.columns.iter().map(|it| (it.column.name.as_str(), it.encoders.not_finite()));
-        counts.filter(|(_, count)| *count > 0)
-    }
-
     /// Describes the values that were read in another form than the file has.
     pub fn notes(&self) -> impl Iterator<Item = String> {
         self.columns.iter().flat_map(|it| it.encoders.notes(&it.column.name))

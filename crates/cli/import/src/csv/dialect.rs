@@ -43,14 +43,13 @@ impl Dialect {
     /// `names` are the columns that the header should contain, if any are known.
     pub(super) fn of(first: &[Line], expected: u8, names: &[String]) -> Self {
         // The names distinguish the header from any lines above it.
-        let find = |is_same: fn(&str, &str) -> bool| {
+        let find = |needs_width: bool| {
             [expected].into_iter().chain(DELIMITERS).find_map(|delimiter| {
                 let split = Split::of(first, delimiter);
-                Some(split.dialect(split.above(names, is_same)?))
+                Some(split.dialect(split.above(names, needs_width)?))
             })
         };
-        let named = find(|one, other| one == other)
-            .or_else(|| find(|one, other| one.to_lowercase() == other.to_lowercase()));
+        let named = find(true).or_else(|| find(false));
         named.unwrap_or_else(|| {
             let split = Split::best(first, expected);
             split.dialect(split.titles())
@@ -60,6 +59,17 @@ impl Dialect {
     /// Detects the layout of a file that has neither a header nor a title.
     pub(super) fn without_header(first: &[Line], expected: u8) -> Self {
         Split::best(first, expected).dialect(0)
+    }
+
+    /// The first of several lines above the header that have a value in every column.
+    pub(super) fn first_of_rows_above(self, first: &[Line]) -> Option<u64> {
+        let records = split_lines(first, self.delimiter);
+        let header = records.iter().find(|record| record.line > self.above)?;
+        let is_row = |record: &&Record| {
+            record.len() == header.len() && record.iter().all(|field| !field.trim().is_empty())
+        };
+        let mut rows = records.iter().take_while(|it| it.line <= self.above).filter(is_row);
+        rows.next().filter(|_| rows.next().is_some()).map(|record| record.line)
     }
 
     /// The number of fields that most of the first lines have.
@@ -94,9 +104,16 @@ impl Split {
     }
 
     /// The number of the last line above the first record with all of these names; 0 if nothing
-    /// stands there.
-    fn above(&self, names: &[String], is_same: fn(&str, &str) -> bool) -> Option<u64> {
+    /// stands there. With `needs_width`, the names may differ in case only in a record that is as
+    /// wide as the table.
+    fn above(&self, names: &[String], needs_width: bool) -> Option<u64> {
         let is_header = |record: &&Record| {
+            let is_wide = self.fields > 1
+                && record.iter().filter(|field| !field.is_empty()).count() >= self.fields;
+            let is_same = |one: &str, other: &str| {
+                one == other
+                    || (is_wide || !needs_width) && one.to_lowercase() == other.to_lowercase()
+            };
             let fields = record.iter().map(|field| field.trim_matches(|c: char| " \"".contains(c)));
             let found: Vec<String> =
                 fields.enumerate().map(|(position, field)| column_name(position, field)).collect();

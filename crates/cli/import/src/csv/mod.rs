@@ -9,7 +9,9 @@ mod records;
 #[cfg(test)]
 mod round_trip;
 mod rows;
+mod separators;
 mod survey;
+mod tally;
 
 use anyhow::Result;
 use breccia_command::exit::Failure;
@@ -61,6 +63,15 @@ pub(super) fn open(source: &mut Source, text: Text, file: Expected<'_>) -> Resul
         None => Dialect::of(&first, file.delimiter, &wanted),
         Some(_) => Dialect::without_header(&first, file.delimiter),
     };
+    if let Some(line) = found.first_of_rows_above(&first) {
+        return Err(Failure::fix(format!(
+            "line {} looks like the header, but the lines from {line} on look like rows; correct \
+             --key, or use --skip-lines {} to skip them",
+            found.above + 1,
+            found.above
+        ))
+        .into());
+    }
     let dialect = Dialect { above: found.above.max(file.above), ..found };
     let open = |lines| match file.names {
         None => Records::open(lines, dialect),
@@ -76,7 +87,8 @@ pub(super) fn open(source: &mut Source, text: Text, file: Expected<'_>) -> Resul
         Failure::new(failure.exit(), format!("{failure}{advice}"))
     })?;
     file.fields.schema.check_dates(&names)?;
-    let survey = survey(records, &names, &keys, file.fields)?;
+    let mut survey = survey(records, &names, &keys, file.fields)?;
+    survey.decide_repeated_headers(file.names.is_none());
     if let Some(prefix) = file.notes {
         if dialect.above > file.above {
             eprintln!("{prefix}skipped the lines above the header, up to line {}", dialect.above);

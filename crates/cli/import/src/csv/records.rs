@@ -79,9 +79,9 @@ impl Record {
         Some(Field { text: self.text.get(start as usize..end as usize)?, quoted })
     }
 
-    /// The text of a field that has a value.
+    /// The text of a field that is not empty.
     pub(super) fn present(&self, index: usize) -> Option<&str> {
-        self.get(index).filter(|field| !field.is_missing()).map(|field| field.text)
+        self.get(index).map(|field| field.text).filter(|text| !text.is_empty())
     }
 
     pub(crate) fn fields(&self) -> impl Iterator<Item = Field<'_>> {

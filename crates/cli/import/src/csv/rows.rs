@@ -5,13 +5,13 @@ use std::borrow::Cow;
 use anyhow::Result;
 use breccia_transfer::exported::csv::Header;
 use breccia_transfer::exported::{Content, ExportedRow};
-use breccia_transfer::field::{whole, write_declared, write_json};
+use breccia_transfer::field::{Field, whole, write_json};
 use breccia_types::{Column, ColumnType};
 use bytes::{Bytes, BytesMut};
 
 use super::column::Surveyed;
 use super::records::{Record, Records};
-use super::survey::{self, Survey};
+use super::survey::{self, RepeatedHeader, Survey};
 use crate::Rows;
 use crate::dates::DateFormat;
 use crate::inference::Members;
@@ -22,6 +22,9 @@ use crate::table::RowForm;
 
 /// The size of an allocation that the keys and values of consecutive rows share.
 const BLOCK_BYTES: usize = 64 << 10;
+
+const AMBIGUOUS_HEADER: &str = "the line repeats the header, but could be a row; to skip it, use \
+    --skip-invalid; to import it, name the columns with --columns, and use --skip-lines 1";
 
 /// The rows of a file that has been surveyed.
 pub(super) struct Table {
@@ -40,8 +43,15 @@ impl Rows for Table {
     fn next(&mut self) -> Result<Option<Numbered<ExportedRow>>> {
         while let Some((line, record)) = self.records.next()? {
             let is_left_out = self.survey.left_out.iter().any(|(other, _)| *other == line);
-            let is_no_row = |record: &Record| record.is_blank() || self.survey.is_header(record);
-            if !is_left_out && !record.as_ref().is_ok_and(is_no_row) {
+            let is_header = record.as_ref().is_ok_and(|record| self.survey.is_header(record));
+            match self.survey.repeated_header {
+                RepeatedHeader::Skipped if is_header => continue,
+                RepeatedHeader::Ambiguous if is_header => {
+                    return Ok(Some((line, Err(AMBIGUOUS_HEADER.to_owned()))));
+                }
+                _ => {}
+            }
+            if !is_left_out && !record.as_ref().is_ok_and(Record::is_blank) {
                 let row = record.and_then(|record| {
                     let row = self.row(&record);
                     self.records.recycle(record);
@@ -98,12 +108,12 @@ impl Table {
             value.push(if index == 0 { b'{' } else { b',' });
             value.extend_from_slice(column.label.as_bytes());
             match survey::value(record, index, &self.survey.nulls)
-                .filter(|text| !column.is_null(text))
+                .filter(|field| !column.is_null(*field))
             {
                 None => value.extend_from_slice(b"null"),
                 Some(field) if write(value, column, field)? => {}
-                Some(field) => {
-                    Err(format!("{field:?} does not fit the type of column {}", column.name))?
+                Some(Field { text, .. }) => {
+                    Err(format!("{text:?} does not fit the type of column {}", column.name))?
                 }
             }
         }
@@ -131,14 +141,14 @@ fn copy_into(block: &mut BytesMut, bytes: &[u8]) -> Bytes {
 
 /// The text of a field in a key. Numbers are normalized, so the key does not depend on their
 /// format.
-fn key_part<'r>((column, field): (&Surveyed, &'r str)) -> Cow<'r, str> {
-    if column.is_verbatim() && !field.as_bytes().contains(&b'.') {
-        return field.into();
+fn key_part<'r>((column, field): (&Surveyed, Field<'r>)) -> Cow<'r, str> {
+    if column.is_verbatim() && !field.text.as_bytes().contains(&b'.') {
+        return field.text.into();
     }
     if column.rule.as_ref().is_some_and(Rule::is_temporal) {
-        return column.in_given_format(field);
+        return column.in_given_format(field.text);
     }
-    let text = column.plain(field).unwrap_or(field.into());
+    let text = column.plain(field);
     // What else the column holds does not change the keys of whole numbers.
     let types = [Some(column.column_type), column.evidence.declared];
     match whole(&text).filter(|_| types.contains(&Some(ColumnType::Integer))) {
@@ -149,11 +159,11 @@ fn key_part<'r>((column, field): (&Surveyed, &'r str)) -> Cow<'r, str> {
 
 /// The text of a field in a key, without the conversions that only the table's types cause, and as
 /// an integer if it is a whole number.
-fn other_key_part<'r>((column, field): (&Surveyed, &'r str)) -> Cow<'r, str> {
+fn other_key_part<'r>((column, field): (&Surveyed, Field<'r>)) -> Cow<'r, str> {
     let is_implied = |rule: &Rule| rule.is_temporal() && rule.format == DateFormat::Unambiguous;
     let is_converted = column.amounts.is_some() || column.rule.as_ref().is_some_and(is_implied);
     if is_converted {
-        return field.into();
+        return field.text.into();
     }
     let text = key_part((column, field));
     match (column.column_type, whole(&text)) {
@@ -163,37 +173,23 @@ fn other_key_part<'r>((column, field): (&Surveyed, &'r str)) -> Cow<'r, str> {
 }
 
 /// Writes a field as JSON, if its column holds it.
-fn write(out: &mut Vec<u8>, column: &mut Surveyed, field: &str) -> Result<bool, String> {
+fn write(out: &mut Vec<u8>, column: &mut Surveyed, field: Field<'_>) -> Result<bool, String> {
+    column.check_placeholder(field.text)?;
     if column.is_verbatim() {
-        return Ok(match column.evidence.declared {
-            Some(_) => write_declared(out, column.column_type, field),
-            None => write_json(out, column.column_type, field),
-        });
+        return Ok(write_json(out, column.column_type, field.text));
     }
-    let plain = column.plain(field)?;
+    let plain = column.plain(field);
     let text = match &mut column.rule {
         Some(rule) => rule.fit(&plain)?,
         None => Cow::Borrowed(&*plain),
     };
-    if let Some(amounts) = column.amounts.as_mut().filter(|_| plain != field) {
-        amounts.record(field, &text);
-        // The survey could not tell whether an ambiguous amount has a fraction.
-        if column.column_type == ColumnType::Integer && whole(&text).is_none() {
-            column.column_type = ColumnType::Float;
-        }
+    if let Some(amounts) = column.amounts.as_mut().filter(|_| plain != field.text) {
+        amounts.record(&column.name, field.text, &text)?;
     }
     if let Some(rule) = &column.rule {
         column.column_type = rule.column_type;
-        return Ok(write_json(out, rule.column_type, &text));
     }
-    Ok(match (column.evidence.declared, column.column_type) {
-        // Other fields of the column did not fit what the table declares.
-        (Some(declared), ColumnType::Json) => {
-            write_declared(out, declared, &text) || write_json(out, ColumnType::Json, &text)
-        }
-        (Some(_), found) => write_declared(out, found, &text),
-        (None, found) => write_json(out, found, &text),
-    })
+    Ok(write_json(out, column.column_type, &text))
 }
 
 /// The rows of an export.
@@ -244,7 +240,6 @@ impl Rows for Exported {
 mod tests {
     use breccia_types::Timestamp;
 
-    use super::*;
     use crate::tests::{Asked, all};
 
     #[test]
@@ -254,12 +249,12 @@ mod tests {
         assert_eq!(rows[0], Ok(("1".into(), r#"{"a":1,"b":"x"}"#.into())));
         assert_eq!(rows[1].as_ref().expect_err("short").0, 3);
         assert_eq!(rows[2].as_ref().expect_err("no key").0, 4);
-        assert_eq!(rows[3], Ok(("3".into(), r#"{"a":3,"b":null}"#.into())));
+        assert_eq!(rows[3], Ok(("3".into(), r#"{"a":3,"b":"NA"}"#.into())));
     }
 
     #[test]
     fn a_total_of_several_lines_is_left_out_whole() {
-        const TEXT: &str = "a,b,note\n1,2,x\n2,3,y\nTotal,5,\"two\nlines\"\n";
+        const TEXT: &str = "a,b\n1,2\n2,3\nTotal,\"$5\n\"\n";
         let rows = all(&mut *Asked::key("{a}").open("a.csv", TEXT).expect("valid"));
         assert!(matches!(rows[..], [Ok(_), Ok(_)]), "{rows:?}");
     }
@@ -273,24 +268,5 @@ mod tests {
         let bad: Vec<u64> =
             all(&mut *rows).into_iter().filter_map(|row| row.err().map(|bad| bad.0)).collect();
         assert_eq!(bad, [3, 4]);
-    }
-
-    #[test]
-    fn values_that_do_not_fit_what_the_table_declares_are_kept() {
-        const TEXT: &str = "zip;n\n1;2,0\n2;x\n3;4\n";
-        let column =
-            |name: &str, column_type| Column { name: name.to_owned(), column_type, nullable: true };
-        let declared = [column("zip", ColumnType::Text), column("n", ColumnType::Integer)];
-
-        let rows =
-            all(&mut *Asked::key("{n}").declared(&declared).open("a.csv", TEXT).expect("valid"));
-        assert_eq!(rows[0], Ok(("2".into(), r#"{"zip":"1","n":2}"#.into())));
-        assert_eq!(rows[1], Ok(("x".into(), r#"{"zip":"2","n":"x"}"#.into())));
-        assert_eq!(rows[2], Ok(("4".into(), r#"{"zip":"3","n":4}"#.into())));
-
-        let text = "{\"zip\":\"1\",\"n\":2.5}\n{\"zip\":\"1\",\"n\":[1]}\n";
-        let rows =
-            all(&mut *Asked::key("{zip}").declared(&declared).open("a.json", text).expect("valid"));
-        assert!(rows.iter().all(Result::is_ok), "{rows:?}");
     }
 }

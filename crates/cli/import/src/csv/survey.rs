@@ -6,12 +6,14 @@ use std::collections::{BTreeSet, HashSet};
 
 use anyhow::Result;
 use breccia_command::exit::Failure;
+use breccia_transfer::field::Field;
 use breccia_types::ColumnType;
 
-use super::column::{Hints, Surveyed};
+use super::column::Surveyed;
 use super::records::{Record, Records, column_name};
+use super::separators::{Hints, Seen};
+use super::tally::Tally;
 use crate::format::Decimal;
-use crate::inference::Evidence;
 use crate::keys::Keys;
 use crate::schema::Schema;
 
@@ -42,9 +44,22 @@ pub(super) struct Survey {
     pub(super) doubts: Vec<String>,
     /// The texts that the user has declared to be missing values.
     pub(super) nulls: Vec<String>,
-    has_text_cells: bool,
+    headers: Tally,
+    pub(super) repeated_header: RepeatedHeader,
     /// The key of the last record, whose memory is reused.
     key: String,
+}
+
+/// How a record that equals the header is read.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum RepeatedHeader {
+    /// It cannot be a row, because a column has no text.
+    #[default]
+    Skipped,
+    /// It can be a row.
+    Ambiguous,
+    /// It can be a row, and the file has no header.
+    Row,
 }
 
 /// What the table and the user specify about the fields of a file.
@@ -54,7 +69,6 @@ pub(crate) struct Fields<'a> {
     /// Whether the fields in quotes are the text cells of a workbook, and so not numbers.
     pub(crate) has_text_cells: bool,
     pub(crate) decimal: Option<Decimal>,
-    pub(crate) nulls: &'a [String],
 }
 
 /// Reads the records to their end.
@@ -66,8 +80,7 @@ pub(super) fn survey(
 ) -> Result<Survey> {
     let delimiter = records.dialect.delimiter;
     let (stored, doubts) = fields.schema.stored_names(names);
-    let (nulls, has_text_cells) = (fields.nulls.to_vec(), fields.has_text_cells);
-    let mut survey = Survey { doubts, nulls, has_text_cells, ..Survey::default() };
+    let mut survey = Survey { doubts, nulls: fields.schema.nulls.clone(), ..Survey::default() };
     for (name, stored) in names.iter().zip(stored) {
         let mut column = Surveyed::new(name, stored, delimiter, fields)?;
         column.is_key = keys.columns().chain(&keys.version).any(|key| key == name);
@@ -80,12 +93,10 @@ pub(super) fn survey(
     // The first record may hold units and the last one a total, so both are examined after the
     // others.
     let (mut first, mut last) = (None, None);
-    let (mut first_header, mut headers) = (None, 0_u64);
     while let Some((line, record)) = records.next()? {
         let Some(record) = record.ok().filter(|record| !record.is_blank()) else { continue };
         if survey.is_header(&record) {
-            first_header.get_or_insert(line);
-            headers += 1;
+            survey.headers.add(line, "");
         } else if record.names().all(is_name)
             && record.names().collect::<HashSet<_>>().len() == names.len().max(2)
         {
@@ -101,30 +112,47 @@ pub(super) fn survey(
             records.recycle(before);
         }
     }
-    survey.doubts.extend(
-        first_header
-            .map(|line| format!("skipped line {line}: a repeated header ({headers} in total)")),
-    );
     survey.take_ends(first.as_ref(), last.as_ref(), keys);
-    let has_decimal_commas = fields.decimal == Some(Decimal::Comma)
-        || survey.columns.iter().any(Surveyed::has_clear_decimal_commas);
-    let hints = Hints { has_decimal_commas, has_semicolons: delimiter == b';' };
-    for column in &mut survey.columns {
-        survey.doubts.extend(column.decide(hints, fields.schema));
-    }
+    survey.decide(delimiter, fields).map_err(Failure::fix)?;
     Ok(survey)
 }
 
 impl Survey {
-    /// The text of a record in a column, if it has a value there.
-    pub(super) fn field<'r>(&self, record: &'r Record, name: &str) -> Option<(&Surveyed, &'r str)> {
-        let (index, column) = self.columns.iter().enumerate().find(|(_, own)| own.name == name)?;
-        Some((column, self.value(record, index)?))
+    fn decide(&mut self, delimiter: u8, fields: Fields<'_>) -> Result<(), String> {
+        let numeric = self.columns.iter().filter(|column| column.has_numbers());
+        let hints = Hints {
+            seen: numeric.map(|column| column.separators.seen).fold(Seen::default(), Seen::union),
+            is_comma_separated: delimiter == b','
+                && !fields.has_text_cells
+                && !self.columns.iter().any(Surveyed::has_comma_numbers),
+        };
+        let numbers_use_na = self.columns.iter().any(Surveyed::has_na_among_numbers);
+        for column in &mut self.columns {
+            self.doubts.extend(column.decide(hints, numbers_use_na, fields.schema)?);
+        }
+        Ok(())
     }
 
-    /// The text of a record at a position, unless it is empty or declared to be missing.
-    pub(super) fn value<'r>(&self, record: &'r Record, index: usize) -> Option<&'r str> {
-        value(record, index, &self.nulls)
+    pub(super) fn decide_repeated_headers(&mut self, has_header: bool) {
+        let Some((line, _)) = self.headers.first else { return };
+        let count = self.headers.count;
+        if self.columns.iter().any(|column| column.column_type != ColumnType::Text) {
+            self.doubts.push(format!("skipped line {line}: a repeated header ({count} in total)"));
+        } else if has_header {
+            self.repeated_header = RepeatedHeader::Ambiguous;
+        } else {
+            self.repeated_header = RepeatedHeader::Row;
+        }
+    }
+
+    /// The field of a record in a column, unless it is empty or declared to be missing.
+    pub(super) fn field<'r>(
+        &self,
+        record: &'r Record,
+        name: &str,
+    ) -> Option<(&Surveyed, Field<'r>)> {
+        let (index, column) = self.columns.iter().enumerate().find(|(_, own)| own.name == name)?;
+        Some((column, value(record, index, &self.nulls).filter(|field| !field.text.is_empty())?))
     }
 
     /// Whether a record repeats the header, as in concatenated files. With a single column, such a
@@ -143,7 +171,7 @@ impl Survey {
     fn take(&mut self, record: &Record, keys: &Keys) {
         let mut key = std::mem::take(&mut self.key);
         let field = |name: &str| {
-            let (column, text) = self.field(record, name)?;
+            let (column, Field { text, .. }) = self.field(record, name)?;
             let is_version = keys.version.as_deref() == Some(name);
             Some(if is_version { column.in_given_format(text) } else { Cow::Borrowed(text) })
         };
@@ -153,30 +181,17 @@ impl Survey {
         self.key = key;
         self.rows += 1;
         for (index, column) in self.columns.iter_mut().enumerate() {
-            if let Some(text) = value(record, index, &self.nulls) {
-                column.observe(record.line, text);
-                if self.has_text_cells && record.get(index).is_some_and(|field| field.quoted) {
-                    column.observe_text_cell(record.line, text);
-                }
+            if let Some(field) = value(record, index, &self.nulls) {
+                column.observe(record.line, field);
             }
         }
     }
 
     /// Adds the first and the last record, unless they hold units or a total.
     fn take_ends(&mut self, first: Option<&Record>, last: Option<&Record>, keys: &Keys) {
-        if let Some(last @ Record { line, .. }) = last {
-            let is_called_total = is_called_total(last);
-            if is_called_total && self.is_summed_up_by(last, first) {
-                self.left_out.push((*line, "a total"));
-            } else {
-                self.take(last, keys);
-                self.doubts.extend(is_called_total.then(|| {
-                    format!(
-                        "line {line} is imported as a row although it is labeled as a total, \
-                         because no column adds up to it"
-                    )
-                }));
-            }
+        let total = last.filter(|last| is_called_total(last));
+        if let Some(last) = last.filter(|_| total.is_none()) {
+            self.take(last, keys);
         }
         if let Some(first) = first {
             let has_key = keys.columns().all(|name| self.field(first, name).is_some());
@@ -186,43 +201,41 @@ impl Survey {
                 self.take(first, keys);
             }
         }
+        let Some(total @ Record { line, .. }) = total else { return };
+        if self.is_summed_up_by(total) {
+            self.left_out.push((*line, "a total"));
+        } else {
+            self.take(total, keys);
+            self.doubts.push(format!(
+                "line {line} is imported as a row although it is labeled as a total, because its \
+                 values are not the sums of their columns"
+            ));
+        }
     }
 
-    /// Whether a record contains only the units of numeric columns.
-    fn is_measured_in(&self, record: &Record) -> bool {
+    /// The columns in which a record has a value, each with its text.
+    fn values<'s>(&'s self, record: &'s Record) -> impl Iterator<Item = (&'s Surveyed, &'s str)> {
         let columns = self.columns.iter().enumerate();
-        let fields = columns.filter_map(|(index, column)| Some((column, record.present(index)?)));
-        let mut fields = fields.peekable();
-        fields.peek().is_some()
-            && fields.all(|(column, text)| {
-                let mut own = Evidence::default();
-                own.observe_text(text, true);
-                column.has_no_text() && own.type_of_texts() == ColumnType::Text
-            })
+        let all = columns.filter_map(|(at, it)| Some((it, value(record, at, &self.nulls)?.text)));
+        all.filter(|(_, text)| !text.is_empty())
     }
 
-    /// Whether a record that is labeled as a total really is one: it lacks a field that rows have,
-    /// has text where they have none, or holds the sum of a column. `first` has not been surveyed
-    /// yet.
-    fn is_summed_up_by(&self, total: &Record, first: Option<&Record>) -> bool {
-        let mut is_named = false;
-        self.columns.iter().enumerate().any(|(index, column)| {
-            let in_first = first.and_then(|first| Some((first.line, self.value(first, index)?)));
-            let Some(text) = total.present(index) else {
-                return column.evidence.present > 0 || in_first.is_some();
-            };
-            if !std::mem::replace(&mut is_named, true) {
-                return column.has_no_text();
-            }
-            let mut others = column.clone();
-            in_first.into_iter().for_each(|(line, text)| others.observe(line, text));
-            others.adds_up_to(text)
-        })
+    /// Whether a record contains only units, none of which could be a value of its column.
+    fn is_measured_in(&self, record: &Record) -> bool {
+        let units = self.values(record).map(|(column, text)| column.compare_unit(text));
+        units.collect::<Option<Vec<_>>>().is_some_and(|units| units.contains(&true))
+    }
+
+    /// Whether a record has nothing but its label and the sums of columns.
+    fn is_summed_up_by(&self, total: &Record) -> bool {
+        let sums = self.values(total).skip(1).map(|(column, text)| column.compare_total(text));
+        sums.collect::<Option<Vec<_>>>().is_some_and(|sums| sums.contains(&true))
     }
 }
 
-pub(super) fn value<'r>(record: &'r Record, index: usize, nulls: &[String]) -> Option<&'r str> {
-    record.present(index).filter(|text| nulls.iter().all(|null| null != text))
+/// The field of a record at a position, unless it is declared to be missing.
+pub(super) fn value<'r>(record: &'r Record, index: usize, nulls: &[String]) -> Option<Field<'r>> {
+    record.get(index).filter(|field| nulls.iter().all(|null| null != field.text))
 }
 
 /// Whether a record is labeled as a total.
@@ -248,7 +261,7 @@ mod tests {
             records,
             &names,
             &asked.keys().expect("keys"),
-            Fields { schema, has_text_cells: false, decimal: None, nulls: &[] },
+            Fields { schema, has_text_cells: false, decimal: None },
         )
     }
 
@@ -265,7 +278,7 @@ mod tests {
         let text = "id,name,price\n,,EUR\n1,Tea,2.5\n,Milk,none\n2,Bread,3\n,,\nTotal,,5.5\n";
         let survey = surveyed(text, Asked::key("{id}"), &[]).expect("valid");
         assert_eq!(types(&survey), [ColumnType::Integer, ColumnType::Text, ColumnType::Float]);
-        assert_eq!(survey.left_out, [(7, "a total"), (2, "units")]);
+        assert_eq!(survey.left_out, [(2, "units"), (7, "a total")]);
         for rows in [
             "a,b\nTea,n/a\nMilk,2\n",
             "a,b,c\n,Tea,n/a\n1,Milk,2\n",
@@ -277,11 +290,16 @@ mod tests {
     }
 
     #[test]
-    fn a_total_without_a_gap_is_told_by_its_sum_or_by_text_among_numbers() {
+    fn a_last_line_is_a_total_only_if_all_its_values_are_sums() {
         for (rows, is_total) in [
             ("a,b\nx,1\ny,2.5\nTotal,3.5\n", true),
             ("a,b\nx,1\nTotal,1\n", true),
-            ("a,b\n1,1\n2,2\nTotal,7\n", true),
+            ("a,b\n1,1\n2,2\nTotal,7\n", false),
+            ("a,b,c\nShell,1.79,24h\nAral,1.75,shop\nTotal,1.81,\n", false),
+            ("a,b,c\nx,1,1\ny,2,2\nTotal,3,4\n", false),
+            ("a,b,c\nx,1,p\ny,2,q\nTotal,3,r\n", false),
+            ("a,b\nx,0\ny,0\nTotal,0\n", false),
+            ("a,b,c\nx,$1.50,1.125\ny,$2,NA\nTotal,$3.50,1.125\n", true),
             ("a,b\nx,1\ny,2.5\nTotal,4\n", false),
             ("a,b\nx,p\ny,q\nTotal,r\n", false),
         ] {
