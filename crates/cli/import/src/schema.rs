@@ -80,10 +80,16 @@ impl Schema {
         self.type_in_table(name).is_some() || self.forgotten.contains(name)
     }
 
-    /// Whether an export with these columns has whole values, or else every column of the table.
+    /// Whether an export with these columns has a place for undeclared fields, and has either no
+    /// column of the table or all of them.
     pub(super) fn is_covered_by(&self, names: &[String]) -> bool {
-        names.iter().any(|name| name == "_value")
-            || self.columns.iter().all(|column| names.contains(&column.name))
+        let present = self.columns.iter().filter(|column| names.contains(&column.name)).count();
+        let has_all = present == self.columns.len();
+        names.iter().any(|name| match name.as_str() {
+            "_value" => has_all || present == 0,
+            "_other" => has_all,
+            _ => false,
+        })
     }
 
     pub(super) fn type_in_table(&self, name: &str) -> Option<ColumnType> {

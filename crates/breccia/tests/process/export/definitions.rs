@@ -79,6 +79,15 @@ fn empty_tables_and_monoids_are_copied_but_not_into_another_monoid() {
 }
 
 #[test]
+fn an_export_of_the_declared_columns_does_not_erase_the_other_fields() {
+    let (_folder, node) = Node::alone();
+    run_all(&node, &["table create t --column n:integer", r#"put t k {"n":1,"more":2}"#]);
+    let less = run(&node, "export t --format csv --columns-only").ok();
+    assert_fails(&node.run_with(&["import", "t", "-"], less.as_bytes()), 4, &["more"]);
+    assert_eq!(run(&node, "get t k").ok(), "{\"n\":1,\"more\":2}\n");
+}
+
+#[test]
 fn parquet_keeps_what_its_columns_cannot_represent() {
     let (_folder, node) = Node::alone();
     run_all(
