@@ -354,12 +354,7 @@ fn options_that_would_have_no_effect_are_rejected() {
     let (_folder, node) = alone(&[]);
     let mut client = Client::cluster(&node);
     client.expect(&[("SET k v", "+OK")]);
-    for command in [
-        "CLIENT TRACKING ON NOLOOP",
-        "CONFIG SET notify-keyspace-events Em",
-        "CONFIG SET save 900",
-        "OBJECT IDLETIME k",
-    ] {
+    for command in ["CONFIG SET notify-keyspace-events Em", "OBJECT IDLETIME k"] {
         assert!(client.ask(command).starts_with("-ERR"), "{command}");
     }
 }

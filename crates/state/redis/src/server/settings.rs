@@ -70,7 +70,7 @@ const CONSTANT: [(&str, &str, Change); 37] = [
     ("min-replicas-to-write", "0", Change::Fixed),
     (EVENTS, "", Change::Fixed),
     ("requirepass", "", Change::Fixed),
-    ("save", "", Change::Fixed),
+    ("save", "", Change::Text),
     ("set-max-intset-entries", "512", Change::Number),
     // `slow_log.rs` applies these two, and reports their values.
     ("slowlog-log-slower-than", "-1", Change::Number),

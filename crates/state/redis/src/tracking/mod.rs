@@ -52,6 +52,8 @@ pub(crate) struct Options {
     /// The id of the client that receives the invalidations.
     pub(crate) redirect: Option<u64>,
     pub(crate) prefixes: Vec<Bytes>,
+    /// Whether NOLOOP was given. A journal does not name writers, so the option has no effect.
+    is_noloop: bool,
 }
 
 pub(crate) const fn command(command: TrackingCommand) -> Parsed {
@@ -67,11 +69,7 @@ pub(crate) fn parse_tracking(arguments: Arguments<'_>, _: &dyn Now) -> Parsed {
         if let Some((_, mode)) = named.into_iter().find(|(name, _)| is(name)) {
             modes.push(mode);
         } else if is("NOLOOP") {
-            // A journal does not name its writers.
-            return Err(ReplyError::Text(
-                "ERR NOLOOP is not supported, because a client is always told of its own writes; \
-                 omit the option",
-            ));
+            options.is_noloop = true;
         } else if is("PREFIX") && has_value {
             at += 1;
             options.prefixes.push(Bytes::copy_from_slice(arguments.get(at)));
@@ -169,6 +167,7 @@ pub(crate) fn encode_info(encoder: &mut Encoder, options: Option<&Options>, stat
         Mode::Broadcast => Some("bcast"),
     }));
     flags.extend(states);
+    flags.extend(options.is_some_and(|options| options.is_noloop).then_some("noloop"));
     encoder.map(3);
     encoder.bulk(b"flags");
     encoder.set(flags.len());
