@@ -205,6 +205,9 @@ struct Import {
     /// Accept leading zeros and plus signs in a column of numbers, so that 0123 becomes 123
     #[arg(long)]
     drop_padding: bool,
+    /// Reject a value whose type in JSON or Parquet is not that of its column, such as "5" for 5
+    #[arg(long)]
+    strict_types: bool,
     /// The member of a JSON object that holds the array of rows, such as items or result.rows
     #[arg(long, value_name = "PATH")]
     rows: Option<String>,
@@ -476,6 +479,7 @@ impl Import {
             dates: self.dates.clone(),
             nulls: self.nulls.clone(),
             drops_padding: self.drop_padding,
+            is_strict: self.strict_types,
             rounds: self.round,
             is_export: self.key.is_none(),
             ..Schema::default()

@@ -35,6 +35,8 @@ pub(super) struct Rule {
     /// Whether the table is typed, so that its timestamps have only microseconds.
     pub(super) is_typed: bool,
     pub(super) drops_padding: bool,
+    /// Whether a value must keep its JSON type.
+    pub(super) is_strict: bool,
     pub(super) format: DateFormat,
     pub(super) changes: Changes,
 }
@@ -133,7 +135,7 @@ impl Rule {
         if json == b"null" || is_string && is_text && !self.is_numeric_text {
             return Ok(None);
         } else if json == b"\"\"" {
-            return Ok(Some(b"null".into()));
+            return self.retype(json, b"null".into());
         }
         let text = text_of(json).unwrap_or_else(|| String::from_utf8_lossy(json));
         if is_text && !self.is_fixed && matches!(json, [b'[' | b'{', ..]) {
@@ -159,7 +161,26 @@ impl Rule {
         if !write_json(&mut out, self.column_type, &fitted) {
             return Err(self.misfit(&text, "is not valid", ""));
         }
-        Ok(Some(out))
+        // JSON has no types of its own for dates and decimals.
+        let keeps_type = match self.column_type {
+            ColumnType::Integer | ColumnType::Float => !is_string,
+            ColumnType::Boolean | ColumnType::Text => false,
+            _ => true,
+        };
+        if keeps_type { Ok(Some(out)) } else { self.retype(json, out) }
+    }
+
+    /// Returns a value that has got another JSON type, unless the user has forbidden that.
+    fn retype(&self, original: &[u8], converted: Vec<u8>) -> Result<Option<Vec<u8>>, String> {
+        if self.is_strict {
+            let original = String::from_utf8_lossy(original);
+            return Err(self.misfit(
+                &original,
+                "has another type",
+                "correct it, or omit --strict-types",
+            ));
+        }
+        Ok(Some(converted))
     }
 
     /// Returns the ISO form of a date that has another spelling, or rejects any other text.

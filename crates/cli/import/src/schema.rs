@@ -36,6 +36,7 @@ pub(super) struct Schema {
     /// The texts that the user has declared to be missing values.
     pub(super) nulls: Vec<String>,
     pub(super) drops_padding: bool,
+    pub(super) is_strict: bool,
     pub(super) rounds: bool,
     pub(super) is_export: bool,
     /// Whether the table has a schema, so that it cannot get new columns.
@@ -165,6 +166,7 @@ impl Schema {
             is_numeric_text: self.numerics.contains(name),
             is_typed: self.is_typed,
             drops_padding: self.drops_padding,
+            is_strict: self.is_strict,
             format: self.date_format(name),
             changes: Changes::default(),
         }

@@ -56,6 +56,7 @@ impl Import {
             self.decimal.map(|_| "--decimal"),
             (!self.nulls.is_empty()).then_some("--null"),
             self.drop_padding.then_some("--drop-padding"),
+            self.strict_types.then_some("--strict-types"),
         ];
         options.into_iter().flatten().next()
     }

@@ -147,6 +147,18 @@ fn no_type_loses_digits_of_old_or_new_rows() {
 }
 
 #[test]
+fn strict_types_reject_a_value_of_another_json_type() {
+    let strict = |schema| Schema { is_strict: true, ..schema };
+    check([
+        (strict(declared("integer")), r#"{"id":1,"v":"5"}"#, "has another type"),
+        (strict(declared("integer")), r#"{"id":1,"v":""}"#, "has another type"),
+        (strict(declared("text")), r#"{"id":1,"v":5}"#, "has another type"),
+        (strict(declared("integer")), r#"{"id":1,"v":5.0}"#, "integer [5]"),
+        (declared("text"), r#"{"id":1,"v":1.50}"#, r#"text ["1.50"]"#),
+    ]);
+}
+
+#[test]
 fn a_typed_table_rounds_timestamps_as_postgresql_does() {
     let text = "id,v\n1,2026-01-01 10:00:00.1234567\n2,2026-01-01T23:59:59.9999999+01:00\n";
     check([
