@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use anyhow::Result;
-use breccia_transfer::field::{Field, number};
+use breccia_transfer::field::{Field, integer, number};
 use breccia_types::ColumnType;
 
 use super::separators::{Hints, Notation, Separators, readings};
@@ -134,6 +134,10 @@ impl Surveyed {
         if self.rule.is_none() {
             self.dates.observe(text);
             self.days.observe(text);
+        } else if let Some(integer) = integer(text) {
+            self.evidence.present += 1;
+            self.sums = self.sums.map(|sums| sums.map(|sum| sum + integer as f64));
+            return;
         }
         let amount = self.expects_numbers.then(|| amount(text)).flatten();
         if amount.is_some() {

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use anyhow::Result;
 use breccia_transfer::exported::csv::Header;
 use breccia_transfer::exported::{Content, ExportedRow};
-use breccia_transfer::field::{Field, whole, write_json};
+use breccia_transfer::field::{Field, integer, whole, write_json};
 use breccia_types::{Column, ColumnType};
 use bytes::{Bytes, BytesMut};
 
@@ -174,6 +174,11 @@ fn other_key_part<'r>((column, field): (&Surveyed, Field<'r>)) -> Cow<'r, str> {
 
 /// Writes a field as JSON, if its column holds it.
 fn write(out: &mut Vec<u8>, column: &mut Surveyed, field: Field<'_>) -> Result<bool, String> {
+    // Most fields of most files need no rule.
+    if column.column_type == ColumnType::Integer && integer(field.text).is_some() {
+        out.extend_from_slice(field.text.as_bytes());
+        return Ok(true);
+    }
     column.check_placeholder(field.text)?;
     if column.is_verbatim() {
         return Ok(write_json(out, column.column_type, field.text));
