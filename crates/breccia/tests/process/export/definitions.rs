@@ -96,6 +96,7 @@ fn parquet_keeps_what_its_columns_cannot_represent() {
             "table create t --column f:float --column at:timestamp",
             r#"put t absent {"f":1.5} --ttl 1h"#,
             r#"put t digits {"f":9007199254740993,"at":null}"#,
+            r#"put t end {"f":1.5,"at":"9999-12-31T23:59:59-05:00"}"#,
             r#"put t null {"f":1.5,"at":null,"other":null}"#,
             r#"put t offset {"f":1.5,"at":"2026-02-01T10:00:00+01:00"}"#,
             "export t --format parquet --to out",

@@ -6,6 +6,7 @@
 
 use std::borrow::Cow;
 use std::collections::{HashMap, HashSet};
+use std::ops::Range;
 
 use breccia_command::payload::{from_base64, from_field, to_base64, to_field};
 use breccia_command::units::parse_instant;
@@ -18,6 +19,9 @@ use super::csv::{DELETED, EXPIRES_AT, KEY, NO_VALUE, STATE, VALUE, VERSION, Vers
 use super::{Content, ExportedRow};
 
 const RESERVED: [&str; 6] = [KEY, VERSION, DELETED, EXPIRES_AT, VALUE, STATE];
+
+/// The microseconds of the years 0 to 9999, outside which an import rejects a column's timestamp.
+const CALENDAR: Range<i64> = -62_167_219_200_000_000..253_402_300_800_000_000;
 
 /// The columns of an export.
 #[derive(Debug, Clone)]
@@ -133,6 +137,10 @@ impl Layout {
             _ => {
                 let member = members.as_mut().and_then(|members| members.remove(name));
                 let cell = member.map_or(Some(Cell::Null), |it| Cell::of_json(it, *column_type));
+                let cell = cell.filter(|cell| match (cell, column_type) {
+                    (Cell::Integer(micros), ColumnType::Timestamp) => CALENDAR.contains(micros),
+                    _ => true,
+                });
                 let spelled = member.filter(|_| self.is_typed && *column_type == ColumnType::Text);
                 let cell = cell.or_else(|| Some(Cell::Text(spelled?.get().into())));
                 is_irregular |= cell.is_none();
@@ -163,10 +171,7 @@ impl Layout {
             let Some(own) = own.filter(|own| own.get() != "null") else { continue };
             let cell = Cell::of_json(own, *column_type);
             let is_same = members.get(name).is_some_and(|member| {
-                // An offset can move a timestamp beyond the last day that a reader can spell.
                 *column_type == ColumnType::Json
-                    || *column_type == ColumnType::Timestamp
-                        && member.get().starts_with("\"9999-12-31")
                     || Cell::of_json(member, *column_type) == cell
                     || cell == Some(Cell::Text(member.get().into()))
             });
