@@ -150,7 +150,7 @@ fn a_killed_loader_among_several_is_reported_until_it_is_repeated() {
     }
     write(folder.path(), "ragged.csv", "id,price\n1,1\n2,2,2\n");
     run(&node, "table stage t").ok();
-    assert_eq!(run(&node, "import t:next ragged.csv --key {id}").code, 4);
+    assert_eq!(run(&node, "import t:next ragged.csv --key {id} --skip-invalid").code, 4);
     assert_fails(&run(&node, "table publish t --require-finished"), 4, &["import of ragged.csv"]);
 }
 

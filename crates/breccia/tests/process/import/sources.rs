@@ -55,7 +55,7 @@ fn evidence_of_missing_rows_stops_a_replacement_and_is_reported_by_any_import() 
         let said = import(&node, source, &["--replace"]);
         let cause = format!("rows of {missing} would be missing");
         assert!(said.code == 4 && said.err.contains(&cause), "{source}: {said:?}");
-        let said = import(&node, source, &[]);
+        let said = import(&node, source, &["--overwrite"]);
         assert!(said.err.contains(&format!("warning: skipped {missing}, ")), "{said:?}");
         assert_eq!(left_out(said), json!({ missing: "missing" }));
         fs::remove_dir_all(dir.path().join("in")).expect("removes");

@@ -138,7 +138,11 @@ fn removing_a_column_keeps_the_key_template() {
     assert_eq!(types_of(&node, "t"), ["integer", "text"]);
     assert!(!run(&node, "table describe t").ok().contains("missing values"));
     assert_eq!(put_columns(r#"{"columns":[]}"#)["key_template"], "{id}");
-    assert_fails(&run(&node, "import t a.csv --key {p} --replace"), 4, &["its keys were {id}"]);
+    assert_fails(
+        &run(&node, "import t a.csv --key {p} --replace"),
+        4,
+        &["repeats the key of line 2"],
+    );
     let rekeyed = run(&node, "import t a.csv --key {q} --replace --discard");
     assert_notes(&rekeyed, "warning: the keys of t change from {id} to {q}");
     assert_eq!(put_columns(r#"{"columns":[],"key_template":""}"#)["key_template"], Value::Null);
