@@ -29,7 +29,8 @@ fn key_and_command_rules_apply_in_the_open_mode() {
     assert_denied(&mut reader, &["GET secret", "DEL secret", "DEL cart:1", "KEYS *", "SCAN 0"]);
     assert_denied(&mut reader, &["PING", "INFO", "MULTI", "EVAL_RO return(1) 0", "ACL LIST"]);
     let mut writer = shop(&node, "~cart:* +@all -@transaction");
-    writer.expect(&[("PING", "+PONG"), ("EVAL return(redis.call('get','cart:1')) 0", "milk")]);
+    writer
+        .expect(&[("PING", "+PONG"), ("EVAL return(redis.call('get','cart:1')) 1 cart:1", "milk")]);
     assert_denied(&mut writer, &["EVAL return(redis.call('get','secret')) 1 {secret}", "MULTI"]);
     assert_denied(&mut writer, &["CLIENT TRACKING ON BCAST", "FLUSHALL", "FUNCTION DUMP"]);
     anyone.expect(&[("ACL SETUSER shop off", "+OK"), ("GET secret", "1")]);
