@@ -176,10 +176,14 @@ impl Header {
                 Column::Typed(_, ColumnType::Integer | ColumnType::Float | ColumnType::Decimal(_))
             )
         };
-        let mut numbers = self.columns.iter().zip(fields).filter(|(column, _)| is_number(column));
-        let has_comma = numbers.any(|(_, field)| marks(field.text) == Some(Marks::Decimal));
-        if has_comma && self.commas == Commas::Perhaps {
-            self.commas = Commas::Usual;
+        let numbers = self.columns.iter().zip(fields).filter(|(column, _)| is_number(column));
+        let shown = numbers.map(|(_, field)| field.text).find_map(|text| match marks(text) {
+            Some(Marks::Decimal) => Some(Commas::Usual),
+            None if text.contains('.') && text.parse::<f64>().is_ok() => Some(Commas::Thousands),
+            _ => None,
+        });
+        if self.commas == Commas::Perhaps {
+            self.commas = shown.unwrap_or(Commas::Perhaps);
         }
     }
 
@@ -265,6 +269,13 @@ fn put_declared(
         }
         _ => put_name(object, name)?,
     }
+    if commas == Commas::Perhaps && matches!(marks(field.text), Some(Marks::Point | Marks::Comma)) {
+        return Err(format!(
+            "{} in column {name:?} may have a decimal or a thousands separator; save the export \
+             with commas between its fields, and with decimal points",
+            field.text
+        ));
+    }
     if field.is_missing() {
         object.extend_from_slice(b"null");
     } else if !write_declared(object, declared, &with_point(field.text, commas)) {
@@ -318,8 +329,13 @@ mod tests {
         for fields in [
             ["12345", "1250", "2.50", "true", "2026-02-01", "5"],
             ["12345", "1.250", "2,50", "TRUE", "2026-02-01", "5"],
+            ["12345", "1,250", "2.50", "TRUE", "2026-02-01", "5"],
         ] {
             assert_eq!(value(fields, false), Ok(Ok(clean.to_owned())));
+        }
+        for number in ["1.250", "1,250"] {
+            let ambiguous = value(["", "", number, "", "", ""], false).expect_err("is ambiguous");
+            assert!(ambiguous.contains("a decimal or a thousands separator"), "{ambiguous}");
         }
         let quoted = value(["12345", "1250", "2.50", "True", "2026-02-01", "[5]"], true);
         assert_eq!(quoted, Ok(Ok(clean.replace("5}", "[5]}"))));
