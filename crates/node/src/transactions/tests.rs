@@ -91,5 +91,6 @@ async fn an_old_part_is_reported_and_is_aborted_only_when_its_coordinator_stops(
     wait_until(|| transactions.metrics().resolved == 1).await;
     assert_eq!(node.get(&table, b"k").await, Ok(None));
     let listed = node.inner.transactions.resolver.resolve_now().await;
-    assert_eq!(listed, Ok(vec![format!("{attempt} in {shard}: t \"k\"")]));
+    let line = format!("{attempt} has no decision, and was aborted in {shard}: t \"k\"");
+    assert_eq!(listed, Ok(vec![line]));
 }
