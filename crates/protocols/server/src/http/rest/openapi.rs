@@ -93,6 +93,11 @@ fn without_routes(document: &Value, service: &str) -> Value {
         let find = |name| document.pointer(&format!("/components/{kind}/{name}")).cloned();
         names.iter().map(|name| (*name, find(name))).collect()
     };
+    let mut schemas = components("schemas", &["Problem"]);
+    // Only the problem of an import has a summary.
+    if let Some(Value::Object(properties)) = schemas.pointer_mut("/Problem/properties") {
+        properties.remove("summary");
+    }
     json!({
         "openapi": document.get("openapi"),
         "info": { "title": service, "version": document.pointer("/info/version") },
@@ -101,7 +106,7 @@ fn without_routes(document: &Value, service: &str) -> Value {
         "components": {
             "parameters": components("parameters", &["TimeoutMs", "IdempotencyKey", "Consistency"]),
             "responses": components("responses", &["Problem", "Unauthenticated", "Forbidden"]),
-            "schemas": components("schemas", &["Problem"]),
+            "schemas": schemas,
             "securitySchemes": document.pointer("/components/securitySchemes"),
         },
     })
