@@ -1,5 +1,5 @@
 ;; A reduce function: the sum of values that are whole numbers as text, such as -17. Its state
-;; is the sum so far, in eight bytes, little endian. What is no digit is passed over.
+;; is the sum so far, in eight bytes, little endian. Any other value makes it fail.
 (module
   ;; Memory, and an allocator that gives nothing back: an instance of a read or write function
   ;; lives for one call, and one of a reduce function is renewed when it has grown.
@@ -41,11 +41,15 @@
         (br_if $over (i32.ge_u (local.get $at) (local.get $end)))
         (local.set $digit (i32.sub (i32.load8_u (local.get $at)) (i32.const 48)))
         (if (i32.eq (local.get $digit) (i32.const -3)) ;; a minus
-          (then (local.set $is_negative (i32.const 1))))
-        (if (i32.lt_u (local.get $digit) (i32.const 10))
-          (then (local.set $number
-            (i64.add (i64.mul (local.get $number) (i64.const 10))
-                     (i64.extend_i32_u (local.get $digit))))))
+          (then
+            (if (i32.or (local.get $is_negative) (i64.ne (local.get $number) (i64.const 0)))
+              (then unreachable))
+            (local.set $is_negative (i32.const 1)))
+          (else
+            (if (i32.ge_u (local.get $digit) (i32.const 10)) (then unreachable))
+            (local.set $number
+              (i64.add (i64.mul (local.get $number) (i64.const 10))
+                       (i64.extend_i32_u (local.get $digit))))))
         (local.set $at (i32.add (local.get $at) (i32.const 1)))
         (br $next)))
     (if (result i64) (local.get $is_negative)
