@@ -202,8 +202,12 @@ impl ShardState<'_> {
         let unwanted = self.learners().filter(|place| !target.holds(place.node));
         let removals = unwanted.map(|place| Step::Remove { shard, replica: place.replica });
         let mut steps: Vec<Step> = removals.chain(self.change_of_voters(target)).collect();
-        // A step that only waits for a replica to catch up is no reason to start another copy.
-        steps.retain(|step| self.leaves_enough(step, target, &BTreeSet::new()));
+        // A step that only waits for a replica to catch up is no reason to start another copy. A
+        // replica that must leave may never catch up, for example because its disk is full.
+        let leaving = self.replicas.iter().filter(|place| !target.holds(place.node));
+        let stalled = leaving.map(|place| place.replica).filter(|it| self.goal.behind.contains(it));
+        let stalled = stalled.collect();
+        steps.retain(|step| self.leaves_enough(step, target, &stalled));
         if steps.is_empty() {
             return self.missing_copy(target).map(|node| Step::AddLearner { shard, node });
         }

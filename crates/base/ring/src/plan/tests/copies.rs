@@ -172,3 +172,31 @@ fn with_two_replicas_a_drained_voter_or_learner_leaves_only_after_the_copy() {
         assert_eq!(world.settle(), ["s0: copy to n3", last]);
     }
 }
+
+#[test]
+fn a_voter_that_never_catches_up_does_not_block_the_moves_that_replace_it() {
+    let shard = ShardId::new(0);
+    let founded = Placement::founded_by(NodeId::new(1), Epoch::new(1), 1).expect("in range");
+    let follow = |mut placement: Placement, nodes: [u64; 3], behind: &BTreeSet<ReplicaId>| {
+        let none = &set([]);
+        let goal = Goal {
+            wanted: &Assignment::new(3, vec![set(nodes)]),
+            lost: none,
+            absent: none,
+            draining: &set([1].into_iter().filter(|node| !nodes.contains(node))),
+            retiring: none,
+            damaged: &BTreeSet::new(),
+            behind,
+        };
+        while let Some(step) = Plan::next(&placement, goal).steps.first() {
+            placement = placement.after(step).expect("possible");
+        }
+        placement
+    };
+    let placement = follow(founded, [1, 2, 3], &BTreeSet::new());
+    let full = placement.replicas(shard).iter().filter(|place| place.node == NodeId::new(3));
+    let behind = full.map(|place| place.replica).collect();
+    let placement = follow(placement, [2, 4, 5], &behind);
+    let nodes: BTreeSet<_> = placement.replicas(shard).iter().map(|place| place.node).collect();
+    assert_eq!(nodes, set([2, 4, 5]));
+}
