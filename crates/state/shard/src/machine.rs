@@ -286,7 +286,10 @@ impl ShardMachine {
                 *indexes =
                     Maintainer::start(IndexedTables::of(transaction)?, state.level, transaction);
             }
-            reply_bytes += outcome.as_ref().map_or(0, Bytes::len);
+            // The reply to a `Resolve` can differ between replicas.
+            if state.level < Level::SAFE_DEFAULTS || !transactions::is_cleanup(command) {
+                reply_bytes += outcome.as_ref().map_or(0, Bytes::len);
+            }
             is_sealed = command.service == split::SERVICE_ID && outcome.is_ok();
             outcomes.push(outcome);
         }

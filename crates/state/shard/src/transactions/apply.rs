@@ -7,7 +7,7 @@ use breccia_types::edit::Changed;
 use breccia_types::kv::KvWrite;
 use breccia_types::limits::TRANSACTION_PARTS_BYTES_MAX;
 use breccia_types::transaction::Step;
-use breccia_types::{Outcome, Rejected, RequestId, ShardId, TableId, Timestamp};
+use breccia_types::{Level, Outcome, Rejected, RequestId, ShardId, TableId, Timestamp};
 
 use super::evaluation::evaluate;
 use super::locks::LockedRow;
@@ -20,6 +20,7 @@ use crate::kv;
 use crate::requests::{self, IdentifiedRequest, NewRequests};
 use crate::service::DroppedTables;
 use crate::typed::Enforcer;
+use crate::upgrade::level_in;
 
 /// The state that a command of the transaction service reads and changes.
 pub(crate) struct Applier<'a, 't> {
@@ -62,8 +63,11 @@ impl Applier<'_, '_> {
     fn resolve(&mut self, attempt: &Attempt) -> Result<Reply, StoreError> {
         Ok(match self.ended(attempt)? {
             // A participant may return from a recovery long after the marker has expired. Whether a
-            // compaction has dropped the marker changes only this reply, which is not stored.
-            Some(expired @ Reply::Expired { .. }) => {
+            // compaction has dropped the marker changes only this reply, which is neither stored
+            // nor counted toward the limit of its entry.
+            Some(expired @ Reply::Expired { .. })
+                if level_in(self.transaction)? >= Level::SAFE_DEFAULTS =>
+            {
                 let found = records::outcome_at(self.transaction, attempt, Timestamp::MIN)?;
                 found.filter(|reply| matches!(reply, Reply::Committed(_))).unwrap_or(expired)
             }

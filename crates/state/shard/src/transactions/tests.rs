@@ -46,7 +46,7 @@ struct Replica {
 impl Replica {
     fn new() -> Self {
         let mut replica = Self::open(Arc::default(), SHARD, 0);
-        replica.apply(vec![upgrade::raise_to(Level::TRANSACTIONS)]);
+        replica.apply(vec![upgrade::raise_to(Level::KNOWN)]);
         replica
     }
 
