@@ -46,11 +46,12 @@ impl AccessHandle {
     /// # Errors
     /// [`RequestError::Unauthenticated`] unless the caller is a user of a cluster that has a CA.
     pub fn begin_session(&self, lasts: Duration) -> Result<String, RequestError> {
-        let (Identity::User(signed_in), Some(keys)) =
-            (&self.node.identity, self.node.inner.cluster.keys.used())
-        else {
-            let reason = "a session needs a token, or a user name and a password".to_owned();
-            return Err(RequestError::Unauthenticated { reason });
+        let reject = |reason: &str| RequestError::Unauthenticated { reason: reason.to_owned() };
+        let Identity::User(signed_in) = &self.node.identity else {
+            return Err(reject("a session needs a token, or a user name and a password"));
+        };
+        let Some(keys) = self.node.inner.cluster.keys.used() else {
+            return Err(reject("sessions need the cluster's CA; run `breccia secure mixed` first"));
         };
         let claims = Claims {
             user: signed_in.user.clone(),
