@@ -121,7 +121,7 @@ impl World {
         let placement = Arc::new(Placement::even(Epoch::new(1), 3).unwrap());
         let leaders = placement.shards().map(|(id, _)| {
             let mut replica = Replica::open(id, BTreeMap::new());
-            replica.apply(&upgrade::raise_to(Level::TYPED_TABLES), START).unwrap();
+            replica.apply(&upgrade::raise_to(Level::KNOWN), START).unwrap();
             (id, Leader::new(replica))
         });
         let node = |_| NodeState { placement: Arc::clone(&placement), skew: Duration::ZERO };
