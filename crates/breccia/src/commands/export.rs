@@ -34,9 +34,9 @@ const PAGE_ROWS: u32 = 5_000;
 An export has all rows with their versions and expiry times, and the table's definition: its \
 options, columns, indexes and schema. `breccia import` without --key creates a copy from it.
 
-The format ndjson has the definition in its first line, and then one line for each row, \
-{\"key\":...,\"value\":...}. JSON objects and arrays are written unchanged, other text as a \
-string, and other bytes as \"value_base64\".
+The format ndjson has the definition in its first line, a line {\"key\":...,\"value\":...} for \
+each row, and a last line that marks the end. JSON objects and arrays are written unchanged, other \
+text as a string, and other bytes as \"value_base64\".
 
 The format csv has _key, the declared columns, the versions or expiry times, and _other for \
 undeclared fields. Null is an empty field, and the empty string is \"\". In a table without \
@@ -91,7 +91,7 @@ pub(crate) struct Selection {
     /// Write all versions and deletions, which is the default
     #[arg(long, hide = true, conflicts_with = "latest")]
     versions: bool,
-    /// Omit the table's definition, so that every line of NDJSON is a row
+    /// Omit the table's definition and the end marker, so that every line of NDJSON is a row
     #[arg(long)]
     rows_only: bool,
     /// In CSV, omit the expiry times and the undeclared fields

@@ -206,10 +206,14 @@ fn the_rest_import_accepts_the_export_of_every_kind_of_table() {
     for (table, options) in tables {
         let export = run(&node, &format!("export {table}1{options}")).ok();
         let summary = send(&node, &format!("POST {table}2/import?strict=true"), &[NDJSON], &export);
-        assert_eq!(summary.json()["rows_written"], export.lines().count() - 1, "{summary:?}");
+        assert_eq!(summary.json()["rows_written"], export.lines().count() - 2, "{summary:?}");
         let copy = run(&node, &format!("export {table}2{options} --rows-only")).ok();
-        assert!(copy.lines().eq(export.lines().skip(1)), "{copy}");
+        let rows = export.lines().filter(|line| !line.starts_with(r#"{"breccia_export""#));
+        assert!(copy.lines().eq(rows), "{copy}");
     }
+    let export = run(&node, "export t1").ok();
+    let (cut, _) = export.trim_end().rsplit_once('\n').expect("lines");
+    send(&node, "POST t2/import", &[NDJSON], cut).assert_has(422, "cut off");
 
     send(&node, "POST t2/import?strict=true", &[NDJSON], "\n{}").assert_has(422, "line 2");
     let batch = r#"{"commands":[{"op":"put","key":"1","value":{"id":1}}]}"#;

@@ -147,7 +147,7 @@ fn an_import_of_an_export_restores_the_same_bytes() {
     node.run_with(&["put", "t", "lines", "-"], b"{\n}").ok();
     node.run(&["put", "t", "/w==", "/v8=", "--key-base64", "--value-base64"]).ok();
     let export = node.run(&["export", "t"]).ok();
-    assert_eq!(export.lines().count(), 1 + 4);
+    assert_eq!(export.lines().count(), 2 + 4);
     write(dir.path(), "t.ndjson", &export);
     node.run(&["import", "copy", "t.ndjson"]).ok();
     assert_eq!(node.run(&["export", "copy"]).ok(), export);

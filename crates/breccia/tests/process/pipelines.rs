@@ -200,8 +200,9 @@ fn a_load_that_lacks_a_part_or_rows_of_an_export_or_collapses_its_keys_is_not_pu
     assert_rejected(&run(&node, "import t out other --replace"), "different tables or prefixes");
     run_all(&node, &["export t --part 2/2 --to out/2", "import t out --replace"]);
     let part = fs::read_to_string(path("out/2/part-00000.ndjson")).expect("reads");
-    fs::write(path("out/2/part-00000.ndjson"), part.trim_end().rsplit_once('\n').expect("lines").0)
-        .expect("writes");
+    let mut lines: Vec<_> = part.lines().collect();
+    lines.remove(1);
+    fs::write(path("out/2/part-00000.ndjson"), lines.join("\n")).expect("writes");
     assert_rejected(&run(&node, "import t out --replace"), "had 100 rows, but its files have 99");
     let collapsed = run(&node, "import t rows.csv --key {day} --replace --discard");
     assert_rejected(&collapsed, "repeats the key of line 2 (99 in total)");

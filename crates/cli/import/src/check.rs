@@ -68,6 +68,8 @@ pub(super) struct Destination {
     pub(super) writable: Vec<String>,
     /// Whether a row must keep all fields of the row that it replaces, unless it is an export's.
     pub(super) protects_fields: bool,
+    /// Whether the keys have line numbers, so that a row must also keep the values of those fields.
+    pub(super) has_line_keys: bool,
 }
 
 /// Examines batches of rows.
@@ -155,6 +157,7 @@ impl Destination {
             readable,
             writable,
             protects_fields: false,
+            has_line_keys: false,
         })
     }
 

@@ -16,12 +16,16 @@ use serde::de::{Deserializer, MapAccess, Visitor};
 use serde_json::value::RawValue;
 
 use super::check::Destination;
+use super::keys::LINE;
 use super::validation::ValidRow;
 
 /// The number of fields that a message names.
 const SHOWN_FIELDS_MAX: usize = 10;
 const ADVICE: &str = "an import replaces whole rows, so add the missing fields to the file, or use \
                       --overwrite to erase them, or --if-absent to leave existing rows alone";
+const LINE_ADVICE: &str = "line numbers repeat in every file, so give the files different names \
+                           and use --key '{_file}/{_line}' to keep both rows, --overwrite to \
+                           replace that row, or --replace to replace all rows";
 
 /// Compares the rows of an import with those that they would replace.
 pub(super) struct ErasureCheck {
@@ -31,6 +35,7 @@ pub(super) struct ErasureCheck {
     columns: Vec<String>,
     is_typed: bool,
     is_redis: bool,
+    has_line_keys: bool,
     /// The JSON of the constant defaults, by column.
     defaults: HashMap<String, String>,
 }
@@ -71,6 +76,7 @@ impl ErasureCheck {
             columns: table.columns.clone(),
             is_typed: table.schema.is_some(),
             is_redis: table.is_redis,
+            has_line_keys: table.has_line_keys,
             defaults: defaults.collect(),
         }))
     }
@@ -82,7 +88,8 @@ impl ErasureCheck {
         for valid @ ValidRow { line, row, .. } in rows {
             let Content::Value(value) = &row.content else { continue };
             // Only the rows of an untyped table can have fields that are not columns.
-            if self.is_typed && (row.key.is_empty() || self.lacking(value).is_none()) {
+            let is_harmless = || !self.has_line_keys && self.lacking(value).is_none();
+            if self.is_typed && (row.key.is_empty() || is_harmless()) {
                 continue;
             }
             if self.readable.iter().any(|prefix| row.key.starts_with(prefix.as_bytes())) {
@@ -147,13 +154,19 @@ impl ErasureCheck {
         }
         let kept = Members::of(new.content.bytes());
         let stored = Members::of(&old.value);
+        // A column with the name of the line number identifies its rows like any other.
+        let is_numbered = self.has_line_keys && !kept.has(LINE, 0);
         let erased = stored.0.iter().enumerate().filter(|(at, (Name(name), value))| {
-            !kept.has(name, *at)
+            kept.get(name, *at).is_none_or(|new| is_numbered && !is_same(new, value))
                 && value.get() != "null"
                 && self.defaults.get(&**name).is_none_or(|default| default != value.get())
         });
         let fields = list(erased.map(|(_, (Name(name), _))| &**name))?;
-        Some(format!("would erase {fields} from the row {}; {ADVICE}", payload::show(&new.key)))
+        let key = payload::show(&new.key);
+        if is_numbered {
+            return Some(format!("would overwrite {fields} in the row {key}; {LINE_ADVICE}"));
+        }
+        Some(format!("would erase {fields} from the row {key}; {ADVICE}"))
     }
 }
 
@@ -164,9 +177,14 @@ impl<'j> Members<'j> {
         parser.deserialize_map(Self::default()).unwrap_or_default()
     }
 
-    /// Whether a member has this name. Most rows have it at the `likely` position.
+    /// The value of a member. Most rows have it at the `likely` position.
+    fn get(&self, name: &str, likely: usize) -> Option<&'j RawValue> {
+        let mut members = self.0.get(likely).into_iter().chain(&self.0);
+        members.find(|(own, _)| own.0 == name).map(|(_, value)| *value)
+    }
+
     fn has(&self, name: &str, likely: usize) -> bool {
-        self.0.get(likely).into_iter().chain(&self.0).any(|(own, _)| own.0 == name)
+        self.get(name, likely).is_some()
     }
 }
 
@@ -183,6 +201,15 @@ impl<'j> Visitor<'j> for Members<'j> {
         }
         Ok(self)
     }
+}
+
+/// Whether two values differ at most as the type of a column spells them, like `5` and `"5.00"`.
+fn is_same(one: &RawValue, other: &RawValue) -> bool {
+    let [one, other] = [one, other].map(|value| {
+        let text = value.get().trim_matches('"');
+        if text.contains('.') { text.trim_end_matches('0').trim_end_matches('.') } else { text }
+    });
+    one == other
 }
 
 fn list<'n>(mut names: impl Iterator<Item = &'n str>) -> Option<String> {

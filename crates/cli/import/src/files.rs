@@ -22,13 +22,17 @@ use serde::Serializer;
 use super::inference::Evidence;
 use super::keys::{FILE, Keys, LINE};
 use super::lines::Numbered;
-use super::schema::Schema;
+use super::rule::Rule;
+use super::schema::{Schema, spans};
 use super::source::Source;
 use super::table::{RowForm, merge_columns, notes_on_disagreements};
 use super::{AllRows, Import, Rows, definition};
 
 /// A line number has the index of its file in the bits above these.
 const LINE_BITS: u32 = 40;
+const CUT_OFF: &str = "the export is cut off, because it has a definition but no end marker: \
+                       export the table again, or pass --allow-incomplete-source to import the \
+                       rows that it has";
 
 /// The names of the files of an import, for messages.
 #[derive(Debug, Clone, Default)]
@@ -53,6 +57,8 @@ pub(super) struct Files {
     kind: Option<RowForm>,
     /// The different definitions that the files carry, if they are exports.
     definitions: Vec<Definition>,
+    /// The rules for the columns of the table that the rows of an export must fit.
+    checked: Vec<Rule>,
     bar: ProgressBar,
     current: Option<Current>,
     next_index: usize,
@@ -92,6 +98,7 @@ impl Files {
             partitions,
             kind,
             definitions: Vec::new(),
+            checked: Vec::new(),
             bar,
             current,
             next_index,
@@ -105,7 +112,31 @@ impl Files {
         if let ([only], Some(current)) = (files.inputs.as_slice(), &files.current) {
             files.definitions = Vec::from_iter(files.definition_of(only, &*current.rows)?);
         }
+        if files.schema.is_export && !files.import.sources.allow_unfit_rows {
+            files.checked = files.schema.rules().0;
+            // The copy of a column keeps the rows that did not fit the original.
+            let copied = || files.definitions.iter().flat_map(|it| &it.options.columns);
+            files.checked.retain(|rule| {
+                !copied().any(|it| it.name == rule.name && it.column_type == rule.column_type)
+            });
+        }
         Ok(files)
+    }
+
+    /// Rejects a row of an export that does not fit the columns of the table.
+    fn check_fit(&mut self, row: ExportedRow) -> Result<ExportedRow, String> {
+        let is_collection = row.version.is_some() && is_redis(&self.import.table);
+        if let Content::Value(json) = &row.content
+            && !self.checked.is_empty()
+            && !is_collection
+        {
+            for (name, span) in spans(json).unwrap_or_default() {
+                if let Some(rule) = self.checked.iter_mut().find(|rule| rule.name == name) {
+                    rule.check_exported(json.get(span).unwrap_or_default())?;
+                }
+            }
+        }
+        Ok(row)
     }
 
     /// Checks that all files can be opened and agree, and chooses the types of their columns.
@@ -274,11 +305,17 @@ impl AllRows for Files {
             let index = self.next_index - 1;
             match current.rows.next() {
                 Err(error) => return Err(self.in_file(index, error)),
-                Ok(None) => self.open_next()?,
+                Ok(None) => {
+                    if current.rows.is_cut_off() && !self.import.sources.allow_incomplete_source {
+                        return Err(self.in_file(index, Failure::fix(CUT_OFF).into()));
+                    }
+                    self.open_next()?;
+                }
                 Ok(Some((line, row))) => {
                     current.has_rows |= row.is_ok();
                     let row = row.map(|row| with_members(row, &current.members));
                     let row = row.and_then(|row| self.check_collection(row));
+                    let row = row.and_then(|row| self.check_fit(row));
                     return Ok(Some((Names::number(index, line), row)));
                 }
             }

@@ -10,6 +10,7 @@ use std::collections::{HashMap, HashSet};
 use anyhow::Result;
 use breccia_client::{Column, ColumnType};
 use breccia_command::exit::Failure;
+use breccia_transfer::exported::definition::is_end;
 use breccia_transfer::exported::{Content, ExportedRow};
 use breccia_transfer::field::whole;
 use breccia_types::export::is_definition;
@@ -47,6 +48,8 @@ struct Documents {
     kind: Option<RowForm>,
     /// The line of an export that defines its table.
     definition: Option<Vec<u8>>,
+    /// The number of definitions that have been read, less that of end markers.
+    unfinished_exports: i64,
     members: Members,
     /// The names of the columns that the table has a type for.
     known: HashSet<String>,
@@ -110,8 +113,7 @@ pub(super) fn open(
     let known = schema.columns.iter().map(|column| column.name.clone()).collect();
     let (members, spelling) = (Members::with_rules(rules), Spelling::default());
     let json_columns = schema.json_columns.clone();
-    let definition = first.iter().find(|line| keys.is_none() && is_definition(&line.bytes));
-    let definition = definition.map(|line| line.bytes.clone());
+    let definition = definition_in(&first).filter(|_| keys.is_none());
     Ok(Box::new(Documents {
         lines,
         objects: Ahead::new(object, is_pipe),
@@ -119,6 +121,7 @@ pub(super) fn open(
         keys,
         kind,
         definition,
+        unfinished_exports: 0,
         members,
         known,
         json_columns,
@@ -126,6 +129,10 @@ pub(super) fn open(
         notes,
         spelling,
     }))
+}
+
+fn definition_in(lines: &[Line]) -> Option<Vec<u8>> {
+    lines.iter().map(|line| &line.bytes).find(|line| is_definition(line) && !is_end(line)).cloned()
 }
 
 /// Suggests `--rows` if the first object contains an array of objects.
@@ -187,7 +194,7 @@ fn array_of_objects(object: &Map<String, Value>) -> Option<String> {
 impl Rows for Documents {
     fn next(&mut self) -> Result<Option<Numbered<ExportedRow>>> {
         let read = || {
-            let mut line = self.lines.find(is_row)?;
+            let mut line = next_row(&mut self.lines, &mut self.unfinished_exports)?;
             line.iter_mut().for_each(|line| self.respelling.apply(line));
             Ok(line)
         };
@@ -228,6 +235,10 @@ impl Rows for Documents {
         self.definition.as_deref()
     }
 
+    fn is_cut_off(&self) -> bool {
+        self.unfinished_exports > 0
+    }
+
     fn columns(&self) -> Option<Vec<Column>> {
         self.members.columns()
     }
@@ -245,6 +256,17 @@ impl Rows for Documents {
         // An export has the values that its table had.
         let numbers = self.keys.iter().flat_map(|_| self.members.notes_on_numbers(&self.known));
         notes.chain(numbers).chain(self.spelling.warning()).collect()
+    }
+}
+
+/// Returns the next row, and counts the definitions and end markers before it.
+fn next_row(lines: &mut Lines, unfinished_exports: &mut i64) -> Result<Option<Line>> {
+    loop {
+        match lines.find(|line| !line.is_blank())? {
+            Some(line) if is_end(&line.bytes) => *unfinished_exports -= 1,
+            Some(line) if is_definition(&line.bytes) => *unfinished_exports += 1,
+            row => return Ok(row),
+        }
     }
 }
 

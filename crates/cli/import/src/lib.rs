@@ -110,9 +110,8 @@ change, and lines that violate its schema are invalid.
 FILE is a CSV, TSV, NDJSON, JSON, Parquet or Excel file. It can also be a directory, a pattern such \
 as 'logs/**/*.csv', a ZIP archive, or a URL such as s3://bucket/prefix, whose credentials and \
 endpoint come from the AWS_… environment variables. Text can be compressed with gzip, zstd, xz or \
-bzip2, and can come from - or a pipe. CSV and TSV from a \
-pipe are first stored in a temporary file (in TMPDIR, compressed, up to 16 GiB), because the types \
-depend on every row.
+bzip2, and can come from - or a pipe. CSV and TSV from a pipe are first stored in TMPDIR \
+(compressed, up to 16 GiB), because the types depend on every row.
 
 FILE can also be the directory of a RocksDB database, or with --format rocksdb a pattern for \
 several. Its keys and values are copied as bytes, without --key, and the directory is not changed.
@@ -124,8 +123,8 @@ copies all keys with their expiry times, and then compares the table with the so
 left out or differ, the exit code is 4.
 
 With --replace, the rows are loaded into the copy TABLE:next, which then replaces the table at \
-once. Nothing is replaced if the import fails, skips a line or has no rows. Writes to the table \
-during the import are lost. `breccia table rollback` brings back the previous rows.
+once. Nothing is replaced if the import fails, skips a line or has no rows, or if the table is \
+written meanwhile. `breccia table rollback` brings back the previous rows.
 
 Creating a table and declaring columns require the permission manage. Without it, the import \
 writes the rows into an existing table and prints the command that declares their columns.
@@ -168,8 +167,8 @@ struct Import {
     /// accepted
     #[arg(long)]
     allow_future_versions: bool,
-    /// Replace existing rows even if that erases fields which the file lacks, or if the table
-    /// belongs to a service
+    /// Replace existing rows even if that erases fields which the file lacks, if their keys are
+    /// line numbers, or if the table belongs to a service
     #[arg(long)]
     overwrite: bool,
     /// Write only the rows whose keys are absent from the table, and leave the others alone
@@ -300,6 +299,11 @@ trait Rows: Send {
         None
     }
 
+    /// Whether the file is an export that lacks its end marker, once all rows are read.
+    fn is_cut_off(&self) -> bool {
+        false
+    }
+
     /// The names of all columns, in a format that lists them before the rows.
     fn names(&self) -> Option<Vec<String>> {
         None
@@ -348,7 +352,12 @@ pub async fn with_key(server: &Server, table: &str, file: &Path, key: &str) -> R
 impl Import {
     /// Imports the files. Fails before anything is written if a file, the key or the table does not
     /// allow it.
-    async fn run(self, sources: Sources, omissions: &Omissions, server: &Server) -> Result<Report> {
+    async fn run(
+        mut self,
+        sources: Sources,
+        omissions: &Omissions,
+        server: &Server,
+    ) -> Result<Report> {
         let (name, key, started) = (self.table.clone(), self.key.clone(), Instant::now());
         let mut allowed = self.allowed()?;
         let is_source_whole = omissions.objection(&self, Severity::Missing).is_none();
@@ -372,6 +381,8 @@ impl Import {
         let mut destination = destination.context(NOTHING)?;
         destination.protects_fields =
             is_checked && !(self.replace || self.if_absent || self.overwrite);
+        destination.has_line_keys = key.as_ref().is_some_and(|key| key.contains("{_line}"));
+        self.sources.allow_unfit_rows |= !is_checked;
         let bar = progress::bytes(None, "reading columns");
         let rows = self.open_sources(sources, schema, bar.clone()).await?;
         let needs = (rows.kind(), rows.definitions().to_vec());

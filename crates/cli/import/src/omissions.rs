@@ -12,10 +12,14 @@ use super::Import;
 /// The options that override the checks of sources.
 #[derive(Debug, Clone, Copy, Default, Args)]
 pub(super) struct SourceArgs {
-    /// Continue although a RocksDB database has lost writes, or although --replace has found a link
-    /// that is not followed, an unfinished job or a skipped part
+    /// Continue although an export is cut off, a RocksDB database has lost writes, or --replace has
+    /// found a link that is not followed, an unfinished job or a skipped part
     #[arg(long)]
-    allow_incomplete_source: bool,
+    pub(super) allow_incomplete_source: bool,
+    /// Write the rows of an export even if queries cannot read them as the types of the table's
+    /// columns
+    #[arg(long)]
+    pub(super) allow_unfit_rows: bool,
     /// Read the files of a Delta Lake, Iceberg or Hudi table as plain files, including any deleted
     /// and outdated rows
     #[arg(long)]

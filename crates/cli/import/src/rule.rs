@@ -129,6 +129,23 @@ impl Rule {
         }
     }
 
+    /// Rejects a value of an export that queries could not read.
+    pub(super) fn check_exported(&mut self, json: &[u8]) -> Result<(), String> {
+        self.fit_json(json)?;
+        let Some((value, _)) = self.changes.misfits.take() else { return Ok(()) };
+        let Self { name, column_type, .. } = self;
+        let option = match column_type {
+            _ if !value.contains(|char: char| char.is_ascii_digit()) => "",
+            ColumnType::Date | ColumnType::Timestamp => "use --date-format, ",
+            ColumnType::Integer | ColumnType::Decimal(_) => "use --round, ",
+            _ => "",
+        };
+        Err(format!(
+            "{value} does not fit column {name}, which is {column_type}; correct it, \
+             {option}change the type of the column, or keep it with --allow-unfit-rows"
+        ))
+    }
+
     fn convert_json(&mut self, json: &[u8]) -> Result<Option<Vec<u8>>, String> {
         let is_string = json.starts_with(b"\"");
         let is_text = self.column_type == ColumnType::Text;
@@ -361,8 +378,8 @@ impl Rule {
         let misfits = changes.misfits.as_ref().map(|(first, count)| {
             format!(
                 "warning: {first} does not fit column {name}, which is {column_type} ({count} in \
-                 total); the rows are written, but queries on that column fail: import them \
-                 again with --round or --date-format, or change the type with `breccia table alter`"
+                 total), and queries fail on such a value: correct it, or change the type with \
+                 `breccia table alter`"
             )
         });
         let dates = changes.guessed_dates.describe(name).map(|it| {

@@ -8,7 +8,7 @@ use breccia_command::exit::Failure;
 use breccia_files::{Part, Target, parquet};
 use breccia_transfer::collection::{self, is_redis};
 use breccia_transfer::exported::csv::{self, Extent};
-use breccia_transfer::exported::definition::Definition;
+use breccia_transfer::exported::definition::{Definition, END};
 use breccia_transfer::exported::parquet::Layout;
 use breccia_transfer::exported::summary::{Share, Summary};
 use breccia_transfer::exported::{Content, ExportedRow};
@@ -206,7 +206,12 @@ impl RowWriter {
 
     fn finish_file(&mut self) -> Result<()> {
         let out = match self.file.take() {
-            Some(File::Text(out)) => out,
+            Some(File::Text(mut out)) => {
+                if matches!(self.form, Form::Ndjson) && self.definition.is_some() {
+                    writeln!(out, "{END}")?;
+                }
+                out
+            }
             Some(File::Parquet(file)) => file.finish()?,
             None => return Ok(()),
         };

@@ -141,7 +141,7 @@ async fn a_backup_exports_the_same_collections_as_its_cluster() {
     let exports = tables.map(|table| sorted(node.run(&["export", table]).ok()));
     assert!(node.end_by(Signal::TERM).success());
     for (table, expected) in tables.into_iter().zip(exports) {
-        assert_eq!(expected.len(), 1 + 1 + 5 + 5 * LARGE.div_ceil(1_000), "{table}");
+        assert_eq!(expected.len(), 2 + 1 + 5 + 5 * LARGE.div_ceil(1_000), "{table}");
         let said = run_with(folder.path(), &["backup", "export", table, "--backup-url", "b"], b"");
         assert!(sorted(said.ok()) == expected, "{table}");
     }

@@ -155,3 +155,55 @@ fn no_text_in_the_form_for_spreadsheets_becomes_a_formula() {
     assert_eq!(select(&node, query, "spreadsheet"), "\u{feff}'=s,n,e,z\n'=1+1,-1.5,\"\",\n");
     assert_eq!(select(&node, query, "csv"), "=s,n,e,z\n=1+1,-1.5,\"\",\n");
 }
+
+#[test]
+fn an_export_that_is_cut_off_is_rejected_but_one_with_fewer_rows_is_not() {
+    let (folder, node) = Node::alone();
+    run_all(&node, &["table create t", "put t a 1", "put t b 2"]);
+    let export = run(&node, "export t").ok();
+    let lines: Vec<_> = export.split_inclusive('\n').collect();
+    let cut = lines[..2].concat();
+    let save = |text: &str| std::fs::write(folder.path().join("t.ndjson"), text).expect("writes");
+    for text in [cut.clone(), cut.clone() + &export, export.clone() + &cut] {
+        save(&text);
+        for target in ["new", "t --replace"] {
+            let said = run(&node, &format!("import {target} t.ndjson --on-duplicate last"));
+            assert_fails(&said, 4, &["cut off", "--allow-incomplete-source"]);
+        }
+    }
+    assert_eq!(run(&node, "export t").ok(), export);
+    assert_eq!(run(&node, "table describe new").code, 4);
+    assert_fails(&node.run_with(&["import", "piped", "-"], cut.as_bytes()), 4, &["cut off"]);
+    save(&cut);
+    run(&node, "import new t.ndjson --allow-incomplete-source").ok();
+    save(&[lines[0], lines[1], lines[3], lines[0], lines[2], lines[3]].concat());
+    run(&node, "import t t.ndjson --replace").ok();
+    assert_eq!(run(&node, "export t").ok(), export);
+}
+
+#[test]
+fn an_unfit_row_enters_an_existing_table_only_as_a_copy_or_on_request() {
+    let (_folder, node) = Node::alone();
+    run_all(&node, &["table create t --column v:integer", "table create u --column v:integer"]);
+    let edited = b"_key,v\n1,abc\n";
+    let said = node.run_with(&["import", "t", "-"], edited);
+    assert!(said.code == 4 && said.err.contains("--allow-unfit-rows"), "{said:?}");
+    assert_eq!(run(&node, "export t --rows-only").ok(), "");
+    node.run_with(&["import", "t", "-", "--allow-unfit-rows"], edited).ok();
+    let export = run(&node, "export t").ok();
+    node.run_with(&["import", "u", "-"], export.as_bytes()).ok();
+    assert!(run(&node, "get u 1").ok().contains("abc"));
+}
+
+#[test]
+fn an_earlier_export_of_a_unique_column_asks_for_a_typed_table() {
+    let (folder, node) = Node::alone();
+    run_all(&node, &["table create t", r#"put t 1 {"e":"a"}"#, "export t --rows-only --to out"]);
+    let summary = r#"{"files":["part-00000.ndjson"],"rows":1,
+        "indexes":[{"name":"(unique) t_e_key","columns":["e"]}]}"#;
+    std::fs::write(folder.path().join("out/_SUCCESS"), summary).expect("writes");
+    for table in ["new", "t"] {
+        let said = run(&node, &format!("import {table} out"));
+        assert!(said.err.contains("`create table`") && !said.err.contains("index"), "{said:?}");
+    }
+}

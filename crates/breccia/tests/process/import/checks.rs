@@ -40,12 +40,27 @@ fn rows_with_the_same_key_are_rejected_unless_a_winner_is_chosen_or_all_are_kept
     import(&node, "v", ROWS, &["--key={id}"]).ok();
     assert_eq!(run(&node, "history v 1 --json").ok().lines().count(), 2);
     run(&node, "merge sums k 5").ok();
-    let export = run(&node, "export sums").ok();
+    let export = run(&node, "export sums --rows-only").ok();
     let state = export.lines().last().expect("a row");
     for _ in 0..2 {
         node.run_with(&["import", "sums", "-"], format!("{state}\n").repeat(3).as_bytes()).ok();
         assert_eq!(run(&node, "get sums k").ok(), "15\n");
     }
+}
+
+#[test]
+fn line_numbers_as_keys_replace_the_rows_of_another_file_only_on_request() {
+    let (_folder, node) = Node::alone();
+    for _ in 0..2 {
+        import(&node, "t", "month,n,p\njan,1,1.50\njan,2,3\n", &["--key={_line}"]).ok();
+    }
+    let before = run(&node, "scan t").ok();
+    let february = "month,n,p\nfeb,1,1.50\n";
+    let said = import(&node, "t", february, &["--key={_line}"]);
+    let texts = ["overwrite month in", "{_file}", "--overwrite", "--replace"];
+    assert_fails(&said, 4, &texts);
+    assert_eq!(run(&node, "scan t").ok(), before);
+    import(&node, "t", february, &["--key={_line}", "--overwrite"]).ok();
 }
 
 #[test]

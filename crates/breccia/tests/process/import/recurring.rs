@@ -64,6 +64,8 @@ fn declaring_an_inferred_column_fixes_its_type_and_no_other() {
     assert!(said.code == 4 && said.out.contains("; 1 invalid line"), "{said:?}");
     let export = "_key,id,v,w\n4,4,2.5,1\n";
     let said = import(&node, "t", export, &[]);
+    assert!(said.code == 4 && said.err.contains("use --round"), "{said:?}");
+    let said = import(&node, "t", export, &["--allow-unfit-rows"]);
     assert!(said.code == 0 && said.err.contains("warning: 2.5 does not fit column v"), "{said:?}");
     assert_eq!(types_of(&node, "t"), ["integer", "integer", "decimal(20,1)"]);
     let said = import(&node, "t", export, &["--round"]);

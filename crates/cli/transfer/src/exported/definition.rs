@@ -4,12 +4,21 @@ use breccia_client::{Table, TableOptions};
 use breccia_command::client::Server;
 use breccia_command::exit::Failure;
 use breccia_types::Partition;
-use breccia_types::export::FORMAT;
+use breccia_types::export::{FORMAT, is_definition};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::index::definitions::{self, IndexDefinition};
 use crate::table::is_inferred;
+
+/// The last line of an NDJSON export that begins with a definition.
+pub const END: &str = r#"{"breccia_export":"end"}"#;
+
+/// Whether a line is [`END`], with any spacing.
+pub fn is_end(line: &[u8]) -> bool {
+    is_definition(line)
+        && line.iter().copied().filter(|it| !it.is_ascii_whitespace()).eq(END.bytes())
+}
 
 /// Everything that an import needs to create a copy of a table.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]

@@ -14,6 +14,21 @@ pub struct IndexDefinition {
     columns: Vec<String>,
 }
 
+impl IndexDefinition {
+    /// Warns if the index belongs to a unique constraint, and returns whether it does.
+    fn report_constraint(&self, table: &str) -> bool {
+        let is_constraint = self.name.starts_with(Index::IMPLIED_PREFIX);
+        if is_constraint {
+            eprintln!(
+                "warning: table {table} lacks the unique constraint on {} that the original had; \
+                 to keep it, first use SQL's `create table`, and then import into that table",
+                self.columns.join(",")
+            );
+        }
+        is_constraint
+    }
+}
+
 impl From<&TableIndex> for IndexDefinition {
     fn from(index: &TableIndex) -> Self {
         Self { name: index.name.clone(), columns: index.columns.clone() }
@@ -35,7 +50,10 @@ pub async fn of(server: &Server, table: &str) -> Result<Vec<TableIndex>, Failure
 /// are usable without an index, and a restore may already have emptied the table.
 pub async fn restore(server: &Server, table: &str, indexes: &[IndexDefinition]) {
     let live = live_name(table).unwrap_or(table);
-    for IndexDefinition { name, columns } in missing(server, table, indexes).await {
+    for index @ IndexDefinition { name, columns } in missing(server, table, indexes).await {
+        if index.report_constraint(live) {
+            continue;
+        }
         if let Err(failure) = server.ask(server.create_index(table, columns).name(name)).await {
             eprintln!(
                 "warning: table {live} needs `breccia index create` for its index on {}, which \
@@ -66,6 +84,9 @@ pub async fn report_restored(server: &Server, table: &str, original: &str) {
 /// Prints a note for each index of an export that the table lacks.
 pub async fn report_missing(server: &Server, table: &str, indexes: &[IndexDefinition]) {
     for index in missing(server, table, indexes).await {
+        if index.report_constraint(table) {
+            continue;
+        }
         eprintln!(
             "note: the exported table had an index on {}; to add it to {table}, use `breccia index \
              create`",

@@ -116,7 +116,15 @@ pub(super) async fn import(
         lease: None,
     };
     let importer = Importer::start(&app, table, options, body).await?;
-    let intake = RestImport { importer, mode: params.mode, kind, monoid, derives_keys, line: 0 };
+    let intake = RestImport {
+        importer,
+        mode: params.mode,
+        kind,
+        monoid,
+        derives_keys,
+        line: 0,
+        unfinished_exports: 0,
+    };
     let summary = deadline.limit(intake.run(request.into_body())).await??;
     let summary = SummaryBody::new(summary, params.mode);
     if let Some(first) = summary.failures.first().filter(|_| params.strict != Some(false)) {
@@ -140,6 +148,8 @@ struct RestImport {
     /// Whether the table's schema supplies the key of a row that has none.
     derives_keys: bool,
     line: u64,
+    /// The number of definitions that have been read, less that of end markers.
+    unfinished_exports: i64,
 }
 
 impl RestImport {
@@ -157,6 +167,13 @@ impl RestImport {
         if let Some(line) = lines.finish() {
             self.take(line).await?;
         }
+        if self.unfinished_exports > 0 {
+            let origin = RowOrigin { position: self.line + 1, line: self.line + 1 };
+            let reason = "the export is cut off, because it has a definition but no end marker";
+            self.importer
+                .add(origin, Bytes::new(), Err(invalid("body", reason.to_owned())))
+                .await?;
+        }
         self.importer.finish().await
     }
 
@@ -166,7 +183,11 @@ impl RestImport {
         let row = match &line {
             Line::Whole(text) if text.iter().all(u8::is_ascii_whitespace) => return Ok(()),
             Line::Whole(text) if is_definition(text) => {
-                return check_export(text, self.monoid.as_deref());
+                let frame: serde_json::Value = serde_json::from_slice(text)
+                    .map_err(|error| invalid("line", error.to_string()))?;
+                let is_end = frame.get("breccia_export").is_some_and(|it| it == "end");
+                self.unfinished_exports += if is_end { -1 } else { 1 };
+                return check_export(&frame, self.monoid.as_deref());
             }
             Line::Whole(text) => {
                 serde_json::from_slice::<RowLine<'_>>(text).map_err(|error| error.to_string())
@@ -184,9 +205,7 @@ impl RestImport {
 }
 
 /// Rejects the export of another monoid, whose states could be mistaken for the table's own.
-fn check_export(definition: &[u8], monoid: Option<&str>) -> Result<(), RequestError> {
-    let definition: serde_json::Value =
-        serde_json::from_slice(definition).map_err(|error| invalid("line", error.to_string()))?;
+fn check_export(definition: &serde_json::Value, monoid: Option<&str>) -> Result<(), RequestError> {
     let exported = definition.pointer("/options/kind").and_then(serde_json::Value::as_str);
     match monoid.zip(exported) {
         Some((own, exported)) if exported.starts_with("monoid:") && own != exported => {
