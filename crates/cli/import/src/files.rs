@@ -147,7 +147,7 @@ impl Files {
             let own = self.definition_of(input, &*rows)?;
             let own = own.filter(|own| !self.definitions.iter().any(|it| it.agrees_with(own)));
             self.definitions.extend(own);
-            let names = rows.names().map(BTreeSet::from_iter);
+            let names = rows.names().map(|names| self.schema.add_file(&names));
             let has_line_column = names.as_ref().is_some_and(|names| names.contains(LINE));
             if self.keys.as_ref().is_some_and(|it| it.contains(LINE) && !it.contains(FILE))
                 && !has_line_column

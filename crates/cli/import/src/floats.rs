@@ -1,5 +1,7 @@
 //! Finds the numbers whose digits a float cannot hold.
 
+use std::fmt::LowerExp;
+
 use super::amounts::digits;
 use super::schema::spans;
 
@@ -18,22 +20,43 @@ pub(super) fn holds(number: &str) -> bool {
         return true;
     }
     let Ok(float) = number.parse::<f64>() else { return false };
-    let mut shortest = [0; 32];
-    let is_shortest = serde_json::to_writer(shortest.as_mut_slice(), &float).is_ok()
-        && shortest.starts_with(number.as_bytes())
-        && shortest.get(number.len()) == Some(&0);
-    if is_shortest || is_short && float.is_normal() {
+    if is_shortest(number, float) || is_short && float.is_normal() {
         return true;
     }
+    is_printed_as(float, number)
+}
+
+/// Like [`holds`], for the four bytes of a `real`.
+pub(super) fn real_holds(number: &str) -> bool {
+    number
+        .parse::<f32>()
+        .is_ok_and(|real| is_printed_as(real, number) || is_printed_as(f64::from(real), number))
+}
+
+fn is_printed_as(float: impl LowerExp, number: &str) -> bool {
     let Some(written) = digits(number).filter(|it| it.0.len() <= DIGITS_MAX) else { return false };
     let Some(places) = written.0.len().checked_sub(1) else { return true };
     let printed = [format!("{float:e}"), format!("{float:.places$e}")];
     printed.iter().any(|text| digits(text).as_ref() == Some(&written))
 }
 
-/// Returns the members of a JSON object that parsing rounds: the numbers that neither a 64-bit
-/// integer nor a float holds.
-pub(super) fn rounded_members(json: &[u8]) -> Vec<String> {
+fn is_shortest(number: &str, float: f64) -> bool {
+    shortest(float, &mut [0; 32]) == Some(number)
+}
+
+/// Prints a float as JSON, without allocating memory.
+pub(super) fn shortest(float: f64, buffer: &mut [u8; 32]) -> Option<&str> {
+    serde_json::to_writer(buffer.as_mut_slice(), &float).ok()?;
+    str::from_utf8(buffer.split(|byte| *byte == 0).next()?).ok()
+}
+
+/// Returns the members among [`long_members`] that parsing rounds.
+pub(super) fn rounded_members(long: &[(String, String)]) -> Vec<String> {
+    long.iter().filter(|(_, number)| !holds(number)).map(|(name, _)| name.clone()).collect()
+}
+
+/// Returns the name and the text of each number in a JSON object whose digits parsing may change.
+pub(super) fn long_members(json: &[u8]) -> Vec<(String, String)> {
     let is_digit = |byte: &u8| byte.is_ascii_digit() || matches!(byte, b'.' | b'-' | b'e' | b'E');
     // Such a number is too long to lie between two of the bytes that are examined.
     let mut at = SAFE_DIGITS;
@@ -42,23 +65,25 @@ pub(super) fn rounded_members(json: &[u8]) -> Vec<String> {
         let start = at - before.iter().rev().take_while(|byte| is_digit(byte)).count();
         if end - start > SAFE_DIGITS
             && json.get(..start).is_some_and(|text| text.trim_ascii_end().ends_with(b":"))
-            && json.get(start..end).is_some_and(is_rounded)
+            && json.get(start..end).and_then(respelled).is_some()
         {
             let members = spans(json).unwrap_or_default().into_iter();
-            let rounded =
-                members.filter(|(_, span)| json.get(span.clone()).is_some_and(is_rounded));
-            return rounded.map(|(name, _)| name).collect();
+            let long = members
+                .filter_map(|(name, span)| Some((name, respelled(json.get(span)?)?.to_owned())));
+            return long.collect();
         }
         at = end + SAFE_DIGITS;
     }
     Vec::new()
 }
 
-fn is_rounded(json: &[u8]) -> bool {
-    matches!(json, [b'-' | b'0'..=b'9', ..])
-        && str::from_utf8(json).is_ok_and(|number| {
-            number.parse::<i64>().is_err() && number.parse::<u64>().is_err() && !holds(number)
-        })
+/// Returns the text of a number that is neither a 64-bit integer nor the shortest form of a float.
+fn respelled(json: &[u8]) -> Option<&str> {
+    let number = str::from_utf8(json).ok().filter(|_| matches!(json, [b'-' | b'0'..=b'9', ..]))?;
+    let is_kept = number.parse::<i64>().is_ok()
+        || number.parse::<u64>().is_ok()
+        || number.parse().is_ok_and(|float| is_shortest(number, float));
+    (!is_kept).then_some(number)
 }
 
 #[cfg(test)]
@@ -87,7 +112,7 @@ mod tests {
         for padding in 0..40 {
             let text = "x".repeat(padding);
             let json = format!(r#"{{"a":"{text}","b": 900719925474099.33,"c":9007199254740993}}"#);
-            assert_eq!(rounded_members(json.as_bytes()), ["b"], "{json}");
+            assert_eq!(rounded_members(&long_members(json.as_bytes())), ["b"], "{json}");
         }
     }
 }

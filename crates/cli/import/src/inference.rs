@@ -12,7 +12,7 @@ use indexmap::IndexMap;
 use serde_json::{Map, Value};
 
 use super::amounts::digits;
-use super::floats::{self, EXACT_INTEGER_MAX, rounded_members};
+use super::floats::{self, EXACT_INTEGER_MAX, long_members, rounded_members};
 use super::schema::Rules;
 
 /// The maximum number of columns that an import declares.
@@ -89,11 +89,19 @@ impl Evidence {
             self.kinds |= text_kind(text);
             return None;
         };
-        self.kinds |= if floats::holds(text) { Kinds::FLOAT } else { Kinds::LONG };
-        let (whole_digits, places) = digit_counts(text).unwrap_or((usize::MAX, 0));
+        self.widen_for_fraction(text);
+        Some(float)
+    }
+
+    fn widen_for_fraction(&mut self, number: &str) {
+        self.kinds |= if floats::holds(number) { Kinds::FLOAT } else { Kinds::LONG };
+        self.count_digits(number);
+    }
+
+    fn count_digits(&mut self, number: &str) {
+        let (whole_digits, places) = digit_counts(number).unwrap_or((usize::MAX, 0));
         self.whole_digits = self.whole_digits.max(whole_digits);
         self.places = self.places.max(places);
-        Some(float)
     }
 
     const fn is_inferred(&self) -> bool {
@@ -110,7 +118,12 @@ impl Evidence {
             Value::Array(_) | Value::Object(_) => Kinds::NESTED,
         };
         self.present += 1;
-        if value.is_string() || value.is_boolean() {
+        if let Some(whole) = value.as_i64().map(i64::unsigned_abs).or_else(|| value.as_u64()) {
+            let digits = whole.checked_ilog10().unwrap_or(0) as usize + 1;
+            self.whole_digits = self.whole_digits.max(digits);
+        } else if let Some(float) = value.as_f64() {
+            self.count_digits(floats::shortest(float, &mut [0; 32]).unwrap_or_default());
+        } else if value.is_string() || value.is_boolean() {
             self.first_non_number
                 .get_or_insert_with(|| value.to_string().chars().take(40).collect());
         }
@@ -124,7 +137,7 @@ impl Evidence {
         let reason = match &self.first_non_number {
             Some(value) => &format!("{value} is not a number"),
             None if self.has(Kinds::NESTED) => "it also has arrays or objects",
-            None => "neither integer nor float holds all of its numbers",
+            None => "neither float nor decimal holds all of its numbers",
         };
         Some(format!(
             "column {name} is json, because {reason}; queries sort it as text, also in min and \
@@ -140,13 +153,15 @@ impl Evidence {
     /// The type of a CSV or TSV column: the declared type, or else the type that all fields share,
     /// which may be text.
     pub(super) fn type_of_texts(&self) -> ColumnType {
-        let decimal = || {
-            let precision = self.whole_digits.checked_add(self.places)?.try_into().ok()?;
-            let decimal = DecimalType::new(precision, self.places.try_into().ok()?)?;
-            self.has_only(Kinds::NUMBERS).then_some(ColumnType::Decimal(decimal))
-        };
         let declared = self.declared.filter(|_| !self.is_inferred());
-        declared.or_else(|| self.shared()).or_else(decimal).unwrap_or(ColumnType::Text)
+        declared.or_else(|| self.shared()).or_else(|| self.decimal()).unwrap_or(ColumnType::Text)
+    }
+
+    /// The decimal type that holds all values, if there is one.
+    fn decimal(&self) -> Option<ColumnType> {
+        let precision = self.whole_digits.checked_add(self.places)?.try_into().ok()?;
+        let decimal = DecimalType::new(precision, self.places.try_into().ok()?)?;
+        self.has_only(Kinds::NUMBERS).then_some(ColumnType::Decimal(decimal))
     }
 
     /// The type of a column of JSON members: `Json` if they share nothing else.
@@ -154,7 +169,7 @@ impl Evidence {
         let is_text = self.has_only(Kinds::TEXT | Kinds::DATE | Kinds::ZONED | Kinds::CIVIL);
         let is_whole = self.has_only(Kinds::INTEGER | Kinds::WIDE | Kinds::UNSIGNED);
         let decimal = DecimalType::new(20, 0).filter(|_| is_whole).map(ColumnType::Decimal);
-        self.shared().or(decimal).unwrap_or(if is_text {
+        self.shared().or(decimal).or_else(|| self.decimal()).unwrap_or(if is_text {
             ColumnType::Text
         } else {
             ColumnType::Json
@@ -208,8 +223,8 @@ impl Members {
         Self { rules, ..Self::default() }
     }
 
-    /// Takes an object into account. `rounded` names its [`rounded_members`].
-    pub(super) fn observe(&mut self, object: &Map<String, Value>, rounded: &[String]) {
+    /// Takes an object into account. `long` has its [`long_members`].
+    pub(super) fn observe(&mut self, object: &Map<String, Value>, long: &[(String, String)]) {
         self.objects += 1;
         for (name, value) in object {
             let is_full = self.evidence.len() >= COLUMNS_MAX;
@@ -219,8 +234,11 @@ impl Members {
                 None => self.evidence.entry(name.clone()).or_default().observe_json(value),
             }
         }
-        for name in rounded {
-            self.evidence.get_mut(name).into_iter().for_each(|seen| seen.kinds |= Kinds::LONG);
+        for (name, number) in long {
+            self.evidence
+                .get_mut(name)
+                .into_iter()
+                .for_each(|seen| seen.widen_for_fraction(number));
         }
     }
 
@@ -241,11 +259,11 @@ impl Members {
         match (content, object) {
             (Content::Deleted, _) => {}
             (Content::Value(value), Some(object)) => {
-                let rounded = rounded_members(value);
-                if let Ok(Some(fitted)) = self.rules.fit(object, value, &rounded) {
+                let long = long_members(value);
+                if let Ok(Some(fitted)) = self.rules.fit(object, value, &rounded_members(&long)) {
                     *value = fitted;
                 }
-                self.observe(object, &rounded);
+                self.observe(object, &long);
             }
             _ => self.is_irregular = true,
         }
@@ -257,9 +275,12 @@ impl Members {
         others.filter_map(|(name, seen)| seen.note_on_numbers(name)).collect()
     }
 
-    /// The columns that have an integer which a float cannot hold.
+    /// The columns that have a number which a float cannot hold.
     pub(super) fn wide_columns(&self) -> Vec<String> {
-        let wide = self.evidence.iter().filter(|(_, seen)| seen.has(Kinds::WIDE | Kinds::UNSIGNED));
+        let wide = self
+            .evidence
+            .iter()
+            .filter(|(_, seen)| seen.has(Kinds::WIDE | Kinds::UNSIGNED | Kinds::LONG));
         wide.map(|(name, _)| name.clone()).collect()
     }
 

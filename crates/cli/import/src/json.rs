@@ -23,7 +23,7 @@ use self::ahead::Ahead;
 use self::spelling::Respelling;
 use super::Rows;
 use super::dates::DateSample;
-use super::floats::rounded_members;
+use super::floats::{long_members, rounded_members};
 use super::inference::Members;
 use super::keys::{Keys, Spelling};
 use super::lines::{Line, Lines, Numbered};
@@ -210,13 +210,13 @@ impl Rows for Documents {
         let line = &*line;
         let row = object.as_mut().map_err(std::mem::take).and_then(|object| {
             let json = line.bytes.trim_ascii();
-            let rounded = rounded_members(json);
-            let fitted = self.members.rules.fit(object, json, &rounded)?;
+            let long = long_members(json);
+            let fitted = self.members.rules.fit(object, json, &rounded_members(&long))?;
             let (key, version) = keys.of(line.number, |name| member(object, line, name))?;
             self.spelling.compare(keys, line.number, &key, |name| {
                 other_spelling(object, line, name, fitted.is_some())
             });
-            self.members.observe(object, &rounded);
+            self.members.observe(object, &long);
             let mut value = fitted.unwrap_or_else(|| Bytes::copy_from_slice(json));
             if self.json_columns.iter().any(|it| object.get(it).is_some_and(Value::is_string)) {
                 value = quote_strings(&value, &self.json_columns)?;

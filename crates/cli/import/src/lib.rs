@@ -188,6 +188,8 @@ struct Import {
     /// The names of the columns of a CSV or TSV file that has no header, separated by commas
     #[arg(long, value_name = "NAMES", value_delimiter = ',')]
     columns: Vec<String>,
+    #[command(flatten)]
+    layout: csv::Layout,
     /// The decimal separator in a CSV or TSV file [default: the one that its numbers show]
     #[arg(long, value_enum)]
     decimal: Option<Decimal>,

@@ -125,6 +125,7 @@ impl Import {
             fields: csv::Fields {
                 schema,
                 decimal: self.decimal,
+                layout: self.layout,
                 has_text_cells: converted.is_some() && self.decimal.is_none(),
             },
             notes,
@@ -138,11 +139,15 @@ impl Import {
             matches!(format, Format::Csv | Format::Tsv | Format::Xlsx),
             "CSV and TSV files and workbooks",
         );
+        let text = (matches!(format, Format::Csv | Format::Tsv), "CSV and TSV files");
         let options = [
             ("--skip-lines", self.skip_lines > 0, csv),
             ("--no-header", self.no_header, csv),
             ("--columns", !self.columns.is_empty(), csv),
             ("--decimal", self.decimal.is_some(), csv),
+            ("--keep-totals", self.layout.keep_totals, csv),
+            ("--no-quotes", self.layout.no_quotes, text),
+            ("--multiline", self.layout.multiline, text),
             ("--rows", self.rows.is_some(), (format == Format::Ndjson, "JSON")),
             ("--sheet", self.sheet.is_some(), (format == Format::Xlsx, "Excel workbooks")),
         ];

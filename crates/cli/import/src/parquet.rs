@@ -92,6 +92,7 @@ pub(super) fn open(
         // Unsigned integers may turn out to be too large.
         let fits = rule.column_type == column.column_type
             && column.column_type != ColumnType::Integer
+            && !rule.is_narrow
             && !rule.rounds_times();
         (!fits && (!schema.is_export || Layout::is_member(&column.name))).then_some((at, rule))
     });

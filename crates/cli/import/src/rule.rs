@@ -34,6 +34,8 @@ pub(super) struct Rule {
     pub(super) is_numeric_text: bool,
     /// Whether the table is typed, so that its timestamps have only microseconds.
     pub(super) is_typed: bool,
+    /// Whether a float is a `real`, or a timestamp has no time zone.
+    pub(super) is_narrow: bool,
     pub(super) drops_padding: bool,
     /// Whether a value must keep its JSON type.
     pub(super) is_strict: bool,
@@ -68,12 +70,12 @@ impl Rule {
     pub(super) fn accepts(&self, value: &Value) -> bool {
         match (value, self.column_type) {
             (Value::Number(number), ColumnType::Integer) => number.is_i64(),
-            (Value::Number(number), ColumnType::Float) => {
+            (Value::Number(number), ColumnType::Float) if !self.is_narrow => {
                 let is_exact = |integer: i64| integer.unsigned_abs() <= EXACT_INTEGER_MAX;
                 number.is_f64() || number.as_i64().is_some_and(is_exact)
             }
             (Value::String(text), _) if self.is_temporal() => {
-                self.is_iso(text) && self.rounded_time(text).is_none()
+                self.is_iso(text) && self.rounded_time(text).is_none() && !self.loses_offset(text)
             }
             (Value::String(_), ColumnType::Text) => !self.is_numeric_text,
             (Value::Number(_), ColumnType::Text) => self.is_numeric_text,
@@ -85,6 +87,13 @@ impl Rule {
     /// Whether the column is a timestamp that has only microseconds.
     pub(super) fn rounds_times(&self) -> bool {
         self.is_typed && self.column_type == ColumnType::Timestamp
+    }
+
+    /// Whether a timestamp has an offset other than zero, although the column has no time zone.
+    fn loses_offset(&self, iso: &str) -> bool {
+        let time = iso.get(10..).filter(|_| self.is_narrow);
+        let offset = time.and_then(|time| time.split_once(['+', '-']));
+        offset.is_some_and(|(_, offset)| offset.contains(|c| matches!(c, '1'..='9')))
     }
 
     fn rounded_time(&self, iso: &str) -> Option<String> {
@@ -236,6 +245,10 @@ impl Rule {
             ColumnType::Text | ColumnType::Json => Ok(text.into()),
             ColumnType::Date | ColumnType::Timestamp => {
                 let iso = self.fit_date(text)?;
+                if self.loses_offset(&iso) {
+                    let remedy = "remove the offset, or use a timestamptz column";
+                    return Err(self.misfit(text, "has a time zone", remedy));
+                }
                 Ok(self.rounded_time(&iso).map_or(iso, Cow::Owned))
             }
             ColumnType::Decimal(decimal) => Ok(self.fit_decimal(text, decimal)?.0),
@@ -273,7 +286,8 @@ impl Rule {
             Ok(number) if number.is_finite() => text.into(),
             _ => return Err(self.misfit(text, "is not a number", "")),
         };
-        if !self.is_export && !floats::holds(text) {
+        let holds = if self.is_narrow { floats::real_holds } else { floats::holds };
+        if !self.is_export && !holds(text) {
             if !self.rounds {
                 let remedy = "to round it, use --round, or declare the column as a decimal";
                 return Err(self.misfit(text, "has too many digits", remedy));

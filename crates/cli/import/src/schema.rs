@@ -1,11 +1,12 @@
 //! Decides which columns have a [`Rule`], from the table and the options of an import.
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 use std::ops::Range;
 
 use breccia_client::{Column, ColumnType, DecimalType};
 use breccia_command::exit::Failure;
 use bytes::Bytes;
+use indexmap::IndexSet;
 use serde::de::{Deserializer, MapAccess, Visitor};
 use serde_json::value::RawValue;
 use serde_json::{Map, Value};
@@ -30,6 +31,8 @@ pub(super) struct Schema {
     pub(super) fixed: HashSet<String>,
     /// The new columns, with the types on which several files have agreed.
     pub(super) agreed: Vec<Column>,
+    /// The names of the new columns, as the first file that has each spells it.
+    pub(super) new_names: IndexSet<String>,
     /// The names of the table's columns whose types are inferred again.
     pub(super) forgotten: HashSet<String>,
     pub(super) dates: Vec<DateOption>,
@@ -45,6 +48,9 @@ pub(super) struct Schema {
     pub(super) json_columns: Vec<String>,
     /// The `numeric` columns of a typed table that have no decimal type.
     pub(super) numerics: HashSet<String>,
+    /// The columns of a typed table that hold less than their types suggest: a `real`, or a
+    /// `timestamp` without a time zone.
+    pub(super) narrow: HashSet<String>,
     /// The keys for a file that is not an export, if the node derives or generates the stored ones.
     pub(super) primary_key: Option<Keys>,
 }
@@ -165,6 +171,7 @@ impl Schema {
             is_guess: false,
             is_numeric_text: self.numerics.contains(name),
             is_typed: self.is_typed,
+            is_narrow: self.narrow.contains(name),
             drops_padding: self.drops_padding,
             is_strict: self.is_strict,
             format: self.date_format(name),
@@ -195,17 +202,27 @@ impl Schema {
             && self.type_in_table(name).is_none()
     }
 
-    /// Returns the column of the table that differs from one of the `names` of a file only in case,
-    /// if neither the table nor the file has a second such name.
+    /// Returns the column of the table, or of another file, that differs from one of the `names` of
+    /// a file only in case, if neither side has a second such name.
     pub(super) fn in_other_case(&self, name: &str, names: &[String]) -> Option<&String> {
         if self.is_export || self.is_in_table(name) {
             return None;
         }
         let lowercase = name.to_lowercase();
         let is_similar = |other: &&String| other.to_lowercase() == lowercase;
-        let mut in_table = self.columns.iter().map(|column| &column.name).filter(is_similar);
-        let found = in_table.next().filter(|_| in_table.next().is_none())?;
+        let known = self.columns.iter().map(|column| &column.name).chain(&self.new_names);
+        let mut similar = known.filter(is_similar);
+        let found = similar.next().filter(|_| similar.next().is_none())?;
         (names.iter().filter(is_similar).count() == 1).then_some(found)
+    }
+
+    /// Returns the names under which the columns of a file are stored, and remembers the new ones
+    /// for the other files.
+    pub(super) fn add_file(&mut self, names: &[String]) -> BTreeSet<String> {
+        let (stored, _) = self.stored_names(names);
+        let new: Vec<_> = stored.iter().filter(|name| !self.is_in_table(name)).cloned().collect();
+        self.new_names.extend(new);
+        stored.into_iter().collect()
     }
 
     /// Returns the names under which the columns of a file are stored, and a note on each reserved

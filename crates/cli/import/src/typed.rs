@@ -25,6 +25,12 @@ impl Import {
             if matches!(declared.sql_type.as_str(), "json" | "jsonb") {
                 schema.json_columns.push(column.name.clone());
             }
+            let has_zone = declared.sql_type.ends_with(" with time zone");
+            if declared.sql_type == "real"
+                || column.column_type == ColumnType::Timestamp && !has_zone
+            {
+                schema.narrow.insert(column.name.clone());
+            }
             if column.column_type == ColumnType::Json {
                 // The node parses the text of a field, as for the other types that only it knows.
                 column.column_type = ColumnType::Text;
@@ -53,6 +59,7 @@ impl Import {
         let options = [
             self.no_header.then_some("--no-header"),
             (!self.columns.is_empty()).then_some("--columns"),
+            self.layout.no_quotes.then_some("--no-quotes"),
             self.decimal.map(|_| "--decimal"),
             (!self.nulls.is_empty()).then_some("--null"),
             self.drop_padding.then_some("--drop-padding"),

@@ -154,7 +154,10 @@ fn an_unexpected_type_or_key_gets_a_note() {
     let json = |one, other| format!("{{\"id\":1,\"v\":{one}}}\n{{\"id\":2,\"v\":{other}}}\n");
     let cases = [
         ("a.json", json("9.5", "\"n/a\""), "column v is json, because \"n/a\" is not a number"),
-        ("a.json", json("9.5", "9007199254740993"), "neither integer nor float"),
+        ("a.json", json("1e-300", "9007199254740993"), "neither float nor decimal"),
+        ("a.csv", "id,v\n1,0.1234567890123456789\n2,1e-300\n".to_owned(), "neither float nor"),
+        ("a.csv", "id,v\n1,1.0\n2,\n3,inf\n".to_owned(), "\"inf\" is not a number"),
+        ("a.csv", "id,v\n1,\"1,234,567\"\n".to_owned(), "is read as 1234567; to keep"),
         ("a.csv", "id,v\n1,\"9,50\"\n2,\"100,25\"\n".to_owned(), "--decimal comma"),
         ("a.csv", "id\n1001.0\n".to_owned(), "may spell \"1001\""),
     ];
@@ -275,4 +278,49 @@ fn a_new_type_and_every_restore_warn_of_rows_that_fail_queries() {
         let said = run(&node, &format!("backup restore t --replace --at {moment}"));
         assert_eq!((said.code, said.err.contains(WARNING)), (0, is_hidden), "{said:?}");
     }
+}
+
+#[test]
+fn long_fractions_make_a_decimal_column_in_every_format() {
+    let (dir, node) = Node::alone();
+    let numbers = ["12345678901234567.89", "9.50", "100.00"];
+    for (table, header, line, options) in [
+        ("a", "_key,v\n", "k#,#\n", "--format csv"),
+        ("b", "", "{\"key\":\"k#\",\"value\":{\"v\":#}}\n", "--format ndjson"),
+        ("c", "", "{\"v\":#}\n", "--format ndjson --key {_line}"),
+    ] {
+        let lines = numbers.map(|number| line.replace('#', number));
+        write(dir.path(), "rows", [header, &lines.concat()].concat());
+        run(&node, &format!("import {table} rows {options}")).ok();
+        assert_eq!(types_of(&node, table), ["decimal(19,2)"]);
+        let query = format!("select max(v) as v from {table}");
+        assert_eq!(node.run(&["sql", "--format", "csv", &query]).ok(), "v\n12345678901234567.89\n");
+    }
+}
+
+#[test]
+fn the_headers_of_several_files_can_differ_in_case() {
+    let (dir, node) = Node::alone();
+    write(dir.path(), "a.csv", "id,v\n1,x\n");
+    load(dir.path(), &node, "t a.csv", "b.csv", "ID,V\n2,5\n").ok();
+    assert_eq!(types_of(&node, "t"), ["integer", "text"]);
+    assert_eq!(row(&node, "t", "2")["v"], "5");
+}
+
+#[test]
+fn a_typed_table_loses_neither_the_digits_of_a_real_nor_an_offset() {
+    let (dir, node) = Node::alone();
+    let create = "create table t (id int primary key, r real, at timestamp, z timestamptz)";
+    node.run(&["sql", "--write", create]).ok();
+    let import = |arguments: &str, text: &str| {
+        write(dir.path(), "rows", text);
+        run(&node, &format!("import t rows --overwrite --format {arguments}"))
+    };
+    assert_fails(&import("csv", "id,r\n1,16777217\n"), 4, &["--round"]);
+    assert_fails(&import("ndjson", r#"{"id":1,"r":16777217}"#), 4, &["--round"]);
+    import("csv --round", "id,r\n1,16777217\n").ok();
+    let zoned = "2026-01-01T10:00:00+02:00";
+    assert_fails(&import("csv", &format!("id,at\n1,{zoned}\n")), 4, &["timestamptz"]);
+    assert_fails(&import("ndjson", &format!(r#"{{"id":1,"at":"{zoned}"}}"#)), 4, &["timestamptz"]);
+    import("csv", &format!("id,r,at,z\n1,0.1,2026-01-01T10:00:00+00:00,{zoned}\n")).ok();
 }

@@ -54,6 +54,8 @@ pub(super) struct Surveyed {
     pub(super) separators: Separators,
     /// The sums with a decimal point and with a decimal comma, while all values are numbers.
     sums: Option<[f64; 2]>,
+    /// The number of values other than zero in those sums.
+    summands: u64,
     /// The fields `NA`, the number of those in quotes, and whether the others are null.
     na: Tally,
     quoted_na: u64,
@@ -97,6 +99,7 @@ impl Surveyed {
             has_cells: fields.has_text_cells,
             separators: Separators::new(decimal, delimiter != b',' || expects_numbers),
             sums: Some([0.0; 2]),
+            summands: 0,
             na: Tally::default(),
             quoted_na: 0,
             is_na_null: false,
@@ -137,6 +140,7 @@ impl Surveyed {
         } else if let Some(integer) = integer(text) {
             self.evidence.present += 1;
             self.sums = self.sums.map(|sums| sums.map(|sum| sum + integer as f64));
+            self.summands += u64::from(integer != 0);
             return;
         }
         let amount = self.expects_numbers.then(|| amount(text)).flatten();
@@ -154,6 +158,7 @@ impl Surveyed {
         if let Some([point, comma]) = self.sums {
             let values = value.map(|value| [value; 2]).or_else(|| readings(text));
             self.sums = values.map(|[one, other]| [point + one, comma + other]);
+            self.summands += u64::from(values.is_some_and(|[one, _]| one != 0.0));
         }
         if self.evidence.declared.is_some() || self.texts.count > STRAY_TEXTS_MAX {
             return;
@@ -201,14 +206,14 @@ impl Surveyed {
     }
 
     /// Compares a field of the last line with the sum of the others. Returns `None` if they
-    /// differ, and otherwise whether the field is a number other than zero.
+    /// differ, and otherwise whether the field is the sum of several numbers, and not zero.
     pub(super) fn compare_total(&self, total: &str) -> Option<bool> {
         if is_placeholder(total) {
             return Some(false);
         }
         let mut pairs = self.sums?.into_iter().zip(readings(total)?);
         let equal = pairs.find(|(sum, total)| (sum - total).abs() <= total.abs() * SUM_ERROR);
-        equal.map(|(_, total)| total != 0.0)
+        equal.map(|(_, total)| total != 0.0 && self.summands > 1)
     }
 
     /// Decides the type and how to read the fields. Returns notes on what the user may not expect,
@@ -251,6 +256,8 @@ impl Surveyed {
         }
         if !has_numbers {
             self.separators = Separators::default();
+        } else if is_new {
+            notes.extend(self.separators.check_groups(&self.name)?);
         }
         let is_declared = schema.fixed.contains(&self.stored);
         self.is_na_null = !self.is_key && (!self.is_text() || numbers_use_na && !is_declared);
@@ -278,6 +285,14 @@ impl Surveyed {
 
     /// Returns advice if a new column of text appears to be meant as numbers.
     fn note_on_numbers(&self, step: &str) -> Option<String> {
+        if self.looks_like_numbers() && self.text_cells.count == 0 && !self.is_key {
+            return Some(format!(
+                "column {} is text, because neither float nor decimal holds all of its numbers; to \
+                 round them, declare its type with `breccia table alter`, and import the file \
+                 with --round",
+                self.name
+            ));
+        }
         let has_decimal_commas = self.comma_numbers.count * 2 > self.texts.count;
         let texts = if has_decimal_commas { &self.comma_numbers } else { &self.texts };
         let (line, text) = texts.first.as_ref().filter(|_| !self.is_key)?;
@@ -286,7 +301,9 @@ impl Surveyed {
         } else if amount(text).is_some() {
             "to read it as an amount, declare the column as a decimal with `breccia table alter`, \
              and import the file again"
-        } else if self.texts.count <= STRAY_TEXTS_MAX.min(self.numbers / 2) {
+        } else if self.texts.count <= STRAY_TEXTS_MAX.min(self.numbers / 2)
+            || self.numbers > 0 && text.parse().is_ok_and(f64::is_infinite)
+        {
             &format!("if that stands for a missing value, {step} and import the file with --null")
         } else {
             return None;

@@ -1,6 +1,7 @@
 //! Detects the layout of a CSV or TSV file from its first lines, because the same table can be
 //! saved in many ways.
 
+use super::Layout;
 use super::records::{Record, column_name, split_lines};
 use crate::format::DELIMITERS;
 use crate::lines::Line;
@@ -20,6 +21,31 @@ pub(super) struct Dialect {
     pub(super) trims: bool,
     /// Whether each line ends with a trailing delimiter.
     pub(super) ends_empty: bool,
+    pub(super) quotes: Quotes,
+}
+
+/// What a quote at the start of a field means.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Quotes {
+    /// It encloses the field.
+    Enclosing,
+    /// It encloses the field, which is invalid if its lines look like rows.
+    Doubtful,
+    /// It is a part of the text.
+    Literal,
+}
+
+impl Quotes {
+    /// Many programs write TSV without regard to quotes.
+    pub(super) const fn of(layout: Layout, delimiter: u8) -> Self {
+        if layout.no_quotes {
+            Self::Literal
+        } else if delimiter == b'\t' && !layout.multiline {
+            Self::Doubtful
+        } else {
+            Self::Enclosing
+        }
+    }
 }
 
 /// The lines as one delimiter splits them.
@@ -36,7 +62,7 @@ struct Split {
 impl Dialect {
     /// The standard layout with this delimiter.
     pub(super) const fn plain(delimiter: u8) -> Self {
-        Self { delimiter, above: 0, trims: false, ends_empty: false }
+        Self { delimiter, above: 0, trims: false, ends_empty: false, quotes: Quotes::Enclosing }
     }
 
     /// Detects the layout from the first lines. `expected` is the delimiter of the format, and
@@ -154,7 +180,7 @@ impl Split {
         let names = table.next().into_iter().flat_map(|header| header.iter().take(width(header)));
         let mut names = names.skip(1).peekable();
         let trims = names.peek().is_some() && names.all(|name| name.starts_with(' '));
-        Dialect { delimiter: self.delimiter, above, trims, ends_empty }
+        Dialect { above, trims, ends_empty, ..Dialect::plain(self.delimiter) }
     }
 }
 

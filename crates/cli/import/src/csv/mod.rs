@@ -18,7 +18,7 @@ use breccia_command::exit::Failure;
 use breccia_transfer::exported::csv::{Header, KEY};
 use breccia_transfer::field::number;
 
-use self::dialect::Dialect;
+use self::dialect::{Dialect, Quotes};
 use self::records::{Records, column_name, split_line};
 use self::rows::{Exported, Table};
 pub(super) use self::survey::Fields;
@@ -33,6 +33,20 @@ use super::source::{Source, Text};
 /// The maximum number of lines, and of bytes, that are examined to detect the layout of a file.
 const DIALECT_LINES: usize = 200;
 const DIALECT_BYTES: usize = 256 << 10;
+
+/// The options that settle which lines of a text are rows.
+#[derive(Debug, Clone, Copy, Default, clap::Args)]
+pub(crate) struct Layout {
+    /// Read quotes in a CSV or TSV file as ordinary characters
+    #[arg(long)]
+    pub(crate) no_quotes: bool,
+    /// Accept a quoted field in a TSV file even if its lines look like rows
+    #[arg(long, conflicts_with = "no_quotes")]
+    pub(crate) multiline: bool,
+    /// Import a last line that is labeled as a total, even if it has the sums of its columns
+    #[arg(long)]
+    pub(crate) keep_totals: bool,
+}
 
 /// What is known of a file before it is read.
 pub(super) struct Expected<'a> {
@@ -54,7 +68,7 @@ pub(super) fn open(source: &mut Source, text: Text, file: Expected<'_>) -> Resul
     for _ in 0..file.above {
         let Some(_skipped) = lines.find(|_| true)? else { break };
     }
-    let first = lines.peek(DIALECT_LINES, DIALECT_BYTES)?;
+    let first = sample(&mut lines, file.fields.layout)?;
     let wanted = match &file.keys {
         Some(keys) => keys.columns().chain(keys.version_column()).cloned().collect(),
         None => vec![KEY.to_owned()],
@@ -72,7 +86,8 @@ pub(super) fn open(source: &mut Source, text: Text, file: Expected<'_>) -> Resul
         ))
         .into());
     }
-    let dialect = Dialect { above: found.above.max(file.above), ..found };
+    let quotes = Quotes::of(file.fields.layout, found.delimiter);
+    let dialect = Dialect { above: found.above.max(file.above), quotes, ..found };
     let open = |lines| match file.names {
         None => Records::open(lines, dialect),
         Some([]) => {
@@ -102,6 +117,16 @@ pub(super) fn open(source: &mut Source, text: Text, file: Expected<'_>) -> Resul
         return Err(Failure::fix("the file changed while it was being read").into());
     }
     Ok(Box::new(Table::new(records, keys, survey)))
+}
+
+/// Returns the lines from which the dialect is detected, without the quotes that mean nothing.
+fn sample(lines: &mut Lines, layout: Layout) -> Result<Vec<Line>> {
+    let mut first = lines.peek(DIALECT_LINES, DIALECT_BYTES)?;
+    if layout.no_quotes {
+        let bytes = first.iter_mut().flat_map(|line| &mut line.bytes);
+        bytes.filter(|byte| **byte == b'"').for_each(|byte| *byte = b'\'');
+    }
+    Ok(first)
 }
 
 /// Suggests an option if the line that was taken for the header may be a title or a row.

@@ -10,7 +10,7 @@ use anyhow::Result;
 use breccia_command::exit::Failure;
 use breccia_transfer::field::Field;
 
-use super::dialect::Dialect;
+use super::dialect::{Dialect, Quotes};
 use crate::inference::COLUMNS_MAX;
 use crate::lines::{LINE_BYTES_MAX, Line, Lines, Numbered};
 
@@ -19,6 +19,13 @@ const RECORD_LINES_MAX: usize = 10_000;
 
 const NO_UTF8: &str =
     "the line is not valid UTF-8; if the file comes from Windows, use --encoding windows-1252";
+
+const TEXT_AFTER_QUOTE: &str =
+    "text follows a closing quote; if quotes are ordinary characters, use --no-quotes";
+const OPEN_QUOTE: &str =
+    "a quote is opened and never closed; if quotes are ordinary characters, use --no-quotes";
+const ROWS_IN_QUOTES: &str = "a quoted field spans lines that look like rows; to read them as \
+    rows, use --no-quotes; to read them as one field, use --multiline";
 
 /// The fields of one record.
 #[derive(Debug, Default)]
@@ -239,9 +246,14 @@ impl Records {
         let mut parser = Parser::reusing(std::mem::take(&mut self.spare));
         // The lines after the first, to be read again if the record is invalid.
         let (mut more, mut more_count) = (Vec::new(), 0);
+        let mut are_rows = self.dialect.quotes == Quotes::Doubtful;
         let record = loop {
+            are_rows = are_rows && (line.is_blank() || self.is_as_wide_as_row(&line));
             match parser.feed(&line, self.dialect) {
                 Err(reason) => break Err(reason.to_owned()),
+                Ok(()) if !parser.is_open && are_rows && more_count > 0 => {
+                    break Err(ROWS_IN_QUOTES.to_owned());
+                }
                 Ok(()) if !parser.is_open => break self.checked(parser.record(first)),
                 Ok(()) => {}
             }
@@ -250,12 +262,17 @@ impl Records {
             }
             match self.lines.find(|_| true)? {
                 Some(next) => line = next,
-                None => break Err("a quote is opened and never closed".to_owned()),
+                None => break Err(OPEN_QUOTE.to_owned()),
             }
             line.append_to(&mut more);
             more_count += 1;
         };
         Ok(Some((first, record.inspect_err(|_| self.lines.put_back(more, more_count)))))
+    }
+
+    fn is_as_wide_as_row(&self, line: &Line) -> bool {
+        let fields = line.bytes.split(|byte| *byte == self.dialect.delimiter);
+        self.width.is_some_and(|width| fields.count() >= width)
     }
 
     fn checked(&self, record: Result<Record, &str>) -> Result<Record, String> {
@@ -303,6 +320,7 @@ impl Parser {
                 rest = after;
             }
             if !self.is_open
+                && dialect.quotes != Quotes::Literal
                 && let [b'"', after @ ..] = rest
             {
                 (rest, self.is_open) = (after, true);
@@ -326,7 +344,7 @@ impl Parser {
             (rest, next) = split_at_first(rest, dialect.delimiter);
             let bare = if dialect.trims { rest.trim_ascii() } else { rest };
             if is_quoted && !bare.is_empty() {
-                return Err("text follows a closing quote");
+                return Err(TEXT_AFTER_QUOTE);
             }
             self.bytes.extend_from_slice(bare);
             self.ends.push((u32::try_from(self.bytes.len()).unwrap_or(u32::MAX), is_quoted));
@@ -347,137 +365,4 @@ fn split_at_first(bytes: &[u8], mark: u8) -> (&[u8], Option<&[u8]>) {
 }
 
 #[cfg(test)]
-pub(super) mod tests {
-    use super::*;
-
-    /// The header and the records of a CSV text.
-    pub(crate) fn records_of(text: &str) -> (Vec<String>, Vec<Record>) {
-        let (names, mut records) =
-            Records::open(Lines::of(text), Dialect::plain(b',')).expect("a header");
-        let next = || records.next().expect("reads").map(|(_, record)| record.expect("a record"));
-        (names, std::iter::from_fn(next).collect())
-    }
-
-    impl Records {
-        /// Records without a header.
-        fn new(lines: Lines, dialect: Dialect) -> Self {
-            Self::with_limit(lines, dialect, RECORD_LINES_MAX)
-        }
-    }
-
-    fn read(text: &'static str, fields: Option<usize>) -> Vec<Result<Vec<String>, (u64, String)>> {
-        let mut records = Records::new(Lines::of(text), Dialect::plain(b','));
-        records.width = fields;
-        let mut all = Vec::new();
-        while let Some((line, next)) = records.next().expect("reads") {
-            all.push(match next {
-                Ok(record) => Ok(record.iter().map(str::to_owned).collect()),
-                Err(reason) => Err((line, reason)),
-            });
-        }
-        all
-    }
-
-    fn good(fields: &[&str]) -> Result<Vec<String>, (u64, String)> {
-        Ok(fields.iter().map(|field| (*field).to_owned()).collect())
-    }
-
-    #[test]
-    fn the_shortcut_for_unquoted_lines_agrees_with_the_parser() {
-        const BYTES: &[u8] = b"a, \"\r\n\xc3";
-        let mut text = b"x,y\n".to_vec();
-        for number in 0..BYTES.len().pow(4) {
-            text.extend((0..4).map(|place| BYTES[number / BYTES.len().pow(place) % BYTES.len()]));
-            text.push(b'\n');
-        }
-        let open = || {
-            let lines = Lines::new(Box::new(std::io::Cursor::new(text.clone())));
-            Records::open(lines, Dialect::plain(b',')).expect("a header").1
-        };
-        let show = |it: &Record| format!("{:?} {}", Vec::from_iter(it.fields()), it.is_blank());
-        let mut quick = open();
-        let mut general = open();
-        while let Some((line, expected)) = general.parse_next().expect("reads") {
-            let (number, record) = quick.next().expect("reads").expect("a record");
-            assert_eq!((number, record.as_ref().map(show)), (line, expected.as_ref().map(show)));
-            quick.recycle(record.unwrap_or_default());
-        }
-        assert!(quick.next().expect("reads").is_none());
-    }
-
-    #[test]
-    fn fields_are_split_with_and_without_quotes() {
-        let all =
-            read("a,b,c\r\n\n\"x,y\",\"he said \"\"no\"\"\",\n,,\n5\" pipe,b,\"\"\n", Some(3));
-        assert_eq!(
-            all,
-            [
-                good(&["a", "b", "c"]),
-                good(&["x,y", "he said \"no\"", ""]),
-                good(&["", "", ""]),
-                good(&["5\" pipe", "b", ""]),
-            ]
-        );
-    }
-
-    #[test]
-    fn a_line_break_in_quotes_belongs_to_the_field() {
-        assert_eq!(read("\"a\nb\",c\nd,e", Some(2)), [good(&["a\nb", "c"]), good(&["d", "e"])]);
-        assert_eq!(read("\"a\r\n\n\",c\r\n", Some(2)), [good(&["a\r\n\n", "c"])]);
-    }
-
-    #[test]
-    fn a_record_tells_which_fields_were_in_quotes() {
-        let lines = Lines::of("a,\"b\",\"\",,\"c\nd\"\n");
-        let mut records = Records::new(lines, Dialect::plain(b','));
-        let record = records.next().expect("reads").expect("a line").1.expect("a record");
-        let quoted: Vec<bool> = record.fields().map(|field| field.quoted).collect();
-        assert_eq!(quoted, [false, true, true, false, true]);
-    }
-
-    #[test]
-    fn a_quote_that_is_never_closed_costs_one_line() {
-        let all = read("a,b\n\"oops,2\n3,4\n5,6\n", Some(2));
-        assert_eq!(all.len(), 4);
-        assert_eq!(all[1].as_ref().expect_err("open").0, 2);
-        assert_eq!(all[3], good(&["5", "6"]));
-    }
-
-    #[test]
-    fn a_stray_quote_that_meets_another_costs_its_own_lines_only() {
-        let all = read("\"oops,2\n3,4\n5,\"six\"\n7,8\n", Some(2));
-        assert_eq!(all[0].as_ref().expect_err("stray").0, 1);
-        assert_eq!(all[1..], [good(&["3", "4"]), good(&["5", "six"]), good(&["7", "8"])]);
-    }
-
-    #[test]
-    fn another_number_of_fields_is_a_bad_line_with_its_number() {
-        let all = read("1,2\n3\n4,5,6\n7,8\n", Some(2));
-        let bad: Vec<u64> = all.iter().filter_map(|r| r.as_ref().err().map(|e| e.0)).collect();
-        assert_eq!(bad, [2, 3]);
-    }
-
-    #[test]
-    fn spaces_around_fields_and_a_delimiter_at_the_end_do_not_count() {
-        let text = "a, b\n1, \"x y\" \n 2 , z ,\n\"3\" ,\"\",\n4,5,6\n";
-        let dialect = Dialect { trims: true, ..Dialect::plain(b',') };
-        let mut records = Records::new(Lines::of(text), dialect);
-        records.width = Some(2);
-        let mut next = || {
-            let record = records.next().expect("reads").expect("a line").1.ok()?;
-            Some(record.iter().map(str::to_owned).collect::<Vec<_>>())
-        };
-        for expected in [["a", "b"], ["1", "x y"], ["2", "z"], ["3", ""]] {
-            assert_eq!(next().expect("a record"), expected);
-        }
-        assert_eq!(next(), None, "it has a third field");
-    }
-
-    #[test]
-    fn bytes_that_are_not_utf8_are_a_bad_line() {
-        let lines = Lines::new(Box::new(&b"a,\xff\nb,c\n"[..]));
-        let mut records = Records::new(lines, Dialect::plain(b','));
-        assert!(records.next().expect("reads").expect("a line").1.is_err());
-        assert!(records.next().expect("reads").expect("a line").1.is_ok());
-    }
-}
+pub(super) mod tests;

@@ -232,6 +232,10 @@ impl Rows for Exported {
         self.members.columns()
     }
 
+    fn wide_columns(&self) -> Vec<String> {
+        self.members.wide_columns()
+    }
+
     fn has_whole_rows(&self) -> bool {
         self.has_whole_rows
     }

@@ -54,6 +54,11 @@ pub(super) fn normalize(number: &str, decimal: Decimal) -> Cow<'_, str> {
     }
 }
 
+/// Whether a number with separators starts with anything but three digits.
+fn is_uneven(number: &str) -> bool {
+    number.bytes().take_while(u8::is_ascii_digit).count() != 3
+}
+
 /// Returns the value of a number or an amount with a decimal point, and with a decimal comma.
 pub(super) fn readings(text: &str) -> Option<[f64; 2]> {
     if let Some(integer) = integer(text) {
@@ -122,6 +127,11 @@ pub(super) struct Separators {
     with_comma: Tally,
     /// Whether one of those is an amount, which is formatted for people whatever the delimiter is.
     has_ambiguous_amounts: bool,
+    /// The fields like `1,234,567`, and whether a number certainly has a fraction.
+    with_groups: Tally,
+    has_fractions: bool,
+    /// Whether a field starts like `1,234` or `-123,456`, unlike a list of equally long codes.
+    has_uneven_groups: bool,
     decided: Option<Decimal>,
 }
 
@@ -141,6 +151,12 @@ impl Separators {
     ) -> Option<Cow<'t, str>> {
         match Notation::of(number) {
             Notation::Clear(decimal) if self.allows(decimal, number) => {
+                if number.contains(if decimal == Decimal::Point { '.' } else { ',' }) {
+                    self.has_fractions = true;
+                } else {
+                    self.with_groups.add(line, field);
+                    self.has_uneven_groups |= is_uneven(number);
+                }
                 self.seen.point |= decimal == Decimal::Point;
                 self.seen.comma |= decimal == Decimal::Comma;
                 let plain = normalize(number, decimal);
@@ -152,6 +168,7 @@ impl Separators {
                 let tally = if has_comma { &mut self.with_comma } else { &mut self.with_period };
                 tally.add(line, field);
                 self.has_commas |= has_comma;
+                self.has_uneven_groups |= is_uneven(number);
                 self.has_ambiguous_amounts |= field != number;
                 None
             }
@@ -189,6 +206,32 @@ impl Separators {
              --decimal comma for {}",
             normalize(&number, Decimal::Point),
             normalize(&number, Decimal::Comma),
+        ))
+    }
+
+    /// Returns a note if only groups of digits suggest that a new column holds numbers, or the
+    /// reason to reject the file if they look just as much like lists or codes.
+    pub(super) fn check_groups(&self, column: &str) -> Result<Option<String>, String> {
+        let is_comma = self.decided.map_or(self.seen.comma, |it| it == Decimal::Comma);
+        let single = if is_comma { &self.with_period } else { &self.with_comma };
+        let first = [&single.first, &self.with_groups.first].into_iter().flatten().min();
+        let Some((line, text)) = first.filter(|_| self.given.is_none() && !self.has_fractions)
+        else {
+            return Ok(None);
+        };
+        let number = self.plain(text);
+        if self.has_uneven_groups {
+            return Ok(Some(format!(
+                "line {line}: {text} in column {column} is read as {number}; to keep such values \
+                 as written, declare the column as text with `breccia table alter`, and import \
+                 the file again"
+            )));
+        }
+        let decimal = if is_comma { "comma" } else { "point" };
+        Err(format!(
+            "line {line}: {text} in column {column} can be a number, a list or a code; use \
+             --decimal {decimal} for {number}, or declare the column as text with `breccia table \
+             create` or `alter`"
         ))
     }
 

@@ -9,6 +9,7 @@ use breccia_command::exit::Failure;
 use breccia_transfer::field::Field;
 use breccia_types::ColumnType;
 
+use super::Layout;
 use super::column::Surveyed;
 use super::records::{Record, Records, column_name};
 use super::separators::{Hints, Seen};
@@ -32,6 +33,8 @@ const TOTALS: [&str; 12] = [
     "suma",
     "soma",
 ];
+
+const TOTAL: &str = "a total; to import it as a row, use --keep-totals";
 
 /// What a file holds.
 #[derive(Debug, Default)]
@@ -69,6 +72,7 @@ pub(crate) struct Fields<'a> {
     /// Whether the fields in quotes are the text cells of a workbook, and so not numbers.
     pub(crate) has_text_cells: bool,
     pub(crate) decimal: Option<Decimal>,
+    pub(crate) layout: Layout,
 }
 
 /// Reads the records to their end.
@@ -111,6 +115,9 @@ pub(super) fn survey(
             survey.take(&before, keys);
             records.recycle(before);
         }
+    }
+    if let Some(last) = last.take_if(|_| fields.layout.keep_totals) {
+        survey.take(&last, keys);
     }
     survey.take_ends(first.as_ref(), last.as_ref(), keys);
     survey.decide(delimiter, fields).map_err(Failure::fix)?;
@@ -203,12 +210,12 @@ impl Survey {
         }
         let Some(total @ Record { line, .. }) = total else { return };
         if self.is_summed_up_by(total) {
-            self.left_out.push((*line, "a total"));
+            self.left_out.push((*line, TOTAL));
         } else {
             self.take(total, keys);
             self.doubts.push(format!(
                 "line {line} is imported as a row although it is labeled as a total, because its \
-                 values are not the sums of their columns"
+                 values are not the sums of several rows"
             ));
         }
     }
@@ -261,7 +268,7 @@ mod tests {
             records,
             &names,
             &asked.keys().expect("keys"),
-            Fields { schema, has_text_cells: false, decimal: None },
+            Fields { schema, has_text_cells: false, decimal: None, layout: Layout::default() },
         )
     }
 
@@ -278,7 +285,7 @@ mod tests {
         let text = "id,name,price\n,,EUR\n1,Tea,2.5\n,Milk,none\n2,Bread,3\n,,\nTotal,,5.5\n";
         let survey = surveyed(text, Asked::key("{id}"), &[]).expect("valid");
         assert_eq!(types(&survey), [ColumnType::Integer, ColumnType::Text, ColumnType::Float]);
-        assert_eq!(survey.left_out, [(2, "units"), (7, "a total")]);
+        assert_eq!(survey.left_out, [(2, "units"), (7, TOTAL)]);
         for rows in [
             "a,b\nTea,n/a\nMilk,2\n",
             "a,b,c\n,Tea,n/a\n1,Milk,2\n",
@@ -293,7 +300,9 @@ mod tests {
     fn a_last_line_is_a_total_only_if_all_its_values_are_sums() {
         for (rows, is_total) in [
             ("a,b\nx,1\ny,2.5\nTotal,3.5\n", true),
-            ("a,b\nx,1\nTotal,1\n", true),
+            ("a,b\nx,1\nTotal,1\n", false),
+            ("a,b,c\nShell,2026,\nTotal,2026,\n", false),
+            ("a,b\nx,0\ny,10\nTotal,10\n", false),
             ("a,b\n1,1\n2,2\nTotal,7\n", false),
             ("a,b,c\nShell,1.79,24h\nAral,1.75,shop\nTotal,1.81,\n", false),
             ("a,b,c\nx,1,1\ny,2,2\nTotal,3,4\n", false),

@@ -2,6 +2,7 @@
 
 use super::{all, source};
 use crate::Import;
+use crate::csv::Layout;
 use crate::format::Decimal;
 use crate::keys::Keys;
 use crate::schema::Schema;
@@ -140,7 +141,13 @@ fn no_type_loses_digits_of_old_or_new_rows() {
         (typed("float"), r#"{"id":1,"v":12345678901234567.89}"#, "use --round"),
         (rounding(typed("float")), "id,v\n1,9007199254740993\n", "float [9007199254740993]"),
         (new(), "id,v\n1,12345678901234567.89\n", "decimal(19,2) [12345678901234567.89]"),
-        (new(), r#"{"id":1,"v":12345678901234567.89}"#, "json [12345678901234567.89]"),
+        (new(), r#"{"id":1,"v":12345678901234567.89}"#, "decimal(19,2) [1234"),
+        (new(), "{\"id\":1,\"v\":0.125}\n{\"id\":2,\"v\":9007199254740993}", "decimal(19,3)"),
+        (
+            new(),
+            "{\"id\":1,\"v\":0.10000000000000001}\n{\"id\":2,\"v\":9007199254740993}",
+            "decimal(33,17)",
+        ),
         (new(), r#"{"id":1,"v":18446744073709551615}"#, "decimal(20,0)"),
         (new(), r#"{"id":1,"v":0.30000000000000004}"#, "float"),
     ]);
@@ -186,4 +193,44 @@ fn no_guess_about_the_layout_drops_a_row() {
         (declared("boolean"), "id,v\n,yes\n2,no\n", "line 2: the key column id has no value"),
         (new(), "id,v,w\n,kg,-\n1,2,3\n", "integer [2]"),
     ]);
+}
+
+#[test]
+fn lists_and_codes_do_not_become_numbers() {
+    let lists = "id,v\n1,\"101,102\"\n2,\"103,200,300\"\n3,5\n";
+    check([
+        (new(), lists, "line 2: 101,102 in column v can be a number, a list or a code"),
+        (new(), "id;v;price\n1;100.200.300;2,5\n", "--decimal comma for 100200300"),
+        (new(), "id,v,price\n1,\"101,102\",2.5\n", "--decimal point for 101102"),
+        (new(), "id,v\n1,\"101,102\"\n2,2.5\n", "float [101102 2.5]"),
+        (new(), "id,v\n1,101.102\n", "float [101.102]"),
+        (declared("text"), lists, r#"["101,102" "103,200,300" "5"]"#),
+        (inferred("integer"), lists, "[101102 103200300 5]"),
+    ]);
+    let points = Import { decimal: Some(Decimal::Point), ..Import::default() };
+    assert_eq!(read_with(&points, &new(), lists), "integer [101102 103200300 5]");
+}
+
+#[test]
+fn stray_quotes_in_tsv_swallow_no_rows() {
+    let stray = "id\tv\n1\t\"Weird Al\n2\tJaws\n3\tSingle 12\"\n4\tUp\n";
+    let nickname = "id\tv\n1\t\"Weird Al\" Yankovic\n";
+    check([
+        (new(), stray, "line 2: a quoted field spans lines that look like rows"),
+        (new(), nickname, "--no-quotes"),
+        (new(), "id\tv\n1\t\"a\nb\"\n", r#"["a\nb"]"#),
+    ]);
+    let read = |layout, text| read_with(&Import { layout, ..Import::default() }, &new(), text);
+    let literal = Layout { no_quotes: true, ..Layout::default() };
+    assert_eq!(read(literal, stray), r#"text ["\"Weird Al" "Jaws" "Single 12\"" "Up"]"#);
+    assert_eq!(read(literal, nickname), r#"text ["\"Weird Al\" Yankovic"]"#);
+    let multiline = Layout { multiline: true, ..Layout::default() };
+    assert_eq!(read(multiline, stray), r#"text ["Weird Al\n2\tJaws\n3\tSingle 12" "Up"]"#);
+}
+
+#[test]
+fn a_total_can_be_kept() {
+    let layout = Layout { keep_totals: true, ..Layout::default() };
+    let import = Import { layout, ..Import::default() };
+    assert_eq!(read_with(&import, &new(), "id,v\na,1\nb,2\nTotal,3\n"), "integer [1 2 3]");
 }
