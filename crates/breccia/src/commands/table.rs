@@ -47,7 +47,7 @@ enum TableCommand {
     },
     /// Declare, retype or remove columns, or turn the change feed on or off
     ///
-    /// Existing rows are not changed. Queries skip the rows that do not fit a type, so the command
+    /// Existing rows are not changed. Queries fail on rows that do not fit a type, so the command
     /// warns if a sample has any. The type json accepts values of any type. An import never changes
     /// a type that you declare. Changing the type of a column rebuilds its indexes.
     Alter {
