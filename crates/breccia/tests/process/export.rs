@@ -54,7 +54,8 @@ fn a_table_with_all_its_versions_comes_back_from_either_format() {
 
     let all = all_of(&node, "t");
     assert_eq!(all.lines().count(), 9, "{all}");
-    assert!(copy(&node, "t", "from-ndjson", "ndjson").ends_with(&all));
+    let end = format!("{all}{{\"breccia_export\":\"end\"}}\n");
+    assert!(copy(&node, "t", "from-ndjson", "ndjson").ends_with(&end));
     let csv = copy(&node, "t", "from-csv", "csv");
     assert!(csv.starts_with("_key,_version,_deleted,_value\n"), "{csv}");
     for table in ["from-ndjson", "from-csv"] {
@@ -144,7 +145,7 @@ fn an_export_of_an_empty_table_is_no_mistake_where_there_is_a_table() {
     let (_dir, node) = Node::alone();
     node.run(&["table", "create", "empty"]).ok();
     let said = copy(&node, "empty", "empty", "ndjson");
-    assert_eq!(said.lines().count(), 1);
+    assert_eq!(said.lines().count(), 2);
     copy(&node, "empty", "empty", "csv");
     let said = node.run_with(&["import", "absent", "-"], b"");
     assert!(said.code == 4 && said.err.contains("breccia table create absent"), "{said:?}");
