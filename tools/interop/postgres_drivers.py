@@ -157,7 +157,12 @@ def check_schema_changes(cluster: Cluster) -> None:
         cluster.run("table", "alter", "events", "--column=m:integer")
         with failing("0A000"):
             connection.execute("select * from events")
+        with failing("22000"):
+            connection.execute("select m from events")
+        with failing("22000"):
+            connection.execute("select m from events where _key = %s", ["a"])
         assert warnings == []
+        connection.execute("set breccia.skip_unfit_rows = on")
         assert column(connection, "select m from events") == []
         assert column(connection, "select m from events where _key = %s", "a") == []
         assert warnings == ["WARNING", "WARNING"], warnings
