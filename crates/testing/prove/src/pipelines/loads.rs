@@ -108,6 +108,11 @@ async fn switch(
                     timeline.lock().loads.pop();
                     break;
                 }
+                // A recovery has ended the record of the writes since the publish.
+                Err(error) if error.to_string().contains("there is no record from before") => {
+                    timeline.lock().loads.pop();
+                    break;
+                }
                 Err(error @ Error::Refused { actor: Actor::Fix, .. }) => {
                     bail!("a rollback failed: {error}")
                 }
