@@ -129,8 +129,11 @@ fn a_node_rejects_a_request_that_is_meant_for_another_cluster() {
 fn a_query_without_a_majority_says_what_it_waits_for() {
     let mut cluster = Cluster::start();
     process::kill_together(cluster.nodes.split_off(1));
-    let said = cluster.nodes[0].run(&["sql", "--timeout", "10s", "select count(*) from redis"]);
-    assert_fails(&said, 5, &["shards without a leader", "is unavailable"]);
+    let count = |timeout| {
+        cluster.nodes[0].run(&["sql", "--timeout", timeout, "select count(*) from redis"])
+    };
+    wait_for("the survivor's leases have ended", || count("1s").code != 0);
+    assert_fails(&count("10s"), 5, &["shards without a leader", "is unavailable"]);
 }
 
 #[test]
