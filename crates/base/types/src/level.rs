@@ -89,13 +89,16 @@ impl Level {
     pub const AUTOMATIC_UPGRADES: Self = Self(27);
     /// Level 28: replacing a table does not discard writes, and other defaults lose no data.
     pub const SAFE_DEFAULTS: Self = Self(28);
+    /// Level 29: small statements read rows directly, the catalog is leased, and typed tables have
+    /// shard keys.
+    pub const SMALL_STATEMENTS: Self = Self(29);
 
     /// The level of the previous release, beside which this build can run. Lower levels occur only
     /// in stored data: their logs are replayed, but nothing is added to them before they are
     /// raised.
     pub const PREVIOUS_RELEASE: Self = Self::SQL_TRANSACTIONS;
     /// The highest level that this build supports.
-    pub const KNOWN: Self = Self::SAFE_DEFAULTS;
+    pub const KNOWN: Self = Self::SMALL_STATEMENTS;
 
     /// Creates a level from its number.
     #[must_use]

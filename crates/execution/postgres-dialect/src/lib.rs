@@ -17,6 +17,7 @@ pub mod ddl;
 
 pub mod evaluate;
 pub mod local;
+pub mod reading;
 pub mod translate;
 pub mod write;
 

@@ -6,9 +6,10 @@ use std::time::Duration;
 
 use breccia_postgres_dialect::catalog::Right;
 use breccia_postgres_dialect::ddl::{DdlSyntax, Defined};
+use breccia_postgres_dialect::reading::Reader;
 use breccia_postgres_dialect::statement::CopyTarget;
 use breccia_postgres_dialect::write::{Host, Isolation, Outcome, Write, WriteOptions};
-use breccia_postgres_dialect::{Catalog, Translation};
+use breccia_postgres_dialect::{Catalog, Translation, UserTable};
 use breccia_postgres_values::{Error, Result, Type, Value};
 use breccia_resources::memory::Account;
 use bytes::Bytes;
@@ -84,6 +85,16 @@ pub trait Database: Send + Sync {
     ///
     /// The stream is polled within `charge_reads_to`, and the caller charges the rows that it gets.
     fn query(&self, translation: Translation, options: QueryOptions) -> Results;
+
+    /// Returns a reader for one execution of a query in the row executor, or `None` if the query
+    /// must go to [`Database::query`], which also reports missing permissions.
+    fn reader(
+        &self,
+        _tables: &[Arc<UserTable>],
+        _options: QueryOptions,
+    ) -> Option<Box<dyn Reader>> {
+        None
+    }
 
     /// Checks the user's permissions, and changes rows.
     fn write<'a>(
