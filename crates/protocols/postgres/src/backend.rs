@@ -77,9 +77,6 @@ pub trait Database: Send + Sync {
     /// If the user's credentials are no longer valid. An error of class 28 closes the connection.
     fn catalog(&self) -> BoxFuture<'_, Result<Arc<Catalog>>>;
 
-    /// Like [`Database::catalog`], but without asking other nodes, so the result may be outdated.
-    fn known_catalog(&self) -> Result<Arc<Catalog>>;
-
     /// Checks the user's permissions, and runs a query. Dropping the stream cancels the query. A
     /// query that cannot deliver all of its rows must yield an error.
     ///
@@ -119,9 +116,6 @@ pub trait Database: Send + Sync {
     fn definition_error(&self, cause: Error) -> Error {
         cause
     }
-
-    /// Whether the buffer has rows of a table, so that the commit notices any change to the table.
-    fn has_written(&self, table: u32) -> bool;
 
     /// Returns the buffer's position, for a savepoint. It is zero without a buffer.
     fn mark(&self) -> u64;

@@ -207,11 +207,6 @@ impl WritePlan {
         memory.set(bytes);
         Ok(Arc::new(Self { analyzed: Arc::new(analyzed), names, _memory: memory }))
     }
-
-    /// Whether a shard notices if the plan is outdated, so that the catalog need not be confirmed.
-    pub(crate) fn is_checked_by_shard(&self, settings: &Settings) -> bool {
-        self.analyzed.is_by_key() && settings.values().write == Default::default()
-    }
 }
 
 impl Namespace {

@@ -142,7 +142,8 @@ async fn transact(
     let Plan { first: mut bound, rest } = plan;
     let mut completed = execute(execution, &bound, interruption).await?;
     for step in rest {
-        execution.catalog = execution.database().known_catalog()?;
+        let catalog = execution.database().catalog().await?;
+        execution.catalog = catalog;
         bound = tokio::select! {
             bound = step.bind_on_worker(execution) => bound?,
             cause = &mut *interruption => return Err(cause),

@@ -163,8 +163,7 @@ impl Connection<'_> {
         let bytes: usize = encoded.iter().flatten().map(Bytes::len).sum();
         let is_light = bytes <= LIGHT_VALUES_BYTES_MAX
             && !prepared.parameter_types.iter().copied().any(can_expand);
-        let catalog = self.catalog_for(&prepared).await?;
-        self.compute_in(catalog, is_light, move |scope, budget| {
+        self.compute(is_light, move |scope, budget| {
             budget.charge(bytes)?;
             let typed = encoded.iter().zip(&prepared.parameter_types).enumerate();
             let values = typed.map(|(index, (bytes, &ty))| match bytes {

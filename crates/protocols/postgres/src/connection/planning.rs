@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use breccia_postgres_dialect::statement::Command;
 use breccia_postgres_dialect::write::{self, WriteSyntax};
-use breccia_postgres_dialect::{Catalog, QuerySyntax, Statement, analyze, ddl, parse};
+use breccia_postgres_dialect::{QuerySyntax, Statement, analyze, ddl, parse};
 use breccia_postgres_values::{Error, Result, SqlState, Type};
 use breccia_resources::memory::Reservation;
 
@@ -78,38 +78,11 @@ impl Connection<'_> {
             }
             _ if matches!(statement, Statement::Command { query: None, .. }) => {}
             _ => {
-                if script.is_light() && self.catalog.is_none() && self.transaction().is_buffered {
-                    Box::pin(self.analyze_unconfirmed(&mut prepared, statement, declared)).await?;
-                } else {
-                    self.analyze(&mut prepared, statement, declared).await?;
-                }
+                self.analyze(&mut prepared, statement, declared).await?;
                 prepared.parameter_types = prepared.inner_types()?.to_vec();
             }
         }
         Ok(Arc::new(prepared))
-    }
-
-    /// Plans with the tables that the node knows, and then confirms them only if a prepared
-    /// statement would. Most statements of a transaction thus save a round trip.
-    async fn analyze_unconfirmed(
-        &mut self,
-        prepared: &mut Prepared,
-        statement: Statement,
-        declared: Vec<Option<Type>>,
-    ) -> Result<()> {
-        let known = self.client.database.known_catalog()?;
-        self.catalog = Some(Arc::clone(&known));
-        let result = self.analyze(prepared, statement, declared.clone()).await;
-        self.catalog = None;
-        if result.as_ref().is_err_and(|error| error.state() == SqlState::QUERY_CANCELED)
-            || Arc::ptr_eq(&known, &self.catalog_for(prepared).await?)
-        {
-            return result;
-        }
-        let statement = parse(&prepared.script.text)?.into_iter().nth(prepared.index);
-        let statement =
-            statement.ok_or_else(|| Error::internal("the script lacks the statement"))?;
-        self.analyze(prepared, statement, declared).await
     }
 
     /// Plans the query or the write of a statement, and stores the plan in `prepared`.
@@ -162,33 +135,6 @@ impl Connection<'_> {
         .await
     }
 
-    /// Returns the catalog in which a statement runs. A prepared write by key saves the round trip
-    /// that confirms it, and so does a prepared query of tables that the transaction has written.
-    pub(super) async fn catalog_for(&mut self, prepared: &Prepared) -> Result<Arc<Catalog>> {
-        if let Some(write) = &prepared.write
-            && prepared.command.is_none()
-            && self.catalog.is_none()
-            && write.is_checked_by_shard(&self.settings)
-        {
-            let known = self.client.database.known_catalog()?;
-            if write.names.is_current(&known, &self.settings) {
-                return Ok(known);
-            }
-        }
-        if let Some(plan) = &prepared.plan
-            && !plan.is_local
-            && self.catalog.is_none()
-            && self.transaction().is_buffered
-            && plan.analyzed.tables.iter().all(|table| self.client.database.has_written(table.id))
-        {
-            let known = self.client.database.known_catalog()?;
-            if plan.names.is_current(&known, &self.settings) {
-                self.catalog = Some(known);
-            }
-        }
-        self.catalog().await
-    }
-
     /// Analyzes the named statement again if its names may now mean something else.
     pub(super) async fn revalidate(
         &mut self,
@@ -200,7 +146,7 @@ impl Connection<'_> {
             (_, Some(write)) => &write.names,
             _ => return Ok(prepared),
         };
-        if names.is_current(&self.catalog_for(&prepared).await?, &self.settings) {
+        if names.is_current(&self.catalog().await?, &self.settings) {
             return Ok(prepared);
         }
         let prepared = Box::pin(self.replan(&prepared)).await?;

@@ -133,15 +133,6 @@ impl Connection<'_> {
         work: impl Fn(&Scope<'_>, &dyn Budget) -> Result<T> + Send + 'static,
     ) -> Result<T> {
         let catalog = self.catalog().await?;
-        self.compute_in(catalog, is_light, work).await
-    }
-
-    pub(super) async fn compute_in<T: Send + 'static>(
-        &mut self,
-        catalog: Arc<Catalog>,
-        is_light: bool,
-        work: impl Fn(&Scope<'_>, &dyn Budget) -> Result<T> + Send + 'static,
-    ) -> Result<T> {
         let context = self.context();
         let account = self.socket.account().clone();
         let run = move |session: SessionView| -> Result<_> {

@@ -94,10 +94,7 @@ impl Connection<'_> {
         job: Job<'_>,
         target: Option<Arc<CopyTarget>>,
     ) -> Result<Completed> {
-        let catalog = match job {
-            Job::Statement { prepared, .. } => self.catalog_for(prepared).await?,
-            Job::Commit => self.client.database.known_catalog()?,
-        };
+        let catalog = self.catalog().await?;
         let cancel = CancellationToken::new();
         let notices = Mutex::new(Vec::new());
         let notify = |notice: Error| notices.lock().push(notice);

@@ -174,10 +174,6 @@ impl Database for MockNode {
         rows.take(3).chain(stream::iter(end)).boxed()
     }
 
-    fn known_catalog(&self) -> Result<Arc<Catalog>> {
-        Ok(Arc::clone(&self.state().catalog))
-    }
-
     /// A write changes three rows, and a `copy` one for each byte.
     fn write<'a>(
         &'a self,
@@ -222,10 +218,6 @@ impl Database for MockNode {
     fn begin(&self, isolation: Isolation, _: &Account) {
         self.state().isolation = Some(isolation);
         self.state().buffered = Some(0);
-    }
-
-    fn has_written(&self, _: u32) -> bool {
-        self.mark() > 0
     }
 
     fn mark(&self) -> u64 {

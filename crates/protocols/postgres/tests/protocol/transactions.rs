@@ -171,31 +171,3 @@ async fn a_commit_runs_to_its_end_after_the_connection_dies() {
     client.task.await.unwrap();
     assert_eq!(server.node.state().commits, 2);
 }
-
-#[tokio::test]
-async fn prepared_statements_on_written_tables_do_not_confirm_the_catalog() {
-    let server = Server::new();
-    let mut client = server.connect().await;
-    client.exchange(&format!("P a {DELETE} | P b select n from stock where id = 1 | S")).await;
-    server.node.state().calls.clear();
-    client.exchange(&format!("{}B - b | E - | S", "B - a | E - | ".repeat(1_000))).await;
-    assert_eq!(server.node.state().commits, 1_000);
-    assert!(!server.node.state().calls.contains(&"catalog"));
-}
-
-#[tokio::test]
-async fn simple_statements_confirm_the_catalog_only_if_the_commit_would_not() {
-    let server = Server::new();
-    let mut client = server.connect().await;
-    client.exchange(&format!("Q begin; {DELETE}")).await;
-    for (sql, confirms) in [
-        (DELETE, false),
-        ("select n from stock where id = 1", false),
-        ("delete from stock", true),
-        ("select missing from stock", true),
-    ] {
-        server.node.state().calls.clear();
-        client.exchange(&format!("Q {sql}")).await;
-        assert_eq!(server.node.state().calls.contains(&"catalog"), confirms, "{sql}");
-    }
-}

@@ -56,17 +56,15 @@ async fn responses_agree_with_the_number_of_commits() {
 }
 
 #[tokio::test]
-async fn a_prepared_write_by_key_confirms_the_catalog_only_if_it_is_outdated() {
+async fn a_prepared_write_is_planned_again_if_its_shard_has_a_newer_schema() {
     let server = Server::new();
     let mut client = server.connect().await;
     client.exchange("P a delete from stock where id = $1 returning n | S").await;
     let done = "2 D(1) D(2) D(3) C(DELETE 3) Z(I)";
     let changed = "2 E(0A000,RevalidateCachedQuery) Z(I)";
     for (newer, expected) in [(None, done), (Some(Type::INT8), done), (Some(Type::TEXT), changed)] {
-        server.node.state().calls.clear();
         server.node.state().newer_catalog = newer.map(catalog);
         assert_eq!(client.exchange("B - a 7 | E - | S").await, expected);
-        assert_eq!(server.node.state().calls.contains(&"catalog"), newer.is_some());
     }
     assert_eq!(server.node.state().commits, 2);
 }

@@ -22,7 +22,7 @@ use breccia_sql::postgres::{Event, Mode, error_of};
 use breccia_sql::{Asked, Sql};
 use breccia_statements::{Request, Statements, Transaction};
 use breccia_types::reduce::{Gaps, Misfits};
-use breccia_types::{RequestId, Right, TableId, User};
+use breccia_types::{RequestId, Right, User};
 use futures::future::{BoxFuture, TryFutureExt};
 use futures::stream::{self, StreamExt};
 use parking_lot::Mutex;
@@ -176,13 +176,9 @@ impl Database for NodeDatabase {
         Box::pin(async move {
             let is_confirmed = self.catalogs.refresh().await;
             self.is_confirmed.store(is_confirmed, Ordering::Relaxed);
-            self.known_catalog()
+            self.node.access().check_signed_in().map_err(|error| error_of(error.into()))?;
+            Ok(self.visible_tables())
         })
-    }
-
-    fn known_catalog(&self) -> Result<Arc<Catalog>> {
-        self.node.access().check_signed_in().map_err(|error| error_of(error.into()))?;
-        Ok(self.visible_tables())
     }
 
     fn query(&self, translation: Translation, options: QueryOptions) -> Results {
@@ -268,10 +264,6 @@ impl Database for NodeDatabase {
             Some(transaction) => transaction.definition_error(cause),
             None => cause,
         }
-    }
-
-    fn has_written(&self, table: u32) -> bool {
-        self.transaction().is_some_and(|it| it.has_written(TableId::new(table)))
     }
 
     fn mark(&self) -> u64 {
