@@ -277,13 +277,6 @@ impl ShardBatch {
         self.rows.iter().map(|(key, pending)| (key.as_slice(), pending))
     }
 
-    /// The rows to write, in key order, starting at `lower`.
-    pub fn rows_from(&self, lower: &[u8]) -> impl Iterator<Item = (&[u8], &Pending)> {
-        self.rows
-            .range::<[u8], _>((Bound::Included(lower), Bound::Unbounded))
-            .map(|(key, pending)| (key.as_slice(), pending))
-    }
-
     /// The rows to write in a range that is not empty, in key order.
     pub(crate) fn rows_within(
         &self,

@@ -12,7 +12,7 @@ use crate::error::StoreError;
 use crate::row;
 
 /// The start of the raw key of every entry.
-pub(crate) const PREFIX: &[u8] = &INDEX_ENTRIES_TABLE_ID.get().to_be_bytes();
+const PREFIX: &[u8] = &INDEX_ENTRIES_TABLE_ID.get().to_be_bytes();
 
 /// Whether a raw key belongs to an index entry.
 pub(crate) fn is_entry(raw: &[u8]) -> bool {
@@ -30,19 +30,19 @@ pub(crate) fn visit(
     direction: Direction,
     now: Timestamp,
     on_entry: &mut dyn FnMut(&[u8]) -> ControlFlow<()>,
-) -> Result<ControlFlow<()>, StoreError> {
+) -> Result<(), StoreError> {
     match direction {
         Direction::Forward => cursor.seek_to_first(),
         Direction::Reverse => cursor.seek_to_last(),
     }
     while let Some((raw, stored)) = cursor.item() {
         if !row::decode_head(stored)?.is_expired(now) && on_entry(raw).is_break() {
-            return Ok(ControlFlow::Break(()));
+            return Ok(());
         }
         match direction {
             Direction::Forward => cursor.next(),
             Direction::Reverse => cursor.prev(),
         }
     }
-    cursor.status().map(ControlFlow::Continue)
+    cursor.status()
 }

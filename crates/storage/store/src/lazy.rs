@@ -2,6 +2,7 @@
 
 use std::cell::OnceCell;
 
+use breccia_types::Timestamp;
 use bytes::Bytes;
 
 use crate::engine::{Bounds, Cursor, Lookup, Reader, ShardEngine};
@@ -79,6 +80,13 @@ impl Reader for LazySnapshot<'_> {
     fn cursor(&self, bounds: Bounds) -> Box<dyn Cursor + '_> {
         match self.rest() {
             Ok(snapshot) => snapshot.cursor(bounds),
+            Err(error) => Box::new(FailedCursor(error)),
+        }
+    }
+
+    fn scan_cursor(&self, bounds: Bounds, now: Timestamp) -> Box<dyn Cursor + '_> {
+        match self.rest() {
+            Ok(snapshot) => snapshot.scan_cursor(bounds, now),
             Err(error) => Box::new(FailedCursor(error)),
         }
     }

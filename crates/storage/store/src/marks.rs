@@ -6,6 +6,7 @@
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
 
+use breccia_types::Timestamp;
 use bytes::Bytes;
 use parking_lot::Mutex;
 
@@ -144,6 +145,10 @@ impl Reader for MarkedReader<'_> {
 
     fn cursor(&self, bounds: Bounds) -> Box<dyn Cursor + '_> {
         self.rows.cursor(bounds)
+    }
+
+    fn scan_cursor(&self, bounds: Bounds, now: Timestamp) -> Box<dyn Cursor + '_> {
+        self.rows.scan_cursor(bounds, now)
     }
 
     fn segments(&self) -> Option<Segments<'_>> {

@@ -253,9 +253,13 @@ impl<'a> TableReader<'a> {
         direction: Direction,
         as_of: Option<Timestamp>,
     ) -> RowIter<'a> {
+        let cursor = match self.kind {
+            RowKind::Plain | RowKind::Monoid => self.reader.scan_cursor(bounds, self.now),
+            RowKind::Versioned => self.reader.cursor(bounds),
+        };
         RowIter {
             reader: self.reader,
-            cursor: self.reader.cursor(bounds),
+            cursor,
             table: self.table,
             kind: self.kind,
             retention: self.retention,

@@ -52,9 +52,15 @@ pub trait Reader {
         self.cursor(bounds)
     }
 
+    /// Like [`Reader::cursor`], for rows that are encoded by [`row`](crate::row) and not versioned.
+    /// The cursor may omit those that have expired by `now`. In a snapshot on disk, it jumps over the
+    /// runs of deleted and expired rows that earlier scans have found.
+    fn scan_cursor(&self, bounds: Bounds, _now: Timestamp) -> Box<dyn Cursor + '_> {
+        self.cursor(bounds)
+    }
+
     /// Calls `on_entry` with the raw key of each index entry in a range that has not expired by
-    /// `now`, until it breaks. The function may read rows. Unlike a cursor, a snapshot on disk jumps
-    /// over the runs of deleted and expired entries that earlier calls have found.
+    /// `now`, until it breaks. The function may read rows.
     ///
     /// # Errors
     /// [`StoreError::Corrupt`], [`StoreError::UnknownFormat`] or [`StoreError::Io`].
@@ -68,7 +74,7 @@ pub trait Reader {
         if bounds.lower >= bounds.upper {
             return Ok(());
         }
-        entries::visit(self.cursor(bounds.clone()).as_mut(), direction, now, on_entry).map(drop)
+        entries::visit(self.scan_cursor(bounds.clone(), now).as_mut(), direction, now, on_entry)
     }
 
     /// Returns the order of magnitude of the number of raw keys in a range, or 0 if it is unknown.

@@ -1,11 +1,12 @@
-//! Remembers *gaps*: ranges of a shard's indexes in which all entries are deleted or have expired.
+//! Remembers *gaps*: ranges of a shard in which all rows are deleted or have expired.
 //!
-//! RocksDB steps over such entries one by one until a compaction drops them. In an index that serves
-//! as a queue, they all lie before the first live entry, so each lookup would be slower than the last.
+//! RocksDB steps over such rows one by one until a compaction drops them. In a table or index that
+//! serves as a queue, they all lie before the first live row, so each read would be slower than the
+//! last.
 //!
-//! Writes to entries are numbered, and a put cuts its key out of any gap before it becomes visible.
+//! Writes are numbered, and a put cuts its key out of any gap before it becomes visible.
 //! A reader reports the ranges that were empty in its snapshot. Later writes may already have put
-//! entries there, so a new gap is at first only watched. It is confirmed by a reader that finds it
+//! rows there, so a new gap is at first only watched. It is confirmed by a reader that finds it
 //! empty in a snapshot with all writes from before the watch. Readers jump over a confirmed gap
 //! unless their snapshot or their time is older than the confirmation.
 //!
@@ -22,7 +23,6 @@ use parking_lot::Mutex;
 
 use crate::batch::{Pending, ShardBatch};
 use crate::engine::Bounds;
-use crate::entries;
 
 #[cfg(test)]
 mod tests;
@@ -36,6 +36,9 @@ const MERGE_AGE: Duration = Duration::from_millis(500);
 const CROWDED_DIVISOR: usize = 4;
 /// Gaps that no reader has used for this long are evicted first.
 const IDLE_AGE: Duration = Duration::from_secs(60);
+/// A gap is forgotten if this many puts cut it while no reader uses it, so that a load into a
+/// formerly empty range does not keep paying for the cuts.
+const UNUSED_CUTS_MAX: u32 = 4_096;
 
 /// The gaps of one shard.
 #[derive(Default)]
@@ -72,31 +75,25 @@ struct GapMap {
 struct Gap {
     /// The exclusive upper bound.
     upper: Vec<u8>,
-    /// No write with a higher number has put an entry into the gap.
+    /// No write with a higher number has put a row into the gap.
     since: u64,
     /// The time from which the gap is empty after the write `since`. `None` while it is only watched.
     confirmed_at: Option<Timestamp>,
     used_at: Timestamp,
+    /// The number of puts that have narrowed the gap since its last use.
+    cuts: u32,
 }
 
 impl Gaps {
-    /// Starts a write, unless it cannot affect entries. Must be called before any part of the write
-    /// is visible in the database.
-    pub(super) fn begin(&self, batch: &ShardBatch) -> Option<GapWrite<'_>> {
-        let rows = batch.rows_from(entries::PREFIX);
-        let mut written = rows.take_while(|(raw, _)| entries::is_entry(raw)).peekable();
-        if written.peek().is_none() && batch.deleted_ranges().is_empty() {
-            return None;
-        }
+    /// Starts a write. Must be called before any part of the write is visible in the database.
+    pub(super) fn begin(&self, batch: &ShardBatch) -> GapWrite<'_> {
         let mut map = self.map.lock();
         map.begun += 1;
         map.under_way += 1;
         if !map.gaps.is_empty() {
-            for (raw, _) in written.filter(|(_, pending)| **pending != Pending::Delete) {
-                map.cut_out(raw);
-            }
+            map.cut_out_puts(batch);
         }
-        Some(GapWrite(self))
+        GapWrite(self)
     }
 
     /// Returns [`Viewpoint::writes`] for a snapshot that is taken after this call.
@@ -104,26 +101,25 @@ impl Gaps {
         self.ended.load(Ordering::Acquire)
     }
 
-    /// Returns the next part of `unread` that may hold entries, and removes it from `unread` together
-    /// with the gaps before it. Returns `None` at the end.
+    /// Whether a reader can jump over any part of a range.
+    pub(super) fn any_within(&self, range: &Bounds, viewpoint: Viewpoint) -> bool {
+        range.lower < range.upper && self.map.lock().usable(range, viewpoint).next().is_some()
+    }
+
+    /// Returns the first part of `unread`, in a direction, that may hold rows.
     pub(super) fn next_span(
         &self,
-        unread: &mut Bounds,
+        unread: &Bounds,
         direction: Direction,
         viewpoint: Viewpoint,
     ) -> Option<Bounds> {
         if unread.lower >= unread.upper {
             return None;
         }
-        let span = self.map.lock().first_span(unread, direction, viewpoint)?;
-        match direction {
-            Direction::Forward => unread.lower.clone_from(&span.upper),
-            Direction::Reverse => unread.upper.clone_from(&span.lower),
-        }
-        Some(span)
+        self.map.lock().first_span(unread, direction, viewpoint)
     }
 
-    /// Records that a reader has found no live entry in a range. From now on, the shard's gaps take
+    /// Records that a reader has found no live row in a range. From now on, the shard's gaps take
     /// at most `bytes_max` bytes.
     pub(super) fn report(&self, empty: &Bounds, viewpoint: Viewpoint, bytes_max: usize) {
         if empty.lower >= empty.upper {
@@ -138,7 +134,7 @@ impl Gaps {
                 gap.since = map.begun;
                 gap.confirmed_at = Some(viewpoint.now);
             }
-            gap.used_at = viewpoint.now;
+            gap.note_use(viewpoint.now);
         }
         let bytes: usize = parts.iter().map(|(lower, gap)| gap.bytes(lower)).sum();
         let age = if bytes > bytes_max / CROWDED_DIVISOR { Duration::ZERO } else { MERGE_AGE };
@@ -161,14 +157,48 @@ impl Drop for GapWrite<'_> {
 }
 
 impl GapMap {
-    /// Removes one key from the gap around it, if there is one.
-    fn cut_out(&mut self, raw: &[u8]) {
-        if self.start_of_gap_around(raw).is_some() {
-            self.split_at(raw);
-            self.split_at(&[raw, &[0]].concat());
-            self.remove(raw);
-            self.evict();
+    /// Removes the keys that a batch puts from the gaps, with one search for each run of other keys.
+    fn cut_out_puts(&mut self, batch: &ShardBatch) {
+        let puts = batch.rows().filter(|(_, pending)| **pending != Pending::Delete);
+        let mut puts = puts.map(|(raw, _)| raw).peekable();
+        while let Some(raw) = puts.next() {
+            if let Some(start) = self.start_of_gap_around(raw).cloned() {
+                self.cut_out(start, raw);
+                continue;
+            }
+            let mut later = self.gaps.range::<[u8], _>((Excluded(raw), Unbounded));
+            let Some((start, _)) = later.next() else { return };
+            while puts.next_if(|raw| *raw < start.as_slice()).is_some() {}
         }
+    }
+
+    /// Removes one key from the gap that begins at `start`.
+    fn cut_out(&mut self, start: Vec<u8>, raw: &[u8]) {
+        let Some(mut gap) = self.remove(&start).filter(|gap| gap.cuts < UNUSED_CUTS_MAX) else {
+            return;
+        };
+        gap.cuts += 1;
+        if start.as_slice() < raw {
+            self.insert(start, Gap { upper: raw.to_vec(), ..gap });
+        }
+        let after = [raw, &[0]].concat();
+        if after < gap.upper {
+            self.insert(after, gap);
+        }
+        self.evict();
+    }
+
+    /// Returns the gaps that a reader can use in a range that is not empty, by their lower bounds.
+    fn usable(
+        &mut self,
+        range: &Bounds,
+        viewpoint: Viewpoint,
+    ) -> impl DoubleEndedIterator<Item = (&Vec<u8>, &mut Gap)> + use<'_> {
+        let start = self.start_of_gap_around(&range.lower).cloned();
+        let overlapping =
+            (Included(start.as_ref().unwrap_or(&range.lower)), Excluded(&range.upper));
+        let gaps = self.gaps.range_mut::<Vec<u8>, _>(overlapping);
+        gaps.filter(move |(_, gap)| gap.is_empty_for(viewpoint))
     }
 
     /// Returns the first part of a range, in a direction, that lies between the reader's gaps.
@@ -180,17 +210,14 @@ impl GapMap {
     ) -> Option<Bounds> {
         let mut lower = range.lower.as_slice();
         let mut upper = range.upper.as_slice();
-        let start = self.start_of_gap_around(lower).cloned();
-        let overlapping = (Included(start.as_deref().unwrap_or(lower)), Excluded(upper));
-        let gaps = self.gaps.range_mut::<[u8], _>(overlapping);
-        let gaps = gaps.filter(|(_, gap)| gap.is_empty_for(viewpoint));
+        let gaps = self.usable(range, viewpoint);
         if direction == Direction::Forward {
             for (start, gap) in gaps {
                 if start.as_slice() > lower {
                     upper = start.as_slice();
                     break;
                 }
-                gap.used_at = viewpoint.now;
+                gap.note_use(viewpoint.now);
                 lower = gap.upper.as_slice();
             }
         } else {
@@ -199,7 +226,7 @@ impl GapMap {
                     lower = gap.upper.as_slice();
                     break;
                 }
-                gap.used_at = viewpoint.now;
+                gap.note_use(viewpoint.now);
                 upper = start.as_slice();
             }
         }
@@ -212,7 +239,7 @@ impl GapMap {
         self.split_at(&range.lower);
         self.split_at(&range.upper);
         let since = self.begun;
-        let watched = |upper| Gap { upper, since, confirmed_at: None, used_at: now };
+        let watched = |upper| Gap { upper, since, confirmed_at: None, used_at: now, cuts: 0 };
         let mut parts = Vec::new();
         let mut covered = range.lower.clone();
         let within = range.lower.clone()..range.upper.clone();
@@ -281,6 +308,11 @@ impl GapMap {
 impl Gap {
     fn is_empty_for(&self, viewpoint: Viewpoint) -> bool {
         self.since <= viewpoint.writes && self.confirmed_at.is_some_and(|at| at <= viewpoint.now)
+    }
+
+    const fn note_use(&mut self, now: Timestamp) {
+        self.used_at = now;
+        self.cuts = 0;
     }
 
     /// Extends the gap over the adjacent one, if both are in the same state or were confirmed at

@@ -359,16 +359,15 @@ impl Engine for RocksEngine {
             volatile.try_for_each(|(shard, _)| shard.flush())?;
         }
         let writes: Vec<_> = opened()
-            .map(|(shard, batch)| (shard.rows().begin(batch), shard.segments.begin(batch)))
+            .map(|(shard, batch)| {
+                (shard.rows().begin(batch), shard.segments.begin(batch), shard.gaps.begin(batch))
+            })
             .collect();
-        let entry_writes: Vec<_> =
-            opened().filter_map(|(shard, batch)| shard.gaps.begin(batch)).collect();
         self.prepared.note(batches);
         let written = self.writer.write(&filled, durability);
-        drop(entry_writes);
         LOAD.on_written(filled.size_in_bytes());
         self.prepared.note(batches);
-        writes.into_iter().for_each(|(rows, _segments)| rows.end(&written));
+        writes.into_iter().for_each(|(rows, _segments, _gaps)| rows.end(&written));
         if durability == Durability::Volatile {
             opened().for_each(|(shard, _)| shard.note_volatile());
         }

@@ -38,7 +38,7 @@ const SEGMENT_CACHE_PERCENT: usize = 10;
 const ROW_CACHE_PERCENT: usize = 20;
 /// The share of the budget for write buffers, which is part of the cache's share.
 const WRITE_BUFFER_PERCENT: usize = 25;
-/// The share of the budget for the gaps in indexes, which is divided evenly among the shards.
+/// The share of the budget for the gaps in tables and indexes, which is divided evenly among the shards.
 const GAPS_PERCENT: usize = 1;
 /// The bounds for the memory of one shard's gaps.
 const GAP_BYTES_MIN: usize = 8 << 10;

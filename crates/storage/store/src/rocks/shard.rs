@@ -2,6 +2,7 @@
 
 mod held;
 mod reclaiming;
+mod scan;
 mod snapshot;
 
 use std::ops::ControlFlow;

@@ -1,4 +1,4 @@
-//! Counts the tombstones that cursors skip in each large Redis collection, and in indexes.
+//! Counts the tombstones that cursors skip in each large Redis collection, and in scans.
 //!
 //! RocksDB drops a tombstone only in a compaction, and nothing makes it flush or compact a range
 //! merely because reads of that range have become slow.
@@ -99,7 +99,9 @@ impl StepMeter {
         disable_perf_counters();
     }
 
-    pub(super) const fn add(&mut self, steps: u64) {
+    /// Adds the cost of a cursor, whose creation has stopped RocksDB's counters, and restarts them.
+    pub(super) fn on_new_cursor(&mut self, steps: u64) {
+        set_perf_stats(PerfStatsLevel::EnableCount);
         self.steps += steps;
     }
 

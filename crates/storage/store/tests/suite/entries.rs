@@ -40,8 +40,8 @@ fn next_20(shard: &dyn Reader, bounds: &Bounds, direction: Direction, now: u16) 
     found
 }
 
-/// The number of keys that RocksDB has stepped over in this thread's reads of entries.
-fn steps() -> u64 {
+/// The number of keys that RocksDB has stepped over in this thread's scans.
+pub(crate) fn steps() -> u64 {
     let context = PerfContext::default();
     context.metric(PerfMetric::InternalKeySkippedCount)
         + context.metric(PerfMetric::InternalDeleteSkippedCount)

@@ -15,6 +15,7 @@ mod link_order;
 mod log;
 mod model;
 mod page_cache;
+mod queues;
 mod retention;
 mod rocksdb_facts;
 mod segments;

@@ -6,7 +6,7 @@ const BYTES_MAX: usize = 16 << 10;
 const END: u32 = u32::MAX;
 
 fn raw(number: u32) -> Vec<u8> {
-    [entries::PREFIX, &number.to_be_bytes()].concat()
+    number.to_be_bytes().to_vec()
 }
 
 fn range(lower: u32, upper: u32) -> Bounds {
@@ -17,7 +17,7 @@ fn only(number: u32) -> Bounds {
     Bounds { lower: raw(number), upper: [raw(number), vec![0]].concat() }
 }
 
-fn begin(gaps: &Gaps, number: u32, pending: Pending) -> Option<GapWrite<'_>> {
+fn begin(gaps: &Gaps, number: u32, pending: Pending) -> GapWrite<'_> {
     let mut batch = ShardBatch::default();
     batch.set(raw(number), pending);
     gaps.begin(&batch)
@@ -36,7 +36,14 @@ fn at(gaps: &Gaps, millis: u32) -> Viewpoint {
 fn spans(gaps: &Gaps, viewpoint: Viewpoint) -> Vec<Bounds> {
     let [forward, mut reverse] = [Direction::Forward, Direction::Reverse].map(|direction| {
         let mut unread = range(0, END);
-        let next = || gaps.next_span(&mut unread, direction, viewpoint);
+        let next = || {
+            let span = gaps.next_span(&unread, direction, viewpoint)?;
+            match direction {
+                Direction::Forward => unread.lower.clone_from(&span.upper),
+                Direction::Reverse => unread.upper.clone_from(&span.lower),
+            }
+            Some(span)
+        };
         std::iter::from_fn(next).collect::<Vec<_>>()
     });
     reverse.reverse();
@@ -107,4 +114,30 @@ fn a_burst_of_puts_into_a_gap_keeps_its_wide_parts_within_the_limit() {
     for entry in (first..first + 1_000).map(raw) {
         assert!(spans.iter().any(|span| span.lower <= entry && entry < span.upper));
     }
+}
+
+#[test]
+fn a_batch_cuts_each_of_its_puts_out_of_several_gaps() {
+    let gaps = Gaps::default();
+    for gap in [range(10, 20), range(30, 40)] {
+        gaps.report(&gap, at(&gaps, 0), BYTES_MAX);
+    }
+    let mut batch = ShardBatch::default();
+    for number in [1, 2, 15, 20, 25, 30, 50] {
+        batch.put(raw(number), Vec::new());
+    }
+    batch.delete(raw(35));
+    drop(gaps.begin(&batch));
+    let middle = Bounds { lower: raw(20), upper: only(30).upper };
+    assert_eq!(spans(&gaps, at(&gaps, 0)), [range(0, 10), only(15), middle, range(40, END)]);
+}
+
+#[test]
+fn a_load_into_a_gap_that_is_not_read_stops_cutting_it() {
+    let gaps = Gaps::default();
+    gaps.report(&range(0, END), at(&gaps, 0), BYTES_MAX);
+    let first = 1 << 30;
+    (first..=first + UNUSED_CUTS_MAX).for_each(|number| put(&gaps, number));
+    assert_eq!(gaps.map.lock().start_of_gap_around(&raw(END - 1)), None);
+    assert_eq!(spans(&gaps, at(&gaps, 0))[0].lower, raw(first));
 }
