@@ -113,9 +113,13 @@ impl TryFrom<v1::Table> for Table {
 
 impl From<&TableOptions> for v1::TableOptions {
     fn from(options: &TableOptions) -> Self {
+        // A client that cannot parse `partition` cannot use the table at all.
+        let shard_key = Some(options.partition).filter(|rule| rule.is_shard_key());
+        let partition = if shard_key.is_some() { Partition::WholeKey } else { options.partition };
         Self {
             kind: options.kind.to_string(),
-            partition: options.partition.to_string(),
+            partition: partition.to_string(),
+            shard_key_rule: shard_key.map(|rule| rule.to_string()).unwrap_or_default(),
             ttl_ms: options.ttl.map(millis),
             keep_versions: options.retention.keep_versions,
             keep_for_ms: options.retention.keep_for.map(millis),
@@ -135,9 +139,9 @@ impl TryFrom<v1::TableOptions> for TableOptions {
                 "" => Default::default(),
                 kind => kind.parse()?,
             },
-            partition: match options.partition.as_str() {
-                "" => Default::default(),
-                partition => partition.parse()?,
+            partition: match (options.shard_key_rule.as_str(), options.partition.as_str()) {
+                ("", "") => Default::default(),
+                ("", rule) | (rule, _) => rule.parse()?,
             },
             ttl: options.ttl_ms.map(Duration::from_millis),
             retention: Retention {
@@ -301,6 +305,7 @@ mod tests {
         let sent = v1::TableOptions {
             kind: "versioned".into(),
             partition: "before:/".into(),
+            shard_key_rule: String::new(),
             ttl_ms: Some(60_000),
             keep_versions: Some(3),
             keep_for_ms: None,

@@ -38,6 +38,8 @@
 
 pub mod slot;
 
+mod shard_key;
+
 pub mod key;
 pub mod partition;
 
@@ -58,6 +60,6 @@ pub use placement::{
     LogPoint, Placement, PlacementError, ReplicaPlace, Role, Split, SplitError, StepError,
 };
 pub use plan::{Goal, Plan, Stuck};
-pub use slot::{slot_of, slot_of_prefix};
+pub use slot::{slot_of, slot_of_prefix, slots_of_range};
 pub use space::{Disks, Shortage};
 pub use step::Step;

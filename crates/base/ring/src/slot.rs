@@ -1,13 +1,23 @@
 //! Maps keys to slots, exactly as Redis Cluster does.
 
+use std::borrow::Cow;
+
+use breccia_types::reduce::KeyRange;
 use breccia_types::{Partition, Slot};
+
+use crate::shard_key::{Block, leading_columns};
+
+/// A range with more blocks of integers counts as spanning all slots.
+const BLOCKS_MAX: usize = 128;
 
 /// Returns the slot of a key under a table's partition rule.
 #[must_use]
 pub fn slot_of(partition: Partition, key: &[u8]) -> Slot {
+    let hash = || Slot::from_crc(crc16(&partition_key(partition, key)));
     match partition {
         Partition::Slot(slot) => slot,
-        _ => Slot::from_crc(crc16(partition_key(partition, key))),
+        Partition::Integer => Block::of(key).map_or_else(hash, Block::slot),
+        _ => hash(),
     }
 }
 
@@ -21,21 +31,61 @@ pub fn slot_of_prefix(partition: Partition, prefix: &[u8]) -> Option<Slot> {
         Partition::FirstBytes(count) => prefix.len() >= usize::from(count),
         Partition::HashTag => hash_tag(prefix).is_some(),
         Partition::Slot(_) => true,
+        Partition::Integer => match Block::of(prefix) {
+            Some(first) => Block::last_of(prefix) == Some(first),
+            None => prefix.contains(&b'/'),
+        },
+        Partition::Columns(count) => leading_columns(prefix, count).is_some(),
     };
     is_decided.then(|| slot_of(partition, prefix))
 }
 
-/// Returns the part of a key that determines its slot.
+/// Returns the slots that the keys in a range can have, of which there is at least one, or `None`
+/// if they can be in any slot. A slot may be listed more than once.
 #[must_use]
-pub fn partition_key(partition: Partition, key: &[u8]) -> &[u8] {
-    match partition {
+pub fn slots_of_range(partition: Partition, keys: &KeyRange) -> Option<Vec<Slot>> {
+    if let Some(key) = keys.only_key() {
+        return Some(vec![slot_of(partition, key)]);
+    }
+    // The index of a service may be listed with the rule of its table, so only a prefix is trusted.
+    let bounds =
+        keys.from.as_deref().zip(keys.to.as_deref()).filter(|_| !partition.has_components());
+    let implied = bounds.map(|(from, to)| common_prefix(from, to)).unwrap_or_default();
+    let prefix: &[u8] = if implied.len() > keys.prefix.len() { implied } else { &keys.prefix };
+    if let Some(slot) = slot_of_prefix(partition, prefix) {
+        return Some(vec![slot]);
+    }
+    if partition != Partition::Integer {
+        return None;
+    }
+    let first = keys.from.as_deref().and_then(Block::of).max(Block::of(prefix))?;
+    let ends = [keys.to.as_deref().and_then(Block::of), Block::last_of(prefix)];
+    let blocks = first.through(ends.into_iter().flatten().min()?);
+    blocks.clone().nth(BLOCKS_MAX).is_none().then(|| blocks.map(Block::slot).collect())
+}
+
+/// Returns a prefix of all keys with `from <= key < to`.
+fn common_prefix<'k>(from: &'k [u8], to: &[u8]) -> &'k [u8] {
+    let length = from.iter().zip(to).take_while(|(a, b)| a == b).count();
+    // The keys with the prefix `a/` end at `a0`.
+    let next = from.get(length).and_then(|byte| byte.checked_add(1));
+    let ends_prefix = next.is_some_and(|next| to.get(length..) == Some(&[next][..]));
+    from.get(..length + usize::from(ends_prefix)).unwrap_or_default()
+}
+
+/// Returns the part of a key that is hashed, unless it is a block of integers.
+fn partition_key(partition: Partition, key: &[u8]) -> Cow<'_, [u8]> {
+    let before = |delimiter| key.split(|byte| *byte == delimiter).next().unwrap_or(key);
+    Cow::Borrowed(match partition {
         Partition::WholeKey => key,
-        Partition::Before(delimiter) => key.split(|byte| *byte == delimiter).next().unwrap_or(key),
+        Partition::Before(delimiter) => before(delimiter),
         Partition::SECOND_COMPONENT => key.split(|byte| *byte == 0).nth(1).unwrap_or(key),
         Partition::FirstBytes(count) => key.get(..usize::from(count)).unwrap_or(key),
         Partition::HashTag => hash_tag(key).unwrap_or(key),
         Partition::Slot(_) => &[],
-    }
+        Partition::Integer => before(b'/'),
+        Partition::Columns(count) => return leading_columns(key, count).unwrap_or(key.into()),
+    })
 }
 
 /// Returns the part between the first `{` and the next `}`, unless it is empty. See "Hash tags" in

@@ -243,6 +243,12 @@ pub enum Partition {
     HashTag,
     /// All keys are in this slot. Only the tables `redis:0` to `redis:15` have this rule.
     Slot(Slot),
+    /// The first column of a typed table's key, which is an integer. Up to 128 consecutive values
+    /// share a slot, and values below 1,024 have one each.
+    Integer,
+    /// The first N columns of a typed table's key, where N is at least 1: the part before the Nth
+    /// `/`, or the whole key if it has fewer.
+    Columns(u8),
 }
 
 impl Partition {
@@ -258,6 +264,12 @@ impl Partition {
     #[must_use]
     pub const fn has_components(self) -> bool {
         matches!(self, Self::Before(0) | Self::SECOND_COMPONENT)
+    }
+
+    /// Whether the rule hashes the columns of a typed table's key, which needs feature level 29.
+    #[must_use]
+    pub const fn is_shard_key(self) -> bool {
+        matches!(self, Self::Integer | Self::Columns(_))
     }
 }
 
@@ -358,6 +370,9 @@ impl TableOptions {
         if let Partition::Slot(_) = self.partition {
             return Err(TableError::Partition { text: self.partition.to_string() });
         }
+        if self.partition == Partition::Columns(0) {
+            return zero("the number of columns in the partition rule columns:");
+        }
         if self.partition == Partition::FirstBytes(0) {
             return zero("the number of bytes in the partition rule first:");
         }
@@ -406,6 +421,8 @@ impl fmt::Display for Partition {
             Self::FirstBytes(count) => write!(f, "first:{count}"),
             Self::HashTag => f.write_str("tag"),
             Self::Slot(slot) => write!(f, "slot:{}", slot.get()),
+            Self::Integer => f.write_str("integer"),
+            Self::Columns(count) => write!(f, "columns:{count}"),
         }
     }
 }
@@ -430,15 +447,31 @@ impl FromStr for Partition {
                 _ => Err(refuse()),
             };
         }
+        if let Some(count) = text.strip_prefix("columns:") {
+            return count.parse().ok().filter(|it| *it > 0).map(Self::Columns).ok_or_else(refuse);
+        }
         if let Some(slot) = text.strip_prefix("slot:") {
             return slot.parse().ok().and_then(Slot::new).map(Self::Slot).ok_or_else(refuse);
         }
         match text {
             "key" => Ok(Self::WholeKey),
             "tag" => Ok(Self::HashTag),
+            "integer" => Ok(Self::Integer),
             "second" => Ok(Self::SECOND_COMPONENT),
             _ => Err(refuse()),
         }
+    }
+}
+
+impl Serialize for Partition {
+    fn serialize<S: serde::Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        as_text::serialize(self, to)
+    }
+}
+
+impl<'de> Deserialize<'de> for Partition {
+    fn deserialize<D: serde::Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        as_text::deserialize(from)
     }
 }
 
@@ -469,11 +502,13 @@ mod tests {
 
     #[test]
     fn partition_rules_read_what_they_show() {
-        for text in ["key", "tag", "second", "before:/", "before:0x00", "first:8"] {
+        for text in
+            ["key", "tag", "second", "before:/", "before:0x00", "first:8", "integer", "columns:2"]
+        {
             let rule: Partition = text.parse().expect(text);
             assert_eq!(rule.to_string(), text);
         }
-        for text in ["", "before:", "before:ab", "first:0", "first:x", "Key"] {
+        for text in ["", "before:", "before:ab", "first:0", "first:x", "Key", "columns:0"] {
             assert!(text.parse::<Partition>().is_err(), "{text}");
         }
     }

@@ -20,7 +20,7 @@ use std::time::Duration;
 
 use breccia_postgres_values::{Error, Result, SqlState, Type};
 use breccia_schema::Schema;
-use breccia_types::TableOptions;
+use breccia_types::{Partition, TableOptions};
 
 pub(crate) use expressions::prettify;
 pub(crate) use names::{not_null_name, object_name};
@@ -145,13 +145,15 @@ pub struct NewTable {
     pub query: Option<Arc<Analyzed>>,
 }
 
-/// A change to the columns or constraints of a typed table.
+/// A change to the columns, the constraints or the shard key of a typed table.
 #[derive(Debug)]
 pub struct SchemaChange {
     /// The table, with the schema from which the change starts.
     pub table: Arc<UserTable>,
     /// The schema of the first phase.
     pub schema: Schema,
+    /// The partition rule afterward. It differs only if the change copies the table.
+    pub partition: Partition,
     /// Whether a `using` clause asks to truncate strings, which a rewrite cannot do.
     pub truncates: bool,
     /// Whether the change only frees a name, after which the statement must be analyzed again.

@@ -15,6 +15,7 @@ use breccia_postgres_values::{Error, Result, SqlState, Value};
 use breccia_schema::Schema;
 use breccia_types::Table;
 use breccia_types::edit::Report;
+use breccia_types::kv::Expiry;
 use breccia_types::limits::{TRANSACTION_BYTES_MAX, TRANSACTION_COMMANDS_MAX};
 use futures::future::BoxFuture;
 use futures::stream::{BoxStream, StreamExt, TryStreamExt};
@@ -27,6 +28,9 @@ use crate::{Request, Statements, error_of};
 
 /// Batches of rows whose values have the types of their columns.
 pub(crate) type Batches<'a> = BoxStream<'a, Result<Vec<Vec<Value>>>>;
+
+/// Batches of rows that have a value for each column.
+pub(crate) type WholeRows<'a> = BoxStream<'a, Result<Vec<InputRow>>>;
 
 /// The rows of a query, and the table that they are for.
 pub(crate) struct Load<'a> {
@@ -49,6 +53,8 @@ pub(crate) struct InputRow {
     /// The line in the data of a `copy`, or zero.
     pub(crate) line: u64,
     pub(crate) values: Vec<Value>,
+    /// The expiry of a row that is copied, or `None` for the table's default.
+    pub(crate) expiry: Option<Expiry>,
 }
 
 /// A live table or a private copy, as one user writes to it.
@@ -71,14 +77,19 @@ impl Statements {
         destination.load(load.into_batches(), request)
     }
 
-    /// Fills a private copy, which the caller publishes, or discards after an error.
-    pub(crate) fn load_staged<'a>(
+    /// Fills a private copy, which the caller publishes, or discards after an error. The rows have
+    /// a value for each column.
+    pub(crate) fn fill<'a>(
         &self,
-        load: Load<'a>,
+        table: &Arc<Table>,
+        schema: &Arc<Schema>,
+        rows: WholeRows<'a>,
         request: Request<'a>,
     ) -> BoxFuture<'a, Result<u64>> {
-        let destination = Destination::new(&self.node, load.name, load.table, load.schema);
-        let source = Source::new(destination.clone(), load.into_batches(), request);
+        let destination = Destination::new(&self.node, &table.name, table, schema);
+        let columns = Vec::from_iter(0..schema.columns.len());
+        let batches = rows.map_ok(move |rows| Batch { columns: columns.clone(), rows });
+        let source = Source::new(destination.clone(), batches.boxed(), request);
         Box::pin(async move { staged_result(destination.write_all(None, source, request).await) })
     }
 }
@@ -86,12 +97,14 @@ impl Statements {
 impl<'a> Load<'a> {
     fn into_batches(self) -> BoxStream<'a, Result<Batch>> {
         let columns = self.columns;
-        let batches = self.rows.map_ok(move |rows| Batch {
-            columns: columns.to_vec(),
-            rows: rows.into_iter().map(|values| InputRow { line: 0, values }).collect(),
-        });
-        batches.boxed()
+        input_rows(self.rows).map_ok(move |rows| Batch { columns: columns.to_vec(), rows }).boxed()
     }
+}
+
+/// Converts the results of a query, which have no lines and get the table's default expiry.
+pub(crate) fn input_rows(rows: Batches<'_>) -> BoxStream<'_, Result<Vec<InputRow>>> {
+    let input = |values| InputRow { line: 0, values, expiry: None };
+    rows.map_ok(move |rows| rows.into_iter().map(input).collect()).boxed()
 }
 
 impl InputRow {

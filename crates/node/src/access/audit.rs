@@ -20,7 +20,7 @@ use breccia_meta::rules::{LoadStep, PassStep, RulesChange};
 use breccia_meta::{MetaReply, MetaWrite};
 use breccia_redis::messages::events::KeyspaceEvents;
 use breccia_types::redis::Database;
-use breccia_types::{Actor, MemberStatus, RequestError, UserChange};
+use breccia_types::{Actor, Level, MemberStatus, Partition, RequestError, UserChange};
 use parking_lot::Mutex;
 use serde::Serialize;
 use tokio::runtime::Handle;
@@ -181,6 +181,13 @@ impl AccessHandle {
         &self,
         write: &MetaWrite,
     ) -> Result<MetaReply, RequestError> {
+        if write.partition().is_some_and(Partition::is_shard_key)
+            && self.node.inner.shared.view.known_state()?.level < Level::SMALL_STATEMENTS
+        {
+            return Err(RequestError::rejected(
+                "nodes of the previous version do not know shard keys; finish the upgrade first",
+            ));
+        }
         let (meta, audit) =
             (self.node.inner.cluster.meta.clone(), Arc::clone(&self.node.inner.cluster.audit));
         let (author, write) = (self.node.identity.author(), write.clone());

@@ -152,6 +152,9 @@ impl StatisticsHandle {
                 let obstacle = self.node.inner.index_builds.obstacle(shard);
                 InspectResponse::Indexes(ReplicaIndexes { indexes, obstacle })
             }
+            InspectRequest::Skew { shard, tables } => InspectResponse::Skew(
+                self.node.wiring().inspector().measure_skew(shard, &tables).await?,
+            ),
             InspectRequest::PausedPasses => {
                 InspectResponse::PausedPasses(self.node.inner.passes.paused())
             }

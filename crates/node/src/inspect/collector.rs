@@ -8,7 +8,7 @@ use breccia_store::RangeStats;
 use breccia_types::{Member, NodeId, ShardId, TableId};
 use futures::future::join_all;
 
-use super::protocol::{InspectRequest, InspectResponse};
+use super::protocol::{InspectRequest, InspectResponse, TableSkew};
 use super::{Gathered, Missing};
 use crate::base::context;
 use crate::base::view::ClusterView;
@@ -84,6 +84,22 @@ impl Collector {
             }
         }
         Err(failure)
+    }
+
+    /// Asks one replica after another for [`InspectRequest::Skew`], until one responds.
+    pub(crate) async fn measure_skew(
+        &self,
+        shard: ShardId,
+        tables: &[(TableId, u64)],
+        within: Duration,
+    ) -> Option<Vec<(TableId, TableSkew)>> {
+        for node in self.holders(shard) {
+            let request = InspectRequest::Skew { shard, tables: tables.to_vec() };
+            if let Ok(InspectResponse::Skew(parts)) = self.inspect(node, request, within).await {
+                return Some(parts);
+            }
+        }
+        None
     }
 
     /// Returns a node of a shard whose disk is so full that background work could make it reject

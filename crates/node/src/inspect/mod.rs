@@ -7,6 +7,7 @@ mod collector;
 pub(crate) mod protocol;
 mod replicas;
 mod reports;
+mod skew;
 
 pub use breccia_activity::{BusyKey, Period, SlowRequest, Span, Stage, Stages};
 pub use breccia_store::RangeStats;

@@ -42,6 +42,11 @@ pub(crate) enum InspectRequest {
     /// Asks whether the node's disk is near its reserve.
     DiskReserve,
     PausedPasses,
+    /// Asks for the size of each table, and for that of its largest slot if it may be this large.
+    Skew {
+        shard: ShardId,
+        tables: Vec<(TableId, u64)>,
+    },
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -67,6 +72,16 @@ pub(crate) enum InspectResponse {
         is_near: bool,
     },
     PausedPasses(Vec<PausedPhase>),
+    /// The figures of those of the requested tables that the node knows.
+    Skew(Vec<(TableId, TableSkew)>),
+}
+
+/// The approximate sizes of a table in the files of a replica.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct TableSkew {
+    pub(crate) bytes: u64,
+    /// The size of the largest slot, or zero if no slot is large enough to be measured.
+    pub(crate) slot_bytes: u64,
 }
 
 /// The reason why a shard's leader cannot continue a phase of a pass.

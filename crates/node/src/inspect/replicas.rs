@@ -15,7 +15,8 @@ use breccia_types::{IndexId, NodeClock, ShardId, Table, TableId, Timestamp};
 use tokio::sync::Mutex;
 use tokio_util::sync::CancellationToken;
 
-use super::protocol::{InspectResponse, ReplicaIndex};
+use super::protocol::{InspectResponse, ReplicaIndex, TableSkew};
+use super::skew;
 use crate::base::view::ClusterView;
 use crate::storage::local::LocalShard;
 use crate::storage::maintenance::reclaim;
@@ -98,6 +99,25 @@ impl Inspector {
                 found.push(ReplicaIndex { id, is_built, rows: state.rows, bytes });
             }
             Ok(found)
+        })
+        .await
+    }
+
+    /// Returns the sizes of tables and of their largest slots in a replica.
+    pub(crate) async fn measure_skew(
+        &self,
+        shard: ShardId,
+        tables: &[(TableId, u64)],
+    ) -> Result<Vec<(TableId, TableSkew)>, String> {
+        let engine = self.replica(shard)?.data.engine();
+        let known = tables.iter().filter_map(|(id, limit)| Some((self.table_with(*id)?, *limit)));
+        let known: Vec<_> = known.collect();
+        on_disk(move || {
+            let mut parts = Vec::new();
+            for (table, limit) in known {
+                parts.push((table.id, skew::measure(engine.as_ref(), &table, limit)?));
+            }
+            Ok(parts)
         })
         .await
     }

@@ -25,6 +25,7 @@ use crate::report::maintenance::maintenance_findings;
 use crate::report::overview::{ClusterOverview, NodeOverview, ShardOverview};
 use crate::report::passes::pass_findings;
 use crate::report::settings::setting_findings;
+use crate::report::shard_keys::shard_key_findings;
 use crate::report::space::space_findings;
 use crate::report::status::{HUNG, NodeStatus, StrandedShard};
 use crate::report::storage::{read_only_advice, stall_finding};
@@ -74,7 +75,9 @@ impl ReportsHandle {
             findings.extend(self.recovery_finding());
             findings.extend(self.backup_findings());
             findings.extend(self.table_findings());
-            findings.extend(index_findings(&self.node).await);
+            let (indexes, shard_keys) =
+                tokio::join!(index_findings(&self.node), shard_key_findings(&self.node));
+            findings.extend(indexes.into_iter().chain(shard_keys));
             findings.extend(pass_findings(&self.node).await);
             findings.extend(self.access_finding());
             findings.extend(self.authority_finding());

@@ -15,6 +15,7 @@ pub(crate) mod programs;
 mod services;
 mod serving;
 mod settings;
+mod shard_keys;
 mod space;
 pub mod status;
 mod storage;

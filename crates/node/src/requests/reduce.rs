@@ -9,7 +9,7 @@ use std::borrow::Cow;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use breccia_ring::{slot_of, slot_of_prefix};
+use breccia_ring::slots_of_range;
 use breccia_router::{LocalError, LocalReduce, Reduced, Work};
 use breccia_shard::RowFormat;
 use breccia_shard::reduce::{
@@ -20,7 +20,7 @@ use breccia_types::access::Keys;
 use breccia_types::reduce::{
     Aggregate, Coverage, Gaps, KeyRange, Meter, MissingShard, Order, Part, Scope,
 };
-use breccia_types::{ReductionId, RequestError, Right, ShardId, Slot, Table, TableId};
+use breccia_types::{ReductionId, RequestError, Right, ShardId, Table, TableId};
 use bytes::Bytes;
 use futures::future::{BoxFuture, FutureExt, ready};
 use tokio::sync::Semaphore;
@@ -254,11 +254,23 @@ impl ReductionsHandle {
         Ok(groups)
     }
 
-    /// Returns the shards that may hold rows with these keys.
+    /// Returns the shards that may hold rows with these keys, each once. For a key, a shard key or a
+    /// narrow range of integers, they are few, however many shards the cluster has.
     #[must_use]
     pub fn shards_of(&self, table: &Table, keys: &KeyRange) -> Vec<ShardId> {
-        only_slot(table, keys)
-            .map_or_else(|| self.node.all_shards(), |slot| vec![self.node.shard_of(slot)])
+        let slots = slots_of_range(table.options.partition, keys);
+        match slots.as_deref() {
+            None => self.node.all_shards(),
+            Some([slot]) => vec![self.node.shard_of(*slot)],
+            Some(slots) => {
+                // Two placements could yield both a shard and its child.
+                let placement = self.node.placement();
+                let mut shards = Vec::from_iter(slots.iter().map(|it| placement.shard_of(*it)));
+                shards.sort_unstable();
+                shards.dedup();
+                shards
+            }
+        }
     }
 
     /// Removes and returns the shards that no node can read. Fails instead if gaps are not allowed.
@@ -304,15 +316,6 @@ impl ReductionsHandle {
             finished: of(&counters.finished),
             broken_off: of(&counters.broken_off),
         }
-    }
-}
-
-/// Returns the slot of these keys, if they all have the same one.
-pub(super) fn only_slot(table: &Table, keys: &KeyRange) -> Option<Slot> {
-    let rule = table.options.partition;
-    match keys.only_key() {
-        Some(key) => Some(slot_of(rule, key)),
-        None => slot_of_prefix(rule, &keys.prefix),
     }
 }
 

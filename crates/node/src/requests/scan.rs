@@ -187,7 +187,7 @@ impl ScansHandle {
         if part.is_some_and(|part| !is_whole_shards(&self.node.placement(), part)) {
             self.node.refresh().await?;
         }
-        let shards = self.shards_to_scan(table, &scan.prefix);
+        let shards = self.shards_to_scan(table, &scan);
         let placement = self.node.placement();
         let wanted = share.slots();
         let slots = |shard| {
@@ -227,14 +227,18 @@ impl ScansHandle {
         }
     }
 
-    /// The shards that can have keys with a prefix.
-    fn shards_to_scan(&self, table: &Table, prefix: &Bytes) -> Vec<ShardId> {
+    /// The shards that can have the keys of a scan.
+    fn shards_to_scan(&self, table: &Table, scan: &Scan) -> Vec<ShardId> {
         // The indexes of a service have their true partition rule only once its schema is recorded.
         let is_recorded = self.node.inner.shared.view.present().as_ref().is_some_and(|state| {
             state.owners.get(&table.id).is_none_or(|service| state.schemas.contains_key(service))
         });
-        let prefix = if is_recorded { prefix.clone() } else { Bytes::new() };
-        self.node.reductions().shards_of(table, &KeyRange { prefix, ..KeyRange::default() })
+        if !is_recorded {
+            return self.node.all_shards();
+        }
+        let keys =
+            KeyRange { prefix: scan.prefix.clone(), from: scan.from.clone(), to: scan.to.clone() };
+        self.node.reductions().shards_of(table, &keys)
     }
 
     /// The shards that now have the slots of these.
@@ -332,7 +336,7 @@ impl ScansHandle {
     ) -> BoxFuture<'a, Result<Option<Bytes>, RequestError>> {
         Box::pin(self.node.splits().across_splits(move || async move {
             self.node.access().check_keys(Right::Read, table, Keys::ALL)?;
-            let mut shards = self.shards_to_scan(table, &Bytes::new());
+            let mut shards = self.shards_to_scan(table, &Scan::default());
             shards.shuffle(&mut rand::rng());
             for shard in shards {
                 let operation = ReadOperation::RandomKey { seed: rand::random() };

@@ -12,6 +12,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use breccia_ring::slots_of_range;
 use breccia_router::reduce::SNAPSHOT_LOST;
 use breccia_router::{Reduced, Reducer, Work};
 use breccia_shard::reduce::{Reduce, decode_partial, encode_request};
@@ -21,7 +22,6 @@ use futures::future::{BoxFuture, join_all};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::reduce::only_slot;
 use crate::node::Node;
 use wire::{Lease, REDUCTION, SnapshotRequest};
 
@@ -116,10 +116,13 @@ impl Snapshots {
     /// shards of these snapshots.
     #[must_use]
     pub fn shards_of(&self, table: &Table, keys: &KeyRange) -> Vec<ShardId> {
-        let (slot, placement) = (only_slot(table, keys), self.node.placement());
+        let wanted = slots_of_range(table.options.partition, keys);
+        let placement = self.node.placement();
         let may_have_keys = |shard: &ShardId| {
-            slot.zip(placement.slots_ever(*shard))
-                .is_none_or(|(slot, slots)| slots.contains(&slot.get()))
+            wanted
+                .as_ref()
+                .zip(placement.slots_ever(*shard))
+                .is_none_or(|(wanted, slots)| wanted.iter().any(|it| slots.contains(&it.get())))
         };
         let missing = self.missing.iter().map(|missing| missing.shard);
         self.leases.keys().copied().chain(missing).filter(may_have_keys).collect()

@@ -7,7 +7,7 @@ use breccia_meta::MetaReply;
 use breccia_meta::rules::typed::{BlockChange, COPY_LEASE, Switch, TypedChange};
 use breccia_schema::Schema;
 use breccia_types::table::check_name;
-use breccia_types::{RequestError, Table, TableId};
+use breccia_types::{Partition, RequestError, Table, TableId};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::time::sleep;
@@ -37,8 +37,8 @@ pub enum CopyPurpose {
     },
     /// An empty table is loaded, which needs only the permission `write`.
     Load,
-    /// The rows of a private copy get the keys of this schema.
-    Rekey(Box<Schema>),
+    /// The rows of a private copy get the keys of this schema, and the slots of this rule.
+    Rekey(Box<Schema>, Partition),
 }
 
 impl BlockTables {
@@ -89,6 +89,7 @@ impl BlockTables {
             let name = &table.name;
             let mut binding = binding_of(names, table);
             let mut schema = None;
+            let mut partition = None;
             let mut restarts_identities = false;
             match purpose {
                 CopyPurpose::Truncate { restarts_identities: restarts } => {
@@ -101,15 +102,21 @@ impl BlockTables {
                     check_name(name)?;
                     binding.must_be_empty = true;
                 }
-                CopyPurpose::Rekey(keyed) => {
+                CopyPurpose::Rekey(keyed, rule) => {
                     self.check_removal(names, name).await?;
                     check_schema(&table.options, &keyed)?;
                     schema = Some(keyed);
+                    partition = Some(rule).filter(|rule| *rule != table.options.partition);
                 }
             }
             let original = table.id;
-            let copy =
-                BlockChange::Copy { name: name.clone(), original, schema, restarts_identities };
+            let copy = BlockChange::Copy {
+                name: name.clone(),
+                original,
+                schema,
+                partition,
+                restarts_identities,
+            };
             binding.copy = Some(self.stage(name, copy).await?);
             names.0.insert(name.clone(), binding);
             names.table(&self.tables.meta.cluster, name)

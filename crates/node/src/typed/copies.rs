@@ -8,7 +8,7 @@ use breccia_meta::rules::typed::{COPY_LEASE, CopySource, TypedChange};
 use breccia_schema::Schema;
 use breccia_types::limits::REQUEST_DEADLINE_DEFAULT;
 use breccia_types::table::check_name;
-use breccia_types::{RequestError, Table, TableId};
+use breccia_types::{Partition, RequestError, Table, TableId};
 use futures::future::BoxFuture;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
@@ -62,15 +62,17 @@ impl TypedTables {
             self.catalog.check_writer(&live.name)?;
             check_name(&live.name)?;
             let revision = self.meta.cluster.schema(live.id).map(|schema| schema.revision);
-            let source = CopySource::Live { table: live.id, revision, schema: None };
+            let source =
+                CopySource::Live { table: live.id, revision, schema: None, partition: None };
             let mut copy = self.stage(&live.name, source).await?;
             copy.must_be_empty = Some(live.clone());
             Ok(copy)
         })
     }
 
-    /// Stages a copy with another schema, if the table's own has the revision `from`. When this
-    /// returns, the table's rows are final: writes wait until the copy is published or discarded.
+    /// Stages a copy with another schema and partition rule, if the table's schema has the revision
+    /// `from`. When this returns, the table's rows are final: writes wait until the copy is published
+    /// or discarded.
     ///
     /// # Errors
     /// [`RequestError::LockTimeout`] if a transaction on the table does not end, or as
@@ -80,12 +82,15 @@ impl TypedTables {
         live: &'a Table,
         from: u64,
         schema: Schema,
+        partition: Partition,
     ) -> BoxFuture<'a, Result<PrivateCopy, RequestError>> {
         Box::pin(async move {
             self.catalog.check_rules_change(&live.name).await?;
             check_schema(&live.options, &schema)?;
             let schema = Some(Box::new(schema));
-            let source = CopySource::Live { table: live.id, revision: Some(from), schema };
+            let partition = Some(partition).filter(|rule| *rule != live.options.partition);
+            let source =
+                CopySource::Live { table: live.id, revision: Some(from), schema, partition };
             let copy = self.stage(&live.name, source).await?;
             if !self.freeze(copy.table.id).await? {
                 return Err(BUSY);

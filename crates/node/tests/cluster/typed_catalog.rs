@@ -144,13 +144,19 @@ async fn writes_wait_for_a_rebuild_while_reads_continue() {
     let node = in_memory().await;
     let live = create(&node, "t").await;
     let tables = node.typed_tables();
-    let copy = tables.stage_rebuild(&live, 1, definition().schema).await.expect("stages");
+    let copy = tables
+        .stage_rebuild(&live, 1, definition().schema, live.options.partition)
+        .await
+        .expect("stages");
     let write = blocked([&node], put(&node, &live, "{}")).await;
     assert_eq!(node.get(&live, b"k").await, Ok(None));
     drop(copy);
     assert_eq!(write.await, Ok(()));
 
-    let copy = tables.stage_rebuild(&live, 1, definition().schema).await.expect("stages");
+    let copy = tables
+        .stage_rebuild(&live, 1, definition().schema, live.options.partition)
+        .await
+        .expect("stages");
     let write = blocked([&node], put(&node, &live, "{}")).await;
     copy.publish().await.expect("has an outcome").expect("is published");
     assert_eq!(write.await, Err(RequestError::TableDropped { id: live.id }));

@@ -3,7 +3,7 @@
 use breccia_types::index::IndexError;
 use breccia_types::{
     AccessMode, Authorities, Column, Function, FunctionKind, FunctionLimits, Member, MemberStatus,
-    ModuleDigest, NodeId, Table, TableId, TableOptions, UserChange,
+    ModuleDigest, NodeId, Partition, Table, TableId, TableOptions, UserChange,
 };
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -220,6 +220,22 @@ pub enum MetaWrite {
         /// The change.
         change: RulesChange,
     },
+}
+
+impl MetaWrite {
+    /// Returns the partition rule that the command gives to a new table or copy, if it has one.
+    #[must_use]
+    pub fn partition(&self) -> Option<Partition> {
+        match self {
+            Self::CreateTable { options, .. }
+            | Self::CreateServiceTable { options, .. }
+            | Self::Rules { change: RulesChange::Stage { options: Some(options), .. } } => {
+                Some(options.partition)
+            }
+            Self::Rules { change: RulesChange::Typed { typed } } => typed.partition(),
+            _ => None,
+        }
+    }
 }
 
 /// Selects one of the two placements.

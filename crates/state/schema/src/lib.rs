@@ -8,6 +8,7 @@
 
 mod column;
 mod schema;
+mod shard_key;
 mod unique;
 
 mod alteration;
@@ -30,7 +31,9 @@ mod tests;
 use std::sync::LazyLock;
 
 use breccia_postgres_values::Context;
-pub use breccia_postgres_values::{Error, Modifier, Result, SqlState, Type, Value};
+pub use breccia_postgres_values::{
+    Error, Modifier, Result, SqlState, Type, Value, quote_identifier,
+};
 pub use breccia_types::edit::UniqueValue;
 
 pub use alteration::Alteration;

@@ -100,6 +100,17 @@ pub fn bounds_of_prefix(table: TableId, kind: RowKind, prefix: &[u8]) -> Bounds 
     Bounds { lower, upper }
 }
 
+/// A key greater than `first` and not greater than `last`, which ends where the two first differ.
+#[must_use]
+pub fn between(first: &[u8], last: &[u8]) -> Vec<u8> {
+    let common = first.iter().zip(last).take_while(|(a, b)| a == b).count();
+    let mut middle: Vec<u8> = last.iter().take(common + 1).copied().collect();
+    if let (Some(low), Some(high)) = (first.get(common), middle.get_mut(common)) {
+        *high -= high.saturating_sub(*low) / 2;
+    }
+    middle
+}
+
 /// The table of a raw key; `None` if it is too short to have one.
 #[must_use]
 pub fn table_of(raw: &[u8]) -> Option<TableId> {

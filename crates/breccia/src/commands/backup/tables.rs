@@ -63,7 +63,8 @@ fn document(table: &Table, service: Option<&str>) -> Value {
 
 /// The partition rule as a node reports it, which never is one of the internal rules.
 fn listed_partition(table: &Table) -> String {
-    v1::Table::from(table).options.unwrap_or_default().partition
+    let options = v1::Table::from(table).options.unwrap_or_default();
+    if options.shard_key_rule.is_empty() { options.partition } else { options.shard_key_rule }
 }
 
 fn cells(table: &Table, service: Option<&str>) -> [String; 4] {

@@ -100,6 +100,9 @@ pub(super) async fn describe(server: &Server, name: &str, count: bool, json: boo
 fn describe_typed(mut facts: TableView, schema: TableSchema) -> Result<()> {
     let key = schema.primary_key.join(", ");
     facts.row(["primary key", if key.is_empty() { "none" } else { key.as_str() }]);
+    if !schema.shard_key.is_empty() {
+        facts.row(["shard key".to_owned(), schema.shard_key.join(", ")]);
+    }
     for check in schema.checks {
         facts.row(["check".to_owned(), format!("{}: {}", check.name, check.sql)]);
     }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use breccia_postgres_values::{Error, Modifier, Result, Type};
 use breccia_schema::{Check, Column, ColumnId, Key, Schema, Unique};
+use breccia_types::Partition;
 use breccia_types::index::Index;
 
 use super::oids;
@@ -22,6 +23,8 @@ pub struct UserTable {
     pub indexes: Vec<TableIndex>,
     /// Whether the table keeps a history for each key.
     pub is_versioned: bool,
+    /// The rule that selects the shard of a row.
+    pub partition: Partition,
     /// The schema of a typed table. `columns` then starts with its columns, in the same order.
     pub schema: Option<Arc<Schema>>,
 }

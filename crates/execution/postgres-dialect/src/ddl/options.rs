@@ -4,10 +4,12 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use breccia_postgres_values::{Context, Error, Result, Type, text};
+use breccia_schema::Schema;
 use breccia_types::limits::{FEED_RETENTION_MIN, KEPT_FOR_MAX};
-use breccia_types::{TableKind, TableOptions};
+use breccia_types::{Partition, TableKind, TableOptions};
 
 use crate::syntax::ddl::tree::TableOption;
+use crate::syntax::{Parser, tokenize};
 
 /// The beginnings of the names of PostgreSQL's own options.
 const FOREIGN_PREFIXES: &[&str] =
@@ -18,6 +20,8 @@ const DAY_MICROS: i64 = 86_400_000_000;
 pub(super) struct Options {
     pub table: TableOptions,
     pub feed: Option<Duration>,
+    partition: Option<Partition>,
+    shard_key: Option<Vec<String>>,
 }
 
 impl Options {
@@ -33,6 +37,19 @@ impl Options {
             }
         }
         Ok(options)
+    }
+
+    /// Returns the partition rule that the options select for a table with this schema.
+    pub(super) fn partition(&self, schema: &Schema) -> Result<Partition> {
+        match (self.partition, &self.shard_key) {
+            (None, None) => Ok(schema.default_partition()),
+            (None, Some(columns)) => schema.partition_by(columns),
+            (Some(rule), None) => Ok(rule),
+            (Some(_), Some(_)) => {
+                let message = "the options \"partition\" and \"shard_key\" exclude each other";
+                Err(Error::invalid_parameter(message).with_hint("Use only shard_key."))
+            }
+        }
     }
 
     fn set(&mut self, name: &str, value: &str) -> Result<()> {
@@ -54,8 +71,12 @@ impl Options {
             "keep_for" => self.table.retention.keep_for = Some(period()?),
             "ttl" => self.table.ttl = Some(period()?),
             "partition" => {
-                self.table.partition =
-                    value.parse().map_err(|_| invalid("key, before:BYTE, first:BYTES or tag"))?;
+                self.partition = Some(
+                    value.parse().map_err(|_| invalid("key, before:BYTE, first:BYTES or tag"))?,
+                );
+            }
+            "shard_key" => {
+                self.shard_key = Some(columns(value).map_err(|_| invalid("a list of columns"))?);
             }
             "changes" if value == "never" => self.feed = None,
             "changes" if (FEED_RETENTION_MIN..=KEPT_FOR_MAX).contains(&period()?) => {
@@ -71,7 +92,7 @@ impl Options {
                 return Err(Error::unsupported(format_args!("the option \"{name}\"")));
             }
             _ => {
-                let hint = "Use versioned, keep_versions, keep_for, ttl, changes or partition.";
+                let hint = "Use versioned, keep_versions, keep_for, ttl, changes or shard_key.";
                 return Err(
                     Error::invalid_parameter(format!("unknown option \"{name}\"")).with_hint(hint)
                 );
@@ -79,6 +100,14 @@ impl Options {
         }
         Ok(())
     }
+}
+
+fn columns(list: &str) -> Result<Vec<String>> {
+    let tokens = tokenize(list)?;
+    let mut parser = Parser::new(&tokens)?;
+    let names = parser.list(Parser::label)?;
+    parser.finish()?;
+    Ok(names)
 }
 
 /// Reads an interval without months, whose length varies. A bare number is rejected, because rows

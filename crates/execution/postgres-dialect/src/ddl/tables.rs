@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use breccia_postgres_values::{Error, Result, SqlState, Type, quote_identifier};
-use breccia_schema::{Alteration, Column, ColumnId, Key, Schema};
+use breccia_schema::{Alteration, Change, Column, ColumnId, Key, Schema};
+use breccia_types::Partition;
 use breccia_types::table::check_name;
 
 use super::draft::Draft;
@@ -33,8 +34,7 @@ impl Planner<'_> {
         }
         check_name(&name)
             .map_err(|error| Error::new(SqlState::FEATURE_NOT_SUPPORTED, error.to_string()))?;
-        let Options { table: options, feed } = Options::read(&create.options)?;
-        options.check().map_err(|error| Error::invalid_parameter(error.to_string()))?;
+        let given = Options::read(&create.options)?;
         let schema = match source.zip(query.as_ref()) {
             Some((source, query)) => schema_of(query, &source.names)?,
             None => {
@@ -49,6 +49,10 @@ impl Planner<'_> {
         if schema.columns.is_empty() {
             return Err(Error::unsupported("a table without columns"));
         }
+        let partition = given.partition(&schema)?;
+        let Options { table: mut options, feed, .. } = given;
+        options.partition = partition;
+        options.check().map_err(|error| Error::invalid_parameter(error.to_string()))?;
         let query = query.filter(|_| source.is_some_and(|source| source.has_data)).map(Arc::new);
         Ok(Action::CreateTable(Box::new(NewTable { name, schema, options, feed, query })))
     }
@@ -77,21 +81,45 @@ impl Planner<'_> {
         if draft.alterations.is_empty() {
             return Ok(Action::Nothing);
         }
-        let table = Arc::clone(table);
+        let partition = match &schema.change {
+            // A table without a primary key has another rule only if that was chosen.
+            Some(Change::Rekey { target }) if table.partition == Partition::WholeKey => {
+                target.default_partition()
+            }
+            _ => table.partition,
+        };
         let truncates = draft.truncates;
-        Ok(Action::Alter(Box::new(SchemaChange { table, schema, truncates, is_preliminary })))
+        let change =
+            SchemaChange { partition, truncates, is_preliminary, ..change_to(table, schema) };
+        Ok(Action::Alter(Box::new(change)))
     }
 }
 
 /// Plans a change of a table's schema that another statement than `alter table` makes.
 pub(super) fn alter(table: &Arc<UserTable>, alteration: Alteration) -> Result<Action> {
     let schema = schema_to_alter(table)?.alter(&[alteration])?;
-    Ok(Action::Alter(Box::new(SchemaChange {
+    Ok(Action::Alter(Box::new(change_to(table, schema))))
+}
+
+fn change_to(table: &Arc<UserTable>, schema: Schema) -> SchemaChange {
+    SchemaChange {
         table: Arc::clone(table),
         schema,
+        partition: table.partition,
         truncates: false,
         is_preliminary: false,
-    })))
+    }
+}
+
+/// Plans a copy of the table that has the same columns, but another partition rule.
+fn set_shard_key(table: &Arc<UserTable>, options: &Options) -> Result<Action> {
+    let mut schema = schema_to_alter(table)?.alter(&[])?;
+    let partition = options.partition(&schema)?;
+    if partition == table.partition {
+        return Ok(Action::Nothing);
+    }
+    schema.change = Some(Change::Rekey { target: Box::new(schema.clone()) });
+    Ok(Action::Alter(Box::new(SchemaChange { partition, ..change_to(table, schema) })))
 }
 
 fn schema_to_alter(table: &UserTable) -> Result<&Schema> {
@@ -117,11 +145,14 @@ fn schema_of(query: &Analyzed, names: &[String]) -> Result<Schema> {
 
 /// Each option is changed by a command of its own, so only one at a time can be atomic.
 fn set_options(table: &Arc<UserTable>, options: &[TableOption]) -> Result<Action> {
-    let retention = Options::read(options)?.feed;
+    let given = Options::read(options)?;
     let names = options.iter().map(|option| option.name.as_str());
     match names.filter(|name| *name != "fillfactor").collect::<Vec<_>>().as_slice() {
         [] => Ok(Action::Nothing),
-        ["changes"] => Ok(Action::SetFeed { table: table.name.clone(), retention }),
+        ["changes"] => Ok(Action::SetFeed { table: table.name.clone(), retention: given.feed }),
+        ["shard_key"] => set_shard_key(table, &given),
+        ["partition"] => Err(Error::unsupported("changing the option \"partition\"")
+            .with_hint("Set the option shard_key instead.")),
         ["typed"] => match &table.schema {
             // This fails during a conversion, which may still be abandoned.
             Some(schema) => schema.alter(&[]).map(|_| Action::Nothing),

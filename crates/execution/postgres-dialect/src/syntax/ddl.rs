@@ -105,8 +105,29 @@ fn source(parser: &mut Parser<'_>, names: Vec<String>) -> Result<Source> {
 
 fn option(parser: &mut Parser<'_>) -> Result<TableOption> {
     let name = parser.name()?.to_string();
-    let value = if parser.eat("=") { option_value(parser)? } else { "true".to_owned() };
+    let value = if !parser.eat("=") {
+        "true".to_owned()
+    } else if name == "shard_key" {
+        column_list(parser)?
+    } else {
+        option_value(parser)?
+    };
     Ok(TableOption { name, value: Some(value) })
+}
+
+/// Reads a column, a list of columns in parentheses, or a string with such a list. Returns the list
+/// in SQL.
+fn column_list(parser: &mut Parser<'_>) -> Result<String> {
+    if let Some(list) = parser.take(TokenKind::String) {
+        return Ok(list.to_owned());
+    }
+    let names = if parser.peek() == "(" {
+        parser.enclosed_list(Parser::label)?
+    } else {
+        vec![parser.label()?]
+    };
+    Ok(Vec::from_iter(names.iter().map(|name| breccia_postgres_values::quote_identifier(name)))
+        .join(", "))
 }
 
 fn option_value(parser: &mut Parser<'_>) -> Result<String> {

@@ -30,6 +30,7 @@ pub fn user_table(node: &Node, table: &Arc<Table>) -> UserTable {
         columns: columns(table, schema.as_ref()),
         indexes: indexes.collect(),
         is_versioned: table.options.kind == TableKind::Versioned,
+        partition: table.options.partition,
         schema,
     }
 }

@@ -110,7 +110,7 @@ impl Reader {
                 self.on_drained()?;
                 break;
             };
-            let row = InputRow { line: self.line, values };
+            let row = InputRow { line: self.line, values, expiry: None };
             if self.given != batch.columns {
                 self.held = Some(row);
                 break;

@@ -19,12 +19,12 @@ impl Statements {
         change: SchemaChange,
         request: Request<'_>,
     ) -> Result<(), Failure> {
-        let SchemaChange { table: described, schema, truncates, .. } = change;
+        let SchemaChange { table: described, schema, partition, truncates, .. } = change;
         let table = self.table_to_alter(&described).await?;
         let from = described.schema.as_ref().map(|schema| schema.revision);
         if let (Some(Change::Rekey { .. }), Some(from)) = (&schema.change, from) {
-            reject_id(request, "adding a primary key")?;
-            return self.add_primary_key(&table, from, schema.advanced(), request).await;
+            reject_id(request, "changing a primary key or a shard key")?;
+            return self.rekey(&table, from, schema.advanced(), partition, request).await;
         }
         match self.change_schema(&table, from, schema, request).await {
             Err(Failure::Error(error))

@@ -14,6 +14,7 @@ use breccia_types::{Right, Table, TableId};
 
 use super::Failure;
 use crate::errors::definite;
+use crate::load::input_rows;
 use crate::transaction::without_columns;
 use crate::{Request, Statements, Transaction};
 
@@ -69,7 +70,7 @@ impl Block<'_> {
         let mut count = None;
         if let Some(query) = query {
             self.statements.node.access().check_right_on(Right::Write, &name)?;
-            let rows = self.statements.rows(&query, self.request).await?;
+            let rows = input_rows(self.statements.rows(&query, self.request).await?);
             count = Some(self.statements.fill(&copy, &Arc::new(schema), rows, self.request).await?);
         }
         if count.is_some_and(|count| count > 0) {
@@ -100,28 +101,30 @@ impl Block<'_> {
 
     async fn alter(&self, change: Box<SchemaChange>) -> Result<()> {
         let table = self.statements.table_to_alter(&change.table).await?;
-        let adds_key = matches!(change.schema.change, Some(Change::Rekey { .. }));
+        let rekeys = matches!(change.schema.change, Some(Change::Rekey { .. }));
         let dropped = dropped_columns(&change);
         if self.transaction.is_private(table.id) {
-            if adds_key {
-                return self.add_primary_key(&table, &change).await;
+            if rekeys {
+                return self.rekey(&table, &change).await;
             }
         } else if !dropped.is_empty() {
             return self.hide_columns(&change, dropped);
-        } else if adds_key && self.transaction.view().dropped_columns.contains_key(&table.id) {
-            return Err(needs_commit("adding a primary key after dropping a column"));
+        } else if rekeys && self.transaction.view().dropped_columns.contains_key(&table.id) {
+            return Err(needs_commit(
+                "changing a primary key or a shard key after dropping a column",
+            ));
         }
         let is_preliminary = change.is_preliminary;
         self.in_place(Action::Alter(change), &[table]).await?;
         if is_preliminary { Err(Failure::Outdated) } else { Ok(()) }
     }
 
-    async fn add_primary_key(&self, table: &Table, change: &SchemaChange) -> Result<()> {
+    async fn rekey(&self, table: &Table, change: &SchemaChange) -> Result<()> {
         let schema = Arc::new(change.schema.advanced());
         let rows = self.statements.rows_to_rekey(table, &schema, self.request)?;
         self.transaction.store(table.id).await?;
         let mut view = self.transaction.view();
-        let purpose = CopyPurpose::Rekey(Box::new(change.schema.advanced()));
+        let purpose = CopyPurpose::Rekey(Box::new(change.schema.advanced()), change.partition);
         let copy = view.replace(&self.transaction.tables(), table, purpose).await?;
         if self.statements.fill(&copy, &schema, rows, self.request).await? > 0 {
             self.transaction.note_filled(copy.id);

@@ -1,4 +1,5 @@
-//! The statements that load a private copy and publish it: `create table as` and `add primary key`.
+//! The statements that load a private copy and publish it: `create table as`, `add primary key` and
+//! `set (shard_key)`.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -10,13 +11,13 @@ use breccia_postgres_values::{Error, Result, SqlState, Value};
 use breccia_resources::memory::Reservation;
 use breccia_schema::Schema;
 use breccia_shard::typed::RowCodec;
-use breccia_types::kv::{Row, Scan};
-use breccia_types::{Right, Table, TableKind};
+use breccia_types::kv::{Expiry, Row, Scan};
+use breccia_types::{Partition, Right, Table, TableKind};
 use futures::{StreamExt, stream};
 
 use super::Failure;
 use crate::errors::definite;
-use crate::load::{Batches, Load};
+use crate::load::{InputRow, WholeRows, input_rows};
 use crate::request::grow;
 use crate::{Request, Statements};
 
@@ -36,21 +37,22 @@ impl Statements {
         self.node.access().check_right_on(Right::Write, name)?;
         let schema = Arc::new(definition.schema.clone());
         let copy = self.node.typed_tables().stage_new(name, definition).await?;
-        let rows = self.rows(query, request).await?;
+        let rows = input_rows(self.rows(query, request).await?);
         self.load_and_publish(copy, &schema, rows, request).await
     }
 
     /// `from` is the revision of the table's schema, and `to` is the schema with the key.
-    pub(super) async fn add_primary_key(
+    pub(super) async fn rekey(
         &self,
         table: &Table,
         from: u64,
         to: Schema,
+        partition: Partition,
         request: Request<'_>,
     ) -> Result<(), Failure> {
         let schema = Arc::new(to.clone());
         let rows = self.rows_to_rekey(table, &schema, request)?;
-        let copy = self.node.typed_tables().stage_rebuild(table, from, to).await?;
+        let copy = self.node.typed_tables().stage_rebuild(table, from, to, partition).await?;
         self.load_and_publish(copy, &schema, rows, request).await?;
         Ok(())
     }
@@ -61,9 +63,14 @@ impl Statements {
         table: &'a Table,
         schema: &Arc<Schema>,
         request: Request<'_>,
-    ) -> Result<Batches<'a>, Failure> {
+    ) -> Result<WholeRows<'a>, Failure> {
         if table.options.kind == TableKind::Versioned {
-            return Err(Error::unsupported("adding a primary key to a versioned table").into());
+            let what = "changing the primary key or the shard key of a versioned table";
+            let hint = format!(
+                "To change the shard key, load a copy from `breccia table stage {} --partition RULE`.",
+                table.name
+            );
+            return Err(Error::unsupported(what).with_hint(hint).into());
         }
         self.node.access().check_right_on(Right::Read, &table.name)?;
         self.node.access().check_right_on(Right::Write, &table.name)?;
@@ -83,24 +90,11 @@ impl Statements {
         Ok(rows.boxed())
     }
 
-    /// Stores whole rows in a private copy.
-    pub(super) async fn fill(
-        &self,
-        table: &Arc<Table>,
-        schema: &Arc<Schema>,
-        rows: Batches<'_>,
-        request: Request<'_>,
-    ) -> Result<u64> {
-        let columns = Vec::from_iter(0..schema.columns.len());
-        let load = Load { name: &table.name, table, schema, columns: &columns, rows };
-        self.load_staged(load, request).await
-    }
-
     async fn load_and_publish(
         &self,
         copy: PrivateCopy,
         schema: &Arc<Schema>,
-        rows: Batches<'_>,
+        rows: WholeRows<'_>,
         request: Request<'_>,
     ) -> Result<u64, Failure> {
         let table = Arc::clone(copy.table());
@@ -128,7 +122,7 @@ struct TableReader<'a> {
 
 impl TableReader<'_> {
     /// Returns an empty batch after the last row.
-    async fn next_batch(&mut self) -> Result<Vec<Vec<Value>>> {
+    async fn next_batch(&mut self) -> Result<Vec<InputRow>> {
         while self.page.is_empty()
             && let Some(scan) = self.next_scan.take()
         {
@@ -148,15 +142,13 @@ impl TableReader<'_> {
         while bytes < BATCH_BYTES
             && let Some(row) = self.page.pop_front()
         {
-            if row.expires_at.is_some() {
-                return Err(Error::unsupported("adding a primary key to rows that expire"));
-            }
             let values = self
                 .codec
                 .decode(&row.key, &row.value)
                 .map_err(|it| breccia_schema::error_of(&it))?;
             bytes += values.iter().map(Value::size_bytes).sum::<usize>();
-            batch.push(values);
+            let expiry = Some(row.expires_at.map_or(Expiry::Never, Expiry::At));
+            batch.push(InputRow { line: 0, values, expiry });
         }
         Ok(batch)
     }

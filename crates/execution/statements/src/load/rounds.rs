@@ -168,7 +168,7 @@ impl Destination {
     }
 
     pub(super) fn edits(&self, rows: &[LoadRow], report: Report) -> Vec<Edit> {
-        let action = Arc::new(Action {
+        let mut action = Arc::new(Action {
             revision: Some(self.schema.revision),
             if_absent: IfAbsent::Insert,
             if_present: IfPresent::Fail,
@@ -177,7 +177,11 @@ impl Destination {
             ..Action::default()
         });
         let mut edits = Vec::with_capacity(rows.len());
-        for LoadRow { row, .. } in rows {
+        for LoadRow { row, expiry, .. } in rows {
+            let expiry = expiry.unwrap_or_else(|| self.table.default_expiry());
+            if expiry != action.expiry {
+                Arc::make_mut(&mut action).expiry = expiry;
+            }
             let mut edit = Edit::new(self.table.to_ref(), row.key.clone(), Arc::clone(&action));
             edit.row = row.value.clone();
             edits.push(edit);

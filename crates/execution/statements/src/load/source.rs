@@ -5,6 +5,7 @@ use std::sync::Arc;
 use breccia_postgres_dialect::Scope;
 use breccia_postgres_values::Result;
 use breccia_resources::memory::Reservation;
+use breccia_types::kv::Expiry;
 use futures::stream::{BoxStream, TryStreamExt};
 
 use super::{Batch, Destination, InputRow, at_line};
@@ -38,6 +39,7 @@ pub(super) struct Round {
 pub(super) struct LoadRow {
     pub(super) line: u64,
     pub(super) row: NewRow,
+    pub(super) expiry: Option<Expiry>,
     /// The number of unique constraints.
     uniques: usize,
 }
@@ -123,11 +125,15 @@ impl Encoder {
         let mut encoded = Vec::with_capacity(self.rows.len());
         let mut bytes = 0;
         while bytes < STEP_BYTES
-            && let Some(InputRow { line, values }) = self.rows.next()
+            && let Some(InputRow { line, values, expiry }) = self.rows.next()
         {
             let built = self.builder.build(values, &mut self.identities, scope);
-            let row =
-                LoadRow { line, uniques, row: built.map_err(|error| at_line(error, table, line))? };
+            let row = LoadRow {
+                line,
+                uniques,
+                expiry,
+                row: built.map_err(|error| at_line(error, table, line))?,
+            };
             bytes += row.bytes();
             encoded.push(row);
         }

@@ -22,7 +22,7 @@ export function definition(described) {
     described.service && note(`The service ${described.service} defines this table and its indexes.`),
     facts([
       ['Kind', kind, kind === 'versioned' && retention(described)],
-      ['Partition rule', partition],
+      schema?.shard_key.length ? ['Shard key', schema.shard_key.join(', ')] : ['Partition rule', partition],
       schema ? ['Primary key', schema.primary_key.join(', ') || 'None'] : ['Key template', key_template ?? 'None'],
       ['Time to live', ttl_ms ? period(ttl_ms / 1000) : 'None'],
       ['Change feed', changes_ms ? 'On' : 'Off', changes_ms && `keeps ${period(changes_ms / 1000)}`],

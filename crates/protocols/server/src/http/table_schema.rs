@@ -11,6 +11,7 @@ pub(super) fn describe(node: &Node, table: &Table) -> Option<v1::TableSchema> {
     let key = schema.key.columns().into_iter().filter_map(|id| schema.column_with_id(id));
     let stored_key = (schema.key == Key::Opaque).then(|| "_key".to_owned());
     let primary_key = key.map(|column| column.name.clone()).chain(stored_key).collect();
+    let shard_key = schema.shard_key(table.options.partition);
     let checks = schema
         .checks
         .iter()
@@ -27,6 +28,7 @@ pub(super) fn describe(node: &Node, table: &Table) -> Option<v1::TableSchema> {
         primary_key,
         checks: checks.collect(),
         change: change.to_owned(),
+        shard_key: shard_key.iter().map(|column| column.name.clone()).collect(),
     })
 }
 

@@ -15,7 +15,7 @@ use std::time::Duration;
 use breccia_schema::Schema;
 use breccia_types::limits::SCHEMAS_BYTES_MAX;
 use breccia_types::table::staged_name;
-use breccia_types::{Level, RequestError, Table, TableId, TableOptions, Timestamp};
+use breccia_types::{Level, Partition, RequestError, Table, TableId, TableOptions, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use self::copies::PrivateRecord;
@@ -105,6 +105,22 @@ pub enum TypedChange {
         /// The change.
         step: CounterChange,
     },
+}
+
+impl TypedChange {
+    /// See [`MetaWrite::partition`](crate::MetaWrite::partition).
+    pub(crate) fn partition(&self) -> Option<Partition> {
+        match self {
+            Self::Create { definition, .. }
+            | Self::Stage { source: CopySource::New(definition), .. }
+            | Self::Block(BlockChange::Create { definition, .. }) => {
+                Some(definition.options.partition)
+            }
+            Self::Stage { source: CopySource::Live { partition, .. }, .. }
+            | Self::Block(BlockChange::Copy { partition, .. }) => *partition,
+            _ => None,
+        }
+    }
 }
 
 /// The schema of a table in a backup, and the values that its identities have reached.

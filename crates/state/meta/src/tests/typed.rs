@@ -33,7 +33,7 @@ fn create(shard: &mut Shard, name: &str) -> TableId {
 }
 
 fn stage_frozen(shard: &mut Shard, table: TableId) -> TableId {
-    let source = CopySource::Live { table, revision: Some(1), schema: None };
+    let source = CopySource::Live { table, revision: Some(1), schema: None, partition: None };
     let copy = id_of(change(shard, TypedChange::Stage { name: "t".into(), source }));
     change(shard, TypedChange::Freeze(copy));
     copy

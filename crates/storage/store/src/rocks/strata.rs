@@ -5,6 +5,7 @@ use rocksdb::{Range, ReadOptions, SizeApproximationFlags};
 
 use crate::engine::{Bounds, Cursor};
 use crate::error::StoreError;
+use crate::key::between;
 
 use super::cursor::RocksCursor;
 use super::shard::RocksShard;
@@ -98,16 +99,6 @@ pub(super) fn scale(part: u64, sample: u64, whole: u64) -> u64 {
 fn key_at(cursor: &RocksCursor<'_>) -> Result<Option<Vec<u8>>, StoreError> {
     cursor.status()?;
     Ok(cursor.item().map(|(key, _)| key.to_vec()))
-}
-
-/// A key greater than `first` and not greater than `last`, which ends where the two first differ.
-fn between(first: &[u8], last: &[u8]) -> Vec<u8> {
-    let common = first.iter().zip(last).take_while(|(a, b)| a == b).count();
-    let mut middle: Vec<u8> = last.iter().take(common + 1).copied().collect();
-    if let (Some(low), Some(high)) = (first.get(common), middle.get_mut(common)) {
-        *high -= high.saturating_sub(*low) / 2;
-    }
-    middle
 }
 
 #[cfg(test)]

@@ -21,6 +21,11 @@ pub(super) fn class(_: &Scope<'_>, relation: Relation<'_>, rows: &mut Builder<'_
     rows.set("relhasindex", relation.has_indexes());
     if let Relation::Table(table) = relation {
         rows.set("relchecks", count(table.checks().len()));
+        if let Some(option) =
+            table.schema.as_ref().and_then(|it| it.partition_option(table.partition))
+        {
+            rows.set("reloptions", array([option]));
+        }
     }
     rows.set("relreplident", if is_user_table { "d" } else { "n" });
     match relation {

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use breccia_schema::{Key, Schema};
 use breccia_types::table::PREVIOUS_SUFFIX;
-use breccia_types::{IndexId, Table, TableId, Timestamp};
+use breccia_types::{IndexId, Partition, Table, TableId, Timestamp};
 use serde::{Deserialize, Serialize};
 
 pub use self::blocks::{BlockChange, Switch};
@@ -39,6 +39,9 @@ pub enum CopySource {
         revision: Option<u64>,
         /// The schema of the copy, if it differs.
         schema: Option<Box<Schema>>,
+        /// The partition rule of the copy, if it differs.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        partition: Option<Partition>,
     },
 }
 
@@ -152,7 +155,7 @@ impl Changing<'_, '_, '_> {
                 Ok(refused(MetaRefusal::TableExists))
             }
             CopySource::New(definition) => self.stage_new(name, *definition, None),
-            CopySource::Live { table, revision, schema } => {
+            CopySource::Live { table, revision, schema, partition } => {
                 let live = match self.replaceable(name)? {
                     Ok(live) => live,
                     Err(refusal) => return Ok(refusal),
@@ -161,7 +164,7 @@ impl Changing<'_, '_, '_> {
                 if live.id != table || present != revision {
                     return Ok(refused(MetaRefusal::Superseded));
                 }
-                self.stage_like(&live, schema.map(|schema| *schema))
+                self.stage_like(&live, schema.map(|schema| *schema), partition)
             }
         }
     }
@@ -183,13 +186,20 @@ impl Changing<'_, '_, '_> {
         Ok(reply)
     }
 
-    fn stage_like(&mut self, live: &Table, schema: Option<Schema>) -> Result<MetaReply, MetaError> {
+    fn stage_like(
+        &mut self,
+        live: &Table,
+        schema: Option<Schema>,
+        partition: Option<Partition>,
+    ) -> Result<MetaReply, MetaError> {
         let own_name = private_name(&live.name, self.records.cluster()?.next_table);
-        let mut reply = create(self.records, own_name, live.options.clone())?;
+        let mut options = live.options.clone();
+        options.partition = partition.unwrap_or(options.partition);
+        let mut reply = create(self.records, own_name, options)?;
         if let MetaReply::Table { table } = &mut reply {
             self.inherit_schema(live, table)?;
             if let Some(schema) = schema {
-                table.options = mirrored(live.options.clone(), &schema);
+                table.options = mirrored(table.options.clone(), &schema);
                 self.records.put_table(table);
                 self.put_schema(&live.name, table, schema.into())?;
             }
@@ -267,7 +277,9 @@ impl Changing<'_, '_, '_> {
             self.rules.switch(&record.name, self.now);
             return Ok(MetaReply::Table { table });
         };
-        if self.key_of(live.id)? != self.key_of(id)? {
+        if self.key_of(live.id)? != self.key_of(id)?
+            || live.options.partition != copy.options.partition
+        {
             self.rules.former_partitions.record(&live.name, live.options.partition, self.now);
         }
         self.count_tables(-1)?;

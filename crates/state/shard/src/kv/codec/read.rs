@@ -256,6 +256,11 @@ fn put_partition(to: &mut Writer<'_>, partition: Partition) {
             to.put_varint(u64::from(bytes));
         }
         Partition::HashTag => to.put_u8(3),
+        Partition::Integer => to.put_u8(6),
+        Partition::Columns(count) => {
+            to.put_u8(7);
+            to.put_u8(count);
+        }
         Partition::Slot(slot) => {
             to.put_u8(5);
             to.put_varint(u64::from(slot.get()));
@@ -271,6 +276,8 @@ fn take_partition(from: &mut Reader) -> Result<Partition, DecodeError> {
         3 => Ok(Partition::HashTag),
         4 => Ok(Partition::SECOND_COMPONENT),
         5 => Ok(Partition::Slot(Slot::from_crc(from.take_number()?))),
+        6 => Ok(Partition::Integer),
+        7 => Ok(Partition::Columns(from.take_u8()?)),
         rule => Err(from.unknown("partition rule", rule)),
     }
 }
@@ -351,6 +358,8 @@ mod tests {
             Partition::WholeKey,
             Partition::Before(b'/'),
             Partition::FirstBytes(u16::MAX),
+            Partition::Integer,
+            Partition::Columns(2),
             Partition::HashTag,
             Partition::SECOND_COMPONENT,
         ] {

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use breccia_schema::Schema;
-use breccia_types::{IndexId, Table, TableId};
+use breccia_types::{IndexId, Partition, Table, TableId};
 use serde::{Deserialize, Serialize};
 
 use super::{Definition, PrivateRecord, private_name, table_or_copy};
@@ -32,6 +32,9 @@ pub enum BlockChange {
         original: TableId,
         /// The schema of the copy, if it differs.
         schema: Option<Box<Schema>>,
+        /// The partition rule of the copy, if it differs.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        partition: Option<Partition>,
         /// Whether the copy's identities start again.
         restarts_identities: bool,
     },
@@ -71,8 +74,9 @@ impl Changing<'_, '_, '_> {
             BlockChange::Create { name, definition, creator } => {
                 self.stage_new(&name, *definition, creator)
             }
-            BlockChange::Copy { name, original, schema, restarts_identities } => {
-                let reply = self.stage_successor(&name, original, schema.map(|it| *it))?;
+            BlockChange::Copy { name, original, schema, partition, restarts_identities } => {
+                let reply =
+                    self.stage_successor(&name, original, schema.map(|it| *it), partition)?;
                 if restarts_identities && let MetaReply::Table { table } = &reply {
                     self.rules.typed.families.remove(&table.id);
                 }
@@ -101,6 +105,7 @@ impl Changing<'_, '_, '_> {
         name: &str,
         original: TableId,
         schema: Option<Schema>,
+        partition: Option<Partition>,
     ) -> Result<MetaReply, MetaError> {
         let Some(table) = table_or_copy(self.records, name, original)? else {
             return Ok(refused(MetaRefusal::UnknownTable));
@@ -113,7 +118,8 @@ impl Changing<'_, '_, '_> {
                 Err(refusal) => return Ok(refusal),
             },
         };
-        let reply = self.stage_like(&Table { name: name.to_owned(), ..table }, schema)?;
+        let reply =
+            self.stage_like(&Table { name: name.to_owned(), ..table }, schema, partition)?;
         if let MetaReply::Table { table } = &reply {
             self.rules.typed.private.insert(table.id, record);
         }
