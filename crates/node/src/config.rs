@@ -12,9 +12,9 @@ use breccia_types::limits::{
     COPY_BYTES_PER_SECOND_DEFAULT, MEMORY_BYTES_DEFAULT, QUERY_DISK_BYTES_DEFAULT, SHARDS_DEFAULT,
 };
 use breccia_types::time::{Clock, JumpGuard, SystemClock};
-use rustix::time::{ClockId, clock_gettime};
 
 use crate::backup::BackupConfig;
+use crate::base::lease::since_boot;
 use crate::cluster::discovery::Discovery;
 use crate::requests::route::Routes;
 use crate::restore::ClusterRestore;
@@ -199,15 +199,4 @@ impl NodeConfig {
 #[must_use]
 pub fn cores() -> usize {
     std::thread::available_parallelism().map_or(2, usize::from)
-}
-
-/// The time since the machine booted, including the time that it was suspended.
-fn since_boot() -> Duration {
-    #[cfg(target_os = "linux")]
-    let since = clock_gettime(ClockId::Boottime);
-    // On macOS, this clock continues while the machine is suspended.
-    #[cfg(not(target_os = "linux"))]
-    let since = clock_gettime(ClockId::Monotonic);
-    let seconds = u64::try_from(since.tv_sec).unwrap_or(0);
-    Duration::new(seconds, u32::try_from(since.tv_nsec).unwrap_or(0))
 }

@@ -250,7 +250,8 @@ impl Raft {
     ///
     /// A majority can commit an entry that the leader's own disk has not synced yet. Followers then
     /// apply it first, and a lease read on the leader is older than their state. That is harmless
-    /// unless they act on their state.
+    /// unless they act on their state. For that reason, they also learn of a commit without waiting
+    /// for a tick.
     pub const fn set_applies_first(&mut self, applies_first: bool) {
         self.applies_first = applies_first;
     }

@@ -46,8 +46,10 @@ impl Raft {
                     break;
                 }
             }
-            // If there are no more entries to send, a new commit index is sent at the next tick.
-            let has_news = leading.is_tick && progress.commit_sent() < committed;
+            // Without more entries to send, a new commit index waits for the next tick, unless the
+            // followers act on their state.
+            let has_news =
+                (leading.is_tick || self.applies_first) && progress.commit_sent() < committed;
             if has_news || progress.is_heartbeat_due(now, pace, leading.read_arrived) {
                 progress.on_sent(now, committed);
                 let known = log.at(progress.matched).unwrap_or_else(|| log.base());

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use breccia_functions::{FunctionVersion, Functions};
-use breccia_node::{Consistency, Node, RequestContext};
+use breccia_node::{Node, RequestContext};
 use breccia_postgres_dialect::UserTable;
 use breccia_types::limits::REQUEST_DEADLINE_DEFAULT;
 use breccia_types::reduce::{Gaps, Meter, Misfits, Scope};
@@ -52,9 +52,6 @@ use crate::stage::{Query, Stage};
 use crate::typed::{Schemas, TypedRelations, schemas_of};
 use crate::view::{self, Used};
 use crate::{guard, nesting, notes, sizes};
-
-/// How long a query that allows partial results or stale reads waits for the list of tables.
-const TABLES_WITHIN: Duration = Duration::from_secs(1);
 
 /// Runs queries over the tables of this node's cluster. Every node must have been opened with the
 /// reductions of [`with_stages`](crate::with_stages).
@@ -291,18 +288,11 @@ impl Sql {
         }
     }
 
-    /// Lists the tables. Falls back to this node's own catalog if no majority responds and the
-    /// query does not need one.
     async fn tables(&self, asked: &Asked) -> Result<Vec<Arc<Table>>, RequestError> {
-        let is_stale = matches!(self.node.consistency(), Consistency::Stale { .. });
-        let needs_all = asked.gaps == Gaps::Refuse && !is_stale;
-        let within = if needs_all { asked.within } else { asked.within.min(TABLES_WITHIN) };
-        match timeout(within, self.node.tables()).await {
-            Ok(Ok(tables)) => Ok(tables),
-            Ok(Err(error)) if needs_all => Err(error),
-            Err(_) if needs_all => Err(RequestError::DeadlineExceeded),
-            Ok(Err(_)) | Err(_) => Ok(self.node.catalog().known_tables()),
-        }
+        let catalog = self.node.catalog();
+        let confirming = timeout(asked.within, catalog.confirm_tables(asked.gaps));
+        confirming.await.or(Err(RequestError::DeadlineExceeded))??;
+        Ok(catalog.known_tables())
     }
 
     /// The plan of a query, and whether it is only to be explained. Takes milliseconds.

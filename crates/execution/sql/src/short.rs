@@ -133,14 +133,8 @@ impl ShortPath {
         within: Duration,
     ) -> Option<ShortAnswer> {
         let table = Arc::clone(&statement.table);
-        // The commit checks the schema of buffered rows.
-        let is_buffered = overlay.is_some_and(|overlay| match &route {
-            Route::Keys { keys, .. } => keys.iter().all(|key| overlay.get(table.id, key).is_some()),
-            Route::Index { .. } => false,
-        });
-        // Like any query, this one sees all earlier changes of columns, made through any node.
-        if !is_buffered && !node.catalog().knows_current_tables() {
-            node.tables().await.ok()?;
+        if !node.catalog().has_lease() {
+            node.catalog().confirm_tables(Gaps::Refuse).boxed().await.ok()?;
         }
         let current = node.catalog().settled_table(&table.name)?;
         if !Arc::ptr_eq(&current, &table) && current != table {

@@ -34,7 +34,6 @@ pub struct RequestContext {
     /// Zero for none. A `Duration` would make the future of every request larger.
     lock_timeout_millis: u32,
     allows_future_versions: bool,
-    pub(crate) has_current_tables: bool,
 }
 
 impl RequestContext {
@@ -56,14 +55,6 @@ impl RequestContext {
     #[must_use]
     pub const fn allowing_future_versions(self) -> Self {
         Self { allows_future_versions: true, ..self }
-    }
-
-    /// States that the node has refreshed its tables since the request arrived, which saves a
-    /// lookup a second round trip to the meta shard.
-    #[doc(hidden)]
-    #[must_use]
-    pub const fn with_current_tables(self) -> Self {
-        Self { has_current_tables: true, ..self }
     }
 
     /// Limits each wait of a SQL write or a schema change for locks.

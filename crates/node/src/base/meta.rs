@@ -7,11 +7,13 @@ use breccia_meta::{ClusterState, MetaRefusal, MetaReply, MetaWrite};
 use breccia_router::{Consistency, Router, ShardRead};
 use breccia_schema::{Error, SqlState, violation};
 use breccia_types::limits::TABLES_MAX;
-use breccia_types::{Command, LogIndex, RequestError, RequestId, ShardId};
+use breccia_types::{Command, Level, LogIndex, RequestError, RequestId, ShardId};
 use bytes::Bytes;
-use tokio::time::Instant;
+use futures::future::{FutureExt, pending};
+use tokio::time::{Instant, timeout};
 
 use crate::base::context;
+use crate::base::lease::{Announcer, LEASE_HONORED, is_visible};
 use crate::base::outcome::{after_change, applied};
 use crate::base::view::ClusterView;
 
@@ -24,18 +26,52 @@ const FOLLOWED_WITHIN: Duration = Duration::from_secs(10);
 pub(crate) struct MetaLog {
     pub(crate) router: Router,
     pub(crate) cluster: Arc<ClusterView>,
+    pub(crate) announcer: Announcer,
 }
 
 impl MetaLog {
-    /// Applies a change exactly once, through whichever node leads the meta shard. The change is
-    /// visible on this node when this succeeds. If this node cannot catch up with the change, the
-    /// outcome is unknown.
-    pub(crate) async fn change(&self, write: &MetaWrite) -> Result<MetaReply, RequestError> {
-        self.submit(breccia_meta::encode_write(write)).await
+    /// Creates a handle that outwaits all leases instead of asking their holders.
+    pub(crate) fn new(router: Router, cluster: Arc<ClusterView>) -> Self {
+        Self { router, cluster, announcer: Arc::new(|_| pending().boxed()) }
     }
 
-    /// Like [`MetaLog::change`], for an encoded command.
+    /// Applies a change exactly once, through whichever node leads the meta shard. When this
+    /// succeeds, the change is visible on this node, and to statements on any node. If this node
+    /// cannot catch up with the change, the outcome is unknown.
+    pub(crate) async fn change(&self, write: &MetaWrite) -> Result<MetaReply, RequestError> {
+        let reply = self.commit(breccia_meta::encode_write(write)).await?;
+        if is_visible(write) {
+            self.announce().await;
+        }
+        Ok(reply)
+    }
+
+    /// Like [`MetaLog::change`], for an encoded command that statements can see.
     pub(crate) async fn submit(&self, payload: Bytes) -> Result<MetaReply, RequestError> {
+        let reply = self.commit(payload).await?;
+        self.announce().await;
+        Ok(reply)
+    }
+
+    /// Waits until every node with a lease has applied all that this node has. This cannot fail,
+    /// because any lease without those changes began before the call, and soon ends.
+    pub(crate) async fn announce(&self) {
+        if let Some(state) = self.cluster.state().filter(|it| it.level >= Level::SMALL_STATEMENTS) {
+            let _outwaited = timeout(LEASE_HONORED, (self.announcer)(state.applied)).await;
+        }
+    }
+
+    /// Waits until this node has applied every change that was announced before the call. With a
+    /// lease, this returns at once.
+    pub(crate) async fn confirm(&self) -> Result<(), RequestError> {
+        if self.cluster.lease.is_held() {
+            return Ok(());
+        }
+        // This node may have been the leader until its machine was suspended.
+        Box::pin(self.catch_up(Consistency::Strict)).await
+    }
+
+    async fn commit(&self, payload: Bytes) -> Result<MetaReply, RequestError> {
         let request_id = Some(RequestId::new(rand::random()));
         let command = Command { service: breccia_meta::SERVICE_ID, request_id, payload };
         let deadline = context::write_deadline();

@@ -5,6 +5,7 @@ pub(crate) mod catalog;
 pub(crate) mod context;
 pub(crate) mod digest;
 pub(crate) mod keys;
+pub(crate) mod lease;
 pub(crate) mod member_page;
 pub(crate) mod meta;
 pub(crate) mod names;

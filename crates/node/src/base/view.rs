@@ -21,6 +21,8 @@ use breccia_types::{
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
+use super::lease::Lease;
+
 /// The latest cluster state that this node has applied. Reading it never waits.
 pub(crate) struct ClusterView {
     /// The highest index that the meta shard reached while this node's replica could not follow.
@@ -28,6 +30,7 @@ pub(crate) struct ClusterView {
     /// States from before this index are not published.
     floor: AtomicU64,
     state: ArcSwapOption<ClusterState>,
+    pub(crate) lease: Lease,
     /// The bans in this node's own record, which the meta shard may not have recorded yet.
     own_bans: Mutex<BTreeSet<NodeId>>,
     rules: Arc<RetentionRules>,
@@ -56,6 +59,7 @@ impl ClusterView {
             missed: AtomicU64::default(),
             floor: AtomicU64::default(),
             state: ArcSwapOption::empty(),
+            lease: Lease::default(),
             own_bans: Mutex::default(),
             rules,
             changes: watch::Sender::new(()),

@@ -11,7 +11,7 @@ use std::time::Duration;
 use breccia_activity::slots::SlotPeriod;
 use breccia_tls::{Invitation, Keyring};
 use breccia_transport::{Call, Method, Refusal, Transport, TransportError};
-use breccia_types::{ClusterId, KeysHeld, Member, NodeId, ReplicaId, ShardId};
+use breccia_types::{ClusterId, KeysHeld, LogIndex, Member, NodeId, ReplicaId, ShardId};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use serde::{Deserialize, Serialize};
@@ -21,6 +21,7 @@ use crate::backup::{BackupRequest, BackupResponse};
 use crate::cluster::driver::preview::{MovePlan, PlannedChange};
 use crate::cluster::driver::shortages::SpaceShortage;
 use crate::cluster::leaders::LeaderReport;
+use crate::cluster::leases::LeaseRequest;
 use crate::cluster::probe::Probe;
 use crate::cut::{CutRequest, CutResponse};
 use crate::handles::ClusterHandle;
@@ -157,6 +158,8 @@ pub(crate) enum Ask {
     Attempt { attempt: u64 },
     /// Report the old transactions and long waits in the shards that the node leads.
     Transactions,
+    /// Take part in the leases on the catalog.
+    Lease { request: LeaseRequest },
 }
 
 /// A control response.
@@ -252,6 +255,9 @@ pub(crate) enum Answer {
     Attempt { is_working: bool },
     /// The response to [`Ask::Transactions`].
     Transactions { overdue: Vec<Overdue> },
+    /// A lease on the catalog, which began `age` before it was requested. It is valid once the holder
+    /// has applied the entry at `index`.
+    Lease { index: LogIndex, age: Duration },
     /// The request succeeded.
     Done,
     /// The response to [`Ask::Recover`].

@@ -13,6 +13,7 @@ pub(crate) mod formation;
 pub(crate) mod founding;
 pub(crate) mod join;
 pub(crate) mod leaders;
+mod leases;
 pub(crate) mod members;
 pub(crate) mod membership;
 pub(crate) mod missed;

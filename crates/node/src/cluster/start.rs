@@ -26,6 +26,7 @@ use super::driver::splits::DeclinedSplits;
 use super::driver::{DriverWaker, StuckShards};
 use super::formation::Formation;
 use super::join::JoinError;
+use super::leases::Leases;
 use super::membership::{FailureDetector, Views};
 use super::route_table::CachedRoutes;
 use super::upgrade::level_required_of_peers;
@@ -169,8 +170,13 @@ impl Starting {
         storage: &storage::Handle,
         requests: &requests::Handle,
     ) -> Result<Handle, OpenError> {
-        let meta = MetaLog { router: requests.router.clone(), cluster: Arc::clone(&self.cluster) };
-        let control = self.control(shared, &meta);
+        let leases = Leases::new(shared);
+        let meta = MetaLog {
+            router: requests.router.clone(),
+            cluster: Arc::clone(&self.cluster),
+            announcer: Arc::clone(&leases).announcer(),
+        };
+        let control = self.control(shared, &meta, leases);
         let watching = self.meet_cluster(shared, &storage.replicas, requests, &control).await?;
         storage.replicas.follow_placement().await?;
         let follow_keys = Arc::new(FollowKeys {
@@ -201,7 +207,7 @@ impl Starting {
     }
 
     /// Creates the handler for control requests from other nodes.
-    fn control(&self, shared: &NodeShared, meta: &MetaLog) -> Control {
+    fn control(&self, shared: &NodeShared, meta: &MetaLog, leases: Arc<Leases>) -> Control {
         let cluster = Arc::clone(&self.cluster);
         let key_issuer = KeyIssuer {
             audit: Arc::clone(&self.audit),
@@ -225,6 +231,7 @@ impl Starting {
             activity: Arc::clone(&shared.activity),
             latest_look: LatestLook::default(),
             declined_splits: DeclinedSplits::default(),
+            leases,
         }
     }
 }

@@ -38,6 +38,7 @@ pub(crate) fn run(inner: &Arc<NodeInner>) {
     tasks.spawn("placement-driver", driver.run(stop()));
     tasks.spawn("split-switch", switch_sealed(node.wiring().splitter(), stop()));
     tasks.spawn("feature-level", follow_level(shards(), cluster(), shared.network.clone(), stop()));
+    tasks.spawn("catalog-lease", Arc::clone(&control.leases).keep_renewing(stop()));
     tasks.spawn("upgrade", finish_when_ready(WeakNode::new(inner), stop()));
     tasks.spawn("key-sync", Arc::clone(&own.follow_keys).run(stop()));
     tasks.spawn("permission-sync", permission_sync::keep_current(meta.clone(), shards(), stop()));

@@ -9,6 +9,7 @@ use breccia_meta::{MetaReply, MetaWrite};
 use breccia_router::{Consistency, LocalShards};
 use breccia_types::kv::KvWrite;
 use breccia_types::redis::Database;
+use breccia_types::reduce::Gaps;
 use breccia_types::table::{PREVIOUS_SUFFIX, STAGED_SUFFIX, check_name};
 use breccia_types::{Level, Partition, RequestError, Right, ShardId, Table, TableOptions};
 use futures::future::BoxFuture;
@@ -24,6 +25,8 @@ use crate::requests::check::check;
 
 /// How long a stale read waits for the leader of the meta shard before it uses a replica.
 const META_LEADER_PATIENCE: Duration = Duration::from_millis(500);
+/// How long a statement that allows partial results or stale reads waits for current tables.
+const OPTIONAL_CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Node {
     /// Returns the table with this name. A table that this node does not know may just have been
@@ -201,19 +204,43 @@ impl CatalogHandle {
         })
     }
 
-    /// Whether [`CatalogHandle::known_tables`] is certainly up to date, because this node holds the
-    /// lease of the meta shard or has refreshed them for the current request.
+    /// Whether this node has a lease, which proves that [`CatalogHandle::known_tables`] and the
+    /// permissions include every acknowledged change.
     #[doc(hidden)]
     #[must_use]
-    pub fn knows_current_tables(&self) -> bool {
-        if context::RequestContext::current().has_current_tables {
-            return true;
-        }
-        let local = &self.node.inner.requests.local;
-        local.shards.load().get(&ShardId::META).is_some_and(|meta| local.may_read_at_once(meta))
+    pub fn has_lease(&self) -> bool {
+        self.node.inner.shared.view.lease.is_held()
     }
 
-    /// Brings [`CatalogHandle::known_tables`] up to date, without listing them.
+    /// Waits until this node has every acknowledged change of tables and permissions, which costs
+    /// nothing with a lease. Stale reads and partial results need no majority, so they wait briefly.
+    ///
+    /// # Errors
+    /// Any error of reading the meta shard, unless the statement needs no majority.
+    #[doc(hidden)]
+    pub async fn confirm_tables(&self, gaps: Gaps) -> Result<(), RequestError> {
+        if self.has_lease() {
+            return Ok(());
+        }
+        let meta = &self.node.inner.cluster.meta;
+        if matches!(self.node.consistency, Consistency::Stale { .. }) {
+            let _optional = timeout(OPTIONAL_CONFIRMATION_TIMEOUT, self.refresh_tables()).await;
+        } else if gaps == Gaps::Refuse {
+            meta.confirm().await.map_err(|error| self.node.access().reasons().of(error))?;
+        } else {
+            let _optional = timeout(OPTIONAL_CONFIRMATION_TIMEOUT, meta.confirm()).await;
+        }
+        Ok(())
+    }
+
+    /// Waits until later statements on any node see the tables that this node knows now.
+    #[doc(hidden)]
+    pub fn announce_tables(&self) -> BoxFuture<'_, ()> {
+        Box::pin(self.node.inner.cluster.meta.announce())
+    }
+
+    /// Brings [`CatalogHandle::known_tables`] up to date, even with changes that are not yet
+    /// acknowledged.
     ///
     /// # Errors
     /// Any error of reading the meta shard.

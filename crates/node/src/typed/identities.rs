@@ -8,7 +8,7 @@ use std::time::Duration;
 use breccia_meta::rules::typed::TypedChange;
 use breccia_meta::rules::typed::identities::{CounterChange, value_max};
 use breccia_meta::{ClusterState, MetaReply, MetaWrite};
-use breccia_types::{RequestError, Table, TableId, Violation};
+use breccia_types::{Level, RequestError, Table, TableId, Violation};
 use futures::future::BoxFuture;
 use tokio::sync::{Mutex, OwnedMutexGuard};
 use tokio::time::{Instant, sleep, timeout_at};
@@ -24,8 +24,8 @@ const BLOCK_VALUES_MAX: u32 = 128_000;
 const BLOCK_LIFE_MIN: Duration = Duration::from_secs(1);
 /// A column has room for at least this many blocks, so that restarts do not exhaust a `smallint`.
 const BLOCKS_MIN: i64 = 1_000;
-/// How long a node uses a block before it asks the meta shard whether the counter was moved.
-const BLOCK_LEASE: Duration = Duration::from_millis(250);
+/// How long a node below [`Level::SMALL_STATEMENTS`] may draw from an invalidated block.
+const UNANNOUNCED_BLOCK_LIFE: Duration = Duration::from_millis(275);
 
 /// The blocks that a node has reserved.
 #[derive(Default)]
@@ -44,7 +44,6 @@ struct Block {
     unused: Range<i64>,
     size: u32,
     reserved_at: Option<Instant>,
-    leased_until: Option<Instant>,
     /// A value above which all blocks of this epoch are known to lie.
     floor: Option<i64>,
 }
@@ -107,19 +106,21 @@ impl TypedTables {
             if self.catalog.change_audited(&write).await.map_err(after_change)? != MetaReply::Done {
                 return Err(outdated(table));
             }
-            Self::outwait_leases().await;
+            self.announce_counters().await;
             Ok(())
         })
     }
 
     /// Waits until no node draws from a block that was invalidated before the call.
-    pub async fn outwait_leases() {
-        // The margin covers clocks that run at different rates.
-        sleep(BLOCK_LEASE + BLOCK_LEASE / 10).await;
+    pub async fn announce_counters(&self) {
+        if self.meta.cluster.state().is_some_and(|state| state.level < Level::SMALL_STATEMENTS) {
+            sleep(UNANNOUNCED_BLOCK_LIFE).await;
+        }
+        self.meta.announce().await;
     }
 
     /// Makes an identity column continue above a value that a row is about to be given.
-    /// Other nodes are certain to do so only after [`TypedTables::outwait_leases`].
+    /// Other nodes are certain to do so only after [`TypedTables::announce_counters`].
     ///
     /// # Errors
     /// As [`TypedTables::next_identities`].
@@ -142,8 +143,7 @@ impl TypedTables {
             }
             let CounterId { family, column } = sequence.id;
             let epoch = self.meta.cluster.known_state()?.rules.typed.epoch(family, column);
-            let leased_until = sequence.block.leased_until;
-            *sequence.block = Block { epoch, leased_until, floor: Some(used), ..Block::default() };
+            *sequence.block = Block { epoch, floor: Some(used), ..Block::default() };
             Ok(())
         })
     }
@@ -157,17 +157,12 @@ impl TypedTables {
         let column = state.schema(table.id).and_then(|schema| schema.column(column));
         let column = column.filter(|it| it.identity.is_some()).ok_or_else(|| outdated(table))?;
         let id = CounterId { family: state.rules.typed.family(table.id), column: column.id.0 };
-        let called_at = Instant::now();
+        self.meta.confirm().await.map_err(definite)?;
         let locking = self.reservations.block(id, &state).lock_owned();
         let mut block = timeout_at(context::deadline(), locking).await.or(Err(BUSY))?;
-        if block.leased_until <= Some(called_at) {
-            let asked_at = Instant::now();
-            Box::pin(self.meta.refresh()).await.map_err(definite)?;
-            block.leased_until = Some(asked_at + BLOCK_LEASE);
-        }
         let epoch = self.meta.cluster.known_state()?.rules.typed.epoch(id.family, id.column);
         if block.epoch < epoch {
-            *block = Block { epoch, leased_until: block.leased_until, ..Block::default() };
+            *block = Block { epoch, ..Block::default() };
         }
         Ok(Sequence { table, id, value_max: value_max(column), block })
     }
@@ -187,9 +182,7 @@ impl TypedTables {
             return Err(outdated(sequence.table));
         };
         let reserved_at = Some(Instant::now());
-        let leased_until = sequence.block.leased_until;
-        *sequence.block =
-            Block { epoch, unused: after..last, size, reserved_at, leased_until, floor: None };
+        *sequence.block = Block { epoch, unused: after..last, size, reserved_at, floor: None };
         Ok(())
     }
 }

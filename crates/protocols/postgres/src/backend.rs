@@ -13,7 +13,7 @@ use breccia_postgres_dialect::{Catalog, Translation, UserTable};
 use breccia_postgres_values::{Error, Result, Type, Value};
 use breccia_resources::memory::Account;
 use bytes::Bytes;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, Either, Ready};
 use futures::stream::BoxStream;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_util::sync::CancellationToken;
@@ -75,7 +75,8 @@ pub trait Database: Send + Sync {
     ///
     /// # Errors
     /// If the user's credentials are no longer valid. An error of class 28 closes the connection.
-    fn catalog(&self) -> BoxFuture<'_, Result<Arc<Catalog>>>;
+    /// 40001 if the tables may be outdated, unless `options` allow stale or partial results.
+    fn catalog(&self, options: QueryOptions) -> CatalogFuture<'_>;
 
     /// Checks the user's permissions, and runs a query. Dropping the stream cancels the query. A
     /// query that cannot deliver all of its rows must yield an error.
@@ -135,6 +136,10 @@ pub trait Database: Send + Sync {
     /// Records a statement that has ended, for the log of slow requests and the audit log.
     fn record(&self, statement: &StatementRecord<'_>);
 }
+
+/// The result of [`Database::catalog`], which is usually known at once.
+pub type CatalogFuture<'a> =
+    Either<Ready<Result<Arc<Catalog>>>, BoxFuture<'a, Result<Arc<Catalog>>>>;
 
 /// A statement that changes rows.
 pub enum Change<'a> {

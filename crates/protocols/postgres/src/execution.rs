@@ -156,7 +156,7 @@ impl Execution<'_> {
     }
 
     async fn refresh(&mut self) -> Result<()> {
-        let catalog = self.database().catalog().await?;
+        let catalog = self.database().catalog(Default::default()).await?;
         self.catalog = catalog;
         if self.cancel.is_cancelled() { Err(canceling("user request")) } else { Ok(()) }
     }

@@ -34,7 +34,7 @@ mod metrics;
 mod workers;
 
 pub use backend::{
-    Backend, Change, Database, Login, QueryEvent, QueryMode, QueryOptions, Results,
+    Backend, CatalogFuture, Change, Database, Login, QueryEvent, QueryMode, QueryOptions, Results,
     StatementRecord, Stream, WriteRequest,
 };
 pub use cancel::CancelKey;

@@ -98,7 +98,7 @@ impl Standalone {
             } = call;
             let cancel = CancellationToken::new();
             let now = Timestamp::now();
-            let catalog = database.catalog().await?;
+            let catalog = database.catalog(Default::default()).await?;
             let mut execution = Execution {
                 catalog,
                 context: Context {
@@ -142,7 +142,7 @@ async fn transact(
     let Plan { first: mut bound, rest } = plan;
     let mut completed = execute(execution, &bound, interruption).await?;
     for step in rest {
-        let catalog = execution.database().catalog().await?;
+        let catalog = execution.database().catalog(Default::default()).await?;
         execution.catalog = catalog;
         bound = tokio::select! {
             bound = step.bind_on_worker(execution) => bound?,

@@ -27,12 +27,6 @@ impl Execution<'_> {
         let applying =
             transaction.apply_with(&self.table, edits, codec, self.prepared.reveals_rows);
         let error = match self.request.interruptible(applying.map(Ok::<_, Error>)).await? {
-            // Without an edit, no shard would notice that the plan is outdated.
-            Ok(_)
-                if !transaction.has_written(self.table.id) && self.has_changed().boxed().await =>
-            {
-                return Ok(Some(Outcome::Outdated));
-            }
             Ok(changed) => return self.result(changed, Some(list.returned)).await.map(Some),
             Err(RequestError::GuardFailed { .. }) => return Ok(None),
             Err(RequestError::Violation(found)) if self.has_lost_race(&found, *had_duplicate) => {

@@ -17,6 +17,7 @@ use crate::cluster::cancellations::Cancellations;
 use crate::cluster::driver::preview::{LatestLook, PlannedChange};
 use crate::cluster::driver::splits::DeclinedSplits;
 use crate::cluster::leaders::LeaderReport;
+use crate::cluster::leases::{LeaseRequest, Leases};
 use crate::cluster::probe::Probe;
 use crate::cluster::replica_health::ReplicaHealth;
 use crate::node::Node;
@@ -41,6 +42,7 @@ pub(crate) struct Control {
     pub(crate) activity: Arc<Activity>,
     pub(crate) latest_look: LatestLook,
     pub(crate) declined_splits: DeclinedSplits,
+    pub(crate) leases: Arc<Leases>,
 }
 
 impl Handler for Control {
@@ -138,6 +140,7 @@ impl Control {
                     |node: Node| async move { node.statistics().serve_inspection(request).await };
                 self.on_node(serve, |response| Answer::Inspect { response }).await
             }
+            Ask::Lease { request } => self.serve_lease(request).await,
             Ask::Cancel { key } => self.cancel(key),
             Ask::Attempt { attempt } => self.report_attempt(attempt),
             Ask::Transactions => self.report_transactions(),
@@ -147,6 +150,12 @@ impl Control {
                 None => Answer::NotDone { reason: format!("this node has no replica of {shard}") },
             },
         }
+    }
+
+    async fn serve_lease(&self, request: LeaseRequest) -> Answer {
+        self.leases.serve(request).await.unwrap_or_else(|| Answer::NotDone {
+            reason: "this node does not lead the meta shard, or has not caught up".to_owned(),
+        })
     }
 
     async fn report_backlog(&self) -> Answer {

@@ -61,7 +61,7 @@ impl<'a> Transactions<'a> {
 
 impl Upkeep {
     pub(crate) fn new(cluster: &Arc<NodeCluster>) -> Self {
-        let meta = MetaLog { router: cluster.router.clone(), cluster: Arc::clone(&cluster.view) };
+        let meta = MetaLog::new(cluster.router.clone(), Arc::clone(&cluster.view));
         Self { cluster: Arc::clone(cluster), meta }
     }
 

@@ -122,7 +122,8 @@ impl Connection<'_> {
         if let Some(catalog) = &self.catalog {
             return Ok(Arc::clone(catalog));
         }
-        let catalog = self.socket.wait(self.client.database.catalog()).await?;
+        let options = self.settings.values().query;
+        let catalog = self.socket.wait(self.client.database.catalog(options)).await?;
         Ok(Arc::clone(self.catalog.insert(catalog)))
     }
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use breccia_postgres::{
-    Backend, CancelKey, Change, Database, Login, QueryEvent, QueryOptions, Results,
+    Backend, CancelKey, CatalogFuture, Change, Database, Login, QueryEvent, QueryOptions, Results,
     StatementRecord, Stream, WriteRequest,
 };
 use breccia_postgres_dialect::ddl::{DdlSyntax, Defined};
@@ -140,15 +140,15 @@ impl Database for MockNode {
         "postgres"
     }
 
-    fn catalog(&self) -> BoxFuture<'_, Result<Arc<Catalog>>> {
-        Box::pin(async {
+    fn catalog(&self, _: QueryOptions) -> CatalogFuture<'_> {
+        CatalogFuture::Right(Box::pin(async {
             let mut state = self.state();
             state.calls.push("catalog");
             if state.is_user_removed {
                 return Err(Error::new(SqlState::INVALID_AUTHORIZATION_SPECIFICATION, "no user"));
             }
             Ok(Arc::clone(&state.catalog))
-        })
+        }))
     }
 
     fn query(&self, translation: Translation, options: QueryOptions) -> Results {

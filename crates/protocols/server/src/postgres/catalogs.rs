@@ -2,25 +2,16 @@
 
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};
-use std::time::Duration;
 
 use breccia_node::Node;
 use breccia_postgres_dialect::{Catalog, UserTable};
 use breccia_sql::postgres::user_table;
 use parking_lot::Mutex;
-use tokio::time::timeout;
-
-use super::refresh::SharedRefresh;
-
-/// How long a statement waits for the meta shard before it is analyzed with the tables that the node
-/// knows. Without this limit, `select 1` and stale reads would need a majority.
-const REFRESH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The catalogs of one node.
 pub(crate) struct Catalogs {
     /// A handle with full access.
     node: Node,
-    refresh: SharedRefresh,
     cache: Mutex<Cache>,
 }
 
@@ -35,19 +26,7 @@ struct Cache {
 
 impl Catalogs {
     pub(crate) fn new(node: Node) -> Self {
-        Self { node, refresh: SharedRefresh::new(), cache: Mutex::default() }
-    }
-
-    /// Tries to apply all earlier changes of tables and permissions, made through any node. Returns
-    /// whether that has succeeded.
-    pub(super) async fn refresh(&self) -> bool {
-        if self.node.catalog().knows_current_tables() {
-            return true;
-        }
-        let refreshing =
-            self.refresh.run(async { self.node.catalog().refresh_tables().await.is_ok() });
-        self.node.reports().reaches_majority()
-            && timeout(REFRESH_TIMEOUT, refreshing).await.unwrap_or(false)
+        Self { node, cache: Mutex::default() }
     }
 
     /// Returns the tables that the user of a handle may see.

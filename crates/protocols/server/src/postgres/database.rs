@@ -1,17 +1,15 @@
 //! Runs the statements of one PostgreSQL connection, or one API call, with its user's permissions.
 
 use std::net::IpAddr;
-use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
 use breccia_activity::{Source, Subject, trace};
 use breccia_node::passes::PassRequest;
-use breccia_node::{Consistency, Node, RequestContext, StatementId};
+use breccia_node::{Consistency, Node, StatementId};
 use breccia_postgres::{
-    Change, Database, Login, QueryEvent, QueryMode, QueryOptions, Results, StatementRecord,
-    WriteRequest,
+    CatalogFuture, Change, Database, Login, QueryEvent, QueryMode, QueryOptions, Results,
+    StatementRecord, WriteRequest,
 };
 use breccia_postgres_dialect::ddl::{DdlSyntax, Defined};
 use breccia_postgres_dialect::write::{Isolation, Outcome, Written};
@@ -22,9 +20,9 @@ use breccia_sql::postgres::{Event, Mode, error_of};
 use breccia_sql::{Asked, Sql};
 use breccia_statements::{Request, Statements, Transaction};
 use breccia_types::reduce::{Gaps, Misfits};
-use breccia_types::{RequestId, Right, User};
-use futures::future::{BoxFuture, TryFutureExt};
-use futures::stream::{self, StreamExt};
+use breccia_types::{RequestError, RequestId, Right, User};
+use futures::future::{BoxFuture, Either, TryFutureExt, ready};
+use futures::stream::StreamExt;
 use parking_lot::Mutex;
 
 use super::catalogs::Catalogs;
@@ -42,8 +40,6 @@ pub(crate) struct NodeDatabase {
     client: IpAddr,
     catalogs: Arc<Catalogs>,
     cached: Mutex<Option<CachedCatalog>>,
-    /// Whether the latest catalog was confirmed by the meta shard, and no query has used it yet.
-    is_confirmed: AtomicBool,
 }
 
 struct CachedCatalog {
@@ -66,7 +62,6 @@ impl NodeDatabase {
             client: login.peer.ip().to_canonical(),
             catalogs,
             cached: Mutex::default(),
-            is_confirmed: AtomicBool::new(false),
         }
     }
 
@@ -122,12 +117,13 @@ impl NodeDatabase {
         }
     }
 
-    fn visible_tables(&self) -> Arc<Catalog> {
+    fn visible_tables(&self) -> Result<Arc<Catalog>> {
+        self.node.access().check_signed_in().map_err(|error| error_of(error.into()))?;
         let committed = self.committed_tables();
-        match self.transaction() {
+        Ok(match self.transaction() {
             Some(transaction) => transaction.catalog(committed),
             None => committed,
-        }
+        })
     }
 
     fn committed_tables(&self) -> Arc<Catalog> {
@@ -172,19 +168,23 @@ impl Database for NodeDatabase {
         self.node.access().check_right_on(right, table).is_ok()
     }
 
-    fn catalog(&self) -> BoxFuture<'_, Result<Arc<Catalog>>> {
-        Box::pin(async move {
-            let is_confirmed = self.catalogs.refresh().await;
-            self.is_confirmed.store(is_confirmed, Ordering::Relaxed);
-            self.node.access().check_signed_in().map_err(|error| error_of(error.into()))?;
-            Ok(self.visible_tables())
-        })
+    fn catalog(&self, options: QueryOptions) -> CatalogFuture<'_> {
+        if self.node.catalog().has_lease() {
+            return Either::Left(ready(self.visible_tables()));
+        }
+        Either::Right(Box::pin(async move {
+            let stale =
+                options.staleness_max.map(|max| self.node.reading(Consistency::Stale { max }));
+            let catalog = stale.as_ref().unwrap_or(&self.node).catalog();
+            catalog.confirm_tables(gaps(options)).await.map_err(tables_unavailable)?;
+            self.visible_tables()
+        }))
     }
 
     fn query(&self, translation: Translation, options: QueryOptions) -> Results {
         let asked = Asked {
             misfits: Misfits::skipped_if(options.skips_unfit_rows),
-            gaps: if options.allows_partial { Gaps::Allow } else { Gaps::Refuse },
+            gaps: gaps(options),
             ..Asked::default()
         };
         let mode = match options.mode {
@@ -199,14 +199,7 @@ impl Database for NodeDatabase {
         let overlaid = self.transaction().map(|it| it.reader(sql));
         let sql = overlaid.as_ref().unwrap_or(sql);
         let consistent = options.is_consistent.then(|| sql.clone().consistent());
-        let mut events =
-            consistent.as_ref().unwrap_or(sql).query_postgres(translation, asked, mode);
-        let mut request = RequestContext::default();
-        if self.is_confirmed.swap(false, Ordering::Relaxed) {
-            request = request.with_current_tables();
-        }
-        let events =
-            stream::poll_fn(move |context| pin!(request.scope(events.next())).poll(context));
+        let events = consistent.as_ref().unwrap_or(sql).query_postgres(translation, asked, mode);
         Box::pin(events.map(move |event: Result<Event>| -> Result<QueryEvent> {
             let event = event?;
             if let Some(check) = &revocation_check {
@@ -239,19 +232,18 @@ impl Database for NodeDatabase {
         request: WriteRequest<'a>,
     ) -> BoxFuture<'a, Result<Defined>> {
         Box::pin(async move {
-            // With outdated tables, `drop table if exists` could succeed and leave its table.
-            if !self.is_confirmed.load(Ordering::Relaxed) {
-                self.node.catalog().refresh_tables().await.map_err(|error| {
-                    let message = format!("cannot read the current tables: {error}");
-                    Error::new(SqlState::SERIALIZATION_FAILURE, message)
-                })?;
-                if !std::ptr::eq(&*self.visible_tables(), request.host.scope().catalog) {
-                    return Ok(Defined::Outdated);
-                }
+            // A lease omits changes that are committed but not yet acknowledged.
+            let catalog = self.node.catalog();
+            catalog.refresh_tables().await.map_err(tables_unavailable)?;
+            if !std::ptr::eq(&*self.visible_tables()?, request.host.scope().catalog) {
+                return Ok(Defined::Outdated);
             }
             let transaction = self.transaction();
             let request = self.request_in(transaction.as_ref(), request)?;
-            self.statements.define(syntax, types, request).await
+            let defined = self.statements.define(syntax, types, request).await;
+            // Another node may have made the change, as the driver of a pass or for another client.
+            catalog.announce_tables().await;
+            defined
         })
     }
 
@@ -300,4 +292,16 @@ impl Database for NodeDatabase {
             }
         });
     }
+}
+
+const fn gaps(options: QueryOptions) -> Gaps {
+    if options.allows_partial { Gaps::Allow } else { Gaps::Refuse }
+}
+
+fn tables_unavailable(error: RequestError) -> Error {
+    if error == RequestError::ShuttingDown {
+        return error_of(error.into());
+    }
+    Error::new(SqlState::SERIALIZATION_FAILURE, format!("cannot read the current tables: {error}"))
+        .with_hint("Use another node, or set breccia.max_staleness to read without a majority.")
 }

@@ -7,7 +7,6 @@ mod backend;
 mod database;
 
 mod catalogs;
-mod refresh;
 mod revocation;
 
 pub(crate) use catalogs::Catalogs;

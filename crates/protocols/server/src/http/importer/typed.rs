@@ -106,7 +106,7 @@ impl TypedImport {
     /// Waits until no node can generate an identity that a row has supplied.
     pub(super) async fn finish(self) {
         if self.has_raised {
-            TypedTables::outwait_leases().await;
+            self.tables.announce_counters().await;
         }
     }
 }
