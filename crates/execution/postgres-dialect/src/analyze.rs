@@ -2,6 +2,7 @@
 
 mod analyzer;
 mod hints;
+mod lifting;
 mod namespace;
 
 mod ctes;
@@ -34,7 +35,9 @@ use breccia_postgres_values::{Error, Result, SqlState, Type};
 use crate::translate::LookupCache;
 use crate::tree::{Expr, ExprKind, Query};
 use crate::{QuerySyntax, Scope, UserTable};
-use analyzer::Analyzer;
+pub(crate) use analyzer::Analyzer;
+pub(crate) use coercion::{Folding, number_value};
+pub(crate) use lifting::Lifting;
 use locking::Locking;
 
 /// A query whose names and types are resolved. It is valid until a table that it names changes.
@@ -82,27 +85,31 @@ pub fn analyze(
     parameters: &[Option<Type>],
     scope: &Scope<'_>,
 ) -> Result<Analyzed> {
-    let parameters = parameters.iter().map(|ty| ty.unwrap_or(Type::UNKNOWN)).collect();
-    let mut analyzer = Analyzer::new(*scope, parameters);
-    analyzer.may_lock = true;
-    let mut query = *analyzer.query(&syntax.0)?;
-    let mut roots = Vec::new();
-    query.roots(&mut roots);
-    check(&roots, &analyzer.parameters)?;
-    // Names are not truncated earlier, because those of Breccia's tables may be longer.
-    for output in &mut query.outputs {
-        output.name.truncate(output.name.floor_char_boundary(NAME_BYTES_MAX));
-    }
-    Ok(Analyzed {
-        query,
-        parameters: analyzer.parameters,
-        tables: analyzer.tables,
-        lookup: LookupCache::default(),
-        locking: analyzer.locking.filter(|locking| !locking.tables.is_empty()),
-    })
+    Analyzer::declaring(*scope, parameters).analyzed(syntax)
 }
 
-/// Makes the checks that need the finished tree.
+impl<'a> Analyzer<'a> {
+    pub(crate) fn analyzed(&mut self, syntax: &'a QuerySyntax) -> Result<Analyzed> {
+        self.may_lock = true;
+        let mut query = *self.query(&syntax.0)?;
+        let mut roots = Vec::new();
+        query.roots(&mut roots);
+        check(&roots, self.bound_parameters())?;
+        // Names are not truncated earlier, because those of Breccia's tables may be longer.
+        for output in &mut query.outputs {
+            output.name.truncate(output.name.floor_char_boundary(NAME_BYTES_MAX));
+        }
+        Ok(Analyzed {
+            query,
+            parameters: self.parameters.clone(),
+            tables: std::mem::take(&mut self.tables),
+            lookup: LookupCache::default(),
+            locking: self.locking.take().filter(|locking| !locking.tables.is_empty()),
+        })
+    }
+}
+
+/// Makes the checks that need the finished tree. `parameters` are those that the client binds.
 fn check(roots: &[&Expr], parameters: &[Type]) -> Result<()> {
     let failure = |state, index: usize| {
         fail(state, format!("could not determine data type of parameter ${}", index + 1))
@@ -113,7 +120,7 @@ fn check(roots: &[&Expr], parameters: &[Type]) -> Result<()> {
     let mut outcome = Ok(());
     let mut visit = |expr: &Expr| match (&expr.kind, expr.ty) {
         _ if outcome.is_err() => {}
-        (ExprKind::Parameter(index), Type::UNKNOWN) => {
+        (ExprKind::Parameter(index), Type::UNKNOWN) if *index < parameters.len() => {
             outcome = failure(SqlState::AMBIGUOUS_PARAMETER, *index)
         }
         _ => outcome = containers::check_vector_casts(expr),

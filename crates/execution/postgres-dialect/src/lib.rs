@@ -10,6 +10,7 @@ pub mod statement;
 pub mod syntax;
 
 mod analyze;
+pub mod template;
 pub mod tree;
 
 pub mod catalog;

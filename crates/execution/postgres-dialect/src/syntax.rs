@@ -11,6 +11,7 @@ mod operands;
 mod operators;
 mod parser;
 mod queries;
+mod shape;
 mod sources;
 mod tokens;
 mod types;
@@ -19,6 +20,8 @@ pub(crate) mod writes;
 use breccia_postgres_values::Result;
 
 pub(crate) use parser::{Parser, syntax_error, too_complex};
+pub(crate) use shape::Literal;
+pub use shape::{SHAPE_BYTES_MAX, Shape};
 pub use tokens::{Token, TokenKind, tokenize};
 
 /// The size of a text of statements.

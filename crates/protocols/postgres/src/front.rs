@@ -11,8 +11,9 @@ use crate::backend::{Backend, Stream};
 use crate::cancel::{CancelKey, CancelRegistry};
 use crate::connection::Connection;
 use crate::interrupts::Interrupts;
-use crate::limits::ALLOWANCE_BYTES;
+use crate::limits::{ALLOWANCE_BYTES, PLAN_CACHE_BYTES_MAX, PLAN_CACHE_BYTES_MIN};
 use crate::metrics::Metrics;
+use crate::plans::PlanCache;
 use crate::socket::Socket;
 use crate::startup;
 use crate::workers::Workers;
@@ -31,6 +32,7 @@ pub(crate) struct Shared {
     pub(crate) metrics: Metrics,
     pub(crate) cancels: CancelRegistry,
     pub(crate) workers: Arc<Workers>,
+    pub(crate) plans: Arc<PlanCache>,
     memory: MemoryPool,
 }
 
@@ -38,11 +40,14 @@ impl Front {
     /// Creates a front end whose connections draw on this pool.
     #[must_use]
     pub fn new(backend: Arc<dyn Backend>, memory: MemoryPool) -> Self {
+        let plan_bytes =
+            (memory.usage().capacity_bytes / 4).clamp(PLAN_CACHE_BYTES_MIN, PLAN_CACHE_BYTES_MAX);
         Self(Arc::new(Shared {
             backend,
             metrics: Metrics::default(),
             cancels: CancelRegistry::default(),
             workers: Arc::new(Workers::new()),
+            plans: Arc::new(PlanCache::new(plan_bytes)),
             memory,
         }))
     }

@@ -21,6 +21,7 @@ mod connection;
 mod copy;
 mod execution;
 mod parameters;
+mod plans;
 mod portal;
 mod prepared;
 mod session;

@@ -20,6 +20,10 @@ pub const CONNECTION_BYTES_MIN: usize = 128 << 20;
 pub const CATALOG_BYTES_MAX: usize = 256 << 20;
 /// The cache is also limited to the size of the node's pool, but not to less than this.
 pub const CATALOG_BYTES_MIN: usize = 64 << 20;
+/// The plans that the connections of a node share.
+pub const PLAN_CACHE_BYTES_MAX: usize = 64 << 20;
+/// The plans are also limited to a quarter of the node's pool, but not to less than this.
+pub const PLAN_CACHE_BYTES_MIN: usize = 8 << 20;
 /// The memory that a connection holds without drawing on the node's pool.
 pub const ALLOWANCE_BYTES: usize = 24 << 10;
 /// The size of the settings that a connection has changed.

@@ -23,6 +23,9 @@ struct Counters {
     received_bytes: Counter,
     sent_bytes: Counter,
     statements: Histogram,
+    plan_hits: Counter,
+    plan_misses: Counter,
+    plan_bytes: Gauge,
 }
 
 /// Counts a connection as open until it is dropped.
@@ -38,6 +41,9 @@ impl Default for Metrics {
             received_bytes: Counter::default(),
             sent_bytes: Counter::default(),
             statements: Histogram::new(exponential_buckets(0.000_25, 4.0, 10)),
+            plan_hits: Counter::default(),
+            plan_misses: Counter::default(),
+            plan_bytes: Gauge::default(),
         }))
     }
 }
@@ -52,6 +58,27 @@ impl Metrics {
     #[must_use]
     pub fn connected(&self) -> u64 {
         self.0.open.get().unsigned_abs()
+    }
+
+    /// The number of statements that have found their plan in the cache.
+    #[must_use]
+    pub fn plan_hits(&self) -> u64 {
+        self.0.plan_hits.get()
+    }
+
+    /// The size of the cached plans.
+    #[must_use]
+    pub fn plan_bytes(&self) -> u64 {
+        self.0.plan_bytes.get().unsigned_abs()
+    }
+
+    pub(crate) fn on_plan_hit(&self) {
+        self.0.plan_hits.inc();
+    }
+
+    pub(crate) fn on_plan_miss(&self, cached_bytes: u64) {
+        self.0.plan_misses.inc();
+        self.0.plan_bytes.set(cached_bytes.cast_signed());
     }
 
     pub(crate) fn on_connect(&self) -> OpenConnection<'_> {
@@ -92,6 +119,9 @@ impl Collector for Metrics {
         add("postgres_connections_accepted", "Connections accepted", &self.0.accepted)?;
         add("postgres_connections_refused", "Connections rejected at the limit", &self.0.refused)?;
         add("postgres_errors", "Error responses", &self.0.errors)?;
+        add("postgres_plan_cache_bytes", "Size of the cached plans", &self.0.plan_bytes)?;
+        add("postgres_plan_cache_hits", "Statements that found their plan", &self.0.plan_hits)?;
+        add("postgres_plan_cache_misses", "Statements that found no plan", &self.0.plan_misses)?;
         add("postgres_received_bytes", "Bytes received", &self.0.received_bytes)?;
         add("postgres_sent_bytes", "Bytes sent", &self.0.sent_bytes)?;
         add("postgres_statement_seconds", "Duration of statements", &self.0.statements)

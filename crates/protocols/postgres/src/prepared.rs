@@ -9,7 +9,7 @@ use breccia_postgres_dialect::syntax::TEXT_BYTES_MAX;
 use breccia_postgres_dialect::tree::{Body, Expr, ExprKind, Output, Query, Source};
 use breccia_postgres_dialect::write::Write;
 use breccia_postgres_dialect::{Analyzed, Budget, Catalog, local};
-use breccia_postgres_values::{Error, Result, SqlState, Timestamp, Type};
+use breccia_postgres_values::{Error, Result, SqlState, Timestamp, Type, Value};
 use breccia_resources::memory::Reservation;
 
 use crate::limits::EXCERPT_CHARS_MAX;
@@ -45,7 +45,12 @@ pub(crate) struct Prepared {
     pub(crate) plan: Option<Arc<Plan>>,
     /// The write that the statement is or contains.
     pub(crate) write: Option<Arc<WritePlan>>,
+    /// The types of the parameters that the client binds.
     pub(crate) parameter_types: Vec<Type>,
+    /// The further parameters of a shared plan, which stand for literals of the text.
+    pub(crate) literals: Arc<[Value]>,
+    /// The size of a shared plan. Whatever can keep it beyond its eviction is charged for it.
+    pub(crate) shared_bytes: usize,
 }
 
 /// The SQL text of one message.
@@ -62,14 +67,14 @@ pub(crate) struct Plan {
     /// Whether translating the query, or running it if it is local, is light work.
     pub(crate) is_light: bool,
     pub(crate) names: Namespace,
-    _memory: Reservation,
+    pub(crate) memory: Reservation,
 }
 
 /// An analyzed `insert`, `update` or `delete`.
 pub(crate) struct WritePlan {
     pub(crate) analyzed: Arc<Write>,
     pub(crate) names: Namespace,
-    _memory: Reservation,
+    pub(crate) memory: Reservation,
 }
 
 /// The state in which the names of a statement were resolved.
@@ -94,6 +99,31 @@ impl NamedStatement {
 }
 
 impl Prepared {
+    /// The statement at `index` of a script, before it has a command or a plan.
+    pub(crate) fn empty(script: &Arc<Script>, index: usize) -> Self {
+        Self {
+            script: Arc::clone(script),
+            index,
+            command: None,
+            plan: None,
+            write: None,
+            parameter_types: Vec::new(),
+            literals: Arc::default(),
+            shared_bytes: 0,
+        }
+    }
+
+    /// Returns all parameters of the plan, given those that the client has bound.
+    pub(crate) fn with_literals(&self, bound: Arc<[Value]>) -> Arc<[Value]> {
+        if self.literals.is_empty() {
+            bound
+        } else if bound.is_empty() {
+            Arc::clone(&self.literals)
+        } else {
+            bound.iter().chain(&*self.literals).cloned().collect()
+        }
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         self.command.is_none() && self.plan.is_none() && self.write.is_none()
     }
@@ -106,12 +136,13 @@ impl Prepared {
         }
     }
 
-    /// Returns the types of the parameters of the query or the write.
+    /// Returns the types of the parameters in the text of the query or the write.
     pub(crate) fn inner_types(&self) -> Result<&[Type]> {
-        Ok(match &self.write {
+        let types = match &self.write {
             Some(write) => write.analyzed.parameters.as_slice(),
             None => self.plan()?.analyzed.parameters.as_slice(),
-        })
+        };
+        Ok(types.get(..types.len() - self.literals.len()).unwrap_or_default())
     }
 
     pub(crate) fn plan(&self) -> Result<&Arc<Plan>> {
@@ -178,7 +209,8 @@ impl Plan {
             }
         });
         let tree_bytes = expressions * size_of::<Expr>() + size_of_val(&*query.outputs);
-        let bytes = 2 * (size_of::<Self>() + tree_bytes) + constant_bytes;
+        // The row executor keeps its own plan beside the tree.
+        let bytes = 3 * (size_of::<Self>() + tree_bytes) + constant_bytes;
         budget.charge(bytes)?;
         memory.set(bytes);
         Ok(Self {
@@ -189,7 +221,7 @@ impl Plan {
                 && constant_bytes <= LIGHT_VALUES_BYTES_MAX,
             analyzed,
             names,
-            _memory: memory,
+            memory,
         })
     }
 }
@@ -205,7 +237,7 @@ impl WritePlan {
         let bytes = analyzed.size_bytes();
         budget.charge(bytes)?;
         memory.set(bytes);
-        Ok(Arc::new(Self { analyzed: Arc::new(analyzed), names, _memory: memory }))
+        Ok(Arc::new(Self { analyzed: Arc::new(analyzed), names, memory }))
     }
 }
 

@@ -12,7 +12,7 @@ use breccia_postgres_dialect::write::{Isolation, WriteOptions};
 use breccia_postgres_values::{Error, Result, SqlState, Zone};
 
 use self::kind::Kind;
-use self::table::{DEFINITIONS, Definition, REPORTED};
+use self::table::{DEFAULT_SEARCH_PATH, DEFINITIONS, Definition, REPORTED};
 use crate::backend::QueryOptions;
 use crate::limits::SETTINGS_BYTES_MAX;
 
@@ -164,6 +164,15 @@ impl Values {
 
     pub(crate) fn is_read_only(&self) -> bool {
         self.is_read_only.unwrap_or(self.is_read_only_by_default)
+    }
+
+    /// The setting `TimeZone`, or an empty string for its default.
+    pub(crate) fn zone_name(&self) -> &str {
+        self.changed.get("TimeZone").map_or("", String::as_str)
+    }
+
+    pub(crate) fn search_path_text(&self) -> &str {
+        self.search_path.as_deref().unwrap_or(DEFAULT_SEARCH_PATH)
     }
 
     /// Returns the names and values that a client which knows `known` must be told.

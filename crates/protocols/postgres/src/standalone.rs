@@ -21,8 +21,11 @@ use crate::backend::Database;
 use crate::cancel::CancelKey;
 use crate::connection::text_columns;
 use crate::execution::{Completed, Execution, Running, after_commit, stop};
-use crate::limits::{CATALOG_BYTES_MAX, CATALOG_BYTES_MIN, RETURNED_JSON_BYTES_MAX};
+use crate::limits::{
+    CATALOG_BYTES_MAX, CATALOG_BYTES_MIN, PLAN_CACHE_BYTES_MIN, RETURNED_JSON_BYTES_MAX,
+};
 use crate::memory::row_bytes;
+use crate::plans::PlanCache;
 use crate::prepared::Prepared;
 use crate::session::SessionView;
 use crate::settings::Settings;
@@ -32,6 +35,7 @@ use crate::workers::Workers;
 /// Runs writes with the default settings.
 pub struct Standalone {
     workers: Workers,
+    plans: Arc<PlanCache>,
 }
 
 /// A write with its inputs.
@@ -79,7 +83,7 @@ type Interruption = BoxFuture<'static, Error>;
 
 impl Default for Standalone {
     fn default() -> Self {
-        Self { workers: Workers::new() }
+        Self { workers: Workers::new(), plans: Arc::new(PlanCache::new(PLAN_CACHE_BYTES_MIN)) }
     }
 }
 
@@ -114,7 +118,7 @@ impl Standalone {
                 notify: &notify,
             };
             let plan = tokio::select! {
-                plan = Plan::new(&execution, text, arguments) => plan?,
+                plan = Plan::new(&execution, &self.plans, text, arguments) => plan?,
                 cause = &mut interruption => return Err(cause),
             };
             if plan.rest.is_empty() {

@@ -9,6 +9,7 @@ use breccia_postgres_values::{Modifier, Result, SqlState, Type, meter};
 
 use super::ctes::CteEntry;
 use super::fail;
+use super::lifting::Lifting;
 use super::locking::Locking;
 use super::namespace::Range;
 use crate::syntax::ast::{self, Node, Position};
@@ -28,28 +29,30 @@ const STEPS_MAX: usize = 50_000_000;
 /// The steps that one new node or column counts. A step is also charged as a byte of memory.
 pub(super) const NODE_STEPS: usize = 100;
 
-pub(super) struct Analyzer<'a> {
-    pub scope: Scope<'a>,
-    pub parameters: Vec<Type>,
-    pub tables: Vec<Arc<UserTable>>,
+pub(crate) struct Analyzer<'a> {
+    pub(super) scope: Scope<'a>,
+    pub(super) parameters: Vec<Type>,
+    pub(super) tables: Vec<Arc<UserTable>>,
     /// Indexed by `ColumnId`.
-    pub columns: Vec<ColumnFacts>,
+    pub(super) columns: Vec<ColumnFacts>,
     /// The current query.
-    pub level: Level<'a>,
+    pub(super) level: Level<'a>,
     /// The enclosing queries, outermost first.
-    pub outer: Vec<Level<'a>>,
+    pub(super) outer: Vec<Level<'a>>,
     /// The queries of `with` that are in scope, innermost last.
-    pub ctes: Vec<CteEntry<'a>>,
-    pub cte_count: u32,
+    pub(super) ctes: Vec<CteEntry<'a>>,
+    pub(super) cte_count: u32,
     /// The last position of each string, for errors that arise once its type is known.
-    pub literals: HashMap<&'a str, Position>,
+    pub(super) literals: HashMap<&'a str, Position>,
     /// The name of each scalar subquery's column, by the subquery's position.
-    pub subquery_names: HashMap<u32, String>,
+    pub(super) subquery_names: HashMap<u32, String>,
     /// Whether a collation was named in which only ASCII letters have a case.
-    pub has_ascii_collation: bool,
+    pub(super) has_ascii_collation: bool,
     /// Whether the outermost query is a statement of its own, and so may lock rows.
-    pub may_lock: bool,
-    pub locking: Option<Locking>,
+    pub(super) may_lock: bool,
+    pub(super) locking: Option<Locking>,
+    /// `None` unless the result becomes a template.
+    pub(super) lifting: Option<Lifting<'a>>,
     steps: Cell<usize>,
 }
 
@@ -157,8 +160,14 @@ impl<'a> Analyzer<'a> {
             has_ascii_collation: false,
             may_lock: false,
             locking: None,
+            lifting: None,
             steps: Cell::new(0),
         }
+    }
+
+    /// Starts with parameters of these types. `None` is inferred.
+    pub(crate) fn declaring(scope: Scope<'a>, parameters: &[Option<Type>]) -> Self {
+        Self::new(scope, parameters.iter().map(|ty| ty.unwrap_or(Type::UNKNOWN)).collect())
     }
 
     pub(super) fn depth(&self) -> usize {

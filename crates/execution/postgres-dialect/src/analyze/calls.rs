@@ -100,7 +100,9 @@ impl<'a> Analyzer<'a> {
         for (index, argument) in arguments.iter_mut().enumerate() {
             match overload.argument(index)? {
                 Some(ty) => self.coerce(argument, ty)?,
-                None if name == "pg_typeof" || matches!(argument.kind, ExprKind::Parameter(_)) => {}
+                None if name == "pg_typeof" => {}
+                None if matches!(argument.kind, ExprKind::Parameter(_))
+                    && !self.is_constant(argument) => {}
                 None => self.settle(argument)?,
             }
         }

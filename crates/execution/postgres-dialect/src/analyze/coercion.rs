@@ -2,7 +2,7 @@
 
 use breccia_postgres_values::cast::{self, coercion};
 use breccia_postgres_values::{
-    Coercion, Error, Modifier, Numeric, Result, SqlState, Type, Value, datetime, text,
+    Coercion, Context, Error, Modifier, Numeric, Result, SqlState, Type, Value, datetime, text,
 };
 
 use super::analyzer::Analyzer;
@@ -11,6 +11,45 @@ use crate::evaluate::Environment;
 use crate::syntax::ast::{Kind, Node, TypeName};
 use crate::syntax::syntax_error;
 use crate::tree::{Expr, ExprKind};
+
+/// A conversion that is applied to a constant during the analysis, instead of becoming a cast.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) enum Folding {
+    /// Only the type changes.
+    Relabel,
+    /// A string is read as a value of the type.
+    Parse,
+    /// A cast that depends on no setting.
+    Cast,
+}
+
+impl Folding {
+    pub(crate) fn of(from: Type, to: Type, context: Coercion) -> Option<Self> {
+        match (from, from.category(), to.category()) {
+            // A table's name can exceed 63 bytes, and `relname = '…'` must still find it.
+            (Type::UNKNOWN, ..) if to == Type::NAME && context == Coercion::Implicit => {
+                Some(Self::Relabel)
+            }
+            (Type::UNKNOWN, ..) => Some(Self::Parse),
+            (_, 'N', 'N') | (_, 'S', 'S') if !to.is_object() => Some(Self::Cast),
+            _ => None,
+        }
+    }
+
+    pub(crate) fn apply(
+        self,
+        value: &Value,
+        from: Type,
+        to: Type,
+        context: &Context,
+    ) -> Result<Value> {
+        match self {
+            Self::Relabel => Ok(value.clone()),
+            Self::Parse => text::parse(value.text()?, to, context),
+            Self::Cast => cast::cast(value.clone(), from, to, context),
+        }
+    }
+}
 
 impl<'a> Analyzer<'a> {
     pub(super) fn cast(&mut self, operand: &'a Node, name: &TypeName) -> Result<Expr> {
@@ -78,30 +117,26 @@ impl<'a> Analyzer<'a> {
         if ty == Type::UNKNOWN || coercion(expr.ty, ty).is_none_or(|least| least > context) {
             return fail(SqlState::CANNOT_COERCE, format!("cannot cast type {} to {ty}", expr.ty));
         }
-        match (&expr.kind, expr.ty) {
+        match (&expr.kind, Folding::of(expr.ty, ty, context)) {
             (ExprKind::Constant(Value::Null), _) => return Ok(Expr::constant(Value::Null, ty)),
-            // A table's name can exceed 63 bytes, and `relname = '…'` must still find it.
-            (ExprKind::Constant(name), Type::UNKNOWN)
-                if ty == Type::NAME && context == Coercion::Implicit =>
-            {
-                return self.constant(name.clone(), ty);
-            }
-            (ExprKind::Constant(Value::Text(text)), Type::UNKNOWN) => {
+            (ExprKind::Constant(Value::Text(text)), Some(Folding::Parse)) => {
                 let literal = self.literal(text, ty);
                 return match self.literals.get(&**text) {
                     Some(position) => position.locate(literal),
                     None => literal,
                 };
             }
-            (ExprKind::Parameter(index), Type::UNKNOWN) => return self.infer(*index, ty),
-            // These casts depend on no setting. One that fails may never be evaluated.
-            (ExprKind::Constant(value), from)
-                if matches!((from.category(), ty.category()), ('N', 'N') | ('S', 'S'))
-                    && !ty.is_object() =>
-            {
-                if let Ok(value) = cast::cast(value.clone(), from, ty, self.scope.context) {
+            // A cast that fails may never be evaluated.
+            (ExprKind::Constant(value), Some(folding)) => {
+                if let Ok(value) = folding.apply(value, expr.ty, ty, self.scope.context) {
                     return self.constant(value, ty);
                 }
+            }
+            (ExprKind::Parameter(index), Some(folding)) if self.is_constant(&expr) => {
+                return self.convert_lifted(*index, expr.ty, ty, folding);
+            }
+            (ExprKind::Parameter(index), _) if expr.ty == Type::UNKNOWN => {
+                return self.infer(*index, ty);
             }
             _ => {}
         }
@@ -119,7 +154,9 @@ impl<'a> Analyzer<'a> {
                 ty,
             ));
         }
-        self.constant(text::parse(text, ty, self.scope.context)?, ty)
+        let value = text::parse(text, ty, self.scope.context)?;
+        self.note_clock(text, ty, &value);
+        self.constant(value, ty)
     }
 
     fn constant(&self, value: Value, ty: Type) -> Result<Expr> {
@@ -127,18 +164,9 @@ impl<'a> Analyzer<'a> {
         Ok(Expr::constant(value, ty))
     }
 
-    /// Gives a number the smallest of the types `integer`, `bigint` and `numeric` that holds it.
     pub(super) fn number(&self, digits: &str) -> Result<Expr> {
-        if let Ok(value) = text::parse(digits, Type::INT8, self.scope.context) {
-            let ty = if i32::try_from(value.int()?).is_ok() { Type::INT4 } else { Type::INT8 };
-            return Ok(Expr::constant(value, ty));
-        }
-        match Numeric::parse(digits) {
-            Err(error) if error.state() == SqlState::INVALID_TEXT_REPRESENTATION => {
-                Err(syntax_error(format!("invalid number \"{digits:.200}\"")))
-            }
-            number => self.constant(number?.into(), Type::NUMERIC),
-        }
+        let (value, ty) = number_value(digits, self.scope.context)?;
+        self.constant(value, ty)
     }
 
     pub(super) fn parameter(&mut self, index: usize) -> Expr {
@@ -177,6 +205,20 @@ impl<'a> Analyzer<'a> {
             common.modifier = first.modifier;
         }
         Ok(common)
+    }
+}
+
+/// Gives a number the smallest of the types `integer`, `bigint` and `numeric` that holds it.
+pub(crate) fn number_value(digits: &str, context: &Context) -> Result<(Value, Type)> {
+    if let Ok(value) = text::parse(digits, Type::INT8, context) {
+        let ty = if i32::try_from(value.int()?).is_ok() { Type::INT4 } else { Type::INT8 };
+        return Ok((value, ty));
+    }
+    match Numeric::parse(digits) {
+        Err(error) if error.state() == SqlState::INVALID_TEXT_REPRESENTATION => {
+            Err(syntax_error(format!("invalid number \"{digits:.200}\"")))
+        }
+        number => Ok((number?.into(), Type::NUMERIC)),
     }
 }
 

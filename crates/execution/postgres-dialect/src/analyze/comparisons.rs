@@ -3,8 +3,8 @@
 use breccia_postgres_values::{Error, Result, SqlState, Type, Value};
 
 use super::analyzer::{Analyzer, Role, size};
-use super::coercion::common_type;
-use super::containers::{array_of, build_array};
+use super::coercion::{Folding, common_type};
+use super::containers::array_of;
 use super::fail;
 use super::overloads::Overload;
 use crate::syntax::ast::{self, Kind, Node, Usage};
@@ -141,22 +141,28 @@ impl<'a> Analyzer<'a> {
     ) -> Result<Expr> {
         let by_field = are_rows(left, nodes)?;
         let left = self.side(left, by_field)?;
+        let name = if is_negated { "<>" } else { "=" };
+        if let [left] = left.as_slice()
+            && let Some(array) = self.lift_list(left.ty, nodes)
+        {
+            return self.against_array(name, is_negated, self.copy(left)?, array);
+        }
         let mut items = Vec::new();
         for node in nodes {
             items.push(self.side(node, by_field)?);
         }
-        self.membership(left, items, is_negated)
+        self.membership(name, left, items, is_negated)
     }
 
     /// The items that read no column form one array if they have a common type. Each other item
     /// gets its own operator.
     fn membership(
         &mut self,
+        name: &str,
         mut left: Vec<Expr>,
         items: Vec<Vec<Expr>>,
         is_negated: bool,
     ) -> Result<Expr> {
-        let name = if is_negated { "<>" } else { "=" };
         let (mut fixed, mut others): (Vec<_>, Vec<_>) = items.into_iter().partition(|item| {
             let is_column = |part: &Expr| self.has_role(part, Role::Source);
             left.len() == 1 && matches!(item.as_slice(), [only] if !only.contains(&is_column))
@@ -177,12 +183,8 @@ impl<'a> Analyzer<'a> {
         if let (Some(ty), [left]) = (common, left.as_slice()) {
             let mut elements: Vec<Expr> = fixed.into_iter().flatten().collect();
             elements.iter_mut().try_for_each(|element| self.coerce(element, ty))?;
-            tests.push(self.against_array(
-                name,
-                is_negated,
-                self.copy(left)?,
-                build_array(elements, ty)?,
-            )?);
+            let array = self.build_array(elements, ty)?;
+            tests.push(self.against_array(name, is_negated, self.copy(left)?, array)?);
         }
         for item in others {
             tests.push(self.compare(name, self.copies(&left)?, item)?);
@@ -266,9 +268,10 @@ impl<'a> Analyzer<'a> {
             );
         };
         self.coerce(&mut left, first)?;
-        if (element, second) == (Type::VARCHAR, Type::TEXT)
-            && matches!(array.kind, ExprKind::Constant(_))
-        {
+        if (element, second) == (Type::VARCHAR, Type::TEXT) && self.is_constant(&array) {
+            if let ExprKind::Parameter(index) = array.kind {
+                array = self.convert_lifted(index, array.ty, second.array(), Folding::Relabel)?;
+            }
             array.ty = second.array();
         } else if element != second {
             self.coerce(&mut array, array_of(second)?)?;

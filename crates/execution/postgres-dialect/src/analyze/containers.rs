@@ -27,13 +27,23 @@ impl<'a> Analyzer<'a> {
                 .into_iter()
                 .map(|item| self.convert(item, element, Coercion::Explicit))
                 .collect();
-            return build_array(items?, element);
+            return self.build_array(items?, element);
         }
         if items.is_empty() {
             return fail(SqlState::INDETERMINATE_DATATYPE, "cannot determine type of empty array");
         }
         let common = self.unify(items.iter_mut().collect(), "ARRAY")?;
-        Ok(Expr { modifier: common.modifier, ..build_array(items, common.ty)? })
+        Ok(Expr { modifier: common.modifier, ..self.build_array(items, common.ty)? })
+    }
+
+    pub(super) fn build_array(&mut self, items: Vec<Expr>, element: Type) -> Result<Expr> {
+        let constant = |item: &Expr| {
+            if let ExprKind::Constant(value) = &item.kind { Some(value.clone()) } else { None }
+        };
+        let values: Option<Vec<Value>> = items.iter().map(constant).collect();
+        let kind =
+            values.map_or(ExprKind::Array(items), |values| ExprKind::Constant(values.into()));
+        Ok(self.lift_array(Expr::new(kind, array_of(element)?)))
     }
 
     pub(super) fn subscript(&mut self, array: &'a Node, index: &'a Node) -> Result<Expr> {
@@ -65,7 +75,8 @@ impl<'a> Analyzer<'a> {
             );
         }
         let step = self.convert(index, Type::TEXT, Coercion::Explicit)?;
-        self.apply("#>", vec![document, build_array(vec![step], Type::TEXT)?])
+        let path = self.build_array(vec![step], Type::TEXT)?;
+        self.apply("#>", vec![document, path])
     }
 
     pub(super) fn slice(
@@ -96,7 +107,7 @@ impl<'a> Analyzer<'a> {
     pub(super) fn row(&mut self, nodes: &'a [Node]) -> Result<Expr> {
         let mut fields = Vec::new();
         for mut field in self.expanded(nodes)? {
-            if matches!(field.kind, ExprKind::Constant(_)) {
+            if self.is_constant(&field) {
                 self.settle(&mut field)?;
             }
             fields.push(Named::new(&format!("f{}", fields.len() + 1), field));
@@ -261,15 +272,6 @@ fn select_field(mut record: Expr, index: usize, field: &Output) -> Expr {
         ty: field.ty,
         modifier: field.modifier,
     }
-}
-
-pub(super) fn build_array(items: Vec<Expr>, element: Type) -> Result<Expr> {
-    let constant = |item: &Expr| {
-        if let ExprKind::Constant(value) = &item.kind { Some(value.clone()) } else { None }
-    };
-    let values: Option<Vec<Value>> = items.iter().map(constant).collect();
-    let kind = values.map_or(ExprKind::Array(items), |values| ExprKind::Constant(values.into()));
-    Ok(Expr::new(kind, array_of(element)?))
 }
 
 pub(super) fn array_of(element: Type) -> Result<Type> {

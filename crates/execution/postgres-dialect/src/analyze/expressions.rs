@@ -14,6 +14,9 @@ use crate::tree::{Expr, ExprKind, Subquery, SubqueryKind, When};
 impl<'a> Analyzer<'a> {
     pub(super) fn expr(&mut self, node: &'a Node) -> Result<Expr> {
         self.spend(NODE_STEPS)?;
+        if let Some(parameter) = self.lift(node) {
+            return Ok(parameter);
+        }
         let expr = match &*node.kind {
             Kind::Null => Ok(null()),
             Kind::Bool(truth) => Ok(Expr::constant((*truth).into(), Type::BOOL)),

@@ -132,6 +132,12 @@ impl<'a> Analyzer<'a> {
         };
         check_width(targets.len())?;
         if let Some(target) = targets.get_mut(index) {
+            // Whether two subqueries are the same can depend on their literals.
+            let is_compared =
+                place == "GROUP BY" || !matches!(*node.kind, Kind::Name(_) | Kind::Number(_));
+            if is_compared && target.expr.has_subquery() {
+                self.give_up_lifting();
+            }
             node.position.locate(self.settle_key(&mut target.expr))?;
         }
         Ok(index)

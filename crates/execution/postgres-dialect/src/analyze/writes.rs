@@ -59,43 +59,45 @@ pub fn analyze(
     parameters: &[Option<Type>],
     scope: &Scope<'_>,
 ) -> Result<Write> {
-    let verb = syntax.verb();
-    let syntax = &*syntax.0;
-    let parameters = parameters.iter().map(|ty| ty.unwrap_or(Type::UNKNOWN)).collect();
-    let mut analyzer = Analyzer::new(*scope, parameters);
-    let mut to = syntax.position.locate(analyzer.destination(syntax))?;
-    to.ctes = analyzer.with(&syntax.with)?;
-    let clauses = match &syntax.operation {
-        syntax::Operation::Insert(insert) => analyzer.insert(&to, insert, &syntax.returning),
-        syntax::Operation::Modify { change, from } => {
-            analyzer.modify(&to, change, from, &syntax.returning)
-        }
-    }?;
-    let Returning { outputs, values, queried } = clauses.returning;
-    let returns = !syntax.returning.is_empty();
-    let returning = returns.then(|| {
-        let inputs = [to.row(&to.columns), to.row(&to.others), &queried].concat();
-        analyzer.formula(&to, None, values, &inputs)
-    });
-    let mut write = Write {
-        returning: returning.transpose()?,
-        parameters: analyzer.parameters,
-        outputs: returns.then(|| outputs.into()),
-        table: to.table,
-        operation: clauses.operation,
-        fixed_key: None,
-        needs_transaction: clauses.needs_transaction.or(returns.then_some("RETURNING")),
-        is_light: false,
-        cache: OnceLock::new(),
-        verb,
-    };
-    check(&write.roots(), &write.parameters)?;
-    write.is_light = write.weighs_little();
-    write.fixed_key = GivenKey::fixed(&write.table, &write.operation);
-    Ok(write)
+    Analyzer::declaring(*scope, parameters).write(syntax)
 }
 
 impl<'a> Analyzer<'a> {
+    pub(crate) fn write(&mut self, syntax: &'a WriteSyntax) -> Result<Write> {
+        let verb = syntax.verb();
+        let syntax = &*syntax.0;
+        let mut to = syntax.position.locate(self.destination(syntax))?;
+        to.ctes = self.with(&syntax.with)?;
+        let clauses = match &syntax.operation {
+            syntax::Operation::Insert(insert) => self.insert(&to, insert, &syntax.returning),
+            syntax::Operation::Modify { change, from } => {
+                self.modify(&to, change, from, &syntax.returning)
+            }
+        }?;
+        let Returning { outputs, values, queried } = clauses.returning;
+        let returns = !syntax.returning.is_empty();
+        let returning = returns.then(|| {
+            let inputs = [to.row(&to.columns), to.row(&to.others), &queried].concat();
+            self.formula(&to, None, values, &inputs)
+        });
+        let mut write = Write {
+            returning: returning.transpose()?,
+            parameters: self.parameters.clone(),
+            outputs: returns.then(|| outputs.into()),
+            table: to.table,
+            operation: clauses.operation,
+            fixed_key: None,
+            needs_transaction: clauses.needs_transaction.or(returns.then_some("RETURNING")),
+            is_light: false,
+            cache: OnceLock::new(),
+            verb,
+        };
+        check(&write.roots(), self.bound_parameters())?;
+        write.is_light = write.weighs_little();
+        write.fixed_key = GivenKey::fixed(&write.table, &write.operation);
+        Ok(write)
+    }
+
     fn destination(&mut self, syntax: &syntax::Write) -> Result<Destination> {
         let source = self.table(&syntax.table)?;
         let Source::Table { table, columns, .. } = &source else {

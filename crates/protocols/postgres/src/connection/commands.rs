@@ -98,6 +98,7 @@ impl Connection<'_> {
         }
         let prepared = self.revalidate(name, prepared).await?;
         let values = self.arguments(name, portal, prepared.parameter_types.clone()).await?;
+        let values = prepared.with_literals(values);
         if prepared.write.is_some() {
             return self.start_write(&prepared, &values).await;
         }

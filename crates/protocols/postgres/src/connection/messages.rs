@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use breccia_postgres_dialect::statement::Command;
-use breccia_postgres_values::{Error, Result, SqlState, Timestamp, Value};
+use breccia_postgres_values::{Error, Result, SqlState, Timestamp, Type, Value};
 use bytes::Bytes;
 use pgwire::messages::data::{NoData, ParameterDescription};
 use pgwire::messages::extendedquery::{
@@ -15,7 +15,7 @@ use super::Connection;
 use super::portals::{Outcome, unknown_portal};
 use crate::memory::retained;
 use crate::parameters;
-use crate::prepared::{LIGHT_VALUES_BYTES_MAX, Prepared, can_expand};
+use crate::prepared::{LIGHT_VALUES_BYTES_MAX, Prepared, Script, can_expand};
 use crate::request::{Frame, Request, Target, violation};
 use crate::response::Formats;
 use crate::transaction::Block;
@@ -55,6 +55,13 @@ impl Connection<'_> {
         self.remove_statement("");
         self.portals.remove("");
         let script = self.script(text).await?;
+        if let Some(prepared) = self.prepare_shared(&script, &[]).await? {
+            return self.run_statement(prepared, true).await;
+        }
+        Box::pin(self.run_script(script)).await
+    }
+
+    async fn run_script(&mut self, script: Arc<Script>) -> Result<()> {
         let parsed = self.parse(&script).await?;
         let count = parsed.statements.len();
         if count == 0 {
@@ -68,19 +75,23 @@ impl Connection<'_> {
             }
             let prepared =
                 Box::pin(self.prepare(&script, index, Some(statement), Vec::new())).await?;
-            self.transaction().is_at_last_statement = index + 1 == count;
-            let outcome = self.run_simple(prepared).await?;
-            // The last statement must not be reported as complete before its commit.
-            if index + 1 == count {
-                self.commit_implicit().await?;
-            }
-            self.conclude(outcome)?;
+            self.run_statement(prepared, index + 1 == count).await?;
             if self.socket.is_full() {
                 self.socket.flush().await?;
             }
             tokio::task::coop::consume_budget().await;
         }
         Ok(())
+    }
+
+    async fn run_statement(&mut self, prepared: Arc<Prepared>, is_last: bool) -> Result<()> {
+        self.transaction().is_at_last_statement = is_last;
+        let outcome = self.run_simple(prepared).await?;
+        // The last statement must not be reported as complete before its commit.
+        if is_last {
+            self.commit_implicit().await?;
+        }
+        self.conclude(outcome)
     }
 
     async fn run_simple(&mut self, prepared: Arc<Prepared>) -> Result<Outcome> {
@@ -109,20 +120,36 @@ impl Connection<'_> {
             self.remove_statement("");
         }
         let script = self.script(message.query).await?;
-        let mut parsed = self.parse(&script).await?;
+        let types: Result<Vec<_>> =
+            message.type_oids.into_iter().map(parameters::declared_type).collect();
+        let shared = match &types {
+            Ok(types) => self.prepare_shared(&script, types).await?,
+            Err(_) => None,
+        };
+        let prepared = match shared {
+            Some(prepared) => prepared,
+            None => Box::pin(self.prepare_alone(&script, types)).await?,
+        };
+        // A statement that cannot be described, such as `show` of an unknown name, fails now.
+        self.columns_of(&prepared)?;
+        self.add_statement(name, prepared, false).await?;
+        self.socket.responses.push(&ParseComplete::new())
+    }
+
+    /// An error in `types` is reported only after the text has been parsed.
+    async fn prepare_alone(
+        &mut self,
+        script: &Arc<Script>,
+        types: Result<Vec<Option<Type>>>,
+    ) -> Result<Arc<Prepared>> {
+        let mut parsed = self.parse(script).await?;
         if parsed.statements.len() > 1 {
             return Err(Error::new(
                 SqlState::SYNTAX_ERROR,
                 "cannot insert multiple commands into a prepared statement",
             ));
         }
-        let types =
-            message.type_oids.into_iter().map(parameters::declared_type).collect::<Result<_>>()?;
-        let prepared = Box::pin(self.prepare(&script, 0, parsed.statements.pop(), types)).await?;
-        // A statement that cannot be described, such as `show` of an unknown name, fails now.
-        self.columns_of(&prepared)?;
-        self.add_statement(name, prepared, false).await?;
-        self.socket.responses.push(&ParseComplete::new())
+        self.prepare(script, 0, parsed.statements.pop(), types?).await
     }
 
     async fn on_bind(&mut self, message: Bind) -> Result<()> {

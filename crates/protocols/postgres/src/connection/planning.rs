@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use breccia_postgres_dialect::statement::Command;
+use breccia_postgres_dialect::syntax::Shape;
 use breccia_postgres_dialect::write::{self, WriteSyntax};
 use breccia_postgres_dialect::{QuerySyntax, Statement, analyze, ddl, parse};
 use breccia_postgres_values::{Error, Result, SqlState, Type};
@@ -10,6 +11,8 @@ use breccia_resources::memory::Reservation;
 
 use super::Connection;
 
+use crate::memory::row_bytes;
+use crate::plans::{Key, Miss};
 use crate::prepared::{
     NamedStatement, Namespace, Plan, Prepared, Script, WritePlan, check_columns,
 };
@@ -26,6 +29,37 @@ impl Connection<'_> {
         // A command holds copies of the names and values in its text.
         let memory = self.socket.reserve_for("", 2 * text.len()).await?;
         Ok(Arc::new(Script { text, _memory: memory }))
+    }
+
+    /// Prepares a text with a plan from the node's cache, which gets the plan if it lacks it.
+    /// Returns `None` if the text must be parsed and analyzed by itself.
+    pub(super) async fn prepare_shared(
+        &mut self,
+        script: &Arc<Script>,
+        declared: &[Option<Type>],
+    ) -> Result<Option<Arc<Prepared>>> {
+        let shape = Shape::scan(&script.text).filter(|_| self.check_not_failed(None).is_ok());
+        let Some(mut shape) = shape else { return Ok(None) };
+        let catalog = self.catalog().await?;
+        let key = Key::new(&mut shape, declared, &catalog, &self.client, &self.settings);
+        let mut plan = self.shared.plans.get(&key, &shape);
+        if plan.is_some() {
+            self.shared.metrics.on_plan_hit();
+        } else {
+            let miss = Miss {
+                cache: Arc::clone(&self.shared.plans),
+                key,
+                script: Arc::clone(script),
+                declared: declared.to_vec(),
+                names: Namespace::new(&catalog, &self.settings),
+            };
+            let analyzing =
+                self.compute(script.is_light(), move |scope, budget| miss.analyze(scope, budget));
+            let analyzed = Box::pin(analyzing).await;
+            self.shared.metrics.on_plan_miss(self.shared.plans.size_bytes());
+            plan = analyzed?;
+        }
+        Ok(plan.and_then(|plan| plan.prepare(script, &shape, &self.context())).map(Arc::new))
     }
 
     pub(super) async fn parse(&mut self, script: &Arc<Script>) -> Result<Parsed> {
@@ -48,12 +82,8 @@ impl Connection<'_> {
         declared: Vec<Option<Type>>,
     ) -> Result<Arc<Prepared>> {
         let mut prepared = Prepared {
-            script: Arc::clone(script),
-            index,
-            command: None,
-            plan: None,
-            write: None,
             parameter_types: declared.iter().map(|ty| ty.unwrap_or(Type::TEXT)).collect(),
+            ..Prepared::empty(script, index)
         };
         let Some(statement) = statement else { return Ok(Arc::new(prepared)) };
         prepared.command = match &statement {
@@ -162,7 +192,8 @@ impl Connection<'_> {
         let statement =
             statement.ok_or_else(|| Error::internal("the script lacks the statement"))?;
         let types = prepared.inner_types()?.iter().copied().map(Some).collect();
-        let mut current = prepared.clone();
+        let mut current =
+            Prepared { literals: Arc::default(), shared_bytes: 0, ..prepared.clone() };
         self.analyze(&mut current, statement, types).await?;
         if prepared.command.is_none() {
             check_columns(
@@ -196,6 +227,10 @@ impl Connection<'_> {
         }
         let mut bytes =
             2 * (size_of::<Prepared>() + size_of_val(&*prepared.parameter_types)) + name.len();
+        bytes += row_bytes(&prepared.literals);
+        if !name.is_empty() {
+            bytes += prepared.shared_bytes;
+        }
         if matches!(prepared.command, Some(Command::Define(_) | Command::CopyFrom(_))) {
             bytes += prepared.script.syntax_bytes();
         }

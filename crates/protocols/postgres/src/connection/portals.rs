@@ -65,7 +65,9 @@ impl Connection<'_> {
         prepared: Arc<Prepared>,
         parameters: Arc<[Value]>,
     ) -> Result<Box<Portal>> {
-        let bytes = size_of::<Portal>() + name.len() + row_bytes(&parameters);
+        let parameters = prepared.with_literals(parameters);
+        let plan_bytes = if name.is_empty() { 0 } else { prepared.shared_bytes };
+        let bytes = size_of::<Portal>() + name.len() + row_bytes(&parameters) + plan_bytes;
         let memory = self.socket.reserve_for(name, bytes).await?;
         let number = self.next_portal_number;
         self.next_portal_number += 1;

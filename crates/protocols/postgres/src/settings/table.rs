@@ -25,6 +25,8 @@ const SEVERITIES: Kind = Choice(&[
     "debug5", "debug4", "debug3", "debug2", "debug1", "log", "info", "notice", "warning", "error",
 ]);
 
+pub(super) const DEFAULT_SEARCH_PATH: &str = "\"$user\", public";
+
 /// Describes a setting that tools change routinely, and on which no result depends.
 const IGNORED: &str = "Accepted for compatibility; has no effect.";
 
@@ -69,7 +71,7 @@ pub(super) const DEFINITIONS: &[Definition] = &[
     define("plan_cache_mode", "auto", PLAN_MODES, IGNORED),
     define("role", "none", Fixed(&Text), "A connection cannot assume another role."),
     define("row_security", "on", Bool, IGNORED),
-    define("search_path", "\"$user\", public", Text, "The schemas in which names are looked up."),
+    define("search_path", DEFAULT_SEARCH_PATH, Text, "The schemas in which names are looked up."),
     define("server_encoding", "UTF8", ReadOnly(&Text), "The encoding of stored text."),
     define("server_version", "18.0", ReadOnly(&Text), "The compatible version of PostgreSQL."),
     define("server_version_num", "180000", ReadOnly(&COUNT), "server_version as a number."),

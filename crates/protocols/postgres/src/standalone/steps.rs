@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use breccia_postgres_dialect::statement::Command;
-use breccia_postgres_dialect::syntax::{Token, TokenKind, tokenize};
+use breccia_postgres_dialect::syntax::{Shape, Token, TokenKind, tokenize};
+use breccia_postgres_dialect::write::Host;
 use breccia_postgres_dialect::{Budget, Scope, Statement, ddl, parse, write};
 use breccia_postgres_values::{Error, Result, SqlState, Type, Value};
 use breccia_resources::memory::Reservation;
@@ -14,7 +15,8 @@ use crate::execution::Execution;
 use crate::limits::CALL_STATEMENTS_MAX;
 use crate::memory::retained;
 use crate::parameters;
-use crate::prepared::{Namespace, Prepared, Script, WritePlan};
+use crate::plans::{Key, Miss, PlanCache};
+use crate::prepared::{LIGHT_VALUES_BYTES_MAX, Namespace, Prepared, Script, WritePlan, can_expand};
 
 /// Stands in for a parameter that only other statements use.
 static UNUSED: Argument = Argument { ty: Some(Type::TEXT), text: None, is_array: false };
@@ -48,16 +50,20 @@ struct Input {
 impl Plan {
     pub(super) async fn new(
         execution: &Execution<'_>,
+        plans: &Arc<PlanCache>,
         text: String,
         arguments: Vec<Argument>,
     ) -> Result<Self> {
         Script::check_length(&text)?;
-        let names = execution.names();
         let account = execution.account.clone();
+        let memory = account.reservation();
+        memory.set(2 * text.len());
+        let script = Arc::new(Script { text, _memory: memory });
+        if let Some(first) = Bound::shared(execution, plans, &script, &arguments).await? {
+            return Ok(Self { first, rest: Vec::new() });
+        }
+        let names = execution.names();
         let planning = execution.on_worker(move |scope, budget| {
-            let memory = account.reservation();
-            memory.set(2 * text.len());
-            let script = Arc::new(Script { text, _memory: memory });
             budget.charge(script.syntax_bytes())?;
             let input = Arc::new(Input { script, arguments, syntax_memory: account.reservation() });
             let mut steps = steps(&input)?.into_iter();
@@ -70,6 +76,44 @@ impl Plan {
             Ok(Self { first, rest })
         });
         planning.await
+    }
+}
+
+impl Bound {
+    /// Binds a single write with a cached plan, if that is light work once the plan exists.
+    async fn shared(
+        execution: &Execution<'_>,
+        plans: &Arc<PlanCache>,
+        script: &Arc<Script>,
+        arguments: &[Argument],
+    ) -> Result<Option<Self>> {
+        let bytes: usize =
+            arguments.iter().filter_map(|it| it.text.as_ref()).map(String::len).sum();
+        let shape = Shape::scan(&script.text)
+            .filter(|it| it.starts_as_write && bytes <= LIGHT_VALUES_BYTES_MAX);
+        let Some(mut shape) = shape else { return Ok(None) };
+        let declared: Vec<_> = arguments.iter().map(|argument| argument.ty).collect();
+        let session = &execution.session;
+        let key = Key::new(
+            &mut shape,
+            &declared,
+            &execution.catalog,
+            &session.client,
+            &session.settings.lock(),
+        );
+        let mut plan = plans.get(&key, &shape);
+        if plan.is_none() {
+            let cache = Arc::clone(plans);
+            let miss =
+                Miss { cache, key, script: Arc::clone(script), declared, names: execution.names() };
+            plan = execution.on_worker(move |scope, budget| miss.analyze(scope, budget)).await?;
+        }
+        let prepared = plan.and_then(|plan| plan.prepare(script, &shape, &execution.context));
+        let prepared = prepared.filter(|it| !it.parameter_types.iter().copied().any(can_expand));
+        let Some(prepared) = prepared else { return Ok(None) };
+        let bound =
+            decode(&Vec::from_iter(arguments), &prepared.parameter_types, &execution.scope())?;
+        Ok(Some(Self { parameters: prepared.with_literals(bound), prepared }))
     }
 }
 
@@ -120,14 +164,7 @@ impl Step {
                 .collect(),
         };
         let declared: Vec<_> = arguments.iter().map(|argument| argument.ty).collect();
-        let mut prepared = Prepared {
-            script: Arc::clone(&input.script),
-            index,
-            command: None,
-            plan: None,
-            write: None,
-            parameter_types: Vec::new(),
-        };
+        let mut prepared = Prepared::empty(&input.script, index);
         match statement {
             Statement::Write { command, syntax } => {
                 let analyzed = write::analyze(&syntax, &declared, scope)?;
