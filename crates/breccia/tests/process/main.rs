@@ -23,6 +23,7 @@ mod import;
 mod indexes;
 mod interop;
 mod isolation;
+mod leases;
 mod lines;
 mod links;
 mod load;

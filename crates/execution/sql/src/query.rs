@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use breccia_functions::{FunctionVersion, Functions};
-use breccia_node::{Node, RequestContext};
+use breccia_node::{Consistency, Node, RequestContext};
 use breccia_postgres_dialect::UserTable;
 use breccia_types::limits::REQUEST_DEADLINE_DEFAULT;
 use breccia_types::reduce::{Gaps, Meter, Misfits, Scope};
@@ -290,8 +290,12 @@ impl Sql {
 
     async fn tables(&self, asked: &Asked) -> Result<Vec<Arc<Table>>, RequestError> {
         let catalog = self.node.catalog();
-        let confirming = timeout(asked.within, catalog.confirm_tables(asked.gaps));
-        confirming.await.or(Err(RequestError::DeadlineExceeded))??;
+        let is_stale = matches!(self.node.consistency(), Consistency::Stale { .. });
+        match timeout(asked.within, catalog.confirm_tables(asked.gaps)).await {
+            Ok(confirmed) => confirmed?,
+            Err(_) if is_stale || asked.gaps == Gaps::Allow => {}
+            Err(_) => return Err(RequestError::DeadlineExceeded),
+        }
         Ok(catalog.known_tables())
     }
 

@@ -150,7 +150,12 @@ pub(crate) fn unexpected(found: &impl std::fmt::Debug) -> RequestError {
 
 #[cfg(test)]
 mod tests {
-    use breccia_types::TableOptions;
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
+    use breccia_meta::rules::RulesChange;
+    use breccia_meta::rules::typed::TypedChange;
+    use breccia_meta::rules::typed::identities::CounterChange;
+    use breccia_types::{TableId, TableOptions};
 
     use super::*;
     use crate::config::NodeConfig;
@@ -171,5 +176,32 @@ mod tests {
         assert!(node.table("t").await.is_ok());
         assert_eq!(applied, Err(RequestError::OutcomeUnknown { shard: ShardId::META }));
         assert!(matches!(rejected, Err(RequestError::ShardUnavailable { .. })), "{rejected:?}");
+    }
+
+    #[tokio::test]
+    async fn only_the_changes_that_statements_can_see_wait_for_other_nodes() {
+        let node = Node::open(NodeConfig::in_memory()).await.expect("opens");
+        let calls = Arc::new(AtomicUsize::new(0));
+        let counter = Arc::clone(&calls);
+        let announcer: Announcer = Arc::new(move |_| {
+            counter.fetch_add(1, Ordering::Relaxed);
+            async {}.boxed()
+        });
+        let meta = MetaLog { announcer, ..node.inner.cluster.meta.clone() };
+        let is_raised = |state: &ClusterState| state.level >= Level::SMALL_STATEMENTS;
+        assert!(meta.cluster.wait_until(FOLLOWED_WITHIN, is_raised).await);
+        let typed = |typed| MetaWrite::Rules { change: RulesChange::Typed { typed } };
+        let table = TableId::new(999);
+        let step = CounterChange::Reserve(1);
+        for (write, expected) in [
+            (MetaWrite::CreateTable { name: "t".into(), options: TableOptions::default() }, 1),
+            (MetaWrite::CreateUser { name: "ann".into() }, 1),
+            (MetaWrite::SetWeight { node: node.id(), weight: 100 }, 0),
+            (typed(TypedChange::Renew(table)), 0),
+            (typed(TypedChange::Count { name: "t".into(), table, column: 1, step }), 0),
+        ] {
+            meta.change(&write).await.expect("is applied");
+            assert_eq!(calls.swap(0, Ordering::Relaxed), expected, "{write:?}");
+        }
     }
 }

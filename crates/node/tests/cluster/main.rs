@@ -20,6 +20,7 @@ mod histories;
 mod indexes;
 mod joining;
 mod keys;
+mod leases;
 mod leaving;
 mod load;
 mod maintenance;
