@@ -349,6 +349,9 @@ fn describe_columns(
     if records.schema_rule(table.id)?.is_some() {
         return Ok(rules::typed::keep_columns(table, &columns, key_template.as_deref()));
     }
+    if table.options.columns != columns || table.options.key_template != key_template {
+        rules::on_altered(records, table.id)?;
+    }
     table.options.columns = columns;
     table.options.key_template = key_template;
     rules::on_columns_changed(records, &table, now)?;

@@ -24,6 +24,7 @@ pub use self::loads::{LOAD_NAME_BYTES_MAX, LoadStep, UnfinishedLoads};
 pub use self::partitions::FormerPartitions;
 pub use self::passes::{PassId, PassOrigin, PassRecord, PassResult, PassStep};
 use self::typed::{TypedChange, TypedRecord, set_schema};
+pub(crate) use self::watches::on_altered;
 pub use self::watches::{HOLD_LEASE, Watch, Watches};
 use super::records::Records;
 use super::{MetaError, MetaRefusal, MetaReply, refused};

@@ -82,7 +82,7 @@ impl Changing<'_, '_, '_> {
         if let Some(refusal) = self.outdated_copy(live.as_ref(), &staged)? {
             return Ok(refusal);
         }
-        if let Some(refusal) = self.broken_hold(live.as_ref(), id, hold)? {
+        if let Some(refusal) = self.broken_hold(live.as_ref(), &staged, hold)? {
             return Ok(refusal);
         }
         self.carry_counters(name, id)?;
@@ -121,7 +121,7 @@ impl Changing<'_, '_, '_> {
             Ok(previous) => previous,
             Err(reply) => return Ok(reply),
         };
-        if let Some(refusal) = self.broken_hold(live.as_ref(), id, hold)? {
+        if let Some(refusal) = self.broken_hold(live.as_ref(), &previous, hold)? {
             return Ok(refusal);
         }
         self.carry_counters(name, id)?;

@@ -12,6 +12,7 @@ use breccia_types::{Level, Table, TableId, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use super::{Changing, RulesRecord};
+use crate::records::Records;
 use crate::{MetaError, MetaRefusal, MetaReply, refused};
 
 /// How long a table stays frozen if the node that holds its watch fails.
@@ -35,6 +36,9 @@ pub struct Watch {
     /// The stamp that the table's schema had then.
     stamp: Option<u64>,
     hold: Option<Hold>,
+    /// Whether the columns of an untyped table have changed since.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_altered: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -74,6 +78,17 @@ impl Watches {
     pub(super) fn is_empty(&self) -> bool {
         *self == Self::default()
     }
+}
+
+/// Notes that the columns or the key template of an untyped table have changed.
+pub(crate) fn on_altered(records: &mut Records<'_, '_>, table: TableId) -> Result<(), MetaError> {
+    let Some(mut rules) = records.rules()? else { return Ok(()) };
+    if records.level()? >= Level::SMALL_STATEMENTS && rules.wanted.watched.contains_key(&table) {
+        let watches = rules.watches.copies.values_mut();
+        watches.for_each(|watch| watch.is_altered |= watch.table == table);
+        records.put_rules(&rules);
+    }
+    Ok(())
 }
 
 impl RulesRecord {
@@ -123,7 +138,7 @@ impl Changing<'_, '_, '_> {
         let since = self.rules.revise(self.now);
         let stamp = self.rules.wanted.typed.get(&table).copied();
         self.rules.change_watches(self.now, |watches| {
-            watches.copies.insert(copy, Watch { table, since, stamp, hold: None });
+            watches.copies.insert(copy, Watch { table, since, stamp, hold: None, is_altered: false });
         });
     }
 
@@ -153,17 +168,20 @@ impl Changing<'_, '_, '_> {
     pub(super) fn broken_hold(
         &self,
         live: Option<&Table>,
-        copy: TableId,
-        hold: Option<u64>,
-    ) -> Result<Option<MetaReply>, MetaError> {
+        copy: &Table,
+ hold: Option<u64>,
+ ) -> Result<Option<MetaReply>, MetaError> {
         let Some((live, id)) = live.zip(hold) else { return Ok(None) };
-        let watch = self.rules.watches.of(copy).filter(|watch| watch.table == live.id);
+        let watch = self.rules.watches.of(copy.id).filter(|watch| watch.table == live.id);
         let Some(watch) = watch.filter(|watch| watch.hold.is_some_and(|hold| hold.id == id)) else {
             return Ok(Some(refused(MetaRefusal::Superseded)));
         };
-        if self.rules.wanted.typed.get(&live.id).copied() == watch.stamp
-            || self.have_same_schema(live.id, copy)?
-        {
+        let keeps_schema = self.rules.wanted.typed.get(&live.id).copied() == watch.stamp
+            || self.have_same_schema(live.id, copy.id)?;
+        let keeps_columns = !watch.is_altered
+            || (live.options.columns == copy.options.columns
+                && live.options.key_template == copy.options.key_template);
+        if keeps_schema && keeps_columns {
             return Ok(None);
         }
         let reason = format!(
