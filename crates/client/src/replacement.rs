@@ -27,7 +27,6 @@ pub struct RestoreSchema(v1::RestoreSchemaRequest);
 pub struct PublishTable {
     message: v1::PublishRequest,
     if_absent: bool,
-    require_finished: bool,
 }
 
 /// Records that a load into a staged copy begins or has finished.
@@ -102,11 +101,11 @@ impl Client {
     /// Gives a table's name to its staged copy. Every request sees the old rows or the new ones.
     pub fn publish_table(&self, name: &str) -> Request<PublishTable> {
         let message = v1::PublishRequest { table: name.to_owned(), ..Default::default() };
-        self.request(PublishTable { message, if_absent: false, require_finished: false })
+        self.request(PublishTable { message, if_absent: false   })
     }
 
-    /// Records that a load into the staged copy of the table `name` begins. A publish lists the
-    /// load in [`Switched::unfinished_loads`], unless the request is repeated with `finished`.
+    /// Records that a load into the staged copy of the table `name` begins. A publish is then
+    /// rejected until the request is repeated with `finished`.
     /// `load` names the load in at most 256 bytes.
     pub fn record_load(&self, name: &str, staged: TableId, load: &str) -> Request<RecordLoad> {
         self.request(RecordLoad(v1::RecordLoadRequest {
@@ -162,7 +161,7 @@ impl Request<PublishTable> {
         self
     }
 
-    /// Publishes the staged copy even if the load of all its rows has not finished.
+    /// Publishes the staged copy even if a load into it has not finished.
     pub const fn allow_unfinished(mut self) -> Self {
         self.operation.message.allow_unfinished = true;
         self
@@ -174,12 +173,6 @@ impl Request<PublishTable> {
         self
     }
 
-    /// Fails if any load into the copy has not finished, even one of only a part of its rows.
-    pub const fn require_finished(mut self) -> Self {
-        self.operation.require_finished = true;
-        self
-    }
-
     /// Fails with [`Code::TableExists`](crate::Code::TableExists) instead of replacing a table.
     pub const fn if_absent(mut self) -> Self {
         self.operation.if_absent = true;
@@ -188,13 +181,6 @@ impl Request<PublishTable> {
 }
 
 impl Request<RecordLoad> {
-    /// Declares that the load writes all rows of the copy. A publish is then rejected until a load
-    /// has finished.
-    pub const fn whole(mut self) -> Self {
-        self.operation.0.whole = true;
-        self
-    }
-
     /// Records the end of the load instead of its beginning.
     pub const fn finished(mut self) -> Self {
         self.operation.0.finished = true;
@@ -232,12 +218,12 @@ impl Operation for PublishTable {
     type Answer = Switched;
 
     async fn run(self, caller: Caller) -> Result<Switched, Error> {
-        let Self { message, if_absent, require_finished } = self;
+        let Self { message, if_absent } = self;
         let staged = message.staged_id;
-        if !if_absent && !require_finished {
+        if !if_absent   {
             return switch(&caller, "/breccia.v1.Replacement/Publish", staged, message).await;
         }
-        let message = v1::PublishIfRequest { publish: Some(message), if_absent, require_finished };
+        let message = v1::PublishIfRequest { publish: Some(message), if_absent };
         switch(&caller, "/breccia.v1.Replacement/PublishIf", staged, message).await
     }
 }

@@ -36,10 +36,8 @@ pub struct PublishOptions {
     /// The id that the staged copy must have. With it, a retry succeeds if the copy is live
     /// already.
     pub staged: Option<TableId>,
-    /// Whether a copy may be published although the load of all its rows has not finished.
+    /// Whether a copy may be published although a load into it has not finished.
     pub allow_unfinished: bool,
-    /// Whether any unfinished load prevents the publish, even one of only a part of the rows.
-    pub require_finished: bool,
     /// Whether the publish fails with [`RequestError::TableExists`] instead of replacing a table.
     pub if_absent: bool,
 }
@@ -51,7 +49,6 @@ impl Default for PublishOptions {
             allow_empty: false,
             staged: None,
             allow_unfinished: false,
-            require_finished: false,
             if_absent: false,
         }
     }
@@ -346,20 +343,16 @@ impl Replacer {
     ) -> Result<Vec<String>, RequestError> {
         let loads = self.view.known_state()?.rules.loads.get(&staged).cloned().unwrap_or_default();
         let Some(first) = loads.names.first() else { return Ok(Vec::new()) };
-        let remedy = if options.require_finished {
-            "without --require-finished (require_finished)"
-        } else if loads.is_incomplete && !options.allow_unfinished {
-            "with --allow-unfinished (allow_unfinished)"
-        } else {
+        if options.allow_unfinished {
             return Ok(loads.names.into_iter().collect());
-        };
+        }
         let others = match loads.names.len() - 1 {
             0 => String::new(),
             count => format!(", and {count} more"),
         };
         Err(RequestError::rejected(format!(
             "a load into {:?} has not finished ({first}{others}); wait for it or run it again, or \
-             publish the incomplete copy {remedy}",
+             publish the incomplete copy with --allow-unfinished (allow_unfinished)",
             staged_name(name)
         )))
     }

@@ -372,7 +372,7 @@ impl Import {
             None => server.rows_of(&name),
         };
         // Surveying the files can take minutes, and can fail.
-        let load = StagedLoad::part(server, &target, &load_name).await?;
+        let load = StagedLoad::begin(server, &target, &load_name).await?;
         let options = existing.clone().unwrap_or_default();
         let has_service = table::has_service(server, &name, &options).await?;
         // A service checks the rows of its tables itself.

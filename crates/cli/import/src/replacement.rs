@@ -76,7 +76,7 @@ impl Replacement {
         bar: &ProgressBar,
         allowed: Allowed,
     ) -> Result<Report> {
-        let load = StagedLoad::whole(server, staged, load_name).await?;
+        let load = StagedLoad::begin(server, staged, load_name).await?;
         let ControlFlow::Continue(rows) = rows.await? else {
             return Err(Failure::fix("the import has invalid lines").into());
         };

@@ -129,7 +129,7 @@ fn the_copy_of_a_killed_import_is_published_only_on_request_even_after_a_restart
 }
 
 #[test]
-fn a_killed_loader_among_several_is_reported_until_it_is_repeated() {
+fn a_killed_loader_among_several_prevents_the_publish_until_it_is_repeated() {
     let (folder, node) = Node::alone();
     // The names differ only after the part that is shown.
     let [large, small] = ["large", "small"].map(|size| format!("x{}{size}.csv", "é".repeat(120)));
@@ -139,19 +139,19 @@ fn a_killed_loader_among_several_is_reported_until_it_is_repeated() {
         run(&node, "table stage t").ok();
         kill_import(folder.path(), &node, &format!("t:next {large}"));
         node.run(&["import", "t:next", &small, "--key", "{id}"]).ok();
-        assert_fails(&run(&node, "table publish t --require-finished"), 4, &["has not finished"]);
+        assert_fails(&run(&node, "table publish t"), 4, &["has not finished"]);
         if is_repeated {
             node.run(&["import", "t:next", &large, "--key", "{id}"]).ok();
-            run(&node, "table publish t --require-finished").ok();
+            run(&node, "table publish t").ok();
         } else {
-            let report = document(run(&node, "table publish t --json"));
+            let report = document(run(&node, "table publish t --json --allow-unfinished"));
             assert_eq!(report["unfinished_loads"].as_array().map(Vec::len), Some(1));
         }
     }
     write(folder.path(), "ragged.csv", "id,price\n1,1\n2,2,2\n");
     run(&node, "table stage t").ok();
     assert_eq!(run(&node, "import t:next ragged.csv --key {id} --skip-invalid").code, 4);
-    assert_fails(&run(&node, "table publish t --require-finished"), 4, &["import of ragged.csv"]);
+    assert_fails(&run(&node, "table publish t"), 4, &["import of ragged.csv"]);
 }
 
 #[test]
@@ -162,10 +162,10 @@ fn a_loader_that_fails_before_its_first_row_is_not_finished_by_other_rows_of_its
     run(&node, "table stage t").ok();
     assert_ne!(import("--rows east").code, 0);
     import("--rows west").ok();
-    assert_fails(&run(&node, "table publish t --require-finished"), 4, &["import of a.json"]);
+    assert_fails(&run(&node, "table publish t"), 4, &["import of a.json"]);
     write(folder.path(), "a.json", r#"{"east":[{"id":1}],"west":[{"id":2}]}"#);
     import("--rows east").ok();
-    run(&node, "table publish t --require-finished").ok();
+    run(&node, "table publish t").ok();
 }
 
 #[test]
@@ -176,9 +176,9 @@ fn a_load_of_an_incomplete_source_does_not_count_as_finished() {
     write(folder.path(), "in/part-1.csv._COPYING_", "id,n\n");
     run(&node, "table stage t").ok();
     assert_eq!(run(&node, "import t:next in --key {id}").code, 0);
-    assert_fails(&run(&node, "table publish t --require-finished"), 4, &["import of in"]);
+    assert_fails(&run(&node, "table publish t"), 4, &["import of in"]);
     assert_eq!(run(&node, "import t:next in --key {id} --allow-incomplete-source").code, 0);
-    run(&node, "table publish t --require-finished").ok();
+    run(&node, "table publish t").ok();
 }
 
 /// Drops the table `t`, and suspends its restore during the load. Tries again if the load finishes
@@ -249,7 +249,7 @@ async fn a_publish_if_absent_can_be_retried_and_a_discarded_load_cannot_finish_t
     let client = Client::connect([&node.http]).await.expect("connects");
     let old = client.stage_table("t").await.expect("stages").description().id;
     let new = client.stage_table("t").discard().await.expect("stages").description().id;
-    client.record_load("t", new, "job").whole().await.expect("records");
+    client.record_load("t", new, "job").await.expect("records");
     let late = client.record_load("t", old, "job").finished().await.expect_err("is rejected");
     assert_eq!(late.code(), Some(Code::TableDropped));
     let publish = || client.publish_table("t").allow_empty().if_absent().staged(new);

@@ -25,30 +25,14 @@ struct End {
 }
 
 impl StagedLoad {
-    /// Begins the load of all rows of a staged copy.
-    pub async fn whole(server: &Server, table: &Table, name: &str) -> Result<Self, Failure> {
-        Self::begin(server, table, name, true).await
-    }
-
     /// Begins one of possibly several loads. Does nothing if the table is no staged copy.
-    pub async fn part(server: &Server, table: &Table, name: &str) -> Result<Self, Failure> {
-        Self::begin(server, table, name, false).await
-    }
-
-    async fn begin(
-        server: &Server,
-        table: &Table,
-        name: &str,
-        is_whole: bool,
-    ) -> Result<Self, Failure> {
+    pub async fn begin(server: &Server, table: &Table, name: &str) -> Result<Self, Failure> {
         let table = table.description();
         let Some(live) = table.name.strip_suffix(STAGED_SUFFIX) else {
             return Ok(Self { end: None });
         };
-        let begin = server.record_load(live, table.id, name);
-        let begin = if is_whole { begin.whole() } else { begin };
         let end = End { table: live.to_owned(), staged: table.id, load: name.to_owned() };
-        match begin.await {
+        match server.record_load(live, table.id, name).await {
             Ok(()) => Ok(Self { end: Some(end) }),
             Err(error) if error.code() == Some(Code::NotPermitted) => Ok(Self { end: None }),
             Err(error) => Err(server.failed(error)),

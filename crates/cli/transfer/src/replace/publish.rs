@@ -29,12 +29,9 @@ pub struct PublishArgs {
     /// Publish the copy even if it has no rows
     #[arg(long)]
     allow_empty: bool,
-    /// Publish the copy even if the import or restore that staged it has not finished
+    /// Publish the copy even if an import or restore into it has not finished
     #[arg(long)]
     allow_unfinished: bool,
-    /// Fail instead of warning if an import into NAME:next has not finished
-    #[arg(long, conflicts_with = "allow_unfinished")]
-    require_finished: bool,
     /// Publish even if the live table has been written since the copy was staged
     #[arg(long)]
     discard_writes: bool,
@@ -81,9 +78,6 @@ impl PublishArgs {
         }
         if self.discard_writes {
             publish = publish.discard_writes();
-        }
-        if self.require_finished {
-            publish = publish.require_finished();
         }
         let published = Published::with_warnings(server.ask(publish).await?, counts);
         write_line(&if json { serde_json::to_string(&published)? } else { published.to_string() })

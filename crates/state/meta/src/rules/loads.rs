@@ -16,9 +16,9 @@ const UNTRACKED: &str = "further loads, too many to track";
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum LoadStep {
-    /// A load begins that writes some of the copy's rows.
+    /// A load begins.
     BeginPart,
-    /// A load begins that writes all of the copy's rows.
+    /// A load begins, in the logs of older versions.
     BeginWhole,
     /// A load has reached the end of its source.
     Finish,
@@ -29,9 +29,8 @@ pub enum LoadStep {
 pub struct UnfinishedLoads {
     /// The names of the loads. A load that is repeated has the same name.
     pub names: BTreeSet<String>,
-    /// Whether the copy is known to lack rows: a load of all its rows has begun, and no load has
-    /// finished since. Otherwise, another load may have written the missing rows.
-    pub is_incomplete: bool,
+    /// Nothing reads this field, but the stored record has it.
+    is_incomplete: bool,
 }
 
 impl UnfinishedLoads {

@@ -113,7 +113,7 @@ pub(super) async fn run(args: RestoreArgs, server_args: &ServerArgs) -> Result<E
         let id = target.description().id;
         let target = staged.insert(target);
         let load_name = format!("restore of backup {}", backup.number);
-        let load = StagedLoad::whole(&server, target, &load_name).await?;
+        let load = StagedLoad::begin(&server, target, &load_name).await?;
         target::remove_schema(&server, &plan, target).await?;
         let copied = copy_into(&server, table, &plan, target).await?;
         if let Some(schema) = &copied.schema {

@@ -41,11 +41,10 @@ async fn publish_if(
     app: App,
     request: Request<v1::PublishIfRequest>,
 ) -> Result<v1::SwitchResponse> {
-    let v1::PublishIfRequest { publish, if_absent, require_finished } = request.into_inner();
+    let v1::PublishIfRequest { publish, if_absent } = request.into_inner();
     let publish = publish.unwrap_or_default();
     let mut options = options_of(&publish);
     options.if_absent = if_absent;
-    options.require_finished = require_finished;
     let replacer = app.node.replacements().discard_writes(publish.discard_writes);
     Ok(response(&replacer.publish(&publish.table, options).await?))
 }
@@ -64,11 +63,9 @@ async fn record_load(
     app: App,
     request: Request<v1::RecordLoadRequest>,
 ) -> Result<v1::RecordLoadResponse> {
-    let v1::RecordLoadRequest { table, staged_id, load, finished, whole } = request.into_inner();
+    let v1::RecordLoadRequest { table, staged_id, load, finished } = request.into_inner();
     let step = if finished {
         LoadStep::Finish
-    } else if whole {
-        LoadStep::BeginWhole
     } else {
         LoadStep::BeginPart
     };

@@ -32,8 +32,6 @@ pub(super) struct PublishBody {
     #[serde(default)]
     allow_unfinished: bool,
     #[serde(default)]
-    require_finished: bool,
-    #[serde(default)]
     if_absent: bool,
     #[serde(default)]
     discard_writes: bool,
@@ -75,7 +73,6 @@ pub(super) async fn publish(
         body.keep_previous_ms.map_or(options.keep_previous, Duration::from_millis);
     (options.allow_empty, options.staged) = (body.allow_empty, body.staged_id);
     options.allow_unfinished = body.allow_unfinished;
-    options.require_finished = body.require_finished;
     options.if_absent = body.if_absent;
     let replacer = app.node.replacements().discard_writes(body.discard_writes);
     Ok(response(&app, &replacer.publish(&name, options).await?))
