@@ -39,6 +39,8 @@ pub struct Node {
     pub(crate) consistency: Consistency,
     /// The caller on whose behalf this handle makes requests.
     pub(crate) identity: Identity,
+    /// Whether the reasons for failures are hidden whatever the identity is.
+    pub(crate) hides_reasons: bool,
     /// The names that the caller's transaction block has changed.
     pub(crate) names: Option<Arc<TableNames>>,
 }
@@ -85,7 +87,7 @@ impl Node {
     /// Creates a handle for the process itself, with full permissions and linearizable reads.
     pub(crate) const fn of(inner: Arc<NodeInner>) -> Self {
         let consistency = Consistency::Linearizable;
-        Self { inner, consistency, identity: Identity::Internal, names: None }
+        Self { inner, consistency, identity: Identity::Internal, hides_reasons: false, names: None }
     }
 
     /// Shuts the node down. The node transfers leadership of its shards where that is possible at

@@ -150,6 +150,19 @@ impl Calls {
         Self { by, ..self.clone() }
     }
 
+    /// Returns a handle for the calls of the client that `client` acts for. Its errors hide the
+    /// reasons for failures unless that client may see them. No other permissions are checked.
+    #[must_use]
+    pub fn for_client(&self, client: &Node) -> Self {
+        let user = client.identity().user().map(str::to_owned);
+        Self {
+            node: client.access().reporting_for(&self.node),
+            registry: Arc::clone(&self.registry),
+            by: user.map_or(CalledBy::Anonymous, CalledBy::User),
+            trace: self.trace,
+        }
+    }
+
     /// Returns the service of a method that this handle can call. Effects, former names and, for
     /// clients, internal methods are indistinguishable from methods that do not exist.
     pub(crate) fn callable(

@@ -15,6 +15,7 @@ use crate::access::sign_in::{PASSWORD_BYTES, TOKEN_BEGINS, hash, verify};
 use crate::base::meta::unexpected;
 use crate::base::reasons::Reasons;
 use crate::handles::AccessHandle;
+use crate::node::Node;
 
 /// How long to wait for all nodes to have a new CA.
 const CA_WITHIN: Duration = Duration::from_secs(20);
@@ -46,8 +47,18 @@ impl AccessHandle {
         self.reasons() == Reasons::Shown && self.check_signed_in().is_ok()
     }
 
+    /// Returns a handle with the permissions of `worker`, whose errors reveal no more than this
+    /// caller may learn.
+    #[must_use]
+    pub fn reporting_for(&self, worker: &Node) -> Node {
+        Node { hides_reasons: self.reasons() == Reasons::Hidden, ..worker.clone() }
+    }
+
     /// Returns what the caller may learn about the failures of nodes and shards.
     pub(crate) fn reasons(&self) -> Reasons {
+        if self.node.hides_reasons {
+            return Reasons::Hidden;
+        }
         let Identity::User(signed_in) = self.node.identity() else { return Reasons::Shown };
         let state = self.node.inner.shared.view.present();
         let user = state.as_ref().and_then(|state| state.users.get(&signed_in.user));

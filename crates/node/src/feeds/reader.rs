@@ -325,7 +325,8 @@ impl ChangeReader {
         let within = REQUEST_DEADLINE_DEFAULT.min(READ_PATIENCE * (1 << doublings));
         let read = || async {
             let router = &self.feeds.router;
-            let response = watch::read(router, range.shard, &request, within).await?;
+            let response = watch::read(router, range.shard, &request, within).await;
+            let response = response.map_err(|error| self.feeds.catalog.reasons().of(error))?;
             // The response is charged to the leader's pool until it is dropped.
             ShardPage::decode(Bytes::copy_from_slice(&response)).map_err(RequestError::internal)
         };

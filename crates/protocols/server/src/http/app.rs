@@ -4,7 +4,6 @@ use std::ops::Deref;
 use std::sync::Arc;
 
 use breccia_node::{Node, NodeStatus};
-use breccia_toolkit::CalledBy;
 use breccia_types::RequestError;
 use tokio_util::sync::CancellationToken;
 
@@ -52,9 +51,8 @@ impl App {
 
     /// Returns a copy of the app that uses another handle of the same node.
     pub(crate) fn at(&self, node: Node) -> Self {
-        let user = node.identity().user().map(str::to_owned);
         Self::new(AppState {
-            services: self.services.by(user.map_or(CalledBy::Anonymous, CalledBy::User)),
+            services: self.services.for_client(&node),
             #[cfg(feature = "functions")]
             functions: self.functions.at(node.clone()),
             node,
