@@ -1,11 +1,12 @@
 //! The records of typed tables.
 
+use breccia_ring::crc16;
 use breccia_shard::upgrade::level_in;
 use breccia_types::{Level, TableId, Timestamp};
 
 use super::{COUNTERS, Records, SCHEMA_HISTORY, TABLE_SCHEMAS};
 use crate::MetaError;
-use crate::rules::typed::NamedCounter;
+use crate::rules::typed::FormerCounters;
 use crate::rules::typed::history::HistoryEntry;
 use crate::rules::typed::identities::Counter;
 use breccia_shard::schema_rules::SchemaRule;
@@ -39,12 +40,12 @@ impl Records<'_, '_> {
         self.0.delete_own(&counters(family));
     }
 
-    pub(crate) fn former_counters(&self, name: &str) -> Result<Vec<NamedCounter>, MetaError> {
+    pub(crate) fn former_counters(&self, name: &str) -> Result<FormerCounters, MetaError> {
         Ok(self.get(&former_counters(name))?.unwrap_or_default())
     }
 
-    pub(crate) fn put_former_counters(&mut self, name: &str, all: &[NamedCounter]) {
-        self.put(&former_counters(name), &all);
+    pub(crate) fn put_former_counters(&mut self, name: &str, all: &FormerCounters) {
+ self.put(&former_counters(name), all);
     }
 
     pub(crate) fn level(&self) -> Result<Level, MetaError> {
@@ -79,9 +80,10 @@ pub(crate) fn counters(family: TableId) -> Vec<u8> {
     [COUNTERS, &family.get().to_be_bytes()].concat()
 }
 
-/// No family has the id 0.
+/// No family has the id 0, and all names share 256 records.
 fn former_counters(name: &str) -> Vec<u8> {
-    [&counters(TableId::new(0)), name.as_bytes()].concat()
+    let [_, hash] = crc16(name.as_bytes()).to_be_bytes();
+    [counters(TableId::new(0)), vec![0, hash]].concat()
 }
 
 fn history(kept_until: Timestamp, table: TableId) -> Vec<u8> {

@@ -24,7 +24,7 @@ pub use self::copies::{BlockChange, COPY_LEASE, CopySource, Switch, is_private, 
 use self::identities::{Counter, CounterChange};
 pub(crate) use self::schemas::{keep_columns, set_schema};
 pub use self::schemas::{mirrored, renamed_columns};
-pub(crate) use self::successors::NamedCounter;
+pub(crate) use self::successors::FormerCounters;
 use super::{Changing, RulesRecord, drop_previous};
 use crate::records::Records;
 use crate::{MetaError, MetaRefusal, MetaReply, create, drop_with_grants, refused};

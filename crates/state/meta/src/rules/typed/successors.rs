@@ -1,5 +1,7 @@
 //! Carries the counters of identities to a table of another family, such as a restored one.
 
+use std::cmp::Reverse;
+
 use breccia_types::{Level, TableId};
 use serde::{Deserialize, Serialize};
 
@@ -8,13 +10,43 @@ use crate::MetaError;
 use crate::records::Records;
 use crate::rules::{Changing, RulesRecord};
 
+/// The most counters that one record of [`FormerCounters`] keeps by name.
+const NAMED_MAX: usize = 32;
+
 /// The counter of a column that another table may have under the same id or the same name.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct NamedCounter {
+struct NamedCounter {
     column: u16,
     /// `None` if the column was dropped.
     name: Option<String>,
     last: i64,
+}
+
+/// The counters of the dropped tables whose names have the same hash.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(crate) struct FormerCounters {
+    /// The highest counters, each with the name of its table.
+    highest: Vec<(String, NamedCounter)>,
+    /// No counter that was left out of `highest` is above this value.
+    others_max: Option<i64>,
+}
+
+impl FormerCounters {
+    fn add(&mut self, table: &str, counters: Vec<NamedCounter>) {
+        for counter in counters {
+            let same = self.highest.iter_mut().find(|(name, it)| {
+                name == table && it.column == counter.column && it.name == counter.name
+            });
+            match same {
+                Some((_, kept)) => kept.last = kept.last.max(counter.last),
+                None => self.highest.push((table.to_owned(), counter)),
+            }
+        }
+        self.highest.sort_by_key(|(_, counter)| Reverse(counter.last));
+        let left_out = self.highest.get(NAMED_MAX).map(|(_, counter)| counter.last);
+        self.others_max = self.others_max.max(left_out);
+        self.highest.truncate(NAMED_MAX);
+    }
 }
 
 impl RulesRecord {
@@ -38,15 +70,14 @@ impl RulesRecord {
         records: &mut Records<'_, '_>,
         table: TableId,
     ) -> Result<(), MetaError> {
-        let mut counters = self.named_counters(records, table)?;
-        if counters.is_empty() || records.level()? < Level::SAFE_DEFAULTS {
+        let counters = self.named_counters(records, table)?;
+ if counters.is_empty() || records.level()? < Level::SMALL_STATEMENTS {
             return Ok(());
         }
         let Some(rule) = records.schema_rule(table)? else { return Ok(()) };
-        counters.extend(records.former_counters(&rule.name)?);
-        counters.sort_by(|a, b| (a.column, &a.name, b.last).cmp(&(b.column, &b.name, a.last)));
-        counters.dedup_by(|a, b| a.column == b.column && a.name == b.name);
-        records.put_former_counters(&rule.name, &counters);
+        let mut former = records.former_counters(&rule.name)?;
+        former.add(&rule.name, counters);
+        records.put_former_counters(&rule.name, &former);
         Ok(())
     }
 }
@@ -62,11 +93,13 @@ impl Changing<'_, '_, '_> {
         let rule = self.records.schema_rule(copy)?;
         let Some(rule) = rule.filter(|_| self.level >= Level::SAFE_DEFAULTS) else { return Ok(()) };
         let mut others = Vec::from_iter(self.records.table(name)?.map(|live| live.id));
-        let mut counters = Vec::new();
+        let mut former = FormerCounters::default();
         if self.rules.typed.restored.contains(&copy) {
             others.extend(self.records.previous(name)?.map(|previous| previous.table.id));
-            counters = self.records.former_counters(name)?;
+            former = self.records.former_counters(name)?;
         }
+        let named = former.highest.into_iter().filter(|(table, _)| table == name);
+        let mut counters = Vec::from_iter(named.map(|(_, counter)| counter));
         for other in others {
             if self.rules.typed.family(other) != self.rules.typed.family(copy) {
                 counters.extend(self.rules.named_counters(self.records, other)?);
@@ -76,7 +109,7 @@ impl Changing<'_, '_, '_> {
             let own = counters
                 .iter()
                 .filter(|it| it.column == column.id.0 || it.name.as_ref() == Some(&column.name));
-            if let Some(last) = own.map(|counter| counter.last).max() {
+            if let Some(last) = own.map(|counter| counter.last).chain(former.others_max).max() {
                 self.count(copy, column.id.0, CounterChange::Raise(last))?;
             }
         }
