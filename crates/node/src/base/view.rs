@@ -33,8 +33,8 @@ pub(crate) struct ClusterView {
     pub(crate) lease: Lease,
     /// The bans in this node's own record, which the meta shard may not have recorded yet.
     own_bans: Mutex<BTreeSet<NodeId>>,
-    rules: Arc<RetentionRules>,
-    /// Signals changes of the state.
+    pub(crate) rules: Arc<RetentionRules>,
+ /// Signals changes of the state.
     changes: watch::Sender<()>,
     placed: watch::Sender<Placements>,
 }

@@ -14,6 +14,7 @@ pub(crate) mod founding;
 pub(crate) mod join;
 pub(crate) mod leaders;
 mod leases;
+mod markers;
 pub(crate) mod members;
 pub(crate) mod membership;
 pub(crate) mod missed;

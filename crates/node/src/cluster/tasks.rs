@@ -7,7 +7,7 @@ use crate::cluster::disk_monitor::DiskMonitor;
 use crate::cluster::driver::Driver;
 use crate::cluster::join::Rejoin;
 use crate::cluster::upgrade::{finish_when_ready, follow_level};
-use crate::cluster::{Handle, members, membership};
+use crate::cluster::{Handle, markers, members, membership};
 use crate::handles::ReportsHandle;
 use crate::node::{Node, NodeInner, WeakNode};
 use crate::recovery::bans;
@@ -40,6 +40,7 @@ pub(crate) fn run(inner: &Arc<NodeInner>) {
     tasks.spawn("feature-level", follow_level(shards(), cluster(), shared.network.clone(), stop()));
     tasks.spawn("catalog-lease", Arc::clone(&control.leases).keep_renewing(stop()));
     tasks.spawn("upgrade", finish_when_ready(WeakNode::new(inner), stop()));
+    tasks.spawn("marker-release", markers::release_markers(WeakNode::new(inner), stop()));
     tasks.spawn("key-sync", Arc::clone(&own.follow_keys).run(stop()));
     tasks.spawn("permission-sync", permission_sync::keep_current(meta.clone(), shards(), stop()));
     tasks.spawn("backup-scheduler", node.wiring().backup_coordinator().run(stop()));

@@ -3,15 +3,23 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
+use std::time::Duration;
 
 use arc_swap::{ArcSwap, Guard};
 use breccia_types::{Retention, TableId, Timestamp};
 
-/// The retention of every versioned table, shared by all shards of a node.
+/// How long after its expiry the marker of a transaction is dropped even if it was not released.
+const MARKERS_KEPT_MAX: Duration = Duration::from_secs(3 * 24 * 60 * 60);
+
+/// The retention of every versioned table and of the markers of transactions, shared by
+/// all shards of a node.
 ///
 /// A table without a rule either is not versioned or keeps all versions.
 #[derive(Debug, Default)]
-pub struct RetentionRules(ArcSwap<HashMap<TableId, Rule>>);
+pub struct RetentionRules {
+    tables: ArcSwap<HashMap<TableId, Rule>>,
+    markers: Horizon,
+}
 
 /// The rule by which compaction treats one table's versions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -24,17 +32,27 @@ impl RetentionRules {
     /// Replaces all rules.
     pub fn replace(&self, rules: impl IntoIterator<Item = (TableId, Retention)>) {
         let rules = rules.into_iter().map(|(table, retention)| (table, Rule { retention }));
-        self.0.store(Arc::new(rules.collect()));
+        self.tables.store(Arc::new(rules.collect()));
     }
 
     /// The rule of a versioned table.
     #[must_use]
     pub fn get(&self, table: TableId) -> Option<Rule> {
-        self.0.load().get(&table).copied()
+        self.tables.load().get(&table).copied()
     }
 
     pub(crate) fn all(&self) -> Guard<Arc<HashMap<TableId, Rule>>> {
-        self.0.load()
+        self.tables.load()
+    }
+
+    /// Lets compactions drop the markers of transactions that expire up to this time.
+    pub fn release_markers(&self, until: Timestamp) {
+        self.markers.advance(until);
+    }
+
+    /// Returns the time by which a marker must have expired to be dropped, given that of rows.
+    pub(crate) fn markers_expired_by(&self, rows: Timestamp) -> Timestamp {
+        self.markers.get().max(rows.saturating_sub(MARKERS_KEPT_MAX)).min(rows)
     }
 }
 

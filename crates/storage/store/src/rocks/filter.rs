@@ -6,6 +6,7 @@ use std::ffi::CStr;
 use std::sync::Arc;
 
 use arc_swap::ArcSwapOption;
+use breccia_types::table::TRANSACTIONS_TABLE_ID;
 use breccia_types::{TableId, Timestamp};
 use parking_lot::Mutex;
 use rocksdb::CompactionDecision;
@@ -79,7 +80,9 @@ pub(crate) struct ExpiryFilterFactory {
 pub(crate) struct ExpiryFilter {
     rules: HashMap<TableId, Rule>,
     now: Timestamp,
-    slots: Option<Arc<SlotFilter>>,
+ /// The time for the markers of transactions, which a recovery may need after their expiry.
+ markers_now: Timestamp,
+ slots: Option<Arc<SlotFilter>>,
     row: Option<CurrentRow>,
 }
 
@@ -105,7 +108,8 @@ impl CompactionFilterFactory for ExpiryFilterFactory {
         for table in self.obsolete.holds.lock().iter().flat_map(|hold| &hold.tables) {
             rules.remove(table);
         }
-        ExpiryFilter { rules, now, slots, row: None }
+        let markers_now = self.rules.markers_expired_by(now);
+ ExpiryFilter { rules, now, markers_now, slots, row: None }
     }
 
     fn name(&self) -> &CStr {
@@ -128,7 +132,8 @@ impl CompactionFilter for ExpiryFilter {
         let Ok(head) = row::decode_head(stored) else {
             return CompactionDecision::Keep;
         };
-        if head.is_expired(self.now) || self.is_hidden(table, raw, stored) {
+        let now = if table == TRANSACTIONS_TABLE_ID { self.markers_now } else { self.now };
+ if head.is_expired(now) || self.is_hidden(table, raw, stored) {
             CompactionDecision::Remove
         } else {
             CompactionDecision::Keep
