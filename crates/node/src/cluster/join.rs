@@ -171,6 +171,12 @@ pub enum JoinError {
         /// The feature level of its cluster.
         level: Level,
     },
+    /// Another node has a different processor architecture.
+    #[error("{rejection}")]
+    OtherArchitecture {
+        /// The architectures of both nodes.
+        rejection: Rejection,
+    },
     /// A recovery has declared this node lost.
     #[error("{}", Rejection::Banned { node: *node })]
     Banned {
@@ -394,8 +400,9 @@ fn refused(address: &str, error: DialError) -> Result<(), JoinError> {
         }
         rejection @ (Rejection::Stale { .. } | Rejection::Twin { .. }) => {
             Err(JoinError::Copied { rejection })
-        }
-        _ => Ok(()),
+ }
+ rejection @ Rejection::OtherArchitecture { .. } => Err(JoinError::OtherArchitecture { rejection }),
+ _ => Ok(()),
     }
 }
 

@@ -13,7 +13,7 @@
 //! hello    1 | lowest version u8 | highest version u8 | purpose u8 | identity
 //!            | option: expected node | nonce
 //! welcome  2 | version u8 | identity | echo of hello's nonce | nonce | epoch, 4 bytes BE
-//!            | option: rejection
+//!            | option: rejection | architecture, from version 29 on
 //! confirm  3 | echo of welcome's nonce | option: rejection
 //!
 //! identity   option: cluster, 16 bytes | node | incarnation | run | address
@@ -26,6 +26,7 @@
 //!            6                                                             closing
 //!            7 | node                                                      unproved
 //!            8 | node                                                      banned
+//!            9 | architecture of the dialing node | of the accepting node  another architecture
 //! ```
 //!
 //! The echoes prove that the peer is alive and is responding on this connection, so a recorded
@@ -42,8 +43,8 @@ use crate::transport::Peer;
 
 /// The lowest protocol version that this build supports.
 pub(crate) const PROTOCOL_VERSION_MIN: u8 = Level::PREVIOUS_RELEASE.get().to_le_bytes()[0];
-/// The highest protocol version that this build supports. All versions use the same messages; a
-/// node's version only announces that it supports the feature level with the same number.
+/// The highest protocol version that this build supports. All versions use the same frames; a
+/// node's version announces that it supports the feature level with the same number.
 pub(crate) const PROTOCOL_VERSION_MAX: u8 = Level::KNOWN.get().to_le_bytes()[0];
 
 /// The identity that one side of a connection claims.
@@ -84,7 +85,9 @@ pub(crate) struct Welcome {
     pub(crate) echo: u64,
     pub(crate) nonce: u64,
     pub(crate) epoch: u32,
-    pub(crate) rejection: Option<Rejection>,
+ pub(crate) rejection: Option<Rejection>,
+ /// The processor architecture, if the version has that field.
+ pub(crate) architecture: Option<String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -183,6 +186,17 @@ pub enum Rejection {
         /// The banned node.
         node: NodeId,
     },
+    /// The nodes have different processors, on which a write function could have different results.
+    #[error(
+        "the connecting node runs on {dialing}, but the accepting node runs on {accepting}; all \
+         nodes of a cluster must have the same processor architecture"
+    )]
+    OtherArchitecture {
+        /// The architecture of the dialing node.
+        dialing: String,
+        /// The architecture of the accepting node.
+        accepting: String,
+    },
 }
 
 fn describe_twin(seen_at: &str, found_at: &str) -> String {
@@ -241,7 +255,8 @@ impl Welcome {
             to.put_array(&self.echo.to_be_bytes());
             to.put_array(&self.nonce.to_be_bytes());
             to.put_array(&self.epoch.to_be_bytes());
-            to.put_option(self.rejection.as_ref(), put_rejection);
+ to.put_option(self.rejection.as_ref(), put_rejection);
+ if let Some(architecture) = &self.architecture { put_text(to, architecture); }
         })
     }
 
@@ -253,8 +268,9 @@ impl Welcome {
         let nonce = u64::from_be_bytes(from.take_array()?);
         let epoch = u32::from_be_bytes(from.take_array()?);
         let rejection = from.take_option(take_rejection)?;
-        from.finish()?;
-        Ok(Self { version, identity, echo, nonce, epoch, rejection })
+        let architecture = (from.remaining() > 0).then(|| from.take_text()).transpose()?;
+ from.finish()?;
+ Ok(Self { version, identity, echo, nonce, epoch, rejection, architecture })
     }
 }
 
@@ -345,6 +361,11 @@ fn put_rejection(to: &mut Writer<'_>, rejection: &Rejection) {
             to.put_u8(8);
             put_node(to, *node);
         }
+        Rejection::OtherArchitecture { dialing, accepting } => {
+            to.put_u8(9);
+            put_text(to, dialing);
+            put_text(to, accepting);
+        }
     }
 }
 
@@ -376,7 +397,8 @@ fn take_rejection(from: &mut Reader) -> Result<Rejection, DecodeError> {
         6 => Rejection::Closing,
         7 => Rejection::Unproved { node: take_node(from)? },
         8 => Rejection::Banned { node: take_node(from)? },
-        tag => return Err(from.unknown("rejection", tag)),
+        9 => Rejection::OtherArchitecture { dialing: from.take_text()?, accepting: from.take_text()? },
+ tag => return Err(from.unknown("rejection", tag)),
     })
 }
 

@@ -4,10 +4,11 @@
 //! the reason for a rejection. A peer's identity is recorded only after the echo has proved that
 //! the peer is alive.
 
+use std::env::consts::ARCH;
 use std::io;
 
 use breccia_types::wire::DecodeError;
-use breccia_types::{ClusterId, NodeId};
+use breccia_types::{ClusterId, Level, NodeId};
 use bytes::Bytes;
 use thiserror::Error;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
@@ -123,7 +124,8 @@ pub(crate) async fn dial<S: AsyncRead + AsyncWrite + Unpin>(
         return Err(credit(rejection, standing.filter(|_| expects.is_some())));
     }
     let theirs = welcome.identity;
-    let judged = judge_welcome(&hello, welcome.version, &theirs)
+    let judged = judge_architecture(welcome.architecture)
+.and_then(|()| judge_welcome(&hello, welcome.version, &theirs))
         .and_then(|standing| judge_member(judge, purpose, standing, &theirs).map(|()| standing));
     let rejection = judged.as_ref().err().cloned();
     write(socket, &Confirm { echo: welcome.nonce, rejection }.encode()).await?;
@@ -147,14 +149,17 @@ pub(crate) async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
     let judged = judge_hello(&hello, ours, judge.version_min())
         .and_then(|standing| judge.judge_proof(theirs, ours.cluster).map(|()| standing))
         .and_then(|standing| judge_member(judge, purpose, standing, theirs).map(|()| standing));
-    let welcome = Welcome {
-        version: hello.version_max.min(PROTOCOL_VERSION_MAX),
+    let version = hello.version_max.min(PROTOCOL_VERSION_MAX);
+ let has_architecture = Level::new(version.into()) >= Level::SMALL_STATEMENTS;
+ let welcome = Welcome {
+ version,
         identity: ours.clone(),
         echo: hello.nonce,
         nonce: rand::random(),
         epoch: rand::random(),
         rejection: judged.as_ref().err().cloned(),
-    };
+ architecture: has_architecture.then(|| ARCH.to_owned()),
+ };
     write(socket, &welcome.encode()).await?;
     let standing = judged?;
     let confirm = Confirm::decode(read(socket).await?)?;
@@ -165,7 +170,7 @@ pub(crate) async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
         return Err(credit(rejection, Some(standing)));
     }
     let theirs = hello.identity;
-    let (epoch, version) = (welcome.epoch, welcome.version);
+ let epoch = welcome.epoch;
     let evidence = TlsEvidence::default();
     Ok((Established { theirs, standing, epoch, version, evidence }, purpose))
 }
@@ -206,8 +211,15 @@ fn judge_welcome(hello: &Hello, version: u8, theirs: &Identity) -> Result<Standi
     judge_clusters(hello.purpose, &hello.identity, theirs)
 }
 
+fn judge_architecture(theirs: Option<String>) -> Result<(), Rejection> {
+    match theirs.filter(|theirs| theirs != ARCH) {
+        Some(accepting) => Err(Rejection::OtherArchitecture { dialing: ARCH.to_owned(), accepting }),
+        None => Ok(()),
+    }
+}
+
 fn judge_clusters(
-    purpose: Purpose,
+ purpose: Purpose,
     dialing: &Identity,
     accepting: &Identity,
 ) -> Result<Standing, Rejection> {
@@ -335,13 +347,52 @@ mod tests {
                 echo: hello.nonce,
                 nonce: 5,
                 epoch: 6,
-                rejection: Some(Rejection::Banned { node: VICTIM }),
+ rejection: Some(Rejection::Banned { node: VICTIM }),
+ architecture: None,
             };
             write(&mut far, &welcome.encode()).await
         };
         let ours = identity(VICTIM, Some(7));
         let dialing = dial(&mut near, &ours, Purpose::Control, expects, &AcceptAll);
         matches!(tokio::join!(dialing, peer).0, Err(HandshakeError::Rejected(_)))
+    }
+
+    /// Returns the welcome that a dialing node with this highest version receives.
+    async fn welcome_for(version_max: u8) -> Welcome {
+        let (mut near, mut far) = tokio::io::duplex(4_096);
+        let hello = Hello {
+            version_min: PROTOCOL_VERSION_MIN,
+            version_max,
+            purpose: Purpose::Control,
+            identity: identity(OTHER, Some(7)),
+            expects: None,
+            nonce: 5,
+        };
+        let peer = async move {
+            write(&mut far, &hello.encode()).await.expect("writes");
+            Welcome::decode(read(&mut far).await.expect("reads")).expect("decodes")
+        };
+        let ours = identity(VICTIM, Some(7));
+        tokio::join!(accept(&mut near, &ours, &AcceptAll), peer).1
+    }
+
+    #[tokio::test]
+    async fn nodes_with_different_architectures_reject_each_other() {
+        assert_eq!(welcome_for(PROTOCOL_VERSION_MIN).await.architecture, None);
+        let usual = welcome_for(PROTOCOL_VERSION_MAX).await;
+        assert_eq!(usual.architecture.as_deref(), Some(ARCH));
+        let (mut near, mut far) = tokio::io::duplex(4_096);
+        let peer = async {
+            let hello = Hello::decode(read(&mut far).await.expect("reads")).expect("decodes");
+            let welcome = Welcome { echo: hello.nonce, architecture: Some("m68k".into()), ..usual };
+            write(&mut far, &welcome.encode()).await.expect("writes");
+            Confirm::decode(read(&mut far).await.expect("reads")).expect("decodes").rejection
+        };
+        let ours = identity(OTHER, None);
+        let (dialed, told) = tokio::join!(dial(&mut near, &ours, Purpose::Probe, None, &AcceptAll), peer);
+        let rejection = Rejection::OtherArchitecture { dialing: ARCH.into(), accepting: "m68k".into() };
+        assert_eq!(dialed.err(), Some(rejection.clone().into()));
+        assert_eq!(told, Some(rejection));
     }
 
     #[tokio::test]
