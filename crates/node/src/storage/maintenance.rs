@@ -35,6 +35,8 @@ const NEARLY_FULL_INTERVAL: Duration = Duration::from_millis(20);
 const NEARLY_FULL_BYTES: u64 = 2 << 30;
 /// How often shards are checked for expired rows.
 const RECLAIM_INTERVAL: Duration = Duration::from_secs(20);
+/// How often the column cache is purged. A deleted value leaves its files within two intervals.
+const PURGE_INTERVAL: Duration = Duration::from_secs(30 * 60);
 
 /// How long a compaction waits for the empty entry that advances the shard's timestamp.
 const PROPOSAL_PATIENCE: Duration = Duration::from_secs(5);
@@ -128,9 +130,14 @@ impl Stop {
 
 impl Watch {
     fn watch(&self, stop: &Stop) {
+        let mut purged_at = Instant::now();
         while !self.guard_reserve(stop) {
             self.check_disk();
             self.engine.trim_segment_cache();
+            if purged_at.elapsed() >= PURGE_INTERVAL {
+                purged_at = Instant::now();
+                self.engine.purge_segment_cache(self.clock.now().saturating_sub(PURGE_INTERVAL));
+            }
             self.machines.catch_up_view();
             for shard in self.shards.load().values() {
                 shard.data.measure();

@@ -6,7 +6,7 @@ mod shard;
 use std::path::Path;
 use std::sync::Arc;
 
-use breccia_types::ShardId;
+use breccia_types::{ShardId, Timestamp};
 use bytes::Bytes;
 
 use crate::batch::ShardBatch;
@@ -179,6 +179,10 @@ pub trait Engine: Send + Sync + 'static {
     /// Removes the cached values of segments that no longer exist, and all their files if the disk
     /// is nearly full. Call this periodically.
     fn trim_segment_cache(&self) {}
+
+    /// Removes the files of cached values with a row that had expired by this time, or that was
+    /// deleted or overwritten before the previous call. Call this periodically.
+    fn purge_segment_cache(&self, _expired_by: Timestamp) {}
 
     /// Returns the engine's memory usage.
     fn memory(&self) -> MemoryUsage;

@@ -28,7 +28,7 @@ mod values;
 
 pub(crate) use blocks::BlockStarts;
 pub use values::Storable;
-pub(crate) use values::{CachedValue, Codec};
+pub(crate) use values::{CachedValue, Codec, Purge};
 
 /// The approximate fixed overhead of a segment boundary, in bytes.
 const OVERHEAD_BYTES: usize = 256;
@@ -78,7 +78,9 @@ struct SegmentMap {
 struct SegmentBoundary {
     blocks: Option<Blocks>,
     version: SegmentVersion,
-    /// Whether the segment was within its target size when it was created.
+ /// The number of the segment's last write before the previous purge.
+ written_at_purge: u64,
+ /// Whether the segment was within its target size when it was created.
     is_sized: bool,
     /// How often all rows of the segment have been read.
     reads: u8,
@@ -127,7 +129,7 @@ impl SegmentCache {
     fn new_cut(&self, written: u64) -> SegmentBoundary {
         let id = self.ids.fetch_add(1, Ordering::Relaxed);
         let version = SegmentVersion { id, written };
-        SegmentBoundary { version, is_sized: false, reads: 0, blocks: None }
+        SegmentBoundary { version, written_at_purge: written, is_sized: false, reads: 0, blocks: None }
     }
 
     fn take_room(&self, key: &[u8]) -> bool {
@@ -160,6 +162,15 @@ impl ShardSegments {
             batch.deleted_ranges().iter().for_each(|range| state.join(range, &self.cache));
         }
         SegmentWrite(self)
+    }
+
+    /// Makes a purge remove the values that were already outdated at the previous one. Until then,
+    /// a reader can still use the blocks that were not written.
+    pub(crate) fn add_to(&self, purge: &mut Purge) {
+        for cut in self.state.lock().cuts.values_mut() {
+            purge.written.insert(cut.version.id, cut.written_at_purge);
+            cut.written_at_purge = cut.version.written;
+        }
     }
 
     /// Returns the view for a snapshot that is taken after this call.

@@ -1,12 +1,12 @@
 //! The engine on RocksDB: one database per node, one column family per shard generation.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::ops::Deref;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use breccia_types::ShardId;
+use breccia_types::{ShardId, Timestamp};
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
 use rocksdb::perf::{PerfStatsLevel, set_perf_stats};
@@ -19,6 +19,7 @@ use crate::claim::Claim;
 use crate::engine::{Durability, Engine, MemoryUsage, ShardEngine, WriteStall};
 use crate::error::StoreError;
 use crate::retention::RetentionRules;
+use crate::segments::Purge;
 use crate::slots::SlotFilter;
 
 mod backpressure;
@@ -428,6 +429,12 @@ impl Engine for RocksEngine {
 
     fn trim_segment_cache(&self) {
         self.tuning.segments.values.trim();
+    }
+
+    fn purge_segment_cache(&self, expired_by: Timestamp) {
+        let mut purge = Purge { written: HashMap::new(), expired_by };
+        self.shards.read().values().for_each(|shard| shard.segments.add_to(&mut purge));
+        self.tuning.segments.values.purge(purge);
     }
 
     fn memory(&self) -> MemoryUsage {

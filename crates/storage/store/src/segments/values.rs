@@ -5,11 +5,12 @@
 //! so a file that is damaged, missing or replaced is only a cache miss.
 
 use std::any::Any;
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::fs::File;
 use std::io::Read;
 use std::sync::{Arc, OnceLock};
 
+use breccia_types::Timestamp;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use quick_cache::sync::Cache;
@@ -83,6 +84,23 @@ pub(crate) struct Values {
     disk: OnceLock<Disk>,
     /// The segments that have ceased to exist since the cache was last trimmed.
     removed: Mutex<HashSet<u64>>,
+    /// The limits of the last purge, which also apply to the values that are evicted later.
+    purged: Mutex<Option<Purge>>,
+}
+
+/// Determines which values may be on disk, so that deleted rows do not stay there.
+pub(crate) struct Purge {
+    /// For each segment, the number of a write that a value must include.
+    pub(crate) written: HashMap<u64, u64>,
+    /// A value must have no row that had expired by this time.
+    pub(crate) expired_by: Timestamp,
+}
+
+impl Purge {
+    fn spares(&self, version: SegmentVersion, expires_at: Timestamp) -> bool {
+        expires_at > self.expired_by
+            && self.written.get(&version.id).is_none_or(|written| version.written >= *written)
+    }
 }
 
 struct Disk {
@@ -93,7 +111,8 @@ struct Disk {
 struct ValueFile {
     file: ScratchFile,
     version: SegmentVersion,
-    value_bytes: usize,
+ expires_at: Timestamp,
+ value_bytes: usize,
     checksum: u32,
     codec: &'static Codec,
 }
@@ -101,7 +120,7 @@ struct ValueFile {
 impl Values {
     pub(super) fn new(values_bytes: usize, entries_bytes: usize) -> Self {
         let memory = cache(values_bytes as u64, MemoryWeighter);
-        Self { memory, entries_bytes, disk: OnceLock::new(), removed: Mutex::default() }
+        Self { memory, entries_bytes, disk: OnceLock::new(), removed: Mutex::default(), purged: Mutex::default() }
     }
 
     pub(crate) fn store_in(&self, scratch: &Arc<Scratch>) {
@@ -157,10 +176,26 @@ impl Values {
             // The value that was just replaced is reported too.
             let is_replaced = other == key
                 && (value.segment.version != version || self.memory.contains_key(&key));
-            if !is_replaced && let Some(file) = ValueFile::write(&value, &disk.scratch) {
+            if !is_replaced && !self.is_purged(&value.segment) && let Some(file) = ValueFile::write(&value, &disk.scratch) {
                 disk.files.insert(other, Arc::new(file));
             }
         }
+    }
+
+    fn is_purged(&self, segment: &Segment) -> bool {
+        let purged = self.purged.lock();
+        let known = purged.as_ref().zip(segment.version);
+        known.is_some_and(|(purge, version)| !purge.spares(version, segment.expires_at()))
+    }
+
+    /// Removes the files that a purge does not spare, and those of segments that it does not list.
+    pub(crate) fn purge(&self, purge: Purge) {
+        let Some(disk) = self.disk.get() else { return };
+        let mut purged = self.purged.lock();
+        let purge = purged.insert(purge);
+        disk.files.retain(|(id, _), file| {
+            purge.written.contains_key(id) && purge.spares(file.version, file.expires_at)
+        });
     }
 
     /// Notes that a segment no longer exists. Without files, its values are simply evicted in time.
@@ -195,7 +230,8 @@ impl ValueFile {
         let (value_bytes, file) = (contents.len(), scratch.file());
         value.segment.encode(&mut contents);
         file.append(&contents).ok()?;
-        Some(Self { file, version, value_bytes, checksum: crc32c::crc32c(&contents), codec })
+        let checksum = crc32c::crc32c(&contents);
+ Some(Self { file, version, expires_at: value.segment.expires_at(), value_bytes, checksum, codec })
     }
 
     fn read(&self) -> Option<CachedValue> {

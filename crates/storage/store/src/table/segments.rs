@@ -66,7 +66,10 @@ impl Segment {
         }
     }
 
-    /// Appends everything but the version, for a cache file.
+    /// Returns the first expiry of a row.
+ pub(crate) const fn expires_at(&self) -> Timestamp { self.valid.end }
+
+/// Appends everything but the version, for a cache file.
     pub(crate) fn encode(&self, out: &mut Vec<u8>) {
         let mut to = Writer::new(out);
         to.put_varint(self.rows);
