@@ -74,7 +74,7 @@ impl Catalog for NodeCatalog {
 
     fn is_empty<'a>(&'a self, table: &'a Table) -> BoxFuture<'a, Result<bool, RequestError>> {
         Box::pin(async move {
-            let owner = Node::of(Arc::clone(&self.node.inner));
+            let owner = self.node.access().reporting_for(&Node::of(Arc::clone(&self.node.inner)));
             let first = Scan { limit: 1, ..Scan::default() };
             let (_, page) = owner.scans().scan_part(table, first, None).await?;
             Ok(page.rows.is_empty())
@@ -103,7 +103,7 @@ impl Catalog for NodeCatalog {
             return self.is_empty(table);
         }
         Box::pin(async move {
-            let owner = Node::of(Arc::clone(&self.node.inner));
+            let owner = self.node.access().reporting_for(&Node::of(Arc::clone(&self.node.inner)));
             let first = Scan { limit: 1, ..Scan::default() };
             let (_, page) = owner.scans().scan_versions_part(table, first, None).await?;
             Ok(page.rows.is_empty())

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use breccia_redis::upkeep::{self, Pass, Sweep};
+use breccia_redis::messages::events::KeyspaceEvents;
+use breccia_redis::upkeep::{self, ExpiryRefresh, Pass, Sweep};
 use breccia_store::{Reader, StoreError};
 use breccia_types::redis::{CommandList, Database};
 use breccia_types::strings::{StringReply, StringWrite};
@@ -28,6 +29,9 @@ const EXPIRY_STEPS_MAX: usize = 8;
 const EXPIRE_EVERY: Duration = Duration::from_millis(100);
 /// How long after its expiry a key may still be applied to a shard, and must then be found.
 const EXPIRY_LOOKBACK: Duration = Duration::from_secs(10);
+/// How long other nodes may take to learn that notifications are enabled. Until then, they set
+/// expiries that are missing from the index.
+const REFRESH_DELAY: Duration = Duration::from_millis(500);
 /// The number of rank indexes that a node builds at a time.
 const RANK_BUILDS_MAX: usize = 16;
 
@@ -83,28 +87,73 @@ async fn sweep(node: &Node, mut sweeps: Vec<Sweep>) -> Result<(), RequestError> 
 async fn keep_expiring(node: WeakNode) {
     // No key before these times is left to be notified of.
     let mut done = BTreeMap::<(ShardId, Database), Timestamp>::new();
+    let mut refreshes = BTreeMap::new();
+    let mut last_enabled_at = None;
     loop {
         sleep(EXPIRE_EVERY).await;
         let Some(node) = node.upgrade().map(Node::of) else { return };
-        if !node.redis().keyspace_events().include_expiry() {
+        let Some(state) = node.inner.shared.view.state() else { continue };
+        if !KeyspaceEvents(state.keyspace_events).include_expiry() {
+            continue;
+        }
+        let enabled_at = state.expiry_events_since;
+        if std::mem::replace(&mut last_enabled_at, enabled_at) != enabled_at {
+            refreshes.clear();
+            sleep(REFRESH_DELAY).await;
             continue;
         }
         let placement = node.placement();
         for shard in led_shards(&node) {
-            let Some((id, slots)) = placement.shards().find(|(id, _)| *id == shard.id()) else {
-                continue;
-            };
+            let id = shard.id();
+            let Some(slots) = placement.slot_range(id) else { continue };
+            let slot = Slot::from_crc(*slots.start());
             let is_here =
                 |it: &Database| it.slot().is_none_or(|slot| placement.shard_of(slot) == id);
-            for database in Database::of_both_endpoints().filter(is_here) {
+            let databases = Vec::from_iter(Database::of_both_endpoints().filter(is_here));
+            if let Some(since) = enabled_at {
+                let begin = || Some(ExpiryRefresh::new(since, slot, &databases));
+                let progress = refreshes.entry(id).or_insert_with(begin);
+                if let Err(error) = refresh(&node, &shard, since, progress).await {
+                    tracing::debug!(shard = %id, %error, "cannot index expiries; will retry");
+                }
+                if progress.is_some() {
+                    continue;
+                }
+            }
+            for database in databases {
                 let since = done.entry((id, database)).or_insert(Timestamp::MIN);
-                let slot = database.slot().unwrap_or(Slot::from_crc(*slots.start()));
+                *since = enabled_at.unwrap_or(Timestamp::MIN).max(*since);
+                let slot = database.slot().unwrap_or(slot);
                 if let Err(error) = expire(&node, &shard, (database, slot), since).await {
                     tracing::debug!(shard = %id, %error, "cannot notify of expired keys; will retry");
                 }
             }
         }
     }
+}
+
+/// Continues for a while to refresh a shard's index of expiries. `progress` is `None` at the end.
+async fn refresh(
+    node: &Node,
+    shard: &LocalShard,
+    since: Timestamp,
+    progress: &mut Option<ExpiryRefresh>,
+) -> Result<(), RequestError> {
+    let began = Instant::now();
+    while let Some(mut next) = progress.clone().filter(|_| began.elapsed() < EXPIRE_EVERY) {
+        let advance = move |shard: &dyn Reader, now| {
+            if ExpiryRefresh::is_finished(shard, since)? {
+                return Ok((None, None));
+            }
+            Ok((next.step(shard, now)?, Some(next)))
+        };
+        let (list, next) = read(node, shard.clone(), advance).await?;
+        if let Some(list) = list {
+            step(node, [list]).await?;
+        }
+        *progress = next;
+    }
+    Ok(())
 }
 
 /// Notifies of some keys of a database that have expired since a time, and advances that time.

@@ -35,12 +35,13 @@
 
 mod typed;
 
+use breccia_redis::messages::events::KeyspaceEvents;
 use breccia_ring::Placement;
 use breccia_shard::upgrade::MEMBERS;
 use breccia_store::Transaction;
 use breccia_types::limits::USERS_MAX;
 use breccia_types::redis::Libraries;
-use breccia_types::{
+use breccia_types::{Level, 
     AccessMode, Authorities, ClusterId, Function, Member, NodeId, Table, TableId, User,
 };
 use bytes::Bytes;
@@ -74,6 +75,7 @@ pub(crate) const FUNCTIONS: &[u8] = b"mf";
 pub(crate) const USERS: &[u8] = b"mu";
 pub(crate) const ACCESS: &[u8] = b"ms";
 pub(crate) const KEYSPACE_EVENTS: &[u8] = b"me";
+pub(crate) const EXPIRY_EVENTS_SINCE: &[u8] = b"mE";
 pub(crate) const LIBRARIES: &[u8] = b"mL";
 pub(crate) const SPLIT_POLICY: &[u8] = b"mg";
 pub(crate) const IGNORES_LOAD: &[u8] = b"ml";
@@ -319,8 +321,18 @@ impl<'r, 't> Records<'r, 't> {
         self.put(SPLIT_POLICY, &policy);
     }
 
-    pub(crate) fn put_keyspace_events(&mut self, events: u16) {
+    /// Stores the setting, and the time if it enables the notifications of expired keys.
+    pub(crate) fn put_keyspace_events(&mut self, events: u16) -> Result<(), MetaError> {
+        let before = KeyspaceEvents(self.get(KEYSPACE_EVENTS)?.unwrap_or_default());
+        if KeyspaceEvents(events).include_expiry()
+            && !before.include_expiry()
+            && self.level()? >= Level::SMALL_STATEMENTS
+        {
+            let now = self.0.timestamp();
+            self.put(EXPIRY_EVENTS_SINCE, &now);
+        }
         self.put(KEYSPACE_EVENTS, &events);
+        Ok(())
     }
 
     /// Stores libraries, unless they are not the next version.

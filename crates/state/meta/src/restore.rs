@@ -15,7 +15,7 @@ use super::rules::RulesRecord;
 use super::{Founding, MetaError, decode, encode};
 
 /// The name prefixes of the records that are copied unchanged.
-const KEPT: [&[u8]; 17] = [
+const KEPT: [&[u8]; 18] = [
     records::TABLES,
     records::DROPPING,
     records::PREVIOUS,
@@ -31,6 +31,7 @@ const KEPT: [&[u8]; 17] = [
     records::USERS,
     records::ACCESS,
     records::KEYSPACE_EVENTS,
+ records::EXPIRY_EVENTS_SINCE,
     records::SPLIT_POLICY,
     records::IGNORES_LOAD,
 ];

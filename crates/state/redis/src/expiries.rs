@@ -8,6 +8,8 @@
 //! notifications are enabled. An expired row may have been dropped by compaction on some replicas,
 //! so the index alone decides which notifications are sent.
 
+pub(crate) mod refresh;
+
 use std::ops::ControlFlow;
 use std::time::Duration;
 
@@ -41,10 +43,14 @@ pub(crate) fn change(
         rows.delete_member_row(raw_key(database, at, key), 0)?;
     }
     if let Some(at) = to.filter(|at| *at > rows.now()) {
-        let stored = row::encode(&[], Some(at.saturating_add(KEPT_FOR)));
-        rows.transaction.put_raw(raw_key(database, at, key), stored);
+        put(rows, raw_key(database, at, key));
     }
     Ok(())
+}
+
+fn put(rows: &mut Rows<'_, '_>, raw: Vec<u8>) {
+    let stored = row::encode(&[], Some(time_of(&raw).saturating_add(KEPT_FOR)));
+    rows.transaction.put_raw(raw, stored);
 }
 
 /// The raw keys of up to `most` rows of the index that are due, and not before `since`.

@@ -18,6 +18,7 @@ use crate::collection::layout::{self, Place};
 use crate::collection::{Collection, continue_if, last_number, ranks, remove_rows};
 use crate::encoder::Encoder;
 use crate::error::ReplyError;
+pub use crate::expiries::refresh::ExpiryRefresh;
 use crate::reply::Reply;
 use crate::rows::{ApplyError, Entry, Outcome, Rows, Scope, Value};
 use crate::table::{Spec, commands, execute};
@@ -27,6 +28,8 @@ use crate::{batch, expiries};
 pub(crate) const COMMANDS: &[Spec] = commands! { Generic
     "sweep" 4 [WRITE] NO_KEYS execute(sweep), "" "O(1)" "Removes rows of a deleted collection.";
     "expire" 2 [WRITE] NO_KEYS execute(expire), "" "O(1)" "Notifies of keys that have expired.";
+    "refresh-expiries" -3 [WRITE DENY_OOM] NO_KEYS execute(expiries::refresh::apply),
+        "" "O(N)" "Corrects the index of expiries.";
     "expire-fields" 3 [WRITE] FIRST execute(expire_fields),
         "" "O(1)" "Removes fields of a hash that have expired.";
     "rank" 2 [WRITE DENY_OOM] FIRST execute(rank), "" "O(1)" "Builds part of a rank index.";
@@ -256,7 +259,7 @@ fn rank(rows: &mut Rows<'_, '_>, arguments: Arguments<'_>, reply: &mut Encoder) 
 }
 
 /// Reads a database without a limit on the work.
-fn read<T: Default>(
+pub(crate) fn read<T: Default>(
     shard: &dyn Reader,
     now: Timestamp,
     database: Database,

@@ -1,8 +1,8 @@
 //! The records of typed tables.
 
-use breccia_ring::crc16;
+use breccia_ring::slot_of;
 use breccia_shard::upgrade::level_in;
-use breccia_types::{Level, TableId, Timestamp};
+use breccia_types::{Level, Partition, TableId, Timestamp};
 
 use super::{COUNTERS, Records, SCHEMA_HISTORY, TABLE_SCHEMAS};
 use crate::MetaError;
@@ -82,7 +82,7 @@ pub(crate) fn counters(family: TableId) -> Vec<u8> {
 
 /// No family has the id 0, and all names share 256 records.
 fn former_counters(name: &str) -> Vec<u8> {
-    let [_, hash] = crc16(name.as_bytes()).to_be_bytes();
+    let [_, hash] = slot_of(Partition::WholeKey, name.as_bytes()).get().to_be_bytes();
     [counters(TableId::new(0)), vec![0, hash]].concat()
 }
 
