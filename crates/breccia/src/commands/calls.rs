@@ -10,7 +10,7 @@ use breccia_client::service_admin::{
 };
 use breccia_command::client::ServerArgs;
 use breccia_command::exit::{Exit, Failure};
-use breccia_command::output::{write_json, write_line};
+use breccia_command::output::{counted, write_json, write_line};
 use clap::{Args, Subcommand};
 
 /// The default timeout for retrying or dropping calls. It exceeds the nodes' own limits, so that
@@ -228,8 +228,4 @@ fn exit_after(failed: &[FailedShard], consequence: &str) -> Exit {
         eprintln!("shard {shard} did not respond ({reason}); {consequence}");
     }
     if failed.is_empty() { Exit::Done } else { Exit::Retry }
-}
-
-fn counted(count: u64, noun: &str) -> String {
-    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }

@@ -14,3 +14,9 @@ pub fn write_line(line: &str) -> Result<()> {
 pub fn write_json(document: &impl serde::Serialize) -> Result<()> {
     write_line(&serde_json::to_string(document)?)
 }
+
+/// Returns a count with its noun, such as `1 row` or `2 rows`.
+#[must_use]
+pub fn counted(count: u64, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+}

@@ -143,7 +143,7 @@ fn is_obsolete(rows: &Rows<'_, '_>, entry: &[u8]) -> Outcome<bool> {
 }
 
 /// The head of the row that an index row names, even if it has expired.
-fn head_of(rows: &Rows<'_, '_>, entry: &[u8]) -> Outcome<Option<row::RowHead>> {
+fn head_of(rows: &Rows<'_, '_>, entry: &[u8]) -> Outcome<Option<row::Head>> {
     let key = entry.get(PREFIX_BYTES..).unwrap_or_default();
     let stored = rows.transaction.get_raw(&key::row(rows.table().id, key))?;
     Ok(stored.map(|stored| row::decode_head(&stored)).transpose()?)

@@ -16,6 +16,7 @@ use breccia_client::Table;
 use breccia_command::client::{Server, ServerArgs};
 use breccia_command::confirm::confirm;
 use breccia_command::exit::{Exit, Failure, exit_of};
+use breccia_command::output::counted;
 use breccia_command::progress;
 use breccia_command::signals::until_signal;
 use breccia_command::units::{parse_moment, show_instant};
@@ -255,11 +256,11 @@ fn print_result(
         "notes": plan.notes,
     });
     print(is_json, &document, |_| {
-        let unit = if plan.options.kind == TableKind::Versioned { "versions" } else { "rows" };
+        let unit = if plan.options.kind == TableKind::Versioned { "version" } else { "row" };
         let origin = show_origin(backup, at);
-        let mut lines = vec![format!("restored {rows} {unit} into {} {origin}", plan.name)];
+        let mut lines = vec![format!("restored {} into {} {origin}", counted(*rows, unit), plan.name)];
         if *expired > 0 {
-            lines.push(format!("note: {expired} other {unit} have expired since the backup"));
+            lines.push(format!("note: {} expired since the backup", counted(*expired, &format!("other {unit}"))));
         }
         lines.extend(plan.notes.iter().map(|note| format!("note: {note}")));
         lines.join("\n")
