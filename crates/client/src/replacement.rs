@@ -101,7 +101,7 @@ impl Client {
     /// Gives a table's name to its staged copy. Every request sees the old rows or the new ones.
     pub fn publish_table(&self, name: &str) -> Request<PublishTable> {
         let message = v1::PublishRequest { table: name.to_owned(), ..Default::default() };
-        self.request(PublishTable { message, if_absent: false   })
+        self.request(PublishTable { message, if_absent: false })
     }
 
     /// Records that a load into the staged copy of the table `name` begins. A publish is then
@@ -220,7 +220,7 @@ impl Operation for PublishTable {
     async fn run(self, caller: Caller) -> Result<Switched, Error> {
         let Self { message, if_absent } = self;
         let staged = message.staged_id;
-        if !if_absent   {
+        if !if_absent {
             return switch(&caller, "/breccia.v1.Replacement/Publish", staged, message).await;
         }
         let message = v1::PublishIfRequest { publish: Some(message), if_absent };

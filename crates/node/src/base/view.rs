@@ -34,7 +34,7 @@ pub(crate) struct ClusterView {
     /// The bans in this node's own record, which the meta shard may not have recorded yet.
     own_bans: Mutex<BTreeSet<NodeId>>,
     pub(crate) rules: Arc<RetentionRules>,
- /// Signals changes of the state.
+    /// Signals changes of the state.
     changes: watch::Sender<()>,
     placed: watch::Sender<Placements>,
 }

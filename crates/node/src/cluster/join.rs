@@ -400,9 +400,11 @@ fn refused(address: &str, error: DialError) -> Result<(), JoinError> {
         }
         rejection @ (Rejection::Stale { .. } | Rejection::Twin { .. }) => {
             Err(JoinError::Copied { rejection })
- }
- rejection @ Rejection::OtherArchitecture { .. } => Err(JoinError::OtherArchitecture { rejection }),
- _ => Ok(()),
+        }
+        rejection @ Rejection::OtherArchitecture { .. } => {
+            Err(JoinError::OtherArchitecture { rejection })
+        }
+        _ => Ok(()),
     }
 }
 

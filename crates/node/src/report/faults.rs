@@ -41,7 +41,7 @@ pub(super) fn connection_findings(network: &TcpTransport, state: &ClusterState) 
             // A new member has replaced the node at that address.
             Rejection::OtherNode { found, .. } if state.members.contains_key(found) => return None,
             Rejection::Banned { .. } => "stop the banned node",
- Rejection::OtherArchitecture { .. } => "move the node to a machine like the others",
+            Rejection::OtherArchitecture { .. } => "move the node to a machine like the others",
             _ => {
                 "check that each node has its own data directory, and that all addresses belong to \
                  nodes of one cluster"

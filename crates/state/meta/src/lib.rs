@@ -198,7 +198,9 @@ fn apply(transaction: &mut Transaction<'_>, write: MetaWrite) -> Result<MetaRepl
         MetaWrite::Backup { change } => return backups::change(&mut records, change, now),
         MetaWrite::RecordSchema { schema } => schemas::record(&mut records, &schema)?,
         MetaWrite::OpenDatabase { number } => return open_database(&mut records, number),
-        MetaWrite::SetKeyspaceEvents { events } => records.put_keyspace_events(events).map(|()| None)?,
+        MetaWrite::SetKeyspaceEvents { events } => {
+            records.put_keyspace_events(events).map(|()| None)?
+        }
         MetaWrite::SetLibraries { libraries } => records.replace_libraries(&libraries)?,
         MetaWrite::SetLoadBalancing { is_enabled } => {
             records.put_ignores_load(!is_enabled);

@@ -41,8 +41,8 @@ use breccia_shard::upgrade::MEMBERS;
 use breccia_store::Transaction;
 use breccia_types::limits::USERS_MAX;
 use breccia_types::redis::Libraries;
-use breccia_types::{Level, 
-    AccessMode, Authorities, ClusterId, Function, Member, NodeId, Table, TableId, User,
+use breccia_types::{
+    AccessMode, Authorities, ClusterId, Function, Level, Member, NodeId, Table, TableId, User,
 };
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};

@@ -31,7 +31,7 @@ const KEPT: [&[u8]; 18] = [
     records::USERS,
     records::ACCESS,
     records::KEYSPACE_EVENTS,
- records::EXPIRY_EVENTS_SINCE,
+    records::EXPIRY_EVENTS_SINCE,
     records::SPLIT_POLICY,
     records::IGNORES_LOAD,
 ];

@@ -12,7 +12,8 @@ use breccia_types::limits::SPLIT_ABOVE_BYTES_DEFAULT;
 use breccia_types::redis::Libraries;
 use breccia_types::wire::DecodeError;
 use breccia_types::{
-    AccessMode, Authorities, ClusterId, Function, Level, LogIndex, Member, NodeId, Table, TableId, Timestamp, User,
+    AccessMode, Authorities, ClusterId, Function, Level, LogIndex, Member, NodeId, Table, TableId,
+    Timestamp, User,
 };
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -71,8 +72,8 @@ pub struct ClusterState {
     pub access: AccessMode,
     /// The keyspace notifications that Redis commands send, one bit each.
     pub keyspace_events: u16,
- /// When the notifications of expired keys were last enabled, if that is recorded.
- pub expiry_events_since: Option<Timestamp>,
+    /// When the notifications of expired keys were last enabled, if that is recorded.
+    pub expiry_events_since: Option<Timestamp>,
     /// The Lua libraries of Redis clients.
     pub libraries: Arc<Libraries>,
     /// The users, by name.
@@ -293,7 +294,7 @@ impl ClusterState {
             access: access.map(|stored| decode(&stored)).transpose()?.unwrap_or_default(),
             keyspace_events: events.map(|stored| decode(&stored)).transpose()?.unwrap_or_default(),
             expiry_events_since: load_all(shard, records::EXPIRY_EVENTS_SINCE)?.pop(),
- authorities: authorities.map(|stored| decode(&stored)).transpose()?,
+            authorities: authorities.map(|stored| decode(&stored)).transpose()?,
             tokens: users.iter().flat_map(of_user).collect(),
             users: users.into_iter().map(|user| (user.name.clone(), user)).collect(),
             dropping: load_all(shard, records::DROPPING)?,

@@ -78,9 +78,9 @@ struct SegmentMap {
 struct SegmentBoundary {
     blocks: Option<Blocks>,
     version: SegmentVersion,
- /// The number of the segment's last write before the previous purge.
- written_at_purge: u64,
- /// Whether the segment was within its target size when it was created.
+    /// The number of the segment's last write before the previous purge.
+    written_at_purge: u64,
+    /// Whether the segment was within its target size when it was created.
     is_sized: bool,
     /// How often all rows of the segment have been read.
     reads: u8,
@@ -129,7 +129,13 @@ impl SegmentCache {
     fn new_cut(&self, written: u64) -> SegmentBoundary {
         let id = self.ids.fetch_add(1, Ordering::Relaxed);
         let version = SegmentVersion { id, written };
-        SegmentBoundary { version, written_at_purge: written, is_sized: false, reads: 0, blocks: None }
+        SegmentBoundary {
+            version,
+            written_at_purge: written,
+            is_sized: false,
+            reads: 0,
+            blocks: None,
+        }
     }
 
     fn take_room(&self, key: &[u8]) -> bool {

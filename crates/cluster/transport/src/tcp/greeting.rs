@@ -85,9 +85,9 @@ pub(crate) struct Welcome {
     pub(crate) echo: u64,
     pub(crate) nonce: u64,
     pub(crate) epoch: u32,
- pub(crate) rejection: Option<Rejection>,
- /// The processor architecture, if the version has that field.
- pub(crate) architecture: Option<String>,
+    pub(crate) rejection: Option<Rejection>,
+    /// The processor architecture, if the version has that field.
+    pub(crate) architecture: Option<String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -255,8 +255,10 @@ impl Welcome {
             to.put_array(&self.echo.to_be_bytes());
             to.put_array(&self.nonce.to_be_bytes());
             to.put_array(&self.epoch.to_be_bytes());
- to.put_option(self.rejection.as_ref(), put_rejection);
- if let Some(architecture) = &self.architecture { put_text(to, architecture); }
+            to.put_option(self.rejection.as_ref(), put_rejection);
+            if let Some(architecture) = &self.architecture {
+                put_text(to, architecture);
+            }
         })
     }
 
@@ -269,8 +271,8 @@ impl Welcome {
         let epoch = u32::from_be_bytes(from.take_array()?);
         let rejection = from.take_option(take_rejection)?;
         let architecture = (from.remaining() > 0).then(|| from.take_text()).transpose()?;
- from.finish()?;
- Ok(Self { version, identity, echo, nonce, epoch, rejection, architecture })
+        from.finish()?;
+        Ok(Self { version, identity, echo, nonce, epoch, rejection, architecture })
     }
 }
 
@@ -397,8 +399,11 @@ fn take_rejection(from: &mut Reader) -> Result<Rejection, DecodeError> {
         6 => Rejection::Closing,
         7 => Rejection::Unproved { node: take_node(from)? },
         8 => Rejection::Banned { node: take_node(from)? },
-        9 => Rejection::OtherArchitecture { dialing: from.take_text()?, accepting: from.take_text()? },
- tag => return Err(from.unknown("rejection", tag)),
+        9 => Rejection::OtherArchitecture {
+            dialing: from.take_text()?,
+            accepting: from.take_text()?,
+        },
+        tag => return Err(from.unknown("rejection", tag)),
     })
 }
 

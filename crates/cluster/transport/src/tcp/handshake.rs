@@ -125,7 +125,7 @@ pub(crate) async fn dial<S: AsyncRead + AsyncWrite + Unpin>(
     }
     let theirs = welcome.identity;
     let judged = judge_architecture(welcome.architecture)
-.and_then(|()| judge_welcome(&hello, welcome.version, &theirs))
+        .and_then(|()| judge_welcome(&hello, welcome.version, &theirs))
         .and_then(|standing| judge_member(judge, purpose, standing, &theirs).map(|()| standing));
     let rejection = judged.as_ref().err().cloned();
     write(socket, &Confirm { echo: welcome.nonce, rejection }.encode()).await?;
@@ -150,16 +150,16 @@ pub(crate) async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
         .and_then(|standing| judge.judge_proof(theirs, ours.cluster).map(|()| standing))
         .and_then(|standing| judge_member(judge, purpose, standing, theirs).map(|()| standing));
     let version = hello.version_max.min(PROTOCOL_VERSION_MAX);
- let has_architecture = Level::new(version.into()) >= Level::SMALL_STATEMENTS;
- let welcome = Welcome {
- version,
+    let has_architecture = Level::new(version.into()) >= Level::SMALL_STATEMENTS;
+    let welcome = Welcome {
+        version,
         identity: ours.clone(),
         echo: hello.nonce,
         nonce: rand::random(),
         epoch: rand::random(),
         rejection: judged.as_ref().err().cloned(),
- architecture: has_architecture.then(|| ARCH.to_owned()),
- };
+        architecture: has_architecture.then(|| ARCH.to_owned()),
+    };
     write(socket, &welcome.encode()).await?;
     let standing = judged?;
     let confirm = Confirm::decode(read(socket).await?)?;
@@ -170,7 +170,7 @@ pub(crate) async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
         return Err(credit(rejection, Some(standing)));
     }
     let theirs = hello.identity;
- let epoch = welcome.epoch;
+    let epoch = welcome.epoch;
     let evidence = TlsEvidence::default();
     Ok((Established { theirs, standing, epoch, version, evidence }, purpose))
 }
@@ -213,13 +213,15 @@ fn judge_welcome(hello: &Hello, version: u8, theirs: &Identity) -> Result<Standi
 
 fn judge_architecture(theirs: Option<String>) -> Result<(), Rejection> {
     match theirs.filter(|theirs| theirs != ARCH) {
-        Some(accepting) => Err(Rejection::OtherArchitecture { dialing: ARCH.to_owned(), accepting }),
+        Some(accepting) => {
+            Err(Rejection::OtherArchitecture { dialing: ARCH.to_owned(), accepting })
+        }
         None => Ok(()),
     }
 }
 
 fn judge_clusters(
- purpose: Purpose,
+    purpose: Purpose,
     dialing: &Identity,
     accepting: &Identity,
 ) -> Result<Standing, Rejection> {
@@ -347,8 +349,8 @@ mod tests {
                 echo: hello.nonce,
                 nonce: 5,
                 epoch: 6,
- rejection: Some(Rejection::Banned { node: VICTIM }),
- architecture: None,
+                rejection: Some(Rejection::Banned { node: VICTIM }),
+                architecture: None,
             };
             write(&mut far, &welcome.encode()).await
         };
@@ -389,8 +391,10 @@ mod tests {
             Confirm::decode(read(&mut far).await.expect("reads")).expect("decodes").rejection
         };
         let ours = identity(OTHER, None);
-        let (dialed, told) = tokio::join!(dial(&mut near, &ours, Purpose::Probe, None, &AcceptAll), peer);
-        let rejection = Rejection::OtherArchitecture { dialing: ARCH.into(), accepting: "m68k".into() };
+        let (dialed, told) =
+            tokio::join!(dial(&mut near, &ours, Purpose::Probe, None, &AcceptAll), peer);
+        let rejection =
+            Rejection::OtherArchitecture { dialing: ARCH.into(), accepting: "m68k".into() };
         assert_eq!(dialed.err(), Some(rejection.clone().into()));
         assert_eq!(told, Some(rejection));
     }

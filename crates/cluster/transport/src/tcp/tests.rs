@@ -292,7 +292,15 @@ async fn a_welcome_that_answers_another_hello_is_not_believed() {
         let identity = hostile(Some(CLUSTER));
         let echo = hello.nonce ^ 1;
         let version = greeting::PROTOCOL_VERSION_MAX;
-        let welcome = Welcome { version, identity, echo, nonce: 1, epoch: 1, rejection: None, architecture: None };
+        let welcome = Welcome {
+            version,
+            identity,
+            echo,
+            nonce: 1,
+            epoch: 1,
+            rejection: None,
+            architecture: None,
+        };
         handshake::write(&mut socket, &welcome.encode()).await.unwrap();
     });
     let mut socket = TcpStream::connect(address).await.unwrap();

@@ -45,7 +45,7 @@ impl Records<'_, '_> {
     }
 
     pub(crate) fn put_former_counters(&mut self, name: &str, all: &FormerCounters) {
- self.put(&former_counters(name), all);
+        self.put(&former_counters(name), all);
     }
 
     pub(crate) fn level(&self) -> Result<Level, MetaError> {

@@ -138,7 +138,9 @@ impl Changing<'_, '_, '_> {
         let since = self.rules.revise(self.now);
         let stamp = self.rules.wanted.typed.get(&table).copied();
         self.rules.change_watches(self.now, |watches| {
-            watches.copies.insert(copy, Watch { table, since, stamp, hold: None, is_altered: false });
+            watches
+                .copies
+                .insert(copy, Watch { table, since, stamp, hold: None, is_altered: false });
         });
     }
 
@@ -169,8 +171,8 @@ impl Changing<'_, '_, '_> {
         &self,
         live: Option<&Table>,
         copy: &Table,
- hold: Option<u64>,
- ) -> Result<Option<MetaReply>, MetaError> {
+        hold: Option<u64>,
+    ) -> Result<Option<MetaReply>, MetaError> {
         let Some((live, id)) = live.zip(hold) else { return Ok(None) };
         let watch = self.rules.watches.of(copy.id).filter(|watch| watch.table == live.id);
         let Some(watch) = watch.filter(|watch| watch.hold.is_some_and(|hold| hold.id == id)) else {

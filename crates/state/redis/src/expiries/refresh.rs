@@ -118,19 +118,27 @@ impl Range {
         let mut page = Page::default();
         let mut count = 0;
         let mut bytes = 0;
-        rows.transaction.scan_raw(&self.bounds, Direction::Forward, |raw, stored| -> Outcome<_> {
-            if count == STEP_ROWS || bytes >= STEP_BYTES {
-                page.next = Some(raw.to_vec());
-            } else if self.is_index {
-                page.corrections.extend(is_obsolete(rows, raw)?.then(|| raw.to_vec()));
-            } else if let Some(at) = row::decode_head(stored)?.expires_at.filter(|at| *at > since) {
-                let entry = raw_key(self.database, at, key::key_of_row(raw).unwrap_or_default());
-                page.corrections.extend(rows.transaction.get_raw(&entry)?.is_none().then_some(entry));
-            }
-            count += 1;
-            bytes += raw.len() + stored.len();
-            Ok(continue_if(page.next.is_none()))
-        })?;
+        rows.transaction.scan_raw(
+            &self.bounds,
+            Direction::Forward,
+            |raw, stored| -> Outcome<_> {
+                if count == STEP_ROWS || bytes >= STEP_BYTES {
+                    page.next = Some(raw.to_vec());
+                } else if self.is_index {
+                    page.corrections.extend(is_obsolete(rows, raw)?.then(|| raw.to_vec()));
+                } else if let Some(at) =
+                    row::decode_head(stored)?.expires_at.filter(|at| *at > since)
+                {
+                    let entry =
+                        raw_key(self.database, at, key::key_of_row(raw).unwrap_or_default());
+                    page.corrections
+                        .extend(rows.transaction.get_raw(&entry)?.is_none().then_some(entry));
+                }
+                count += 1;
+                bytes += raw.len() + stored.len();
+                Ok(continue_if(page.next.is_none()))
+            },
+        )?;
         Ok(page)
     }
 }

@@ -80,9 +80,9 @@ pub(crate) struct ExpiryFilterFactory {
 pub(crate) struct ExpiryFilter {
     rules: HashMap<TableId, Rule>,
     now: Timestamp,
- /// The time for the markers of transactions, which a recovery may need after their expiry.
- markers_now: Timestamp,
- slots: Option<Arc<SlotFilter>>,
+    /// The time for the markers of transactions, which a recovery may need after their expiry.
+    markers_now: Timestamp,
+    slots: Option<Arc<SlotFilter>>,
     row: Option<CurrentRow>,
 }
 
@@ -109,7 +109,7 @@ impl CompactionFilterFactory for ExpiryFilterFactory {
             rules.remove(table);
         }
         let markers_now = self.rules.markers_expired_by(now);
- ExpiryFilter { rules, now, markers_now, slots, row: None }
+        ExpiryFilter { rules, now, markers_now, slots, row: None }
     }
 
     fn name(&self) -> &CStr {
@@ -133,7 +133,7 @@ impl CompactionFilter for ExpiryFilter {
             return CompactionDecision::Keep;
         };
         let now = if table == TRANSACTIONS_TABLE_ID { self.markers_now } else { self.now };
- if head.is_expired(now) || self.is_hidden(table, raw, stored) {
+        if head.is_expired(now) || self.is_hidden(table, raw, stored) {
             CompactionDecision::Remove
         } else {
             CompactionDecision::Keep

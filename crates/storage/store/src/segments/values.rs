@@ -111,8 +111,8 @@ struct Disk {
 struct ValueFile {
     file: ScratchFile,
     version: SegmentVersion,
- expires_at: Timestamp,
- value_bytes: usize,
+    expires_at: Timestamp,
+    value_bytes: usize,
     checksum: u32,
     codec: &'static Codec,
 }
@@ -120,7 +120,13 @@ struct ValueFile {
 impl Values {
     pub(super) fn new(values_bytes: usize, entries_bytes: usize) -> Self {
         let memory = cache(values_bytes as u64, MemoryWeighter);
-        Self { memory, entries_bytes, disk: OnceLock::new(), removed: Mutex::default(), purged: Mutex::default() }
+        Self {
+            memory,
+            entries_bytes,
+            disk: OnceLock::new(),
+            removed: Mutex::default(),
+            purged: Mutex::default(),
+        }
     }
 
     pub(crate) fn store_in(&self, scratch: &Arc<Scratch>) {
@@ -176,7 +182,10 @@ impl Values {
             // The value that was just replaced is reported too.
             let is_replaced = other == key
                 && (value.segment.version != version || self.memory.contains_key(&key));
-            if !is_replaced && !self.is_purged(&value.segment) && let Some(file) = ValueFile::write(&value, &disk.scratch) {
+            if !is_replaced
+                && !self.is_purged(&value.segment)
+                && let Some(file) = ValueFile::write(&value, &disk.scratch)
+            {
                 disk.files.insert(other, Arc::new(file));
             }
         }
@@ -231,7 +240,14 @@ impl ValueFile {
         value.segment.encode(&mut contents);
         file.append(&contents).ok()?;
         let checksum = crc32c::crc32c(&contents);
- Some(Self { file, version, expires_at: value.segment.expires_at(), value_bytes, checksum, codec })
+        Some(Self {
+            file,
+            version,
+            expires_at: value.segment.expires_at(),
+            value_bytes,
+            checksum,
+            codec,
+        })
     }
 
     fn read(&self) -> Option<CachedValue> {

@@ -67,9 +67,11 @@ impl Segment {
     }
 
     /// Returns the first expiry of a row.
- pub(crate) const fn expires_at(&self) -> Timestamp { self.valid.end }
+    pub(crate) const fn expires_at(&self) -> Timestamp {
+        self.valid.end
+    }
 
-/// Appends everything but the version, for a cache file.
+    /// Appends everything but the version, for a cache file.
     pub(crate) fn encode(&self, out: &mut Vec<u8>) {
         let mut to = Writer::new(out);
         to.put_varint(self.rows);

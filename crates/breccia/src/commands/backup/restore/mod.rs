@@ -258,9 +258,13 @@ fn print_result(
     print(is_json, &document, |_| {
         let unit = if plan.options.kind == TableKind::Versioned { "version" } else { "row" };
         let origin = show_origin(backup, at);
-        let mut lines = vec![format!("restored {} into {} {origin}", counted(*rows, unit), plan.name)];
+        let mut lines =
+            vec![format!("restored {} into {} {origin}", counted(*rows, unit), plan.name)];
         if *expired > 0 {
-            lines.push(format!("note: {} expired since the backup", counted(*expired, &format!("other {unit}"))));
+            lines.push(format!(
+                "note: {} expired since the backup",
+                counted(*expired, &format!("other {unit}"))
+            ));
         }
         lines.extend(plan.notes.iter().map(|note| format!("note: {note}")));
         lines.join("\n")

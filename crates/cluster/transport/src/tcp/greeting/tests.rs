@@ -26,7 +26,7 @@ fn rejections() -> Vec<Rejection> {
         Rejection::Twin { node, incarnation: 3, seen_at: text(), found_at: "b:2".to_owned() },
         Rejection::Closing,
         Rejection::Banned { node },
- Rejection::OtherArchitecture { dialing: "x86_64".into(), accepting: "aarch64".into() },
+        Rejection::OtherArchitecture { dialing: "x86_64".into(), accepting: "aarch64".into() },
     ]
 }
 
@@ -47,7 +47,15 @@ fn greetings_come_back_as_they_were() {
         let confirm = Confirm { echo: 9, rejection: rejection.clone() };
         assert_eq!(Confirm::decode(confirm.encode().into()), Ok(confirm));
         let identity = identity("host:1");
-        let welcome = Welcome { version: 1, identity, echo: 1, nonce: 2, epoch: 3, rejection, architecture: Some("x86_64".to_owned()) };
+        let welcome = Welcome {
+            version: 1,
+            identity,
+            echo: 1,
+            nonce: 2,
+            epoch: 3,
+            rejection,
+            architecture: Some("x86_64".to_owned()),
+        };
         assert_eq!(Welcome::decode(welcome.encode().into()), Ok(welcome));
     }
 }
@@ -72,7 +80,15 @@ fn the_longest_greeting_is_within_its_limit() {
     };
     let identity = identity(&long);
     let rejection = Some(rejection);
-    let welcome = Welcome { version: 1, identity, echo: 1, nonce: 2, epoch: 3, rejection, architecture: Some("x86_64".to_owned()) };
+    let welcome = Welcome {
+        version: 1,
+        identity,
+        echo: 1,
+        nonce: 2,
+        epoch: 3,
+        rejection,
+        architecture: Some("x86_64".to_owned()),
+    };
     let encoded = welcome.encode();
     assert!(encoded.len() <= GREETING_BYTES_MAX, "{} bytes", encoded.len());
     assert!(Welcome::decode(encoded.into()).is_ok());

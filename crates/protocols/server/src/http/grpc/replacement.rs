@@ -64,11 +64,7 @@ async fn record_load(
     request: Request<v1::RecordLoadRequest>,
 ) -> Result<v1::RecordLoadResponse> {
     let v1::RecordLoadRequest { table, staged_id, load, finished } = request.into_inner();
-    let step = if finished {
-        LoadStep::Finish
-    } else {
-        LoadStep::BeginPart
-    };
+    let step = if finished { LoadStep::Finish } else { LoadStep::BeginPart };
     let staged = TableId::new(staged_id);
     app.node.replacements().record_load(&table, staged, load, step).await?;
     Ok(v1::RecordLoadResponse { recorded: true })

@@ -71,7 +71,7 @@ impl RulesRecord {
         table: TableId,
     ) -> Result<(), MetaError> {
         let counters = self.named_counters(records, table)?;
- if counters.is_empty() || records.level()? < Level::SMALL_STATEMENTS {
+        if counters.is_empty() || records.level()? < Level::SMALL_STATEMENTS {
             return Ok(());
         }
         let Some(rule) = records.schema_rule(table)? else { return Ok(()) };
