@@ -27,12 +27,12 @@ pub(crate) mod stored;
 mod tests;
 
 use std::borrow::Cow;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use breccia_postgres_values::limits::NAME_BYTES_MAX;
 use breccia_postgres_values::{Error, Result, SqlState, Type};
 
-use crate::translate::LookupCache;
+use crate::local::Plan;
 use crate::tree::{Expr, ExprKind, Query};
 use crate::{QuerySyntax, Scope, UserTable};
 pub(crate) use analyzer::Analyzer;
@@ -49,15 +49,16 @@ pub struct Analyzed {
     pub parameters: Vec<Type>,
     /// The user tables that the query reads, without repetitions.
     pub tables: Vec<Arc<UserTable>>,
-    pub(crate) lookup: LookupCache,
+    /// The plan of the row executor, if it supports the query.
+    pub(crate) plan: OnceLock<Option<Arc<Plan>>>,
     locking: Option<Locking>,
 }
 
 impl Analyzed {
     /// Wraps a query within a write, whose own list has the types of the parameters.
     pub(crate) fn inner(query: Query, tables: &[Arc<UserTable>]) -> Self {
-        let lookup = LookupCache::default();
-        Self { query, parameters: Vec::new(), tables: tables.to_vec(), lookup, locking: None }
+        let plan = OnceLock::new();
+        Self { query, parameters: Vec::new(), tables: tables.to_vec(), plan, locking: None }
     }
 
     /// The statement's name, such as `SELECT FOR UPDATE`, if it locks the rows of any table.
@@ -103,7 +104,7 @@ impl<'a> Analyzer<'a> {
             query,
             parameters: self.parameters.clone(),
             tables: std::mem::take(&mut self.tables),
-            lookup: LookupCache::default(),
+            plan: OnceLock::new(),
             locking: self.locking.take().filter(|locking| !locking.tables.is_empty()),
         })
     }

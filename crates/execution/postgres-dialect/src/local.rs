@@ -1,20 +1,32 @@
-//! A row interpreter for queries that read no user table.
+//! The row executor, which runs small statements and queries that read no user table.
 //!
 //! Every column of the statement has one register. A producer loads a row into the registers and
 //! calls its consumer, so correlated and lateral references need no special treatment. Joins are
-//! nested loops whose inner sides are indexed, and any stored result is reused for as long as the
-//! registers that it depends on keep their values.
+//! nested loops whose inner sides are looked up or indexed, and any stored result is reused for as
+//! long as the registers that it depends on keep their values.
+//!
+//! The interpreter is synchronous. It gets the rows of user tables in `rounds`.
+
+mod reads;
+
+mod bounds;
+mod path;
+mod plan;
+mod planner;
+mod suitability;
+
+mod answers;
+mod rounds;
 
 mod machine;
 mod memory;
-mod reads;
 
 mod query;
 mod select;
 
 mod join;
-mod plan;
 mod scan;
+mod table;
 
 mod cte;
 mod frame;
@@ -26,6 +38,9 @@ mod window;
 use breccia_postgres_values::{Result, Value};
 
 use self::machine::{Halt, Machine, finish};
+use self::planner::Plans;
+pub(crate) use self::rounds::Plan;
+pub use self::rounds::{Executed, execute};
 use crate::{Analyzed, Scope};
 
 /// The memory and time that a query may use.
@@ -40,7 +55,7 @@ pub trait Budget {
     fn check(&self) -> Result<()>;
 }
 
-/// Returns whether [`run`] supports the query. Other queries must be translated.
+/// Returns whether [`run`] supports the query. Other queries are offered to [`execute`].
 pub fn can_run(analyzed: &Analyzed) -> bool {
     analyzed.tables.is_empty()
 }
@@ -53,7 +68,8 @@ pub fn run(
     scope: &Scope<'_>,
     budget: &dyn Budget,
 ) -> Result<Vec<Vec<Value>>> {
-    let machine = Machine::new(&analyzed.query, parameters, *scope, budget);
+    let plans = Plans::new(&analyzed.query, false, budget)?;
+    let machine = Machine::new(&plans, parameters, *scope, budget);
     Ok(machine.collect(&analyzed.query, usize::MAX)?.rows)
 }
 
@@ -65,6 +81,7 @@ pub fn stream(
     budget: &dyn Budget,
     emit: &mut dyn FnMut(Vec<Value>) -> Result<()>,
 ) -> Result<()> {
-    let machine = Machine::new(&analyzed.query, parameters, *scope, budget);
+    let plans = Plans::new(&analyzed.query, false, budget)?;
+    let machine = Machine::new(&plans, parameters, *scope, budget);
     finish(machine.query(&analyzed.query, &mut |row| emit(row).map_err(Halt::Failed)))
 }

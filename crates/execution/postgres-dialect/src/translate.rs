@@ -3,12 +3,11 @@
 //! The engine's own operators are used only where they agree with PostgreSQL's and cannot fail
 //! (`native`). Every other expression becomes a [`Program`], which the text calls as a function.
 //! Parameters and other constants are evaluated first (`fold`), so that the engine can derive key
-//! ranges and choose indexes. A simple `lookup` is translated only once, with placeholders.
+//! ranges and choose indexes.
 
 mod fold;
 mod form;
 mod literal;
-mod lookup;
 
 mod block;
 mod expression;
@@ -26,14 +25,13 @@ mod program;
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
-use breccia_postgres_values::{Modifier, Result, Type, Value};
+use breccia_postgres_values::{Result, Type, Value};
 
 pub use aggregation::Aggregation;
+pub(crate) use filter_order::cost;
 pub(crate) use fold::folded;
 pub use form::{Form, read_date, read_encoded, read_real, read_text, read_timestamp};
-pub(crate) use literal::mirrored;
-pub(crate) use lookup::LookupCache;
-pub use lookup::{Argument, Projection};
+pub(crate) use literal::{Test, mirrored, without_widening};
 pub use program::{Program, ProgramKind};
 
 use crate::tree::{ColumnId, CteId, ExprKind};
@@ -55,22 +53,14 @@ const VALUE: &str = "_value";
 pub struct Translation {
     /// The text of the query.
     pub sql: Arc<str>,
-    /// The values of the placeholders in `sql`.
-    pub arguments: Vec<Argument>,
-    /// The input of [`Program::decode_all`], unless the query is a lookup, which calls no function.
-    pub programs: Option<Arc<str>>,
+    /// The input of [`Program::decode_all`].
+    pub programs: Arc<str>,
     /// The tables that `sql` reads. With other column types, the same text has another meaning.
     pub tables: Vec<Arc<UserTable>>,
-    /// The types of the columns that `sql` returns. Any further column is not an output. A lookup
-    /// with a `jsonb` column of an untyped table also returns `_value`, and leaves [`DOCUMENT`] to
-    /// its reader.
+    /// The types of the columns that `sql` returns. Any further column is not an output.
     pub types: Arc<[Type]>,
-    /// The modifier that the reader of a lookup must apply to each column, if any.
-    pub modifiers: Arc<[Option<Modifier>]>,
-    /// The computation of the outputs from those columns, unless they are the outputs.
-    pub projection: Option<Projection>,
     /// The ids of the tables whose rows the query locks. `types` then ends with `_key` and `_value`
-    /// for each, which the reader must remove, and there is no projection.
+    /// for each, which the reader must remove.
     pub locked_tables: Vec<u32>,
 }
 
@@ -100,9 +90,6 @@ pub fn translate(
     parameters: &[Value],
     scope: &Scope<'_>,
 ) -> Result<Translation> {
-    if let Some(translation) = analyzed.lookup.translate(analyzed, parameters, scope) {
-        return Ok(translation);
-    }
     let mut query = analyzed.executed().into_owned();
     fold::Folder { parameters, scope }.query(&mut query)?;
     let mut used = HashSet::new();
@@ -123,12 +110,9 @@ pub fn translate(
     };
     Ok(Translation {
         sql: translator.statement(&query)?.into(),
-        arguments: Vec::new(),
-        programs: Some(program::encode_all(translator.programs, scope.context)?.into()),
+        programs: program::encode_all(translator.programs, scope.context)?.into(),
         tables: analyzed.tables.clone(),
         types: query.outputs.iter().map(|output| output.ty).collect(),
-        modifiers: Arc::default(),
-        projection: None,
         locked_tables: analyzed.locked_tables(),
     })
 }

@@ -19,8 +19,8 @@ pub use errors::error_of;
 pub(crate) use errors::{raised, with_advice};
 pub(crate) use functions::register;
 pub use stored_column::StoredColumn;
+pub(crate) use tables::check_tables;
 pub use tables::user_table;
-pub(crate) use tables::{check_tables, keeps_columns};
 
 /// The kind of output of a query. A plan has one text column, with a row for each line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

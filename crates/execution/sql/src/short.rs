@@ -22,7 +22,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use breccia_node::Node;
-use breccia_schema::Schema;
 use breccia_store::RowRef;
 use breccia_types::access::Keys;
 use breccia_types::reduce::{Coverage, Gaps, KeyRange, Read, Scope};
@@ -55,7 +54,6 @@ pub struct ShortAnswer {
     /// The size of the rows that the shards returned, in bytes.
     pub bytes_gathered: usize,
     pub(crate) table: Arc<Table>,
-    pub(crate) typed: Option<Arc<Schema>>,
 }
 
 /// The state that the short queries of a node share.
@@ -157,15 +155,8 @@ impl ShortPath {
         if !statement.has_current_schema(node) {
             return None;
         }
-        let typed = statement.typed.as_ref().map(|typed| Arc::clone(&typed.schema));
         let batch = statement.batch(matches.get(offset..).unwrap_or_default())?;
-        Some(ShortAnswer {
-            batch,
-            coverage,
-            bytes_gathered: Match::bytes_of(&matches),
-            table,
-            typed,
-        })
+        Some(ShortAnswer { batch, coverage, bytes_gathered: Match::bytes_of(&matches), table })
     }
 
     async fn look_up(

@@ -3,7 +3,6 @@
 use std::future::ready;
 use std::sync::Arc;
 
-use breccia_postgres_dialect::translate::Projection;
 use breccia_postgres_dialect::{Analyzed, local, translate};
 use breccia_postgres_values::{Error, Result, SqlState, Value, meter};
 use breccia_sql::Asked;
@@ -28,6 +27,15 @@ impl Statements {
         if local::can_run(analyzed) {
             return Ok(interpreted(Arc::clone(analyzed), request));
         }
+        let reader =
+            (!request.options.is_analytical).then(|| self.reader(&analyzed.tables, request));
+        if let Some(mut reader) = reader.flatten() {
+            let running = local::execute(analyzed, request.parameters, request.host, &mut *reader);
+            if let Some(executed) = request.interruptible(Box::pin(running)).await? {
+                let batch = (!executed.rows.is_empty()).then_some(Ok(executed.rows));
+                return Ok(stream::iter(batch).boxed());
+            }
+        }
         self.translated(analyzed, Mode::Rows, request).await
     }
 
@@ -39,14 +47,13 @@ impl Statements {
     ) -> Result<Batches<'a>> {
         let analyzed = Arc::clone(analyzed);
         let parameters = Arc::clone(request.parameters);
-        let mut translation =
+        let translation =
             request.compute(move |scope, _| translate(&analyzed, &parameters, scope)).await?;
-        let projection = translation.projection.take_if(|_| mode == Mode::Rows);
         let overlaid = request.transaction.map(|it| it.reader(&self.sql));
         let sql = overlaid.as_ref().unwrap_or(&self.sql);
         let events =
             sql.query_postgres(translation, Asked::default(), mode).map_err(without_skipping);
-        Ok(events.and_then(move |event| rows_of(event, projection.clone(), request)).boxed())
+        Ok(events.and_then(|event| ready(rows_of(event))).boxed())
     }
 }
 
@@ -59,23 +66,11 @@ fn without_skipping(error: Error) -> Error {
     error
 }
 
-async fn rows_of(
-    event: Event,
-    projection: Option<Projection>,
-    request: Request<'_>,
-) -> Result<Vec<Vec<Value>>> {
-    let rows = match event {
-        Event::Rows(rows) => rows,
-        Event::Warning(gap) => return Err(Error::new(SqlState::DATA_EXCEPTION, gap.message())),
-    };
-    let Some(projection) = projection else { return Ok(rows) };
-    // The outputs of a lookup can take any time, and the engine would compute them on this task.
-    request.compute(move |_, _| rows.iter().map(|row| project(&projection, row)).collect()).await
-}
-
-fn project(projection: &Projection, row: &[Value]) -> Result<Vec<Value>> {
-    let retain = |value: Value| meter::retain(value.size_bytes()).map(|()| value);
-    projection.apply(row).map(|value| value.and_then(retain)).collect()
+fn rows_of(event: Event) -> Result<Vec<Vec<Value>>> {
+    match event {
+        Event::Rows(rows) => Ok(rows),
+        Event::Warning(gap) => Err(Error::new(SqlState::DATA_EXCEPTION, gap.message())),
+    }
 }
 
 /// The worker waits for the consumer, so a generated series of any length needs little memory.

@@ -197,6 +197,8 @@ pub struct QueryOptions {
     pub allows_partial: bool,
     /// Whether the query must see every transaction completely or not at all.
     pub is_consistent: bool,
+    /// Whether the query skips the row executor.
+    pub is_analytical: bool,
     /// How stale the rows may be. Reads are linearizable if this is `None`.
     pub staleness_max: Option<Duration>,
 }

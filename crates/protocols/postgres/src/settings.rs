@@ -225,6 +225,10 @@ impl Values {
             "breccia.short_writes" => self.write.skips_short_paths = value == "off",
             "breccia.allow_partial" => self.query.allows_partial = value == "on",
             "breccia.consistency" => self.query.is_consistent = value == "snapshot",
+            "breccia.executor" => {
+                self.query.is_analytical = value == "analytical";
+                self.write.is_analytical = self.query.is_analytical;
+            }
             "breccia.max_staleness" => self.query.staleness_max = duration,
             "breccia.skip_unfit_rows" => self.query.skips_unfit_rows = value == "on",
             _ => {}

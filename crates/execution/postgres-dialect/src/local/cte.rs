@@ -5,7 +5,7 @@ use std::rc::Rc;
 use breccia_postgres_values::Error;
 
 use super::machine::{Emit, Flow, Machine, finish, row_key};
-use super::memory::{Keys, Memo, Rows};
+use super::memory::{Keys, Memo, Rows, address};
 use super::query::body_types;
 use crate::tree::{Body, Cte, CteId, Source};
 
@@ -19,18 +19,14 @@ pub(super) struct Iteration<'q> {
 impl<'q> Machine<'q> {
     pub(super) fn cte(&self, reader: &Source, id: CteId, emit: Emit<'_>) -> Flow {
         let missing = || Error::internal("a query of WITH is not defined");
-        let survey = self.survey.borrow();
-        let is_recursive_reference =
-            survey.recursive_references.contains(&std::ptr::from_ref(reader));
+        let survey = &self.plans.survey;
+        let is_recursive_reference = survey.recursive_references.contains(&address(reader));
         let usage = survey.ctes.get(&id).ok_or_else(missing)?;
         let cte = usage.cte;
         let inputs = self.inputs(&usage.reads);
-        // Several readers cannot stream, because they would share the query's registers.
-        let may_stream = usage.readers.len() == 1 && !usage.reads.is_volatile;
-        drop(survey);
         let rows = if is_recursive_reference {
             Rc::clone(&self.iterations.borrow().get(&id.0).ok_or_else(missing)?.rows)
-        } else if may_stream {
+        } else if usage.may_stream() {
             return self.produce(cte, emit);
         } else {
             let memo = self.ctes.get(cte, &|| Ok(Memo::default()))?;

@@ -1,12 +1,14 @@
 //! Stored rows with a hash index, and the conditions that such an index can answer.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::BTreeSet;
 
+use ahash::HashMap;
 use breccia_postgres_values::{Result, Scalar, Type};
 
 use super::Budget;
-use super::machine::{Machine, write_key};
+use super::machine::write_key;
 use super::memory::{Charge, ENTRY_BYTES, Key, Row};
+use super::planner::Planner;
 use crate::evaluate::Evaluator;
 use crate::tree::{ColumnId, Expr, ExprKind};
 
@@ -19,7 +21,7 @@ pub(super) struct Indexed<'q> {
 
 impl<'q> Indexed<'q> {
     pub(super) fn new(budget: &'q dyn Budget) -> Self {
-        Self { rows: Vec::new(), positions: HashMap::new(), charge: Charge::new(budget) }
+        Self { rows: Vec::new(), positions: HashMap::default(), charge: Charge::new(budget) }
     }
 
     pub(super) fn push(&mut self, key: Option<Key>, row: Row) -> Result<()> {
@@ -44,10 +46,10 @@ pub(super) struct Equalities<'q> {
     pub(super) probe: Vec<&'q Expr>,
 }
 
-impl<'q> Machine<'q> {
+impl<'q> Planner<'_, 'q> {
     /// Finds the conditions that an index over rows with these columns can answer.
     pub(super) fn equalities(
-        &self,
+        &mut self,
         conditions: &[&'q Expr],
         columns: &BTreeSet<ColumnId>,
     ) -> Equalities<'q> {
@@ -72,7 +74,7 @@ impl<'q> Machine<'q> {
         found
     }
 
-    pub(super) fn is_independent(&self, expr: &'q Expr, columns: &BTreeSet<ColumnId>) -> bool {
+    pub(super) fn is_independent(&mut self, expr: &'q Expr, columns: &BTreeSet<ColumnId>) -> bool {
         let reads = self.reads(expr);
         !reads.is_volatile && reads.columns.is_disjoint(columns)
     }

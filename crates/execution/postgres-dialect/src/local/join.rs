@@ -1,24 +1,23 @@
 //! Runs the nested loops of a plan, and full joins.
 
 use super::machine::{Flow, Machine, Next, at};
-use super::plan::{Access, Plan, Step};
-use crate::tree::Join;
+use super::plan::{Access, FullJoin, Loops, Step};
 
 impl<'q> Machine<'q> {
-    pub(super) fn join(&self, plan: &Plan<'q>, next: Next<'_>) -> Flow {
-        if self.all_hold(&plan.preconditions)? { self.steps(&plan.steps, next) } else { Ok(()) }
+    pub(super) fn join(&self, loops: &'q Loops<'q>, next: Next<'_>) -> Flow {
+        if self.all_hold(&loops.preconditions)? { self.steps(&loops.steps, next) } else { Ok(()) }
     }
 
-    fn steps(&self, steps: &[Step<'q>], next: Next<'_>) -> Flow {
+    fn steps(&self, steps: &'q [Step<'q>], next: Next<'_>) -> Flow {
         let [step, inner @ ..] = steps else { return next() };
         self.check()?;
         let next: Next<'_> =
             &mut || if self.all_hold(&step.conditions)? { self.steps(inner, next) } else { Ok(()) };
         match &step.access {
             Access::Scan(scan) => scan.run(self, next),
-            Access::Nullable { plan, columns } => {
+            Access::Nullable { loops, columns } => {
                 let mut has_match = false;
-                self.join(plan, &mut || {
+                self.join(loops, &mut || {
                     has_match = true;
                     next()
                 })?;
@@ -31,8 +30,8 @@ impl<'q> Machine<'q> {
         }
     }
 
-    pub(super) fn full_join(&self, join: &'q Join, next: Next<'_>) -> Flow {
-        let plan = self.full_joins.get(join, &|| self.plan_full_join(join))?;
+    pub(super) fn full_join(&self, plan: &'q FullJoin<'q>, next: Next<'_>) -> Flow {
+        let join = plan.join;
         let right = plan.right.store(self)?;
         let mut unmatched: Vec<_> = right.rows.iter().map(Some).collect();
         self.join(&plan.left, &mut || {

@@ -1,25 +1,24 @@
 //! The state of a running query, and the flow of rows between its steps.
 
 use std::cell::{Cell, RefCell};
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use breccia_postgres_values::limits::check_size;
 use breccia_postgres_values::{Error, Result, SqlState, Type, Value, order};
 
 use super::Budget;
+use super::answers::Requests;
 use super::cte::Iteration;
+use super::index::Indexed;
 use super::memory::{Charge, Key, Keys, Memo, PerNode, Row, Rows};
-use super::plan::{FullJoin, Plan};
-use super::reads::{Reads, Survey};
+use super::planner::Plans;
+use super::reads::Reads;
 use super::subquery::SubqueryState;
 use crate::Scope;
 use crate::evaluate::{CurrentRow, Evaluator};
-use crate::tree::{Column, ColumnId, Expr, Query, SortKey, Subquery};
-
-/// The stack that nested steps may use. Their depth does not follow from that of the syntax,
-/// because consumers run inside their producers, and queries of `with` inside their readers.
-const STACK_BYTES_MAX: usize = 768 << 10;
+use crate::reading::Read;
+use crate::tree::{Column, ColumnId, Expr, SortKey, Subquery};
 
 /// The size from which a value is charged even if no container stores it.
 const LARGE_VALUE_BYTES: usize = 4 << 10;
@@ -53,44 +52,69 @@ pub(super) fn finish(flow: Flow) -> Result<()> {
 pub(super) struct Machine<'q> {
     pub(super) scope: Scope<'q>,
     pub(super) budget: &'q dyn Budget,
-    pub(super) survey: RefCell<Survey<'q>>,
-    pub(super) plans: PerNode<Plan<'q>>,
-    pub(super) nested_joins: PerNode<Plan<'q>>,
-    pub(super) full_joins: PerNode<FullJoin<'q>>,
+    pub(super) plans: &'q Plans<'q>,
+    /// The reads of user tables so far.
+    pub(super) answers: &'q [Read],
+    pub(super) requests: RefCell<Requests>,
+    /// The outermost targets, if those that are volatile must not be computed yet.
+    pub(super) deferred_targets: Option<&'q [Expr]>,
+    pub(super) scans: PerNode<Memo<Indexed<'q>>>,
     pub(super) subqueries: PerNode<SubqueryState<'q>>,
     pub(super) lists: PerNode<Option<Keys<'q>>>,
     pub(super) ctes: PerNode<Memo<Rows<'q>>>,
-    pub(super) iterations: RefCell<HashMap<u32, Iteration<'q>>>,
+    pub(super) iterations: RefCell<BTreeMap<u32, Iteration<'q>>>,
     pub(super) iteration_count: Cell<i64>,
     /// The largest value of each expression, which a register may hold until the query ends.
     large_values: PerNode<RefCell<Charge<'q>>>,
     parameters: &'q [Value],
     /// Columns that nothing reads have no register.
     registers: Vec<Option<RefCell<Value>>>,
-    stack_start: usize,
+    pub(super) stack: Stack,
+}
+
+/// The stack that nested steps may use. Their depth does not follow from that of the syntax,
+/// because consumers run inside their producers, and queries of `with` inside their readers.
+pub(super) struct Stack {
+    start: usize,
+    pub(super) bytes_max: usize,
+}
+
+impl Stack {
+    pub(super) const BYTES_MAX: usize = 768 << 10;
+
+    pub(super) fn new() -> Self {
+        Self { start: stack_position(), bytes_max: Self::BYTES_MAX }
+    }
+
+    pub(super) fn check(&self) -> Result<()> {
+        if stack_position().abs_diff(self.start) > self.bytes_max {
+            return Err(Error::new(SqlState::STATEMENT_TOO_COMPLEX, "stack depth limit exceeded"));
+        }
+        Ok(())
+    }
 }
 
 impl<'q> Machine<'q> {
     pub(super) fn new(
-        query: &'q Query,
+        plans: &'q Plans<'q>,
         parameters: &'q [Value],
         scope: Scope<'q>,
         budget: &'q dyn Budget,
     ) -> Self {
-        let mut survey = Survey::default();
-        survey.query(query);
-        let mut registers = Vec::new();
-        for id in &survey.used {
+        let mut registers =
+            Vec::with_capacity(plans.survey.used.last().map_or(0, |id| id.index() + 1));
+        for id in &plans.survey.used {
             registers.resize(id.index(), None);
             registers.push(Some(RefCell::default()));
         }
         Self {
             scope,
             budget,
-            survey: RefCell::new(survey),
-            plans: PerNode::default(),
-            nested_joins: PerNode::default(),
-            full_joins: PerNode::default(),
+            plans,
+            answers: &[],
+            requests: RefCell::default(),
+            deferred_targets: None,
+            scans: PerNode::default(),
             subqueries: PerNode::default(),
             lists: PerNode::default(),
             ctes: PerNode::default(),
@@ -99,15 +123,13 @@ impl<'q> Machine<'q> {
             large_values: PerNode::default(),
             parameters,
             registers,
-            stack_start: stack_position(),
+            stack: Stack::new(),
         }
     }
 
     /// Fails if the query was canceled, or is nested too deeply.
     pub(super) fn check(&self) -> Result<()> {
-        if stack_position().abs_diff(self.stack_start) > STACK_BYTES_MAX {
-            return Err(Error::new(SqlState::STATEMENT_TOO_COMPLEX, "stack depth limit exceeded"));
-        }
+        self.stack.check()?;
         self.budget.check()
     }
 
@@ -181,16 +203,6 @@ impl<'q> Machine<'q> {
 
     pub(super) fn save(&self, columns: &[Column]) -> Row {
         columns.iter().map(|column| self.column(column.id).into()).collect()
-    }
-
-    /// Keeps the columns that any expression reads.
-    pub(super) fn used(&self, mut columns: Vec<Column>) -> Vec<Column> {
-        columns.retain(|column| matches!(self.registers.get(column.id.index()), Some(Some(_))));
-        columns
-    }
-
-    pub(super) fn reads(&self, expr: &'q Expr) -> Reads {
-        self.survey.borrow_mut().expr(expr)
     }
 
     pub(super) fn inputs(&self, reads: &Reads) -> Row {

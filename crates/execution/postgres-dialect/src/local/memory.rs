@@ -1,9 +1,10 @@
 //! Containers whose memory is charged to the query's budget.
 
 use std::cell::RefCell;
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::rc::Rc;
 
+use ahash::HashMap;
 use breccia_postgres_values::{Result, Value};
 
 use super::Budget;
@@ -103,7 +104,7 @@ pub(super) struct Keys<'q> {
 
 impl<'q> Keys<'q> {
     pub(super) fn new(budget: &'q dyn Budget) -> Self {
-        Self { counts: HashMap::new(), charge: Charge::new(budget) }
+        Self { counts: HashMap::default(), charge: Charge::new(budget) }
     }
 
     /// Adds one occurrence, and returns whether it is the first.
@@ -163,8 +164,13 @@ impl<T> Memo<T> {
     }
 }
 
-/// State for nodes of the tree, by their address. The tree is borrowed, so none of them moves.
-pub(super) struct PerNode<T>(RefCell<HashMap<usize, Rc<T>>>);
+/// Identifies a node of the tree or of its plans. These are borrowed, so no node moves.
+pub(super) fn address<N>(node: &N) -> usize {
+    std::ptr::from_ref(node).addr()
+}
+
+/// State for nodes, by their address.
+pub(super) struct PerNode<T>(RefCell<BTreeMap<usize, Rc<T>>>);
 
 impl<T> Default for PerNode<T> {
     fn default() -> Self {
@@ -174,7 +180,7 @@ impl<T> Default for PerNode<T> {
 
 impl<T> PerNode<T> {
     pub(super) fn get<N>(&self, node: &N, create: &dyn Fn() -> Result<T>) -> Result<Rc<T>> {
-        let address = std::ptr::from_ref(node).addr();
+        let address = address(node);
         if let Some(state) = self.0.borrow().get(&address) {
             return Ok(Rc::clone(state));
         }

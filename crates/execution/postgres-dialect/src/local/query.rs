@@ -3,7 +3,7 @@
 use breccia_postgres_values::{Error, Result, SqlState, Type, Value};
 
 use super::machine::{Emit, Flow, Halt, Machine, at, finish, row_key, write_key, write_sort_key};
-use super::memory::{Key, Keys, Rows, Sorter};
+use super::memory::{Key, Keys, Row, Rows, Sorter, address};
 use crate::evaluate::types_of;
 use crate::tree::{Body, Distinct, Expr, Query, SetOperation, SetOperator};
 
@@ -49,7 +49,7 @@ impl<'q> Machine<'q> {
             return Ok(());
         }
         let last = limit.map_or(i64::MAX, |limit| offset.saturating_add(limit));
-        let types = body_types(query);
+        let types = if query.with_ties { body_types(query) } else { Vec::new() };
         let mut number = 0;
         let mut last_key = Key::new();
         // The consumer's own halt must reach the producers further out, unlike that of the limit.
@@ -106,7 +106,7 @@ impl<'q> Machine<'q> {
     }
 
     fn sorted(&self, query: &'q Query, emit: Emit<'_>) -> Flow {
-        if query.order_by.is_empty() {
+        if query.order_by.is_empty() || self.plans.presorted.contains(&address(query)) {
             return self.body(query, emit);
         }
         let types = body_types(query);
@@ -117,12 +117,22 @@ impl<'q> Machine<'q> {
 
     fn body(&self, query: &'q Query, emit: Emit<'_>) -> Flow {
         match &query.body {
-            Body::Select(select) => self.select(select, &mut || emit(self.row(&select.targets)?)),
+            Body::Select(select) => {
+                self.select(select, &mut || emit(self.targets(&select.targets)?))
+            }
             Body::Values(rows) => rows.iter().try_for_each(|row| emit(self.row(row)?)),
             Body::SetOperation(operation) => {
                 self.set_operation(operation, &body_types(query), emit)
             }
         }
+    }
+
+    fn targets(&self, targets: &'q [Expr]) -> Result<Row> {
+        if !self.deferred_targets.is_some_and(|deferred| std::ptr::eq(deferred, targets)) {
+            return self.row(targets);
+        }
+        let value = |it: &'q Expr| if it.is_volatile() { Ok(Value::Null) } else { self.value(it) };
+        targets.iter().map(value).collect()
     }
 
     fn set_operation(&self, operation: &'q SetOperation, types: &[Type], emit: Emit<'_>) -> Flow {

@@ -2,8 +2,10 @@
 
 use std::collections::{BTreeSet, HashMap};
 
+use super::memory::address;
 use crate::tree::{
-    Body, Column, ColumnId, Cte, CteId, Expr, ExprKind, Query, Select, Source, SubqueryKind,
+    Body, Column, ColumnId, Cte, CteId, Expr, ExprKind, Query, RoutineRef, Select, Source,
+    SubqueryKind,
 };
 
 #[derive(Clone, Default)]
@@ -41,22 +43,32 @@ pub(super) struct CteUse<'q> {
     pub(super) cte: &'q Cte,
     pub(super) reads: Reads,
     /// The sources that read the result, other than the query's own recursive reference.
-    pub(super) readers: BTreeSet<*const Source>,
+    pub(super) readers: BTreeSet<usize>,
+}
+
+impl CteUse<'_> {
+    /// Several readers cannot stream, because they would share the query's registers.
+    pub(super) fn may_stream(&self) -> bool {
+        self.readers.len() == 1 && !self.reads.is_volatile
+    }
 }
 
 /// Facts about a whole statement. They are complete once [`Survey::query`] has seen its root.
 #[derive(Default)]
 pub(super) struct Survey<'q> {
-    queries: HashMap<*const Query, Reads>,
+    queries: HashMap<usize, Reads>,
     pub(super) ctes: HashMap<CteId, CteUse<'q>>,
-    pub(super) recursive_references: BTreeSet<*const Source>,
+    pub(super) recursive_references: BTreeSet<usize>,
     /// The columns that any expression reads.
     pub(super) used: BTreeSet<ColumnId>,
+    /// The aggregates, window functions and set-returning functions.
+    pub(super) routines: Vec<RoutineRef>,
+    pub(super) reads_catalog: bool,
 }
 
 impl<'q> Survey<'q> {
     pub(super) fn query(&mut self, query: &'q Query) -> Reads {
-        if let Some(reads) = self.queries.get(&std::ptr::from_ref(query)) {
+        if let Some(reads) = self.queries.get(&address(query)) {
             return reads.clone();
         }
         for cte in &query.ctes {
@@ -73,8 +85,14 @@ impl<'q> Survey<'q> {
         }
         self.add_all(query.offset.as_slice(), &mut reads);
         self.add_all(query.limit.as_slice(), &mut reads);
-        self.queries.insert(query, reads.clone());
+        self.queries.insert(address(query), reads.clone());
         reads
+    }
+
+    /// Keeps the columns that any expression reads.
+    pub(super) fn keep_used(&self, mut columns: Vec<Column>) -> Vec<Column> {
+        columns.retain(|column| self.used.contains(&column.id));
+        columns
     }
 
     fn cte(&mut self, cte: &'q Cte) {
@@ -88,10 +106,12 @@ impl<'q> Survey<'q> {
     fn select(&mut self, select: &'q Select, reads: &mut Reads) {
         self.add_all(&select.targets, reads);
         for call in &select.set_calls {
+            self.routines.push(call.routine);
             self.add_all(&call.arguments, reads);
             reads.define(&[call.column]);
         }
         for call in &select.windows {
+            self.routines.push(call.routine);
             let mut roots = Vec::new();
             call.roots(&mut roots);
             roots.into_iter().for_each(|root| self.add(root, reads));
@@ -101,6 +121,7 @@ impl<'q> Survey<'q> {
             self.add_all(grouping.having.as_slice(), reads);
             grouping.keys.iter().for_each(|key| self.add(&key.expr, reads));
             for call in &grouping.aggregates {
+                self.routines.push(call.routine);
                 self.add_all(&call.arguments, reads);
                 self.add_all(call.filter.as_slice(), reads);
                 call.order_by.iter().for_each(|key| self.add(&key.expr, reads));
@@ -123,20 +144,24 @@ impl<'q> Survey<'q> {
 
     fn add_source(&mut self, source: &'q Source, reads: &mut Reads) {
         match source {
-            Source::Table { .. } | Source::System { .. } => {}
+            Source::Table { .. } => {}
+            Source::System { .. } => self.reads_catalog = true,
             Source::Subquery { query, .. } => reads.add(&self.query(query)),
             Source::Cte { id, .. } => match self.ctes.get_mut(id) {
-                Some(cte) if !self.recursive_references.contains(&std::ptr::from_ref(source)) => {
-                    cte.readers.insert(source);
+                Some(cte) if !self.recursive_references.contains(&address(source)) => {
+                    cte.readers.insert(address(source));
                     reads.add(&cte.reads);
                 }
                 _ => {
-                    self.recursive_references.insert(source);
+                    self.recursive_references.insert(address(source));
                     reads.iterations.insert(id.0);
                 }
             },
             Source::Function { calls, .. } => {
-                calls.iter().for_each(|call| self.add_all(&call.arguments, reads))
+                for call in calls {
+                    self.routines.push(call.routine);
+                    self.add_all(&call.arguments, reads);
+                }
             }
             Source::Join(join) => {
                 self.add_source(&join.left, reads);

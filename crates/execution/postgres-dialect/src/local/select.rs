@@ -1,10 +1,11 @@
 //! The order of the steps of a `select`, and set-returning calls.
 
-use breccia_postgres_values::{Body, Call, Items, Result, Routine, Type, Value};
+use breccia_postgres_values::{Body, Call, Error, Items, Result, Routine, Type, Value};
 
-use super::machine::{Flow, Machine, Next};
-use super::memory::Charge;
-use crate::evaluate::types_of;
+use super::machine::{Flow, Halt, Machine, Next, finish};
+use super::memory::{Charge, address};
+use super::planner::SelectPlan;
+use crate::evaluate::{CurrentRow, types_of};
 use crate::tree::{Column, Expr, Select, TableFunction};
 
 /// The remaining items of a call, and the columns that receive them.
@@ -49,12 +50,18 @@ impl<'q> Machine<'q> {
     }
 
     pub(super) fn filtered(&self, select: &'q Select, next: Next<'_>) -> Flow {
-        let filter = select.filter.as_ref();
-        match &select.from {
-            Some(from) => {
-                self.join(&*self.plans.get(select, &|| self.plan(from, filter, true))?, next)
+        match self.plans.selects.get(&address(select)) {
+            Some(SelectPlan::Rows(loops)) => self.join(loops, next),
+            Some(SelectPlan::Extremes(extremes)) => {
+                extremes.iter().try_for_each(|(column, loops)| {
+                    Ok(finish(self.join(loops, &mut || match self.column(*column) {
+                        Some(Value::Null) => Ok(()),
+                        _ => next().and(Err(Halt::Satisfied)),
+                    }))?)
+                })
             }
-            None if self.holds(filter)? => next(),
+            None if select.from.is_some() => Err(Error::internal("a query has no plan").into()),
+            None if self.holds(select.filter.as_ref())? => next(),
             None => Ok(()),
         }
     }

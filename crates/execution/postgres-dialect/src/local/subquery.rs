@@ -1,26 +1,25 @@
 //! Subqueries in expressions, and long lists of `in`.
 
+use std::rc::Rc;
+
 use breccia_postgres_values::limits::check_size;
 use breccia_postgres_values::{Error, Result, SqlState, Type, Value, order};
 
-use super::index::{Equalities, Indexed, have_same_keys, key_of};
+use super::index::{Indexed, have_same_keys, key_of};
 use super::machine::{Halt, Machine, at, finish};
-use super::memory::{Charge, Keys, Memo};
-use super::plan::ids;
-use super::reads::Reads;
+use super::memory::{Charge, Keys, Memo, address};
+use super::planner::SubqueryPlan;
 use crate::evaluate::{Evaluator, quantify};
-use crate::tree::{Body, Expr, ExprKind, Query, Subquery, SubqueryKind, conjuncts};
+use crate::tree::{Body, Column, Expr, ExprKind, Query, Subquery, SubqueryKind};
 
 /// The length from which hashing a constant list is faster than searching it.
 const HASHED_LIST_LENGTH_MIN: usize = 8;
 
+#[derive(Default)]
 pub(super) struct SubqueryState<'q> {
-    reads: Reads,
     value: Memo<Reduced<'q>>,
     /// The rows of a quantified subquery.
     rows: Memo<Indexed<'q>>,
-    /// The whole test of an `= any`, or else nothing.
-    equalities: Equalities<'q>,
 }
 
 struct Reduced<'q> {
@@ -35,21 +34,13 @@ impl<'q> Machine<'q> {
         evaluator: &Evaluator<'_, 'q>,
     ) -> Result<Value> {
         self.check()?;
-        let state = self.subqueries.get(subquery, &|| Ok(self.prepare(subquery)))?;
-        let inputs = self.reusable_inputs(&state.reads);
+        let plan = self.subquery_plan(subquery)?;
         let SubqueryKind::Quantified { is_all, columns, test } = &subquery.kind else {
-            state.value.update(inputs);
+            let state = self.subqueries.get(subquery, &|| Ok(SubqueryState::default()))?;
+            state.value.update(self.reusable_inputs(&plan.reads));
             return Ok(state.value.get(&|| self.reduce(subquery))?.value.clone());
         };
-        state.rows.update(inputs);
-        let stored = state.rows.get(&|| {
-            let mut stored = Indexed::new(self.budget);
-            finish(self.query(&subquery.query, &mut |row| {
-                self.load(columns, &row);
-                Ok(stored.push(key_of(&state.equalities.stored, evaluator)?, row)?)
-            }))?;
-            Ok(stored)
-        })?;
+        let stored = self.quantified_rows(subquery, columns, evaluator)?;
         if stored.rows.is_empty() {
             return Ok((*is_all).into());
         }
@@ -60,26 +51,50 @@ impl<'q> Machine<'q> {
         };
         // Only equal rows can give true, and only nulls can give null. With a single column, the
         // first such row therefore decides.
-        let decisive = if state.equalities.probe.len() == 1 { 1 } else { usize::MAX };
+        let decisive = if plan.equalities.probe.len() == 1 { 1 } else { usize::MAX };
         let candidates: &mut dyn Iterator<Item = usize> =
-            match key_of(&state.equalities.probe, evaluator)? {
+            match key_of(&plan.equalities.probe, evaluator)? {
                 None => &mut (0..stored.rows.len()),
                 key => &mut stored.positions(key).iter().chain(stored.positions(None)).copied(),
             };
         quantify(*is_all, &mut candidates.take(decisive).map(test_row))
     }
 
-    fn prepare(&self, subquery: &'q Subquery) -> SubqueryState<'q> {
-        let mut equalities = Equalities::default();
-        if let SubqueryKind::Quantified { is_all: false, columns, test } = &subquery.kind {
-            let conditions = conjuncts(Some(test));
-            let found = self.equalities(&conditions, &ids(columns));
-            if found.probe.len() == conditions.len() {
-                equalities = found;
-            }
-        }
-        let reads = self.survey.borrow_mut().query(&subquery.query);
-        SubqueryState { reads, value: Memo::default(), rows: Memo::default(), equalities }
+    /// Computes an expression for each row of a quantified subquery.
+    pub(super) fn values_in(&self, subquery: &'q Subquery, value: &'q Expr) -> Result<Vec<Value>> {
+        let SubqueryKind::Quantified { columns, .. } = &subquery.kind else {
+            return Err(Error::internal("a subquery is not quantified"));
+        };
+        let stored = self.quantified_rows(subquery, columns, &self.evaluator())?;
+        let values = stored.rows.iter().map(|row| {
+            self.load(columns, row);
+            self.value(value)
+        });
+        values.collect()
+    }
+
+    fn quantified_rows(
+        &self,
+        subquery: &'q Subquery,
+        columns: &[Column],
+        evaluator: &Evaluator<'_, 'q>,
+    ) -> Result<Rc<Indexed<'q>>> {
+        let plan = self.subquery_plan(subquery)?;
+        let state = self.subqueries.get(subquery, &|| Ok(SubqueryState::default()))?;
+        state.rows.update(self.reusable_inputs(&plan.reads));
+        state.rows.get(&|| {
+            let mut stored = Indexed::new(self.budget);
+            finish(self.query(&subquery.query, &mut |row| {
+                self.load(columns, &row);
+                Ok(stored.push(key_of(&plan.equalities.stored, evaluator)?, row)?)
+            }))?;
+            Ok(stored)
+        })
+    }
+
+    fn subquery_plan(&self, subquery: &Subquery) -> Result<&'q SubqueryPlan<'q>> {
+        let plan = self.plans.subqueries.get(&address(subquery));
+        plan.ok_or_else(|| Error::internal("a subquery has no plan"))
     }
 
     fn reduce(&self, subquery: &'q Subquery) -> Result<Reduced<'q>> {
@@ -137,9 +152,8 @@ impl<'q> Machine<'q> {
     }
 
     fn hash_list(&self, ty: Type, array: &'q Expr) -> Result<Option<Keys<'q>>> {
-        let reads = self.reads(array);
         let is_hashable = array.ty.element().is_some_and(|element| have_same_keys(ty, element));
-        if !is_hashable || !reads.is_empty() || reads.is_volatile {
+        if !is_hashable || !self.plans.fixed_lists.contains(&address(array)) {
             return Ok(None);
         }
         let Value::Array(elements) = self.value(array)? else { return Ok(None) };

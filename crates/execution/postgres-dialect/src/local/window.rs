@@ -13,7 +13,7 @@ use crate::tree::{Column, Select, Source, WindowCall};
 
 impl<'q> Machine<'q> {
     pub(super) fn windows(&self, select: &'q Select, next: Next<'_>) -> Flow {
-        let mut columns = self.used(match &select.grouping {
+        let mut columns = self.plans.survey.keep_used(match &select.grouping {
             Some(grouping) => group::columns(grouping),
             None => select.from.as_ref().map(Source::columns).unwrap_or_default(),
         });

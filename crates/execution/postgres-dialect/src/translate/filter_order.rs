@@ -21,7 +21,7 @@ pub(super) fn cheapest_first(filter: &Expr) -> Option<Expr> {
 }
 
 /// Estimates the number of function calls that PostgreSQL makes for one row.
-fn cost(condition: &Expr) -> usize {
+pub(crate) fn cost(condition: &Expr) -> usize {
     let mut calls = 0;
     condition.walk(&mut |expr| {
         calls += match &expr.kind {

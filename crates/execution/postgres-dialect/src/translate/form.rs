@@ -70,7 +70,7 @@ impl Form {
     }
 
     /// Returns the form of a user table's column.
-    pub(super) fn stored(column: Column) -> Self {
+    pub(crate) fn stored(column: Column) -> Self {
         let stored = stored_column(column.ty, column.modifier);
         match (stored.mirror_type(), Self::of(column.ty)) {
             (ColumnType::Decimal(decimal), _) => {
@@ -83,7 +83,7 @@ impl Form {
     }
 
     /// Returns whether the engine compares, sorts and groups this form as PostgreSQL would.
-    pub(super) fn is_comparable(self) -> bool {
+    pub(crate) fn is_comparable(self) -> bool {
         !matches!(self, Self::Document | Self::Encoded | Self::List)
     }
 

@@ -92,7 +92,7 @@ pub(crate) fn mirrored(operator: &str) -> Option<&'static str> {
 
 /// Returns the operand of a cast to a wider type of its kind, or else the expression itself.
 /// [`Test::adapt`] converts the constant instead.
-pub(super) fn without_widening(expr: &Expr) -> &Expr {
+pub(crate) fn without_widening(expr: &Expr) -> &Expr {
     let ExprKind::Cast(operand) = &expr.kind else { return expr };
     let widens = match operand.ty {
         Type::DATE | Type::TIMESTAMP => matches!(expr.ty, Type::TIMESTAMP | Type::TIMESTAMPTZ),
@@ -106,16 +106,16 @@ pub(super) fn without_widening(expr: &Expr) -> &Expr {
 
 /// A test of the form `operand operator constant`.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Test {
-    pub(super) operand: Type,
-    pub(super) operator: &'static str,
-    pub(super) constant: Type,
+pub(crate) struct Test {
+    pub(crate) operand: Type,
+    pub(crate) operator: &'static str,
+    pub(crate) constant: Type,
 }
 
 impl Test {
     /// Returns a constant of the operand's type with which the engine gives PostgreSQL's result.
     /// The operand then needs no conversion, so its index applies.
-    pub(super) fn adapt(self, value: &Value, context: &Context) -> Option<Value> {
+    pub(crate) fn adapt(self, value: &Value, context: &Context) -> Option<Value> {
         match (self.operand, self.constant, value) {
             (_, _, Value::Text(text)) => self.accepts_text(text).then(|| value.clone()),
             (Type::DATE | Type::TIMESTAMP, Type::TIMESTAMPTZ, Value::Timestamp(instant)) => {

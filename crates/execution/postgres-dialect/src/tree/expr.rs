@@ -302,6 +302,11 @@ impl Expr {
         )
     }
 
+    /// Whether the expression is or contains a column.
+    pub fn reads_columns(&self) -> bool {
+        self.contains(&|expr| matches!(expr.kind, ExprKind::Column(_)))
+    }
+
     /// Whether the expression is or contains a subquery.
     pub fn has_subquery(&self) -> bool {
         self.contains(&|expr| matches!(expr.kind, ExprKind::Subquery(_)))

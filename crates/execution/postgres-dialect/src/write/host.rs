@@ -36,6 +36,8 @@ pub struct WriteOptions {
     pub is_non_atomic: bool,
     /// Whether every write takes its general form, so that tests can compare the two.
     pub skips_short_paths: bool,
+    /// Whether searches skip the row executor.
+    pub is_analytical: bool,
     /// The limit on each wait for locks.
     pub lock_timeout: Option<Duration>,
 }

@@ -6,8 +6,7 @@
 use std::sync::Arc;
 
 use breccia_postgres_dialect::translate::DOCUMENT;
-use breccia_postgres_values::Type;
-use datafusion::arrow::array::{ArrayRef, RecordBatch, StringBuilder};
+use datafusion::arrow::array::{ArrayRef, StringBuilder};
 use datafusion::arrow::datatypes::DataType;
 use datafusion::common::cast::as_string_array;
 use datafusion::common::utils::take_function_args;
@@ -15,7 +14,6 @@ use datafusion::common::{Result, ScalarValue, internal_err};
 use datafusion::logical_expr::{ColumnarValue, ScalarUDF, Volatility, create_udf};
 
 use crate::json::arrays::member;
-use crate::relation::VALUE;
 
 /// Returns the function [`DOCUMENT`].
 pub(super) fn function() -> ScalarUDF {
@@ -29,21 +27,6 @@ fn invoke(arguments: &[ColumnarValue]) -> Result<ColumnarValue> {
     };
     let [cells, values] = take_function_args(DOCUMENT, ColumnarValue::values_to_arrays(columns)?)?;
     recover(&cells, &values, name).map(ColumnarValue::Array)
-}
-
-/// Applies [`DOCUMENT`] to the result of a lookup, which calls no function. The columns of any other
-/// result have generated names.
-pub(super) fn recover_all(batch: RecordBatch, types: &[Type]) -> Result<RecordBatch> {
-    let Some(values) = batch.column_by_name(VALUE).filter(|_| types.contains(&Type::JSONB)) else {
-        return Ok(batch);
-    };
-    let mut columns = batch.columns().to_vec();
-    for ((column, field), ty) in columns.iter_mut().zip(batch.schema_ref().fields()).zip(types) {
-        if *ty == Type::JSONB {
-            *column = recover(column, values, field.name())?;
-        }
-    }
-    Ok(RecordBatch::try_new(batch.schema(), columns)?)
 }
 
 fn recover(cells: &ArrayRef, values: &ArrayRef, name: &str) -> Result<ArrayRef> {

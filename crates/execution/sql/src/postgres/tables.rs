@@ -58,7 +58,7 @@ pub(crate) fn check_tables(
 }
 
 /// Returns whether a table has all columns of an earlier description, with the same types.
-pub(crate) fn keeps_columns(
+fn keeps_columns(
     table: &Arc<Table>,
     schema: Option<&Arc<Schema>>,
     description: &UserTable,

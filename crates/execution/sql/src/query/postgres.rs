@@ -3,16 +3,14 @@
 use std::sync::Arc;
 
 use breccia_postgres_dialect::Translation;
-use breccia_postgres_dialect::translate::Argument;
 use breccia_postgres_values::{Error, Result, SqlState};
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 
 use super::{Asked, Sql};
 use crate::nesting;
 use crate::overlay::Overlay;
-use crate::parameter::{Parameter, ParameterError};
 use crate::postgres::results::Results;
-use crate::postgres::{Event, Mode, error_of, keeps_columns, with_advice};
+use crate::postgres::{Event, Mode, error_of, with_advice};
 
 impl Sql {
     /// Returns a copy whose queries run inside a transaction: they see its rows, and record the
@@ -47,28 +45,12 @@ impl Sql {
     async fn start_translated(
         self,
         translation: Translation,
-        mut asked: Asked,
+        asked: Asked,
         mode: Mode,
     ) -> Result<Results> {
         self.check_available().await?;
-        let parameters = translation.arguments.iter().map(parameter);
-        let parameters = parameters.collect::<Result<Vec<_>, _>>().map_err(Error::internal)?;
         let locker =
             self.overlay.as_ref().filter(|_| !translation.locked_tables.is_empty()).cloned();
-        if mode == Mode::Rows && self.tries_short_path {
-            let answer = self.query_short(&translation.sql, &parameters, &mut asked).await;
-            if let Some(answer) = answer
-                && translation
-                    .tables
-                    .iter()
-                    .all(|it| keeps_columns(&answer.table, answer.typed.as_ref(), it))
-            {
-                if let Some(overlay) = &locker {
-                    overlay.reads().register(&answer.table);
-                }
-                return Ok(Results::short(translation, answer)?.locked_by(locker));
-            }
-        }
         let prefix = match mode {
             Mode::Rows => "",
             Mode::Explain => "explain ",
@@ -80,26 +62,18 @@ impl Sql {
                 .with_detail(format!("After its translation, {error}."))
         })?;
         let engine = Self {
-            programs: translation.programs.clone(),
+            programs: Some(Arc::clone(&translation.programs)),
             described_tables: translation.tables.clone(),
             tries_short_path: false,
             ..self
         };
         let meter = Arc::default();
-        let answer = engine.query_with(&sql, parameters, &asked, &meter).await.map_err(error_of)?;
-        Ok(Results::streamed(translation, mode, answer).locked_by(locker))
+        let answer = engine.query_with(&sql, Vec::new(), &asked, &meter).await.map_err(error_of)?;
+        Ok(Results::new(translation, mode, answer, locker))
     }
 }
 
 async fn step(mut results: Results) -> Result<Option<(Event, Results)>> {
     let event = results.next().await?;
     Ok(event.map(|event| (event, results)))
-}
-
-fn parameter(argument: &Argument) -> Result<Parameter, ParameterError> {
-    let typed = |text: &String| Parameter::typed(Some(text.as_str()), argument.type_name);
-    match argument.texts.as_slice() {
-        [text] => typed(text),
-        texts => Parameter::list(texts.iter().map(typed).collect::<Result<Vec<_>, _>>()?),
-    }
 }

@@ -19,8 +19,12 @@ use crate::cluster::{Client, cluster, node};
 /// The answers of PostgreSQL 18 to these statements, in this order.
 const ANSWERS: &str = include_str!("writes.txt");
 
-const SHORT: WriteOptions =
-    WriteOptions { is_non_atomic: false, skips_short_paths: false, lock_timeout: None };
+const SHORT: WriteOptions = WriteOptions {
+    is_non_atomic: false,
+    skips_short_paths: false,
+    is_analytical: false,
+    lock_timeout: None,
+};
 const GENERAL: WriteOptions = WriteOptions { skips_short_paths: true, ..SHORT };
 const NON_ATOMIC: WriteOptions = WriteOptions { is_non_atomic: true, ..SHORT };
 

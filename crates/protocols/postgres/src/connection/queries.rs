@@ -2,16 +2,19 @@
 
 use std::sync::Arc;
 
-use breccia_postgres_dialect::translate::Projection;
+use breccia_postgres_dialect::local::Executed;
+use breccia_postgres_dialect::reading::Reader;
 use breccia_postgres_dialect::{Budget, Catalog, Scope, local, translate};
 use breccia_postgres_values::{Error, Result, Value, meter};
-use futures::{StreamExt, TryStreamExt};
+use breccia_resources::memory::charge_reads_to;
 use parking_lot::Mutex;
+use tokio_util::sync::CancellationToken;
 
 use super::Connection;
 use super::portals::Sink;
-use crate::backend::{QueryEvent, QueryMode, QueryOptions, Results};
-use crate::memory::{retained, row_bytes};
+use crate::backend::{QueryMode, QueryOptions, Results};
+use crate::execution::Execution;
+use crate::memory::row_bytes;
 use crate::portal::{Portal, Rows};
 use crate::prepared::{LIGHT_VALUES_BYTES_MAX, Plan};
 use crate::session::{SessionBudget, SessionView};
@@ -29,6 +32,10 @@ impl Connection<'_> {
         let account = self.socket.account().clone();
         self.fix_isolation()?;
         if !plan.is_local {
+            self.admit_query(plan)?;
+            if let Some(executed) = self.execute_small(plan, parameters).await? {
+                return Ok(Rows::complete(columns, executed.rows, account.reservation()));
+            }
             let results = self.submit(plan, parameters, QueryMode::Rows).await?;
             return Ok(Rows::streamed(columns, results, account.reservation()));
         }
@@ -51,6 +58,9 @@ impl Connection<'_> {
         }
         let plan = portal.prepared.plan()?;
         if !plan.is_local {
+            if analyzes {
+                self.admit_query(plan)?;
+            }
             let results = self.submit(plan, &portal.parameters, mode).await?;
             return Ok(Rows::streamed(columns, results, memory));
         }
@@ -63,28 +73,52 @@ impl Connection<'_> {
         Ok(Rows::complete(columns, vec![vec![line.into()]], memory))
     }
 
+    /// Runs a query in the row executor, or returns `None` if it needs the analytical engine.
+    async fn execute_small(
+        &mut self,
+        plan: &Plan,
+        parameters: &Arc<[Value]>,
+    ) -> Result<Option<Executed>> {
+        let catalog = self.catalog().await?;
+        let Some(mut reader) = self.reader(plan) else { return Ok(None) };
+        let shared = self.shared;
+        let host = Execution {
+            catalog,
+            context: self.context(),
+            session: self.session(),
+            workers: &shared.workers,
+            account: self.socket.account().clone(),
+            is_buffered: false,
+            cancel: &CancellationToken::new(),
+            notify: &drop,
+        };
+        let running = Box::pin(local::execute(&plan.analyzed, parameters, &host, &mut *reader));
+        let memory = Arc::new(host.account.reservation());
+        let executed = self.socket.wait(charge_reads_to(memory, running)).await?;
+        self.settings = host.session.settings.into_inner();
+        Ok(executed)
+    }
+
+    fn reader(&self, plan: &Plan) -> Option<Box<dyn Reader>> {
+        let options = self.settings.values().query;
+        let reader = || self.client.database.reader(&plan.analyzed.tables, options);
+        (!options.is_analytical).then(reader)?
+    }
+
     async fn submit(
         &mut self,
         plan: &Arc<Plan>,
         parameters: &Arc<[Value]>,
         mode: QueryMode,
     ) -> Result<Results> {
-        if mode != QueryMode::Explain {
-            self.admit_query(plan)?;
-        }
         let plan = Arc::clone(plan);
         let parameters = Arc::clone(parameters);
         let is_light = is_light(&plan, &parameters);
-        let mut translation = self
+        let translation = self
             .compute(is_light, move |scope, _| translate(&plan.analyzed, &parameters, scope))
             .await?;
-        let projection = translation.projection.take_if(|_| !is_light && mode == QueryMode::Rows);
         let options = QueryOptions { mode, ..self.settings.values().query };
-        let results = self.client.database.query(translation, options);
-        Ok(match projection {
-            Some(projection) => self.project_on_workers(results, projection),
-            None => results,
-        })
+        Ok(self.client.database.query(translation, options))
     }
 
     /// Opens the buffer if the commit must validate what a query reads.
@@ -98,24 +132,6 @@ impl Connection<'_> {
             self.open_buffer(isolation);
         }
         Ok(())
-    }
-
-    /// The outputs of a lookup can take any time, and the engine would compute them on this task.
-    fn project_on_workers(&self, results: Results, projection: Projection) -> Results {
-        let workers = Arc::clone(&self.shared.workers);
-        let account = self.socket.account().clone();
-        let projected = results.and_then(move |event| {
-            let workers = Arc::clone(&workers);
-            let account = account.clone();
-            let projection = projection.clone();
-            async move {
-                let QueryEvent::Rows(rows) = event else { return Ok(event) };
-                let project = move |row: Vec<Value>| projection.apply(&row).map(retained).collect();
-                let work = move |_| rows.into_iter().map(project).collect();
-                workers.run(account, work).await.map(QueryEvent::Rows)
-            }
-        });
-        projected.boxed()
     }
 
     pub(super) async fn catalog(&mut self) -> Result<Arc<Catalog>> {

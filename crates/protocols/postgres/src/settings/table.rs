@@ -16,6 +16,7 @@ const COUNT: Kind = Integer { min: 0, max: i32::MAX, units: &[] };
 const DIGITS: Kind = Integer { min: -15, max: 3, units: &[] };
 const BYTEA_STYLES: Kind = Choice(&["hex", "escape"]);
 const COMMIT_LEVELS: Kind = Choice(&["on", "off", "local", "remote_write", "remote_apply"]);
+const EXECUTORS: Kind = Kind::Choice(&["auto", "analytical"]);
 const CONSISTENCY: Kind = Choice(&["linearizable", "snapshot"]);
 const INTERVAL_STYLES: Kind = Choice(&["postgres", "postgres_verbose", "sql_standard", "iso_8601"]);
 const ISOLATION: Kind =
@@ -35,6 +36,7 @@ pub(super) const DEFINITIONS: &[Definition] = &[
     define("array_nulls", "on", Fixed(&Bool), "NULL in an array literal is a null."),
     define("breccia.allow_partial", "off", Bool, "Skips unavailable shards with a warning."),
     define("breccia.consistency", "linearizable", CONSISTENCY, "The consistency of each query."),
+    define("breccia.executor", "auto", EXECUTORS, "The engine that runs small statements."),
     define("breccia.max_staleness", "0", TIME, "How stale rows may be; 0 is linearizable."),
     define("breccia.non_atomic", "off", Bool, "Lets a write of any size commit in parts."),
     define("breccia.short_writes", "on", Bool, "Shards evaluate simple writes themselves."),
