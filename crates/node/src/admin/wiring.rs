@@ -177,7 +177,7 @@ impl Wiring {
         }
     }
 
-    pub(super) fn collector(&self) -> Collector {
+    pub(crate) fn collector(&self) -> Collector {
         Collector {
             members: self.node.members(),
             view: Arc::clone(&self.node.inner.shared.view),
