@@ -81,3 +81,38 @@ impl ChangeFeeds {
 fn heartbeat(feed: &FeedRule) -> Duration {
     HEARTBEAT_MAX.min(feed.retention / 4)
 }
+
+#[cfg(test)]
+mod tests {
+    use breccia_types::changes::{Part, Start};
+    use breccia_types::{Grant, Right, TableOptions};
+    use bytes::Bytes;
+    use tokio::time::Instant;
+
+    use super::*;
+    use crate::{Credentials, Node, NodeConfig, REASON_HIDDEN, RequestContext};
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn only_a_reader_with_observe_learns_why_a_shard_has_failed() {
+        let node = Node::open(NodeConfig::in_memory()).await.expect("opens");
+        node.create_table("t", TableOptions::default()).await.expect("creates");
+        node.feeds().set_retention("t", Some(Duration::from_secs(60))).await.expect("sets");
+        let access = node.access();
+        access.create_user("ann").await.expect("creates");
+        access.grant("ann", Grant::everywhere(Right::Read)).await.expect("grants");
+        let secret = access.create_token("ann", None).await.expect("creates").secret;
+        let ann = access.sign_in(Credentials { user: None, secret, from: None }).await;
+        let ann = node.asked_by(ann.expect("signs in"));
+        for shard in node.shards() {
+            shard.data.health.quarantine(shard.id(), "/data/7.sst is damaged".to_owned());
+        }
+        for (reader, expected) in [(&node, "/data/7.sst"), (&ann, REASON_HIDDEN)] {
+            let feeds = reader.feeds();
+            let context = RequestContext::current().with_deadline(Instant::now() + WAIT_MAX);
+            let opened = context.scope(feeds.open("t", Bytes::new(), Part::ALL, Start::Now)).await;
+            let error = opened.err().expect("fails").to_string();
+            assert!(error.contains(expected), "{error}");
+        }
+        node.shutdown().await;
+    }
+}

@@ -3,6 +3,7 @@
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
+use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -15,6 +16,7 @@ use breccia_testkit::cluster::{self, Cluster, SHARDS, alone, free_address, open_
 use breccia_testkit::waiting::wait_until;
 use breccia_types::{AccessMode, Grant, RequestError, Right, ShardId, Table, TableOptions};
 use bytes::Bytes;
+use futures::future::{maybe_done, poll_immediate};
 
 use crate::support::{assert_rows, put};
 
@@ -133,18 +135,26 @@ async fn restored_values(config: &BackupConfig) -> Vec<Bytes> {
 }
 
 async fn restart(cluster: &mut Cluster, at: usize, backups: &BackupConfig) {
+    let node = open_again(stop(cluster, at, backups).await).await;
+    cluster.nodes.insert(at, node);
+}
+
+/// Stops a node, and returns the configuration for its next start.
+async fn stop(
+    cluster: &mut Cluster,
+    at: usize,
+    backups: &BackupConfig,
+) -> impl Fn() -> NodeConfig + use<> {
     let stopped = cluster.nodes.remove(at);
     let address = stopped.cluster().peer_address();
     stopped.shutdown().await;
-    drop(stopped);
-    let path = cluster.directories[at].path();
-    let node = open_again(|| {
-        let mut config = NodeConfig { shards: None, ..cluster::config(path, &[]) };
+    let path = cluster.directories[at].path().to_owned();
+    let backups = backups.clone();
+    move || {
+        let mut config = NodeConfig { shards: None, ..cluster::config(&path, &[]) };
         config.peering.as_mut().expect("peers").listen.clone_from(&address);
         NodeConfig { backups: Some(backups.clone()), ..config }
-    })
-    .await;
-    cluster.nodes.insert(at, node);
+    }
 }
 
 fn pieces(store: &Path) -> Vec<PathBuf> {
@@ -389,6 +399,36 @@ async fn a_backup_resumes_with_what_is_in_the_store_after_a_sender_has_restarted
     let stored_bytes: u64 = sizes.map(|piece| piece.len()).sum();
     assert!(stored_bytes < backup.bytes + progress(&status).new_bytes, "{stored_bytes} {backup:?}");
     assert!(restored_values(&fast).await == expected);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_that_responds_to_its_peers_but_is_not_open_yet_takes_part_in_a_backup() {
+    let store = tempfile::tempdir().expect("a directory");
+    let config = settings(store.path(), &new_key());
+    let mut cluster = Cluster::start_with(3, |config| {
+        config.replicas = Some(1);
+        config.peering.as_mut().expect("peers").listen = free_address(&[]);
+    })
+    .await;
+    let node = cluster.nodes[0].clone();
+    let starting = cluster.nodes[2].id();
+    let has_shard = async || node.placement().held_by(starting).next().is_some();
+    wait_until("the last node has the only copy of a shard", has_shard).await;
+    cluster.at_rest().await;
+    enable(&cluster, &config);
+
+    // The start advances one step at a time, and halts as soon as the node reports its status.
+    let mut opening = pin!(maybe_done(open_again(stop(&mut cluster, 2, &config).await)));
+    wait_until("the node responds", async || {
+        poll_immediate(opening.as_mut()).await;
+        let nodes = node.reports().overview().await.expect("an overview").nodes;
+        nodes.iter().any(|it| it.member.node == starting && it.status.is_some())
+    })
+    .await;
+    back_up(&node).await.expect("completes");
+    opening.as_mut().await;
+    cluster.nodes.extend(opening.take_output());
+    cluster.shut_down().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

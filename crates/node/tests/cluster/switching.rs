@@ -9,7 +9,7 @@ use breccia_schema::Alteration;
 use breccia_testkit::cluster::{Cluster, alone, open_again, single, split_all, trimmed};
 use breccia_testkit::phases::{Phased, blocked, keys_apart, transfer};
 use breccia_types::kv::KvWrite;
-use breccia_types::{RequestError, Table, TableOptions};
+use breccia_types::{Column, ColumnType, RequestError, Table, TableOptions};
 use futures::future::join_all;
 use tokio::time::sleep;
 
@@ -190,6 +190,29 @@ async fn a_schema_change_prevents_a_rollback_and_a_restore() {
     assert_rejected(roll_back(&node, false).await, "has been altered");
     assert_rejected(publish(&node, false).await, "has been altered");
     put(&node, &live, r#"{"id":1}"#).await.expect("is writable");
+}
+
+#[tokio::test]
+async fn a_change_of_untyped_columns_prevents_a_switch_unless_the_copy_has_it_too() {
+    let node = in_memory().await;
+    let alter = async |table: &str, column_type| {
+        let columns = vec![Column { name: "n".into(), column_type, nullable: true }];
+        node.catalog().describe_columns(table, columns, None).await.expect("alters");
+    };
+    node.create_table("t", TableOptions::default()).await.expect("creates");
+    stage(&node).await;
+    alter("t", ColumnType::Integer).await;
+    assert_rejected(publish(&node, false).await, "has been altered");
+    alter("t:next", ColumnType::Integer).await;
+    publish(&node, false).await.expect("publishes");
+
+    stage(&node).await;
+    alter("t", ColumnType::Integer).await;
+    alter("t:next", ColumnType::Float).await;
+    publish(&node, false).await.expect("publishes a change of the copy alone");
+    alter("t", ColumnType::Text).await;
+    assert_rejected(roll_back(&node, false).await, "has been altered");
+    roll_back(&node, true).await.expect("rolls back");
 }
 
 #[tokio::test]

@@ -21,7 +21,7 @@ use crate::messages::events::KeyspaceEvents;
 use crate::messages::signal::{self, Signal};
 use crate::reply::Reply;
 use crate::rows::{Entry, Rows, Scope, Value};
-use crate::upkeep::{self, Pass, Sweep};
+use crate::upkeep::{self, ExpiryRefresh, Pass, Sweep};
 
 const SHARD: ShardId = ShardId::new(0);
 pub(crate) const DATABASE: Database = Database::new(9).unwrap();
@@ -558,6 +558,42 @@ fn only_a_key_that_really_expires_is_notified_of_and_only_once() {
     };
     assert_eq!(signals(&reply).into_iter().map(key_of).collect::<Vec<_>>(), ["expires", "new"]);
     assert_eq!(find(&shard), None);
+}
+
+#[test]
+fn a_refresh_adds_the_expiries_that_were_set_without_notifications_and_removes_lost_ones() {
+    let mut shard = Shard::new();
+    let enabled = KeyspaceEvents::parse(b"Ex").unwrap();
+    shard.conditions.events = enabled;
+    for key in ["deleted", "persisted", "kept"] {
+        shard.say(&format!("SET {key} v EX 9"));
+    }
+    shard.conditions.events = KeyspaceEvents::default();
+    for line in ["DEL deleted", "PERSIST persisted", "SET before v EX 1", "SET during v EX 3"] {
+        shard.say(line);
+    }
+    for number in 0..1_500 {
+        shard.say(&format!("SET filler-{number} v"));
+    }
+    shard.say("SET later v EX 10");
+    let since = shard.now.saturating_add(Duration::from_secs(2));
+    shard.now = since.saturating_add(Duration::from_secs(2));
+    shard.conditions.events = enabled;
+    let slot = DATABASE.slot().unwrap();
+    let mut refresh = ExpiryRefresh::new(since, slot, &[DATABASE]);
+    while !ExpiryRefresh::is_finished(&*shard.shard, since).unwrap() {
+        if let Some(list) = refresh.step(&*shard.shard, shard.now).unwrap() {
+            assert_eq!(shown(&shard.apply(list)).trim_end(), "+OK");
+        }
+    }
+    shard.now = shard.now.saturating_add(Duration::from_secs(60));
+    let due = upkeep::find_expired((&*shard.shard, slot), DATABASE, since, shard.now).unwrap();
+    let key_of = |signal| match signal {
+        Signal::Message { payload, .. } => payload,
+        other => panic!("{other:?}"),
+    };
+    let keys = Vec::from_iter(signals(&shard.apply(due.unwrap())).into_iter().map(key_of));
+    assert_eq!(keys, ["during", "kept", "later"]);
 }
 
 #[test]

@@ -1,16 +1,20 @@
 //! Functions of every kind see who calls them, wherever they run.
 
+use std::sync::Arc;
 use std::time::Duration;
 
+use breccia_node::{Credentials, REASON_HIDDEN};
+use breccia_testkit::cluster::{config, open_again};
 use breccia_testkit::waiting::wait_until;
 use breccia_toolkit::{
-    CalledBy, Caller, Partition, Plain, Result, Service, Snapshot, Tables, Transaction, caller,
+    AnyService, CalledBy, Caller, Partition, Plain, Result, Service, Services, Snapshot, Tables,
+    Transaction, caller,
 };
 use breccia_types::RequestId;
 use futures::StreamExt;
 use prost::Message;
 
-use crate::support::{NAME, Total, ask, cluster_with, shut_down};
+use crate::support::{Member, NAME, Total, ask, cluster_with, shut_down};
 
 const ANNA: &str = "User(\"anna\")";
 
@@ -94,4 +98,31 @@ async fn every_kind_of_function_sees_its_caller_through_every_node() {
         }
     }
     shut_down(&members).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_a_client_with_observe_learns_why_a_call_has_failed() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let Member { node, calls, folder } = Member::open(service(), folder, &[]).await;
+    node.access().create_user("anna").await.expect("creates");
+    let secret = node.access().create_token("anna", None).await.expect("creates").secret;
+    node.shutdown().await;
+    drop((node, calls));
+    let services = Services::new([Arc::new(service()) as Arc<dyn AnyService>]);
+    let node = open_again(|| {
+        let mut config = config(folder.path(), &[]);
+        config.disk_reserve_bytes = Some(1 << 60);
+        services.extend(&mut config);
+        config
+    })
+    .await;
+    services.open(&node).await.expect("opens");
+    let anna = node.access().sign_in(Credentials { user: None, secret, from: None }).await;
+    let anna = node.asked_by(anna.expect("signs in"));
+    for (client, expected) in [(&node, "bytes left"), (&anna, REASON_HIDDEN)] {
+        let calls = services.calls(node.clone()).for_client(client);
+        let error = ask::<String>(&calls, "Sign", "one", None).await.expect_err("fails");
+        assert!(error.to_string().contains(expected), "{error}");
+    }
+    node.shutdown().await;
 }

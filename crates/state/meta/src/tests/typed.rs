@@ -1,15 +1,16 @@
 //! Typed tables in the catalog, and the installation of their schemas in shards.
 
+use breccia_ring::slot_of;
 use breccia_schema::{
     Alteration, Column, ColumnId, Identity, IdentityKind, Key, Modifier, Schema, Type,
 };
-use breccia_store::{Reader, Transaction, key};
-use breccia_types::{Level, TableId, TableOptions, Timestamp};
+use breccia_store::{Durability, Engine, Reader, ShardBatch, Transaction, key};
+use breccia_types::{Level, Partition, ShardId, TableId, TableOptions, Timestamp};
 
 use super::{Shard, is_refused};
 use crate::records::Records;
 use crate::rules::typed::identities::CounterChange;
-use crate::rules::typed::{COPY_LEASE, CopySource, Definition, TypedChange};
+use crate::rules::typed::{COPY_LEASE, CopySource, Definition, RestoredSchema, TypedChange};
 use crate::rules::{self, PassId, PassOrigin, PassResult, PassStep, RulesChange};
 use crate::{MetaRefusal, MetaReply, MetaWrite};
 use breccia_shard::passes::{PassEnd, PassKind};
@@ -177,4 +178,46 @@ fn the_commands_of_a_block_have_stable_formats_and_switch_all_names_or_none() {
     assert!(!state.tables.contains_key("a"));
     assert_eq!(state.tables["t"].id.get(), 19);
     assert!(state.rules.wanted.retired.contains(&TableId::new(17)));
+}
+
+#[test]
+fn the_counters_of_dropped_tables_are_bounded_and_still_protect_a_restore() {
+    let mut shard = Shard::founded();
+    let mut batch = ShardBatch::default();
+    breccia_shard::upgrade::put_level(&mut batch, Level::KNOWN);
+    shard.engine.write(&[(ShardId::META, batch)], Durability::Synced).expect("writes");
+    // These names share one record.
+    let hash = |name: &str| slot_of(Partition::WholeKey, name.as_bytes()).get() % 256;
+    let names = (0..).map(|number| format!("t{number}")).filter(|name| hash(name) == 7);
+    let names = Vec::from_iter(names.take(40));
+    let mut schema = None;
+    for (name, last) in names.iter().zip(1..) {
+        let table = create(&mut shard, name);
+        schema = shard.state().typed.remove(&table).map(|rule| Schema::clone(&rule.schema));
+        let step = CounterChange::Raise(last);
+        change(&mut shard, TypedChange::Count { name: name.clone(), table, column: 1, step });
+        change(&mut shard, TypedChange::Drop { names: [name.clone()].into() });
+        shard.write(&MetaWrite::FinishDrop { table });
+    }
+    let record = stored(shard.shard.as_ref(), b"mI\0\0\0\0\0\x07").expect("exists");
+    let first = format!(r#"{{"highest":[["{}",{{"column":1,"name":"id","last":40}}],"#, names[39]);
+    assert!(record.starts_with(&first) && record.ends_with(r#""last":9}]],"others_max":8}"#));
+
+    for (name, expected) in [(&names[2], 8), (&names[19], 20)] {
+        let mut apply = |change| shard.write(&MetaWrite::Rules { change });
+        let staged =
+            id_of(apply(RulesChange::Stage { name: name.clone(), options: None, discard: false }));
+        let schema = schema.clone().expect("a schema");
+        let restored = Some(Box::new(RestoredSchema { schema, counters: Vec::new() }));
+        apply(RulesChange::Typed {
+            typed: TypedChange::Restore { name: name.clone(), staged, restored },
+        });
+        apply(RulesChange::Installed { revision: u64::MAX });
+        id_of(apply(RulesChange::PublishIfAbsent { name: name.clone(), staged }));
+        let reply = apply(RulesChange::Typed { typed: reserve(staged) });
+        assert!(
+            matches!(reply, MetaReply::Reserved { after, .. } if after == expected),
+            "{reply:?}"
+        );
+    }
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use breccia_store::{Durability, RetentionRules, RocksEngine, key, row};
+use breccia_types::table::TRANSACTIONS_TABLE_ID;
 use breccia_types::{Retention, TableId, Timestamp};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -148,4 +149,25 @@ fn rows_that_expire_behind_others_in_one_file_are_freed_after_a_restart() {
     let table = table.restart();
     assert_eq!(table.tend(LATER), 1);
     table.assert_takes(100_000);
+}
+
+#[test]
+fn an_expired_marker_of_a_transaction_is_kept_until_it_is_released_or_three_days_old() {
+    let Table { bed, rules } = &Table::new(KEEP_FOR);
+    let rows = [(TABLE, 30), (TRANSACTIONS_TABLE_ID, 10), (TRANSACTIONS_TABLE_ID, 20)];
+    let raw = |(table, expiry): (TableId, i64)| key::row(table, &expiry.to_be_bytes());
+    bed.write(SHARD, Durability::Volatile, |batch| {
+        rows.into_iter().for_each(|it| batch.put(raw(it), row::encode(b"v", Some(at(it.1)))));
+    });
+    let shard = bed.shard(SHARD);
+    shard.flush().expect("flushes");
+    let left_at = |seconds| {
+        shard.advance_horizon(at(seconds));
+        shard.compact(&breccia_store::Bounds::all());
+        rows.map(|it| shard.get(&raw(it)).expect("reads").is_some())
+    };
+    assert_eq!(left_at(100), [false, true, true]);
+    rules.release_markers(at(15));
+    assert_eq!(left_at(100), [false, false, true]);
+    assert_eq!(left_at(20 + 3 * 24 * 60 * 60), [false; 3]);
 }

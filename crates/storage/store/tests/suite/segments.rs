@@ -4,7 +4,7 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use breccia_store::{
-    Bounds, Durability, Patch, Piece, Reader, ScanRange, ShardBatch, TableReader, key, row,
+    Bounds, Durability, Patch, Piece, Reader, ScanRange, Scratch, ShardBatch, TableReader, key, row,
 };
 use breccia_types::table::RowKind;
 use breccia_types::{Retention, TableId, TableView, Timestamp};
@@ -236,4 +236,38 @@ fn what_was_kept_before_and_after_a_compaction_is_not_mixed_by_a_clock_that_lags
     compact();
     scan(&["b".into()]);
     assert_eq!(scan(&["a".into(), "b".into()]), (38, 1));
+}
+
+#[test]
+fn purges_remove_the_files_of_deleted_and_expired_rows_and_no_others() {
+    let bed = Bed::rocks();
+    let root = tempfile::tempdir().expect("a directory");
+    let scratch = Scratch::open(root.path(), 1 << 30);
+    bed.engine().cache_segments_in(&scratch);
+    let shard = bed.shard(SHARD);
+    let expires_at = Timestamp::from_micros(10);
+    let raw = |id| key::row(TableId::new(id), b"k");
+    bed.write(SHARD, Durability::Volatile, |batch| {
+        for (id, expiry) in [(20, None), (21, Some(expires_at)), (22, None)] {
+            batch.put(raw(id), row::encode(b"v", expiry));
+        }
+    });
+    // The first scan creates the segments. Their values are too large for memory.
+    for id in [20, 21, 22].repeat(2) {
+        let snapshot = shard.snapshot();
+        let reader =
+            TableReader::new(&*snapshot, table(id, RowKind::Plain), Timestamp::from_micros(0));
+        let mut scan = reader.segments(&ScanRange::default());
+        let segment = scan.read(|_| ControlFlow::<()>::Continue(())).expect("reads");
+        scan.keep_storable(&segment.continue_value().expect("whole"), &"c".into(), (), 1 << 30);
+    }
+    let files_after_purge = |expired_by| {
+        bed.engine().purge_segment_cache(expired_by);
+        scratch.used_bytes() / 4_096
+    };
+    assert_eq!(files_after_purge(Timestamp::MIN), 3);
+    bed.write(SHARD, Durability::Volatile, |batch| batch.delete(raw(20)));
+    assert_eq!(files_after_purge(Timestamp::MIN), 3);
+    assert_eq!(files_after_purge(Timestamp::MIN), 2);
+    assert_eq!(files_after_purge(expires_at), 1);
 }

@@ -108,6 +108,21 @@ async fn a_subscriber_is_notified_when_a_key_expires() -> Result<()> {
     server.end().await
 }
 
+#[tokio::test]
+async fn a_key_sends_expired_although_its_expiry_was_set_before_that_event_was_enabled()
+-> Result<()> {
+    let server = Fixture::start().await?;
+    let mut writer = server.connect().await?;
+    let mut subscriber = server.connect().await?;
+    let channel = "$22\r\n__keyevent@0__:expired\r\n";
+    let subscribed = format!("*3\r\n$9\r\nsubscribe\r\n{channel}:1\r\n");
+    subscriber.expect("SUBSCRIBE __keyevent@0__:expired\r\n", &subscribed).await?;
+    writer.expect("SET k v EX 3\r\n", "+OK\r\n").await?;
+    writer.expect("CONFIG SET notify-keyspace-events Ex\r\n", "+OK\r\n").await?;
+    subscriber.receive(&format!("*3\r\n$7\r\nmessage\r\n{channel}$1\r\nk\r\n")).await?;
+    server.end().await
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_subscriber_that_never_reads_is_disconnected_without_holding_up_the_publisher()
 -> Result<()> {
