@@ -325,6 +325,16 @@ mod tests {
     }
 
     #[test]
+    fn a_shard_key_travels_beside_a_rule_that_every_client_knows() {
+        for partition in [Partition::Integer, Partition::Columns(2)] {
+            let options = TableOptions { partition, ..TableOptions::default() };
+            let message = v1::TableOptions::from(&options);
+            assert_eq!(message.partition, "key");
+            assert_eq!(TableOptions::try_from(message), Ok(options));
+        }
+    }
+
+    #[test]
     fn empty_texts_stand_for_the_defaults() {
         let options = TableOptions::try_from(v1::TableOptions::default());
         assert_eq!(options, Ok(TableOptions::default()));

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use breccia_api::v1;
 use breccia_api::v1::{merge_request, put_request};
 use breccia_ring::slot_of;
-use breccia_types::Slot;
 use breccia_types::table::live_name;
+use breccia_types::{Partition, Slot};
 use bytes::Bytes;
 use futures::stream::Stream;
 
@@ -352,6 +352,12 @@ impl Table {
     }
 
     pub(crate) fn slot(&self, key: &[u8]) -> Slot {
-        slot_of(self.description.options.partition, key)
+        let rule = self.description.options.partition;
+        // A node pads a short integer, such as the `42` in `42/7`, before it finds the slot.
+        let first = key.split(|byte| *byte == b'/').next().filter(|_| rule == Partition::Integer);
+        match first.and_then(|digits| str::from_utf8(digits).ok()?.parse::<u64>().ok()) {
+            Some(number) => slot_of(rule, format!("{number:019}").as_bytes()),
+            None => slot_of(rule, key),
+        }
     }
 }

@@ -88,3 +88,95 @@ pub(crate) fn leading_columns(key: &[u8], count: u8) -> Option<Cow<'_, [u8]>> {
         rest = later;
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use breccia_types::Partition;
+    use breccia_types::reduce::KeyRange;
+    use proptest::prelude::*;
+
+    use crate::{slot_of, slots_of_range};
+
+    fn slot(number: u64) -> u16 {
+        slot_of(Partition::Integer, format!("{number:019}").as_bytes()).get()
+    }
+
+    /// Stored rows depend on these slots.
+    #[test]
+    fn the_slots_of_shard_keys_never_change() {
+        for (number, expected) in [
+            (0, 14_903),
+            (1, 10_774),
+            (1_023, 6_786),
+            (1_024, 10_853),
+            (1_025, 10_853),
+            (1_026, 2_599),
+            (65_535, 12_002),
+            (65_536, 5_522),
+            (65_663, 5_522),
+            (65_664, 4_981),
+            (1_000_000, 730),
+            (9_223_372_036_854_775_807, 5_922),
+        ] {
+            assert_eq!(slot(number), expected, "{number}");
+        }
+        for (rule, key, expected) in [
+            (Partition::Integer, "0000000000001000000/child", 730),
+            (Partition::Integer, "-9223372036854775807/child", 15_629),
+            (Partition::Integer, "berlin/1", 4_894),
+            (Partition::Columns(1), "berlin/1", 4_894),
+            (Partition::Columns(1), "berlin", 4_894),
+            (Partition::Columns(1), "a%2Fb%25/1", 7_198),
+            (Partition::WholeKey, "a/b%", 7_198),
+            (Partition::Columns(2), "a%2Fb/c%2Fd/1", 14_449),
+            (Partition::WholeKey, "a%2Fb/c/d", 14_449),
+        ] {
+            assert_eq!(slot_of(rule, key.as_bytes()).get(), expected, "{rule} of {key}");
+        }
+    }
+
+    #[test]
+    fn small_and_large_integers_spread_over_the_slots() {
+        assert_eq!(BTreeSet::from_iter((1..=100).map(slot)).len(), 100);
+        let mut eighths = [0; 8];
+        for number in (0..1_000_000).step_by(100) {
+            eighths[usize::from(slot(number) / 2_048)] += 1;
+        }
+        assert!(eighths.iter().all(|count| (1_000..1_500).contains(count)), "{eighths:?}");
+    }
+
+    /// Has keys with too few digits and other endings, around the sizes at which blocks grow.
+    fn key() -> impl Strategy<Value = String> {
+        prop_oneof!["0{14}(0102|0204|6553|6566)[0-9/:]{0,3}", "[-0a/%]{0,5}"]
+    }
+
+    proptest! {
+        #[test]
+        fn a_hundred_large_integers_have_at_most_two_slots(first in 65_536..1_u64 << 62) {
+            let bound = |number: u64| Some(format!("{number:019}").into());
+            let keys = KeyRange { from: bound(first), to: bound(first + 100), ..KeyRange::default() };
+            prop_assert!(slots_of_range(Partition::Integer, &keys).is_some_and(|it| it.len() <= 2));
+        }
+
+        #[test]
+        fn the_slots_of_a_range_include_those_of_all_its_keys(
+            mut keys in prop::collection::vec(key(), 12),
+            length in 0..22_usize,
+        ) {
+            keys.sort();
+            for rule in [Partition::Integer, Partition::Columns(1), Partition::Columns(2), Partition::Before(b'/')] {
+                for near in keys.windows(3) {
+                    let prefix = near[1][..length.min(near[1].len())].to_owned().into();
+                    let from = Some(near[0].clone().into());
+                    let to = Some(&near[2]).filter(|to| **to > near[1]).map(|to| to.clone().into());
+                    let range = KeyRange { prefix, from, to };
+                    let slots = slots_of_range(rule, &range);
+                    let slot = slot_of(rule, near[1].as_bytes());
+                    prop_assert!(slots.is_none_or(|it| it.contains(&slot)), "{} {:?}", rule, range);
+                }
+            }
+        }
+    }
+}

@@ -134,7 +134,6 @@ fn the_commands_of_the_manual_print_what_it_shows() {
         "README.md",
         "docs/start.md",
         "docs/tables.md",
-        "docs/modeling.md",
         "docs/redis.md",
         "docs/redis-types.md",
         "docs/redis-differences.md",

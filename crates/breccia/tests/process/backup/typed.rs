@@ -43,6 +43,35 @@ fn a_restored_table_has_the_rows_and_the_schema_of_its_time_and_a_fresh_identity
 }
 
 #[test]
+fn restores_imports_and_staged_copies_keep_the_shard_key() {
+    let (_folder, node) = start();
+    write(
+        &node,
+        "create table t (a text, b int, c int, primary key (a, b, c)) with (shard_key = (a, b))",
+    );
+    write(&node, "insert into t select 'x/y', i, i from generate_series(1, 20) i");
+    run(&node, "backup now").ok();
+    let export = run(&node, "export t").ok();
+    node.run_with(&["import", "imported", "-"], export.as_bytes()).ok();
+    run(&node, "table stage imported").ok();
+    write(&node, "alter table t set (shard_key = a)");
+    let shard_key = |table: &str| {
+        let described = node.run(&["table", "describe", table, "--json"]).ok();
+        serde_json::from_str::<Value>(&described).expect("JSON")["schema"]["shard_key"].to_string()
+    };
+    assert_eq!(shard_key("t"), r#"["a"]"#);
+    run(&node, "backup restore t --replace").ok();
+    for table in ["t", "imported", "imported:next"] {
+        assert_eq!(shard_key(table), r#"["a","b"]"#, "{table}");
+    }
+    assert!(run(&node, "table describe t").ok().contains("shard key"));
+    assert_eq!(
+        write(&node, "delete from t where a = 'x/y' and b = 7 returning c")["rows"][0]["c"],
+        7
+    );
+}
+
+#[test]
 fn a_feed_shows_rewritten_rows_and_restarts_after_a_truncate() {
     let (_folder, node) = start();
     write(&node, CREATE);

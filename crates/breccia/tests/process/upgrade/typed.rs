@@ -23,6 +23,8 @@ pub(super) fn assert_rejected(node: &Node) {
     for sql in STATEMENTS.into_iter().chain(["truncate shops", "drop table shops"]) {
         assert_fails(&node.run(&["sql", "--write", sql]), 6, &["breccia upgrade"]);
     }
+    let create = node.run(&["table", "create", "blocks", "--partition", "integer"]);
+    assert_fails(&create, 4, &["finish the upgrade"]);
     assert_fails(&node.run(&["sql", "select * from shops"]), 6, &["breccia upgrade"]);
     assert_fails(
         &node.run(&["sql", "select n from shops where _key = '1'"]),

@@ -36,10 +36,14 @@ impl Tables {
         let Ddl { action, notices } = self.plan(sql)?;
         self.last_id += 1;
         match action {
-            Action::CreateTable(table) => self.install(&table.name, table.schema),
-            Action::Alter(change) => {
-                self.install(&change.table.name, change.schema.advanced().advanced())
+            Action::CreateTable(table) => {
+                self.install(&table.name, table.schema, table.options.partition)
             }
+            Action::Alter(change) => self.install(
+                &change.table.name,
+                change.schema.advanced().advanced(),
+                change.partition,
+            ),
             Action::CreateIndex { index: IndexName { table, name }, columns } => {
                 let index = TableIndex { id: self.last_id, name, columns };
                 self.by_name.get_mut(&table).unwrap().indexes.push(index);
@@ -54,7 +58,7 @@ impl Tables {
         Ok(notices.iter().map(|notice| format!("notice {}", notice.state())).collect())
     }
 
-    fn install(&mut self, name: &str, schema: Schema) {
+    fn install(&mut self, name: &str, schema: Schema, partition: Partition) {
         let new = UserTable { id: self.last_id, name: name.to_owned(), ..UserTable::default() };
         let table = self.by_name.entry(name.to_owned()).or_insert(new);
         let describe = |column: &Column| TableColumn {
@@ -64,6 +68,7 @@ impl Tables {
         };
         table.columns = schema.columns.iter().map(describe).collect();
         table.schema = Some(Arc::new(schema));
+        table.partition = partition;
     }
 }
 
@@ -265,6 +270,51 @@ fn options_select_versions_expiry_a_feed_and_the_partition() {
     {
         let error = Tables::default().plan(&format!("create table t (a int) with ({bad})"));
         assert_eq!(error.unwrap_err().state(), SqlState::INVALID_PARAMETER_VALUE, "{bad}");
+    }
+}
+
+#[test]
+fn the_shard_key_follows_the_first_key_column_and_shows_unless_it_is_the_default() {
+    let columns = r#"i int, s smallint, x text, d date, "U" uuid"#;
+    for (key, options, change, expected) in [
+        ("i", "", "", "integer"),
+        ("s", "", "", "integer"),
+        ("x", "", "", "key"),
+        ("i, x", "", "", "integer"),
+        ("x, i", "", "", "columns:1"),
+        ("s, i", "", "", "key"),
+        ("d, i", "", "", "key"),
+        ("s, i", "shard_key = s", "", "integer shard_key=s"),
+        ("i, x", "shard_key = 'I, x'", "", "key shard_key=i, x"),
+        (r#""U", d, i"#, r#"shard_key = ("U", d)"#, "", r#"columns:2 shard_key="U", d"#),
+        ("i", "partition = 'key'", "", "key partition=key"),
+        ("i", "partition = 'key'", "set (shard_key = i)", "integer"),
+        ("i", "partition = 'key'", "add n int", "key partition=key"),
+        ("x, i", "partition = 'before:/'", "reset (shard_key)", "columns:1"),
+        ("", "", "add primary key (i, x)", "integer"),
+        ("", "partition = 'first:2'", "add primary key (x)", "first:2 partition=first:2"),
+        ("i, x", "shard_key = x", "", "22023"),
+        ("i", "shard_key = (i, x)", "", "22023"),
+        ("i", "shard_key = ''", "", "22023"),
+        ("", "shard_key = i", "", "22023"),
+        ("i", "shard_key = i, partition = 'key'", "", "22023"),
+        ("i", "", "set (partition = 'key')", "0A000"),
+    ] {
+        let key = if key.is_empty() { String::new() } else { format!(", primary key ({key})") };
+        let options = if options.is_empty() { "fillfactor = 100" } else { options };
+        let change = if change.is_empty() { "reset (fillfactor)" } else { change };
+        let mut tables = Tables::default();
+        let shown = tables
+            .run(&format!("create table t ({columns}{key}) with ({options})"))
+            .and_then(|_| tables.run(&format!("alter table t {change}")))
+            .and_then(|_| {
+                tables.run("select unnest(reloptions) from pg_class where relname = 't'")
+            });
+        let found = match shown {
+            Ok(shown) => format!("{} {}", tables.by_name["t"].partition, shown.concat()),
+            Err(error) => error.state().to_string(),
+        };
+        assert_eq!(found.trim_end(), expected, "{key} {options} {change}");
     }
 }
 

@@ -9,5 +9,6 @@ mod interactions;
 mod overlay;
 mod reads;
 mod seeded;
+mod shard_keys;
 mod transactions;
 mod writes;

@@ -19,7 +19,8 @@ const KEPT_ROWS: u64 = 20;
 const ADDED_ROWS_MAX: u64 = 3 * KEPT_ROWS + 10;
 
 pub(crate) const SETUP: &str = "\
-    create table churned (step bigint, id int, name text unique, primary key (step, id))
+    create table churned (step bigint, id int, name text unique, primary key (step, id)) \
+    with (shard_key = (step, id))
     insert into churned select -1, i, 'kept' || i from generate_series(1, 20) i";
 /// `#` is the step. The script names its keys, because a scan can miss a row that is committing.
 const SCRIPT: &str = "\
