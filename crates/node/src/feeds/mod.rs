@@ -99,7 +99,7 @@ mod tests {
         node.feeds().set_retention("t", Some(Duration::from_secs(60))).await.expect("sets");
         let access = node.access();
         access.create_user("ann").await.expect("creates");
-        access.grant("ann", Grant::everywhere(Right::Read)).await.expect("grants");
+        access.set_grant("ann", Grant::everywhere(Right::Read), true).await.expect("grants");
         let secret = access.create_token("ann", None).await.expect("creates").secret;
         let ann = access.sign_in(Credentials { user: None, secret, from: None }).await;
         let ann = node.asked_by(ann.expect("signs in"));
