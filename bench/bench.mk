@@ -43,6 +43,11 @@ bench-indexes: $(BUILD_UNLESS_GIVEN) ## Compare indexes and small queries with P
 	@bench/python.sh indexes.py $(MEASURED) \
 	  $(if $(ONLY),--only $(ONLY)) $(if $(SYSTEMS),--systems $(SYSTEMS)) $(if $(SMALL),--small)
 
+bench-everyday: $(BUILD_UNLESS_GIVEN) ## Compare the statements of applications on three nodes with PostgreSQL; options: ONLY, DURATION, ROUNDS, ROWS, KEEP (a folder), HOLD=1
+	@tools/build/setup.sh python3-venv
+	@bench/everyday.sh $(MEASURED) $(if $(ONLY),--only '$(ONLY)') $(if $(DURATION),--seconds $(DURATION)) \
+	  $(if $(ROUNDS),--rounds $(ROUNDS)) $(if $(ROWS),--rows $(ROWS)) $(if $(KEEP),--data '$(KEEP)') $(if $(HOLD),--hold)
+
 bench-postgres: $(BUILD_UNLESS_GIVEN) ## Compare the PostgreSQL protocol on three nodes with PostgreSQL; options: ONLY, SMALL=1
 	@tools/build/setup.sh python3-venv
 	@bench/python.sh postgres_bench.py $(MEASURED) \
@@ -60,7 +65,7 @@ bench-large: $(BUILD_UNLESS_GIVEN) ## Compare one node with Kvrocks on values of
 bench-grpc: $(BUILD_UNLESS_GIVEN) ## Compare the Rust client and unary gRPC calls with the Redis protocol
 	@bench/grpc.sh
 
-bench-cluster: $(BUILD_UNLESS_GIVEN) ## Compare three nodes with replicated PostgreSQL, MongoDB, etcd and Redis; options: ONLY, SMALL=1
+bench-cluster: $(BUILD_UNLESS_GIVEN) ## Compare three nodes with replicated MongoDB, etcd and Redis; options: ONLY, SMALL=1
 	@tools/build/setup.sh python3-venv
 	@bench/cluster.sh $(MEASURED) \
 	  $(if $(ONLY),--only $(ONLY)) $(if $(SMALL),--small)

@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
-# Compares three Breccia nodes with three servers each of PostgreSQL, MongoDB, etcd and Redis. The
-# last three are taken from the PATH, or else installed from conda-forge into the cache.
+# Compares three Breccia nodes with three servers each of MongoDB, etcd and Redis, which
+# are taken from the PATH, or else installed from conda-forge into the cache.
 #
-#   bench/cluster.sh BINARY [--only postgres,mongodb,etcd,redis] [--small] [--help]
+#   bench/cluster.sh BINARY [--only mongodb,etcd,redis] [--small] [--help]
 set -euo pipefail
 here=$(dirname "$0")
 . "$here/../tools/env.sh"

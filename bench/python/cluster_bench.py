@@ -1,27 +1,24 @@
-"""Compares three nodes with three servers each of PostgreSQL, MongoDB, etcd and Redis.
+"""Compares three nodes with three servers each of MongoDB, etcd and Redis.
 
 Each baseline starts empty beside a new cluster of eight shards, and both load 100,000 rows of 100
 bytes. 64 callers read uniformly chosen rows, and then overwrite them; reads come first, because
 etcd's can slow down after many writes. The systems alternate for five rounds of 4 s. Both sides use
 the same client program, with one thread, because it shares the cores with the servers.
 
-postgres  pgbench with prepared statements; `synchronous_standby_names = 'any 1 (*)'`. The values
-          of a round differ only in their last 19 bytes.
 mongodb   `find` and `update` by `_id` with `w: "majority", j: true`, against GET and SET
 etcd      unary gRPC calls through all servers
 redis     GET, and SET with `WAIT 1 0`; `appendfsync always` on all servers
 
 The remaining differences in guarantees favor the baselines. A primary answers reads without
 confirming that it is still the primary, and WAIT promises only that a replica has received the
-write. PostgreSQL and Redis run without failover software, and Redis never rewrites its log.
+write. Redis runs without failover software, and never rewrites its log.
 
-breccia-load must be beside the binary, and PostgreSQL 18 on the PATH or in $POSTGRES_BIN. The exit
-code is 1 if a request fails or a row is missing; a slow run does not count as a failure.
+breccia-load must be beside the binary. The exit code is 1 if a request fails or a row is missing; a
+slow run does not count as a failure.
 """
 
 import json
 import os
-import secrets
 import sys
 import time
 from collections.abc import Callable
@@ -34,15 +31,11 @@ from cluster_bench_peers import Etcd, Mongo, Peer, Redis, addresses
 from failures import require
 from indexes_measurements import Figures, ratio
 from postgres_bench import main
-from postgres_bench_clusters import Breccia, Setup, url_of
+from postgres_bench_clusters import Breccia, Setup
 from postgres_bench_run import CONNECTIONS, Run, Sizes
-from postgres_server import output_of
-from scale_cluster import COMMAND_SECONDS_MAX
 
 VALUE_BYTES = 100
 WARM_UP_SECONDS = 1
-# pgbench generates only numbers. From this one on, they have 19 digits.
-FIRST_NUMBER = 10**18
 # Reads come first, because etcd reads more slowly after many writes.
 WORKLOADS = {"reads": "c", "writes": "w"}
 
@@ -55,55 +48,6 @@ class Round:
 
 # Runs one round of the named workload.
 Load = Callable[[str], Round]
-
-
-def postgres(run: Run) -> Figures:
-    breccia = run.empty_breccia(run.sizes.memory_mebibytes)
-    peer = run.empty_postgres()
-    for servers in (breccia, peer):
-        with servers.connect() as connection:
-            connection.execute("create table bench (id text primary key, value text)")
-            with connection.cursor().copy("copy bench from stdin") as copy:
-                for number in range(run.sizes.records):
-                    copy.write_row([FIRST_NUMBER + number, random_text(VALUE_BYTES)])
-    peer.write("checkpoint")
-    loads = [partial(pgbench_round, run, url) for url in (url_of(*breccia.ports), peer.url())]
-    figures = compare(run, breccia, *loads)
-    peer.until_replicated()
-    return figures
-
-
-def random_text(length: int) -> str:
-    return secrets.token_urlsafe(length)[:length]
-
-
-def pgbench_round(run: Run, url: str, workload: str) -> Round:
-    script = f"\\set id random({FIRST_NUMBER}, {FIRST_NUMBER + run.sizes.records - 1})\n"
-    if workload == "reads":
-        # With \gset, a missing row is an error.
-        script += "select value from bench where id = :id \\gset\n"
-    else:
-        prefix = random_text(VALUE_BYTES - len(str(FIRST_NUMBER)))
-        script += f"\\set n random({FIRST_NUMBER}, {9 * FIRST_NUMBER})\n"
-        script += f"update bench set value = '{prefix}' || cast(:n as text) where id = :id;\n"
-    seconds = WARM_UP_SECONDS + run.sizes.seconds
-    flags = ["-n", "-Mprepared", f"-c{CONNECTIONS}", f"-T{seconds}", "--log", "-f-", url]
-    folder = run.scratch()
-    report = output_of(
-        run.programs / "pgbench", *flags, input=script, cwd=folder, timeout=COMMAND_SECONDS_MAX
-    )
-    require("failed transactions: 0 " in report, report)
-    return read_pgbench_log(next(folder.iterdir()))
-
-
-def read_pgbench_log(path: Path) -> Round:
-    """Omits the warm-up, in which PostgreSQL's new processes fill their caches."""
-    lines = [line.split() for line in path.read_text().splitlines()]
-    ends = [int(fields[4]) + int(fields[5]) / 1e6 for fields in lines]
-    start = min(ends, default=0) + WARM_UP_SECONDS
-    latencies = sorted(int(it[2]) for it, end in zip(lines, ends, strict=True) if end > start)
-    require(latencies, "no request ended after the warm-up")
-    return Round(len(latencies) / (max(ends) - start), latencies[len(latencies) * 99 // 100] / 1e3)
 
 
 def against(kind: type[Peer], run: Run) -> Figures:
@@ -199,7 +143,6 @@ def until_idle(seconds_max: int) -> None:
 
 
 MEASUREMENTS: dict[str, Callable[[Run], Figures]] = {
-    "postgres": postgres,
     "mongodb": partial(against, Mongo),
     "etcd": partial(against, Etcd),
     "redis": partial(against, Redis),

@@ -1,17 +1,13 @@
 """Measures the PostgreSQL protocol on three nodes, beside PostgreSQL with two standbys.
 
 Both systems get the same statements from the same clients, have 2 GiB for each server, and sync a
-write on two servers. They alternate for three rounds. pgbench sends prepared statements with
-uniform keys on 64 connections.
+write on two servers. They alternate for three rounds. pgbench sends prepared statements on 64
+connections. everyday.py measures ordinary reads and writes.
 
-reads       queries by key in a million rows, through all nodes, and through one that does not lead
-            the meta shard and so must confirm its tables before each statement
 sums        a sum by 100 groups over 10 million rows. Breccia reads its column cache, which a node
             rebuilds when it starts on reused data. conda-forge's PostgreSQL has no JIT compiler.
 describe    psql's description of one of 1,000 tables, including its start and its connection
-updates     updates by key in a million rows
-upserts     the same with `on conflict do update`; half of the keys exist at the start
-increments  the same update on one row
+increments  `update … set n = n + 1` on one row
 copy        `create table` and `copy`, against `breccia import` of the same file
 non-atomic  an update of 10 million rows, against an export and an unchanged import
 memory      the peak resident memory with 256 MiB, while 10 million rows are copied and changed
@@ -20,8 +16,7 @@ tpcb-kills  the same statements from 20 psycopg clients, because pgbench does no
             nodes are killed nine times. The history must match the outcome that each client saw.
 
 No figure includes the compactions that follow a round. Each round opens new connections, whose
-first statements are slow on PostgreSQL; a larger --seconds reduces that effect. On a network, a
-point read would take up to two more round trips than on PostgreSQL.
+first statements are slow on PostgreSQL; a larger --seconds reduces that effect.
 
 PostgreSQL 18 with pg_prewarm must be on the PATH or in $POSTGRES_BIN. The exit code is 1 if a
 request fails or a result is wrong; a slow run does not count as a failure.
@@ -45,49 +40,20 @@ from statistics import median
 import psycopg
 
 from failures import Failure, require
-from indexes_data import FIRST_KEY, PRICES, TITLE, Row
-from indexes_databases import pgbench
+from indexes_data import FIRST_KEY, PRICES, Row
 from indexes_measurements import Figures, expect, ratio
 from node import open_duckdb, timed
-from postgres_bench_clusters import Servers, url_of
-from postgres_bench_run import CONNECTIONS, SMALL, Run, Sizes
+from postgres_bench_clusters import Servers
+from postgres_bench_run import SMALL, Run, Sizes
 from postgres_bench_tpcb import TPCB
 from postgres_bench_writes import WRITES
-from postgres_server import find_programs, output_of
+from postgres_server import output_of
 from scale import show
 
 SHOPS = 100
 COLUMNS = f"cast({FIRST_KEY} + i as text) as id, i % {SHOPS} as shop, i % {PRICES} as price"
 SUM = "select shop, sum(price) from sales group by shop"
 DESCRIBED_COLUMNS = [f"column_{number}" for number in range(10)]
-
-
-def reads(run: Run) -> Figures:
-    rows = run.sizes.read_rows
-    columns = f"{COLUMNS}, '{TITLE}' || i as title"
-    breccia, postgres = run.open(f"reads-{rows}", lambda it: it.load("offers", columns, rows))
-    read = (
-        f"\\set key random({FIRST_KEY}, {FIRST_KEY + rows - 1})\n"
-        "select price from offers where _key = :key"
-    )
-    # pgbench has no assertions, but it fails on a missing row and on a division by zero.
-    is_right = f"case when :price = (:key - {FIRST_KEY}) % {PRICES} then 1 else 0 end"
-    verified = f"{read} \\gset\n\\set verified 1 / {is_right}\n"
-
-    def rate(url: str, script: str) -> float:
-        return pgbench(run.programs, url, script, run.sizes.seconds, CONNECTIONS)
-
-    urls = [url_of(*breccia.ports), postgres.url(), breccia.url()]
-    for url in urls[:2]:
-        rate(url, verified)
-    spread, baseline, single = run.alternate(*(partial(rate, url, f"{read};\n") for url in urls))
-    return {
-        "Breccia through all nodes, reads/s": median(spread),
-        "PostgreSQL, reads/s": median(baseline),
-        "Breccia through one node, reads/s": median(single),
-        "through all nodes ÷ PostgreSQL": ratio(spread, baseline),
-        "through one node ÷ PostgreSQL": ratio(single, baseline),
-    }
 
 
 def sums(run: Run) -> Figures:
@@ -143,7 +109,7 @@ def describe(run: Run) -> Figures:
     }
 
 
-MEASUREMENTS = {"reads": reads, "sums": sums, "describe": describe} | WRITES | TPCB
+MEASUREMENTS = {"sums": sums, "describe": describe} | WRITES | TPCB
 
 
 def main(about: str, measurements: Mapping[str, Callable[[Run], Figures]], defaults: Sizes) -> int:
@@ -152,18 +118,14 @@ def main(about: str, measurements: Mapping[str, Callable[[Run], Figures]], defau
     # The caller's settings could direct psycopg to another server.
     for variable in [name for name in os.environ if name.startswith("PG")]:
         del os.environ[variable]
-    programs = find_programs()
-    if not programs:
-        sys.exit("postgres: set POSTGRES_BIN to the directory of PostgreSQL 18's programs")
-    for program in (arguments.binary.resolve(), programs / "postgres"):
-        print(output_of(program, "--version"), end="")
+    print(output_of(arguments.binary.resolve(), "--version"), end="")
     table = ["| measurement | figure | value |", "|---|---|---|"]
     has_failed = False
     for name in arguments.only:
         print(name, flush=True)
         began = time.monotonic()
         try:
-            with Run(arguments, programs) as run:
+            with Run(arguments) as run:
                 cells = {figure: show(it) for figure, it in measurements[name](run).items()}
         except (Failure, OSError, psycopg.Error, subprocess.TimeoutExpired) as failure:
             print(f"  FAILED: {failure}")

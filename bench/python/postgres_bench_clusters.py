@@ -75,8 +75,20 @@ class Servers(contextlib.ExitStack, abc.ABC):
         """Waits until all servers have all rows, and are idle."""
 
     @abc.abstractmethod
+    def until_idle(self) -> None:
+        """Waits until the servers have finished the work that the last writes have left."""
+
+    @abc.abstractmethod
+    def processor_seconds(self) -> float:
+        """Returns the processor time that all servers have used."""
+
+    @abc.abstractmethod
     def url(self) -> str:
         """Returns the URL of one server."""
+
+    def spread_url(self) -> str:
+        """Returns a URL that spreads connections over the servers that accept writes."""
+        return self.url()
 
     def connect(self) -> psycopg.Connection[Row]:
         return psycopg.connect(self.url(), autocommit=True)
@@ -117,7 +129,13 @@ class Breccia(Servers):
 
     def settle(self) -> None:
         self.cluster.until_balanced()
+        self.until_idle()
+
+    def until_idle(self) -> None:
         settle(self.nodes)
+
+    def processor_seconds(self) -> float:
+        return sum(node.processor_seconds() for node in self.nodes)
 
     def peak_mebibytes(self) -> float:
         """Returns the most resident memory that any node has had since its start."""
@@ -131,6 +149,9 @@ class Breccia(Servers):
 
     def url(self) -> str:
         return url_of(self.ports[self.follower()])
+
+    def spread_url(self) -> str:
+        return url_of(*self.ports)
 
 
 class Postgres(Servers):
@@ -191,7 +212,7 @@ class Postgres(Servers):
     def settle(self) -> None:
         for number in range(1, SERVERS):
             self.serve(number)
-        self.until_replicated()
+        self.until_idle()
         with self.connect() as connection:
             # A scan of a large table does not fill the shared buffers.
             connection.execute("create extension if not exists pg_prewarm")
@@ -199,7 +220,7 @@ class Postgres(Servers):
                 "select pg_prewarm(oid) from pg_class where relnamespace = 'public'::regnamespace"
             )
 
-    def until_replicated(self) -> None:
+    def until_idle(self) -> None:
         current = (
             "select pid from pg_stat_replication "
             "where sync_state = 'quorum' and replay_lsn = pg_current_wal_flush_lsn()"
@@ -212,5 +233,21 @@ class Postgres(Servers):
 
             retry(check_standbys, START_SECONDS_MAX)
 
+    def processor_seconds(self) -> float:
+        files = self.setup.folder.glob("server-*/data/postmaster.pid")
+        return sum(family_seconds(int(it.read_text().split()[0])) for it in files)
+
     def url(self) -> str:
         return url_of(self.setup.port)
+
+
+def family_seconds(parent: int) -> float:
+    """Returns the processor time of a process and its children, including those that have ended."""
+    children = Path(f"/proc/{parent}/task/{parent}/children").read_text().split()
+    # The times in `stat` are rounded down to ticks, which matters with many processes.
+    nanoseconds = 0
+    for process in (parent, *children):
+        with contextlib.suppress(FileNotFoundError, ProcessLookupError):
+            nanoseconds += int(Path(f"/proc/{process}/schedstat").read_text().split()[0])
+    ended = Path(f"/proc/{parent}/stat").read_text().rpartition(")")[2].split()[13:15]
+    return nanoseconds / 1e9 + sum(map(int, ended)) / os.sysconf("SC_CLK_TCK")

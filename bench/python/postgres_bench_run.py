@@ -3,12 +3,14 @@
 import argparse
 import contextlib
 import dataclasses
+import functools
 import tempfile
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from postgres_bench_clusters import Breccia, Postgres, Servers, Setup
+from postgres_server import output_of, programs_of_18
 from scale import show
 
 CONNECTIONS = 64
@@ -16,10 +18,8 @@ CONNECTIONS = 64
 
 @dataclasses.dataclass(frozen=True)
 class Sizes:
-    read_rows: int = 1_000_000
     sum_rows: int = 10_000_000
     tables: int = 1_000
-    write_rows: int = 1_000_000
     copy_rows: int = 1_000_000
     large_rows: int = 10_000_000
     # The branches of TPC-B.
@@ -39,10 +39,8 @@ class Sizes:
 
 # The large statements still exceed the limits of a transaction.
 SMALL = Sizes(
-    read_rows=1_000,
     sum_rows=2_000,
     tables=10,
-    write_rows=1_000,
     copy_rows=110_000,
     large_rows=110_000,
     scale=1,
@@ -59,13 +57,18 @@ SMALL = Sizes(
 class Run(contextlib.ExitStack):
     """The servers of one measurement, which are stopped at the end of a `with` block."""
 
-    def __init__(self, arguments: argparse.Namespace, programs: Path) -> None:
+    def __init__(self, arguments: argparse.Namespace) -> None:
         super().__init__()
         self.binary: Path = arguments.binary.resolve()
-        self.programs = programs
         self.sizes: Sizes = arguments.sizes
         self.data: Path = arguments.data.resolve()
         self.port: int = arguments.port
+
+    @functools.cached_property
+    def programs(self) -> Path:
+        programs = programs_of_18()
+        print(" ", output_of(programs / "postgres", "--version"), end="")
+        return programs
 
     def open(self, name: str, load: Callable[[Servers], None]) -> tuple[Breccia, Postgres]:
         """Starts both systems with the data of this name."""

@@ -16,7 +16,7 @@ from failures import NotYet, require, retry
 from indexes_data import Row
 from indexes_measurements import Figures, ratio
 from node import timed
-from postgres_bench_clusters import Servers, url_of
+from postgres_bench_clusters import Servers
 from postgres_bench_run import CONNECTIONS, Run
 from postgres_server import output_of
 from scale_cluster import COMMAND_SECONDS_MAX, start_together
@@ -82,7 +82,7 @@ def tpcb(run: Run) -> Figures:
     figures["pgbench -i on PostgreSQL, s"] = initialize(run, postgres)
     postgres.write("checkpoint")
     time.sleep(run.sizes.flush_seconds)
-    urls = {breccia: url_of(*breccia.ports), postgres: postgres.url()}
+    urls = {breccia: breccia.spread_url(), postgres: postgres.url()}
     reports: dict[Servers, list[str]] = {breccia: [], postgres: []}
     # All clients wait while pgbench prepares each statement on each connection.
     seconds = 3 * run.sizes.seconds
@@ -91,7 +91,7 @@ def tpcb(run: Run) -> Figures:
 
     def rate(servers: Servers, clients: int) -> float:
         breccia.settle()
-        postgres.until_replicated()
+        postgres.until_idle()
         command = [run.programs / "pgbench", *flags, f"-c{clients}", urls[servers]]
         report = output_of(*command, timeout=seconds + STALL_SECONDS_MAX)
         require("failed transactions: 0 " in report, report)
@@ -192,7 +192,7 @@ def until_all_commit(clients: list[Client]) -> None:
 def tpcb_kills(run: Run) -> Figures:
     breccia = run.empty_breccia(run.sizes.memory_mebibytes)
     initialize(run, breccia)
-    url = url_of(*breccia.ports)
+    url = breccia.spread_url()
     clients = [Client(url, run.sizes.scale, it) for it in range(run.sizes.kill_clients)]
     with contextlib.ExitStack() as running:
         for client in clients:

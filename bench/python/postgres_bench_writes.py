@@ -12,7 +12,7 @@ from failures import Failure, require
 from indexes_data import PRICES, TITLE
 from indexes_measurements import Figures, expect, ratio
 from node import open_duckdb, timed
-from postgres_bench_clusters import Breccia, Servers, url_of
+from postgres_bench_clusters import Breccia, Servers
 from postgres_bench_run import CONNECTIONS, Run
 from postgres_server import output_of
 from scale_cluster import COMMAND_SECONDS_MAX, ENVIRONMENT
@@ -23,10 +23,6 @@ CREATE = (
     " price bigint, title text)"
 )
 INCREMENT = "update stock set n = n + 1"
-UPSERT = (
-    f"insert into stock values (:id, 1, 100, '{TITLE}')"
-    " on conflict (id) do update set n = stock.n + excluded.n"
-)
 TRANSACTION_ROWS_MAX = 100_000
 # This many rows are also within a transaction's limit on bytes.
 ATOMIC_ROWS = 50_000
@@ -65,28 +61,27 @@ class Stock:
         expect(found, [(self.rows, increments, increments)])
 
 
-def rates(run: Run, rows: int, statement: str, keys: int) -> Figures:
-    """Measures a statement that adds 1 to the sum of `n`, with an `:id` below `keys`."""
-    stock = Stock(run, rows)
+def increments(run: Run) -> Figures:
+    stock = Stock(run, 1)
     breccia = run.empty_breccia(run.sizes.memory_mebibytes)
     postgres = run.empty_postgres()
     acknowledged: dict[Servers, int] = {breccia: 0, postgres: 0}
     for servers in acknowledged:
         stock.copy(servers)
     postgres.write("checkpoint")
-    script = f"\\set id random(0, {keys - 1})\n{statement};\n"
+    script = f"\\set id 0\n{INCREMENT} where id = :id;\n"
     flags = ["-n", "-Mprepared", f"-c{CONNECTIONS}", f"-T{run.sizes.seconds}", "-f-"]
 
     def rate(servers: Servers, url: str) -> float:
         breccia.settle()
-        postgres.until_replicated()
+        postgres.until_idle()
         report = output_of(run.programs / "pgbench", *flags, url, input=script)
         require("failed transactions: 0 " in report, report)
         acknowledged[servers] += int(re.findall(r"actually processed: (\d+)", report)[0])
         return float(re.findall(r"tps = ([\d.]+)", report)[0])
 
     loads = [
-        partial(rate, breccia, url_of(*breccia.ports)),
+        partial(rate, breccia, breccia.spread_url()),
         partial(rate, postgres, postgres.url()),
     ]
     for warm_up in loads:
@@ -100,18 +95,6 @@ def rates(run: Run, rows: int, statement: str, keys: int) -> Figures:
         "PostgreSQL, writes/s": median(baseline),
         "Breccia ÷ PostgreSQL": ratio(measured, baseline),
     }
-
-
-def updates(run: Run) -> Figures:
-    return rates(run, run.sizes.write_rows, f"{INCREMENT} where id = :id", run.sizes.write_rows)
-
-
-def upserts(run: Run) -> Figures:
-    return rates(run, run.sizes.write_rows, UPSERT, 2 * run.sizes.write_rows)
-
-
-def increments(run: Run) -> Figures:
-    return rates(run, 1, f"{INCREMENT} where id = :id", 1)
 
 
 def copy(run: Run) -> Figures:
@@ -211,8 +194,6 @@ def memory(run: Run) -> Figures:
 
 
 WRITES = {
-    "updates": updates,
-    "upserts": upserts,
     "increments": increments,
     "copy": copy,
     "non-atomic": non_atomic,

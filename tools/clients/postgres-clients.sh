@@ -32,15 +32,10 @@ mkdir -p "$to"
   fi
 ) 9>"$to.lock" >&2 </dev/null
 
-if [ -z "${POSTGRES_BIN:-}" ]; then
-  command -v micromamba >/dev/null || { echo "postgres-clients: install micromamba, or set POSTGRES_BIN" >&2; exit 1; }
-  # PostgreSQL does not run as root, and other users cannot read root's cache.
-  work=$(mktemp -d)
-  trap 'rm -rf "$work"' EXIT
-  chmod 755 "$work"
-  micromamba create --quiet --yes --prefix "$work/postgres" --override-channels --channel conda-forge postgresql=18 >&2
-  export POSTGRES_BIN=$work/postgres/bin
-fi
+. tools/servers/postgres.sh
+work=$(mktemp -d)
+trap 'rm -rf "$work"' EXIT
+need_postgres "$work"
 
 export BRECCIA=${BINARY:-$programs_dir/breccia}
 export JDBC_JAR=${JDBC_JAR:-/usr/share/java/postgresql.jar}

@@ -5,9 +5,11 @@
 # also run without the short path, and are followed by the TPC-H queries with indexes.
 #
 #   REFERENCE=postgres or duckdb; default: both
-#   POSTGRES_BIN=directory  of PostgreSQL's programs, unless they are on the PATH
+#   POSTGRES_BIN=directory  of PostgreSQL's programs, unless they are on the PATH; default: micromamba installs them
+#   NODES=1 or 3   for PostgreSQL; default: both
 #   QUERIES=N      for PostgreSQL: 20000, in rounds of 100 with new tables
 #                  for DuckDB: 50000, in rounds of 50; one more query in 300 spills
+#   SELECTIVE=N    for PostgreSQL: statements by keys and indexes, in rounds of 500; default: QUERIES, or 20000
 #   STATEMENTS=N   for PostgreSQL: writes and schema changes, in rounds of 100; default: QUERIES, or 50000
 #   LOOKUPS=N      for DuckDB: further lookups, in rounds of 100; default: 100 + QUERIES / 5
 #   SEED=N         of the first round, and one more for each further round; default: the time
@@ -20,11 +22,13 @@ cd "$(dirname "$0")/../.."
 . tools/env.sh
 tools/build/setup.sh python3-venv
 . tools/servers/nodes.sh
+. tools/servers/postgres.sh
 
 binary=${BINARY:-$programs_dir/breccia}
 [ -x "$binary" ] || { echo "sql-compare: build first: make build" >&2; exit 1; }
 queries=${QUERIES:-50000}
 statements=${STATEMENTS:-$queries}
+selective=${SELECTIVE:-${QUERIES:-20000}}
 seed=${SEED:-$(date +%s)}
 echo "sql-compare: SEED=$seed"
 
@@ -34,22 +38,30 @@ case $reference in
   *) echo "sql-compare: REFERENCE must be postgres or duckdb" >&2; exit 1 ;;
 esac
 
+case ${NODES:-1} in
+  1 | 3) ;;
+  *) echo "sql-compare: NODES must be 1 or 3" >&2; exit 1 ;;
+esac
+
 fail() {
   grep -sh -A 3 -E 'panicked| ERROR ' "$work"/*.log | head -n 40 >&2
   exit 1
 }
 
-if [ "$reference" != duckdb ] && ((queries + statements > 0)); then
-  if ! PATH=${POSTGRES_BIN:-$PATH} command -v postgres >/dev/null; then
-    echo "sql-compare: set POSTGRES_BIN to the directory of PostgreSQL 18's programs, or REFERENCE=duckdb" >&2
-    exit 1
-  fi
+if [ "$reference" != duckdb ] && ((queries + selective + statements > 0)); then
+  need_postgres "$work"
   flags=(--memory 512MiB --shards 4 --fsync never --threads "$threads")
-  start_node "$binary" postgres "$base" "${flags[@]}" --postgres "127.0.0.1:$((base + 20))"
-  postgres_base=$((base + 20)) start_cluster "$binary" postgres $((base + 10)) "${flags[@]}"
-  options=("one node=127.0.0.1:$((base + 20)),127.0.0.1:$((base + 1))"
-    "three nodes=127.0.0.1:$((base + 22)),127.0.0.1:$((base + 12))"
-    --seed "$seed" --limit "${LIMIT:-20}" --skip "${SKIP:-}")
+  options=()
+  if [ "${NODES:-}" != 3 ]; then
+    start_node "$binary" postgres "$base" "${flags[@]}" --postgres "127.0.0.1:$((base + 20))"
+    options+=("one node=127.0.0.1:$((base + 20)),127.0.0.1:$((base + 1))")
+  fi
+  if [ "${NODES:-}" != 1 ]; then
+    postgres_base=$((base + 20)) start_cluster "$binary" postgres $((base + 10)) "${flags[@]}"
+    options+=("three nodes=127.0.0.1:$((base + 22)),127.0.0.1:$((base + 12))")
+  fi
+  options+=(--seed "$seed" --limit "${LIMIT:-20}" --skip "${SKIP:-}")
+  ((selective == 0)) || tools/interop.sh postgres_selective.py "${options[@]}" --queries "$selective" || fail
   ((queries == 0)) || tools/interop.sh postgres_compare.py "${options[@]}" --queries "${QUERIES:-20000}" || fail
   ((statements == 0)) || tools/interop.sh postgres_writes.py "${options[@]}" --statements "$statements" || fail
   stop_nodes

@@ -3,6 +3,9 @@
 It compares values, column names, types, modifiers and SQLSTATEs, and prints a small query for each
 cause of differences. Queries that Breccia rejects as unsupported are counted separately.
 
+A query of tables runs with `breccia.executor` at `auto` and at `analytical`. The run fails if `explain`
+shows that `auto` has given too few of them to the row executor.
+
 Each round has its own time zone and tables, and the rounds take turns on the servers. A server
 without an HTTP address gets no tables. tools/compare/sql.sh starts suitable nodes.
 """
@@ -21,9 +24,9 @@ from typing import NamedTuple
 
 import postgres_server
 import sql_tables
-from failures import Failure
+from failures import Failure, require
 from postgres_queries import Relational, Typed, parts_of, request_of
-from postgres_session import Answer, Error, Reference, Request, Result, Session
+from postgres_session import Answer, Error, Plan, Reference, Request, Result, Session
 from postgres_verdict import CONDITIONAL, DATA_EXCEPTION, Outcome, Verdict, judge
 from sql_engines import Breccia
 from sql_lookups import Lookups, on_twins, random_indexes, twin_of
@@ -38,6 +41,11 @@ DECIMALS = {name for name, kind in sql_tables.KINDS.items() if kind == "decimal"
 REJECTED_SHARE_MAX = 0.02
 # A short run may exceed that share by chance.
 REJECTED_ALWAYS_ALLOWED = 5
+ROW_EXECUTOR = "run by the row executor"
+EXPLAINED = "explained"
+ROW_EXECUTOR_SHARE_MIN = 0.5
+# With fewer queries, the share depends on a few tables.
+EXPLAINED_MIN = 200
 ATTEMPTS_MAX = 1000
 ROWS_SHOWN = 5
 
@@ -89,6 +97,12 @@ class Report:
         allowed = max(REJECTED_ALWAYS_ALLOWED, REJECTED_SHARE_MAX * self.counts["compared"])
         if self.rejected() > allowed:
             raise Failure(f"more than {REJECTED_SHARE_MAX:.0%} of the {self.subject} were rejected")
+        explained = self.counts[EXPLAINED]
+        require(
+            explained < EXPLAINED_MIN
+            or self.counts[ROW_EXECUTOR] >= ROW_EXECUTOR_SHARE_MIN * explained,
+            f"the row executor ran only {self.counts[ROW_EXECUTOR]} of {explained} queries",
+        )
         sys.exit(bool(self.findings))
 
 
@@ -105,6 +119,11 @@ class Round(contextlib.ExitStack):
         self.zone = self.dice.choice(ZONES)
         self.is_extreme = self.dice.random() < 0.3
         self.breccia = self.enter_context(contextlib.closing(Session(self.server.url, self.zone)))
+        self.analytical = self.enter_context(
+            contextlib.closing(Session(self.server.url, self.zone, executor="analytical"))
+        )
+        # The keys are appended to a symptom.
+        self.executors = {"": self.breccia, " in the analytical engine": self.analytical}
         self.reference = self.enter_context(
             contextlib.closing(Reference(options.reference, self.zone))
         )
@@ -115,6 +134,7 @@ class Round(contextlib.ExitStack):
         # How the current query is sent.
         self.binds = False
         self.is_binary = False
+        self.forces_twins = False
 
     def run(self) -> None:
         parts = self.options.parts if self.server.http else ["constants"]
@@ -159,6 +179,7 @@ class Round(contextlib.ExitStack):
     def generate(self, part: str) -> Tree:
         self.binds = self.dice.random() < (0.6 if part == "lookups" else 0.2)
         self.is_binary = part != "relational" and self.dice.random() < 0.15
+        self.forces_twins = not self.forces_twins
         if part == "relational":
             return Relational(self.dice, self.is_extreme, self.tables).statement()
         if part == "lookups":
@@ -184,20 +205,17 @@ class Round(contextlib.ExitStack):
         return answer.state if isinstance(answer, Error) else None
 
     def check(self, query: Tree) -> Check | None:
-        """Runs a query without and with indexes, unless it is invalid in this round."""
+        """Runs a query on each of its routes, unless it is invalid in this round."""
         if self.reads_omitted(query):
             return None
         expected = self.reference.answer(self.request(query))
         is_typed = query.kind.startswith("expression")
         if isinstance(expected, Error) and not is_typed and expected.state[:2] != DATA_EXCEPTION:
             return None
-        routes = {"": query}
-        if self.tables and re.search(r" (where|order by|join) |(min|max)\(", query.sql()):
-            routes[" with indexes"] = on_twins(query)
         checks = []
-        for route, variant in routes.items():
+        for route, (session, variant) in self.routes(query).items():
             request = self.request(variant)
-            found = self.breccia.answer(request)
+            found = session.answer(request)
             verdict = judge(query, found, expected, self.is_binary)
             check = Check(verdict, request, found, expected)
             if verdict.outcome is Outcome.DIFFERENT and (rule := self.confirmed_rule(query, check)):
@@ -206,6 +224,21 @@ class Round(contextlib.ExitStack):
                 return check._replace(verdict=verdict._replace(cause=verdict.cause + route))
             checks.append(check)
         return max(checks, key=lambda it: it.verdict.outcome is Outcome.TOLERATED)
+
+    def routes(self, query: Tree) -> dict[str, tuple[Session, Tree]]:
+        """Returns the runs of a query. The slower engine takes turns on the tables and their twins."""
+        if query.kind == "expression":
+            return {"": (self.breccia, query)}
+        variants = {"": query}
+        if re.search(r" (where|order by|join) |(min|max)\(", query.sql()):
+            variants[" with indexes"] = on_twins(query)
+        forced = list(variants)[-1 if self.forces_twins else 0]
+        return {
+            executor + name: (session, variant)
+            for executor, session in self.executors.items()
+            for name, variant in variants.items()
+            if session is self.breccia or name == forced
+        }
 
     def reads_omitted(self, query: Tree) -> bool:
         words = re.findall(r"select \*|\w+", query.sql())
@@ -266,6 +299,10 @@ class Round(contextlib.ExitStack):
         )
         counts["with parameters"] += bool(check.request.parameters)
         counts["with binary results"] += self.is_binary
+        if self.explains(part) and isinstance(check.found, Result):
+            plan = self.plan(query, check.request)
+            counts[EXPLAINED] += 1
+            counts[ROW_EXECUTOR] += plan is not None and plan.executor == "rows"
         match check.verdict:
             case Verdict(Outcome.TOLERATED, rule):
                 self.report.rules[rule] += 1
@@ -274,6 +311,12 @@ class Round(contextlib.ExitStack):
             case Verdict(Outcome.DIFFERENT):
                 self.classify(part, query, check)
         return True
+
+    def explains(self, part: str) -> bool:
+        return part != "constants"
+
+    def plan(self, query: Tree, request: Request) -> Plan | None:
+        return self.breccia.plan(request)
 
     def classify(self, part: str, query: Tree, check: Check) -> None:
         """Counts a difference under a finding whose forms it has, or shows it as a new one."""
@@ -301,6 +344,11 @@ class Round(contextlib.ExitStack):
 
     def show(self, query: Tree, check: Check) -> None:
         print(f"  {check.request.sql}", *map(tuple, check.request.parameters))
+        self.show_tables(query)
+        print(f"  Breccia:    {summary(check.found, check.expected)[:600]}")
+        print(f"  PostgreSQL: {summary(check.expected, check.found)[:600]}", flush=True)
+
+    def show_tables(self, query: Tree) -> None:
         names = [it for it in ["_key", *sql_tables.COLUMNS] if re.search(rf"\b{it}\b", query.sql())]
         for table in (it for it in self.tables if it.name in query.sql()):
             rows = [[row.get(it, key) for it in names] for key, row in table.rows.items()]
@@ -309,8 +357,6 @@ class Round(contextlib.ExitStack):
                     :800
                 ]
             )
-        print(f"  Breccia:    {summary(check.found, check.expected)[:600]}")
-        print(f"  PostgreSQL: {summary(check.expected, check.found)[:600]}", flush=True)
 
 
 def summary(answer: Answer, other: Answer) -> str:
@@ -331,8 +377,8 @@ def server_of(text: str) -> Server:
     return Server(name, f"postgresql://postgres@{postgres}/postgres", http)
 
 
-def parse_options() -> argparse.Namespace:
-    parser = argparse.ArgumentParser(description=__doc__)
+def parse_options(about: str) -> argparse.Namespace:
+    parser = argparse.ArgumentParser(description=about)
     parser.add_argument(
         "servers", nargs="+", type=server_of, metavar="NAME=POSTGRES_ADDRESS[,HTTP_ADDRESS]"
     )
@@ -345,8 +391,14 @@ def parse_options() -> argparse.Namespace:
     return parser.parse_args()
 
 
-def main() -> None:
-    options = parse_options()
+def main(about: str, kind: type[Round]) -> None:
+    try:
+        run_rounds(parse_options(about), kind)
+    except Failure as failure:
+        sys.exit(f"sql-compare: {failure}")
+
+
+def run_rounds(options: argparse.Namespace, kind: type[Round]) -> None:
     report = Report()
     for name in os.environ.keys() - postgres_server.ENVIRONMENT.keys():
         del os.environ[name]
@@ -355,14 +407,11 @@ def main() -> None:
         stack.callback(report.show)
         seed = options.seed
         while report.counts["compared"] < options.queries and len(report.findings) < options.limit:
-            with Round(seed, options, report) as current:
+            with kind(seed, options, report) as current:
                 current.run()
             seed += 1
     report.exit()
 
 
 if __name__ == "__main__":
-    try:
-        main()
-    except Failure as failure:
-        sys.exit(f"sql-compare: {failure}")
+    main(__doc__, Round)

@@ -37,6 +37,13 @@ def find_programs() -> Path | None:
     return Path(server).resolve().parent if server else None
 
 
+def programs_of_18() -> Path:
+    programs = find_programs()
+    if not programs or "(PostgreSQL) 18" not in output_of(programs / "postgres", "--version"):
+        raise Failure("set POSTGRES_BIN to the directory of PostgreSQL 18's programs")
+    return programs
+
+
 @contextlib.contextmanager
 def serving(
     programs: Path, folder: Path, port: int, initdb_flags: Sequence[str], flags: Sequence[str]
@@ -68,9 +75,7 @@ def serving(
 @contextlib.contextmanager
 def reference() -> Iterator[str]:
     """Runs an empty PostgreSQL 18 with Breccia's locale and time zone, and yields its URL."""
-    programs = find_programs()
-    if not programs or "(PostgreSQL) 18" not in output_of(programs / "postgres", "--version"):
-        raise Failure("set POSTGRES_BIN to the directory of PostgreSQL 18's programs")
+    programs = programs_of_18()
     with socket.create_server((HOST, 0)) as unused:
         port = unused.getsockname()[1]
     flags = ["--fsync=off", "--jit=off", "--timezone=UTC"]

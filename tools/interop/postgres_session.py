@@ -1,7 +1,8 @@
 """A connection over the PostgreSQL protocol whose answers keep the bytes that the server sent."""
 
+import json
 from dataclasses import dataclass
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 import psycopg
 from psycopg.pq import DiagnosticField, ExecStatus
@@ -63,20 +64,35 @@ class Error:
 Answer = Result | Error
 
 
+class Plan(NamedTuple):
+    """What `explain analyze` reports on Breccia. The numbers are the sums over all scans."""
+
+    executor: str
+    rows_read: int
+    shards: int
+
+
+def total_of(node: dict[str, Any], name: str) -> int:
+    return int(node.get(name, 0)) + sum(total_of(it, name) for it in node.get("Plans", []))
+
+
 def type_name(oid: int) -> str:
     info = psycopg.postgres.types.get(oid)
     return info.name + ("[]" if oid == info.array_oid else "") if info else str(oid)
 
 
 class Session:
-    def __init__(self, url: str, zone: str) -> None:
+    def __init__(self, url: str, zone: str, executor: str = "") -> None:
         self.url = url
+        self.executor = executor
         self.zone = zone
         self.connection = self.connect()
 
     def connect(self) -> psycopg.Connection:
         connection = psycopg.connect(self.url, autocommit=True, client_encoding="UTF8")
         connection.execute(f"set timezone = '{self.zone}'; set statement_timeout = '60s'")
+        if self.executor:
+            connection.execute(f"set breccia.executor = {self.executor}")
         return connection
 
     def close(self) -> None:
@@ -111,6 +127,16 @@ class Session:
             [tuple(result.get_value(row, at) for at in fields) for row in range(result.ntuples)],
             (result.command_status or b"").decode(),
         )
+
+    def plan(self, request: Request) -> Plan | None:
+        """Runs a query under `explain analyze`. Returns None if that fails."""
+        sql = f"explain (analyze, format json) {request.sql}"
+        answer = self.answer(request._replace(sql=sql, is_binary=False))
+        if isinstance(answer, Error):
+            return None
+        [explained] = json.loads(answer.rows[0][0] or b"")
+        root = explained["Plan"]
+        return Plan(explained["Executor"], total_of(root, "Rows Read"), total_of(root, "Shards"))
 
     def send(self, data: bytes) -> PGresult:
         connection = self.connection.pgconn

@@ -44,6 +44,7 @@ mod rust_client;
 mod security;
 mod serve;
 mod services;
+mod small_statements;
 mod splits;
 mod sql_clients;
 mod sql_compare;
