@@ -36,7 +36,7 @@ const SHARE_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a node that has failed gets no rows.
 const AVOIDED_FOR: Duration = Duration::from_secs(30);
 /// The allowance for a node whose clock runs slower than this machine's.
-const LEASE_MARGIN: Duration = Duration::from_secs(1);
+pub(crate) const LEASE_MARGIN: Duration = Duration::from_secs(1);
 
 /// Rows in their order, divided into messages.
 pub type RowMessages = Vec<Vec<ImportRow>>;

@@ -1,5 +1,7 @@
 //! Imports, which write many rows without atomicity.
 
+use std::time::Duration;
+
 use breccia_api::v1::import_response::Event;
 use breccia_api::v1::import_row::Content;
 use breccia_api::{OVERWRITE_METADATA, TABLE_ID_METADATA, v1};
@@ -7,11 +9,13 @@ use breccia_types::kv::Expiry;
 use breccia_types::{TableId, Timestamp};
 use bytes::Bytes;
 use futures::stream::{self, Stream, StreamExt, TryStreamExt};
-use tokio::sync::watch;
-use tokio::time::timeout;
+use tokio::sync::{oneshot, watch};
+use tokio::time::{Instant, sleep_until, timeout};
 use tonic::Streaming;
 use tonic::metadata::AsciiMetadataValue;
 
+use crate::code::Code;
+use crate::direct::LEASE_MARGIN;
 use crate::error::Error;
 use crate::events::until_last;
 use crate::request::{Caller, Operation, Request};
@@ -45,7 +49,8 @@ impl ImportRow {
         Self(v1::ImportRow { key: key.into(), content: Some(content), ..Default::default() })
     }
 
-    /// Sets when the row expires. By default, the table's time to live applies. Plain tables only.
+    /// Sets when the row expires. By default, the table's time to live applies. Only for plain
+    /// tables and, with [`Expiry::At`], for monoid tables that have a time to live.
     pub fn expiry(mut self, expiry: Expiry) -> Self {
         self.0.expiry = Some(expiry.into());
         self
@@ -83,6 +88,7 @@ pub struct Import<S> {
     /// The id that the table must have. It is always set for a staged copy.
     pub(crate) staged: Option<TableId>,
     pub(crate) progress: Option<watch::Sender<ImportProgress>>,
+    pub(crate) lease: Option<Duration>,
     pub(crate) rows: S,
 }
 
@@ -105,6 +111,14 @@ impl<S> Request<Import<S>> {
     /// being sent. To stop at a rejected row, end the stream of rows when `rows_failed` rises.
     pub fn progress(mut self, progress: watch::Sender<ImportProgress>) -> Self {
         self.operation.progress = Some(progress);
+        self
+    }
+
+    /// Lets the node write for only this long. If the call breaks, it returns once that time has
+    /// passed, so that the rows can be sent again although the node may only be suspended.
+    #[doc(hidden)]
+    pub const fn lease(mut self, lease: Duration) -> Self {
+        self.operation.lease = Some(lease);
         self
     }
 
@@ -150,6 +164,11 @@ impl<S: Stream<Item = Vec<ImportRow>> + Send + 'static> Operation for Import<S> 
         if self.if_absent {
             first.table_if_absent = std::mem::take(&mut first.table);
         }
+        // The response headers prove that the node has started to count the lease.
+        let lease = self.lease;
+        let (on_headers, headers) = oneshot::channel::<()>();
+        let rows = async move { (lease.is_none() || headers.await.is_ok()).then_some(rows) };
+        let rows = stream::once(rows).flat_map(stream::iter).flatten();
         let messages = stream::once(async { first }).chain(rows);
         let mut request = caller.asking(None, Repetition::Harmful).request(messages);
         if self.may_overwrite {
@@ -159,12 +178,18 @@ impl<S: Stream<Item = Vec<ImportRow>> + Send + 'static> Operation for Import<S> 
         if let Some(id) = self.staged {
             request.metadata_mut().insert(TABLE_ID_METADATA, id.get().into());
         }
-        if let Some(deadline) = caller.given_deadline().filter(|given| *given < READ_DEADLINE_MAX) {
+        let given = caller.given_deadline().filter(|given| *given < READ_DEADLINE_MAX);
+        if let Some(deadline) = given.into_iter().chain(lease).min() {
             request.set_timeout(deadline);
         }
-        let importing = async move {
-            let answer = node.import().import(request).await;
-            summary_of(answer.map_err(broken_off)?.into_inner(), self.progress).await
+        let mut lease_end = None;
+        let progress = self.progress;
+        let importing = async {
+            let events = node.import().import(request).await.map_err(broken_off)?.into_inner();
+            lease_end = lease.map(|lease| Instant::now() + lease + LEASE_MARGIN);
+            // If the call has ended, its events say why.
+            let _ = on_headers.send(());
+            summary_of(events, progress).await
         };
         let ended = match caller.given_deadline() {
             None => importing.await,
@@ -172,6 +197,13 @@ impl<S: Stream<Item = Vec<ImportRow>> + Send + 'static> Operation for Import<S> 
                 .await
                 .unwrap_or(Err(Error::DeadlineExceeded { deadline, last: None })),
         };
+        let may_still_write = |error: &Error| {
+            matches!(error, Error::Unreachable { .. })
+                || matches!(error.code(), Some(Code::DeadlineExceeded | Code::Other))
+        };
+        if let Some(end) = lease_end.filter(|_| ended.as_ref().is_err_and(may_still_write)) {
+            sleep_until(end).await;
+        }
         // Some of the rows may have been written.
         ended.map_err(|cause| Error::OutcomeUnknown { request_id: None, cause: Box::new(cause) })
     }

@@ -210,6 +210,7 @@ impl Table {
             may_overwrite: false,
             if_absent: false,
             progress: None,
+            lease: None,
             rows,
         })
     }

@@ -1,5 +1,6 @@
 //! Converts a sheet of an Excel workbook to CSV, so that it is imported like the CSV file that
-//! Excel would save, but with unformatted numbers and ISO dates.
+//! Excel would save, but with ISO dates, and with unformatted numbers unless their format pads them
+//! with zeros.
 
 use std::io::{self, BufReader, BufWriter, Write};
 
@@ -56,7 +57,8 @@ pub fn convert(
     decimal_commas: bool,
 ) -> io::Result<(Sheet, Option<(String, u64)>)> {
     let blob = with_equal_times(blob).map_err(invalid)?;
-    let mut workbook = Xlsx::new(BufReader::new(blob)).map_err(invalid)?;
+    let open = || Xlsx::new(BufReader::new(blob.at(0))).map_err(invalid);
+    let mut workbook = open()?;
     let sheets = workbook.sheets_metadata().iter().filter(|it| it.typ == SheetType::WorkSheet);
     let sheets = sheets.filter(|it| it.visible == SheetVisible::Visible || name == Some(&it.name));
     let mut others: Vec<_> = sheets.map(|sheet| sheet.name.clone()).collect();
@@ -78,11 +80,25 @@ pub fn convert(
     }
     let out = BufWriter::new(tempfile::tempfile()?);
     let mut csv = Csv { out, first, last, row: 0, column: None, bytes: 0 };
+    let patterns = digit_patterns(&mut workbook, &name)?;
+    // A reader returns either the formulas or the styles, so the styles need a second one.
+    let mut second = patterns.iter().any(Option::is_some).then(open).transpose()?;
+    let styles = second.as_mut().map(|second| second.worksheet_cells_reader(&name));
+    let mut styles = styles.transpose().map_err(invalid)?;
+    let styles = std::iter::from_fn(|| styles.as_mut()?.next_style_id().ok()?);
+    let mut styles = styles.map(|(row, column, id)| ((row, column), id)).peekable();
     visit(&mut workbook, &name, |position, value| {
-        field(value, decimal_commas).map_or(Ok(()), |field| csv.write(position, &field))
+        while styles.next_if(|(at, _)| *at < position).is_some() {}
+        let style = styles.next_if(|(at, _)| *at == position);
+        let padded = style.and_then(|(_, id)| padded(value, patterns.get(id)?.as_ref()?));
+        let field = field(padded.as_ref().unwrap_or(value), decimal_commas);
+        field.map_or(Ok(()), |field| csv.write(position, &field))
     })?;
     csv.end_row()?;
-    Ok((Sheet { name, others, csv: Blob::of_file(csv.out.into_inner()?, 0) }, uncomputed))
+    Ok((
+        Sheet { name: name.clone(), others, csv: Blob::of_file(csv.out.into_inner()?, 0) },
+        uncomputed,
+    ))
 }
 
 /// Calls `on_cell` with the row, the column and the value of each cell that has one. Returns
@@ -105,6 +121,48 @@ fn visit(
         }
     }
     Ok(uncomputed)
+}
+
+/// Returns the pattern of each style that has one.
+fn digit_patterns(
+    workbook: &mut Xlsx<BufReader<Blob>>,
+    name: &str,
+) -> io::Result<Vec<Option<String>>> {
+    let cells = workbook.worksheet_cells_reader(name).map_err(invalid)?;
+    let formats = cells.styles().iter().map(|style| style.number_format.as_ref());
+    Ok(formats.map(|format| digit_pattern(&format?.format_code)).collect())
+}
+
+/// Returns the zeros and separators of a number format for codes, such as `00000` or `000\-00`.
+fn digit_pattern(format: &str) -> Option<String> {
+    let positive = format.split(';').next()?;
+    let pattern = positive.replace(['\\', '"'], "");
+    let is_code =
+        pattern.bytes().all(|byte| matches!(byte, b'0' | b'-' | b' ' | b'/' | b'(' | b')'));
+    (is_code && pattern.matches('0').count() > 1).then(|| pattern.trim().to_owned())
+}
+
+/// Returns a whole number as the text that a pattern shows.
+fn padded(value: &DataRef<'_>, pattern: &str) -> Option<DataRef<'static>> {
+    let digits = match value {
+        DataRef::Int(number) => number.to_string(),
+        DataRef::Float(number) => number.to_string(),
+        _ => return None,
+    };
+    let width = pattern.matches('0').count();
+    let digits = format!("{digits:0>width$}");
+    if !digits.bytes().all(|byte| byte.is_ascii_digit()) {
+        return None;
+    }
+    // The first zero stands for all surplus digits.
+    let (surplus, rest) = digits.split_at_checked(digits.len() - width)?;
+    let mut rest = rest.chars();
+    let mut text: String = pattern
+        .chars()
+        .filter_map(|char| if char == '0' { rest.next() } else { Some(char) })
+        .collect();
+    text.insert_str(pattern.find('0')?, surplus);
+    Some(DataRef::String(text))
 }
 
 /// Returns the address of a cell, such as `AB12`.

@@ -1,7 +1,7 @@
 //! Keeps the checked rows of an import in a temporary file, so that they are parsed only once.
 //!
 //! ```text
-//! block   compressed length | length | zstd(row…)
+//! block   compressed length | length | lz4(row…)
 //! row     line u64 | form u8 | [version i64] | [expiry i64] | 2 × (length u32 | bytes)
 //! ```
 
@@ -17,8 +17,6 @@ use tempfile::SpooledTempFile;
 const MEMORY_BYTES_MAX: usize = 16 << 20;
 /// The size of the rows that are compressed together.
 const BLOCK_BYTES: usize = 256 << 10;
-/// A level that omits entropy coding, which halves the time and still removes the repeated names.
-const COMPRESSION_LEVEL: i32 = -1;
 
 const IS_STATE: u8 = 1;
 const IS_DELETED: u8 = 2;
@@ -28,7 +26,6 @@ const HAS_EXPIRY: u8 = 8;
 /// The rows so far.
 pub(super) struct Backlog {
     file: SpooledTempFile,
-    compressor: zstd::bulk::Compressor<'static>,
     block: Vec<u8>,
     rows: u64,
 }
@@ -36,7 +33,6 @@ pub(super) struct Backlog {
 /// Reads a backlog.
 pub(super) struct Replay {
     file: SpooledTempFile,
-    decompressor: zstd::bulk::Decompressor<'static>,
     /// The unread rest of the current block.
     block: Bytes,
     /// The position of the next row, from 0.
@@ -45,14 +41,8 @@ pub(super) struct Replay {
 }
 
 impl Backlog {
-    pub(super) fn new() -> io::Result<Self> {
-        let compressor = zstd::bulk::Compressor::new(COMPRESSION_LEVEL)?;
-        Ok(Self {
-            file: SpooledTempFile::new(MEMORY_BYTES_MAX),
-            compressor,
-            block: vec![],
-            rows: 0,
-        })
+    pub(super) fn new() -> Self {
+        Self { file: SpooledTempFile::new(MEMORY_BYTES_MAX), block: Vec::new(), rows: 0 }
     }
 
     pub(super) fn push(&mut self, line: u64, row: &ExportedRow) -> io::Result<()> {
@@ -77,7 +67,7 @@ impl Backlog {
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        let compressed = self.compressor.compress(&self.block)?;
+        let compressed = lz4_flex::block::compress(&self.block);
         self.file
             .write_all(&[compressed.len(), self.block.len()].map(usize::to_le_bytes).concat())?;
         self.block.clear();
@@ -87,14 +77,7 @@ impl Backlog {
     pub(super) fn into_replay(mut self) -> io::Result<Replay> {
         self.flush()?;
         self.file.rewind()?;
-        let decompressor = zstd::bulk::Decompressor::new()?;
-        Ok(Replay {
-            file: self.file,
-            decompressor,
-            block: Bytes::new(),
-            position: 0,
-            rows: self.rows,
-        })
+        Ok(Replay { file: self.file, block: Bytes::new(), position: 0, rows: self.rows })
     }
 }
 
@@ -131,7 +114,7 @@ impl Replay {
             let [stored, length] = lengths.map(usize::from_le_bytes);
             let mut compressed = vec![0; stored];
             self.file.read_exact(&mut compressed)?;
-            self.block = self.decompressor.decompress(&compressed, length)?.into();
+            self.block = lz4_flex::block::decompress(&compressed, length)?.into();
         }
         let line = self.block.try_get_u64_le()?;
         let form = self.block.try_get_u8()?;
@@ -176,7 +159,7 @@ mod tests {
             version,
             expires_at,
         });
-        let mut backlog = Backlog::new().expect("starts");
+        let mut backlog = Backlog::new();
         (1..).zip(&rows).for_each(|(line, row)| backlog.push(line, row).expect("writes"));
         let mut replay = backlog.into_replay().expect("writes");
         for _ in 0..2 {

@@ -25,11 +25,14 @@ use tokio_util::sync::CancellationToken;
 use super::AllRows;
 use super::backlog::{Backlog, Replay};
 use super::erasure::ErasureCheck;
+use super::existing_keys::ExistingKeys;
 use super::files::Names;
+use super::keys::Keys;
 use super::reading::{self, Batch, THREAD_FAILED};
 use super::repeats::{Duplicates, Repeats, Winner};
 use super::report::Report;
 use super::send::Allowed;
+use super::stored::StoredRows;
 use super::validation::{ValidRow, Validator};
 
 /// The number of batches that are compared with the stored rows at a time.
@@ -60,7 +63,7 @@ pub(super) struct Destination {
     pub(super) name: String,
     pub(super) kind: TableKind,
     pub(super) is_redis: bool,
-    pub(super) columns: Vec<String>,
+    pub(super) columns: Vec<Column>,
     /// The schema, if the table is typed.
     pub(super) schema: Option<Schema>,
     /// The prefixes of the keys that the user may read, and may write.
@@ -70,12 +73,16 @@ pub(super) struct Destination {
     pub(super) protects_fields: bool,
     /// Whether the keys have line numbers, so that a row must also keep the values of those fields.
     pub(super) has_line_keys: bool,
+    /// The template of the keys, if the table may have rows with them.
+    pub(super) template: Option<String>,
 }
 
 /// Examines batches of rows.
 pub(super) struct Examiner {
     server: Server,
     destination: Arc<Destination>,
+    stored: Arc<StoredRows>,
+    existing_keys: Option<Arc<ExistingKeys>>,
     erasure: Option<Arc<ErasureCheck>>,
     allowed: Allowed,
 }
@@ -152,12 +159,13 @@ impl Destination {
             name: name.to_owned(),
             kind: options.kind.clone(),
             is_redis: is_redis(name),
-            columns: options.columns.iter().map(|column| column.name.clone()).collect(),
+            columns: options.columns.clone(),
             schema,
             readable,
             writable,
             protects_fields: false,
             has_line_keys: false,
+            template: None,
         })
     }
 
@@ -170,10 +178,25 @@ impl Destination {
         allowed: Allowed,
     ) -> Result<ControlFlow<Report, Prepared>> {
         let may_erase = self.protects_fields && !rows.has_whole_rows();
-        let erasure = if may_erase { ErasureCheck::of(server, &self).await? } else { None };
-        let erasure = erasure.map(Arc::new);
-        let examiner =
-            Examiner { server: server.clone(), destination: Arc::new(self), erasure, allowed };
+        let is_staged = live_name(&self.name).is_some();
+        let has_values_in_keys = self.schema.is_none() && !self.has_line_keys && !is_staged;
+        let template = self.template.as_ref().filter(|_| has_values_in_keys);
+        let keys = template.map(|template| Keys::parse(template, None)).transpose()?;
+        let stored = StoredRows::new(server.rows_of(&self.name), self.readable.clone());
+        let needs_sample = keys.is_some() || may_erase && stored.may_read_all();
+        let sample = if needs_sample { stored.sample(server).await? } else { Vec::new() };
+        // A staged copy starts out empty, and its loaders need not be able to read.
+        let is_empty = if stored.may_read_all() { sample.is_empty() } else { is_staged };
+        let examiner = Examiner {
+            server: server.clone(),
+            stored: Arc::new(stored),
+            existing_keys: keys
+                .and_then(|keys| ExistingKeys::of(keys, &self.columns, &sample))
+                .map(Arc::new),
+            erasure: (may_erase && !is_empty).then(|| Arc::new(ErasureCheck::of(&self))),
+            destination: Arc::new(self),
+            allowed,
+        };
         examiner.prepare(rows, bar).await
     }
 }
@@ -220,7 +243,11 @@ impl Examiner {
         names: Names,
     ) -> BoxStream<'static, Examined> {
         let mut validator = Validator::new(Arc::clone(&self.destination), self.allowed);
-        let validated = batches.map(move |batch| {
+        let validated = self.with_existing_keys(batches).map(move |batch| {
+            let batch = match batch {
+                Ok(batch) => batch,
+                Err(failure) => return Examined::failed(failure),
+            };
             let mut examined = Examined::default();
             examined.rows.reserve_exact(batch.len());
             for (line, row) in batch {
@@ -233,14 +260,32 @@ impl Examiner {
         });
         let Some(erasure) = self.erasure.clone() else { return validated.boxed() };
         let server = self.server.clone();
+        let stored = Arc::clone(&self.stored);
         let compared = validated.map(move |examined| {
-            tokio::spawn(compare(examined, Arc::clone(&erasure), server.clone(), names.clone()))
+            let check = (Arc::clone(&erasure), Arc::clone(&stored));
+            tokio::spawn(compare(examined, check, server.clone(), names.clone()))
         });
-        let failed = |_| Examined {
-            objection: Some((0, Failure::fix(THREAD_FAILED))),
-            ..Examined::default()
-        };
+        let failed = |_| Examined::failed(Failure::fix(THREAD_FAILED));
         compared.buffered(COMPARISONS_MAX).map(move |it| it.unwrap_or_else(failed)).boxed()
+    }
+
+    /// Spells the keys of each batch as the table does.
+    fn with_existing_keys(
+        &self,
+        batches: BoxStream<'static, Batch>,
+    ) -> BoxStream<'static, Result<Batch, Failure>> {
+        let Some(keys) = self.existing_keys.clone() else { return batches.map(Ok).boxed() };
+        let context = Arc::new((keys, Arc::clone(&self.stored), self.server.clone()));
+        let adopting = batches.map(move |mut batch| {
+            let context = Arc::clone(&context);
+            tokio::spawn(async move {
+                let (keys, stored, server) = &*context;
+                let adopted = keys.adopt(&mut batch, stored).await;
+                adopted.map(|()| batch).map_err(|error| server.failed(error))
+            })
+        });
+        let failed = |_| Err(Failure::fix(THREAD_FAILED));
+        adopting.buffered(COMPARISONS_MAX).map(move |it| it.unwrap_or_else(failed)).boxed()
     }
 
     fn check(
@@ -255,7 +300,7 @@ impl Examiner {
         let mut batches = self.examine(batches, names.clone());
         let mut findings = Findings {
             report: Report::new(&self.destination.name, names),
-            backlog: Backlog::new()?,
+            backlog: Backlog::new(),
             keys: Repeats::new(),
             unique_values: Repeats::new(),
             valid_rows: 0,
@@ -296,14 +341,20 @@ impl Examiner {
     }
 }
 
+impl Examined {
+    fn failed(failure: Failure) -> Self {
+        Self { objection: Some((0, failure)), ..Self::default() }
+    }
+}
+
 async fn compare(
     examined: Examined,
-    erasure: Arc<ErasureCheck>,
+    (erasure, stored): (Arc<ErasureCheck>, Arc<StoredRows>),
     server: Server,
     names: Names,
 ) -> Examined {
-    let objection = match erasure.first(&examined.rows).await {
-        Ok(None) => None,
+    let objection = match erasure.first(&examined.rows, &stored).await {
+        Ok(None) => examined.objection,
         Ok(Some((line, it))) => Some((line, Failure::fix(format!("{} {it}", names.show(line))))),
         Err(error) => Some((0, server.failed(error))),
     };

@@ -26,7 +26,7 @@ use super::rule::Rule;
 use super::schema::{Schema, spans};
 use super::source::Source;
 use super::table::{RowForm, merge_columns, notes_on_disagreements};
-use super::{AllRows, Import, Rows, definition};
+use super::{AllRows, Import, Rows, definition, listing};
 
 /// A line number has the index of its file in the bits above these.
 const LINE_BITS: u32 = 40;
@@ -62,6 +62,8 @@ pub(super) struct Files {
     bar: ProgressBar,
     current: Option<Current>,
     next_index: usize,
+    /// The number of rows that the markers of exports promise, less those that have been read.
+    unread_rows: u64,
     /// The columns of the files that have been read; `Err` if columns do not describe every row.
     found: Result<Option<Vec<Column>>, ()>,
 }
@@ -87,6 +89,10 @@ impl Files {
         let keys = import.key.as_ref().map(|key| Keys::parse(key, import.version.clone()));
         let keys = keys.transpose()?;
         let partitions = partition_columns(&inputs, &schema)?;
+        // A replacement compares the number of rows that it has written.
+        let is_counted =
+            keys.is_none() && !import.replace && !import.sources.allow_incomplete_source;
+        let unread_rows = is_counted.then(|| listing::exported_rows(&inputs)).flatten();
         let (kind, current, next_index, found) = (None, None, 0, Ok(None));
         let mut files = Self {
             import,
@@ -102,6 +108,7 @@ impl Files {
             bar,
             current,
             next_index,
+            unread_rows: unread_rows.unwrap_or(0),
             found,
         };
         if files.inputs.len() > 1 {
@@ -313,6 +320,7 @@ impl AllRows for Files {
                 }
                 Ok(Some((line, row))) => {
                     current.has_rows |= row.is_ok();
+                    self.unread_rows = self.unread_rows.saturating_sub(1);
                     let row = row.map(|row| with_members(row, &current.members));
                     let row = row.and_then(|row| self.check_collection(row));
                     let row = row.and_then(|row| self.check_fit(row));
@@ -320,7 +328,15 @@ impl AllRows for Files {
                 }
             }
         }
-        Ok(None)
+        match self.unread_rows {
+            0 => Ok(None),
+            rows => Err(Failure::fix(format!(
+                "the export is cut off, because it lacks {rows} of the rows that its file _SUCCESS \
+                 counts: copy or export it again, or pass --allow-incomplete-source to import the \
+                 rows that it has"
+            ))
+            .into()),
+        }
     }
 
     fn names(&self) -> Names {

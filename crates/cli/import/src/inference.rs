@@ -9,10 +9,11 @@ use breccia_transfer::exported::Content;
 use breccia_transfer::field::{boolean, integer, number};
 use breccia_types::{Column, ColumnType, DecimalType, date, instant};
 use indexmap::IndexMap;
-use serde_json::{Map, Value};
+use serde_json::{Number, Value};
 
 use super::amounts::digits;
 use super::floats::{self, EXACT_INTEGER_MAX, long_members, rounded_members};
+use super::object::{Member, Object};
 use super::schema::Rules;
 
 /// The maximum number of columns that an import declares.
@@ -81,8 +82,7 @@ impl Evidence {
             return None;
         }
         if let Some(integer) = integer(text) {
-            self.kinds |= integer_kinds(integer);
-            self.whole_digits = self.whole_digits.max(text.len() - usize::from(integer < 0));
+            self.widen_for_integer(integer, text);
             return Some(integer as f64);
         }
         let Some(float) = number(text) else {
@@ -91,6 +91,12 @@ impl Evidence {
         };
         self.widen_for_fraction(text);
         Some(float)
+    }
+
+    /// Like [`Evidence::widen`], for a text that is known to be this integer.
+    pub(super) fn widen_for_integer(&mut self, integer: i64, text: &str) {
+        self.kinds |= integer_kinds(integer);
+        self.whole_digits = self.whole_digits.max(text.len() - usize::from(integer < 0));
     }
 
     fn widen_for_fraction(&mut self, number: &str) {
@@ -108,24 +114,34 @@ impl Evidence {
         matches!(self.declared, None | Some(ColumnType::Json))
     }
 
-    fn observe_json(&mut self, value: &Value) {
-        self.kinds |= match value {
-            Value::Null => return,
-            Value::Bool(_) => Kinds::BOOLEAN,
-            Value::Number(number) if number.is_f64() => Kinds::FLOAT,
-            Value::Number(number) => number.as_i64().map_or(Kinds::UNSIGNED, integer_kinds),
-            Value::String(text) => text_kind(text),
-            Value::Array(_) | Value::Object(_) => Kinds::NESTED,
-        };
+    fn observe_json(&mut self, value: &Member<'_>) {
+        let shown = |value: Value| value.to_string().chars().take(40).collect();
+        match value {
+            Member::Null => return,
+            Member::Bool(value) => {
+                self.kinds |= Kinds::BOOLEAN;
+                self.first_non_number.get_or_insert_with(|| shown((*value).into()));
+            }
+            Member::Number(number) => self.observe_number(number),
+            Member::Text(_) if self.has(Kinds::TEXT) => {}
+            Member::Text(text) => {
+                self.kinds |= text_kind(text);
+                self.first_non_number.get_or_insert_with(|| shown(Value::from(&**text)));
+            }
+            Member::Nested => self.kinds |= Kinds::NESTED,
+        }
         self.present += 1;
-        if let Some(whole) = value.as_i64().map(i64::unsigned_abs).or_else(|| value.as_u64()) {
+    }
+
+    fn observe_number(&mut self, number: &Number) {
+        let signed = number.as_i64();
+        if let Some(whole) = signed.map(i64::unsigned_abs).or_else(|| number.as_u64()) {
+            self.kinds |= signed.map_or(Kinds::UNSIGNED, integer_kinds);
             let digits = whole.checked_ilog10().unwrap_or(0) as usize + 1;
             self.whole_digits = self.whole_digits.max(digits);
-        } else if let Some(float) = value.as_f64() {
+        } else if let Some(float) = number.as_f64() {
+            self.kinds |= Kinds::FLOAT;
             self.count_digits(floats::shortest(float, &mut [0; 32]).unwrap_or_default());
-        } else if value.is_string() || value.is_boolean() {
-            self.first_non_number
-                .get_or_insert_with(|| value.to_string().chars().take(40).collect());
         }
     }
 
@@ -224,15 +240,14 @@ impl Members {
     }
 
     /// Takes an object into account. `long` has its [`long_members`].
-    pub(super) fn observe(&mut self, object: &Map<String, Value>, long: &[(String, String)]) {
+    pub(super) fn observe(&mut self, object: &Object<'_>, long: &[(String, String)]) {
         self.objects += 1;
-        for (name, value) in object {
-            let is_full = self.evidence.len() >= COLUMNS_MAX;
-            match self.evidence.get_mut(name) {
-                Some(evidence) => evidence.observe_json(value),
-                None if is_full => self.is_irregular = true,
-                None => self.evidence.entry(name.clone()).or_default().observe_json(value),
-            }
+        // Most objects have the order of the earlier ones, which saves the lookups.
+        if object.follows(self.evidence.keys()) {
+            let members = self.evidence.values_mut().zip(object.iter());
+            members.for_each(|(evidence, (_, value))| evidence.observe_json(value));
+        } else {
+            object.by_name().into_iter().for_each(|(name, value)| self.observe_member(name, value));
         }
         for (name, number) in long {
             self.evidence
@@ -242,30 +257,31 @@ impl Members {
         }
     }
 
-    /// Takes a row of an export into account, after applying the rules to it.
-    pub(super) fn observe_content(&mut self, content: &mut Content) {
-        if !self.is_irregular || !self.rules.0.is_empty() {
-            let mut object = serde_json::from_slice(content.bytes()).ok();
-            self.observe_parsed(content, object.as_mut());
+    fn observe_member(&mut self, name: &str, value: &Member<'_>) {
+        let is_full = self.evidence.len() >= COLUMNS_MAX;
+        match self.evidence.get_mut(name) {
+            Some(evidence) => evidence.observe_json(value),
+            None if is_full => self.is_irregular = true,
+            None => self.evidence.entry(name.to_owned()).or_default().observe_json(value),
         }
     }
 
-    /// Like [`Members::observe_content`], with the members of the value if it is an object.
-    pub(super) fn observe_parsed(
-        &mut self,
-        content: &mut Content,
-        object: Option<&mut Map<String, Value>>,
-    ) {
-        match (content, object) {
-            (Content::Deleted, _) => {}
-            (Content::Value(value), Some(object)) => {
-                let long = long_members(value);
-                if let Ok(Some(fitted)) = self.rules.fit(object, value, &rounded_members(&long)) {
-                    *value = fitted;
-                }
-                self.observe(object, &long);
-            }
-            _ => self.is_irregular = true,
+    /// Takes a row of an export into account, after applying the rules to it.
+    pub(super) fn observe_content(&mut self, content: &mut Content) {
+        if self.is_irregular && self.rules.0.is_empty() || *content == Content::Deleted {
+            return;
+        }
+        let object = Object::parse(content.bytes());
+        let (Content::Value(value), Some(object)) = (&*content, object) else {
+            self.is_irregular = true;
+            return;
+        };
+        let long = long_members(value);
+        if let Ok(Some(fitted)) = self.rules.fit(&object, value, &rounded_members(&long)) {
+            self.observe(&Object::of(&fitted), &long);
+            *content = Content::Value(fitted);
+        } else {
+            self.observe(&object, &long);
         }
     }
 
@@ -380,7 +396,7 @@ mod tests {
     fn json_members_keep_the_types_they_have() {
         let type_of = |members: &str| {
             let mut evidence = Evidence::default();
-            let members: Vec<Value> = serde_json::from_str(members).expect("JSON");
+            let members: Vec<Member<'_>> = serde_json::from_str(members).expect("JSON");
             members.iter().for_each(|member| evidence.observe_json(member));
             evidence.type_of_json()
         };
@@ -411,16 +427,17 @@ mod tests {
         assert_eq!(both, want.map(|(name, found, nullable)| (name.to_owned(), found, nullable)));
         assert_eq!(columns(&["{\"a\":1}", "5", "{\"a\":1}"]), None);
         assert_eq!(columns(&[]), None);
+        let twice = columns(&[r#"{"a":"x","a":1}"#, "{}"]).expect("columns");
+        assert_eq!(twice, [("a".to_owned(), ColumnType::Integer, true)]);
     }
 
     #[test]
     fn more_members_than_a_description_may_have_are_not_described() {
         let mut members = Members::default();
         for name in 0..=COLUMNS_MAX {
-            let object: Map<String, Value> =
-                [(name.to_string(), Value::Null)].into_iter().collect();
+            let json = format!(r#"{{"{name}":null}}"#);
             assert_eq!(members.columns().is_some(), name > 0);
-            members.observe(&object, &[]);
+            members.observe(&Object::of(json.as_bytes()), &[]);
         }
         assert_eq!(members.columns(), None);
     }

@@ -1,10 +1,8 @@
 //! Rows of NDJSON files and JSON arrays. Each row has its own types, so the file is read once.
 
-mod ahead;
 mod layout;
 mod spelling;
 
-use std::borrow::Cow;
 use std::collections::{HashMap, HashSet};
 
 use anyhow::Result;
@@ -12,22 +10,20 @@ use breccia_client::{Column, ColumnType};
 use breccia_command::exit::Failure;
 use breccia_transfer::exported::definition::is_end;
 use breccia_transfer::exported::{Content, ExportedRow};
-use breccia_transfer::field::whole;
 use breccia_types::export::is_definition;
-use bytes::Bytes;
 use indexmap::IndexMap;
-use serde_json::value::RawValue;
 use serde_json::{Map, Value};
 
-use self::ahead::Ahead;
 use self::spelling::Respelling;
 use super::Rows;
+use super::block::Block;
 use super::dates::DateSample;
 use super::floats::{long_members, rounded_members};
 use super::inference::Members;
-use super::keys::{Keys, Spelling};
+use super::keys::Keys;
 use super::lines::{Line, Lines, Numbered};
 use super::local_days::Days;
+use super::object::{Member, Object, RawObject};
 use super::schema::{Rules, Schema, quote_strings};
 use super::source::Text;
 use super::table::RowForm;
@@ -36,13 +32,8 @@ use super::table::RowForm;
 const FIRST_LINES: usize = 1_000;
 const FIRST_BYTES: usize = 4 << 20;
 
-type Object = Map<String, Value>;
-
 struct Documents {
     lines: Lines,
-    /// The next lines of a file with keys, or those of an export.
-    objects: Ahead<Result<Object, String>>,
-    exported: Ahead<Result<(ExportedRow, Option<Object>), String>>,
     /// `None` for an export, whose rows have their keys.
     keys: Option<Keys>,
     kind: Option<RowForm>,
@@ -56,7 +47,9 @@ struct Documents {
     json_columns: Vec<String>,
     respelling: Respelling,
     notes: Vec<String>,
-    spelling: Spelling,
+    /// The key of the last row, whose memory is reused.
+    key: String,
+    block: Block,
 }
 
 /// The rows of a text that begins with `first`. Without keys it must be an export: each of the
@@ -67,7 +60,6 @@ pub(super) fn open(
     keys: Option<Keys>,
     array: Option<&str>,
     schema: &Schema,
-    is_pipe: bool,
 ) -> Result<Box<dyn Rows>> {
     let text = layout::lines_of(first, text, array);
     let mut lines = if keys.is_none() { Lines::of_export(text) } else { Lines::new(text) };
@@ -76,7 +68,7 @@ pub(super) fn open(
     first.iter_mut().for_each(|line| respelling.apply(line));
     let (mut members, mut objects, mut faults) = (Members::default(), Vec::new(), Vec::new());
     for line in first.iter().filter(|line| is_row(line)) {
-        match object(line) {
+        match members_of(line) {
             Ok(object) => {
                 members.observe(&object, &[]);
                 objects.push(line);
@@ -111,13 +103,11 @@ pub(super) fn open(
     };
     let (rules, notes) = rules_of(&objects, keys.as_ref(), schema);
     let known = schema.columns.iter().map(|column| column.name.clone()).collect();
-    let (members, spelling) = (Members::with_rules(rules), Spelling::default());
+    let members = Members::with_rules(rules);
     let json_columns = schema.json_columns.clone();
     let definition = definition_in(&first).filter(|_| keys.is_none());
     Ok(Box::new(Documents {
         lines,
-        objects: Ahead::new(object, is_pipe),
-        exported: Ahead::new(exported_with_members, is_pipe),
         keys,
         kind,
         definition,
@@ -127,7 +117,8 @@ pub(super) fn open(
         json_columns,
         respelling,
         notes,
-        spelling,
+        key: String::new(),
+        block: Block::default(),
     }))
 }
 
@@ -191,40 +182,36 @@ fn array_of_objects(object: &Map<String, Value>) -> Option<String> {
     })
 }
 
+impl Documents {
+    fn row(&mut self, line: &Line) -> Result<ExportedRow, String> {
+        let Some(keys) = &self.keys else {
+            let mut row = exported(line)?;
+            self.members.observe_content(&mut row.content);
+            return Ok(row);
+        };
+        let json = line.bytes.trim_ascii();
+        let object = members_of(line)?;
+        let long = long_members(json);
+        let fitted = self.members.rules.fit(&object, json, &rounded_members(&long))?;
+        let object = fitted.as_deref().map_or(object, Object::of);
+        let version = keys.write(&mut self.key, line.number, |it| key_part(&object, line, it))?;
+        self.members.observe(&object, &long);
+        let mut value = fitted.clone().unwrap_or_else(|| self.block.copy(json));
+        if self.json_columns.iter().any(|it| matches!(object.get(it), Some(Member::Text(_)))) {
+            value = quote_strings(&value, &self.json_columns)?;
+        }
+        let key = self.block.copy(self.key.as_bytes());
+        Ok(ExportedRow { key, content: Content::Value(value), version, expires_at: None })
+    }
+}
+
 impl Rows for Documents {
     fn next(&mut self) -> Result<Option<Numbered<ExportedRow>>> {
-        let read = || {
-            let mut line = next_row(&mut self.lines, &mut self.unfinished_exports)?;
-            line.iter_mut().for_each(|line| self.respelling.apply(line));
-            Ok(line)
-        };
-        let Some(keys) = &self.keys else {
-            let Some((line, parsed)) = self.exported.next(read)? else { return Ok(None) };
-            let row = parsed.as_mut().map_err(std::mem::take).map(|(row, members)| {
-                self.members.observe_parsed(&mut row.content, members.as_mut());
-                row.clone()
-            });
-            return Ok(Some((line.number, row)));
-        };
-        let Some((line, object)) = self.objects.next(read)? else { return Ok(None) };
-        let line = &*line;
-        let row = object.as_mut().map_err(std::mem::take).and_then(|object| {
-            let json = line.bytes.trim_ascii();
-            let long = long_members(json);
-            let fitted = self.members.rules.fit(object, json, &rounded_members(&long))?;
-            let (key, version) = keys.of(line.number, |name| member(object, line, name))?;
-            self.spelling.compare(keys, line.number, &key, |name| {
-                other_spelling(object, line, name, fitted.is_some())
-            });
-            self.members.observe(object, &long);
-            let mut value = fitted.unwrap_or_else(|| Bytes::copy_from_slice(json));
-            if self.json_columns.iter().any(|it| object.get(it).is_some_and(Value::is_string)) {
-                value = quote_strings(&value, &self.json_columns)?;
-            }
-            let content = Content::Value(value);
-            Ok(ExportedRow { key, content, version, expires_at: None })
-        });
-        Ok(Some((line.number, row)))
+        let line = next_row(&mut self.lines, &mut self.unfinished_exports)?;
+        Ok(line.map(|mut line| {
+            self.respelling.apply(&mut line);
+            (line.number, self.row(&line))
+        }))
     }
 
     fn kind(&self) -> Option<RowForm> {
@@ -255,7 +242,7 @@ impl Rows for Documents {
         let notes = self.notes.iter().cloned().chain(self.members.rules.notes());
         // An export has the values that its table had.
         let numbers = self.keys.iter().flat_map(|_| self.members.notes_on_numbers(&self.known));
-        notes.chain(numbers).chain(self.spelling.warning()).collect()
+        notes.chain(numbers).collect()
     }
 }
 
@@ -274,14 +261,13 @@ fn is_row(line: &Line) -> bool {
     !line.is_blank() && !is_definition(&line.bytes)
 }
 
-fn exported_with_members(line: &Line) -> Result<(ExportedRow, Option<Object>), String> {
-    let row = exported(line)?;
-    let members = serde_json::from_slice(row.content.bytes()).ok();
-    Ok((row, members))
-}
-
 fn exported(line: &Line) -> Result<ExportedRow, String> {
     ExportedRow::read(str::from_utf8(line.whole()?).map_err(|_| "the line is not valid UTF-8")?)
+}
+
+fn members_of(line: &Line) -> Result<Object<'_>, String> {
+    // The slower parser has the better reasons.
+    Object::parse(line.whole()?).ok_or_else(|| object(line).err().unwrap_or_default())
 }
 
 fn object(line: &Line) -> Result<Map<String, Value>, String> {
@@ -303,34 +289,20 @@ fn explain(error: &serde_json::Error, line: &[u8]) -> String {
 }
 
 /// A member of the object of a line, as a part of a key.
-fn member(object: &Map<String, Value>, line: &Line, name: &str) -> Option<String> {
+fn key_part(object: &Object<'_>, line: &Line, name: &str) -> Option<String> {
     match object.get(name)? {
-        Value::Null | Value::Array(_) | Value::Object(_) => None,
-        Value::String(text) => Some(text.clone()),
+        Member::Null | Member::Nested => None,
+        Member::Text(text) => Some(text.to_string()),
+        Member::Bool(value) => Some(value.to_string()),
         // A long whole number was read as a float, which would make another key.
-        single if single.is_f64() => digits(line, name).or_else(|| Some(single.to_string())),
-        single => Some(single.to_string()),
-    }
-}
-
-/// A part of a key as an integer if it is a whole float, or else as it was before it was fitted.
-fn other_spelling(
-    members: &Map<String, Value>,
-    line: &Line,
-    name: &str,
-    is_fitted: bool,
-) -> Option<String> {
-    let text = member(members, line, name)?;
-    match whole(&text) {
-        Some(digits) if members.get(name)?.is_f64() => Some(digits.to_owned()),
-        _ if is_fitted => member(&object(line).ok()?, line, name),
-        _ => Some(text),
+        Member::Number(it) if it.is_f64() => digits(line, name).or_else(|| Some(it.to_string())),
+        Member::Number(number) => Some(number.to_string()),
     }
 }
 
 /// The digits of a member that is a whole number, however many they are.
 fn digits(line: &Line, name: &str) -> Option<String> {
-    let members: HashMap<Cow<'_, str>, &RawValue> = serde_json::from_slice(&line.bytes).ok()?;
+    let members = RawObject::of(&line.bytes);
     let text = members.get(name)?.get();
     (!text.contains(['.', 'e', 'E'])).then(|| text.to_owned())
 }

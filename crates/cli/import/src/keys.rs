@@ -1,17 +1,16 @@
 //! Keys and versions made from columns: `--key '{carrier}/{flight}' --version at`.
 
+use std::fmt::Write;
+
 use breccia_command::exit::Failure;
 use breccia_command::units::parse_instant;
 use breccia_transfer::exported::csv::KEY;
 use breccia_types::Timestamp;
-use bytes::Bytes;
 
 /// The name that stands for the line number in a template, unless the file has such a column.
 pub(super) const LINE: &str = "_line";
 /// The name that stands for the name of the file in a template.
 pub(super) const FILE: &str = "_file";
-/// The number of rows of a file whose keys are checked for other spellings.
-const SPELLING_ROWS: u32 = 1_000;
 
 /// How a row gets its key, and its version if it has one.
 #[derive(Debug, Clone)]
@@ -161,18 +160,8 @@ impl Keys {
         }
     }
 
-    /// The key and version of a row; `field` gives the text of a column, unless it is missing.
-    pub(super) fn of<T: AsRef<str>>(
-        &self,
-        line: u64,
-        field: impl Fn(&str) -> Option<T>,
-    ) -> Result<(Bytes, Option<Timestamp>), String> {
-        let mut key = String::new();
-        let version = self.write(&mut key, line, field)?;
-        Ok((key.into(), version))
-    }
-
-    /// Like [`Keys::of`], but replaces the contents of `key`, and returns only the version.
+    /// Replaces the contents of `key` with the key of a row, and returns its version. `field` gives
+    /// the text of a column, unless it is missing.
     pub(super) fn write<T: AsRef<str>>(
         &self,
         key: &mut String,
@@ -196,7 +185,7 @@ impl Keys {
         for (before, name) in &self.parts {
             if self.is_line_number(name) {
                 // The padding keeps the keys in the order of the lines.
-                key.extend([before.as_str(), &format!("{line:010}")]);
+                write!(key, "{before}{line:010}").map_err(|error| error.to_string())?;
                 continue;
             }
             key.push_str(before);
@@ -217,46 +206,20 @@ impl Keys {
     }
 }
 
-/// Finds a key that another import may have spelled differently. Such keys are not normalized,
-/// because importing the same file again must replace the rows that it stored before.
-#[derive(Debug, Default)]
-pub(super) struct Spelling {
-    rows: u32,
-    warning: Option<String>,
-}
-
-impl Spelling {
-    /// Compares the key of a row with the one that the `other` spellings of its columns make.
-    pub(super) fn compare<T: AsRef<str>>(
-        &mut self,
-        keys: &Keys,
-        line: u64,
-        key: &[u8],
-        other: impl Fn(&str) -> Option<T>,
-    ) {
-        if self.rows == SPELLING_ROWS || self.warning.is_some() || keys.is_provisional {
-            return;
-        }
-        self.rows += 1;
-        if let Ok((other, _)) = keys.of(line, other)
-            && other != key
-        {
-            let [key, other] = [key, &other].map(String::from_utf8_lossy);
-            self.warning = Some(format!(
-                "warning: line {line} has the key {key:?}, which another format or an earlier \
-                 import may spell {other:?}; a row with that key is not replaced"
-            ));
-        }
-    }
-
-    pub(super) fn warning(&self) -> Option<String> {
-        self.warning.clone()
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    impl Keys {
+        fn of(
+            &self,
+            line: u64,
+            field: impl Fn(&str) -> Option<&'static str>,
+        ) -> Result<(String, Option<Timestamp>), String> {
+            let mut key = String::new();
+            self.write(&mut key, line, field).map(|version| (key, version))
+        }
+    }
 
     fn checked(template: &str) -> Result<Keys, Failure> {
         Keys::require(Some(Keys::parse(template, None)?), &["a", "b c"].map(str::to_owned))

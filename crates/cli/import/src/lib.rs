@@ -10,12 +10,14 @@
 
 mod amounts;
 mod backlog;
+mod block;
 mod check;
 mod conversions;
 mod csv;
 mod dates;
 mod definition;
 mod erasure;
+mod existing_keys;
 mod files;
 mod floats;
 mod format;
@@ -25,6 +27,7 @@ mod keys;
 mod lines;
 mod listing;
 mod local_days;
+mod object;
 mod omissions;
 mod open;
 mod parquet;
@@ -39,6 +42,7 @@ mod schema;
 mod send;
 mod source;
 mod spool;
+mod stored;
 mod streaming;
 mod table;
 #[cfg(test)]
@@ -384,13 +388,16 @@ impl Import {
         destination.protects_fields =
             is_checked && !(self.replace || self.if_absent || self.overwrite);
         destination.has_line_keys = key.as_ref().is_some_and(|key| key.contains("{_line}"));
+        destination.template = key.clone().filter(|_| is_checked && !self.replace);
         self.sources.allow_unfit_rows |= !is_checked;
         let bar = progress::bytes(None, "reading columns");
         let rows = self.open_sources(sources, schema, bar.clone()).await?;
         let needs = (rows.kind(), rows.definitions().to_vec());
         let creation = Creation::plan(server, &name, existing.as_ref(), needs, listed);
         let creation = creation.await.context(NOTHING)?;
-        destination.kind = creation.options.as_ref().unwrap_or(&options).kind.clone();
+        let planned = creation.options.as_ref().unwrap_or(&options);
+        destination.kind = planned.kind.clone();
+        allowed.expiring_states = planned.ttl.is_some();
         let rows = destination.prepare(server, rows, &bar, allowed);
         if let Some(replacement) = replacement {
             // The copy is staged before the check, so that its publish notices writes meanwhile.

@@ -57,12 +57,14 @@ pub(super) struct Lines {
     /// The lines that were put back. They are stored as bytes, because a value may have millions of
     /// short lines.
     again: VecDeque<u8>,
+    /// The number of the last line of the text, once it is known to have no line break.
+    unfinished: Option<u64>,
     bytes_max: usize,
 }
 
 impl Lines {
     pub(super) fn new(text: Text) -> Self {
-        Self { text, last: 0, again: VecDeque::new(), bytes_max: LINE_BYTES_MAX }
+        Self { text, last: 0, again: VecDeque::new(), unfinished: None, bytes_max: LINE_BYTES_MAX }
     }
 
     /// Reads lines that may be as long as an export writes them.
@@ -117,8 +119,15 @@ impl Lines {
         if is_cut {
             text.skip_until(b'\n')?;
             bytes.truncate(self.bytes_max);
+        } else if line_break.is_empty() {
+            self.unfinished = Some(self.last);
         }
         Ok(Some(Line { number: self.last, bytes, line_break, is_cut }))
+    }
+
+    /// Whether the line that was read last has no line break.
+    pub(super) fn ends_midline(&self) -> bool {
+        self.unfinished == Some(self.last)
     }
 
     /// Returns up to `count` lines without consuming them, stopping once they reach `bytes_max`

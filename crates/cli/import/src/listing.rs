@@ -41,9 +41,9 @@ pub(super) fn list(import: &Import, omissions: &mut Omissions) -> Result<Vec<Inp
             return Err(failure);
         }
         let is_unmarked = |it: &Input| it.relative.is_some() && it.is_part() && it.marker.is_none();
-        if import.key.is_none() && inputs.iter().any(is_unmarked) {
+        if import.key.is_none() && !import.replace && inputs.iter().any(is_unmarked) {
             let message = format!("{name} has no file _SUCCESS, so the export may be incomplete");
-            omissions.note(&name, Severity::Suspect, &message);
+            omissions.note(&name, Severity::Damaged, &message);
         }
         // A replacement compares the number of rows instead.
         if listing.is_whole_directory && !import.replace {
@@ -166,10 +166,23 @@ fn note_lost_parts(inputs: &[Input], omissions: &mut Omissions) {
             let name = format!("{directory}{file}");
             if !stems.contains(stem(&name)) {
                 let message = format!("{name} is a part of the export, but is missing");
-                omissions.note(&name, Severity::Missing, &message);
+                omissions.note(&name, Severity::Damaged, &message);
             }
         }
     }
+}
+
+/// Returns the number of rows in the inputs, if they are all parts of exports, and no part is absent.
+pub(super) fn exported_rows(inputs: &[Input]) -> Option<u64> {
+    let mut parts = BTreeMap::new();
+    for input in inputs {
+        let marker = input.marker.as_deref().filter(|_| input.is_part())?;
+        parts.entry(&marker.name).or_insert((marker, 0)).1 += 1;
+    }
+    let rows = parts.into_values().map(|(marker, count)| {
+        read_summary(marker).ok()?.filter(|it| it.files.len() == count).map(|it| it.rows)
+    });
+    rows.sum()
 }
 
 fn is_late_part(input: &Input) -> bool {

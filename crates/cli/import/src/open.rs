@@ -92,10 +92,7 @@ impl Import {
         self.check_options(format)?;
         let keys = keys.or_else(|| schema.keys_of_text(format, &first));
         let delimiter = match format {
-            Format::Ndjson => {
-                let is_pipe = source.blob().is_none();
-                return json::open(&first, text, keys, self.rows.as_deref(), schema, is_pipe);
-            }
+            Format::Ndjson => return json::open(&first, text, keys, self.rows.as_deref(), schema),
             Format::Tsv => b'\t',
             Format::Csv => b',',
             Format::Xlsx if converted.is_some() => b',',

@@ -12,16 +12,16 @@ use breccia_command::exit::Failure;
 use breccia_command::payload::to_field;
 use breccia_files::Blob;
 use breccia_files::parquet::Reader;
-use breccia_transfer::exported::parquet::{Layout, object, text_of};
+use breccia_transfer::exported::parquet::{Layout, text_of, write_object};
 use breccia_transfer::exported::{Content, ExportedRow};
-use breccia_transfer::field::whole;
 use indicatif::ProgressBar;
 
 use self::restore::Restore;
 use self::specials::Specials;
 use super::Rows;
+use super::block::Block;
 use super::inference::COLUMNS_MAX;
-use super::keys::{Keys, Spelling};
+use super::keys::Keys;
 use super::lines::Numbered;
 use super::schema::{Rules, Schema};
 use super::source::{Source, unreadable};
@@ -47,7 +47,10 @@ struct Table {
     in_file: Vec<Column>,
     /// The positions of the table's columns that have been null in every row so far.
     blank: Vec<usize>,
-    spelling: Spelling,
+    /// The key and the value of the last row, whose memory is reused.
+    key: String,
+    value: Vec<u8>,
+    block: Block,
     /// Each stored name as JSON, and a colon.
     labels: Vec<String>,
     form: Form,
@@ -125,7 +128,9 @@ pub(super) fn open(
         specials,
         in_file,
         blank,
-        spelling: Spelling::default(),
+        key: String::new(),
+        value: Vec::new(),
+        block: Block::default(),
         labels,
         form,
         line: 0,
@@ -179,14 +184,10 @@ impl Rows for Table {
             Form::Keyed(keys) => {
                 let position = |name: &str| self.names.iter().position(|it| it == name);
                 let field = |name: &str| text_of(keyed.get(position(name)?)?);
-                keys.of(self.line, field).map(|(key, version)| {
-                    self.spelling.compare(keys, self.line, &key, |name| {
-                        let text = text_of(original.get(position(name)?)?)?;
-                        let column = self.in_file.iter().find(|column| column.name == name)?;
-                        let is_fitted = field(name)? != text;
-                        Some(if is_fitted { text.into() } else { as_in_workbook(&text, column) })
-                    });
-                    let content = Content::Value(object(self.labels.iter().zip(&*values)));
+                keys.write(&mut self.key, self.line, field).map(|version| {
+                    write_object(&mut self.value, self.labels.iter().zip(&*values));
+                    let key = self.block.copy(self.key.as_bytes());
+                    let content = Content::Value(self.block.copy(&self.value));
                     ExportedRow { key, content, version, expires_at: None }
                 })
             }
@@ -241,7 +242,7 @@ impl Rows for Table {
         let restored =
             self.restores.iter().filter_map(|(at, it)| Some(it.note(self.stored.get(*at)?)));
         let notes = self.notes.iter().cloned().chain(self.reader.notes()).chain(self.rules.notes());
-        notes.chain(restored).chain(self.spelling.warning()).collect()
+        notes.chain(restored).collect()
     }
 }
 
@@ -252,13 +253,4 @@ fn replaced<'v>(values: &'v [&'v [u8]], new: &'v [(usize, Vec<u8>)]) -> Cow<'v, 
         values.to_mut().get_mut(*at).into_iter().for_each(|value| *value = json);
     }
     values
-}
-
-/// Returns the spelling that a value would have in a key if it came from a workbook.
-fn as_in_workbook(text: &str, column: &Column) -> String {
-    match column.column_type {
-        ColumnType::Float | ColumnType::Decimal(_) => whole(text).unwrap_or(text).to_owned(),
-        ColumnType::Timestamp => text.trim_end_matches("T00:00:00").replace('T', " "),
-        _ => text.to_owned(),
-    }
 }

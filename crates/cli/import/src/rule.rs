@@ -6,13 +6,13 @@ use breccia_transfer::exported::parquet::text_of;
 use breccia_transfer::field::{boolean, fits, integer, write_json};
 use breccia_types::decimal::DecimalError;
 use breccia_types::{ColumnType, DecimalType, date, instant};
-use serde_json::Value;
 
 use super::amounts::{Amounts, amount, decimal_type, is_ambiguous, round};
 use super::conversions::{Conversions, without_padding};
 use super::dates::{DateFormat, advice, round_to_micros};
 use super::floats::{self, EXACT_INTEGER_MAX};
 use super::local_days;
+use super::object::Member;
 
 /// A decimal type that holds every integer.
 const INTEGERS: Option<DecimalType> = DecimalType::new(19, 0);
@@ -67,19 +67,19 @@ impl Rule {
     }
 
     /// Whether a parsed value certainly fits as it is. A decimal must be checked by its digits.
-    pub(super) fn accepts(&self, value: &Value) -> bool {
+    pub(super) fn accepts(&self, value: &Member<'_>) -> bool {
         match (value, self.column_type) {
-            (Value::Number(number), ColumnType::Integer) => number.is_i64(),
-            (Value::Number(number), ColumnType::Float) if !self.is_narrow => {
+            (Member::Number(number), ColumnType::Integer) => number.is_i64(),
+            (Member::Number(number), ColumnType::Float) if !self.is_narrow => {
                 let is_exact = |integer: i64| integer.unsigned_abs() <= EXACT_INTEGER_MAX;
                 number.is_f64() || number.as_i64().is_some_and(is_exact)
             }
-            (Value::String(text), _) if self.is_temporal() => {
+            (Member::Text(text), _) if self.is_temporal() => {
                 self.is_iso(text) && self.rounded_time(text).is_none() && !self.loses_offset(text)
             }
-            (Value::String(_), ColumnType::Text) => !self.is_numeric_text,
-            (Value::Number(_), ColumnType::Text) => self.is_numeric_text,
-            (Value::Null, _) | (Value::Bool(_), ColumnType::Boolean) => true,
+            (Member::Text(_), ColumnType::Text) => !self.is_numeric_text,
+            (Member::Number(_), ColumnType::Text) => self.is_numeric_text,
+            (Member::Null, _) | (Member::Bool(_), ColumnType::Boolean) => true,
             _ => false,
         }
     }

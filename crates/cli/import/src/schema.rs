@@ -8,11 +8,12 @@ use breccia_command::exit::Failure;
 use bytes::Bytes;
 use indexmap::IndexSet;
 use serde::de::{Deserializer, MapAccess, Visitor};
+use serde_json::Value;
 use serde_json::value::RawValue;
-use serde_json::{Map, Value};
 
 use super::dates::{DateFormat, DateOption};
 use super::keys::Keys;
+use super::object::Object;
 use super::rule::{Changes, Rule};
 
 /// The names that SQL uses for the parts of every row.
@@ -259,28 +260,28 @@ impl Rules {
     /// Returns its new text if a member has changed.
     pub(super) fn fit(
         &mut self,
-        object: &mut Map<String, Value>,
+        object: &Object<'_>,
         json: &[u8],
         rounded: &[String],
     ) -> Result<Option<Bytes>, String> {
-        // Most files have the order of the table, which saves the lookups.
-        let mut members = object.iter();
-        let mut accepts = |rule: &Rule| {
-            let next = members.next().filter(|(name, _)| **name == rule.name).map(|it| it.1);
-            next.or_else(|| object.get(&rule.name)).is_none_or(|value| rule.accepts(value))
-        };
-        if self.0.iter().all(|rule| accepts(rule) && !rounded.contains(&rule.name)) {
+        if self.accepts(object) && self.0.iter().all(|rule| !rounded.contains(&rule.name)) {
             return Ok(None);
         }
         let fitted = rewrite(json, |name, member| {
-            let Some(rule) = self.0.iter_mut().find(|it| it.name == name) else { return Ok(None) };
-            let fitted = rule.fit_json(member)?;
-            if let Some(fitted) = &fitted {
-                object.insert(name, serde_json::from_slice(fitted).unwrap_or_default());
-            }
-            Ok(fitted)
+            let rule = self.0.iter_mut().find(|it| it.name == name);
+            rule.map_or(Ok(None), |rule| rule.fit_json(member))
         })?;
         Ok(fitted.map(Bytes::from))
+    }
+
+    /// Whether all members certainly fit as they are.
+    fn accepts(&self, object: &Object<'_>) -> bool {
+        // Most files have the order of the table, which saves the lookups.
+        if self.0.is_empty() || object.follows(self.0.iter().map(|rule| &rule.name)) {
+            return self.0.iter().zip(object.iter()).all(|(rule, (_, value))| rule.accepts(value));
+        }
+        let members = object.by_name();
+        self.0.iter().all(|rule| members.get(rule.name.as_str()).is_none_or(|it| rule.accepts(it)))
     }
 
     /// Gives a column the type of its rule, if it has one that all values fit.

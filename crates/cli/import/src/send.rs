@@ -42,6 +42,8 @@ pub(super) struct Allowed {
     pub(super) direct: bool,
     /// Leave the keys to the node, which generates one for each row whose key is empty.
     pub(super) derived_keys: bool,
+    /// Keep the expiry times of monoid states, because the table has a time to live.
+    pub(super) expiring_states: bool,
     /// Send at most this many bytes of keys and values per second.
     pub(super) bandwidth: Option<u64>,
     pub(super) checks: CheckArgs,
@@ -83,6 +85,7 @@ impl Import {
             if_absent: self.if_absent,
             direct: !self.no_direct,
             derived_keys: false,
+            expiring_states: false,
             checks: self.check,
             bandwidth: bandwidth.transpose()?.flatten(),
         })
@@ -164,7 +167,7 @@ impl Sender<'_> {
         selection.rows.rewind()?;
         selection.wants_losers = true;
         let (batches, ended) = reading::start(selection, Selection::next, self.allowed.bandwidth);
-        let messages = batches.map(|batch| to_message(batch, false)).boxed();
+        let messages = batches.map(|batch| to_message(batch, false, false)).boxed();
         let summary = self.server.ask(self.table.import(messages).merge()).await?;
         ended.await.context(THREAD_FAILED)??;
         Ok(summary)
@@ -248,6 +251,7 @@ impl Sender<'_> {
         extent: &Arc<Mutex<Extent>>,
     ) -> BoxStream<'static, Vec<ImportRow>> {
         let is_redis = is_redis(&self.table.description().name);
+        let expiring_states = self.allowed.expiring_states;
         let extent = Arc::clone(extent);
         let mut batches = batches.take_until(stopping);
         let messages = poll_fn(move |context| {
@@ -257,7 +261,7 @@ impl Sender<'_> {
                 Some(batch) => extent.last_line = batch.last().map_or(extent.last_line, |it| it.0),
                 None => extent.has_ended |= batches.take_result().is_none(),
             }
-            Poll::Ready(batch.map(|batch| to_message(batch, is_redis)))
+            Poll::Ready(batch.map(|batch| to_message(batch, is_redis, expiring_states)))
         });
         messages.fuse().boxed()
     }
@@ -292,20 +296,20 @@ fn failed(report: &Report, extent: Extent, cause: &anyhow::Error) -> anyhow::Err
     Failure::new(exit_of(cause), message).into()
 }
 
-fn to_message(batch: Batch, is_redis: bool) -> Vec<ImportRow> {
+fn to_message(batch: Batch, is_redis: bool, expiring_states: bool) -> Vec<ImportRow> {
     let mut message = Vec::with_capacity(batch.len());
     for (line, row) in batch {
-        message.extend(row.map(|row| to_import(row, is_redis).line(line)));
+        message.extend(row.map(|row| to_import(row, is_redis, expiring_states).line(line)));
     }
     message
 }
 
-fn to_import(row: ExportedRow, is_redis: bool) -> ImportRow {
+fn to_import(row: ExportedRow, is_redis: bool, expiring_states: bool) -> ImportRow {
     let ExportedRow { key, content, version, expires_at } = row;
     let (import, has_expiry) = match content {
-        // Versions and states expire as their table says. A Redis collection has its own expiry.
+        // Versions expire as their table says. A Redis collection has its own expiry.
         Content::Value(value) => (ImportRow::put(key, value), version.is_none() || is_redis),
-        Content::State(state) => (ImportRow::put_state(key, state), false),
+        Content::State(state) => (ImportRow::put_state(key, state), expiring_states),
         Content::Deleted => (ImportRow::delete(key), false),
     };
     let expires_at = expires_at.filter(|_| has_expiry).map(Expiry::At);

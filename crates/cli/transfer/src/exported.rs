@@ -17,7 +17,7 @@ use std::io::Write;
 
 use anyhow::Result;
 use breccia_command::payload::{from_base64, to_base64};
-use breccia_types::{Slot, Timestamp};
+use breccia_types::{Slot, TableKind, TableOptions, Timestamp};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
@@ -202,6 +202,15 @@ pub(crate) fn inlined(text: &str) -> Option<&RawValue> {
         return None;
     }
     serde_json::from_str(text).ok()
+}
+
+/// Whether the rows of a table can have expiry times of their own.
+const fn has_expiry_times(options: &TableOptions) -> bool {
+    match options.kind {
+        TableKind::Plain => true,
+        TableKind::Monoid(_) => options.ttl.is_some(),
+        _ => false,
+    }
 }
 
 #[cfg(test)]

@@ -236,12 +236,16 @@ pub fn boolean(text: &str) -> Option<bool> {
 /// Parses an integer in canonical form: no plus sign, no leading zeros, no negative zero.
 pub fn integer(text: &str) -> Option<i64> {
     let digits = text.strip_prefix('-').unwrap_or(text);
-    let canonical = match digits.as_bytes() {
-        [b'0'] => digits.len() == text.len(),
-        [b'1'..=b'9', rest @ ..] => rest.iter().all(u8::is_ascii_digit),
-        _ => false,
-    };
-    if canonical { text.parse().ok() } else { None }
+    let is_negative = digits.len() < text.len();
+    if digits.is_empty() || digits.starts_with('0') && text.len() > 1 {
+        return None;
+    }
+    let mut magnitude = 0_u64;
+    for byte in digits.bytes() {
+        let digit = byte.checked_sub(b'0').filter(|digit| *digit < 10)?;
+        magnitude = magnitude.checked_mul(10)?.checked_add(digit.into())?;
+    }
+    if is_negative { 0_i64.checked_sub_unsigned(magnitude) } else { magnitude.try_into().ok() }
 }
 
 /// The digits of an integer, which may have decimals that are zeros: programs write `5.0` for 5 in

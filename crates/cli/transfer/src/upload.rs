@@ -2,26 +2,21 @@
 //!
 //! With several nodes, the rows are sent in *segments*: imports that are short enough to stay in
 //! memory until they are confirmed. A row replaces a row, and a part stores its members by name or
-//! index, so a segment can usually be sent again. A lost node may only be suspended, however, and
-//! write its segment later. The upload therefore fails if that could undo another of its rows.
+//! index, so a segment can usually be sent again. A lost node may only be suspended, however, so
+//! each segment has a lease, and is sent again only when that has ended.
 
 mod collections;
 mod direct;
 
-use std::collections::HashMap;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use breccia_api::v1;
-use breccia_api::v1::import_row::Content;
 use breccia_client::{
     Code, Error, Import, ImportProgress, ImportRow, ImportSummary, Request, Table, TableKind,
 };
 use breccia_command::client::{Server, set};
 use breccia_command::exit::{Exit, Failure};
-use breccia_command::payload;
-use bytes::Bytes;
 use futures::stream::{self, Stream, StreamExt};
 use parking_lot::Mutex;
 use prost::Message;
@@ -29,7 +24,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
 use self::collections::Collections;
-use crate::collection::{is_part, is_redis};
+use crate::collection::is_redis;
 
 /// The maximum number of rows in a message.
 pub const MESSAGE_ROWS_MAX: usize = 2_000;
@@ -41,7 +36,13 @@ const SEGMENT_BYTES: usize = 16 << 20;
 /// How long a segment waits for more rows after its first.
 const SEGMENT_DELAY_MAX: Duration = Duration::from_secs(1);
 /// How often one segment is sent again.
-const RESENDS_MAX: usize = 3;
+const RESENDS_MAX: usize = 5;
+/// The shortest lease of a segment. It doubles whenever the segment is sent again.
+const LEASE_MIN: Duration = Duration::from_secs(10);
+/// The shortest lease for absent rows, whose counts are wrong if they are sent twice.
+const IF_ABSENT_LEASE_MIN: Duration = Duration::from_secs(60);
+/// The lease of a segment as a multiple of the time that the previous one took.
+const LEASE_FACTOR: u32 = 4;
 /// The number of rejected rows that a summary lists.
 const FAILURES_MAX: usize = 100;
 
@@ -68,7 +69,8 @@ pub struct Upload<'a> {
     table: Table,
     options: UploadOptions,
     collections: Arc<Mutex<Collections>>,
-    unconfirmed: Arc<Mutex<Unconfirmed>>,
+    /// The time that the last segment took.
+    segment_time: Arc<Mutex<Duration>>,
     progress: watch::Sender<ImportProgress>,
 }
 
@@ -80,7 +82,7 @@ impl<'a> Upload<'a> {
             table,
             options,
             collections: Arc::default(),
-            unconfirmed: Arc::default(),
+            segment_time: Arc::default(),
             progress: watch::Sender::default(),
         }
     }
@@ -122,14 +124,6 @@ impl<'a> Upload<'a> {
     pub async fn check_collections(&self) -> Result<(), Failure> {
         let collections = std::mem::take(&mut *self.collections.lock());
         collections.check(self.server, &self.table).await
-    }
-
-    /// Fails if a lost node could still write rows of this upload.
-    pub fn check_settled(&self) -> Result<(), Failure> {
-        if self.unconfirmed.lock().rows.is_empty() {
-            return Ok(());
-        }
-        Err(cannot_continue("that node could still undo later writes".to_owned()))
     }
 
     /// The table that has the name now. Its id keeps all imports of the upload to one table.
@@ -174,32 +168,52 @@ impl<'a> Upload<'a> {
         &self,
         segment: &Segment,
         target: &Table,
-        has_own_rows: bool,
+        mut has_own_rows: bool,
     ) -> Result<ImportSummary, Failure> {
-        let kind = &target.description().options.kind;
-        self.unconfirmed.lock().check(segment, kind).map_err(cannot_continue)?;
-        let resends_max = if self.server.can_fail_over() { RESENDS_MAX } else { 0 };
+        let obstacle = self.obstacle_to_resending(segment, target);
+        let may_resend = self.server.can_fail_over() && obstacle.is_none();
+        let lease_min = if self.options.if_absent { IF_ABSENT_LEASE_MIN } else { LEASE_MIN };
+        let mut lease = lease_min.max(*self.segment_time.lock() * LEASE_FACTOR);
         let mut resends = 0;
         loop {
-            let import = self.request(stream::iter(segment.clone()));
+            let started = Instant::now();
+            let (progress, counts) = watch::channel(ImportProgress::default());
+            let import = self.request(stream::iter(segment.clone())).progress(progress);
             let import = import.table_id(target.description().id);
             let import = if has_own_rows { import.overwrite() } else { import };
-            match import.await {
-                Err(error) if is_node_lost(&error) && resends < resends_max => {}
-                result => return result.map_err(|error| self.server.failed(error)),
+            let import = if may_resend { import.lease(lease) } else { import };
+            let error = match import.await {
+                Ok(summary) => {
+                    *self.segment_time.lock() = started.elapsed();
+                    return Ok(summary);
+                }
+                Err(error) => error,
+            };
+            let is_lost = self.server.can_fail_over() && is_node_lost(&error);
+            if let Some(reason) = obstacle.filter(|_| is_lost) {
+                return Err(cannot_continue(reason));
             }
-            let mut rows = segment.iter().flatten();
-            if self.options.derived_keys && rows.any(|row| row.as_ref().key.is_empty()) {
-                return Err(cannot_continue("a row could get two generated keys".to_owned()));
+            let has_expired = is_late(&error) && self.server.timeout.is_none_or(|it| lease < it);
+            if !may_resend || resends == RESENDS_MAX || !(is_lost || has_expired) {
+                return Err(self.server.failed(error));
             }
-            if resends == 0 {
-                self.unconfirmed.lock().add(segment, kind).map_err(cannot_continue)?;
-            }
+            has_own_rows |= counts.borrow().rows_written > 0;
             resends += 1;
-            eprintln!(
-                "warning: a node was lost; sending its unconfirmed rows to another. If it is only \
-                 suspended, restart it, because it could write them again when it resumes"
-            );
+            lease *= 2;
+            eprintln!("warning: a node was lost or slow; sending its unconfirmed rows again");
+        }
+    }
+
+    /// Returns why writing rows twice may not have the same result as writing them once.
+    fn obstacle_to_resending(&self, segment: &Segment, target: &Table) -> Option<&'static str> {
+        let rows = || segment.iter().flatten().map(ImportRow::as_ref);
+        let is_versioned = target.description().options.kind == TableKind::Versioned;
+        if self.options.derived_keys && rows().any(|row| row.key.is_empty()) {
+            Some("a row could get two generated keys")
+        } else if is_versioned && rows().any(|row| row.version_micros.is_none()) {
+            Some("a row without a version could become two versions")
+        } else {
+            None
         }
     }
 }
@@ -246,100 +260,15 @@ fn is_node_lost(error: &Error) -> bool {
     matches!(**cause, Error::Unreachable { .. }) || cause.code() == Some(Code::ShuttingDown)
 }
 
-fn cannot_continue(reason: String) -> Failure {
+fn is_late(error: &Error) -> bool {
+    let Error::OutcomeUnknown { cause, .. } = error else { return false };
+    cause.code() == Some(Code::DeadlineExceeded)
+}
+
+fn cannot_continue(reason: &str) -> Failure {
     let message = format!(
         "a node was lost, and continuing through another is not safe, because {reason}; some rows \
          were written"
     );
     Failure::new(Exit::Unreachable, message)
-}
-
-/// The rows that lost nodes may have written, or may still write.
-#[derive(Default)]
-struct Unconfirmed {
-    /// For each row, the version of the collection if the row is one of its parts.
-    rows: HashMap<RowId, Option<i64>>,
-}
-
-/// Two rows with the same ID replace each other, unless they are parts of one collection.
-#[derive(PartialEq, Eq, Hash)]
-struct RowId {
-    key: Bytes,
-    version: Option<i64>,
-}
-
-impl Unconfirmed {
-    /// Adds the segment of a lost node, or returns why it must not be sent again.
-    fn add(&mut self, segment: &Segment, kind: &TableKind) -> Result<(), String> {
-        for row in segment.iter().flatten().map(ImportRow::as_ref) {
-            if *kind == TableKind::Versioned && row.version_micros.is_none() {
-                return Err("a row without a version could become two versions".to_owned());
-            }
-            let id = self.check_row(row, kind)?;
-            self.rows.insert(id, part_of(row).and(row.version_micros));
-        }
-        Ok(())
-    }
-
-    /// Returns why a later segment must not be sent, if there is a reason.
-    fn check(&self, segment: &Segment, kind: &TableKind) -> Result<(), String> {
-        if self.rows.is_empty() {
-            return Ok(());
-        }
-        segment.iter().flatten().try_for_each(|row| self.check_row(row.as_ref(), kind).map(drop))
-    }
-
-    fn check_row(&self, row: &v1::ImportRow, kind: &TableKind) -> Result<RowId, String> {
-        let version = row.version_micros.filter(|_| *kind == TableKind::Versioned);
-        let id = RowId { key: row.key.clone(), version };
-        let collection = part_of(row).and(row.version_micros);
-        match self.rows.get(&id) {
-            Some(earlier) if earlier.is_none() || *earlier != collection => Err(format!(
-                "the key {} has several rows, and that node could still write an earlier one",
-                payload::show(&row.key)
-            )),
-            _ => Ok(id),
-        }
-    }
-}
-
-/// The value of a row that is one of the parts of a Redis collection.
-fn part_of(row: &v1::ImportRow) -> Option<&[u8]> {
-    let Some(Content::Value(value)) = &row.content else { return None };
-    let version = breccia_client::Timestamp::from_micros(row.version_micros?);
-    is_part(value, version).then_some(value.as_ref())
-}
-
-#[cfg(test)]
-mod tests {
-    use breccia_client::Timestamp;
-
-    use super::*;
-
-    #[test]
-    fn an_upload_continues_only_if_a_late_write_of_the_lost_node_changes_nothing() {
-        let put = |key: &'static str| ImportRow::put(key, "v");
-        let at = |version| put("a").version(Timestamp::from_micros(version));
-        let part = |version| {
-            let value = format!(r#"{{"type":"list","version":{version},"members":[]}}"#);
-            ImportRow::put("a", value).version(Timestamp::from_micros(version))
-        };
-        for (kind, lost, later, is_safe) in [
-            (TableKind::Plain, vec![put("a"), put("b")], put("c"), true),
-            (TableKind::Plain, vec![put("a"), put("a")], put("c"), false),
-            (TableKind::Plain, vec![put("a")], ImportRow::delete("a"), false),
-            (TableKind::Plain, vec![part(1), part(1)], part(1), true),
-            (TableKind::Plain, vec![part(1)], part(2), false),
-            (TableKind::Plain, vec![part(1)], put("a"), false),
-            (TableKind::Versioned, vec![at(1), at(2)], at(3), true),
-            (TableKind::Versioned, vec![at(1)], at(1), false),
-            (TableKind::Versioned, vec![put("b")], at(1), false),
-        ] {
-            let case = format!("{lost:?}, then {later:?}");
-            let mut unconfirmed = Unconfirmed::default();
-            let resent = unconfirmed.add(&vec![lost], &kind);
-            let continued = unconfirmed.check(&vec![vec![later]], &kind);
-            assert_eq!(resent.and(continued).is_ok(), is_safe, "{case}");
-        }
-    }
 }

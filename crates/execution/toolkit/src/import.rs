@@ -14,6 +14,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use breccia_node::RequestContext;
 use breccia_ring::key::first_component;
 use breccia_ring::slot_of;
 use breccia_shard::commit::CallName;
@@ -251,7 +252,8 @@ impl ServiceImport {
                 slots.push(row.slot);
                 calls.push(row.call);
             }
-            let deadline = Instant::now() + REQUEST_DEADLINE_DEFAULT;
+            let usual = Instant::now() + REQUEST_DEADLINE_DEFAULT;
+            let deadline = RequestContext::current().deadline().map_or(usual, |at| at.min(usual));
             match self.calls.write(&slots, &calls, deadline).await {
                 Ok(answers) => {
                     let mut answers = answers.into_iter();

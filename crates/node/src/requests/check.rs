@@ -78,7 +78,11 @@ pub(crate) fn check(table: &Table, write: &KvWrite, clock: &NodeClock) -> Result
         KvWrite::Put { key, value, expiry, version, .. } => {
             check_key(key)?;
             check_value(value)?;
-            check_expiry(table, *expiry)?;
+            // A table with a time to live never defers a merge, so a state can keep its expiry.
+            let is_restored = matches!(expiry, Expiry::At(_)) && table.options.ttl.is_some();
+            if !is_restored || table.options.kind.row_kind() != RowKind::Monoid {
+                check_expiry(table, *expiry)?;
+            }
             if let Some(version) = version {
                 needs(table, RowKind::Versioned, "writing a version")?;
                 check_version(*version, clock)?;

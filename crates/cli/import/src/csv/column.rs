@@ -137,10 +137,18 @@ impl Surveyed {
         if self.rule.is_none() {
             self.dates.observe(text);
             self.days.observe(text);
-        } else if let Some(integer) = integer(text) {
+        }
+        // Most fields of most files are integers, which have only one reading.
+        if let Some(integer) = integer(text) {
             self.evidence.present += 1;
             self.sums = self.sums.map(|sums| sums.map(|sum| sum + integer as f64));
             self.summands += u64::from(integer != 0);
+            if self.rule.is_none() {
+                self.evidence.widen_for_integer(integer, text);
+                let is_counted =
+                    self.evidence.declared.is_none() && self.texts.count <= STRAY_TEXTS_MAX;
+                self.numbers += u64::from(is_counted);
+            }
             return;
         }
         let amount = self.expects_numbers.then(|| amount(text)).flatten();

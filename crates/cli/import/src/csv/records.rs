@@ -232,6 +232,11 @@ impl Records {
         self.parse_next()
     }
 
+    /// Whether the last record has ended with the text, instead of a line break.
+    pub(super) fn ends_midline(&self) -> bool {
+        self.lines.ends_midline()
+    }
+
     /// Takes back a record that is no longer needed, so that the next one allocates no memory.
     pub(super) fn recycle(&mut self, record: Record) {
         self.spare = record;

@@ -7,21 +7,20 @@ use breccia_transfer::exported::csv::Header;
 use breccia_transfer::exported::{Content, ExportedRow};
 use breccia_transfer::field::{Field, integer, whole, write_json};
 use breccia_types::{Column, ColumnType};
-use bytes::{Bytes, BytesMut};
 
 use super::column::Surveyed;
 use super::records::{Record, Records};
 use super::survey::{self, RepeatedHeader, Survey};
 use crate::Rows;
-use crate::dates::DateFormat;
+use crate::block::Block;
 use crate::inference::Members;
-use crate::keys::{Keys, Spelling};
+use crate::keys::Keys;
 use crate::lines::Numbered;
 use crate::rule::Rule;
 use crate::table::RowForm;
 
-/// The size of an allocation that the keys and values of consecutive rows share.
-const BLOCK_BYTES: usize = 64 << 10;
+const UNFINISHED_LINE: &str = "the last line has no line break, so the export may be cut off: \
+    export the table again, or add the line break if the line is complete";
 
 const AMBIGUOUS_HEADER: &str = "the line repeats the header, but could be a row; to skip it, use \
     --skip-invalid; to import it, name the columns with --columns, and use --skip-lines 1";
@@ -31,12 +30,10 @@ pub(super) struct Table {
     records: Records,
     keys: Keys,
     survey: Survey,
-    spelling: Spelling,
     /// The key and the value of the last row, whose memory is reused.
     key: String,
     value: Vec<u8>,
-    /// The unused rest of the current block.
-    block: BytesMut,
+    block: Block,
 }
 
 impl Rows for Table {
@@ -82,7 +79,7 @@ impl Rows for Table {
         let columns = &self.survey.columns;
         let amounts = columns.iter().filter_map(|it| it.amounts.as_ref()?.note(&it.name));
         let rules = columns.iter().flat_map(|column| &column.rule).flat_map(Rule::notes);
-        amounts.chain(rules).chain(self.spelling.warning()).collect()
+        amounts.chain(rules).collect()
     }
 }
 
@@ -92,10 +89,9 @@ impl Table {
             records,
             keys,
             survey,
-            spelling: Spelling::default(),
             key: String::new(),
             value: Vec::new(),
-            block: BytesMut::new(),
+            block: Block::default(),
         }
     }
 
@@ -118,25 +114,10 @@ impl Table {
             }
         }
         value.push(b'}');
-        let key = copy_into(&mut self.block, self.key.as_bytes());
-        self.spelling.compare(&self.keys, record.line, &key, |name| {
-            self.survey.field(record, name).map(other_key_part)
-        });
-        let content = Content::Value(copy_into(&mut self.block, value));
+        let key = self.block.copy(self.key.as_bytes());
+        let content = Content::Value(self.block.copy(value));
         Ok(ExportedRow { key, content, version, expires_at: None })
     }
-}
-
-/// Copies bytes into the block, which is replaced if they do not fit.
-fn copy_into(block: &mut BytesMut, bytes: &[u8]) -> Bytes {
-    if bytes.len() > BLOCK_BYTES / 16 {
-        return Bytes::copy_from_slice(bytes);
-    }
-    if block.capacity() < bytes.len() {
-        *block = BytesMut::with_capacity(BLOCK_BYTES);
-    }
-    block.extend_from_slice(bytes);
-    block.split().freeze()
 }
 
 /// The text of a field in a key. Numbers are normalized, so the key does not depend on their
@@ -153,21 +134,6 @@ fn key_part<'r>((column, field): (&Surveyed, Field<'r>)) -> Cow<'r, str> {
     let types = [Some(column.column_type), column.evidence.declared];
     match whole(&text).filter(|_| types.contains(&Some(ColumnType::Integer))) {
         Some(digits) if digits.len() < text.len() => digits.to_owned().into(),
-        _ => text,
-    }
-}
-
-/// The text of a field in a key, without the conversions that only the table's types cause, and as
-/// an integer if it is a whole number.
-fn other_key_part<'r>((column, field): (&Surveyed, Field<'r>)) -> Cow<'r, str> {
-    let is_implied = |rule: &Rule| rule.is_temporal() && rule.format == DateFormat::Unambiguous;
-    let is_converted = column.amounts.is_some() || column.rule.as_ref().is_some_and(is_implied);
-    if is_converted {
-        return field.text.into();
-    }
-    let text = key_part((column, field));
-    match (column.column_type, whole(&text)) {
-        (ColumnType::Float | ColumnType::Decimal(_), Some(digits)) => digits.to_owned().into(),
         _ => text,
     }
 }
@@ -215,6 +181,9 @@ impl Rows for Exported {
         while let Some((line, record)) = self.records.next()? {
             let is_first = !std::mem::replace(&mut self.has_begun, true);
             if is_first || !record.as_ref().is_ok_and(is_blank) {
+                if self.records.ends_midline() {
+                    return Ok(Some((line, Err(UNFINISHED_LINE.to_owned()))));
+                }
                 let mut row = record.and_then(|record| self.header.row_of(record.fields()));
                 row.iter_mut().for_each(|row| self.members.observe_content(&mut row.content));
                 return Ok(Some((line, row)));

@@ -16,7 +16,7 @@ use bytes::Bytes;
 use serde_json::value::RawValue;
 
 use super::csv::{DELETED, EXPIRES_AT, KEY, NO_VALUE, STATE, VALUE, VERSION, Versions};
-use super::{Content, ExportedRow};
+use super::{Content, ExportedRow, has_expiry_times};
 
 const RESERVED: [&str; 6] = [KEY, VERSION, DELETED, EXPIRES_AT, VALUE, STATE];
 
@@ -45,8 +45,9 @@ impl Layout {
         match options.kind {
             TableKind::Monoid(_) => columns.push(own(STATE, ColumnType::Text)),
             TableKind::Versioned => columns.push(own(VERSION, ColumnType::Timestamp)),
-            _ => columns.push(own(EXPIRES_AT, ColumnType::Timestamp)),
+            _ => {}
         }
+        columns.extend(has_expiry_times(options).then(|| own(EXPIRES_AT, ColumnType::Timestamp)));
         columns.extend((versions == Versions::All).then(|| own(DELETED, ColumnType::Boolean)));
         // A table can declare a name twice, but a file cannot.
         let mut taken = HashSet::from(RESERVED);
@@ -232,17 +233,28 @@ fn loses_detail(json: &str, column_type: ColumnType) -> bool {
     }
 }
 
-/// Builds an object from the labels and the JSON values of its members.
-pub fn object<'a>(members: impl Iterator<Item = (&'a String, &'a &'a [u8])>) -> Bytes {
+/// Returns the JSON object with these members.
+fn object<'a>(members: impl Iterator<Item = (&'a String, &'a &'a [u8])>) -> Bytes {
     let mut object = Vec::with_capacity(512);
-    object.push(b'{');
-    for (label, value) in members {
-        object.extend_from_slice(if object.len() > 1 { b"," } else { b"" });
-        object.extend_from_slice(label.as_bytes());
-        object.extend_from_slice(value);
-    }
-    object.push(b'}');
+    write_object(&mut object, members);
     Bytes::copy_from_slice(&object)
+}
+
+/// Replaces the contents of `out` with a JSON object. Each label is a name as JSON, and a colon.
+pub fn write_object<'a>(
+    out: &mut Vec<u8>,
+    members: impl Iterator<Item = (&'a String, &'a &'a [u8])>,
+) {
+    out.clear();
+    out.push(b'{');
+    for (label, value) in members {
+        if out.len() > 1 {
+            out.push(b',');
+        }
+        out.extend_from_slice(label.as_bytes());
+        out.extend_from_slice(value);
+    }
+    out.push(b'}');
 }
 
 /// Returns the text of a JSON scalar, or `None` for null, an array or an object.

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use breccia_api::v1;
 use breccia_api::v1::expiry::When;
+use breccia_api::v1::import_row::Content;
 use breccia_client::{Code, Error, Members, Request, Table, Timestamp};
 use breccia_command::client::{Server, set};
 use breccia_command::exit::{Exit, Failure};
@@ -21,7 +22,7 @@ use breccia_types::time::{Clock, SystemClock};
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::part_of;
+use crate::collection::is_part;
 
 /// The number of collections with only one part so far that are remembered.
 const BEGUN_MAX: usize = 1 << 16;
@@ -219,4 +220,11 @@ impl Member {
 
 fn is_due(expires_at: Timestamp) -> bool {
     expires_at <= SystemClock.wall().saturating_add(CLOCK_MARGIN)
+}
+
+/// The value of a row that is one of the parts of a Redis collection.
+fn part_of(row: &v1::ImportRow) -> Option<&[u8]> {
+    let Some(Content::Value(value)) = &row.content else { return None };
+    let version = Timestamp::from_micros(row.version_micros?);
+    is_part(value, version).then_some(value.as_ref())
 }

@@ -10,16 +10,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use breccia_client::direct::{DirectOptions, Division, Leaders};
-use breccia_client::{ImportRow, ImportSummary, Table, TableId, TableKind};
+use breccia_client::{ImportRow, ImportSummary, Table, TableId};
 use breccia_command::exit::Failure;
 use futures::future::join_all;
 use futures::stream::{Stream, StreamExt, poll_fn};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
-use super::{
-    SEGMENT_BYTES, Segment, Upload, add_summary, cannot_continue, memory_of, next_segment,
-};
+use super::{SEGMENT_BYTES, Segment, Upload, add_summary, memory_of, next_segment};
 use crate::collection::is_redis;
 
 /// The memory of the rows after which an import looks for the leaders.
@@ -116,9 +114,8 @@ impl Upload<'_> {
         target: &Table,
         total: &mut ImportSummary,
     ) -> Result<(), Failure> {
-        let kind = &target.description().options.kind;
-        self.unconfirmed.lock().check(&segment, kind).map_err(cannot_continue)?;
-        let Division { shares, others } = if is_repeatable(&segment, kind) {
+        let Division { shares, others } = if self.obstacle_to_resending(&segment, target).is_none()
+        {
             leaders.divide(segment)
         } else {
             Division { shares: Vec::new(), others: segment }
@@ -149,12 +146,6 @@ impl Upload<'_> {
         }
         self.send_segment(&segment, target, false).await
     }
-}
-
-/// Whether writing rows twice has the same result as writing them once.
-fn is_repeatable(segment: &Segment, kind: &TableKind) -> bool {
-    *kind != TableKind::Versioned
-        || segment.iter().flatten().all(|row| row.as_ref().version_micros.is_some())
 }
 
 /// Passes messages on, and signals when they have reached [`LARGE_BYTES`].

@@ -201,9 +201,6 @@ fn target_options(
         }
         _ => {}
     }
-    if matches!(options.kind, TableKind::Monoid(_)) && options.ttl.is_some() {
-        notes.push("in a monoid table, the time to live of each row restarts at the restore");
-    }
     (options, notes)
 }
 

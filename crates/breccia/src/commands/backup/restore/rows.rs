@@ -77,7 +77,9 @@ async fn copy_rows(table: BackupTable, sender: &mut Sender<'_>) -> Result<Copied
             if is_monoid {
                 // A state replaces the row, so a retry cannot count it twice.
                 check_size(&row.key, &row.value)?;
-                sender.add(bytes, ImportRow::put_state(row.key, row.value)).await?;
+                let state = ImportRow::put_state(row.key, row.value);
+                let expiry = row.expires_at.map(Expiry::At);
+                sender.add(bytes, set(state, expiry, ImportRow::expiry)).await?;
             } else if row.version.is_none() || has_members(&row.value) {
                 sender.add(bytes, put(&row, row.value.clone())?).await?;
             } else {

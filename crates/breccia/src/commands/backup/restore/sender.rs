@@ -86,14 +86,8 @@ impl<'a> Sender<'a> {
         upload.check_collections().await
     }
 
-    /// Writes the last rows, for a table whose keys another sender will write again.
-    pub(super) async fn hand_over(&mut self) -> Result<(), Failure> {
-        self.flush().await?;
-        self.upload.as_ref().map_or(Ok(()), Upload::check_settled)
-    }
-
     /// Writes the collected rows. Fails unless the node confirms every one of them.
-    async fn flush(&mut self) -> Result<(), Failure> {
+    pub(super) async fn flush(&mut self) -> Result<(), Failure> {
         let messages = take(&mut self.messages);
         self.bytes = 0;
         let rows: u64 = messages.iter().map(|message| message.len() as u64).sum();

@@ -54,7 +54,7 @@ pub(super) async fn prepare(server: &Server, plan: &Plan) -> Result<Table, Failu
             // The key would otherwise keep the values of its whole page in memory.
             sender.add(row.key.len(), ImportRow::delete(row.key.to_vec())).await?;
         }
-        sender.hand_over().await?;
+        sender.flush().await?;
     }
     Ok(table)
 }

@@ -12,7 +12,7 @@ use serde_json::Value;
 use serde_json::value::RawValue;
 
 use super::{Column, DELETED, EXPIRES_AT, KEY, OTHER, STATE, VALUE, VERSION, Versions, json_of};
-use crate::exported::{Content, ExportedRow};
+use crate::exported::{Content, ExportedRow, has_expiry_times};
 use crate::field::Field;
 
 const RESERVED: [&str; 7] = [KEY, VERSION, DELETED, EXPIRES_AT, VALUE, STATE, OTHER];
@@ -64,7 +64,7 @@ impl Writer {
         columns.extend((!has_members).then_some(Column::Value));
         columns.extend(is_monoid.then_some(Column::State));
         columns.extend(has_collections.then_some(Column::Version));
-        columns.extend((is_whole && options.kind == TableKind::Plain).then_some(Column::ExpiresAt));
+        columns.extend((is_whole && has_expiry_times(options)).then_some(Column::ExpiresAt));
         columns.extend((is_whole && has_members).then_some(Column::Other));
         let may_have_scalars = options.partition.has_components()
             && matches!(options.columns.as_slice(), [only] if only.name == SCALAR);

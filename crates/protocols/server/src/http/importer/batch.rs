@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use backon::{BackoffBuilder, ExponentialBuilder};
-use breccia_node::Node;
 use breccia_node::route::slot_of;
+use breccia_node::{Node, RequestContext};
 use breccia_redis::transfer::Continuity;
 use breccia_toolkit::{ImportedRow, ServiceImport};
 use breccia_types::condition::Condition;
@@ -116,6 +116,10 @@ impl Destination {
             // A load that still runs when its copy is published must not write to the live table.
             if live_name(name).is_some() && self.node.table(name).await?.id != self.table.id {
                 return Err(RequestError::TableDropped { id: self.table.id });
+            }
+            // After the deadline, the client may have sent the rows through another node.
+            if RequestContext::current().deadline().is_some_and(|at| at <= Instant::now()) {
+                return Err(RequestError::DeadlineExceeded);
             }
             let may_retry = retries < IMPORT_BUSY_RETRIES_MAX;
             // Several imports can fill the queue of a slow shard, and must then wait their turn.

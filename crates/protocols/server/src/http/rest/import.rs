@@ -6,10 +6,10 @@ use axum::Json;
 use axum::body::Body;
 use axum::extract::Request;
 use breccia_schema::Key;
-use breccia_types::RequestError;
 use breccia_types::export::is_definition;
 use breccia_types::limits::HTTP_BODY_BYTES_MAX;
 use breccia_types::table::RowKind;
+use breccia_types::{RequestError, TableOptions};
 use bytes::Bytes;
 use futures::StreamExt;
 use serde::{Deserialize, Serialize};
@@ -105,6 +105,7 @@ pub(super) async fn import(
     let table = app.node.catalog().table_now(&table).await?;
     let deadline = Deadline::of(request.extensions());
     let body = HeldBody::of(request.extensions());
+    let options_of_table = table.options.clone();
     let kind = table.options.kind.row_kind();
     let monoid = (kind == RowKind::Monoid).then(|| table.options.kind.to_string());
     let derives_keys =
@@ -119,7 +120,7 @@ pub(super) async fn import(
     let intake = RestImport {
         importer,
         mode: params.mode,
-        kind,
+        options: options_of_table,
         monoid,
         derives_keys,
         line: 0,
@@ -142,7 +143,7 @@ pub(super) async fn import(
 struct RestImport {
     importer: Importer,
     mode: Mode,
-    kind: RowKind,
+    options: TableOptions,
     /// The kind of the table with its parameters, if it is a monoid table.
     monoid: Option<String>,
     /// Whether the table's schema supplies the key of a row that has none.
@@ -196,7 +197,7 @@ impl RestImport {
         };
         let row = row.map_err(|reason| invalid("line", reason));
         let (key, command) = match row.and_then(|row| Ok((row.key(self.derives_keys)?, row))) {
-            Ok((key, row)) => (key.clone(), row.into_command(key, self.mode, self.kind)),
+            Ok((key, row)) => (key.clone(), row.into_command(key, self.mode, &self.options)),
             Err(error) => (Bytes::new(), Err(error)),
         };
         drop(line);

@@ -1,7 +1,7 @@
 //! A line of an import, in the form of a REST scan or in that of `breccia export`.
 
 use breccia_types::table::RowKind;
-use breccia_types::{RequestError, Timestamp};
+use breccia_types::{RequestError, TableOptions, Timestamp};
 use bytes::Bytes;
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Deserializer};
@@ -26,8 +26,8 @@ pub(super) struct RowLine<'a> {
     state_base64: Option<String>,
     ttl_ms: Option<u64>,
     expires_at_micros: Option<i64>,
-    /// The expiry time in an export. It applies only to plain tables, because versions and states
-    /// expire as their table says.
+    /// The expiry time in an export. It applies to plain tables, and to the states of a table that
+    /// has a time to live.
     expires_at: Option<i64>,
     #[serde(alias = "version")]
     version_micros: Option<i64>,
@@ -56,7 +56,7 @@ impl RowLine<'_> {
         self,
         key: Bytes,
         mode: Mode,
-        kind: RowKind,
+        options: &TableOptions,
     ) -> Result<RowCommand, RequestError> {
         let version = self.version_micros.map(Timestamp::from_micros);
         let value = self.value.map(value_of).transpose()?;
@@ -66,7 +66,8 @@ impl RowLine<'_> {
             let reason = "specify expires_at or expires_at_micros, not both";
             return Err(invalid("expires_at", reason.to_owned()));
         }
-        let follows_table = kind != RowKind::Plain && (version.is_some() || state.is_some());
+        let follows_table = options.kind.row_kind() != RowKind::Plain
+            && (version.is_some() || state.is_some() && options.ttl.is_none());
         let expires_at = self.expires_at_micros.or(self.expires_at.filter(|_| !follows_table));
         if self.deleted {
             if mode == Mode::Merge {

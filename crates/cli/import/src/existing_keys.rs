@@ -1,0 +1,186 @@
+//! Gives a row the key of the stored row whose key has the same values in another spelling.
+//!
+//! One format writes `1.0` or `2026-01-01T09:30:00` where another writes `1` or `2026-01-01
+//! 09:30:00`. Keys are not normalized, because clients read rows by the keys that their files have.
+//! Instead, a sample of the table shows which spellings it uses, and only those are looked up.
+
+use std::borrow::Cow;
+use std::collections::HashSet;
+
+use breccia_client::{Column, ColumnType, Error, Row};
+use breccia_transfer::exported::parquet::text_of;
+use bytes::Bytes;
+
+use super::keys::Keys;
+use super::object::RawObject;
+use super::reading::Batch;
+use super::stored::StoredRows;
+
+/// The number of combinations of styles that are compared with the sample.
+const SPELLINGS_MAX: usize = 4_096;
+/// The most decimal places to which a number is padded.
+const PLACES_MAX: usize = 6;
+const MIDNIGHT: &str = "00:00:00";
+
+/// Finds the stored rows that the rows of an import stand for.
+pub(super) struct ExistingKeys {
+    keys: Keys,
+    /// The spellings that the table uses, each with the style of every column of the key.
+    spellings: Vec<Vec<(String, Style)>>,
+    /// Whether the spelling of a key depends on the digits of a number.
+    has_fractions: bool,
+}
+
+/// A way to write the values of one column.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Style {
+    Verbatim,
+    /// A number with at least this many decimal places.
+    Places(usize),
+    Time {
+        separator: char,
+        omits_midnight: bool,
+        utc: &'static str,
+    },
+}
+
+impl ExistingKeys {
+    /// Returns `None` if the keys of an import cannot differ from those of these stored rows.
+    pub(super) fn of(keys: Keys, columns: &[Column], sample: &[Row]) -> Option<Self> {
+        let names: Vec<_> = columns.iter().map(|column| column.name.clone()).collect();
+        let keys = Keys::require(Some(keys), &names).ok()?;
+        let mut spellings = vec![Vec::new()];
+        let mut has_fractions = false;
+        let mut has_times = false;
+        for column in columns.iter().filter(|column| keys.contains(&column.name)) {
+            has_fractions |=
+                matches!(column.column_type, ColumnType::Float | ColumnType::Decimal(_));
+            has_times |= column.column_type == ColumnType::Timestamp;
+            let extended = Style::all(column.column_type).into_iter().flat_map(|style| {
+                let own = [(column.name.clone(), style)];
+                spellings.iter().map(move |others| [others.as_slice(), &own].concat())
+            });
+            spellings = extended.take(SPELLINGS_MAX).collect();
+        }
+        let sample: Vec<_> = sample.iter().map(|row| (row, RawObject::of(&row.value))).collect();
+        let mut unexplained: Vec<_> = sample.iter().collect();
+        let explains = |spelling: &[(String, Style)], (row, members): &(&Row, RawObject<'_>)| {
+            spell(&keys, spelling, members).is_some_and(|key| key == row.key)
+        };
+        // An import already has the first spelling, if it converts all columns of the key.
+        if !has_fractions && !has_times {
+            let plain = spellings.first()?;
+            unexplained.retain(|row| !explains(plain, row));
+        }
+        spellings.retain(|spelling| unexplained.iter().any(|row| explains(spelling, row)));
+        (!spellings.is_empty()).then_some(Self { keys, spellings, has_fractions })
+    }
+
+    /// Changes the key of each row that the table has only under another spelling.
+    pub(super) async fn adopt(&self, batch: &mut Batch, stored: &StoredRows) -> Result<(), Error> {
+        let mut doubtful = Vec::new();
+        // Most files have the spelling of the table, which one row of each shape shows.
+        let mut settled = HashSet::new();
+        for row in batch.iter_mut().filter_map(|(_, row)| row.as_mut().ok()) {
+            let shape = (!self.has_fractions).then(|| shape_of(&row.key));
+            if shape.is_some_and(|shape| settled.contains(&shape)) {
+                continue;
+            }
+            let others = self.other_keys(&row.key, row.content.bytes());
+            if others.is_empty() {
+                settled.extend(shape);
+            } else {
+                doubtful.push((row, others));
+            }
+        }
+        let all = doubtful.iter().flat_map(|(row, others)| others.iter().chain([&row.key]));
+        let all: Vec<_> = all.filter(|key| stored.may_read(key)).cloned().collect();
+        let mut present = HashSet::<&Bytes>::new();
+        stored.visit(&all, |position, _| present.extend(all.get(position))).await?;
+        for (row, others) in doubtful {
+            if !present.contains(&row.key)
+                && let Some(key) = others.into_iter().find(|key| present.contains(key))
+            {
+                row.key = key;
+            }
+        }
+        Ok(())
+    }
+
+    fn other_keys(&self, own: &Bytes, value: &[u8]) -> Vec<Bytes> {
+        let members = RawObject::of(value);
+        let mut others = Vec::new();
+        for key in self.spellings.iter().filter_map(|it| spell(&self.keys, it, &members)) {
+            if key != own && !others.contains(&key) {
+                others.push(key);
+            }
+        }
+        others
+    }
+}
+
+/// Returns a digest of the characters that follow the digits of a key, and whether it has midnight.
+fn shape_of(key: &[u8]) -> (u64, bool) {
+    let pairs = key.iter().zip(key.iter().skip(1));
+    let marks = pairs.filter(|(first, next)| first.is_ascii_digit() && !next.is_ascii_digit());
+    let digest = marks.fold(0_u64, |digest, (_, mark)| digest.wrapping_mul(257) ^ u64::from(*mark));
+    (digest, key.windows(MIDNIGHT.len()).any(|part| part == MIDNIGHT.as_bytes()))
+}
+
+fn spell(keys: &Keys, spelling: &[(String, Style)], members: &RawObject<'_>) -> Option<Bytes> {
+    let field = |name: &str| {
+        let (_, style) = spelling.iter().find(|(own, _)| own == name)?;
+        let text = text_of(members.get(name)?.get().as_bytes())?;
+        Some(style.apply(&text).map_or(text, Cow::Owned))
+    };
+    let mut key = String::new();
+    keys.write(&mut key, 0, field).ok().map(|_| key.into())
+}
+
+impl Style {
+    /// Returns the styles of a type. The first is the one into which an import converts integers
+    /// and dates.
+    fn all(column_type: ColumnType) -> Vec<Self> {
+        let mut styles = vec![Self::Verbatim];
+        match column_type {
+            ColumnType::Integer => return vec![Self::Places(0), Self::Places(1)],
+            ColumnType::Float | ColumnType::Decimal(_) => {
+                styles.extend((0..=PLACES_MAX).map(Self::Places));
+            }
+            ColumnType::Date | ColumnType::Timestamp => {
+                for separator in ['T', ' '] {
+                    let forms = [(false, "Z"), (false, "+00:00"), (false, "+00"), (true, "Z")];
+                    let style =
+                        |(omits_midnight, utc)| Self::Time { separator, omits_midnight, utc };
+                    styles.extend(forms.map(style));
+                }
+            }
+            ColumnType::Boolean | ColumnType::Text | ColumnType::Json => {}
+        }
+        styles
+    }
+
+    /// Returns `None` if the text stays as it is.
+    fn apply(self, text: &str) -> Option<String> {
+        match self {
+            Self::Verbatim => None,
+            Self::Places(places) => {
+                let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
+                let is_plain = text.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'-' | b'.'));
+                let fraction = fraction.trim_end_matches('0');
+                let point = if places == 0 && fraction.is_empty() { "" } else { "." };
+                is_plain.then(|| format!("{whole}{point}{fraction:0<places$}"))
+            }
+            Self::Time { separator, omits_midnight, utc } => {
+                let (day, rest) = text.split_at_checked(10)?;
+                let time = rest.get(1..).unwrap_or(MIDNIGHT);
+                let in_utc = ["Z", "+00:00", "+00"].iter().find_map(|it| time.strip_suffix(it));
+                Some(match in_utc {
+                    Some(time) => format!("{day}{separator}{time}{utc}"),
+                    None if omits_midnight && time == MIDNIGHT => day.to_owned(),
+                    None => format!("{day}{separator}{time}"),
+                })
+            }
+        }
+    }
+}
