@@ -1,8 +1,19 @@
 """Measures the statements that applications send, on three nodes beside PostgreSQL with two standbys.
 
-everyday.toml has the statements, and docs/sql-benchmarks.md the method. PostgreSQL 18 must be on the
-PATH or in $POSTGRES_BIN. The exit code is 1 if a statement fails or the results differ. A ratio below
-the required one is marked in the report, but does not count as a failure.
+everyday.toml has the statements, and everyday_data.py the tables. Each server has 1 GiB, and both
+systems sync a write on two servers. pgbench draws uniform values, and connects each client to a
+random node. A single client uses a node that does not lead the meta shard.
+
+Before a kind is measured, five runs must give the same rows, types and counts on both systems. After
+a round of writes, a sum or count must match the number of runs. The first second of a round is
+omitted, because PostgreSQL's new processes start with cold caches, unless a client then completes
+fewer than five runs. The figures of `copy`, `first-scan` and `index-build` are per row.
+
+Processor time is that of all three servers. Shards and rows read are means from `explain analyze`,
+summed over the scans of a query. No figure includes the compactions and vacuuming after a round.
+
+The exit code is 1 if a statement fails or the results differ. A ratio below the required one is
+marked in the report, but does not count as a failure.
 
 To profile a node, add --hold. The servers then keep running, and scripts/KIND.sh in the data folder
 repeats a kind on Breccia; it passes further arguments, such as -T30, to pgbench.

@@ -57,7 +57,8 @@ class Load:
         before = self.count(servers)
         with tempfile.TemporaryDirectory() as folder:
             samples = self.run(servers, folder)
-            lines = next(Path(folder).iterdir()).read_text().splitlines()
+            # Each thread has its own log.
+            lines = [it for log in Path(folder).iterdir() for it in log.read_text().splitlines()]
         ends = [int(it[4]) + int(it[5]) / 1e6 for it in map(str.split, lines)]
         if self.kind.counter:
             added = self.count(servers) - before
