@@ -10,7 +10,7 @@ mod options;
 
 mod expressions;
 mod names;
-mod printer;
+pub(crate) mod printer;
 
 #[cfg(test)]
 mod tests;

@@ -18,6 +18,9 @@ mod suitability;
 mod answers;
 mod rounds;
 
+mod counts;
+mod explain;
+
 mod machine;
 mod memory;
 
@@ -37,6 +40,7 @@ mod window;
 
 use breccia_postgres_values::{Result, Value};
 
+pub use self::explain::explain;
 use self::machine::{Halt, Machine, finish};
 use self::planner::Plans;
 pub(crate) use self::rounds::Plan;

@@ -18,6 +18,7 @@ pub use settings::Assignment;
 pub use transactions::TransactionCommand;
 
 use crate::ddl::{self, DdlSyntax};
+use crate::explain;
 use crate::syntax::{Parser, QuerySyntax, Token, tokenize};
 use crate::write::WriteSyntax;
 
@@ -61,10 +62,7 @@ pub enum Statement {
 #[derive(Debug, Clone)]
 pub enum Command {
     /// `explain`, with a query or a write.
-    Explain {
-        /// Whether the query runs.
-        analyzes: bool,
-    },
+    Explain(explain::Options),
     /// `copy … to stdout`, with a query.
     Copy(CopyOptions),
     /// `copy … from stdin`.

@@ -20,6 +20,7 @@ mod source;
 mod window;
 
 mod aggregation;
+mod description;
 mod program;
 
 use std::collections::{HashMap, HashSet};
@@ -28,6 +29,7 @@ use std::sync::Arc;
 use breccia_postgres_values::{Result, Type, Value};
 
 pub use aggregation::Aggregation;
+pub use description::CONSTANT_ROWS;
 pub(crate) use filter_order::cost;
 pub(crate) use fold::folded;
 pub use form::{Form, read_date, read_encoded, read_real, read_text, read_timestamp};
@@ -62,6 +64,8 @@ pub struct Translation {
     /// The ids of the tables whose rows the query locks. `types` then ends with `_key` and `_value`
     /// for each, which the reader must remove.
     pub locked_tables: Vec<u32>,
+    /// Pairs of a table's alias in `sql` and its alias in the client's query, for plans.
+    pub aliases: Vec<(String, String)>,
 }
 
 /// The state of one translation.
@@ -75,6 +79,7 @@ struct Translator<'a> {
     unpadded: HashMap<String, block::Sql>,
     ctes: HashMap<CteId, sets::NamedRows>,
     programs: Vec<program::Definition>,
+    aliases: Vec<(String, String)>,
     /// The number of names and columns that have been generated.
     generated: u32,
     /// The number of limits and windows so far, whose results can depend on the order of arrival.
@@ -105,6 +110,7 @@ pub fn translate(
         unpadded: HashMap::new(),
         ctes: HashMap::new(),
         programs: Vec::new(),
+        aliases: Vec::new(),
         generated: 0,
         arbitrary_choices: 0,
     };
@@ -114,5 +120,6 @@ pub fn translate(
         tables: analyzed.tables.clone(),
         types: query.outputs.iter().map(|output| output.ty).collect(),
         locked_tables: analyzed.locked_tables(),
+        aliases: translator.aliases,
     })
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use datafusion::arrow::array::{RecordBatch, StringArray};
 use datafusion::arrow::datatypes::{DataType, Field, Schema};
 use datafusion::physical_plan::display::DisplayableExecutionPlan;
-use futures::stream::{self, StreamExt, TryStreamExt};
+use futures::stream::{self, StreamExt};
 
 use crate::error::SqlError;
 use crate::query::{Answer, Planned, Report, StageReport};
@@ -33,8 +33,7 @@ pub(crate) async fn answer(
     let rest = match how {
         Explain::Plan => DisplayableExecutionPlan::new(rest.as_ref()),
         Explain::Analyze => {
-            let batches = planned.answer(workers)?.batches;
-            batches.try_for_each(|_| std::future::ready(Ok(()))).await?;
+            planned.discard_rows(workers).await?;
             DisplayableExecutionPlan::with_metrics(rest.as_ref())
         }
     };

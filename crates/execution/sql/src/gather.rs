@@ -136,6 +136,11 @@ impl Gatherer {
         Ok((targets, asked))
     }
 
+    /// The number of shards that a stage would ask.
+    pub(crate) fn shard_count(&self, stage: &Stage) -> Result<usize> {
+        Ok(self.targets(stage)?.1.len())
+    }
+
     /// Starts the report of a stage, and returns its targets.
     fn begin(&self, stage: &Stage) -> Result<Vec<Target>> {
         let (targets, shards) = self.targets(stage)?;

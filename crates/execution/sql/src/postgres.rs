@@ -11,8 +11,10 @@ mod arrays;
 mod documents;
 mod errors;
 mod functions;
+pub(crate) mod plan;
 pub(crate) mod results;
 
+use breccia_postgres_dialect::explain::Node;
 use breccia_postgres_values::{Error, Value};
 
 pub use errors::error_of;
@@ -22,7 +24,7 @@ pub use stored_column::StoredColumn;
 pub(crate) use tables::check_tables;
 pub use tables::user_table;
 
-/// The kind of output of a query. A plan has one text column, with a row for each line.
+/// The kind of output of a query.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Mode {
     /// The query's rows.
@@ -40,4 +42,6 @@ pub enum Event {
     Rows(Vec<Vec<Value>>),
     /// A warning that the result omits rows or shards.
     Warning(Error),
+    /// The plan, which takes the place of the rows unless the mode is [`Mode::Rows`].
+    Plan(Box<Node>),
 }

@@ -23,7 +23,7 @@ use datafusion::execution::SessionState;
 use datafusion::physical_plan::ExecutionPlan;
 use datafusion::sql::parser::Statement;
 use futures::future::BoxFuture;
-use futures::stream::{BoxStream, StreamExt};
+use futures::stream::{BoxStream, StreamExt, TryStreamExt};
 use tokio::runtime::Handle;
 use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
@@ -42,6 +42,7 @@ use crate::limits::{LARGE_QUERIES_WAITING_MAX, Limits, QUERIES_WAITING_MAX, QUER
 use crate::memory::{Account, Memory, Role};
 use crate::overlay::Overlay;
 use crate::parameter::Parameter;
+use crate::postgres::plan::{self, Aliases};
 use crate::relation::Relation;
 use crate::running::{Job, Workers, interruptible};
 use crate::session::{self, PARTITIONS};
@@ -79,6 +80,8 @@ pub struct Sql {
     programs: Option<Arc<str>>,
     /// The tables for which a query was translated, in the copy that runs it.
     described_tables: Vec<Arc<UserTable>>,
+    /// The aliases of those tables, in the copy that explains a translated query.
+    aliases: Option<Arc<Aliases>>,
     overlay: Option<Overlay>,
 }
 
@@ -152,6 +155,7 @@ impl Sql {
             is_consistent: false,
             programs: None,
             described_tables: Vec::new(),
+            aliases: None,
             overlay: None,
             node,
             functions,
@@ -284,6 +288,10 @@ impl Sql {
         }
         match explain {
             None => planned.answer(&self.workers),
+            Some(how) if self.aliases.is_some() => {
+                let translated = (self.described_tables.as_slice(), self.programs.as_deref());
+                plan::answer(planned, how, translated, &self.workers).await
+            }
             Some(how) => explain::answer(planned, how, &self.workers).await,
         }
     }
@@ -339,6 +347,9 @@ impl Sql {
         let mut state = session::open(relations, (aggregates, views), at)?;
         if let Some(programs) = &self.programs {
             crate::postgres::register(&mut state, programs)?;
+        }
+        if let Some(aliases) = &self.aliases {
+            state.config_mut().set_extension(Arc::clone(aliases));
         }
         let (sql, statement, explain) = match session::parse(&state, &request.sql, parameters)? {
             Statement::Explain(explain) => {
@@ -443,10 +454,15 @@ impl Planned {
         Ok(Answer { schema, batches, report })
     }
 
+    /// Runs the query only for its measurements.
+    pub(crate) async fn discard_rows(self, workers: &Workers) -> Result<(), SqlError> {
+        self.answer(workers)?.batches.try_for_each(|_| std::future::ready(Ok(()))).await
+    }
+
     /// The statistics of the stages, which are updated as they run.
     pub(crate) fn report(&self) -> Report {
         let stages = Arc::new(Arc::clone(&self.gatherer.reports).into());
-        Report { stages, notes: self.notes.clone(), is_short: false }
+        Report { stages, notes: self.notes.clone(), is_short: false, plan: None }
     }
 }
 

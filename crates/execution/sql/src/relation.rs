@@ -46,13 +46,14 @@ const MEMBER: &str = "_member";
 const SCORE: &str = "_score";
 
 /// A table as a relation.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct Relation {
     pub(crate) table: Arc<Table>,
     typed: Option<Arc<TableSchema>>,
     view: View,
     schema: SchemaRef,
     sources: Vec<Source>,
+    alias: Option<String>,
 }
 
 /// Where a column's values come from.
@@ -135,6 +136,11 @@ impl Relation {
         Some(Self::of(Arc::clone(&self.table), self.view, sources))
     }
 
+    /// Returns a copy whose scans have this alias.
+    pub(crate) fn with_alias(&self, alias: &str) -> Self {
+        Self { alias: Some(alias.to_owned()), ..self.clone() }
+    }
+
     /// The sources of the columns, in the order of `*`.
     pub(crate) fn into_sources(self) -> Vec<Source> {
         self.sources
@@ -142,7 +148,14 @@ impl Relation {
 
     fn of(table: Arc<Table>, view: View, sources: Vec<Source>) -> Self {
         let fields: Vec<_> = sources.iter().map(Source::field).collect();
-        Self { table, typed: None, view, schema: Arc::new(Schema::new(fields)), sources }
+        Self {
+            table,
+            typed: None,
+            view,
+            schema: Arc::new(Schema::new(fields)),
+            sources,
+            alias: None,
+        }
     }
 
     /// The leaf of a plan, which reads these columns of the keys that can match the filters.
@@ -158,7 +171,8 @@ impl Relation {
         let sources = projection.iter().filter_map(|at| self.sources.get(*at).cloned()).collect();
         let table = Arc::clone(&self.table);
         let (view, keys) = (self.view, keys::range_of(filters));
-        let scan = Scan { table, typed: self.typed.clone(), view, sources, keys, limit };
+        let alias = self.alias.clone();
+        let scan = Scan { table, typed: self.typed.clone(), view, sources, keys, limit, alias };
         Ok(Leaf::of(scan, schema, PARTITIONS))
     }
 }
@@ -278,6 +292,8 @@ pub(crate) struct Scan {
     pub(crate) keys: KeyRange,
     /// The number of rows after which the scan of a shard can stop.
     pub(crate) limit: Option<usize>,
+    /// The client's name for the table, on the node that explains a translated query.
+    pub(crate) alias: Option<String>,
 }
 
 impl Scan {

@@ -173,8 +173,8 @@ pub(crate) fn interruptible(
 
 /// An expression that fails once the query is canceled.
 #[derive(Debug)]
-struct Watched {
-    inner: Arc<dyn PhysicalExpr>,
+pub(crate) struct Watched {
+    pub(crate) inner: Arc<dyn PhysicalExpr>,
     given_up: CancellationToken,
 }
 

@@ -53,6 +53,7 @@ use crate::memory::Account;
 use crate::monoids;
 use crate::notes::{self, Notes};
 use crate::parameter::{self, Parameter};
+use crate::postgres::plan::Aliases;
 use crate::relation::Relation;
 use crate::sizes;
 use crate::spill::Disk;
@@ -280,6 +281,10 @@ async fn optimized(state: &SessionState, mut statement: Statement) -> Result<Log
                 None => return Err(error),
             },
         }
+    };
+    let logical = match state.config().get_extension::<Aliases>() {
+        Some(aliases) => aliases.attach(logical)?,
+        None => logical,
     };
     let logical = state.optimize(&order::stabilize_sort_columns(logical)?)?;
     let logical = optimizer::extract_null_safe_keys(logical, state)?;

@@ -185,6 +185,11 @@ impl Stage {
         self
     }
 
+    /// The indexes that the shards may use, or the reason why none of the table's serves the stage.
+    pub(crate) fn index_choice(&self) -> Option<Result<&Choice, &NoIndex>> {
+        self.request.lookup.as_deref().map(Ok).or(self.no_index.as_ref().map(Err))
+    }
+
     /// The same stage, which scans.
     pub(crate) fn without_lookup(mut self) -> Self {
         self.request.lookup = None;

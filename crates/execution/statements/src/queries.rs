@@ -3,11 +3,13 @@
 use std::future::ready;
 use std::sync::Arc;
 
+use breccia_postgres_dialect::explain::{Executor, Node};
+use breccia_postgres_dialect::reading::Reader;
 use breccia_postgres_dialect::{Analyzed, local, translate};
 use breccia_postgres_values::{Error, Result, SqlState, Value, meter};
 use breccia_sql::Asked;
 use breccia_sql::postgres::{Event, Mode};
-use futures::stream::{self, StreamExt, TryStreamExt};
+use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use tokio::sync::mpsc;
 
 use crate::load::Batches;
@@ -27,33 +29,59 @@ impl Statements {
         if local::can_run(analyzed) {
             return Ok(interpreted(Arc::clone(analyzed), request));
         }
-        let reader =
-            (!request.options.is_analytical).then(|| self.reader(&analyzed.tables, request));
-        if let Some(mut reader) = reader.flatten() {
+        if let Some(mut reader) = self.row_reader(analyzed, request) {
             let running = local::execute(analyzed, request.parameters, request.host, &mut *reader);
             if let Some(executed) = request.interruptible(Box::pin(running)).await? {
                 let batch = (!executed.rows.is_empty()).then_some(Ok(executed.rows));
                 return Ok(stream::iter(batch).boxed());
             }
         }
-        self.translated(analyzed, Mode::Rows, request).await
+        let events = self.translated(analyzed, Mode::Rows, request).await?;
+        Ok(events.and_then(|event| ready(rows_of(event))).boxed())
     }
 
-    pub(crate) async fn translated<'a>(
+    /// Returns the plan of a query within a write, and its executor. With `analyzes`, it runs.
+    ///
+    /// # Errors
+    /// Any error of the query.
+    pub async fn plan(
+        &self,
+        analyzed: &Arc<Analyzed>,
+        analyzes: bool,
+        request: Request<'_>,
+    ) -> Result<(Node, Executor)> {
+        let reader = self.row_reader(analyzed, request);
+        let plan = local::explain(analyzed, request.parameters, request.host, reader, analyzes);
+        if let Some(plan) = Box::pin(plan).await? {
+            return Ok((plan, Executor::Rows));
+        }
+        let mode = if analyzes { Mode::ExplainAnalyze } else { Mode::Explain };
+        match self.translated(analyzed, mode, request).await?.try_next().await? {
+            Some(Event::Plan(plan)) => Ok((*plan, Executor::Analytical)),
+            _ => Err(Error::internal("the engine has returned no plan")),
+        }
+    }
+
+    fn row_reader(&self, analyzed: &Analyzed, request: Request<'_>) -> Option<Box<dyn Reader>> {
+        (!request.options.is_analytical).then(|| self.reader(&analyzed.tables, request))?
+    }
+
+    async fn translated(
         &self,
         analyzed: &Arc<Analyzed>,
         mode: Mode,
-        request: Request<'a>,
-    ) -> Result<Batches<'a>> {
+        request: Request<'_>,
+    ) -> Result<BoxStream<'static, Result<Event>>> {
         let analyzed = Arc::clone(analyzed);
         let parameters = Arc::clone(request.parameters);
         let translation =
             request.compute(move |scope, _| translate(&analyzed, &parameters, scope)).await?;
         let overlaid = request.transaction.map(|it| it.reader(&self.sql));
         let sql = overlaid.as_ref().unwrap_or(&self.sql);
-        let events =
-            sql.query_postgres(translation, Asked::default(), mode).map_err(without_skipping);
-        Ok(events.and_then(|event| ready(rows_of(event))).boxed())
+        Ok(sql
+            .query_postgres(translation, Asked::default(), mode)
+            .map_err(without_skipping)
+            .boxed())
     }
 }
 
@@ -70,6 +98,7 @@ fn rows_of(event: Event) -> Result<Vec<Vec<Value>>> {
     match event {
         Event::Rows(rows) => Ok(rows),
         Event::Warning(gap) => Err(Error::new(SqlState::DATA_EXCEPTION, gap.message())),
+        Event::Plan(_) => Err(Error::internal("the engine has returned a plan instead of rows")),
     }
 }
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use breccia_postgres_dialect::catalog::Right;
 use breccia_postgres_dialect::ddl::{DdlSyntax, Defined};
+use breccia_postgres_dialect::explain;
 use breccia_postgres_dialect::reading::Reader;
 use breccia_postgres_dialect::statement::CopyTarget;
 use breccia_postgres_dialect::write::{Host, Isolation, Outcome, Write, WriteOptions};
@@ -147,8 +148,8 @@ pub enum Change<'a> {
     Rows {
         /// The statement.
         write: &'a Arc<Write>,
-        /// Whether to return the statement's rows or its plan.
-        mode: QueryMode,
+        /// The options of `explain`, whose output replaces the statement's rows.
+        explain: Option<explain::Options>,
     },
     /// `copy … from stdin`.
     Copy {
@@ -184,6 +185,8 @@ pub enum QueryEvent {
     Rows(Vec<Vec<Value>>),
     /// A warning for the client, such as the number of skipped rows.
     Warning(Error),
+    /// The plan, which is the first event unless the mode is [`QueryMode::Rows`].
+    Plan(Box<explain::Node>),
 }
 
 /// The settings of a connection that affect a query.
@@ -203,7 +206,7 @@ pub struct QueryOptions {
     pub staleness_max: Option<Duration>,
 }
 
-/// The kind of output of a query. A plan has one text column, with a row for each line.
+/// The kind of output of a query.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum QueryMode {
     /// The query's rows.

@@ -22,7 +22,6 @@ use pgwire::messages::response::{ReadyForQuery, TransactionStatus};
 use pgwire::messages::startup::{BackendKeyData, ParameterStatus, SecretKey};
 use tokio::time::Instant;
 
-pub(crate) use self::portals::text_columns;
 use crate::backend::StatementRecord;
 use crate::execution::after_commit;
 use crate::front::Shared;

@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-use crate::backend::{Change, Database, QueryMode, WriteRequest};
+use crate::backend::{Change, Database, WriteRequest};
 use crate::interrupts::canceling;
 use crate::limits::CANCEL_TIMEOUT;
 use crate::prepared::{Namespace, Prepared, WritePlan, check_columns};
@@ -83,10 +83,9 @@ impl Execution<'_> {
         mut plan: Arc<WritePlan>,
         parameters: &Arc<[Value]>,
     ) -> Result<Completed> {
-        let mode = match prepared.command {
-            Some(Command::Explain { analyzes: true }) => QueryMode::ExplainAnalyze,
-            Some(Command::Explain { analyzes: false }) => QueryMode::Explain,
-            _ => QueryMode::Rows,
+        let explain = match prepared.command {
+            Some(Command::Explain(options)) => Some(options),
+            _ => None,
         };
         for _ in 0..=REPLANS_MAX {
             if !plan.names.is_current(&self.catalog, self.session.settings.get_mut()) {
@@ -99,7 +98,7 @@ impl Execution<'_> {
                 }
                 plan = current;
             }
-            let change = Change::Rows { write: &plan.analyzed, mode };
+            let change = Change::Rows { write: &plan.analyzed, explain };
             let outcome = self.database().write(change, self.request(parameters)).await?;
             if let Outcome::Done(Written { count, rows }) = outcome {
                 return Ok(Completed { tag: plan.analyzed.tag(count), count, rows });

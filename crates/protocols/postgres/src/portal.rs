@@ -134,6 +134,9 @@ impl Rows {
                     self.batch = rows.into();
                 }
                 Some(QueryEvent::Warning(warning)) => socket.responses.warning(&warning)?,
+                Some(QueryEvent::Plan(_)) => {
+                    return Err(Error::internal("a query has returned a plan"));
+                }
                 None => self.source = None,
             }
         }

@@ -19,7 +19,6 @@ use tokio_util::sync::CancellationToken;
 use self::steps::{Bound, Plan};
 use crate::backend::Database;
 use crate::cancel::CancelKey;
-use crate::connection::text_columns;
 use crate::execution::{Completed, Execution, Running, after_commit, stop};
 use crate::limits::{
     CATALOG_BYTES_MAX, CATALOG_BYTES_MIN, PLAN_CACHE_BYTES_MIN, RETURNED_JSON_BYTES_MAX,
@@ -223,9 +222,9 @@ async fn encode(
 ) -> Result<CallResult> {
     let Completed { mut tag, count, rows } = completed;
     let mut columns = prepared.columns().unwrap_or_default().to_vec();
-    if matches!(prepared.command, Some(Command::Explain { .. })) {
+    if let Some(Command::Explain(options)) = prepared.command {
         tag = "EXPLAIN".to_owned();
-        columns = text_columns(&["QUERY PLAN"]).to_vec();
+        columns = vec![options.column()];
     }
     let mut names = HashSet::new();
     for (index, column) in columns.iter_mut().enumerate() {

@@ -101,7 +101,7 @@ impl<'a> Analyzer<'a> {
         entry.describe(&query)?;
         entry.shapes = shapes;
         entry.stage = Stage::Done;
-        Ok(Cte { id: entry.id, is_recursive, query })
+        Ok(Cte { id: entry.id, name: entry.alias.name.clone(), is_recursive, query })
     }
 
     pub(super) fn cte_source(&mut self, name: &str) -> Result<Option<Source>> {

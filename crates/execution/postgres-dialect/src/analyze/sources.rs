@@ -65,6 +65,9 @@ impl<'a> Analyzer<'a> {
                 *is_lateral = reads_left;
             }
         }
+        if let Source::Table { alias: own, .. } = &mut source {
+            *own = alias.map(|alias| alias.name.clone());
+        }
         if let (Some(alias), Some(range)) = (alias, self.level.ranges.last_mut()) {
             range.name = Some(alias.name.clone());
             range.schema = None;
@@ -140,7 +143,7 @@ impl<'a> Analyzer<'a> {
             &oid.map(|_| table.primary_key()).unwrap_or_default(),
         )?;
         let names = definitions.iter().map(|column| column.name.clone()).collect();
-        Ok(Source::Table { table: Arc::clone(table), view, columns, names })
+        Ok(Source::Table { table: Arc::clone(table), view, columns, names, alias: None })
     }
 
     fn table_range(

@@ -99,13 +99,14 @@ impl<'a> Analyzer<'a> {
     }
 
     fn destination(&mut self, syntax: &syntax::Write) -> Result<Destination> {
-        let source = self.table(&syntax.table)?;
-        let Source::Table { table, columns, .. } = &source else {
+        let mut source = self.table(&syntax.table)?;
+        let Source::Table { table, columns, alias, .. } = &mut source else {
             return Err(Error::unsupported("writing to a system table"));
         };
         if Database::named(&table.name).is_some() {
             return Err(Error::unsupported("writing to a Redis database with SQL"));
         }
+        alias.clone_from(&syntax.alias);
         let table = Arc::clone(table);
         let columns = columns.clone();
         let others = self.table(&syntax.table)?.columns();

@@ -84,7 +84,9 @@ impl UserTable {
         self.columns.get(position).is_some_and(|column| column.is_dropped)
     }
 
-    pub(crate) fn primary_key_name(&self) -> String {
+    /// Returns the name of the primary key and of its index.
+    #[must_use]
+    pub fn primary_key_name(&self) -> String {
         match self.schema.as_ref().and_then(|schema| schema.key.name()) {
             Some(name) if !name.is_empty() => name.to_owned(),
             _ => format!("{}_pkey", self.name),

@@ -3,7 +3,7 @@
 use breccia_postgres_values::{Context, Error, Result, Scalar, Type, cast};
 use breccia_schema::{Column, ColumnDefault, DefaultKind};
 
-use super::printer::Printer;
+use super::printer::{Columns, Printer};
 use crate::analyze::stored::RowScope;
 use crate::syntax::ddl::expression;
 use crate::tree::{Expr, ExprKind};
@@ -11,7 +11,7 @@ use crate::{Environment, Scope, UserTable, evaluate};
 
 /// Returns the text under which a schema stores an expression.
 pub(super) fn stored_text(expr: &Expr, columns: &[Column]) -> Result<String> {
-    let sql = Printer { columns, is_pretty: false }.print(expr)?;
+    let sql = Printer { columns: Columns::Table(columns), is_pretty: false }.print(expr)?;
     // The added parentheses must not make the text too deep for later statements.
     expression(&sql)?;
     Ok(sql)
@@ -21,7 +21,7 @@ pub(super) fn stored_text(expr: &Expr, columns: &[Column]) -> Result<String> {
 pub(crate) fn prettify(sql: &str, table: &UserTable, scope: &Scope<'_>) -> Result<String> {
     let columns = table.typed_columns();
     let expr = RowScope { scope: *scope, table: &table.name, columns }.value(&expression(sql)?)?;
-    Printer { columns, is_pretty: true }.print(&expr)
+    Printer { columns: Columns::Table(columns), is_pretty: true }.print(&expr)
 }
 
 /// Returns `None` for the default `null`.

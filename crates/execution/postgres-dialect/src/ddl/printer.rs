@@ -1,10 +1,12 @@
 //! Writes a typed expression as SQL, in the style of `pg_get_expr`.
 //!
-//! The text spells out every cast, so it keeps its meaning in any connection.
+//! The text spells out every cast, so it keeps its meaning in any connection. Only the text for a
+//! plan omits the types of constants, and the ends of long lists.
 
 use breccia_postgres_values::{Context, Error, Modifier, Result, Type, Value};
 use breccia_postgres_values::{quote_identifier, text};
 
+use crate::explain::ITEMS_MAX;
 use crate::syntax::too_complex;
 use crate::tree::{ColumnId, Expr, ExprKind, When};
 
@@ -16,11 +18,19 @@ const INLINED_NODES_MAX: usize = 1_000;
 const KEYWORDS: &str = "current_catalog current_date current_role current_timestamp current_user \
     localtime localtimestamp session_user system_user user";
 
-pub(super) struct Printer<'a> {
-    /// Indexed by `ColumnId`.
-    pub columns: &'a [breccia_schema::Column],
+pub(crate) struct Printer<'a> {
+    pub columns: Columns<'a>,
     /// Whether most redundant parentheses are omitted.
     pub is_pretty: bool,
+}
+
+/// The source of the names in an expression.
+#[derive(Clone, Copy)]
+pub(crate) enum Columns<'a> {
+    /// The columns of a table's definition, indexed by `ColumnId`.
+    Table(&'a [breccia_schema::Column]),
+    /// Returns the text of a column or a subquery in a plan.
+    Plan(&'a dyn Fn(&Expr) -> Option<String>),
 }
 
 /// The strength with which an expression holds together, weakest first.
@@ -58,7 +68,7 @@ impl Strength {
 }
 
 impl Printer<'_> {
-    pub(super) fn print(&self, expr: &Expr) -> Result<String> {
+    pub(crate) fn print(&self, expr: &Expr) -> Result<String> {
         self.operand(expr, Strength::Or)
     }
 
@@ -75,12 +85,9 @@ impl Printer<'_> {
         let atom = |operand: &Expr| self.operand(operand, Strength::Atom);
         let list = |operands: &[Expr]| self.join(operands, ", ", Strength::Or);
         Ok(match &expr.kind {
+            ExprKind::Constant(Value::Array(_)) if self.is_plan() => self.items(expr)?,
             ExprKind::Constant(value) => self.constant(value, expr.ty)?,
-            ExprKind::Column(id) => {
-                let column = self.columns.get(id.index());
-                let column = column.ok_or_else(|| Error::internal("no such column"))?;
-                quote_identifier(&column.name).into_owned()
-            }
+            ExprKind::Column(_) | ExprKind::Subquery(_) => self.name(expr)?,
             ExprKind::Call { routine, arguments } => {
                 self.call(routine.name, arguments, Strength::of(expr))?
             }
@@ -117,9 +124,45 @@ impl Printer<'_> {
             ExprKind::Subscript { array, index } => {
                 format!("({})[{}]", self.print(array)?, self.print(index)?)
             }
+            ExprKind::Let { value, .. } if value.is_volatile() && !self.is_plan() => {
+                return Err(Error::unsupported(
+                    "a default that compares a random value several times",
+                ));
+            }
             ExprKind::Let { column, value, body } => self.bare(&inline(body, *column, value)?)?,
-            _ => return Err(Error::unsupported("a row or a slice in a default or a check")),
+            _ if !self.is_plan() => {
+                return Err(Error::unsupported("a row or a slice in a default or a check"));
+            }
+            ExprKind::Parameter(index) => format!("${}", index + 1),
+            ExprKind::Row { fields, .. } => format!("ROW({})", list(fields)?),
+            ExprKind::Field { record, index } => {
+                format!("({}).f{}", self.print(record)?, index + 1)
+            }
+            ExprKind::Slice { array, lower, upper } => {
+                let bound = |it: Option<&Expr>| it.map_or(Ok(String::new()), |it| self.print(it));
+                format!(
+                    "({})[{}:{}]",
+                    self.print(array)?,
+                    bound(lower.as_deref())?,
+                    bound(upper.as_deref())?
+                )
+            }
         })
+    }
+
+    const fn is_plan(&self) -> bool {
+        matches!(self.columns, Columns::Plan(_))
+    }
+
+    fn name(&self, expr: &Expr) -> Result<String> {
+        let name = match (self.columns, &expr.kind) {
+            (Columns::Plan(name_of), _) => name_of(expr),
+            (Columns::Table(columns), ExprKind::Column(id)) => {
+                columns.get(id.index()).map(|column| quote_identifier(&column.name).into_owned())
+            }
+            (Columns::Table(_), _) => None,
+        };
+        name.ok_or_else(|| Error::internal("no such column"))
     }
 
     fn join(&self, operands: &[Expr], separator: &str, required: Strength) -> Result<String> {
@@ -142,9 +185,12 @@ impl Printer<'_> {
                 let text = text::to_string(value, ty, &Context::default())?;
                 let is_plain = matches!(value, Value::Int(_) | Value::Float(_) | Value::Numeric(_))
                     && text.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.');
+                if self.is_plan() && text.parse::<i64>().is_ok() && matches!(value, Value::Int(_)) {
+                    return Ok(text);
+                }
                 if is_plain && (text.contains('.') || text.parse::<i32>().is_ok()) {
                     let natural = if text.contains('.') { Type::NUMERIC } else { Type::INT4 };
-                    return Ok(if ty == natural {
+                    return Ok(if ty == natural || self.is_plan() {
                         text
                     } else {
                         self.cast(&text, ty, Modifier::NONE)
@@ -153,7 +199,7 @@ impl Printer<'_> {
                 format!("'{}'", text.replace('\'', "''"))
             }
         };
-        Ok(if ty == Type::UNKNOWN {
+        Ok(if ty == Type::UNKNOWN || self.is_plan() {
             literal
         } else {
             format!("{literal}::{}", ty.format(Modifier::NONE))
@@ -162,7 +208,11 @@ impl Printer<'_> {
 
     fn cast(&self, operand: &str, ty: Type, modifier: Modifier) -> String {
         let ty = ty.format(modifier);
-        if self.is_pretty { format!("{operand}::{ty}") } else { format!("({operand})::{ty}") }
+        if self.is_pretty || self.is_plan() {
+            format!("{operand}::{ty}")
+        } else {
+            format!("({operand})::{ty}")
+        }
     }
 
     fn call(&self, name: &str, arguments: &[Expr], strength: Strength) -> Result<String> {
@@ -201,15 +251,16 @@ impl Printer<'_> {
         };
         let ty = array.ty.element().unwrap_or(array.ty);
         let items = values.iter().map(|value| Expr::constant(value.clone(), ty));
+        if self.is_plan() && values.len() > ITEMS_MAX {
+            let shown = Vec::from_iter(items.take(ITEMS_MAX));
+            return Ok(format!("ARRAY[{}, …]", self.join(&shown, ", ", Strength::Or)?));
+        }
         self.print(&Expr::new(ExprKind::Array(items.collect()), array.ty))
     }
 }
 
 /// Returns `body` with a copy of `value` for each use of `column`.
 fn inline(body: &Expr, column: ColumnId, value: &Expr) -> Result<Expr> {
-    if value.is_volatile() {
-        return Err(Error::unsupported("a default that compares a random value several times"));
-    }
     let mut value_nodes = 0_usize;
     value.walk(&mut |_| value_nodes += 1);
     let mut nodes = 0;

@@ -352,7 +352,9 @@ fn a_printed_expression_keeps_its_meaning() {
     ] {
         let expr = read(sql);
         for is_pretty in [false, true] {
-            let text = printer::Printer { columns, is_pretty }.print(&expr).unwrap();
+            let text = printer::Printer { columns: printer::Columns::Table(columns), is_pretty }
+                .print(&expr)
+                .unwrap();
             assert_eq!(read(&text), expr, "{text}");
         }
     }

@@ -1,5 +1,6 @@
 //! Runs the nested loops of a plan, and full joins.
 
+use super::counts::Place;
 use super::machine::{Flow, Machine, Next, at};
 use super::plan::{Access, FullJoin, Loops, Step};
 
@@ -11,8 +12,14 @@ impl<'q> Machine<'q> {
     fn steps(&self, steps: &'q [Step<'q>], next: Next<'_>) -> Flow {
         let [step, inner @ ..] = steps else { return next() };
         self.check()?;
-        let next: Next<'_> =
-            &mut || if self.all_hold(&step.conditions)? { self.steps(inner, next) } else { Ok(()) };
+        self.count_run(step, Place::Step);
+        let next: Next<'_> = &mut || {
+            if !self.all_hold(&step.conditions)? {
+                return Ok(());
+            }
+            self.count_row(step, Place::Step);
+            self.steps(inner, next)
+        };
         match &step.access {
             Access::Scan(scan) => scan.run(self, next),
             Access::Nullable { loops, columns } => {

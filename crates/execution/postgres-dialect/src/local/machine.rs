@@ -9,6 +9,7 @@ use breccia_postgres_values::{Error, Result, SqlState, Type, Value, order};
 
 use super::Budget;
 use super::answers::Requests;
+use super::counts::StepCounts;
 use super::cte::Iteration;
 use super::index::Indexed;
 use super::memory::{Charge, Key, Keys, Memo, PerNode, Row, Rows};
@@ -70,6 +71,8 @@ pub(super) struct Machine<'q> {
     /// Columns that nothing reads have no register.
     registers: Vec<Option<RefCell<Value>>>,
     pub(super) stack: Stack,
+    /// The rows and runs of each step, if they are measured.
+    pub(super) counts: Option<RefCell<StepCounts>>,
 }
 
 /// The stack that nested steps may use. Their depth does not follow from that of the syntax,
@@ -124,6 +127,7 @@ impl<'q> Machine<'q> {
             parameters,
             registers,
             stack: Stack::new(),
+            counts: None,
         }
     }
 

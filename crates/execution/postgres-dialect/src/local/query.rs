@@ -2,6 +2,7 @@
 
 use breccia_postgres_values::{Error, Result, SqlState, Type, Value};
 
+use super::counts::Place;
 use super::machine::{Emit, Flow, Halt, Machine, at, finish, row_key, write_key, write_sort_key};
 use super::memory::{Key, Keys, Row, Rows, Sorter, address};
 use crate::evaluate::types_of;
@@ -20,8 +21,10 @@ impl<'q> Machine<'q> {
 
     pub(super) fn query(&self, query: &'q Query, emit: Emit<'_>) -> Flow {
         self.check()?;
+        self.count_run(query, Place::Query);
         let emit: Emit<'_> = &mut |mut row| {
             self.check()?;
+            self.count_row(query, Place::Query);
             row.truncate(query.outputs.len());
             emit(row)
         };
@@ -101,7 +104,11 @@ impl<'q> Machine<'q> {
             for &position in &positions {
                 write_key(at(&row, position)?, at(&select.targets, position)?.ty, &mut key)?;
             }
-            if seen.insert(key)? { emit(row) } else { Ok(()) }
+            if !seen.insert(key)? {
+                return Ok(());
+            }
+            self.count_row(query, Place::Distinct);
+            emit(row)
         })
     }
 
@@ -116,13 +123,17 @@ impl<'q> Machine<'q> {
     }
 
     fn body(&self, query: &'q Query, emit: Emit<'_>) -> Flow {
+        let mut emit = |row| {
+            self.count_row(query, Place::Body);
+            emit(row)
+        };
         match &query.body {
             Body::Select(select) => {
                 self.select(select, &mut || emit(self.targets(&select.targets)?))
             }
             Body::Values(rows) => rows.iter().try_for_each(|row| emit(self.row(row)?)),
             Body::SetOperation(operation) => {
-                self.set_operation(operation, &body_types(query), emit)
+                self.set_operation(operation, &body_types(query), &mut emit)
             }
         }
     }

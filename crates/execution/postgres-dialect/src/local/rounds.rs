@@ -4,7 +4,7 @@
 //! records its read, and yields nothing. The rows and errors of such a pass are discarded, its reads
 //! are sent together, and the query runs again.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::fmt;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, mpsc};
@@ -14,6 +14,7 @@ use breccia_postgres_values::{Error, Result, SqlState, Value, meter};
 
 use super::Budget;
 use super::answers::Requests;
+use super::counts::Counts;
 use super::machine::{Machine, Stack};
 use super::path::Reach;
 use super::planner::{Plans, SelectPlan};
@@ -70,6 +71,7 @@ pub struct Executed {
     pub reads: Vec<Read>,
     /// The number of batches in which they were sent.
     pub rounds: usize,
+    pub(super) counts: Option<Box<Counts>>,
 }
 
 /// One execution, between its passes.
@@ -78,6 +80,7 @@ struct Run {
     parameters: Arc<[Value]>,
     reads: Vec<Read>,
     requests: Requests,
+    counts: Option<Box<Counts>>,
 }
 
 enum Progress {
@@ -105,17 +108,28 @@ struct Limited<'a> {
 }
 
 /// Runs a query, or returns `None` if it needs the analytical engine.
-pub async fn execute(
+pub fn execute(
     analyzed: &Analyzed,
     parameters: &Arc<[Value]>,
     host: &dyn Host,
     reader: &mut dyn Reader,
+) -> impl Future<Output = Result<Option<Executed>>> + Send {
+    execute_counting(analyzed, parameters, host, reader, None)
+}
+
+/// Like [`execute`], and adds the measurements of the run to `counts` if there are any.
+pub(super) async fn execute_counting(
+    analyzed: &Analyzed,
+    parameters: &Arc<[Value]>,
+    host: &dyn Host,
+    reader: &mut dyn Reader,
+    counts: Option<Box<Counts>>,
 ) -> Result<Option<Executed>> {
     let Some(plan) = Plan::of(analyzed, host).await? else { return Ok(None) };
     if !plan.suits(reader) || plan.usually_overflows() {
         return Ok(None);
     }
-    let outcome = Run::new(plan, parameters).complete(host, reader).await?;
+    let outcome = Run::new(plan, parameters, counts).complete(host, reader).await?;
     plan.record(outcome.as_ref().err().copied());
     let Ok(mut executed) = outcome else { return Ok(None) };
     reader.finish(take_locked(&mut executed.rows, &analyzed.locked_tables())?)?;
@@ -189,12 +203,13 @@ impl fmt::Debug for Plan {
 }
 
 impl Run {
-    fn new(plan: &Arc<Plan>, parameters: &Arc<[Value]>) -> Self {
+    fn new(plan: &Arc<Plan>, parameters: &Arc<[Value]>, counts: Option<Box<Counts>>) -> Self {
         Self {
             plan: Arc::clone(plan),
             parameters: Arc::clone(parameters),
             reads: Vec::new(),
             requests: Requests::default(),
+            counts,
         }
     }
 
@@ -214,17 +229,31 @@ impl Run {
             };
             let fetched = match progress {
                 Progress::Done(rows) => {
-                    return Ok(Ok(Executed { rows: rows?, reads: self.reads, rounds }));
+                    return Ok(Ok(Executed {
+                        rows: rows?,
+                        reads: self.reads,
+                        rounds,
+                        counts: self.counts,
+                    }));
                 }
                 Progress::Retreats(retreat) => Err(retreat),
                 Progress::NeedsRows if rounds == ROUNDS_MAX => break,
-                Progress::NeedsRows => reader.fetch(&mut self.reads).await,
+                Progress::NeedsRows => self.fetch(reader).await,
             };
             if let Err(retreat) = fetched {
                 return Ok(Err(retreat));
             }
         }
         Ok(Err(Retreat::TooLarge))
+    }
+
+    async fn fetch(&mut self, reader: &mut dyn Reader) -> Result<(), Retreat> {
+        let Some(counts) = &mut self.counts else { return reader.fetch(&mut self.reads).await };
+        let unanswered = self.reads.iter().enumerate().filter(|(_, read)| read.found.is_none());
+        let positions = Vec::from_iter(unanswered.map(|(position, _)| position));
+        reader.fetch(&mut self.reads).await?;
+        counts.add_answers(&self.reads, &positions);
+        Ok(())
     }
 
     /// Returns `None` if the pass is too much work for the calling task.
@@ -261,6 +290,7 @@ impl Run {
         let mut machine = Machine::new(plans, &self.parameters, *scope, budget);
         machine.stack.bytes_max = budget.effort.stack_bytes;
         machine.answers = &self.reads;
+        machine.counts = self.counts.is_some().then(RefCell::default);
         machine.requests = std::mem::take(&mut self.requests).into();
         machine.deferred_targets = suitability.volatile_targets.filter(|_| is_trial);
         let mut progress = Progress::NeedsRows;
@@ -275,6 +305,9 @@ impl Run {
             }
         }
         self.requests = machine.requests.take();
+        if let Some((counts, steps)) = self.counts.as_mut().zip(machine.counts.take()) {
+            counts.steps = steps.into_inner();
+        }
         drop(machine);
         self.requests.apply(&mut self.reads);
         if self.requests.is_excessive() { Progress::Retreats(Retreat::TooLarge) } else { progress }
@@ -292,7 +325,7 @@ fn is_early(scan: &TableScan<'_>) -> bool {
     scan.is_fixed && scan.supply.reach <= Reach::Equal
 }
 
-fn tables_of<'a, 'q>(select: &'a SelectPlan<'q>) -> Vec<&'a TableScan<'q>> {
+pub(super) fn tables_of<'a, 'q>(select: &'a SelectPlan<'q>) -> Vec<&'a TableScan<'q>> {
     let mut found = Vec::new();
     match select {
         SelectPlan::Rows(loops) => loops.tables(&mut found),
@@ -315,7 +348,7 @@ fn take_locked(rows: &mut [Vec<Value>], tables: &[u32]) -> Result<Vec<LockedRow>
     Ok(locked)
 }
 
-async fn on_worker<T: Send + 'static>(
+pub(super) async fn on_worker<T: Send + 'static>(
     host: &dyn Host,
     work: impl FnOnce(&Scope<'_>, &dyn Budget) -> Result<T> + Send + 'static,
 ) -> Result<T> {

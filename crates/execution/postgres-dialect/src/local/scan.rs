@@ -2,6 +2,7 @@
 
 use breccia_postgres_values::{Error, Result, Type, Value, order};
 
+use super::counts::Place;
 use super::index::{Equalities, Indexed, have_same_keys, key_of};
 use super::machine::{Flow, Machine, Next, at, finish};
 use super::memory::{Keys, Memo};
@@ -148,11 +149,16 @@ impl<'q> Scan<'q> {
         }
     }
 
-    pub(super) fn run(&'q self, machine: &Machine<'q>, next: Next<'_>) -> Flow {
+    /// Whether the rows are kept for further runs.
+    pub(super) fn is_stored(&self) -> bool {
         // An answer that depends on other rows is already stored, and has few others to skip.
         let is_looked_up = matches!(&self.via, Via::Table(_))
             && (!self.reads.is_empty() || self.equalities.probe.is_empty());
-        if self.is_limited || is_looked_up {
+        !self.is_limited && !is_looked_up
+    }
+
+    pub(super) fn run(&'q self, machine: &Machine<'q>, next: Next<'_>) -> Flow {
+        if !self.is_stored() {
             return self.stream(machine, next);
         }
         let memo = machine.scans.get(self, &|| Ok(Memo::default()))?;
@@ -190,9 +196,14 @@ impl<'q> Scan<'q> {
     }
 
     fn stream(&'q self, machine: &Machine<'q>, next: Next<'_>) -> Flow {
+        machine.count_run(self, Place::Scan);
         let next: Next<'_> = &mut || {
             machine.check()?;
-            if machine.all_hold(&self.filters)? { next() } else { Ok(()) }
+            if !machine.all_hold(&self.filters)? {
+                return Ok(());
+            }
+            machine.count_row(self, Place::Scan);
+            next()
         };
         match &self.via {
             Via::Table(scan) => machine.table_rows(scan, next),

@@ -2,6 +2,7 @@
 
 use breccia_postgres_values::{Body, Call, Error, Items, Result, Routine, Type, Value};
 
+use super::counts::Place;
 use super::machine::{Flow, Halt, Machine, Next, finish};
 use super::memory::{Charge, address};
 use super::planner::SelectPlan;
@@ -44,7 +45,10 @@ impl<'q> Machine<'q> {
 
     pub(super) fn grouped(&self, select: &'q Select, next: Next<'_>) -> Flow {
         match &select.grouping {
-            Some(grouping) => self.groups(select, grouping, next),
+            Some(grouping) => self.groups(select, grouping, &mut || {
+                self.count_row(grouping, Place::Groups);
+                next()
+            }),
             None => self.filtered(select, next),
         }
     }

@@ -4,44 +4,54 @@ use breccia_postgres_values::{Error, Result, Type, text};
 
 use super::settings::value;
 use super::{Command, Statement, query};
+use crate::explain::{Format, Options};
 use crate::syntax::{Parser, Token, syntax_error, tokenize};
 
 pub(super) fn explain(parser: &mut Parser<'_>) -> Result<Statement> {
-    let mut analyzes = false;
+    let mut options = Options::default();
     if parser.peek() == "(" && !parser.is_query_ahead(0) {
-        analyzes = parser
-            .enclosed_list(explain_option)?
-            .into_iter()
-            .flatten()
-            .next_back()
-            .unwrap_or(analyzes);
+        parser.expect("(")?;
+        explain_option(parser, &mut options)?;
+        while parser.eat(",") {
+            explain_option(parser, &mut options)?;
+        }
+        parser.expect(")")?;
     } else {
-        analyzes = parser.eat("analyze") || parser.eat("analyse");
+        options.analyzes = parser.eat("analyze") || parser.eat("analyse");
         parser.eat("verbose");
     }
     if matches!(parser.peek(), "execute" | "declare") {
         return Err(parser.unsupported("EXPLAIN of a statement that is not a query"));
     }
-    Command::Explain { analyzes }.with_query_or_write(parser.rest())
+    Command::Explain(options).with_query_or_write(parser.rest())
 }
 
-/// Returns the value of `analyze`. The other options only select details of PostgreSQL's plans.
-fn explain_option(parser: &mut Parser<'_>) -> Result<Option<bool>> {
+/// Reads an option. Most only select details of PostgreSQL's plans, and have no effect.
+fn explain_option(parser: &mut Parser<'_>, options: &mut Options) -> Result<()> {
     let name = parser.label()?;
     match name.as_str() {
-        "analyze" | "analyse" => flag(parser, &name).map(Some),
-        "buffers" | "costs" | "memory" | "settings" | "summary" | "timing" | "verbose" | "wal" => {
-            flag(parser, &name).map(|_| None)
+        "analyze" | "analyse" => options.analyzes = flag(parser, &name)?,
+        "costs" => options.has_estimates = flag(parser, &name)?,
+        "summary" => options.has_summary = flag(parser, &name)?,
+        "buffers" | "memory" | "settings" | "timing" | "verbose" | "wal" => {
+            flag(parser, &name)?;
         }
-        "format" => match value(parser)?.as_str() {
-            "text" => Ok(None),
-            format => Err(Error::unsupported(format_args!("the EXPLAIN format \"{format}\""))),
-        },
+        "format" => {
+            options.format = match value(parser)?.to_lowercase().as_str() {
+                "text" => Format::Text,
+                "json" => Format::Json,
+                format => {
+                    let error = Error::unsupported(format_args!("the EXPLAIN format \"{format}\""));
+                    return Err(error.with_hint("Use the format text or json."));
+                }
+            }
+        }
         "generic_plan" | "serialize" => {
-            Err(Error::unsupported(format_args!("the EXPLAIN option \"{name}\"")))
+            return Err(Error::unsupported(format_args!("the EXPLAIN option \"{name}\"")));
         }
-        _ => Err(syntax_error(format!("unrecognized EXPLAIN option \"{name}\""))),
+        _ => return Err(syntax_error(format!("unrecognized EXPLAIN option \"{name}\""))),
     }
+    Ok(())
 }
 
 /// Reads the value of a Boolean option in a list, which is true if it is omitted.

@@ -7,7 +7,7 @@ use super::block::{Sql, too_complex};
 use super::fold::constant;
 use super::form::Form;
 use super::native::{OPERANDS_MAX, condition};
-use super::program::{Definition, Operation, extract_inputs};
+use super::program::{Definition, Operation, extract_inputs, name_of};
 use super::query::Rows;
 use crate::tree::{Aggregate, Column, Expr, ExprKind, RoutineRef, Subquery, SubqueryKind, When};
 
@@ -127,7 +127,7 @@ impl Translator<'_> {
         let definition = Definition { form, inputs, operation, exprs };
         let known = self.programs.iter().position(|known| *known == definition);
         let number = known.filter(|_| !definition.is_volatile()).unwrap_or(self.programs.len());
-        let text = format!("{}({})", definition.name(number), arguments.join(", "));
+        let text = format!("{}({})", name_of(number), arguments.join(", "));
         if number == PROGRAMS_MAX {
             return Err(too_complex());
         }

@@ -65,8 +65,8 @@ pub(super) enum Operation {
 /// A call of a set-returning function.
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
 pub(super) struct Generator {
-    routine: RoutineRef,
-    arguments: Vec<Type>,
+    pub(super) routine: RoutineRef,
+    pub(super) arguments: Vec<Type>,
     result: Type,
     /// The number of columns. With several, an item is a record.
     width: usize,
@@ -114,7 +114,7 @@ impl Program {
                 .with_hint("Check that all nodes run the same version.")
         })?;
         let programs = definitions.into_iter().enumerate().map(|(number, definition)| Self {
-            name: definition.name(number),
+            name: name_of(number),
             definition,
             context: context.clone(),
         });
@@ -219,24 +219,15 @@ impl Program {
     }
 }
 
+pub(super) fn name_of(number: usize) -> String {
+    format!("pg_program_{number}")
+}
+
 fn pack(row: Value) -> Result<Value> {
     Form::Encoded.write(row, Type::RECORD)
 }
 
 impl Definition {
-    /// Includes the outermost function, so that plans are readable.
-    pub(super) fn name(&self, number: usize) -> String {
-        let is_word = |name: &str| name.starts_with(|first: char| first.is_ascii_lowercase());
-        let label = match (&self.operation, self.exprs.first().map(|expr| &expr.kind)) {
-            (Operation::Aggregate(call), _) => call.routine.name,
-            _ if self.form == Form::List => "rows",
-            _ if self.form == Form::Key => "key",
-            (_, Some(ExprKind::Call { routine, .. })) if is_word(routine.name) => routine.name,
-            _ => "expression",
-        };
-        format!("pg_{label}_{number}")
-    }
-
     pub(super) fn is_volatile(&self) -> bool {
         self.exprs.iter().any(Expr::is_volatile)
     }

@@ -16,13 +16,13 @@ use crate::tree::{
 use crate::{SystemTable, UserTable};
 
 /// The nominal type of a row that travels as an array of values with different types.
-const PACKED: Type = Type::UNKNOWN.array();
+pub(super) const PACKED: Type = Type::UNKNOWN.array();
 
 impl Translator<'_> {
     pub(super) fn source(&mut self, source: &Source) -> Result<Block> {
         match source {
-            Source::Table { table, view, columns, names } => {
-                self.table(table, view, columns, names)
+            Source::Table { table, view, columns, names, alias } => {
+                self.table(table, view, columns, names, alias.as_deref())
             }
             Source::System { table, columns } => self.system_table(table, columns),
             Source::Subquery { query, columns, .. } => {
@@ -45,6 +45,7 @@ impl Translator<'_> {
         view: &TableView,
         columns: &[Column],
         names: &[String],
+        own_alias: Option<&str>,
     ) -> Result<Block> {
         let source = match view {
             TableView::Current => identifier(&table.name),
@@ -58,6 +59,7 @@ impl Translator<'_> {
             }
         };
         let alias = self.name("t");
+        self.aliases.extend(own_alias.map(|own| (alias.clone(), own.to_owned())));
         let mut block = Block { from: Some(format!("{source} {alias}")), ..Block::default() };
         let needs_value = |column: &Column| column.ty == Type::JSONB && table.schema.is_none();
         for (column, name) in columns.iter().zip(names) {

@@ -99,6 +99,8 @@ pub struct CteId(pub u32);
 pub struct Cte {
     /// The ID by which sources read the rows.
     pub id: CteId,
+    /// The query's name.
+    pub name: String,
     /// Whether the query reads itself. Its body is then a union without order or limit, whose
     /// right side reads the previous iteration's rows through exactly one [`Source::Cte`].
     pub is_recursive: bool,
@@ -309,6 +311,8 @@ pub enum Source {
         columns: Vec<Column>,
         /// The name of each column in the view, regardless of aliases.
         names: Vec<String>,
+        /// The name that the statement gives the table.
+        alias: Option<String>,
     },
     /// A table of the catalog.
     System {

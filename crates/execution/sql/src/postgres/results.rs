@@ -3,12 +3,12 @@
 use std::collections::VecDeque;
 
 use breccia_postgres_dialect::Translation;
-use breccia_postgres_values::{Error, Result, SqlState, Type, Value};
+use breccia_postgres_values::{Error, Result, SqlState, Value};
 use breccia_types::reduce::Coverage;
 use datafusion::arrow::array::RecordBatch;
 use futures::TryStreamExt;
 
-use super::{Event, Mode, arrays, error_of};
+use super::{Event, arrays, error_of};
 use crate::limits::RESULT_BATCH_BYTES;
 use crate::overlay::Overlay;
 use crate::query::Answer;
@@ -16,7 +16,6 @@ use crate::query::Answer;
 /// The output of a query that has not been delivered yet.
 pub(crate) struct Results {
     translation: Translation,
-    mode: Mode,
     /// The rest of the current batch.
     batch: Option<RecordBatch>,
     /// The source of further batches.
@@ -29,15 +28,9 @@ pub(crate) struct Results {
 }
 
 impl Results {
-    pub(crate) fn new(
-        translation: Translation,
-        mode: Mode,
-        answer: Answer,
-        locker: Option<Overlay>,
-    ) -> Self {
+    pub(crate) fn new(translation: Translation, answer: Answer, locker: Option<Overlay>) -> Self {
         Self {
             translation,
-            mode,
             batch: None,
             answer: Some(answer),
             warnings: VecDeque::new(),
@@ -52,10 +45,12 @@ impl Results {
                 return Ok(Some(Event::Warning(warning)));
             }
             if let Some(batch) = self.batch.take().filter(|batch| batch.num_rows() > 0) {
-                let rows = if self.mode == Mode::Rows { self.rows(&batch)? } else { plan(&batch)? };
-                return Ok(Some(Event::Rows(rows)));
+                return Ok(Some(Event::Rows(self.rows(&batch)?)));
             }
             let Some(answer) = &mut self.answer else { return Ok(None) };
+            if let Some(plan) = answer.report.plan.take() {
+                return Ok(Some(Event::Plan(plan)));
+            }
             let batch = answer.batches.try_next().await.map_err(error_of)?;
             let coverage = answer.report.coverage();
             match batch {
@@ -115,19 +110,4 @@ impl Results {
         }
         Ok(rows)
     }
-}
-
-/// Lists each place where a part of the query runs, followed by the operators of that part.
-fn plan(batch: &RecordBatch) -> Result<Vec<Vec<Value>>> {
-    let mut lines = Vec::new();
-    let mut part = Vec::new();
-    for at in 0..batch.num_rows() {
-        arrays::read_row(batch.columns(), &[Type::TEXT; 2], at, &mut part)?;
-        for (text, indent) in part.iter().zip(["", "  "]) {
-            lines.extend(
-                text.text()?.lines().map(|line| vec![Value::from(format!("{indent}{line}"))]),
-            );
-        }
-    }
-    Ok(lines)
 }

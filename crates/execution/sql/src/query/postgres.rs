@@ -9,6 +9,7 @@ use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use super::{Asked, Sql};
 use crate::nesting;
 use crate::overlay::Overlay;
+use crate::postgres::plan::Aliases;
 use crate::postgres::results::Results;
 use crate::postgres::{Event, Mode, error_of, with_advice};
 
@@ -65,11 +66,12 @@ impl Sql {
             programs: Some(Arc::clone(&translation.programs)),
             described_tables: translation.tables.clone(),
             tries_short_path: false,
+            aliases: (mode != Mode::Rows).then(|| Arc::new(Aliases(translation.aliases.clone()))),
             ..self
         };
         let meter = Arc::default();
         let answer = engine.query_with(&sql, Vec::new(), &asked, &meter).await.map_err(error_of)?;
-        Ok(Results::new(translation, mode, answer, locker))
+        Ok(Results::new(translation, answer, locker))
     }
 }
 

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use breccia_postgres_dialect::explain::Node;
 use breccia_types::reduce::Coverage;
 
 use crate::gather::StageReports;
@@ -14,6 +15,8 @@ pub struct Report {
     pub(super) stages: Arc<parking_lot::Mutex<Arc<StageReports>>>,
     pub(super) notes: Vec<String>,
     pub(super) is_short: bool,
+    /// The plan of a translated query that is explained.
+    pub(crate) plan: Option<Box<Node>>,
 }
 
 /// Statistics on the data that one stage has read and returned.

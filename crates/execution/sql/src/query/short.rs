@@ -70,7 +70,12 @@ fn streamed(answer: ShortAnswer, began: Instant) -> Answer {
         took: began.elapsed(),
     };
     let stages = Arc::new(Mutex::new(BTreeMap::from([(0, stage)])));
-    let report = Report { stages: Arc::new(Mutex::new(stages)), notes: Vec::new(), is_short: true };
+    let report = Report {
+        stages: Arc::new(Mutex::new(stages)),
+        notes: Vec::new(),
+        is_short: true,
+        plan: None,
+    };
     let schema = batch.schema();
     let batches = stream::iter((batch.num_rows() > 0).then_some(Ok(batch))).boxed();
     Answer { schema, batches, report }

@@ -1,12 +1,12 @@
 //! Describes how a write runs.
 
 use std::sync::Arc;
+use std::time::Instant;
 
+use breccia_postgres_dialect::Analyzed;
+use breccia_postgres_dialect::explain::{Actual, Executor, Explanation, Node, Options, Target};
 use breccia_postgres_dialect::write::{Keys, Operation, Outcome, PassWork, Write, Written};
-use breccia_postgres_dialect::{Analyzed, local};
-use breccia_postgres_values::{Result, Value, quote_identifier};
-use breccia_sql::postgres::Mode;
-use futures::TryStreamExt;
+use breccia_postgres_values::Result;
 use futures::future::BoxFuture;
 
 use super::{allows_short_path, is_non_atomic, pass};
@@ -25,49 +25,59 @@ struct Strategy<'a> {
 }
 
 impl Statements {
-    /// Returns a write's plan as rows of one text column. With `analyzes`, the write also runs.
+    /// Returns the output of `explain` for a write, which also runs if the options say so.
     ///
     /// # Errors
     /// As [`Statements::write`].
     pub fn explain<'a>(
         &'a self,
         write: &'a Arc<Write>,
-        analyzes: bool,
+        options: Options,
         request: Request<'a>,
     ) -> BoxFuture<'a, Result<Outcome>> {
         Box::pin(async move {
             self.sql.check_available().await?;
             self.check_may_write(write)?;
-            let mut lines = request.interruptible(self.plan_lines(write, request)).await?;
+            let describing = self.explanation(write, options.analyzes, request);
+            let mut explanation = request.interruptible(describing).await?;
             let mut count = 0;
-            if analyzes {
+            if options.analyzes {
+                let began = Instant::now();
                 let Outcome::Done(written) = self.write(write, request).await? else {
                     return Ok(Outcome::Outdated);
                 };
                 count = written.count;
-                lines.push(format!("Rows changed: {count}"));
+                explanation.elapsed = Some(began.elapsed());
+                explanation.plan.actual = Some(Actual { rows: count, loops: 1, rows_read: None });
             }
-            let rows = lines.into_iter().map(|line| vec![Value::from(line)]).collect();
-            Ok(Outcome::Done(Written { count, rows }))
+            Ok(Outcome::Done(Written { count, rows: explanation.rows(options) }))
         })
     }
 
-    async fn plan_lines(&self, write: &Write, request: Request<'_>) -> Result<Vec<String>> {
+    /// With `analyzes`, the write's query runs once more for its measurements, before the write.
+    async fn explanation(
+        &self,
+        write: &Write,
+        analyzes: bool,
+        request: Request<'_>,
+    ) -> Result<Explanation> {
         let Strategy { description, query } = strategy(write, request).await?;
-        let table = quote_identifier(&write.table.name);
-        let mut lines = vec![format!("{} on {table}: {description}", write.verb())];
-        match query {
-            Some(query) if local::can_run(query) => lines.push("  Evaluate on this node".into()),
-            Some(query) => {
-                let plan = self.translated(query, Mode::Explain, request).await?;
-                let rows = plan.try_concat().await?;
-                for line in rows.iter().flatten() {
-                    lines.push(format!("  {}", line.text()?));
-                }
-            }
-            None => {}
+        let mut plan = Node::new("ModifyTable", Vec::new());
+        plan.operation = Some(match write.verb() {
+            "INSERT" => "Insert",
+            "UPDATE" => "Update",
+            _ => "Delete",
+        });
+        plan.target = Some(Target::table(&write.table.name, None));
+        plan.shards = (description == COMMAND).then_some(1);
+        plan.add_text("Method", description.to_owned());
+        let mut executor = Executor::Rows;
+        if let Some(query) = query {
+            let input;
+            (input, executor) = self.plan(query, analyzes, request).await?;
+            plan.children.push(input);
         }
-        Ok(lines)
+        Ok(Explanation { plan, executor, elapsed: None })
     }
 }
 

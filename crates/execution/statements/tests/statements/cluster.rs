@@ -8,6 +8,7 @@ use breccia_node::passes::PassRequest;
 use breccia_node::{Node, NodeConfig, StatementId};
 use breccia_postgres_dialect::catalog::SettingEntry;
 use breccia_postgres_dialect::ddl::{DdlSyntax, Defined};
+use breccia_postgres_dialect::explain::{Explanation, Options};
 use breccia_postgres_dialect::syntax::tokenize;
 use breccia_postgres_dialect::tree::Output;
 use breccia_postgres_dialect::write::{
@@ -106,6 +107,29 @@ impl Client {
         Err(write::outdated())
     }
 
+    /// Returns the plan of a query or a write.
+    pub(crate) async fn explain(&self, sql: &str) -> String {
+        self.explain_with(sql, Options::default()).await
+    }
+
+    pub(crate) async fn explain_with(&self, sql: &str, options: Options) -> String {
+        let host = self.host().await;
+        let request = self.request(&host, sql);
+        let rows = if WriteSyntax::is_write(&tokenize(sql).unwrap()) {
+            let write = host.analyze(sql).unwrap();
+            match self.statements.explain(&write, options, request).await.unwrap() {
+                Outcome::Done(written) => written.rows,
+                Outcome::Outdated => panic!("the table has changed"),
+            }
+        } else {
+            let query = analyze(&QuerySyntax::parse(sql).unwrap(), &[], &host.scope()).unwrap();
+            let planned = self.statements.plan(&Arc::new(query), options.analyzes, request).await;
+            let (plan, executor) = planned.unwrap_or_else(|error| panic!("{sql}: {error}"));
+            Explanation { plan, executor, elapsed: None }.rows(options)
+        };
+        Vec::from_iter(rows.iter().flatten().map(|line| line.text().unwrap())).join("\n")
+    }
+
     async fn attempt(&self, sql: &str) -> Result<Option<Vec<String>>> {
         let host = self.host().await;
         let request = self.request(&host, sql);
@@ -146,6 +170,7 @@ impl Client {
             match event {
                 Event::Rows(rows) => lines.extend(show(&rows, &analyzed.query.outputs)),
                 Event::Warning(warning) => return Err(warning),
+                Event::Plan(plan) => panic!("{plan:?}"),
             }
         }
         Ok(lines)

@@ -114,9 +114,6 @@ async fn an_upsert_in_a_block_reports_another_constraint_only_if_its_arbiter_is_
 async fn a_row_is_found_by_its_unique_column_through_an_index() {
     let client = Client::new(&node().await);
     client.run(CREATE).await.unwrap();
-    let host = client.host().await;
-    let sql = "delete from t where s = 'a'";
-    let write = host.analyze(sql).unwrap();
-    let plan = client.statements.explain(&write, false, client.request(&host, sql)).await.unwrap();
-    assert!(format!("{plan:?}").contains("the index"), "{plan:?}");
+    let plan = client.explain("delete from t where s = 'a'").await;
+    assert!(plan.contains("Index Scan using t_s_key"), "{plan}");
 }

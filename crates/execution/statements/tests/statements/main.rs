@@ -5,6 +5,7 @@ mod blocks;
 mod cluster;
 mod conflicts;
 mod ddl;
+mod explain;
 mod interactions;
 mod overlay;
 mod reads;

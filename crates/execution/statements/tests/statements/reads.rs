@@ -3,15 +3,12 @@
 use std::sync::Arc;
 
 use breccia_node::{Credentials, Node};
-use breccia_postgres_dialect::write::Host;
-use breccia_postgres_dialect::{QuerySyntax, analyze, translate};
 use breccia_schema::{Alteration, Change, ColumnId, Rewrite, Schema};
 use breccia_shard::rules::TableRules;
 use breccia_shard::schema_rules::SchemaRule;
-use breccia_sql::postgres::{Event, Mode};
 use breccia_sql::{Answer, Asked};
 use breccia_types::kv::{KvWrite, Scan};
-use breccia_types::reduce::{KeyRange, Misfits};
+use breccia_types::reduce::KeyRange;
 use breccia_types::transaction::Step;
 use breccia_types::{AccessMode, Grant, Right, Table};
 use futures::TryStreamExt;
@@ -41,16 +38,6 @@ async fn query(client: &Client, sql: &str) -> Answer {
     answer
 }
 
-/// Explains a query in PostgreSQL's dialect, as a write would run it.
-async fn plan(client: &Client, sql: &str) -> String {
-    let host = client.host().await;
-    let analyzed = analyze(&QuerySyntax::parse(sql).unwrap(), &[], &host.scope()).unwrap();
-    let translation = translate(&analyzed, &[], &host.scope()).unwrap();
-    let asked = Asked { misfits: Misfits::Refuse, ..Asked::default() };
-    let events = client.sql.query_postgres(translation, asked, Mode::Explain);
-    format!("{:?}", events.try_collect::<Vec<Event>>().await.unwrap())
-}
-
 #[tokio::test]
 async fn columns_of_every_type_have_the_values_and_the_order_of_postgresql() {
     let client = client_after(&[]).await;
@@ -61,7 +48,7 @@ async fn columns_of_every_type_have_the_values_and_the_order_of_postgresql() {
 }
 
 #[tokio::test]
-async fn lookups_by_keys_and_indexes_of_every_type_take_the_short_path() {
+async fn lookups_by_keys_and_indexes_of_every_type_run_in_the_row_executor() {
     let client = client_after(&[
         "create table t (s varchar(9), c char(3), u uuid, d date, z timestamptz, i int2, n int,
          primary key (s, c, u, d, z, i))",
@@ -73,14 +60,14 @@ async fn lookups_by_keys_and_indexes_of_every_type_take_the_short_path() {
     let prefix = "s = 'a/b' and c = 'c ' and u = 'A0EEBC999C0B4EF8BB6D6BB9BD380A11'
                   and d = '2026-02-01' and z = '2026-02-01 09:00Z'";
     for (condition, route) in [
-        (format!("{prefix} and i = -1"), "gets 1 key"),
-        (format!("{prefix} and i in (-1, 2)"), "gets 2 keys"),
-        (format!("{prefix} order by i desc limit 1"), "reads a range of the primary key"),
-        ("n = 7".to_owned(), "looks up the index"),
+        (format!("{prefix} and i = -1"), "Index Scan using t_pkey on t  (rows=1 shards=1)"),
+        (format!("{prefix} and i in (-1, 2)"), "(i = ANY (ARRAY[-1, 2]))"),
+        (format!("{prefix} order by i desc limit 1"), "sort by i DESC, limit"),
+        ("n = 7".to_owned(), "Index Scan using t_n_idx"),
     ] {
         let sql = format!("select n from t where {condition}");
-        let plan = plan(&client, &sql).await;
-        assert!(plan.contains(route), "{sql}: {plan}");
+        let plan = client.explain(&sql).await;
+        assert!(plan.contains(route) && plan.ends_with("Executor: rows"), "{sql}: {plan}");
         assert_eq!(client.answer(&sql).await, "7");
     }
 }

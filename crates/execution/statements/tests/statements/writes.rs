@@ -113,11 +113,10 @@ async fn prepared_writes_by_key_are_light_and_others_use_indexes() {
         ["update t set n = n + 1 where id = 1", "one command"],
         ["update t set s = upper(s) where id = 1", "guarded rows"],
         ["update t set n = n + d from (select 1 d) v where id = d", "the shards evaluate"],
-        ["delete from t where s = 'b'", "the index"],
+        ["delete from t where s = 'b'", "Index Scan using t_s_idx"],
     ] {
-        let write = host.analyze(sql).unwrap();
-        let plan = client.statements.explain(&write, false, client.request(&host, sql)).await;
-        assert!(format!("{:?}", plan.unwrap()).contains(expected), "{sql}");
+        let plan = client.explain(sql).await;
+        assert!(plan.contains(expected), "{plan}");
     }
     expect(&client, &[["select sum(n), min(s) from t", "0|a"]]).await;
 }

@@ -24,8 +24,8 @@ impl Connection<'_> {
     ) -> Result<Started> {
         let tag = match command {
             Command::Show(name) => return self.show(name.as_deref(), portal).map(Started::Rows),
-            Command::Explain { analyzes } => {
-                return self.explain(portal, *analyzes).await.map(Started::Rows);
+            Command::Explain(options) => {
+                return self.explain(portal, *options).await.map(Started::Rows);
             }
             Command::Execute(name) => return self.execute(name, portal).await,
             Command::Fetch(fetch) => return self.fetch(fetch, portal, may_suspend).await,

@@ -93,7 +93,7 @@ impl Connection<'_> {
             Some(Command::Fetch(fetch)) if !fetch.is_move => {
                 self.portals.get(&fetch.cursor).and_then(|cursor| cursor.columns.clone())
             }
-            Some(Command::Explain { .. }) => Some(text_columns(&["QUERY PLAN"])),
+            Some(Command::Explain(options)) => Some([options.column()].into()),
             Some(Command::Show(None)) => Some(text_columns(&["name", "setting", "description"])),
             Some(Command::Show(Some(name))) => {
                 self.settings.show(name)?;
@@ -233,7 +233,7 @@ impl Sink<'_, '_> {
     }
 }
 
-pub(crate) fn text_columns(names: &[&str]) -> Arc<[Output]> {
+fn text_columns(names: &[&str]) -> Arc<[Output]> {
     let column = |&name: &&str| Output {
         name: name.to_owned(),
         ty: Type::TEXT,

@@ -1,18 +1,20 @@
 //! Starts queries, in the row interpreter or on the cluster.
 
 use std::sync::Arc;
+use std::time::Instant;
 
+use breccia_postgres_dialect::explain::{Executor, Explanation, Node, Options};
 use breccia_postgres_dialect::local::Executed;
 use breccia_postgres_dialect::reading::Reader;
 use breccia_postgres_dialect::{Budget, Catalog, Scope, local, translate};
 use breccia_postgres_values::{Error, Result, Value, meter};
 use breccia_resources::memory::charge_reads_to;
+use futures::TryStreamExt;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
 use super::Connection;
-use super::portals::Sink;
-use crate::backend::{QueryMode, QueryOptions, Results};
+use crate::backend::{QueryEvent, QueryMode, QueryOptions, Results};
 use crate::execution::Execution;
 use crate::memory::row_bytes;
 use crate::portal::{Portal, Rows};
@@ -22,7 +24,7 @@ use crate::session::{SessionBudget, SessionView};
 /// Light work that turns out to need more memory than this starts again on a worker.
 const LIGHT_MEMORY_BYTES_MAX: usize = 512 << 10;
 
-impl Connection<'_> {
+impl<'s> Connection<'s> {
     pub(super) async fn start_query(
         &mut self,
         plan: &Arc<Plan>,
@@ -48,29 +50,63 @@ impl Connection<'_> {
         .await
     }
 
-    pub(super) async fn explain(&mut self, portal: &Portal, analyzes: bool) -> Result<Rows> {
+    pub(super) async fn explain(&mut self, portal: &Portal, options: Options) -> Result<Rows> {
         let columns = portal.columns.clone().unwrap_or_default();
-        let memory = self.socket.account().reservation();
-        let mode = if analyzes { QueryMode::ExplainAnalyze } else { QueryMode::Explain };
-        if portal.prepared.write.is_some() {
-            let completed = self.write(&portal.prepared, &portal.parameters, None).await?;
-            return Ok(Rows::complete(columns, completed.rows, memory));
-        }
-        let plan = portal.prepared.plan()?;
-        if !plan.is_local {
-            if analyzes {
+        let rows = if portal.prepared.write.is_some() {
+            self.write(&portal.prepared, &portal.parameters, None).await?.rows
+        } else {
+            let plan = portal.prepared.plan()?;
+            Box::pin(self.explanation(plan, &portal.parameters, options.analyzes))
+                .await?
+                .rows(options)
+        };
+        Ok(Rows::complete(columns, rows, self.socket.account().reservation()))
+    }
+
+    async fn explanation(
+        &mut self,
+        plan: &Arc<Plan>,
+        parameters: &Arc<[Value]>,
+        analyzes: bool,
+    ) -> Result<Explanation> {
+        let began = Instant::now();
+        if analyzes {
+            self.fix_isolation()?;
+            if !plan.is_local {
                 self.admit_query(plan)?;
             }
-            let results = self.submit(plan, &portal.parameters, mode).await?;
-            return Ok(Rows::streamed(columns, results, memory));
         }
-        let mut line = "Evaluate on this node".to_owned();
-        if analyzes {
-            let mut rows = self.start_query(plan, &portal.parameters).await?;
-            let count = self.deliver(&mut rows, None, Sink::Discard).await?;
-            line = format!("{line} (rows={count})");
+        let cancel = CancellationToken::new();
+        let host = self.row_host(&cancel).await?;
+        let reader = self.reader(plan);
+        let describing = local::explain(&plan.analyzed, parameters, &host, reader, analyzes);
+        let memory = Arc::new(host.account.reservation());
+        let small = self.socket.wait(charge_reads_to(memory, Box::pin(describing))).await?;
+        self.settings = host.session.settings.into_inner();
+        let (plan, executor) = match small {
+            Some(plan) => (plan, Executor::Rows),
+            None => (self.analytical_plan(plan, parameters, analyzes).await?, Executor::Analytical),
+        };
+        Ok(Explanation { plan, executor, elapsed: analyzes.then(|| began.elapsed()) })
+    }
+
+    async fn analytical_plan(
+        &mut self,
+        plan: &Arc<Plan>,
+        parameters: &Arc<[Value]>,
+        analyzes: bool,
+    ) -> Result<Node> {
+        let mode = if analyzes { QueryMode::ExplainAnalyze } else { QueryMode::Explain };
+        let mut events = self.submit(plan, parameters, mode).await?;
+        let mut found = None;
+        while let Some(event) = self.socket.wait(events.try_next()).await? {
+            match event {
+                QueryEvent::Plan(plan) => found = Some(*plan),
+                QueryEvent::Warning(warning) => self.socket.responses.warning(&warning)?,
+                QueryEvent::Rows(_) => {}
+            }
         }
-        Ok(Rows::complete(columns, vec![vec![line.into()]], memory))
+        found.ok_or_else(|| Error::internal("the engine has returned no plan"))
     }
 
     /// Runs a query in the row executor, or returns `None` if it needs the analytical engine.
@@ -79,24 +115,32 @@ impl Connection<'_> {
         plan: &Plan,
         parameters: &Arc<[Value]>,
     ) -> Result<Option<Executed>> {
-        let catalog = self.catalog().await?;
+        let cancel = CancellationToken::new();
+        let host = self.row_host(&cancel).await?;
         let Some(mut reader) = self.reader(plan) else { return Ok(None) };
-        let shared = self.shared;
-        let host = Execution {
-            catalog,
-            context: self.context(),
-            session: self.session(),
-            workers: &shared.workers,
-            account: self.socket.account().clone(),
-            is_buffered: false,
-            cancel: &CancellationToken::new(),
-            notify: &drop,
-        };
         let running = Box::pin(local::execute(&plan.analyzed, parameters, &host, &mut *reader));
         let memory = Arc::new(host.account.reservation());
         let executed = self.socket.wait(charge_reads_to(memory, running)).await?;
         self.settings = host.session.settings.into_inner();
         Ok(executed)
+    }
+
+    /// Returns the scope and the workers for one run of the row executor.
+    async fn row_host<'h>(&mut self, cancel: &'h CancellationToken) -> Result<Execution<'h>>
+    where
+        's: 'h,
+    {
+        let shared = self.shared;
+        Ok(Execution {
+            catalog: self.catalog().await?,
+            context: self.context(),
+            session: self.session(),
+            workers: &shared.workers,
+            account: self.socket.account().clone(),
+            is_buffered: false,
+            cancel,
+            notify: &drop,
+        })
     }
 
     fn reader(&self, plan: &Plan) -> Option<Box<dyn Reader>> {

@@ -142,7 +142,7 @@ impl Connection<'_> {
     /// Fails if the transaction does not allow a statement. Returns whether it commits by itself.
     fn admit_write(&mut self, prepared: &Prepared) -> Result<bool> {
         let verb = match (&prepared.command, &prepared.write) {
-            (Some(Command::Explain { analyzes: false }), _) => return Ok(false),
+            (Some(Command::Explain(options)), _) if !options.analyzes => return Ok(false),
             (Some(Command::Define(syntax)), _) if syntax.is_hint() => {
                 if syntax.tag() == "VACUUM" && self.transaction().block != Block::Single {
                     let message = "VACUUM cannot run inside a transaction block";

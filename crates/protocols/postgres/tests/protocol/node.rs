@@ -6,10 +6,11 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use breccia_postgres::{
-    Backend, CancelKey, CatalogFuture, Change, Database, Login, QueryEvent, QueryOptions, Results,
-    StatementRecord, Stream, WriteRequest,
+    Backend, CancelKey, CatalogFuture, Change, Database, Login, QueryEvent, QueryMode,
+    QueryOptions, Results, StatementRecord, Stream, WriteRequest,
 };
 use breccia_postgres_dialect::ddl::{DdlSyntax, Defined};
+use breccia_postgres_dialect::explain;
 use breccia_postgres_dialect::write::{Isolation, Outcome, Written};
 use breccia_postgres_dialect::{Catalog, TableColumn, Translation, UserTable};
 use breccia_postgres_values::{Error, Modifier, Result, SqlState, Type, Value, text};
@@ -155,6 +156,10 @@ impl Database for MockNode {
         let mut state = self.state();
         state.calls.push("query");
         state.options = options;
+        if options.mode != QueryMode::Rows {
+            let plan = Box::new(explain::Node::new("Seq Scan", Vec::new()));
+            return stream::iter([Ok(QueryEvent::Plan(plan))]).boxed();
+        }
         let running = Arc::clone(&state.running);
         let rows = stream::iter(1_u64..).map(move |number| {
             let _held = &running;

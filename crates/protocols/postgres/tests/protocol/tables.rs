@@ -63,8 +63,9 @@ async fn settings_and_explain_reach_the_node() {
     client.exchange("Q set breccia.strict = on; set breccia.skip_unfit_rows = on").await;
     client.exchange("Q set breccia.max_staleness = '2s'").await;
     client.exchange("Q set breccia.consistency = snapshot").await;
-    let responses = client.exchange("Q explain (analyze, costs off) select _key from three").await;
-    assert_eq!(responses, "T(QUERY PLAN:25) D(1) D(2) D(3) C(EXPLAIN) Z(I)");
+    let responses =
+        client.exchange("Q explain (analyze, costs off, summary off) select _key from three").await;
+    assert_eq!(responses, "T(QUERY PLAN:25) D(Seq Scan) D(Executor: analytical) C(EXPLAIN) Z(I)");
     let expected = QueryOptions {
         mode: QueryMode::ExplainAnalyze,
         skips_unfit_rows: true,

@@ -106,9 +106,9 @@ impl NodeDatabase {
         request: Request<'a>,
     ) -> BoxFuture<'a, Result<Outcome>> {
         match change {
-            Change::Rows { write, mode: QueryMode::Rows } => self.statements.write(write, request),
-            Change::Rows { write, mode } => {
-                self.statements.explain(write, mode == QueryMode::ExplainAnalyze, request)
+            Change::Rows { write, explain: None } => self.statements.write(write, request),
+            Change::Rows { write, explain: Some(options) } => {
+                self.statements.explain(write, options, request)
             }
             Change::Copy { target, data } => {
                 let copying = self.statements.copy(target, data, request);
@@ -208,6 +208,7 @@ impl Database for NodeDatabase {
             Ok(match event {
                 Event::Rows(rows) => QueryEvent::Rows(rows),
                 Event::Warning(warning) => QueryEvent::Warning(warning),
+                Event::Plan(plan) => QueryEvent::Plan(plan),
             })
         }))
     }

@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use breccia_node::{Credentials, Node};
 use breccia_postgres_dialect::catalog::SettingEntry;
+use breccia_postgres_dialect::explain::{Executor, Explanation, Options};
 use breccia_postgres_dialect::{Catalog, Scope, Session, Statement, analyze, parse, translate};
-use breccia_postgres_values::{Context, Error, Result, Timestamp, Type, Value, text};
+use breccia_postgres_values::{Context, Error, Result, Timestamp, Value, text};
 use breccia_sql::Asked;
 use breccia_sql::postgres::{Event, Mode, user_table};
 use breccia_testkit::cluster::{SHARDS, shut_down};
@@ -91,7 +92,7 @@ async fn run(
         Vec::from_iter(values.map(|(value, ty)| text::parse(value, *ty, context).unwrap()));
     let translation = translate(&analyzed, &values, &scope)?;
     let show = |(at, value): (usize, &Value)| {
-        let ty = if mode == Mode::Rows { analyzed.query.outputs[at].ty } else { Type::TEXT };
+        let ty = analyzed.query.outputs[at].ty;
         if value.is_null() {
             "null".to_owned()
         } else {
@@ -104,6 +105,12 @@ async fn run(
     while let Some(event) = events.try_next().await? {
         match event {
             Event::Warning(warning) => lines.push(warning.to_string()),
+            Event::Plan(plan) => {
+                let explanation =
+                    Explanation { plan: *plan, executor: Executor::Analytical, elapsed: None };
+                let rows = explanation.rows(Options::default());
+                lines.extend(rows.iter().flatten().map(|line| line.text().unwrap().to_owned()));
+            }
             Event::Rows(rows) => {
                 for row in rows {
                     lines.push(Vec::from_iter(row.iter().enumerate().map(show)).join("|"));
@@ -151,20 +158,28 @@ async fn programs_and_their_errors_cross_nodes() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn lookups_take_the_short_path_and_scans_use_keys_indexes_and_native_sums() {
+async fn scans_use_keys_and_indexes_and_aggregate_on_the_shards() {
     let node = node().await;
     fill(&node).await;
     index(&node, "t", "d at").await;
     let catalog = catalog_of(&node).await;
     for (query, parameter, expected) in [
-        ("select *, upper(s) from t where _key = $1", "000001", "gets 1 key"),
-        ("select 1 from t where _key = any ($1)", "{a,b}", "gets 2 keys"),
-        ("select j from t where d = $1", "1.5", "looks up the index d"),
-        ("select a from t where at <= now() order by at limit $1", "5", "looks up the index at"),
-        ("select count(*) from t where d = $1 and a % 2 = 0", "2", "uses the index d"),
-        ("select max(a % 2) from t where _key like $1 || '%'", "00", "prefix=00"),
-        ("select count(j) from t where _key like $1 || '%'", "00", "prefix=00"),
-        ("select s, sum(a) from t where b = $1 group by s", "t", "sum(pg_widen("),
+        ("select *, upper(s) from t where _key = $1", "000001", "Keys: [000001]"),
+        ("select 1 from t where _key = any ($1)", "{a,b}", "Keys: [a, b]"),
+        ("select j from t where d = $1", "1.5", "Index Scan using d on t"),
+        (
+            "select a from t where at <= now() order by at limit $1",
+            "5",
+            "at: 1 range, in order until 5",
+        ),
+        ("select count(*) from t where d = $1 and a % 2 = 0", "2", "Index Scan using d on t"),
+        ("select max(a % 2) from t where _key like $1 || '%'", "00", "Keys: [00*]"),
+        ("select count(j) from t where _key like $1 || '%'", "00", "Keys: [00*]"),
+        (
+            "select s, sum(a) from t where b = $1 group by s",
+            "t",
+            "On Shards: filter, partial aggregate",
+        ),
     ] {
         let lines =
             run(&node, &catalog, query, &[parameter], Mode::Explain, Asked::default()).await;
@@ -296,9 +311,10 @@ async fn explain_keeps_the_quotes_in_the_names_of_columns() {
     let node = node().await;
     loaded(&node, "t", r#"a""b:text c\"d:text"#, ["{}"]).await;
     let catalog = catalog_of(&node).await;
-    let lines = run(&node, &catalog, "table t", &[], Mode::ExplainAnalyze, Asked::default()).await;
+    let query = "select * from t order by 2, 3";
+    let lines = run(&node, &catalog, query, &[], Mode::ExplainAnalyze, Asked::default()).await;
     let plan = lines.unwrap().concat();
-    assert!(plan.contains(r#"columns=[_key, a""b, c\"d]"#), "{plan}");
+    assert!(plan.contains(r#"Sort Key: "a""""b", "c\""d""#), "{plan}");
 }
 
 #[tokio::test]
