@@ -23,6 +23,10 @@ use crate::scatter::Scatter;
 /// of a whole page is smaller.
 const CHUNK_BYTES_MIN: usize = 64 << 10;
 
+/// A shard that has supplied consecutive rows is asked for this many times as much again, because
+/// a partition rule may keep many neighboring keys in one shard.
+const RUN_FACTOR: usize = 4;
+
 /// A source of pages of rows, by shard.
 pub trait PageSource<R = Row>: Send + Sync {
     /// Returns the next rows of a shard: at most `scan.limit` rows after the scan's cursor, in the
@@ -79,6 +83,7 @@ pub async fn merged_page<R: Scanned + Send + Sync>(
         next: BTreeMap::new(),
         last: BTreeMap::new(),
         buffered_bytes: 0,
+        run: Run::default(),
         scan,
     };
     let mut page = Page::default();
@@ -120,6 +125,16 @@ struct PageMerge<'s, R> {
     last: BTreeMap<Cursor, usize>,
     /// The total bytes of the rows in all buffers.
     buffered_bytes: usize,
+    run: Run,
+}
+
+/// The last rows of the page that have come from one shard.
+#[derive(Default)]
+struct Run {
+    /// The index of the shard's buffer.
+    at: usize,
+    rows: usize,
+    bytes: usize,
 }
 
 /// The rows that one shard has sent and that have not been returned yet.
@@ -185,13 +200,17 @@ impl<R: Scanned + Send + Sync> PageMerge<'_, R> {
     fn share_of(&self, room: PageBudget) -> PageBudget {
         let shards = (self.next.len() + self.run_out.len()).max(1);
         let even = room.rows.div_ceil(shards);
-        let rows = (even + 2 * even.isqrt() + 1).min(room.rows).min(PAGE_ROWS_MAX);
+        let rows = even + 2 * even.isqrt() + 1;
         let share = |bytes: usize| {
             let even = bytes.div_ceil(shards);
             even.saturating_add(even / 2).min(bytes)
         };
         let bytes = share(room.bytes).max(share(self.limits.bytes_max).min(CHUNK_BYTES_MIN));
-        PageBudget { rows, bytes }
+        // After the first row, only the buffer of the run can be empty.
+        PageBudget {
+            rows: rows.max(RUN_FACTOR * self.run.rows).min(room.rows).min(PAGE_ROWS_MAX),
+            bytes: bytes.max((RUN_FACTOR * self.run.bytes).min(room.bytes)),
+        }
     }
 
     fn receive(&mut self, at: usize, page: Page<R>) -> Result<(), RequestError> {
@@ -274,7 +293,13 @@ impl<R: Scanned + Send + Sync> PageMerge<'_, R> {
             return Ok(None);
         };
         let row = head.rows.pop_front();
-        self.buffered_bytes -= row.as_ref().map_or(0, Scanned::bytes);
+        let bytes = row.as_ref().map_or(0, Scanned::bytes);
+        self.buffered_bytes -= bytes;
+        if self.run.at != at {
+            self.run = Run { at, ..Run::default() };
+        }
+        self.run.rows += 1;
+        self.run.bytes += bytes;
         if head.rows.is_empty() {
             self.last.remove(&place);
         }

@@ -192,6 +192,15 @@ async fn shards_that_hold_alike_send_little_more_than_the_page() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_shard_that_has_the_whole_page_is_asked_few_times() {
+    let row = |at: u32| (at / 128, format!("{at:04}").into_bytes(), 10);
+    let shards = Shards::of((0..64 * 128).map(row).collect(), 64);
+    let scan = Scan { limit: 100, ..Scan::default() };
+    assert_eq!(shards.page_of(scan, PAGE_BYTES_MAX).await.expect("a page").rows.len(), 100);
+    assert_eq!(shards.asked.lock().len(), 64 + 2);
+}
+
+#[tokio::test(start_paused = true)]
 async fn one_shard_is_asked_once_for_one_row_more_than_the_page() {
     let shards = Shards::numbered(100, 1);
     let scan = Scan { limit: 10, ..Scan::default() };
