@@ -13,6 +13,7 @@ mod bounds;
 mod path;
 mod plan;
 mod planner;
+mod semijoin;
 mod suitability;
 
 mod answers;

@@ -331,14 +331,14 @@ pub(super) fn operand(expr: &Expr) -> Option<Column> {
     as_column(without_widening(expr))
 }
 
-fn equality(condition: &Expr) -> Option<(&Expr, &Expr)> {
+pub(super) fn equality(condition: &Expr) -> Option<(&Expr, &Expr)> {
     let ExprKind::Call { routine, arguments } = &condition.kind else { return None };
     let [left, right] = arguments.as_slice() else { return None };
     (routine.name == "=").then_some((left, right))
 }
 
 /// Whether [`translate::Test::adapt`] converts a value for a comparison with a column.
-fn are_alike(column: Type, value: Type) -> bool {
+pub(super) fn are_alike(column: Type, value: Type) -> bool {
     let is_float = |ty| matches!(ty, Type::FLOAT4 | Type::FLOAT8);
     let is_instant = |ty| matches!(ty, Type::DATE | Type::TIMESTAMP | Type::TIMESTAMPTZ);
     have_same_keys(column, value)

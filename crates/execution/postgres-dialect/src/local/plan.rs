@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use breccia_postgres_values::{Error, Result};
 
 use super::bounds::{Sides, Test, operand};
+use super::memory::address;
 use super::path::Reach;
 use super::planner::{Demand, Planner, Supply, Top};
 use super::reads::Reads;
@@ -209,6 +210,7 @@ impl<'q> Draft<'_, '_, 'q> {
 
     fn add_condition(&mut self, condition: Option<&'q Expr>) {
         for expr in conjuncts(condition) {
+if let ExprKind::Subquery(subquery) = &expr.kind && self.planner.has_tables { self.planner.filters.insert(address(&**subquery)); }
             self.conditions.push(Condition { expr, reads: self.planner.reads(expr) });
         }
     }
@@ -274,9 +276,10 @@ impl<'q> Draft<'_, '_, 'q> {
         }
         let tests = self.tests_of(unit, &self.pending.clone());
         let top = self.top.filter(|top| top.is_within(&unit.columns)).cloned();
-        let mut fixed = Demand { tests: tests.clone(), top: None };
+        let mut all = Demand { tests, top };
+self.planner.prune_lists(unit.source, &mut all)?;
+let mut fixed = Demand { tests: all.tests.clone(), top: None };
         fixed.tests.retain(|test| self.planner.inputs(std::slice::from_ref(test)).reads.is_empty());
-        let all = Demand { tests, top };
         if fixed.tests.len() == all.tests.len() {
             return Ok(all);
         }

@@ -82,6 +82,10 @@ pub(super) struct Planner<'a, 'q> {
     pub(super) has_tables: bool,
     /// The columns that equal a value which no row affects, in all rows that matter.
     pub(super) constants: HashMap<ColumnId, &'q Expr>,
+    /// The subqueries that are whole conditions of a filter or a join.
+    pub(super) filters: HashSet<usize>,
+    /// The subqueries whose rows restrict a read.
+    pub(super) listed: HashSet<usize>,
     shared_ctes: HashMap<CteId, Supply>,
     trials: usize,
     budget: &'a dyn Budget,
@@ -103,7 +107,7 @@ impl<'q> Plans<'q> {
             plans,
             has_tables,
             constants: HashMap::default(),
-            shared_ctes: HashMap::default(),
+            filters: HashSet::default(), listed: HashSet::default(), shared_ctes: HashMap::default(),
             trials: 0,
             budget,
             stack: Stack::new(),
@@ -146,19 +150,24 @@ impl<'q> Planner<'_, 'q> {
     fn subquery(&mut self, subquery: &'q Subquery) -> Result<()> {
         let mut equalities = Equalities::default();
         let mut demand = Demand::default();
-        match &subquery.kind {
+let mut member_inputs = None;
+match &subquery.kind {
             SubqueryKind::Quantified { is_all: false, columns, test } => {
                 let conditions = conjuncts(Some(test));
                 let found = self.equalities(&conditions, &ids(columns));
                 if found.probe.len() == conditions.len() {
-                    equalities = found;
+                    member_inputs = self.look_up_members(subquery, columns, &found)?;
+equalities = found;
                 }
             }
             SubqueryKind::Exists => demand.top = Some(Top { order: Vec::new(), count: None }),
             _ => {}
         }
-        self.query(&subquery.query, &[], &demand)?;
-        let reads = self.plans.survey.query(&subquery.query);
+        let mut reads = self.plans.survey.query(&subquery.query);
+        match member_inputs {
+            Some(inputs) => reads.add(&inputs),
+            None => _ = self.query(&subquery.query, &[], &demand)?,
+        }
         self.plans.subqueries.insert(address(subquery), SubqueryPlan { reads, equalities });
         Ok(())
     }

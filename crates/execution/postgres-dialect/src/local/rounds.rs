@@ -18,6 +18,7 @@ use super::counts::Counts;
 use super::machine::{Machine, Stack};
 use super::path::Reach;
 use super::planner::{Plans, SelectPlan};
+use super::semijoin::exists_as_in;
 use super::suitability::Suitability;
 use super::table::TableScan;
 use crate::reading::{Access, BYTES_MAX, LockedRow, Path, Read, Reader, Retreat};
@@ -146,7 +147,7 @@ impl Plan {
             return Ok(plan.as_ref());
         }
         let query = analyzed.executed().into_owned();
-        let plan = on_worker(host, move |_, budget| match Self::new(query, budget) {
+        let plan = on_worker(host, move |_, budget| match Self::best(query, budget) {
             Ok(plan) => Ok(Some(Arc::new(plan))),
             Err(error) if error.state() == SqlState::STATEMENT_TOO_COMPLEX => Ok(None),
             Err(error) if error.state() == SqlState::FEATURE_NOT_SUPPORTED => Ok(None),
@@ -154,6 +155,13 @@ impl Plan {
         });
         let plan = Box::pin(plan).await?;
         Ok(analyzed.plan.get_or_init(|| plan).as_ref())
+    }
+
+    fn best(query: Query, budget: &dyn Budget) -> Result<Self> {
+        let plan = Self::new(query, budget)?;
+        let other = (!plan.scans.is_empty()).then(|| exists_as_in(plan.query.borrow_owner()));
+        let other = other.flatten().map(|query| Self::new(query, budget)).transpose()?;
+        Ok(other.filter(|other| other.scans.len() < plan.scans.len()).unwrap_or(plan))
     }
 
     fn new(query: Query, budget: &dyn Budget) -> Result<Self> {

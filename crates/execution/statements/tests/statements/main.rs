@@ -11,5 +11,6 @@ mod overlay;
 mod reads;
 mod seeded;
 mod shard_keys;
+mod small;
 mod transactions;
 mod writes;
