@@ -14,7 +14,7 @@ use breccia_postgres_dialect::tree::Output;
 use breccia_postgres_dialect::write::{
     self, Host, Isolation, Outcome, Pending, REPLANS_MAX, Work, Write, WriteOptions, WriteSyntax,
 };
-use breccia_postgres_dialect::{Budget, Catalog, QuerySyntax, Scope, Session, analyze, translate};
+use breccia_postgres_dialect::{Budget, Catalog, QuerySyntax, Scope, Session, analyze, local, translate};
 use breccia_postgres_values::{Context, Error, Result, Value, text};
 use breccia_resources::memory::Account;
 use breccia_shard::reduce::Reductions;
@@ -161,6 +161,12 @@ impl Client {
 
     async fn select(&self, sql: &str, host: &TestHost) -> Result<Vec<String>> {
         let analyzed = analyze(&QuerySyntax::parse(sql)?, &[], &host.scope())?;
+        let reader = self.statements.reader(&analyzed.tables, self.request(host, sql));
+        if let Some(mut reader) = reader.filter(|_| !self.options.is_analytical)
+            && let Some(executed) = local::execute(&analyzed, &self.parameters, host, &mut *reader).await?
+        {
+            return Ok(show(&executed.rows, &analyzed.query.outputs));
+        }
         let translation = translate(&analyzed, &self.parameters, &host.scope())?;
         let overlaid = self.transaction.as_ref().map(|it| it.reader(&self.sql));
         let sql = overlaid.as_ref().unwrap_or(&self.sql);
@@ -200,7 +206,7 @@ impl Client {
     }
 }
 
-fn show(rows: &[Vec<Value>], outputs: &[Output]) -> Vec<String> {
+pub(crate) fn show(rows: &[Vec<Value>], outputs: &[Output]) -> Vec<String> {
     let cell = |(value, output): (&Value, &Output)| match value {
         Value::Null => "null".to_owned(),
         value => text::to_string(value, output.ty, &Context::default()).unwrap(),
