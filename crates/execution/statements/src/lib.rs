@@ -17,6 +17,7 @@ mod write;
 mod duplicates;
 mod errors;
 mod queries;
+mod reader;
 mod rows;
 
 use breccia_node::{Consistency, Node};

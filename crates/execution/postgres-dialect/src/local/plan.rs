@@ -210,7 +210,11 @@ impl<'q> Draft<'_, '_, 'q> {
 
     fn add_condition(&mut self, condition: Option<&'q Expr>) {
         for expr in conjuncts(condition) {
-if let ExprKind::Subquery(subquery) = &expr.kind && self.planner.has_tables { self.planner.filters.insert(address(&**subquery)); }
+            if let ExprKind::Subquery(subquery) = &expr.kind
+                && self.planner.has_tables
+            {
+                self.planner.filters.insert(address(&**subquery));
+            }
             self.conditions.push(Condition { expr, reads: self.planner.reads(expr) });
         }
     }
@@ -277,8 +281,8 @@ if let ExprKind::Subquery(subquery) = &expr.kind && self.planner.has_tables { se
         let tests = self.tests_of(unit, &self.pending.clone());
         let top = self.top.filter(|top| top.is_within(&unit.columns)).cloned();
         let mut all = Demand { tests, top };
-self.planner.prune_lists(unit.source, &mut all)?;
-let mut fixed = Demand { tests: all.tests.clone(), top: None };
+        self.planner.prune_lists(unit.source, &mut all)?;
+        let mut fixed = Demand { tests: all.tests.clone(), top: None };
         fixed.tests.retain(|test| self.planner.inputs(std::slice::from_ref(test)).reads.is_empty());
         if fixed.tests.len() == all.tests.len() {
             return Ok(all);

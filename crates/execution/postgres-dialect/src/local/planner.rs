@@ -107,7 +107,9 @@ impl<'q> Plans<'q> {
             plans,
             has_tables,
             constants: HashMap::default(),
-            filters: HashSet::default(), listed: HashSet::default(), shared_ctes: HashMap::default(),
+            filters: HashSet::default(),
+            listed: HashSet::default(),
+            shared_ctes: HashMap::default(),
             trials: 0,
             budget,
             stack: Stack::new(),
@@ -150,14 +152,14 @@ impl<'q> Planner<'_, 'q> {
     fn subquery(&mut self, subquery: &'q Subquery) -> Result<()> {
         let mut equalities = Equalities::default();
         let mut demand = Demand::default();
-let mut member_inputs = None;
-match &subquery.kind {
+        let mut member_inputs = None;
+        match &subquery.kind {
             SubqueryKind::Quantified { is_all: false, columns, test } => {
                 let conditions = conjuncts(Some(test));
                 let found = self.equalities(&conditions, &ids(columns));
                 if found.probe.len() == conditions.len() {
                     member_inputs = self.look_up_members(subquery, columns, &found)?;
-equalities = found;
+                    equalities = found;
                 }
             }
             SubqueryKind::Exists => demand.top = Some(Top { order: Vec::new(), count: None }),

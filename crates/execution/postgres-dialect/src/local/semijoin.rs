@@ -10,12 +10,18 @@ use super::path::Reach;
 use super::plan::ids;
 use super::planner::{Demand, Planner};
 use super::reads::{Reads, Survey};
-use crate::tree::{Body, Column, Expr, ExprKind, Query, Select, Source, Subquery, SubqueryKind, conjuncts};
+use crate::tree::{
+    Body, Column, Expr, ExprKind, Query, Select, Source, Subquery, SubqueryKind, conjuncts,
+};
 
 impl<'q> Planner<'_, 'q> {
     /// Removes the tests against the rows of subqueries, unless they narrow the source's read and
     /// either those rows are few or nothing else leads to the source.
-    pub(super) fn prune_lists(&mut self, source: &'q Source, demand: &mut Demand<'q>) -> Result<()> {
+    pub(super) fn prune_lists(
+        &mut self,
+        source: &'q Source,
+        demand: &mut Demand<'q>,
+    ) -> Result<()> {
         let mut lists = Vec::new();
         demand.tests.iter().for_each(|test| add_lists(test, &mut lists));
         if lists.is_empty() {
@@ -102,7 +108,8 @@ fn as_in<'q>(condition: &'q Expr, survey: &mut Survey<'q>) -> Option<Expr> {
         .partition(|part| survey.expr(part).is_function_of(&own));
     let [link] = links.as_slice() else { return None };
     let (left, right) = equality(link)?;
-    let (inner, outer) = if own.contains(&operand(left)?.id) { (left, right) } else { (right, left) };
+    let (inner, outer) =
+        if own.contains(&operand(left)?.id) { (left, right) } else { (right, left) };
     let column = operand(inner).filter(|column| own.contains(&column.id))?;
     operand(outer).filter(|column| !own.contains(&column.id))?;
     let is_plain = query.offset.is_none()

@@ -14,7 +14,9 @@ use breccia_postgres_dialect::tree::Output;
 use breccia_postgres_dialect::write::{
     self, Host, Isolation, Outcome, Pending, REPLANS_MAX, Work, Write, WriteOptions, WriteSyntax,
 };
-use breccia_postgres_dialect::{Budget, Catalog, QuerySyntax, Scope, Session, analyze, local, translate};
+use breccia_postgres_dialect::{
+    Budget, Catalog, QuerySyntax, Scope, Session, analyze, local, translate,
+};
 use breccia_postgres_values::{Context, Error, Result, Value, text};
 use breccia_resources::memory::Account;
 use breccia_shard::reduce::Reductions;
@@ -163,7 +165,8 @@ impl Client {
         let analyzed = analyze(&QuerySyntax::parse(sql)?, &[], &host.scope())?;
         let reader = self.statements.reader(&analyzed.tables, self.request(host, sql));
         if let Some(mut reader) = reader.filter(|_| !self.options.is_analytical)
-            && let Some(executed) = local::execute(&analyzed, &self.parameters, host, &mut *reader).await?
+            && let Some(executed) =
+                local::execute(&analyzed, &self.parameters, host, &mut *reader).await?
         {
             return Ok(show(&executed.rows, &analyzed.query.outputs));
         }

@@ -30,7 +30,8 @@ async fn shop() -> Client {
 async fn execute(client: &Client, sql: &str) -> Option<(String, Executed)> {
     let host = client.host().await;
     let analyzed = analyze(&QuerySyntax::parse(sql).unwrap(), &[], &host.scope()).unwrap();
-    let mut reader = client.statements.reader(&analyzed.tables, client.request(&host, sql)).unwrap();
+    let mut reader =
+        client.statements.reader(&analyzed.tables, client.request(&host, sql)).unwrap();
     let executed = local::execute(&analyzed, &client.parameters, &host, &mut *reader).await;
     executed.unwrap().map(|it| (show(&it.rows, &analyzed.query.outputs).join("; "), it))
 }
@@ -62,8 +63,14 @@ async fn selective_queries_need_few_rows_and_rounds_and_large_ones_retreat() {
     for (sql, expected) in [
         ("select 1 / 0 from products where id = 0", "error 22012"),
         ("select case when false then 1 / 0 else id end from products where id = 1", "1"),
-        ("select 1 from products where id = (select seller from offers where product = 1)", "error 21000"),
-        ("select 6 / (select count(*) from offers where product = id) from products where id = 1", "2"),
+        (
+            "select 1 from products where id = (select seller from offers where product = 1)",
+            "error 21000",
+        ),
+        (
+            "select 6 / (select count(*) from offers where product = id) from products where id = 1",
+            "2",
+        ),
         ("select count(*) from products", "4500"),
     ] {
         assert_eq!(client.answer(sql).await, expected, "{sql}");

@@ -71,7 +71,7 @@ async fn settings_and_explain_reach_the_node() {
         skips_unfit_rows: true,
         allows_partial: false,
         is_consistent: true,
-is_analytical: false,
+        is_analytical: false,
         staleness_max: Some(Duration::from_secs(2)),
     };
     assert_eq!(server.node.state().options, expected);
