@@ -7,7 +7,7 @@ mod queries;
 mod settings;
 mod transactions;
 
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use breccia_postgres_values::{Error, Result, SqlState, Type};
 
@@ -34,6 +34,18 @@ const UNSUPPORTED: &[&str] = &[
     "notify",
     "reindex",
 ];
+
+/// The commands that surround every transaction, which are parsed only once.
+static USUAL: LazyLock<Vec<(&str, Command)>> = LazyLock::new(|| {
+    let parsed = |text| match statement(&tokenize(text).ok()?) {
+        Ok(Statement::Command { command, .. }) => Some((text, command)),
+        _ => None,
+    };
+    ["begin", "commit", "rollback", "end", "start transaction"]
+        .into_iter()
+        .filter_map(parsed)
+        .collect()
+});
 
 /// One statement of a text.
 #[derive(Debug)]
@@ -123,6 +135,10 @@ impl Command {
 /// # Errors
 /// The text is too long, or has a syntax error anywhere.
 pub fn parse(text: &str) -> Result<Vec<Statement>> {
+    let bare = text.strip_suffix(';').unwrap_or(text);
+    if let Some((_, command)) = USUAL.iter().find(|(usual, _)| usual.eq_ignore_ascii_case(bare)) {
+        return Ok(vec![Statement::Command { command: command.clone(), query: None }]);
+    }
     let tokens = tokenize(text)?;
     let mut statements = Vec::new();
     for tokens in tokens.split(|token| token.symbol() == ";").filter(|tokens| !tokens.is_empty()) {

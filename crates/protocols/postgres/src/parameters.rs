@@ -1,7 +1,9 @@
 //! Converts the parameters of a Bind message, and the arguments of `execute`.
 
 use breccia_postgres_dialect::{Environment, Scope};
-use breccia_postgres_values::{Coercion, Error, Result, SqlState, Type, Value, binary, cast, text};
+use breccia_postgres_values::{
+    Coercion, Context, Error, Result, SqlState, Type, Value, binary, cast, text,
+};
 
 use crate::request::violation;
 
@@ -20,18 +22,22 @@ pub(crate) fn decode(bytes: &[u8], ty: Type, is_binary: bool, scope: &Scope<'_>)
     let carrier = if is_binary { Type::OID } else { Type::TEXT };
     let sent =
         if Type::of(ty.scalar).is_object() { Type { scalar: carrier.scalar, ..ty } } else { ty };
-    let value = if is_binary {
-        // PostgreSQL reports too few bytes as a fault of the message, and too many as a bad value.
-        if !matches!(sent.category(), 'S' | 'P')
-            && usize::try_from(sent.length()).is_ok_and(|length| bytes.len() < length)
-        {
-            return Err(violation(format!("a binary parameter of type {ty} is too short")));
-        }
-        binary::parse(bytes, sent, scope.context)?
-    } else {
-        text::parse(text::utf8(bytes)?, sent, scope.context)?
-    };
+    let value = parse(bytes, sent, is_binary, scope.context)?;
     if sent == ty { Ok(value) } else { resolve(value, carrier, Type::of(ty.scalar), scope) }
+}
+
+/// Like [`decode`], for a type that needs no catalog.
+pub(crate) fn parse(bytes: &[u8], ty: Type, is_binary: bool, context: &Context) -> Result<Value> {
+    if !is_binary {
+        return text::parse(text::utf8(bytes)?, ty, context);
+    }
+    // PostgreSQL reports too few bytes as a fault of the message, and too many as a bad value.
+    if !matches!(ty.category(), 'S' | 'P')
+        && usize::try_from(ty.length()).is_ok_and(|length| bytes.len() < length)
+    {
+        return Err(violation(format!("a binary parameter of type {ty} is too short")));
+    }
+    binary::parse(bytes, ty, context)
 }
 
 /// Converts an argument of `execute`. Text is read as a literal of the parameter's type.

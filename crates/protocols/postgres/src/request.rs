@@ -1,10 +1,7 @@
-//! The messages of a client, with the checks of length and encoding that `pgwire` lacks.
+//! Decodes the messages of a client, and checks their lengths and their encoding.
 
 use breccia_postgres_values::{Error, Result, SqlState, text};
-use bytes::{Buf, BufMut, BytesMut};
-use pgwire::messages::extendedquery::{self, Bind, Close, Describe, Execute, Flush, Parse};
-use pgwire::messages::simplequery::Query;
-use pgwire::messages::{DecodeContext, Message};
+use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use crate::limits::{MESSAGE_BYTES_MAX, SHORT_MESSAGE_BYTES_MAX};
 
@@ -36,12 +33,32 @@ pub(crate) enum Request {
     Parse(Parse),
     Bind(Bind),
     Describe(Target),
-    Execute(Execute),
+    Execute {
+        portal: String,
+        rows_max: i32,
+    },
     Close(Target),
     Flush,
     Sync,
     /// The data of a rejected `copy`, which a client may send before it sees the error.
     CopyInput,
+}
+
+/// A Parse message.
+pub(crate) struct Parse {
+    pub(crate) name: String,
+    pub(crate) text: String,
+    pub(crate) type_oids: Vec<u32>,
+}
+
+/// A Bind message.
+pub(crate) struct Bind {
+    pub(crate) portal: String,
+    pub(crate) statement: String,
+    pub(crate) parameter_formats: Vec<i16>,
+    /// `None` is null.
+    pub(crate) parameters: Vec<Option<Bytes>>,
+    pub(crate) result_formats: Vec<i16>,
 }
 
 /// The name of a prepared statement or a portal, which is empty for the unnamed one.
@@ -87,7 +104,8 @@ impl Frame {
             input.put_u32(u32::try_from(length - body.len()).map_err(Error::internal)?);
             return Ok(Some(Self { tag, body }));
         }
-        Ok(Some(Self { tag, body: input.split_to(start + length).split_off(start + 4) }))
+        input.advance(start + 4);
+        Ok(Some(Self { tag, body: input.split_to(length - 4) }))
     }
 
     pub(crate) fn is_terminate(&self) -> bool {
@@ -120,66 +138,82 @@ impl Frame {
     }
 
     pub(crate) fn into_request(self) -> Result<Request> {
-        Ok(match self.tag {
-            b'Q' => Request::Query(self.decode::<Query>(1)?.query),
-            b'P' => Request::Parse(self.decode(2)?),
-            b'B' if has_negative_length(&self.body) == Some(true) => {
-                return Err(violation("a parameter has a negative length"));
-            }
-            b'B' => Request::Bind(self.decode(2)?),
-            b'E' => Request::Execute(self.decode(1)?),
-            b'D' => {
-                let message: Describe = self.decode(1)?;
-                Request::Describe(Target::new(message.target_type, message.name)?)
-            }
-            b'C' => {
-                let message: Close = self.decode(1)?;
-                Request::Close(Target::new(message.target_type, message.name)?)
-            }
-            b'H' => self.decode::<Flush>(0).map(|_| Request::Flush)?,
-            b'S' => self.decode::<extendedquery::Sync>(0).map(|_| Request::Sync)?,
+        let body = self.body.freeze();
+        let rest = &mut &*body;
+        let request = match self.tag {
+            b'Q' => Request::Query(take_string(rest)?.to_owned()),
+            b'P' => Request::Parse(Parse {
+                name: take_string(rest)?.to_owned(),
+                text: take_string(rest)?.to_owned(),
+                type_oids: take_list(rest, |rest| take(rest).map(u32::from_be_bytes))?,
+            }),
+            b'B' => Request::Bind(Bind {
+                portal: take_string(rest)?.to_owned(),
+                statement: take_string(rest)?.to_owned(),
+                parameter_formats: take_formats(rest)?,
+                parameters: take_list(rest, |rest| {
+                    Ok(take_value(rest)?.map(|it| body.slice_ref(it)))
+                })?,
+                result_formats: take_formats(rest)?,
+            }),
+            b'E' => Request::Execute {
+                portal: take_string(rest)?.to_owned(),
+                rows_max: i32::from_be_bytes(take(rest)?),
+            },
+            b'D' => Request::Describe(take_target(rest)?),
+            b'C' => Request::Close(take_target(rest)?),
+            b'H' => Request::Flush,
+            b'S' => Request::Sync,
             b'F' => return Err(Error::unsupported("the FunctionCall message")),
-            _ => Request::CopyInput,
-        })
+            _ => return Ok(Request::CopyInput),
+        };
+        if rest.is_empty() { Ok(request) } else { Err(wrong_length()) }
     }
 
-    /// Decodes a message whose body starts with this many strings.
-    pub(crate) fn decode<M: Message>(mut self, strings: usize) -> Result<M> {
+    pub(crate) fn password(&self) -> Result<&str> {
         let mut rest = &*self.body;
-        for _ in 0..strings {
-            take_string(&mut rest)?;
-        }
-        let length = self.body.len() + 4;
-        match M::decode_body(&mut self.body, length, &DecodeContext::default()) {
-            Ok(message) if self.body.is_empty() => Ok(message),
-            _ => Err(violation("the fields of a message do not match its length")),
-        }
+        let password = take_string(&mut rest)?;
+        if rest.is_empty() { Ok(password) } else { Err(wrong_length()) }
     }
 }
 
-impl Target {
-    fn new(kind: u8, name: Option<String>) -> Result<Self> {
-        match kind {
-            b'S' => Ok(Self::Statement(name.unwrap_or_default())),
-            b'P' => Ok(Self::Portal(name.unwrap_or_default())),
-            _ => Err(violation(format!("invalid message subtype {kind}"))),
-        }
+fn take_target(bytes: &mut &[u8]) -> Result<Target> {
+    let [kind] = take(bytes)?;
+    let name = take_string(bytes)?.to_owned();
+    match kind {
+        b'S' => Ok(Target::Statement(name)),
+        b'P' => Ok(Target::Portal(name)),
+        _ => Err(violation(format!("invalid message subtype {kind}"))),
     }
 }
 
-/// In a Bind message, only the length -1 means null, but `pgwire` accepts any negative length.
-/// Returns `None` if the message is too short.
-fn has_negative_length(body: &[u8]) -> Option<bool> {
-    let mut rest = body.splitn(3, |&byte| byte == 0).nth(2)?;
-    let formats = rest.try_get_u16().ok()?;
-    rest = rest.get(2 * usize::from(formats)..)?;
-    for _ in 0..rest.try_get_u16().ok()? {
-        match rest.try_get_i32().ok()? {
-            ..-1 => return Some(true),
-            length => rest = rest.get(usize::try_from(length).unwrap_or(0)..)?,
+fn take_formats(bytes: &mut &[u8]) -> Result<Vec<i16>> {
+    take_list(bytes, |bytes| take(bytes).map(i16::from_be_bytes))
+}
+
+/// Removes a parameter, which is null if its length is -1.
+fn take_value<'a>(bytes: &mut &'a [u8]) -> Result<Option<&'a [u8]>> {
+    let length = match i32::from_be_bytes(take(bytes)?) {
+        -1 => return Ok(None),
+        length => {
+            usize::try_from(length).map_err(|_| violation("a parameter has a negative length"))?
         }
-    }
-    Some(false)
+    };
+    bytes.split_off(..length).map(Some).ok_or_else(wrong_length)
+}
+
+/// Removes a count, and that many items.
+fn take_list<'a, T>(
+    bytes: &mut &'a [u8],
+    item: impl Fn(&mut &'a [u8]) -> Result<T>,
+) -> Result<Vec<T>> {
+    (0..u16::from_be_bytes(take(bytes)?)).map(|_| item(bytes)).collect()
+}
+
+fn take<const N: usize>(bytes: &mut &[u8]) -> Result<[u8; N]> {
+    let (taken, rest) = bytes.split_first_chunk().ok_or_else(wrong_length)?;
+    *bytes = rest;
+    Ok(*taken)
 }
 
 /// Removes a null-terminated UTF-8 string from the start of `bytes`.
@@ -188,6 +222,10 @@ pub(crate) fn take_string<'a>(bytes: &mut &'a [u8]) -> Result<&'a str> {
         .map_err(|_| violation("a string in a message is not terminated"))?;
     *bytes = bytes.get(string.count_bytes() + 1..).unwrap_or_default();
     text::utf8(string.to_bytes())
+}
+
+fn wrong_length() -> Error {
+    violation("the fields of a message do not match its length")
 }
 
 pub(crate) fn violation(message: impl Into<String>) -> Error {

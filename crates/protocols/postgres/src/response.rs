@@ -4,7 +4,7 @@ use breccia_postgres_dialect::tree::Output;
 use breccia_postgres_values::{Context, Error, Result, SqlState, Type, Value, binary, text};
 use bytes::{BufMut, BytesMut};
 use pgwire::messages::Message;
-use pgwire::messages::data::{FieldDescription, RowDescription};
+use pgwire::messages::data::MESSAGE_TYPE_BYTE_ROW_DESCRITION as ROW_DESCRIPTION;
 use pgwire::messages::response::{ErrorResponse, NoticeResponse};
 
 use crate::limits::{ERROR_FIELD_CHARS_MAX, ROW_BYTES_MAX};
@@ -73,19 +73,24 @@ impl Responses {
     }
 
     pub(crate) fn row_description(&mut self, columns: &[Output], formats: &Formats) -> Result<()> {
-        column_count(columns)?;
-        let fields = columns.iter().enumerate().map(|(index, column)| {
-            FieldDescription::new(
-                column.name.replace('\0', "\u{fffd}"),
-                column.origin.map_or(0, |origin| origin.table.cast_signed()),
-                column.origin.map_or(0, |origin| origin.attribute),
-                column.ty.oid(),
-                column.ty.length(),
-                column.modifier.0,
-                formats.is_binary(index).into(),
-            )
-        });
-        self.push(&RowDescription::new(fields.collect()))
+        self.push_with(ROW_DESCRIPTION, |output| {
+            output.put_i16(column_count(columns)?);
+            for (index, column) in columns.iter().enumerate() {
+                if column.name.contains('\0') {
+                    output.put_slice(column.name.replace('\0', "\u{fffd}").as_bytes());
+                } else {
+                    output.put_slice(column.name.as_bytes());
+                }
+                output.put_u8(0);
+                output.put_u32(column.origin.map_or(0, |origin| origin.table));
+                output.put_i16(column.origin.map_or(0, |origin| origin.attribute));
+                output.put_u32(column.ty.oid());
+                output.put_i16(column.ty.length());
+                output.put_i32(column.modifier.0);
+                output.put_i16(formats.is_binary(index).into());
+            }
+            Ok(())
+        })
     }
 }
 
@@ -170,19 +175,23 @@ impl<'a> RowEncoder<'a> {
     }
 
     /// Returns the text form of a value that is not null.
-    pub(crate) fn text(&mut self, value: &Value, column: &Output) -> Result<&str> {
-        self.text.clear();
-        let ty = if self.is_converted { Type::TEXT } else { column.ty };
-        text::write(value, ty, &self.context, &mut self.text)?;
+    pub(crate) fn text<'v>(&'v mut self, value: &'v Value, column: &Output) -> Result<&'v str> {
+        let text: &str = if let Value::Text(text) = value {
+            text
+        } else {
+            self.text.clear();
+            text::write(value, column.ty, &self.context, &mut self.text)?;
+            &self.text
+        };
         // Other interfaces can store this character, at which libpq's users would cut the value.
-        if self.text.contains('\0') {
+        if text.contains('\0') {
             let message =
                 format!("a value of column \"{}\" contains a null character", column.name);
             let hint = "To read the text as bytea, wrap it in convert_to(..., 'UTF8'). \
                         A driver can also ask for binary results.";
             return Err(Error::new(SqlState::CHARACTER_NOT_IN_REPERTOIRE, message).with_hint(hint));
         }
-        Ok(&self.text)
+        Ok(text)
     }
 }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use breccia_postgres_values::{Error, Result, SqlState, text};
 use bytes::{Buf, BufMut, BytesMut};
-use pgwire::messages::startup::{Authentication, NegotiateProtocolVersion, Password};
+use pgwire::messages::startup::{Authentication, NegotiateProtocolVersion};
 
 use crate::backend::{Database, Login};
 use crate::cancel::CancelKey;
@@ -142,8 +142,7 @@ async fn sign_in(
     }
     socket.responses.push(&Authentication::CleartextPassword)?;
     let Some(frame) = socket.receive(Phase::Password).await? else { return Ok(None) };
-    let password = frame.decode::<Password>(1)?.password;
-    socket.wait(shared.backend.sign_in(Login { password: Some(&password), ..login })).await
+    socket.wait(shared.backend.sign_in(Login { password: Some(frame.password()?), ..login })).await
 }
 
 impl Startup {

@@ -7,7 +7,7 @@ use breccia_postgres_values::{Error, Result, SqlState, Timestamp, Type, Value};
 use bytes::Bytes;
 use pgwire::messages::data::{NoData, ParameterDescription};
 use pgwire::messages::extendedquery::{
-    Bind, BindComplete, CloseComplete, Execute, Parse, ParseComplete, PortalSuspended,
+    BindComplete, CloseComplete, ParseComplete, PortalSuspended,
 };
 use pgwire::messages::response::{CommandComplete, EmptyQueryResponse};
 
@@ -16,9 +16,12 @@ use super::portals::{Outcome, unknown_portal};
 use crate::memory::retained;
 use crate::parameters;
 use crate::prepared::{LIGHT_VALUES_BYTES_MAX, Prepared, Script, can_expand};
-use crate::request::{Frame, Request, Target, violation};
+use crate::request::{Bind, Frame, Parse, Request, Target, violation};
 use crate::response::Formats;
 use crate::transaction::Block;
+
+/// Converts a parameter of a type, which is binary or text.
+type Decode<'a> = dyn Fn(&[u8], Type, bool) -> Result<Value> + 'a;
 
 impl Connection<'_> {
     pub(super) async fn handle(&mut self, frame: Frame) -> Result<()> {
@@ -37,7 +40,7 @@ impl Connection<'_> {
             Request::Parse(message) => self.on_parse(message).await,
             Request::Bind(message) => self.on_bind(message).await,
             Request::Describe(target) => self.on_describe(target).await,
-            Request::Execute(message) => self.on_execute(message).await,
+            Request::Execute { portal, rows_max } => self.on_execute(portal, rows_max).await,
             Request::Close(target) => {
                 match target {
                     Target::Statement(name) => self.remove_statement(&name),
@@ -115,11 +118,11 @@ impl Connection<'_> {
     }
 
     async fn on_parse(&mut self, message: Parse) -> Result<()> {
-        let name = message.name.unwrap_or_default();
+        let name = message.name;
         if name.is_empty() {
             self.remove_statement("");
         }
-        let script = self.script(message.query).await?;
+        let script = self.script(message.text).await?;
         let types: Result<Vec<_>> =
             message.type_oids.into_iter().map(parameters::declared_type).collect();
         let shared = match &types {
@@ -153,7 +156,7 @@ impl Connection<'_> {
     }
 
     async fn on_bind(&mut self, message: Bind) -> Result<()> {
-        let statement_name = message.statement_name.unwrap_or_default();
+        let statement_name = message.statement;
         let prepared = Arc::clone(self.statement(&statement_name)?);
         let count = message.parameters.len();
         if count != prepared.parameter_types.len() {
@@ -163,16 +166,16 @@ impl Connection<'_> {
                 prepared.parameter_types.len()
             )));
         }
-        let formats = Formats::new(message.parameter_format_codes, count)?;
+        let formats = Formats::new(message.parameter_formats, count)?;
         self.check_not_failed(prepared.command.as_ref())?;
-        let name = message.portal_name.unwrap_or_default();
+        let name = message.portal;
         self.make_room_for_portal(&name)?;
         let prepared = self.revalidate(&statement_name, prepared).await?;
         let values =
             self.decode_parameters(Arc::clone(&prepared), message.parameters, formats).await?;
         let mut portal = self.new_portal(&name, prepared, values).await?;
         if let Some(columns) = &portal.columns {
-            portal.formats = Formats::new(message.result_column_format_codes, columns.len())?;
+            portal.formats = Formats::new(message.result_formats, columns.len())?;
         }
         self.portals.insert(name, portal);
         self.socket.responses.push(&BindComplete::new())
@@ -190,14 +193,27 @@ impl Connection<'_> {
         let bytes: usize = encoded.iter().flatten().map(Bytes::len).sum();
         let is_light = bytes <= LIGHT_VALUES_BYTES_MAX
             && !prepared.parameter_types.iter().copied().any(can_expand);
-        self.compute(is_light, move |scope, budget| {
-            budget.charge(bytes)?;
+        let needs_catalog =
+            prepared.parameter_types.iter().any(|ty| Type::of(ty.scalar).is_object());
+        let decode_all = move |decode: &Decode<'_>| -> Result<Arc<[Value]>> {
             let typed = encoded.iter().zip(&prepared.parameter_types).enumerate();
             let values = typed.map(|(index, (bytes, &ty))| match bytes {
-                Some(bytes) => parameters::decode(bytes, ty, formats.is_binary(index), scope),
+                Some(bytes) => decode(bytes, ty, formats.is_binary(index)),
                 None => Ok(Value::Null),
             });
-            values.map(retained).collect()
+            values.collect()
+        };
+        if is_light && !needs_catalog {
+            let context = self.context();
+            return decode_all(&|bytes, ty, is_binary| {
+                parameters::parse(bytes, ty, is_binary, &context)
+            });
+        }
+        self.compute(is_light, move |scope, budget| {
+            budget.charge(bytes)?;
+            decode_all(&|bytes, ty, is_binary| {
+                retained(parameters::decode(bytes, ty, is_binary, scope))
+            })
         })
         .await
     }
@@ -230,11 +246,10 @@ impl Connection<'_> {
         }
     }
 
-    async fn on_execute(&mut self, message: Execute) -> Result<()> {
-        let name = message.name.unwrap_or_default();
+    async fn on_execute(&mut self, name: String, rows_max: i32) -> Result<()> {
         let mut portal =
             self.portals.remove(&name).ok_or_else(|| unknown_portal("portal", &name))?;
-        let limit = u64::try_from(message.max_rows).ok().filter(|&limit| limit > 0);
+        let limit = u64::try_from(rows_max).ok().filter(|&limit| limit > 0);
         let may_write = portal.prepared.write.is_some()
             || matches!(portal.prepared.command, Some(Command::Define(_) | Command::CopyFrom(_)));
         if may_write && !self.socket.has_input() && self.transaction().block == Block::Single {
