@@ -4,6 +4,9 @@
 //! conversion that it would have applied to a constant. [`Literals::bind`] repeats those steps for
 //! another text. All other literals are *fixed*: the plan serves only texts that spell them alike.
 
+#[cfg(test)]
+mod tests;
+
 use breccia_postgres_values::{Coercion, Context, Result, Scalar, Type, Value};
 
 use crate::analyze::{Analyzer, Folding, Lifting, number_value};

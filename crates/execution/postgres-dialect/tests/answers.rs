@@ -15,8 +15,11 @@ use std::time::Duration;
 use std::{env, fs};
 
 use breccia_postgres_dialect::catalog::SettingEntry;
+use breccia_postgres_dialect::syntax::{Shape, TokenKind, tokenize};
+use breccia_postgres_dialect::template::{Planned, Template};
 use breccia_postgres_dialect::{
-    Budget, Catalog, Scope, Session, Statement, TableColumn, UserTable, analyze, local, parse,
+    Analyzed, Budget, Catalog, Scope, Session, Statement, TableColumn, UserTable, analyze, local,
+    parse,
 };
 use breccia_postgres_values::{Context, Error, Result, SqlState, Type, Value, text};
 
@@ -85,9 +88,20 @@ fn answer(sql: &str, catalog: &Catalog, bytes: usize, checks: usize) -> Result<S
         Statement::Rejected(error) => return Err(error),
         _ => return Err(Error::internal("the statement is not a query")),
     };
-    let analyzed = analyze(&syntax, &[], &scope)?;
+    run(sql, &analyze(&syntax, &[], &scope)?, &[], &scope, bytes, checks)
+}
+
+fn run(
+    sql: &str,
+    analyzed: &Analyzed,
+    parameters: &[Value],
+    scope: &Scope<'_>,
+    bytes: usize,
+    checks: usize,
+) -> Result<String> {
+    let context = scope.context;
     let budget = Allowance { bytes: bytes.into(), checks: checks.into() };
-    let rows = local::run(&analyzed, &[], &scope, &budget);
+    let rows = local::run(analyzed, parameters, scope, &budget);
     assert_eq!(budget.bytes.get(), bytes, "memory stays charged after {sql}");
     let outputs = &analyzed.query.outputs;
     let line = |cells: Vec<String>| if cells.is_empty() { "()".into() } else { cells.join(" | ") };
@@ -144,6 +158,94 @@ fn statements_give_the_recorded_answers() {
         }
     }
     assert!(cases > 0 && failures == 0, "{failures} of {cases} cases differ");
+}
+
+/// Replaces about half of the literals with others of the text, or with awkward ones.
+fn vary_literals(sql: &str, seed: &mut usize) -> String {
+    let tokens = tokenize(sql).unwrap_or_default();
+    let mut varied = sql.to_owned();
+    for token in tokens.iter().rev() {
+        let mut choices = match token.kind {
+            TokenKind::Number => vec!["0", "2", "40000", "2147483648", "0.50"],
+            TokenKind::String => vec!["''", "'7'", "'it''s'", "'today'", "'{1,2}'"],
+            _ => continue,
+        };
+        let others = tokens.iter().filter(|other| other.kind == token.kind);
+        choices.extend(others.map(|other| &sql[other.bytes.clone()]));
+        *seed = seed.wrapping_mul(1_103_515_245).wrapping_add(12_345);
+        if let Some(choice) = choices.get((*seed >> 16) % (2 * choices.len())) {
+            varied.replace_range(token.bytes.clone(), choice);
+        }
+    }
+    varied
+}
+
+/// Runs variants of a query with the plan of the original. Returns how many got other parameters.
+fn compare_with_shared_plan(sql: &str, scope: &Scope<'_>, seed: &mut usize) -> usize {
+    let Some(shape) = Shape::scan(sql) else { return 0 };
+    let own = |sql: &str| answer(sql, scope.catalog, 1 << 20, 10_000);
+    let template = match Template::new(&shape, &[], scope) {
+        Ok(template) => template.filter(|it| it.parameters.is_empty()),
+        Err(error) => {
+            assert_eq!(Err(error), own(sql), "{sql}");
+            None
+        }
+    };
+    let Some(Template { plan: Planned::Query(plan), literals, .. }) = template else { return 0 };
+    let mut is_volatile = false;
+    plan.query.walk(&mut |expr| is_volatile |= expr.is_volatile());
+    let mut compared = 0;
+    for text in (0..6).map(|_| vary_literals(sql, seed)).chain([sql.to_owned()]) {
+        let other = Shape::scan(&text).filter(|it| it.outline == shape.outline && literals.fit(it));
+        let values = other.and_then(|other| literals.bind(&other, scope.context));
+        if let Some(values) = values.filter(|values| !values.is_empty() && !is_volatile) {
+            let shared = run(&text, &plan, &values, scope, 1 << 20, 10_000);
+            assert_eq!(shared, own(&text), "{text}\nwith the plan of\n{sql}");
+            compared += usize::from(text != sql);
+        }
+    }
+    compared
+}
+
+#[test]
+fn a_shared_plan_gives_the_same_answers_as_an_analysis_of_each_text() {
+    let scope =
+        Scope { catalog: &Catalog::default(), session: &Superuser, context: &Context::default() };
+    let mut compared = 0;
+    for entry in fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/answers")).unwrap() {
+        let mut seed = env::var("SEED").map_or(1, |seed| seed.parse().unwrap());
+        for case in fs::read_to_string(entry.unwrap().path()).unwrap().split("\n\n") {
+            let lines = case.lines().take_while(|line| *line != "----");
+            let sql = Vec::from_iter(lines.filter(|line| !line.starts_with('#'))).join("\n");
+            compared += compare_with_shared_plan(&sql, &scope, &mut seed);
+            // The literals of a select list are fixed, unlike those of `values`.
+            for expr in sql.strip_prefix("select ").into_iter().flat_map(split_list) {
+                compared +=
+                    compare_with_shared_plan(&format!("values ({expr})"), &scope, &mut seed);
+            }
+        }
+    }
+    assert!(compared > 1_000, "only {compared} variants shared a plan");
+}
+
+/// Splits a text at the commas outside brackets.
+fn split_list(text: &str) -> Vec<&str> {
+    let mut items = Vec::new();
+    let mut start = 0;
+    let mut depth = 0;
+    for token in tokenize(text).unwrap_or_default() {
+        match token.symbol() {
+            "(" | "[" => depth += 1,
+            ")" | "]" => depth -= 1,
+            "," if depth == 0 => {
+                items.push(&text[start..token.bytes.start]);
+                start = token.bytes.end;
+            }
+            _ => {}
+        }
+    }
+    items.push(&text[start..]);
+    items
 }
 
 #[test]

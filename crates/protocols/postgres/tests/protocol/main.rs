@@ -7,6 +7,7 @@ mod node;
 
 mod fuzz;
 mod interruptions;
+mod plans;
 mod resources;
 mod startup;
 mod tables;
