@@ -1,6 +1,6 @@
 //! Turns the engine's operators into steps. Those that only move or rename rows are left out.
 
-use breccia_postgres_dialect::explain::{Node, conjunction};
+use breccia_postgres_dialect::explain::conjunction;
 use datafusion::common::{JoinSide, JoinType, Result};
 use datafusion::physical_plan::aggregates::{
     AggregateExec, AggregateInputMode, AggregateOutputMode,
