@@ -48,6 +48,6 @@ pub use modifier::Modifier;
 pub use numeric::Numeric;
 pub use routine::{Body, Call, Context, Items, Pattern, Routine};
 pub use sql_state::SqlState;
-pub use strings::{Keyword, keywords, quote_identifier};
+pub use strings::{Keyword, keywords, matches_like, quote_identifier};
 pub use types::{Scalar, Type};
 pub use value::{Field, Object, Value};

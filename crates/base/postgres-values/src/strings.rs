@@ -8,6 +8,7 @@ mod like;
 mod regexp;
 
 pub use keywords::{Keyword, keywords, quote_identifier};
+pub use like::matches as matches_like;
 
 use crate::limits::check_size;
 use crate::{Call, Pattern, Result, Routine, Value};

@@ -24,7 +24,7 @@ use datafusion::physical_plan::{
 use crate::leaf::Leaf;
 use crate::limits::{LOOKUP_ENTRIES_MAX, LOOKUP_KEY_BYTES_MAX, ROWS_AT_ONCE_MAX};
 use crate::lookup::selection;
-use crate::ranges::KeySet;
+use crate::ranges::{self, KeySet};
 use crate::relation::Scan;
 use crate::sieve::Sieve;
 use crate::typed::{KeyLimit, PrimaryKey};
@@ -170,7 +170,7 @@ fn stage_of(plan: &Arc<dyn ExecutionPlan>) -> Option<StagePlan> {
     let (scan, scanned) = (leaf.origin.clone(), leaf.schema());
     let text = displayable(plan.as_ref()).indent(true).to_string();
     let (digest, text_bytes) = (crc32c::crc32c(text.as_bytes()), text.len());
-    let keys = Arc::new(KeySet::of_stage(rows, &scan));
+    let keys = Arc::new(ranges::of_stage(rows, &scan));
     let operators = successors(Some(rows), |plan| plan.children().pop());
     let lowest = operators.filter(|it| it.is::<FilterExec>() || it.is::<ProjectionExec>()).last();
     let filter = lowest.and_then(|lowest| lowest.downcast_ref::<FilterExec>());

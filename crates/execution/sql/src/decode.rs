@@ -4,6 +4,7 @@ mod cell;
 
 use std::sync::Arc;
 
+use breccia_lookup::read_state_cell;
 use breccia_monoid::Monoid;
 use breccia_shard::cells::{Cell, CellReader, Scalar, fields_of};
 use breccia_shard::reduce::{CollectionMember, Misfit};
@@ -17,7 +18,6 @@ use datafusion::arrow::datatypes::{Schema, SchemaRef};
 use datafusion::error::Result;
 
 use self::cell::Builder;
-pub(crate) use self::cell::read_state_cell;
 use crate::cut::StagePlan;
 use crate::lookup::{Condition, selection};
 use crate::monoids::StateColumn;

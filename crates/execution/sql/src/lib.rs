@@ -46,6 +46,7 @@ mod memory;
 mod monoids;
 mod nesting;
 mod notes;
+mod overlay;
 mod parameter;
 mod per_node;
 mod place;
@@ -70,7 +71,6 @@ mod walk;
 mod widths;
 
 pub mod format;
-pub mod overlay;
 pub mod postgres;
 
 pub use buffer::Buffer;

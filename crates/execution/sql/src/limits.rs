@@ -73,20 +73,8 @@ pub(crate) const LARGE_QUERIES_WAITING_MAX: usize = 128;
 /// A buffered result of at most this size never waits for other buffers.
 pub(crate) const BUFFER_BYTES_FREE: usize = 64 << 10;
 
-/// Ranges of an index that a lookup reads. Beyond that, ranges are joined with the gaps between them.
-pub(crate) const LOOKUP_RANGES_MAX: usize = 8_192;
-/// Bytes of the bounds of those ranges.
-pub(crate) const LOOKUP_BOUNDS_BYTES_MAX: usize = 1 << 20;
-/// Index entries that a lookup may read in one shard, however small the table is.
-pub(crate) const LOOKUP_ENTRIES_MIN: usize = 2_048;
 /// Index entries that a lookup may read in one shard, however large the table is.
 pub(crate) const LOOKUP_ENTRIES_MAX: usize = 65_536;
-/// Between those limits, a lookup may read one entry for this many rows that a scan would read.
-pub(crate) const SCANNED_ROWS_PER_ENTRY: u64 = 100;
-/// Bytes of the keys that a lookup collects in one shard.
-pub(crate) const LOOKUP_KEY_BYTES_MAX: usize = 8 << 20;
-/// The number of ranges that conditions on a primary key yield, times the number of its columns.
-pub(crate) const KEY_INTERVALS_MAX: usize = 32_768;
 
 /// Bytes of the text of a statement on the short path.
 pub(crate) const SHORT_TEXT_BYTES_MAX: usize = 8 << 10;

@@ -12,6 +12,8 @@ use std::future::ready;
 use std::pin::Pin;
 use std::sync::Arc;
 
+use breccia_lookup::TYPE;
+pub(crate) use breccia_lookup::{KEY, VALUE, VERSION, declared_columns};
 use breccia_schema::{Key, Schema as TableSchema};
 use breccia_types::redis::Database;
 use breccia_types::reduce::KeyRange;
@@ -30,16 +32,8 @@ use crate::monoids::StateColumn;
 use crate::session::PARTITIONS;
 use crate::view::View;
 
-/// The column of keys.
-pub(crate) const KEY: &str = "_key";
-/// The column of versions.
-pub(crate) const VERSION: &str = "_version";
-/// The column of values.
-pub(crate) const VALUE: &str = "_value";
 /// The column of raw states, which only `states()` has.
 const STATE: &str = "_state";
-/// The column of the types of Redis keys.
-const TYPE: &str = "_type";
 /// The column of the names of members, which only `members()` has.
 const MEMBER: &str = "_member";
 /// The column of scores, which only `members()` has.
@@ -218,12 +212,6 @@ impl Source {
             }
         }
     }
-}
-
-/// The declared columns of a table, except those that its own columns hide.
-pub(crate) fn declared_columns(table: &Table) -> impl Iterator<Item = &Column> {
-    let is_free = |column: &&Column| ![KEY, VERSION, VALUE].contains(&column.name.as_str());
-    table.options.columns.iter().filter(is_free)
 }
 
 /// Returns the Arrow type of a decimal column.

@@ -34,7 +34,7 @@ use crate::error::{MEMORY_ADVICE, SqlError, words};
 use crate::limits::{
     MEMORY_WAIT_MAX, PAGE_BYTES, PAGE_BYTES_MIN, SHARED_BYTES_MIN, STAGE_MEMORY_WAIT_MAX,
 };
-use crate::lookup::{Accesses, Choice, NoIndex};
+use crate::lookup::{self, Accesses, Choice, NoIndex};
 use crate::memory::{Account, Charge, Memory, Refusal, Role};
 use crate::plans::{Place, QueryPlan, place_of};
 use crate::ranges::KeySet;
@@ -175,8 +175,7 @@ impl Stage {
     /// The same stage, which uses an index of its table if any serves it.
     pub(crate) fn with_lookup(mut self, node: &Node) -> Self {
         let stage = self.plan().ok();
-        match stage
-            .and_then(|it| Choice::of_stage(it, &node.catalog().indexes_of(it.scan.table.id)))
+        match stage.and_then(|it| lookup::choose(it, &node.catalog().indexes_of(it.scan.table.id)))
         {
             Some(Ok(lookup)) => self.request.lookup = Some(Box::new(lookup)),
             Some(Err(reason)) => self.no_index = Some(reason),

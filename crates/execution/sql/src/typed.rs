@@ -2,17 +2,16 @@
 //!
 //! A query is planned for the schemas that its node knows. Each shard reads its rows under the
 //! schema in its own snapshot, and rejects a stage whose columns have another meaning there.
-//! Conditions on the `primary_key` become key ranges, which a shard can `walk` until it has the
+//! Conditions on the primary key become key ranges, which a shard can `walk` until it has the
 //! first rows in the key's order.
 
-mod primary_key;
 mod walk;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use breccia_node::Node;
-use breccia_schema::{Change, Rewrite, Schema};
+use breccia_schema::{Rewrite, Schema};
 use breccia_shard::reduce::{ReduceError, Rows};
 use breccia_shard::schema_rules::{revision_in, schema_in};
 use breccia_shard::typed::RowCodec;
@@ -20,9 +19,9 @@ use breccia_types::{Column, RequestError, Table, TableId};
 use datafusion::sql::sqlparser::dialect::GenericDialect;
 use datafusion::sql::sqlparser::tokenizer::{Token, Tokenizer};
 
-pub(crate) use self::primary_key::{KeyAccess, PrimaryKey};
-pub(crate) use self::walk::{KeyLimit, Walked, walk};
+pub(crate) use self::walk::{Walked, walk};
 use crate::relation::{KEY, Relation, Scan, Source, VALUE, VERSION};
+pub(crate) use breccia_lookup::{KeyAccess, KeyLimit, PrimaryKey};
 
 /// The schemas of the typed tables that a query can read.
 pub(crate) type Schemas = BTreeMap<TableId, Arc<Schema>>;
@@ -66,11 +65,6 @@ pub(crate) fn schemas_of(node: &Node, tables: &[Arc<Table>]) -> Schemas {
         .collect()
 }
 
-/// Whether every stored row is known to fit the schema, and to have the right key.
-const fn is_enforced(schema: &Schema) -> bool {
-    !matches!(schema.change, Some(Change::Convert))
-}
-
 /// Returns the codec that must rewrite a shard's rows before a scan decodes them, if any.
 ///
 /// # Errors
@@ -92,8 +86,8 @@ pub(crate) fn rewriter(scan: &Scan, rows: &Rows<'_>) -> Result<Option<RowCodec>,
 }
 
 fn can_serve(installed: Option<&Schema>, scan: &Scan) -> bool {
-    let planned = scan.typed.as_deref().filter(|schema| is_enforced(schema));
-    let Some(installed) = installed.filter(|schema| is_enforced(schema)) else {
+    let planned = scan.typed.as_deref().filter(|schema| schema.is_enforced());
+    let Some(installed) = installed.filter(|schema| schema.is_enforced()) else {
         return planned.is_none();
     };
     scan.members().all(|Column { name, column_type, .. }| {

@@ -24,6 +24,7 @@ use breccia_node::{Consistency, Node};
 use breccia_sql::Sql;
 
 pub use errors::error_of;
+pub use reader::open_reader;
 pub use request::Request;
 pub use rows::{Identities, NewRow, RowBuilder};
 pub use transaction::Transaction;

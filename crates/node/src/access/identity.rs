@@ -281,6 +281,23 @@ impl AccessHandle {
         }
     }
 
+    /// Whether a check of the `read` permission on some keys of a table would succeed. Records no
+    /// denial in the audit log.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn may_read(&self, table: &str, keys: Keys<'_>) -> bool {
+        let shared = &self.node.inner.shared;
+        let state = shared.view.present();
+        let state = state.as_ref().filter(|state| !shared.view.is_outdated(state));
+        match &self.node.identity {
+            Identity::Internal => true,
+            Identity::Anonymous => state.is_some_and(|state| state.access != AccessMode::Required),
+            Identity::User(signed_in) => state
+                .and_then(|state| signed_in.user_in(state, shared.clock.now()))
+                .is_some_and(|user| user.may(Right::Read, table, keys)),
+        }
+    }
+
     /// Rejects a caller who is not signed in where that is required, or is missing one of `rights`.
     /// The copies of a table have its permissions, and also need `manage`.
     fn judge(&self, rights: &[Right], on: Option<(&str, Keys<'_>)>) -> Result<(), RequestError> {

@@ -107,6 +107,7 @@ impl LocalShards for LocalExecutor {
                         .respond(shard, rows, reply_bytes, kv::codec::encode_read_reply)
                         .await
                 }
+                breccia_lookup::SERVICE_ID => local.serve_selections(shard, read).await,
                 rules::SERVICE_ID => local.read_feed(shard, read.request).await,
                 _ => local.read_encoded(shard, read).await,
             }

@@ -52,6 +52,11 @@ impl ReadLimits {
         }
     }
 
+    /// Waits until the selections of a small statement may be read.
+    pub(crate) async fn enter_selections(&self) -> ReadPermit {
+        self.by_key.enter().await
+    }
+
     /// Waits until a page of a change feed may be read.
     pub(crate) async fn enter_feed(&self) -> ReadPermit {
         self.scans.enter().await

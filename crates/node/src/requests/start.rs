@@ -9,6 +9,7 @@ use super::local::{LocalExecutor, readers};
 use super::memory::ReadLimits;
 use super::reduce::LocalReducer;
 use super::route::{LocalRoutes, Routes};
+use super::selections::LargeTables;
 use super::snapshots::leases::Leases;
 use crate::config::ReduceConfig;
 use crate::cut::gate::Gate;
@@ -29,6 +30,7 @@ pub(crate) struct Handle {
     pub(crate) gate: Gate,
     /// Held by the one request that finishes a drop or a switch, so that a name can be used.
     pub(super) fencing: tokio::sync::Mutex<()>,
+    pub(super) large_tables: LargeTables,
 }
 
 pub(crate) fn start(shared: &NodeShared, options: Options) -> Handle {
@@ -61,5 +63,13 @@ pub(crate) fn start(shared: &NodeShared, options: Options) -> Handle {
         clock: Arc::clone(&shared.clock),
         reducer: reducer.clone(),
     };
-    Handle { router, local, reducer, local_reducer, gate, fencing: tokio::sync::Mutex::default() }
+    Handle {
+        router,
+        local,
+        reducer,
+        local_reducer,
+        gate,
+        fencing: tokio::sync::Mutex::default(),
+        large_tables: LargeTables::default(),
+    }
 }

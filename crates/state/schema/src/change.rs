@@ -83,6 +83,11 @@ impl Schema {
         Some(Self { revision: self.revision.saturating_add(1), change, ..self.clone() })
     }
 
+    /// Whether every stored row is known to fit the schema, and to have the right key.
+    pub const fn is_enforced(&self) -> bool {
+        !matches!(self.change, Some(Change::Convert))
+    }
+
     /// The rewrites that stored rows may still need.
     pub fn rewrites(&self) -> &[Rewrite] {
         match &self.change {

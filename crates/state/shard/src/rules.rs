@@ -30,7 +30,7 @@ use crate::{builds, frozen, watched};
 /// The id of this service in log entries.
 pub const SERVICE_ID: ServiceId = ServiceId::new(9);
 
-const VERSION: u8 = 1;
+pub(crate) const VERSION: u8 = 1;
 const REVISION: &[u8] = b"rules";
 
 /// The rules of all tables.

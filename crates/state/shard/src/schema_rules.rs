@@ -18,7 +18,8 @@ use breccia_types::table::{RowKind, TableRef, as_text};
 use breccia_types::{Partition, TableId};
 use serde::{Deserialize, Serialize};
 
-use crate::rules::{TableRules, decode_record, encode};
+use crate::json::Scanner;
+use crate::rules::{TableRules, VERSION, decode_record, encode};
 
 const STAMPS: &[u8] = b"rules/typed";
 const RULES: &[u8] = b"rules/typed/";
@@ -80,18 +81,23 @@ pub fn schema_in(shard: &dyn Reader, table: TableId) -> Result<Option<Arc<Schema
 /// # Errors
 /// Any error from reading the shard.
 pub fn revision_in(shard: &dyn Reader, table: TableId) -> Result<Option<u64>, StoreError> {
-    #[derive(Deserialize)]
-    struct PartialRule {
-        schema: PartialSchema,
+    let Some(stored) = shard.get(&key::own(&record_name(table)))? else { return Ok(None) };
+    match stored.strip_prefix(&[VERSION]).and_then(leading_revision) {
+        Some(revision) => Ok(Some(revision)),
+        None => decode_record(&stored).map(|rule: SchemaRule| Some(rule.schema.revision)),
     }
-    #[derive(Deserialize)]
-    struct PartialSchema {
-        revision: u64,
-    }
+}
 
-    let stored = shard.get(&key::own(&record_name(table)))?;
-    let rule = stored.map(|stored| decode_record::<PartialRule>(&stored)).transpose()?;
-    Ok(rule.map(|rule| rule.schema.revision))
+/// Reads a rule only up to its revision, which precedes the columns.
+fn leading_revision(rule: &[u8]) -> Option<u64> {
+    let mut json = Scanner::new(rule).ok()?;
+    for wanted in ["schema", "revision"] {
+        let mut rest = json.open_object().ok()?;
+        while !json.next_name(&mut rest).ok()??.is(wanted).ok()? {
+            json.skip().ok()?;
+        }
+    }
+    json.raw().ok()?.parse().ok()
 }
 
 /// Stores the schemas of `rules`. Returns `false` and writes nothing if one of them is missing.

@@ -34,7 +34,8 @@ fn like_bytes(call: &Call<'_>) -> Result<bool> {
     matches(&latin1(call.bytes(0)?), &latin1(call.bytes(1)?))
 }
 
-fn matches(text: &str, pattern: &str) -> Result<bool> {
+/// Returns whether a text matches a pattern of `like`, whose escape is the backslash.
+pub fn matches(text: &str, pattern: &str) -> Result<bool> {
     let mut effort = Effort::new("the LIKE pattern", text.len() + pattern.len());
     let mut text = text.chars();
     let mut pattern = pattern.chars();

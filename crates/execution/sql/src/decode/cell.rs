@@ -3,14 +3,12 @@
 use std::sync::Arc;
 
 use breccia_shard::cells::Cell;
-use breccia_shard::reduce::Misfit;
 use breccia_types::ColumnType;
 use datafusion::arrow::array::{
     ArrayRef, BinaryBuilder, BooleanBuilder, Date32Builder, Decimal128Builder, Float64Builder,
     Int64Builder, StringBuilder, TimestampMicrosecondBuilder,
 };
 
-use crate::monoids::StateColumn;
 use crate::relation::decimal_type;
 
 /// The values of a column so far.
@@ -23,24 +21,6 @@ pub(super) enum Builder {
     Decimal(Decimal128Builder),
     Text(StringBuilder),
     Bytes(BinaryBuilder),
-}
-
-/// Reads a number from the readable form of a monoid's state.
-pub(crate) fn read_state_cell(
-    presented: &serde_json::Value,
-    column: &StateColumn,
-) -> Result<Cell, Misfit> {
-    let value = column.field.as_ref().map_or(Some(presented), |field| presented.get(field));
-    let Some(value) = value.filter(|value| !value.is_null()) else { return Ok(Cell::Null) };
-    let cell = if column.column_type == ColumnType::Integer {
-        value.as_i64().map(Cell::Integer)
-    } else {
-        // NaN and the infinities are strings.
-        value.as_f64().or_else(|| value.as_str()?.parse().ok()).map(Cell::Float)
-    };
-    cell.ok_or_else(|| {
-        Misfit(format!("{} exceeds 64 bits; read _value instead", column.name).into())
-    })
 }
 
 impl Builder {

@@ -21,7 +21,7 @@ use crate::guard::guarded;
 use crate::leaf::{Leaf, Origin};
 use crate::limits::{PAGE_BYTES_MIN, WIDE_BATCH_ROWS};
 use crate::memory::{Account, Charge};
-use crate::overlay::Overlay;
+use crate::overlay::{Overlay, substitutes};
 use crate::postgres::raised;
 use crate::relation::Scan;
 use crate::stage::Stage;
@@ -47,7 +47,7 @@ impl Gatherer {
             // This checks the permissions: a buffered row can reveal the stored one.
             self.targets(stage)?;
             let plan = stage.plan()?;
-            let rows = overlay.substitutes(&self.node, plan).await.map_err(raised)?;
+            let rows = substitutes(overlay, &self.node, plan).await.map_err(raised)?;
             if stage.hidden().is_empty() {
                 continue;
             }

@@ -3,7 +3,8 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use breccia_shard::json::{Malformed, Scanner, Value};
+use breccia_lookup::member;
+use breccia_shard::json::{Scanner, Value};
 use datafusion::arrow::array::{
     ArrayBuilder, ArrayRef, AsArray, BooleanBuilder, Float64Builder, Int64Builder, ListBuilder,
     StringBuilder,
@@ -71,19 +72,6 @@ pub(super) fn items(array: &str) -> Option<impl Iterator<Item = &str>> {
     let mut json = Scanner::new(array.as_bytes()).ok()?;
     let mut rest = json.open_array().ok()?;
     Some(std::iter::from_fn(move || json.has_next(&mut rest).ok()?.then(|| json.raw().ok())?))
-}
-
-/// Returns the last member with this name, as `json_text` does.
-pub(crate) fn member<'j>(object: &'j str, wanted: &str) -> Result<Option<&'j str>, Malformed> {
-    let mut json = Scanner::new(object.as_bytes())?;
-    let (mut rest, mut found) = (json.open_object()?, None);
-    while let Some(name) = json.next_name(&mut rest)? {
-        let value = json.raw()?;
-        if name.is(wanted)? {
-            found = Some(value);
-        }
-    }
-    Ok(found)
 }
 
 pub(super) fn parse(item: &str) -> Option<Value<'_>> {

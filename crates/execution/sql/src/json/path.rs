@@ -1,9 +1,10 @@
 //! Paths that select one value of a JSON document, such as `$.items[0].price`.
 
+use breccia_lookup::member;
 use breccia_shard::json::Scanner;
 use datafusion::common::{Result, exec_err};
 
-use super::arrays::{items, member};
+use super::arrays::items;
 
 /// One step from a value to one of its parts.
 #[derive(Debug, PartialEq, Eq)]

@@ -6,7 +6,7 @@ use breccia_shard::cells::Scalar;
 use datafusion::arrow::datatypes::{DataType, TimeUnit};
 use datafusion::common::ScalarValue;
 
-use super::condition::{Comparison, Condition};
+use super::{Comparison, Condition};
 
 /// Below this many units, adjacent integers or decimals are many floats apart.
 const DISTINCT_AS_FLOATS_MAX: u128 = 1 << 48;
@@ -96,5 +96,46 @@ fn is_distinct_as_float(value: &Scalar<'_>) -> bool {
         Scalar::Integer(units) => u128::from(units.unsigned_abs()) < DISTINCT_AS_FLOATS_MAX,
         Scalar::Decimal(units) => units.unsigned_abs() < DISTINCT_AS_FLOATS_MAX,
         _ => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_constant_of_another_type_becomes_the_nearest_value_of_the_column() {
+        use Comparison::{Equal, Greater, GreaterOrEqual, Less, LessOrEqual};
+        let compare = |comparison, number| Condition::Compare {
+            column: "a".into(),
+            comparison,
+            value: Scalar::Integer(number),
+        };
+        let float = |value: f64| ScalarValue::Float64(Some(value));
+        let tenths = |units: i128| ScalarValue::Decimal128(Some(units), 21, 1);
+        let operand = |stored: DataType| Operand { name: "a".into(), stored, cast: None };
+        for (comparison, constant, expected) in [
+            (Greater, tenths(12), Some(compare(Greater, 1))),
+            (Less, tenths(12), Some(compare(LessOrEqual, 1))),
+            (Greater, float(-1.2), Some(compare(GreaterOrEqual, -1))),
+            (Less, float(-1.2), Some(compare(Less, -1))),
+            (GreaterOrEqual, tenths(20), Some(compare(GreaterOrEqual, 2))),
+            (Equal, float(-0.0), Some(compare(Equal, 0))),
+            (Equal, tenths(15), Some(Condition::Any(Vec::new()))),
+            (Equal, float(1e17), None),
+            (Less, float(1e300), None),
+            (Less, float(f64::NAN), None),
+        ] {
+            let cast = operand(DataType::Int64).cast_to(&constant.data_type()).unwrap();
+            assert_eq!(cast.compared(comparison, &constant), expected, "{comparison:?} {constant}");
+        }
+        for (stored, target) in [
+            (DataType::Int64, DataType::Utf8),
+            (DataType::Float64, DataType::Int64),
+            (DataType::Decimal128(9, 2), DataType::Decimal128(9, 1)),
+            (DataType::Timestamp(TimeUnit::Microsecond, None), DataType::Date32),
+        ] {
+            assert!(operand(stored).cast_to(&target).is_none(), "{target}");
+        }
     }
 }

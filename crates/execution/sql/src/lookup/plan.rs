@@ -27,27 +27,24 @@ use crate::view::View;
 
 type Expression = Arc<dyn PhysicalExpr>;
 
-impl Choice {
-    /// Finds the indexes for a stage. Returns `None` if the table has none, and none could help.
-    pub(crate) fn of_stage(stage: &StagePlan, indexes: &[Index]) -> Option<Result<Self, NoIndex>> {
-        let scan = &stage.scan;
-        let obstacle = if scan.view != View::Present {
-            Some(NoIndex::View)
-        } else {
-            stage.keys.are_single_keys().then_some(NoIndex::ByKey)
-        };
-        if indexes.is_empty() || !scan.has_plain_keys() {
-            let selects = stage.kind == Kind::Best || last_filter(stage).is_some();
-            let may_have_one = scan.has_plain_keys() && scan.members().next().is_some();
-            return (selects && may_have_one && obstacle.is_none())
-                .then_some(Err(NoIndex::Missing));
-        }
-        if let Some(obstacle) = obstacle {
-            return Some(Err(obstacle));
-        }
-        let (condition, top) = selection(stage);
-        Some(Self::new(&scan.table, indexes, &condition, top.as_ref()))
+/// Finds the indexes for a stage. Returns `None` if the table has none, and none could help.
+pub(crate) fn choose(stage: &StagePlan, indexes: &[Index]) -> Option<Result<Choice, NoIndex>> {
+    let scan = &stage.scan;
+    let obstacle = if scan.view != View::Present {
+        Some(NoIndex::View)
+    } else {
+        stage.keys.are_single_keys().then_some(NoIndex::ByKey)
+    };
+    if indexes.is_empty() || !scan.has_plain_keys() {
+        let selects = stage.kind == Kind::Best || last_filter(stage).is_some();
+        let may_have_one = scan.has_plain_keys() && scan.members().next().is_some();
+        return (selects && may_have_one && obstacle.is_none()).then_some(Err(NoIndex::Missing));
     }
+    if let Some(obstacle) = obstacle {
+        return Some(Err(obstacle));
+    }
+    let (condition, top) = selection(stage);
+    Some(Choice::new(&scan.table, indexes, &condition, top.as_ref()))
 }
 
 /// The filter whose output the first limit of a stage counts.

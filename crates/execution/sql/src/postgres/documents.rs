@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use breccia_lookup::member;
 use breccia_postgres_dialect::translate::DOCUMENT;
 use datafusion::arrow::array::{ArrayRef, StringBuilder};
 use datafusion::arrow::datatypes::DataType;
@@ -12,8 +13,6 @@ use datafusion::common::cast::as_string_array;
 use datafusion::common::utils::take_function_args;
 use datafusion::common::{Result, ScalarValue, internal_err};
 use datafusion::logical_expr::{ColumnarValue, ScalarUDF, Volatility, create_udf};
-
-use crate::json::arrays::member;
 
 /// Returns the function [`DOCUMENT`].
 pub(super) fn function() -> ScalarUDF {

@@ -4,7 +4,7 @@
 //! that text, and the engine's own failures are classified here, by the constants that they use.
 
 use breccia_postgres_values::{Error, SqlState};
-use breccia_types::{Actor, RequestError};
+use breccia_types::RequestError;
 use datafusion::error::DataFusionError;
 
 use crate::corrections::exact::FLOAT_OVERFLOW;
@@ -40,24 +40,10 @@ pub fn error_of(error: SqlError) -> Error {
         SqlError::Failed { reason } | SqlError::Request(RequestError::InvalidQuery { reason }) => {
             return restored(reason).unwrap_or_else(|| failure(reason));
         }
-        SqlError::Request(RequestError::UnfitRow { key, reason }) => {
-            let message = format!("row {key:?} does not fit the table's columns: {reason}");
-            let hint = "Correct the row or the columns. To skip such rows, run: \
-                        set breccia.skip_unfit_rows = on";
-            return Error::new(SqlState::DATA_EXCEPTION, message).with_hint(hint);
-        }
-        SqlError::Request(RequestError::Violation(violation)) => {
-            return breccia_schema::error_of(violation);
-        }
-        // A client of SQL cannot resolve the table's id.
-        SqlError::Request(dropped @ RequestError::TableDropped { .. }) => {
-            let message = "a table was dropped, truncated or replaced during the transaction";
-            return Error::new(state_of(dropped), message).with_hint("Run the transaction again.");
-        }
         SqlError::TooLong { .. } => SqlState::PROGRAM_LIMIT_EXCEEDED,
         SqlError::OverLimit { .. } | SqlError::Cancelled => SqlState::OUT_OF_MEMORY,
         SqlError::Busy => SqlState::INSUFFICIENT_RESOURCES,
-        SqlError::Request(error) => state_of(error),
+        SqlError::Request(error) => return breccia_reader::error_of(error),
     };
     Error::new(state, error.to_string())
 }
@@ -84,51 +70,4 @@ fn failure(reason: &str) -> Error {
         SqlState::DATA_EXCEPTION
     };
     Error::new(state, reason.trim_start_matches("Execution error: "))
-}
-
-fn state_of(error: &RequestError) -> SqlState {
-    match error {
-        RequestError::Unauthenticated { .. } => SqlState::INVALID_AUTHORIZATION_SPECIFICATION,
-        RequestError::NotPermitted { .. } | RequestError::KeysNotPermitted(_) => {
-            SqlState::INSUFFICIENT_PRIVILEGE
-        }
-        RequestError::UnknownTable { .. } => SqlState::UNDEFINED_TABLE,
-        RequestError::KeyTooLong { .. } | RequestError::TooManyKeys { .. } => {
-            SqlState::PROGRAM_LIMIT_EXCEEDED
-        }
-        RequestError::Busy { .. } => SqlState::INSUFFICIENT_RESOURCES,
-        // Clients retry this state, whereas class 08 would make a pool discard the connection.
-        RequestError::TableDropped { .. }
-        | RequestError::ShardUnavailable { .. }
-        | RequestError::SchemaChanged { .. }
-        | RequestError::LockTimeout { .. } => SqlState::SERIALIZATION_FAILURE,
-        RequestError::OutcomeUnknown { .. } => SqlState::STATEMENT_COMPLETION_UNKNOWN,
-        RequestError::DeadlineExceeded => SqlState::QUERY_CANCELED,
-        RequestError::UpgradeUnfinished => SqlState::CANNOT_CONNECT_NOW,
-        RequestError::ShuttingDown => SqlState::ADMIN_SHUTDOWN,
-        RequestError::Storage { .. } => SqlState::IO_ERROR,
-        other if other.actor() == Actor::Fix => SqlState::INVALID_PARAMETER_VALUE,
-        _ => SqlState::INTERNAL_ERROR,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use breccia_types::{ShardId, TableId};
-
-    use super::*;
-
-    #[test]
-    fn a_dropped_table_is_reported_without_its_id() {
-        let dropped = RequestError::TableDropped { id: TableId::new(215) };
-        let error = error_of(SqlError::Request(dropped));
-        assert_eq!(error.state(), SqlState::SERIALIZATION_FAILURE);
-        assert!(!error.message().contains("215"));
-    }
-
-    #[test]
-    fn a_lock_timeout_has_a_state_that_clients_retry() {
-        let error = RequestError::LockTimeout { shard: ShardId::new(1) };
-        assert_eq!(state_of(&error), SqlState::SERIALIZATION_FAILURE);
-    }
 }

@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 
 use breccia_postgres_dialect::Translation;
 use breccia_postgres_values::{Error, Result, SqlState, Value};
+use breccia_types::TableId;
 use breccia_types::reduce::Coverage;
 use datafusion::arrow::array::RecordBatch;
 use futures::TryStreamExt;
@@ -102,7 +103,9 @@ impl Results {
             if !locked_tables.is_empty() {
                 let locked = row.split_off(row.len().saturating_sub(2 * locked_tables.len()));
                 if let Some(overlay) = &self.locker {
-                    overlay.lock(locked_tables, &locked)?;
+                    for (id, [key, value]) in locked_tables.iter().zip(locked.as_chunks::<2>().0) {
+                        overlay.lock(TableId::new(*id), key.text()?, value.text()?)?;
+                    }
                 }
             }
             bytes += size_of_val(&row) + row.iter().map(Value::size_bytes).sum::<usize>();

@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
+use breccia_lookup::{modifier_of, type_of};
 use breccia_node::Node;
 use breccia_postgres_dialect::catalog::TableIndex;
 use breccia_postgres_dialect::{TableColumn, UserTable};
-use breccia_postgres_values::{Error, Modifier, SqlState, Type};
+use breccia_postgres_values::{Error, SqlState, Type};
 use breccia_schema::{Key, Schema};
 use breccia_types::{ColumnType, Table, TableKind};
 use datafusion::common::Result;
@@ -134,23 +135,4 @@ fn typed(name: &str, column_type: ColumnType) -> TableColumn {
         modifier: modifier_of(column_type),
         ..TableColumn::new(name, type_of(column_type))
     }
-}
-
-const fn type_of(column_type: ColumnType) -> Type {
-    match column_type {
-        ColumnType::Boolean => Type::BOOL,
-        ColumnType::Integer => Type::INT8,
-        ColumnType::Float => Type::FLOAT8,
-        ColumnType::Timestamp => Type::TIMESTAMP,
-        ColumnType::Date => Type::DATE,
-        ColumnType::Text => Type::TEXT,
-        ColumnType::Json => Type::JSONB,
-        ColumnType::Decimal(_) => Type::NUMERIC,
-    }
-}
-
-fn modifier_of(column_type: ColumnType) -> Modifier {
-    let ColumnType::Decimal(decimal) = column_type else { return Modifier::NONE };
-    let digits = [i32::from(decimal.precision()), i32::from(decimal.scale())];
-    Modifier::new(Type::NUMERIC, &digits).unwrap_or_default()
 }

@@ -4,6 +4,7 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Instant;
 
+use breccia_lookup::limits::LOOKUP_ENTRIES_MIN;
 use breccia_shard::reduce::{Misfit, ReduceError, Rows};
 use breccia_store::RowRef;
 use breccia_types::reduce::KeyRange;
@@ -16,7 +17,7 @@ use super::refused;
 use crate::cut::with_leaf;
 use crate::decode::Decoder;
 use crate::leaf::Leaf;
-use crate::limits::{LOOKUP_ENTRIES_MAX, LOOKUP_ENTRIES_MIN, PAGE_BYTES_MIN, STAGE_MEMORY_BYTES};
+use crate::limits::{LOOKUP_ENTRIES_MAX, PAGE_BYTES_MIN, STAGE_MEMORY_BYTES};
 use crate::lookup::{Access, Choice, Sink, last_filter};
 use crate::memory::{Account, Charge};
 use crate::pump::Feed;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::Stage;
-use crate::overlay::Overlay;
+use crate::overlay::{Overlay, hidden_keys};
 
 /// A request's keys exist as a list, encoded, and in the frame that carries them.
 const COPIES: usize = 3;
@@ -33,7 +33,7 @@ impl Stage {
     /// The same stage, whose shards skip the rows that `overlay` replaces.
     pub(crate) fn under(mut self, overlay: Option<&Overlay>) -> Self {
         if let Some(overlay) = overlay {
-            let keys = self.plan().map(|plan| overlay.hidden_keys(plan)).unwrap_or_default();
+            let keys = self.plan().map(|plan| hidden_keys(overlay, plan)).unwrap_or_default();
             let texts = keys.iter().map(|key| String::from_utf8_lossy(key).into_owned());
             self.request.hidden = HiddenKeys(texts.collect());
         }

@@ -6,16 +6,9 @@ use breccia_shard::reduce::{Misfit, ReduceError, Rows};
 use breccia_store::RowRef;
 use breccia_types::reduce::KeyRange;
 use bytes::Bytes;
-use serde::{Deserialize, Serialize};
 
+use super::KeyLimit;
 use crate::lookup::Sink;
-
-/// The first matching rows in the order of their keys.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct KeyLimit {
-    pub(crate) rows: usize,
-    pub(crate) is_descending: bool,
-}
 
 /// The outcome of a walk.
 #[derive(Debug, PartialEq, Eq)]

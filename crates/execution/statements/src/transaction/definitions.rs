@@ -134,7 +134,7 @@ impl Transaction {
         mark
     }
 
-    pub(super) fn names(&self) -> Option<Arc<TableNames>> {
+    pub(crate) fn names(&self) -> Option<Arc<TableNames>> {
         self.definitions.lock().view.as_ref().map(|view| Arc::clone(&view.names))
     }
 

@@ -4,8 +4,8 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use breccia_postgres_values::Result;
+use breccia_reader::overlay::{BufferedRow, Overlay};
 use breccia_schema::UniqueValue;
-use breccia_sql::overlay::{BufferedRow, Overlay};
 use breccia_types::edit::{Action, Edit, Guard, IfPresent, Report};
 use breccia_types::kv::Row;
 use breccia_types::{Table, Timestamp};

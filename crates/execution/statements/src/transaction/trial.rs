@@ -1,9 +1,9 @@
 //! Evaluates the edits of a statement as the shards will, and chooses their guards.
 
+use breccia_reader::overlay::{BufferedRow, Overlay};
 use breccia_schema::UniqueValue;
 use breccia_shard::edits::{Editor, Effect, LastAction, check_returned};
 use breccia_shard::typed::RowCodec;
-use breccia_sql::overlay::{BufferedRow, Overlay};
 use breccia_types::RequestError;
 use breccia_types::edit::{Changed, Edit, Guard, IfPresent, Report};
 use breccia_types::kv::{Expiry, Row};

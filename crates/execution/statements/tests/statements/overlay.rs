@@ -1,7 +1,7 @@
 //! Queries that see the rows of an open transaction, and record what they have read.
 
 use breccia_node::Credentials;
-use breccia_sql::overlay::{BufferedRow, Overlay, Seen};
+use breccia_reader::overlay::{BufferedRow, Overlay, Seen};
 use breccia_types::limits::TRANSACTION_BYTES_MAX;
 use breccia_types::{AccessMode, Grant, Right};
 use bytes::Bytes;

@@ -251,9 +251,15 @@ fn check_size(steps: &[PlacedStep], more: usize) -> Result<(), RequestError> {
     Ok(())
 }
 
+/// Whether a missing entry proves that no row of a table has a value.
+pub(crate) fn has_all_entries(view: &ClusterView, table: TableId) -> bool {
+    !view.is_recovering()
+        && view.present().as_ref().is_some_and(|state| !state.rules.typed.lacks_entries(table))
+}
+
 /// Fails while a missing entry would not prove that a value is free.
 fn check_entries(view: &ClusterView, table: TableId) -> Result<(), RequestError> {
-    if !view.is_recovering() && !view.known_state()?.rules.typed.lacks_entries(table) {
+    if has_all_entries(view, table) {
         return Ok(());
     }
     let state = view.known_state()?;

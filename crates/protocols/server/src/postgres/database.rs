@@ -12,13 +12,14 @@ use breccia_postgres::{
     StatementRecord, WriteRequest,
 };
 use breccia_postgres_dialect::ddl::{DdlSyntax, Defined};
+use breccia_postgres_dialect::reading::Reader;
 use breccia_postgres_dialect::write::{Isolation, Outcome, Written};
-use breccia_postgres_dialect::{Catalog, Translation};
+use breccia_postgres_dialect::{Catalog, Translation, UserTable};
 use breccia_postgres_values::{Error, Result, SqlState, Type};
 use breccia_resources::memory::Account;
 use breccia_sql::postgres::{Event, Mode, error_of};
 use breccia_sql::{Asked, Sql};
-use breccia_statements::{Request, Statements, Transaction};
+use breccia_statements::{Request, Statements, Transaction, open_reader};
 use breccia_types::reduce::{Gaps, Misfits};
 use breccia_types::{RequestError, RequestId, Right, User};
 use futures::future::{BoxFuture, Either, TryFutureExt, ready};
@@ -211,6 +212,15 @@ impl Database for NodeDatabase {
                 Event::Plan(plan) => QueryEvent::Plan(plan),
             })
         }))
+    }
+
+    fn reader(&self, tables: &[Arc<UserTable>], options: QueryOptions) -> Option<Box<dyn Reader>> {
+        if options.is_consistent {
+            return None;
+        }
+        let stale = options.staleness_max.map(|max| self.node.reading(Consistency::Stale { max }));
+        let node = stale.unwrap_or_else(|| self.node.clone());
+        open_reader(node, tables, self.transaction().as_deref(), options.allows_partial)
     }
 
     fn write<'a>(

@@ -154,6 +154,13 @@ pub trait ShardEngine: Reader + Send + Sync {
     /// Takes a snapshot of the shard's current state.
     fn snapshot(&self) -> Box<dyn Reader + Send + '_>;
 
+    /// Like [`snapshot`](Self::snapshot), for a few rows, which it also finds and keeps in the cache
+    /// of rows. Unless `may_wait` is set, a read fails instead of waiting for the disk or skipping
+    /// many deleted rows, and its error says nothing about the shard.
+    fn brief_snapshot(&self, _may_wait: bool) -> Box<dyn Reader + Send + '_> {
+        self.snapshot()
+    }
+
     /// Takes a snapshot in which these tables keep the rows and versions that they have at `now`.
     /// Compaction may drop those from a plain [snapshot](Self::snapshot) once they are obsolete.
     /// Returns `None` if the engine does not support this.

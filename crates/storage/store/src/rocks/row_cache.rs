@@ -150,6 +150,11 @@ impl ShardRowCache {
         }
     }
 
+    /// Returns a number that changes whenever a write begins, or `None` during a write.
+    pub(super) fn version(&self) -> Option<u64> {
+        Some(self.writes.load(Ordering::SeqCst)).filter(|writes| under_way(*writes) == 0)
+    }
+
     pub(super) fn locate<'a>(&'a self, key: &'a [u8]) -> LocatedRow<'a> {
         self.cache.locate(self.era.load(Ordering::Acquire), key)
     }

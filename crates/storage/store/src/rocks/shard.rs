@@ -200,6 +200,18 @@ impl RocksShard {
         }
     }
 
+    fn cursor_without_waiting(
+        &self,
+        mut options: ReadOptions,
+        bounds: Bounds,
+    ) -> Box<dyn Cursor + '_> {
+        options.set_max_skippable_internal_keys(SKIPPED_AT_ONCE_MAX);
+        match without_waiting(|| self.cursor_with(options, bounds)) {
+            Some(cursor) => Box::new(WithoutWaiting(cursor)),
+            None => Box::new(FailedCursor(StoreError::Overtaken { shard: self.name.shard })),
+        }
+    }
+
     fn get_with(&self, key: &[u8], options: &ReadOptions) -> Result<Option<Bytes>, StoreError> {
         match self.filter()? {
             Some(filter) if filter.hides(key) => Ok(None),
@@ -379,6 +391,10 @@ impl ShardEngine for RocksShard {
         Box::new(RocksSnapshot::new(self))
     }
 
+    fn brief_snapshot(&self, may_wait: bool) -> Box<dyn Reader + Send + '_> {
+        Box::new(RocksSnapshot::brief(self, may_wait))
+    }
+
     fn uncached_cursor(&self, bounds: Bounds) -> Box<dyn Cursor + '_> {
         let mut options = ReadOptions::default();
         options.fill_cache(false);
@@ -386,12 +402,7 @@ impl ShardEngine for RocksShard {
     }
 
     fn cached_cursor(&self, bounds: Bounds) -> Box<dyn Cursor + '_> {
-        let mut options = ReadOptions::default();
-        options.set_max_skippable_internal_keys(SKIPPED_AT_ONCE_MAX);
-        match without_waiting(|| self.cursor_with(options, bounds)) {
-            Some(cursor) => Box::new(WithoutWaiting(cursor)),
-            None => Box::new(FailedCursor(StoreError::Overtaken { shard: self.name.shard })),
-        }
+        self.cursor_without_waiting(ReadOptions::default(), bounds)
     }
 
     fn held_snapshot(

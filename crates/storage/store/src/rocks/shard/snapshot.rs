@@ -9,6 +9,8 @@ use super::scan::GapCursor;
 use crate::engine::{Bounds, Cursor, Reader, ShardEngine};
 use crate::error::StoreError;
 use crate::rocks::Database;
+use crate::rocks::page_cache::without_waiting;
+use crate::rocks::row_cache::RowLookup;
 use crate::rocks::strata::scale;
 use crate::segments::Segments;
 
@@ -18,13 +20,36 @@ pub(super) struct RocksSnapshot<'a> {
     /// The snapshot includes all writes up to this number.
     pub(super) writes: u64,
     snapshot: SnapshotWithThreadMode<'a, Database>,
+    /// The cache of rows agrees with the snapshot for as long as it has this version.
+    cache_version: Option<u64>,
+    may_wait: bool,
 }
 
 impl<'a> RocksSnapshot<'a> {
     pub(super) fn new(shard: &'a RocksShard) -> Self {
         let segments = shard.segments.before_snapshot();
         let writes = shard.gaps.before_snapshot();
-        Self { shard, segments, writes, snapshot: shard.database.snapshot() }
+        let snapshot = shard.database.snapshot();
+        Self { shard, segments, writes, snapshot, cache_version: None, may_wait: true }
+    }
+
+    /// See [`ShardEngine::brief_snapshot`].
+    pub(super) fn brief(shard: &'a RocksShard, may_wait: bool) -> Self {
+        let cache_version = shard.rows.version();
+        Self { cache_version, may_wait, ..Self::new(shard) }
+    }
+
+    fn find_cached(&self, key: &[u8]) -> RowLookup<'a> {
+        let rows = &self.shard.rows;
+        let found = self.cache_version.map(|_| rows.find(key));
+        found.filter(|_| rows.version() == self.cache_version).unwrap_or(RowLookup::Nothing)
+    }
+
+    fn read<T>(&self, read: impl FnOnce() -> Result<T, StoreError>) -> Result<T, StoreError> {
+        if self.may_wait {
+            return read();
+        }
+        without_waiting(read).unwrap_or(Err(StoreError::Overtaken { shard: self.shard.shard() }))
     }
 
     fn options(&self) -> ReadOptions {
@@ -40,15 +65,29 @@ impl Reader for RocksSnapshot<'_> {
     }
 
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
-        self.shard.get_with(key, &self.options())
+        let place = match self.find_cached(key) {
+            RowLookup::Value(value) => return Ok(Some(value)),
+            RowLookup::Absent => return Ok(None),
+            RowLookup::Placeholder(place) => Some(place),
+            RowLookup::Nothing => None,
+        };
+        let stored = self.read(|| self.shard.get_with(key, &self.options()))?;
+        if let Some(place) = place {
+            place.fill(key, stored.as_deref());
+        }
+        Ok(stored)
     }
 
     fn multi_get(&self, keys: &[Vec<u8>]) -> Result<Vec<Option<Bytes>>, StoreError> {
-        self.shard.multi_get_with(keys, &self.options())
+        self.read(|| self.shard.multi_get_with(keys, &self.options()))
     }
 
     fn cursor(&self, bounds: Bounds) -> Box<dyn Cursor + '_> {
-        self.shard.cursor_with(self.options(), bounds)
+        if self.may_wait {
+            self.shard.cursor_with(self.options(), bounds)
+        } else {
+            self.shard.cursor_without_waiting(self.options(), bounds)
+        }
     }
 
     fn scan_cursor(&self, bounds: Bounds, now: Timestamp) -> Box<dyn Cursor + '_> {

@@ -11,10 +11,9 @@ use breccia_shard::entries::{put_row_key, put_value};
 use breccia_types::limits::INDEX_COLUMNS_MAX;
 use bytes::Bytes;
 
-use super::condition::{Comparison, Condition};
 use super::span::Span;
 use crate::limits::LOOKUP_RANGES_MAX;
-use crate::relation::KEY;
+use crate::{Comparison, Condition, KEY};
 
 /// An interval for each column of an index, followed by one for the row's key. None is empty.
 #[derive(Debug, Clone, PartialEq, Eq)]

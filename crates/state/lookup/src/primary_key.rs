@@ -11,28 +11,38 @@ use breccia_postgres_values::{Date, Timestamp, Type, Value};
 use breccia_schema::{Column, KeyCodec, Schema};
 use breccia_shard::cells::Scalar;
 use breccia_types::limits::KEY_BYTES_MAX;
+use serde::{Deserialize, Serialize};
 
-use super::{KeyLimit, is_enforced};
 use crate::limits::KEY_INTERVALS_MAX;
-use crate::lookup::{Comparison, Condition, Top};
-use crate::ranges::KeySet;
+use crate::{Comparison, Condition, KeySet, Top};
 
 const UUID_BYTES: usize = 36;
 
 /// A key that is built from columns.
 #[derive(Debug)]
-pub(crate) struct PrimaryKey {
+pub struct PrimaryKey {
     codec: KeyCodec,
     columns: Vec<Column>,
 }
 
 /// The use that a query can make of a primary key.
 #[derive(Debug)]
-pub(crate) struct KeyAccess {
-    pub(crate) keys: KeySet,
+pub struct KeyAccess {
+    /// The keys of all rows that can match.
+    pub keys: KeySet,
     /// Whether `keys` are likely to be a small part of the table.
-    pub(crate) is_narrow: bool,
-    pub(crate) limit: Option<KeyLimit>,
+    pub is_narrow: bool,
+    /// The limit, if the key has the query's order.
+    pub limit: Option<KeyLimit>,
+}
+
+/// The first matching rows in the order of their keys.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KeyLimit {
+    /// The number of rows.
+    pub rows: usize,
+    /// Whether the largest key comes first.
+    pub is_descending: bool,
 }
 
 /// An interval for each column of the key. None is empty.
@@ -62,15 +72,15 @@ enum Point {
 
 impl PrimaryKey {
     /// Returns `None` unless the key of every row follows from its columns.
-    pub(crate) fn of(schema: &Schema) -> Option<Self> {
+    pub fn of(schema: &Schema) -> Option<Self> {
         let codec = KeyCodec::new(schema);
         let columns = codec.positions().iter().filter_map(|at| schema.columns.get(*at));
         let columns: Vec<_> = columns.cloned().collect();
-        (is_enforced(schema) && !columns.is_empty()).then_some(Self { codec, columns })
+        (schema.is_enforced() && !columns.is_empty()).then_some(Self { codec, columns })
     }
 
     /// Returns `None` if a bound is too long for a key, or if all bounds exceed `bytes_max`.
-    pub(crate) fn access(
+    pub fn access(
         &self,
         condition: &Condition,
         top: Option<&Top>,

@@ -1,4 +1,4 @@
-//! Reads the entries of a lookup in one shard.
+//! Reads the entries of a lookup in one shard, or in several as if they were one.
 //!
 //! Without a limit, the walk only collects keys, so it can give up before it has read any row. With
 //! a limit, it reads rows in the order of the index until enough have passed the caller's filter.
@@ -6,23 +6,26 @@
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
+use std::rc::Rc;
 
 use breccia_shard::cells::Scalar;
 use breccia_shard::entries::{Encoder, EntryRef, bounds_of_misfits, put_value};
-use breccia_shard::reduce::{Misfit, ReduceError, Rows};
+use breccia_shard::reduce::{Misfit, ReduceError};
 use breccia_shard::{builds, upgrade};
 use breccia_store::{Bounds, RowRef, StoreError};
-use breccia_types::Level;
 use breccia_types::kv::Direction;
 use breccia_types::redis::Database;
 use breccia_types::reduce::KeyRange;
+use breccia_types::{Level, Partition};
 
+use super::merge::{Merge, visit_entries};
+use super::source::{ShardState, Source};
 use super::span::Span;
 use super::{Access, Limit, Lookup, Sorted};
 use crate::limits::{LOOKUP_ENTRIES_MIN, LOOKUP_KEY_BYTES_MAX, SCANNED_ROWS_PER_ENTRY};
 
 /// Receives the rows of a lookup, each at most once and in no particular order.
-pub(crate) trait Sink {
+pub trait Sink {
     /// Takes a row. `Break` ends the lookup with [`Access::Interrupted`].
     fn push(&mut self, row: RowRef<'_>) -> Result<ControlFlow<()>, Misfit>;
 
@@ -40,11 +43,12 @@ pub(crate) trait Sink {
 }
 
 /// The outcome of a lookup in one shard.
-pub(crate) struct Nominees {
-    pub(crate) access: Access,
-    /// The keys that were found, and whether the sink has received their rows. Empty if the shard
-    /// must scan.
-    pub(crate) keys: BTreeMap<Vec<u8>, bool>,
+pub struct Nominees {
+    /// Whether the index was used.
+    pub access: Access,
+    /// The keys that were found, each with the position of its shard unless the sink has received
+    /// its row. Empty if the shard must scan.
+    pub keys: BTreeMap<Vec<u8>, Option<usize>>,
 }
 
 impl Lookup {
@@ -52,7 +56,7 @@ impl Lookup {
     /// are more than `cap`, or if the shard cannot read the index.
     pub(super) fn cost(
         &self,
-        rows: &mut Rows<'_>,
+        rows: &mut dyn Source<'_>,
         cap: usize,
         sink: &mut dyn Sink,
     ) -> Result<Option<usize>, ReduceError> {
@@ -63,11 +67,11 @@ impl Lookup {
         }
     }
 
-    /// Finds the keys within [`Rows::keys`] that the query may need. The sink receives only the rows
+    /// Finds the keys within [`Source::permitted_keys`] that the query may need. The sink receives only the rows
     /// that count toward a limit.
     pub(super) fn nominate(
         &self,
-        rows: &mut Rows<'_>,
+        rows: &mut dyn Source<'_>,
         entries_max: usize,
         sink: &mut dyn Sink,
     ) -> Result<Nominees, ReduceError> {
@@ -82,13 +86,23 @@ impl Lookup {
 
 struct Walk<'w, 'r> {
     lookup: &'w Lookup,
-    rows: &'w mut Rows<'r>,
+    rows: &'w mut dyn Source<'r>,
     sink: &'w mut dyn Sink,
     permitted: KeyRange,
-    keys: BTreeMap<Vec<u8>, bool>,
+    shards: Rc<[ShardState<'r>]>,
+    keys: BTreeMap<Vec<u8>, Option<usize>>,
     key_bytes: usize,
     entries: usize,
     entries_max: usize,
+}
+
+#[derive(Clone, Copy)]
+struct Entry<'e> {
+    /// The position of the entry's shard.
+    shard: usize,
+    raw: &'e [u8],
+    /// The key of the row.
+    key: &'e [u8],
 }
 
 /// The reason why a walk ends without a result.
@@ -100,16 +114,16 @@ enum Halt {
 impl<'w, 'r> Walk<'w, 'r> {
     fn new(
         lookup: &'w Lookup,
-        rows: &'w mut Rows<'r>,
+        rows: &'w mut dyn Source<'r>,
         entries_max: usize,
         sink: &'w mut dyn Sink,
     ) -> Self {
-        let permitted = rows.keys();
         Self {
             lookup,
+            permitted: rows.permitted_keys(),
+            shards: rows.shards(),
             rows,
             sink,
-            permitted,
             keys: BTreeMap::new(),
             key_bytes: 0,
             entries: 0,
@@ -118,15 +132,19 @@ impl<'w, 'r> Walk<'w, 'r> {
     }
 
     fn is_readable(&self) -> Result<bool, StoreError> {
-        let (shard, _) = self.rows.shard();
-        // Until a shard follows the cluster's level, its entries hold the metadata of collections.
-        let is_outdated = Database::of_table(self.rows.table().id).is_some()
-            && upgrade::level_of(shard)? < Level::SAFE_DEFAULTS;
-        Ok(!is_outdated && builds::is_readable(shard, self.lookup.index.id)?)
+        let is_redis = Database::of_table(self.rows.table_ref().id).is_some();
+        for &(shard, _) in self.shards.iter() {
+            // Until a shard follows the cluster's level, its entries hold the metadata of collections.
+            let is_outdated = is_redis && upgrade::level_of(shard)? < Level::SAFE_DEFAULTS;
+            if is_outdated || !builds::is_readable(shard, self.lookup.index.id)? {
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 
     fn cost(&mut self, cap: usize) -> Result<usize, Halt> {
-        let Lookup { index, runs, .. } = self.lookup;
+        let Lookup { runs, .. } = self.lookup;
         let mut cost = self.lookup.ranges();
         if cost > cap {
             return Err(Halt::Scan(Access::TooMany));
@@ -134,7 +152,7 @@ impl<'w, 'r> Walk<'w, 'r> {
         if !self.is_readable()? {
             return Err(Halt::Scan(Access::Unbuilt));
         }
-        let mut count = |_: &mut Self, _: &[u8], _: &[u8]| -> Result<ControlFlow<()>, Halt> {
+        let mut count = |_: &mut Self, _: Entry<'_>| -> Result<ControlFlow<()>, Halt> {
             cost += 1;
             if cost > cap {
                 Err(Halt::Scan(Access::TooMany))
@@ -143,19 +161,19 @@ impl<'w, 'r> Walk<'w, 'r> {
             }
         };
         for run in runs {
-            self.read_entries(&run.spans, false, &mut count)?;
+            self.read_entries(&run.spans, None, &mut count)?;
         }
-        self.read_entries(&[bounds_of_misfits(index.id).into()], false, &mut count)?;
+        self.read_entries(self.misfits().as_slice(), None, &mut count)?;
         Ok(cost)
     }
 
     fn run(&mut self) -> Result<(), Halt> {
-        let Lookup { index, runs, limit, .. } = self.lookup;
+        let Lookup { runs, limit, .. } = self.lookup;
         if !self.is_readable()? {
             return Err(Halt::Scan(Access::Unbuilt));
         }
         // A misfit may be a valid row of a query that does not read all columns of the index.
-        match self.take_all(&[bounds_of_misfits(index.id).into()]) {
+        match self.take_all(self.misfits().as_slice()) {
             Err(Halt::Scan(_)) => return Err(Halt::Scan(Access::Misfits)),
             taken => taken?,
         }
@@ -168,11 +186,15 @@ impl<'w, 'r> Walk<'w, 'r> {
         Ok(())
     }
 
+    fn misfits(&self) -> Option<Span> {
+        (!self.lookup.is_typed).then(|| bounds_of_misfits(self.lookup.index.id).into())
+    }
+
     fn take_all(&mut self, spans: &[Span]) -> Result<(), Halt> {
-        let mut take = |walk: &mut Self, _: &[u8], key: &[u8]| -> Result<_, Halt> {
-            walk.keep(key, false).map(ControlFlow::Continue)
+        let mut take = |walk: &mut Self, entry: Entry<'_>| -> Result<_, Halt> {
+            walk.keep(entry.key, Some(entry.shard)).map(ControlFlow::Continue)
         };
-        self.read_entries(spans, false, &mut take).map(drop)
+        self.read_entries(spans, None, &mut take).map(drop)
     }
 
     /// Takes the first rows by `order`, among entries that are equal in all columns before it.
@@ -184,10 +206,11 @@ impl<'w, 'r> Walk<'w, 'r> {
         order: &[Sorted],
     ) -> Result<(), Halt> {
         let Some(first) = order.first() else {
-            return self.take_passing(spans, false, limit.rows).map(drop);
+            return self.take_passing(spans, None, limit.rows).map(drop);
         };
         let sorted = in_order(prefix, spans, *first);
-        let Some(last) = self.take_passing(&sorted, first.is_descending, limit.rows)? else {
+        let direction = if first.is_descending { Direction::Reverse } else { Direction::Forward };
+        let Some(last) = self.take_passing(&sorted, Some(direction), limit.rows)? else {
             return Ok(());
         };
         let mut later = order;
@@ -211,16 +234,18 @@ impl<'w, 'r> Walk<'w, 'r> {
     fn take_passing(
         &mut self,
         spans: &[Span],
-        is_descending: bool,
+        order: Option<Direction>,
         wanted: usize,
     ) -> Result<Option<Vec<u8>>, Halt> {
-        let Lookup { index, partition, .. } = self.lookup;
-        let mut encoder = Encoder::new(self.rows.table(), *partition, index, Level::KNOWN);
+        // The partition rule determines only the slot, which a comparison of values ignores.
+        let table = self.rows.table_ref();
+        let mut encoder =
+            Encoder::new(table, Partition::WholeKey, &self.lookup.index, Level::KNOWN);
         let goal = self.sink.passed()?.saturating_add(wanted);
         let mut pushed = 0;
         let mut next_count = wanted;
-        let mut take = |walk: &mut Self, entry: &[u8], key: &[u8]| -> Result<_, Halt> {
-            pushed += usize::from(walk.push_if_current(&mut encoder, entry, key)?);
+        let mut take = |walk: &mut Self, entry: Entry<'_>| -> Result<_, Halt> {
+            pushed += usize::from(walk.push_if_current(&mut encoder, entry)?);
             if pushed >= next_count {
                 let missing = goal.saturating_sub(walk.sink.passed()?);
                 if missing == 0 {
@@ -231,56 +256,51 @@ impl<'w, 'r> Walk<'w, 'r> {
             }
             Ok(ControlFlow::Continue(()))
         };
-        self.read_entries(spans, is_descending, &mut take)
+        self.read_entries(spans, order.map(|direction| Merge { direction, wanted }), &mut take)
     }
 
     /// Pushes the row of an entry, and returns whether it did. An entry that a range deletion left
     /// behind must not count, because its row may now sort elsewhere.
-    fn push_if_current(
-        &mut self,
-        encoder: &mut Encoder,
-        entry: &[u8],
-        key: &[u8],
-    ) -> Result<bool, Halt> {
+    fn push_if_current(&mut self, encoder: &mut Encoder, entry: Entry<'_>) -> Result<bool, Halt> {
         let mut is_current = false;
         let sink = &mut *self.sink;
-        let flow = self.rows.visit_key(key, |row| {
-            is_current = encoder.matches(entry, row);
+        let flow = self.rows.read_row(entry.shard, entry.key, &mut |row| {
+            is_current = encoder.matches(entry.raw, row);
             if is_current { sink.push(row) } else { Ok(ControlFlow::Continue(())) }
         })?;
         if flow.is_break() {
             return Err(Halt::Scan(Access::Interrupted));
         }
         if is_current {
-            self.keep(key, true)?;
+            self.keep(entry.key, None)?;
         }
         Ok(is_current)
     }
 
-    /// Calls `take` with each entry and the key of its row, if that is permitted and new. Returns
-    /// the entry at which `take` stopped.
+    /// Calls `take` with each entry whose row is permitted and new. Returns the entry at which `take`
+    /// stopped. Without `merge`, the entries come in any order.
     fn read_entries(
         &mut self,
         spans: &[Span],
-        is_descending: bool,
-        take: &mut impl FnMut(&mut Self, &[u8], &[u8]) -> Result<ControlFlow<()>, Halt>,
+        merge: Option<Merge>,
+        take: &mut impl FnMut(&mut Self, Entry<'_>) -> Result<ControlFlow<()>, Halt>,
     ) -> Result<Option<Vec<u8>>, Halt> {
-        let (shard, now) = self.rows.shard();
-        let direction = if is_descending { Direction::Reverse } else { Direction::Forward };
+        let shards = Rc::clone(&self.shards);
         for Span { lower, upper } in spans.iter().cloned() {
-            self.rows.check_stop()?;
+            self.rows.before_seek()?;
             let bounds = Bounds { lower, upper };
-            let mut step = |entry: &[u8]| -> Result<Option<Vec<u8>>, Halt> {
+            let mut step = |shard: usize, raw: &[u8]| -> Result<Option<Vec<u8>>, Halt> {
                 if !self.admit_entry() {
-                    return Err(Halt::Scan(cause_of_excess(entry, &bounds.lower)?));
+                    return Err(Halt::Scan(cause_of_excess(raw, &bounds.lower)?));
                 }
-                let key = parse(entry)?.row_key();
-                let is_last = self.is_wanted(&key) && take(self, entry, &key)?.is_break();
-                Ok(is_last.then(|| entry.to_vec()))
+                let key = parse(raw)?.row_key();
+                let entry = Entry { shard, raw, key: &key };
+                let is_last = self.is_wanted(&key) && take(self, entry)?.is_break();
+                Ok(is_last.then(|| raw.to_vec()))
             };
             let mut end = None;
-            shard.visit_entries(&bounds, direction, now, &mut |entry: &[u8]| {
-                end = step(entry).transpose();
+            visit_entries(&shards, &bounds, merge, &mut |shard, raw| {
+                end = step(shard, raw).transpose();
                 if end.is_some() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
             })?;
             if end.is_some() {
@@ -294,7 +314,7 @@ impl<'w, 'r> Walk<'w, 'r> {
     fn admit_entry(&mut self) -> bool {
         self.entries += 1;
         if self.entries == LOOKUP_ENTRIES_MIN + 1 {
-            let share = self.rows.estimated_rows() / SCANNED_ROWS_PER_ENTRY;
+            let share = self.rows.scanned_rows() / SCANNED_ROWS_PER_ENTRY;
             self.entries_max = self.entries_max.min(share.try_into().unwrap_or(usize::MAX));
         }
         self.entries <= self.entries_max
@@ -308,13 +328,13 @@ impl<'w, 'r> Walk<'w, 'r> {
             && !self.keys.contains_key(key)
     }
 
-    fn keep(&mut self, key: &[u8], is_pushed: bool) -> Result<(), Halt> {
+    fn keep(&mut self, key: &[u8], unread: Option<usize>) -> Result<(), Halt> {
         self.key_bytes += key.len();
         if self.key_bytes > LOOKUP_KEY_BYTES_MAX {
             return Err(Halt::Scan(Access::Memory));
         }
         self.sink.reserve(key)?;
-        self.keys.insert(key.to_vec(), is_pushed);
+        self.keys.insert(key.to_vec(), unread);
         Ok(())
     }
 }

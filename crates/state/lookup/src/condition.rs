@@ -5,54 +5,67 @@ use breccia_shard::entries::put_value;
 
 /// A condition that holds for every row that passes a filter, and perhaps for others.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) enum Condition {
+pub enum Condition {
     /// May hold for any row.
     Unknown,
+    /// Always holds if it is empty.
     All(Vec<Condition>),
     /// Never holds if it is empty.
     Any(Vec<Condition>),
     /// The value must have the column's type. A comparison with null never holds.
     Compare {
+        /// The left operand.
         column: String,
+        /// The operator.
         comparison: Comparison,
+        /// The right operand.
         value: Scalar<'static>,
     },
+    /// A column is null.
     IsNull(String),
+    /// A column is not null.
     IsNotNull(String),
 }
 
 /// The relation of a column to a value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Comparison {
+pub enum Comparison {
+    /// `=`.
     Equal,
+    /// `<`.
     Less,
+    /// `<=`.
     LessOrEqual,
+    /// `>`.
     Greater,
+    /// `>=`.
     GreaterOrEqual,
 }
 
 /// The first rows in some order.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Top {
+pub struct Top {
     /// Empty if any rows will do.
-    pub(crate) order: Vec<SortKey>,
+    pub order: Vec<SortKey>,
     /// The sum of the limit and the offset.
-    pub(crate) rows: usize,
+    pub rows: usize,
 }
 
 /// An item of `order by`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct SortKey {
+pub struct SortKey {
     /// `None` for a computed value.
-    pub(crate) column: Option<String>,
-    pub(crate) is_descending: bool,
-    pub(crate) nulls_first: bool,
+    pub column: Option<String>,
+    /// Whether larger values come first.
+    pub is_descending: bool,
+    /// Whether nulls come first, in either direction.
+    pub nulls_first: bool,
 }
 
 impl Condition {
     /// A text column matches a pattern. A backslash escapes any character, and stands for itself at
     /// the end of the pattern.
-    pub(crate) fn like(column: &str, pattern: &str) -> Self {
+    pub fn like(column: &str, pattern: &str) -> Self {
         let mut start = String::new();
         let mut characters = pattern.chars();
         while let Some(character) = characters.next() {
@@ -66,7 +79,7 @@ impl Condition {
     }
 
     /// A text column starts with a prefix.
-    pub(crate) fn prefix(column: &str, prefix: &str) -> Self {
+    pub fn prefix(column: &str, prefix: &str) -> Self {
         if prefix.is_empty() {
             return Self::IsNotNull(column.to_owned());
         }
@@ -82,7 +95,7 @@ impl Condition {
     }
 
     /// Whether the condition can hold for a row. `value_of` returns `None` for an unknown value.
-    pub(crate) fn may_hold<'v>(&self, value_of: &impl Fn(&str) -> Option<Scalar<'v>>) -> bool {
+    pub fn may_hold<'v>(&self, value_of: &impl Fn(&str) -> Option<Scalar<'v>>) -> bool {
         match self {
             Self::Unknown => true,
             Self::All(parts) => parts.iter().all(|part| part.may_hold(value_of)),

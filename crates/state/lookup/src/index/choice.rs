@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use breccia_shard::reduce::{ReduceError, Rows};
+use breccia_shard::reduce::ReduceError;
 use breccia_types::{Index, Table};
 use serde::{Deserialize, Serialize};
 
 use super::walk::Nominees;
-use super::{Access, Condition, Lookup, NoIndex, Sink, Top};
+use super::{Access, Condition, Lookup, NoIndex, Sink, Source, Top};
 use crate::limits::LOOKUP_ENTRIES_MIN;
 
 /// The first round counts this many entries of each index.
@@ -22,13 +22,13 @@ const LIMITED_ATTEMPTS_MAX: usize = 2;
 
 /// One or more lookups, each of which finds all rows of a query. The most promising is first.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct Choice {
-    lookups: Vec<Lookup>,
+pub struct Choice {
+    pub(super) lookups: Vec<Lookup>,
 }
 
 impl Choice {
     /// Finds the indexes of a table that serve a query.
-    pub(crate) fn new(
+    pub fn new(
         table: &Table,
         indexes: &[Index],
         condition: &Condition,
@@ -37,31 +37,38 @@ impl Choice {
         Lookup::ranked(table, indexes, condition, top).map(|lookups| Self { lookups })
     }
 
+    /// Declares that all rows fit the table's columns, which saves a seek in every shard.
+    pub fn assume_typed(&mut self) {
+        self.lookups.iter_mut().for_each(|lookup| lookup.is_typed = true);
+    }
+
     /// The names of the indexes, as in `a or b`.
-    pub(crate) fn name(&self) -> String {
+    pub fn name(&self) -> String {
         self.lookups.iter().map(Lookup::name).collect::<Vec<_>>().join(" or ")
     }
 
     /// The number of ranges of the most promising lookup.
-    pub(crate) fn ranges(&self) -> usize {
+    pub fn ranges(&self) -> usize {
         self.lookups.first().map_or(0, Lookup::ranges)
     }
 
     /// Whether a lookup is likely to find a small part of the table.
-    pub(crate) fn is_narrow(&self) -> bool {
+    pub fn is_narrow(&self) -> bool {
         self.lookups.iter().any(Lookup::is_narrow)
     }
 
     /// Pushes rows that include the result of the query, unless the shard must scan.
-    pub(crate) fn visit(
+    pub fn visit(
         &self,
-        rows: &mut Rows<'_>,
+        rows: &mut dyn Source<'_>,
         entries_max: usize,
         sink: &mut dyn Sink,
     ) -> Result<Access, ReduceError> {
         let Nominees { access, keys } = self.nominate(rows, entries_max, sink)?;
-        for (key, is_pushed) in keys {
-            if !is_pushed && rows.visit_key(&key, |row| sink.push(row))?.is_break() {
+        for (key, unread) in keys {
+            if let Some(shard) = unread
+                && rows.read_row(shard, &key, &mut |row| sink.push(row))?.is_break()
+            {
                 return Ok(Access::Interrupted);
             }
         }
@@ -70,9 +77,9 @@ impl Choice {
 
     /// Tries the cheapest lookup, and then the others by rank. If none succeeds, the outcome is
     /// that of the first, unless the sink has interrupted one.
-    pub(crate) fn nominate(
+    pub fn nominate(
         &self,
-        rows: &mut Rows<'_>,
+        rows: &mut dyn Source<'_>,
         entries_max: usize,
         sink: &mut dyn Sink,
     ) -> Result<Nominees, ReduceError> {
@@ -100,7 +107,7 @@ impl Choice {
     /// The rank of the lookup with the fewest entries, if there are several and one has few.
     fn cheapest(
         &self,
-        rows: &mut Rows<'_>,
+        rows: &mut dyn Source<'_>,
         sink: &mut dyn Sink,
     ) -> Result<Option<usize>, ReduceError> {
         let [first, _, ..] = self.lookups.as_slice() else { return Ok(None) };

@@ -4,7 +4,8 @@ use std::fmt;
 
 /// The way in which a shard finds the rows of a lookup. With all but the first, it must scan.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Access {
+pub enum Access {
+    /// The shard has read the entries.
     Index,
     /// The shard is still building the index, or has dropped it.
     Unbuilt,
@@ -26,14 +27,16 @@ const KINDS: usize = Access::Interrupted as usize + 1;
 
 /// The number of shards with each kind of [`Access`], in the order of its variants.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(crate) struct Accesses([u32; KINDS]);
+pub struct Accesses([u32; KINDS]);
 
 impl Accesses {
-    pub(crate) fn of(access: Access) -> Self {
+    /// Counts one shard.
+    pub fn of(access: Access) -> Self {
         Self(std::array::from_fn(|at| u32::from(at == access as usize)))
     }
 
-    pub(crate) fn and(mut self, other: Self) -> Self {
+    /// Adds the counts of further shards.
+    pub fn and(mut self, other: Self) -> Self {
         for (own, other) in self.0.iter_mut().zip(other.0) {
             *own = own.saturating_add(other);
         }
@@ -41,18 +44,18 @@ impl Accesses {
     }
 
     /// Whether a shard has scanned for a reason that applies to the short path too.
-    pub(crate) fn rule_out_short_path(self) -> bool {
+    pub fn rule_out_short_path(self) -> bool {
         let [_, unbuilt, too_many, misfits, cut_texts, ..] = self.0;
         [unbuilt, too_many, misfits, cut_texts] != [0; 4]
     }
 
     /// Appends the counts to the result of a stage. Readers of Arrow streams stop before them.
-    pub(crate) fn append_to(self, part: &mut Vec<u8>) {
+    pub fn append_to(self, part: &mut Vec<u8>) {
         part.extend(self.0.into_iter().flat_map(u32::to_be_bytes));
     }
 
     /// Reads the counts that [`Accesses::append_to`] has appended.
-    pub(crate) fn at_end_of(part: &[u8]) -> Self {
+    pub fn at_end_of(part: &[u8]) -> Self {
         let counts = part.as_rchunks::<4>().1.last_chunk::<KINDS>();
         counts.map_or_else(Self::default, |counts| Self(counts.map(u32::from_be_bytes)))
     }

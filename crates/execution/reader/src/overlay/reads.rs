@@ -13,7 +13,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 
 use super::{row_of, table_changed};
-use crate::postgres::error_of;
+use crate::error_of;
 
 /// The memory of an entry besides its key and value, in a map whose nodes may be half empty.
 const ENTRY_BYTES: usize = 2 * (size_of::<Bytes>() + size_of::<Option<Row>>());
@@ -139,7 +139,7 @@ impl Reads {
     }
 
     /// Notes a table that a query reads, because its results name the table only by its id.
-    pub(crate) fn register(&self, table: &Arc<Table>) {
+    pub fn register(&self, table: &Arc<Table>) {
         self.0.lock().of(table);
     }
 
@@ -215,7 +215,7 @@ async fn fetch(node: &Node, table: &Table, keys: &[Bytes]) -> Result<Vec<Option<
         RequestError::DeadlineExceeded => {
             Error::new(SqlState::SERIALIZATION_FAILURE, "a shard did not respond in time")
         }
-        error => error_of(error.into()),
+        error => error_of(&error),
     })
 }
 

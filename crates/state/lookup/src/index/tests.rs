@@ -3,11 +3,9 @@
 use breccia_shard::cells::Scalar;
 use breccia_shard::entries::{put_row_key, put_value};
 use breccia_types::{Column, ColumnType, IndexColumn, IndexId, TableId, TableOptions};
-use datafusion::arrow::datatypes::{DataType, TimeUnit};
-use datafusion::common::ScalarValue;
 
-use super::operand::Operand;
 use super::*;
+use crate::Comparison;
 use crate::limits::LOOKUP_RANGES_MAX;
 
 /// Parses tests such as `a >= 1` and `s like x%`, joined by `and` and `or`.
@@ -161,35 +159,4 @@ fn long_lists_are_widened_from_the_last_column() {
     assert_eq!(shown(Condition::All(vec![list("b", 3), list("a", 4)])), "a,b: 12 ranges");
     assert_eq!(shown(Condition::All(vec![list("b", 90), list("a", 100)])), "a,b: 100 ranges");
     assert_eq!(shown(list("a", LOOKUP_RANGES_MAX + 1)), "a,b: 1 range");
-}
-
-#[test]
-fn a_constant_of_another_type_becomes_the_nearest_value_of_the_column() {
-    use Comparison::{Equal, Greater, GreaterOrEqual, Less};
-    let float = |value: f64| ScalarValue::Float64(Some(value));
-    let tenths = |units: i128| ScalarValue::Decimal128(Some(units), 21, 1);
-    let operand = |stored: DataType| Operand { name: "a".into(), stored, cast: None };
-    for (comparison, constant, expected) in [
-        (Greater, tenths(12), Some(condition("a > 1"))),
-        (Less, tenths(12), Some(condition("a <= 1"))),
-        (Greater, float(-1.2), Some(condition("a >= -1"))),
-        (Less, float(-1.2), Some(condition("a < -1"))),
-        (GreaterOrEqual, tenths(20), Some(condition("a >= 2"))),
-        (Equal, float(-0.0), Some(condition("a = 0"))),
-        (Equal, tenths(15), Some(Condition::Any(Vec::new()))),
-        (Equal, float(1e17), None),
-        (Less, float(1e300), None),
-        (Less, float(f64::NAN), None),
-    ] {
-        let cast = operand(DataType::Int64).cast_to(&constant.data_type()).unwrap();
-        assert_eq!(cast.compared(comparison, &constant), expected, "{comparison:?} {constant}");
-    }
-    for (stored, target) in [
-        (DataType::Int64, DataType::Utf8),
-        (DataType::Float64, DataType::Int64),
-        (DataType::Decimal128(9, 2), DataType::Decimal128(9, 1)),
-        (DataType::Timestamp(TimeUnit::Microsecond, None), DataType::Date32),
-    ] {
-        assert!(operand(stored).cast_to(&target).is_none(), "{target}");
-    }
 }

@@ -1,0 +1,143 @@
+//! The rows that an open transaction has written, as its queries see them.
+//!
+//! A query ignores the stored rows that the transaction has changed, and the receiving node supplies
+//! the new ones. Above `read committed`, it supplies all rows. Queries add the stored values on which
+//! their results depend to the transaction's [`Reads`].
+
+mod reads;
+
+use std::collections::BTreeMap;
+use std::ops::Bound;
+use std::sync::Arc;
+
+use breccia_lookup::KeySet;
+use breccia_postgres_values::{Error, Result, SqlState};
+use breccia_schema::Schema;
+use breccia_types::kv::Row;
+use breccia_types::{Table, TableId};
+use bytes::Bytes;
+
+pub use self::reads::{Reads, Seen};
+
+/// A transaction's view of the tables. A clone keeps the current rows, but shares the [`Reads`].
+#[derive(Debug, Clone, Default)]
+pub struct Overlay {
+    tables: Arc<BTreeMap<TableId, BTreeMap<Bytes, BufferedRow>>>,
+    reads: Arc<Reads>,
+    is_repeatable: bool,
+}
+
+/// A row that a transaction has changed.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct BufferedRow {
+    /// The new value, or `None` if the row is deleted.
+    pub value: Option<Bytes>,
+    /// The committed value from which `value` was computed.
+    pub stored: Option<Bytes>,
+    /// The revision of the schema under which `value` was computed, if the table has one.
+    pub revision: Option<u64>,
+}
+
+impl Overlay {
+    /// Chooses whether queries record all their reads, and so may read only by key.
+    pub const fn set_repeatable(&mut self, is_repeatable: bool) {
+        self.is_repeatable = is_repeatable;
+    }
+
+    /// Whether the isolation level is above `read committed`.
+    #[must_use]
+    pub const fn is_repeatable(&self) -> bool {
+        self.is_repeatable
+    }
+
+    /// The stored values that the commit must guard.
+    #[must_use]
+    pub fn reads(&self) -> &Reads {
+        &self.reads
+    }
+
+    /// Returns the entry for a key in its stored form, and records no read.
+    #[must_use]
+    pub fn get(&self, table: TableId, key: &[u8]) -> Option<&BufferedRow> {
+        self.entry(table, key).map(|(_, row)| row)
+    }
+
+    pub(crate) fn entry(&self, table: TableId, key: &[u8]) -> Option<(&Bytes, &BufferedRow)> {
+        self.tables.get(&table)?.get_key_value(key)
+    }
+
+    /// Sets or removes an entry, and returns the previous one. If a clone still shares the entries,
+    /// this copies them all.
+    pub fn set(
+        &mut self,
+        table: TableId,
+        key: Bytes,
+        row: Option<BufferedRow>,
+    ) -> Option<BufferedRow> {
+        let rows = Arc::make_mut(&mut self.tables).entry(table).or_default();
+        match row {
+            Some(row) => rows.insert(key, row),
+            None => rows.remove(&key),
+        }
+    }
+
+    /// Whether the shards alone cannot serve a read of these keys.
+    pub fn affects(&self, table: TableId, keys: &KeySet) -> bool {
+        self.is_repeatable || self.within(table, keys).next().is_some()
+    }
+
+    /// Records that a query, planned for `schema`, depends on the value of a buffered row.
+    pub fn read_back(
+        &self,
+        table: &Arc<Table>,
+        schema: Option<&Schema>,
+        key: &Bytes,
+        row: &BufferedRow,
+    ) -> Result<()> {
+        if row.value.is_none() {
+            return Ok(());
+        }
+        if row.revision != schema.map(|schema| schema.revision) {
+            return Err(table_changed());
+        }
+        self.reads.record(table, key, row.stored.as_ref())
+    }
+
+    /// Records a result row of `for update`, given its `_key` and `_value`. The table must be
+    /// [registered](Reads::register).
+    pub fn lock(&self, table: TableId, key: &str, value: &str) -> Result<()> {
+        let table = self.reads.note_locked(table).ok_or_else(table_changed)?;
+        // Other rows were recorded when this node supplied them.
+        if self.is_repeatable || self.get(table.id, key.as_bytes()).is_some() {
+            return Ok(());
+        }
+        let value = Bytes::copy_from_slice(value.as_bytes());
+        self.reads.record(&table, &Bytes::copy_from_slice(key.as_bytes()), Some(&value))
+    }
+
+    /// Lists the entries for some keys, in ascending order, and records no read.
+    pub fn within<'o>(
+        &'o self,
+        table: TableId,
+        keys: &KeySet,
+    ) -> impl Iterator<Item = (&'o Bytes, &'o BufferedRow)> + use<'o> {
+        let rows = self.tables.get(&table).map(|rows| (rows, keys.ranges()));
+        rows.into_iter().flat_map(|(rows, ranges)| {
+            ranges.into_iter().flat_map(move |range| {
+                let from = range.from.map_or(Bound::Unbounded, Bound::Included);
+                let to = range.to.map_or(Bound::Unbounded, Bound::Excluded);
+                rows.range::<Bytes, _>((from, to))
+            })
+        })
+    }
+}
+
+/// Returns the row with this value, if there is one.
+pub fn row_of(key: &Bytes, value: Option<&Bytes>) -> Option<Row> {
+    Some(Row { key: key.clone(), value: value?.clone(), expires_at: None, version: None })
+}
+
+fn table_changed() -> Error {
+    let message = "could not serialize access because a table was altered or replaced";
+    Error::new(SqlState::SERIALIZATION_FAILURE, message).with_hint("Retry the transaction.")
+}

@@ -1,0 +1,143 @@
+//! Runs selections on this node's replicas: on the calling thread if they are small and in memory,
+//! and otherwise again on a thread that may block.
+
+use std::sync::Arc;
+
+use breccia_activity::{Stage, trace};
+use breccia_lookup::{
+    Refusal, Reply, Request, Search, Selected, Selection, Snapshot, Stamp, encode_reply, execute,
+};
+use breccia_router::{Consistency, LocalError, ShardRead};
+use breccia_types::ShardId;
+use bytes::Bytes;
+use futures::future::join_all;
+
+use crate::requests::local::{LocalExecutor, malformed, not_run};
+use crate::storage::local::LocalShard;
+use crate::storage::waits::read_claim;
+
+/// A replica that may be read, and the stamp of the statement's earlier read of its shard.
+type Replica = (LocalShard, Option<Stamp>);
+
+impl LocalExecutor {
+    /// Serves a request that the router has delivered to the leader of `shard`.
+    pub(in crate::requests) async fn serve_selections(
+        &self,
+        shard: ShardId,
+        read: ShardRead,
+    ) -> Result<Bytes, LocalError> {
+        let request = Request::decode(read.request).map_err(malformed)?;
+        let select = || self.select(Some(shard), &request, read.consistency);
+        self.read_limits.respond(shard, select, reply_bytes, encode_reply).await
+    }
+
+    /// Reads the shards that this node can serve, and fails if `required` is not among them.
+    pub(super) async fn select(
+        &self,
+        required: Option<ShardId>,
+        request: &Request,
+        wanted: Consistency,
+    ) -> Result<Reply, LocalError> {
+        // The rare cases are boxed, so that the future of every read does not grow.
+        let replicas = match self.ready_replicas(request, wanted) {
+            Some(replicas) => replicas,
+            None => Box::pin(self.await_replicas(required, request, wanted)).await?,
+        };
+        if !matches!(wanted, Consistency::Stale { .. })
+            && replicas.iter().any(|(found, _)| !found.data.locks().is_empty())
+        {
+            Box::pin(self.await_keys(&replicas, &request.selections)).await?;
+        }
+        match self.execute_on(&replicas, &request.selections, false) {
+            Ok(selected) => Ok(Ok(selected)),
+            Err(_) => Box::pin(self.execute_blocking(replicas, &request.selections)).await,
+        }
+    }
+
+    fn ready_replicas(&self, request: &Request, wanted: Consistency) -> Option<Vec<Replica>> {
+        let shards = self.shards.load();
+        let is_ready =
+            |found: &&LocalShard| wanted != Consistency::Strict && self.may_read_at_once(found);
+        let ready = |&(shard, stamp): &(ShardId, _)| {
+            Some((shards.get(&shard).filter(is_ready)?.clone(), stamp))
+        };
+        request.shards.iter().map(ready).collect()
+    }
+
+    async fn await_replicas(
+        &self,
+        required: Option<ShardId>,
+        request: &Request,
+        wanted: Consistency,
+    ) -> Result<Vec<Replica>, LocalError> {
+        let mut barriers = Vec::with_capacity(request.shards.len());
+        for (shard, _) in &request.shards {
+            barriers.push(self.readable(*shard, wanted));
+        }
+        let outcomes = join_all(barriers).await;
+        let mut replicas = Vec::with_capacity(outcomes.len());
+        for (outcome, (shard, stamp)) in outcomes.into_iter().zip(&request.shards) {
+            match outcome {
+                Ok(found) => replicas.push((found, *stamp)),
+                Err(error) if required == Some(*shard) => return Err(error),
+                Err(_) => {}
+            }
+        }
+        Ok(replicas)
+    }
+
+    /// Waits for the pending writes of the rows that are read by key, as a get does.
+    async fn await_keys(
+        &self,
+        replicas: &[Replica],
+        selections: &[Selection],
+    ) -> Result<(), LocalError> {
+        for (found, _) in replicas {
+            let mut claims = Vec::new();
+            for selection in selections {
+                let Search::Keys(keys) = &selection.search else { continue };
+                let own = keys.iter().filter(|(shard, _)| *shard == found.id());
+                claims.extend(own.map(|(_, key)| read_claim(selection.shape.table.id, key)));
+            }
+            let waited = found.await_pending(claims).await;
+            waited.map_err(|error| not_run(found.id(), error, self.health.is_closing()))?;
+        }
+        Ok(())
+    }
+
+    async fn execute_blocking(
+        &self,
+        replicas: Vec<Replica>,
+        selections: &Arc<[Selection]>,
+    ) -> Result<Reply, LocalError> {
+        let _waiting = trace::wait(Stage::Read);
+        let permit = self.read_limits.enter_selections().await;
+        let local = self.clone();
+        let selections = Arc::clone(selections);
+        let reading = move || (local.execute_on(&replicas, &selections, true), permit);
+        let (reply, permit) = tokio::task::spawn_blocking(reading).await.map_err(malformed)?;
+        permit.finish(reply_bytes(&reply));
+        Ok(reply)
+    }
+
+    fn execute_on(&self, replicas: &[Replica], selections: &[Selection], may_wait: bool) -> Reply {
+        let engines = Vec::from_iter(replicas.iter().map(|(found, _)| found.data.engine()));
+        let snapshots = replicas.iter().zip(&engines).map(|((found, earlier), engine)| Snapshot {
+            shard: found.id(),
+            state: engine.brief_snapshot(may_wait),
+            earlier: *earlier,
+        });
+        let snapshots = Vec::from_iter(snapshots);
+        // At a time from before the snapshots, the entries of expired rows could still be visible.
+        let selected = execute(selections, &snapshots, self.clock.now(), may_wait)?;
+        let is_supported = |Selection { shape, .. }: &Selection| {
+            (shape.revision.is_some() || matches!(self.forms.of(shape.owner), Ok(None)))
+                && replicas.iter().all(|(found, _)| found.data.check_table(shape.owner).is_ok())
+        };
+        selections.iter().all(is_supported).then_some(selected).ok_or(Refusal::Unsupported)
+    }
+}
+
+fn reply_bytes(reply: &Reply) -> usize {
+    reply.as_ref().map_or(0, Selected::bytes)
+}

@@ -1,0 +1,182 @@
+//! Decodes stored rows into PostgreSQL's values, one at a time.
+
+use std::sync::Arc;
+
+use breccia_postgres_values::{
+    Context, Date, Error, Numeric, Result, SqlState, Timestamp, Type, Value, text,
+};
+use breccia_schema::Schema;
+use breccia_shard::cells::{Cell, CellReader, fields_of};
+use breccia_shard::json::{Malformed, Scanner};
+use breccia_shard::typed::RowCodec;
+use breccia_store::RowRef;
+use breccia_store::collection::Kind;
+use breccia_store::collection::json::kind_of;
+use breccia_types::{ColumnType, TableId};
+
+use crate::{Field, read_state_cell};
+
+/// Reads the same fields from one row after another.
+#[derive(Debug)]
+pub struct Decoder {
+    table: TableId,
+    fields: Arc<[Field]>,
+    typed_fields: usize,
+    /// Has a column for each declared field.
+    cells: CellReader,
+    /// Converts the rows that a schema change has not reached yet.
+    rewriter: Option<Box<RowCodec>>,
+    has_missed_member: bool,
+}
+
+impl Decoder {
+    /// Creates a decoder. `rewritten` is the table's schema while its rows are being rewritten.
+    pub fn new(table: TableId, fields: Arc<[Field]>, rewritten: Option<Arc<Schema>>) -> Self {
+        let declared = fields.iter().filter_map(|field| match field {
+            Field::Declared(name, column_type) => Some((name.as_str(), *column_type)),
+            _ => None,
+        });
+        Self {
+            table,
+            typed_fields: fields.iter().filter(|field| matches!(field, Field::Typed(_))).count(),
+            cells: CellReader::new(declared),
+            rewriter: rewritten.map(|schema| Box::new(RowCodec::new(schema))),
+            has_missed_member: false,
+            fields,
+        }
+    }
+
+    /// Whether a row has lacked the member of a typed column. That is a null, unless the row has
+    /// the form of another schema.
+    pub const fn has_missed_member(&self) -> bool {
+        self.has_missed_member
+    }
+
+    /// Returns a value for each field.
+    ///
+    /// # Errors
+    /// The row does not fit the fields.
+    pub fn decode(&mut self, row: RowRef<'_>) -> Result<Vec<Value>> {
+        let rewritten = match &mut self.rewriter {
+            Some(codec) => codec.rewrite(row.key, row.value).map_err(|it| unfit(&it.message))?,
+            None => None,
+        };
+        let row = RowRef { value: rewritten.as_deref().unwrap_or(row.value), ..row };
+        let members = fields_of(self.table, row);
+        self.cells.read(members).map_err(|misfit| unfit(&misfit.0))?;
+        let mut cells = (0..).map(|column| self.cells.cell(column));
+        let mut values = Vec::with_capacity(self.fields.len());
+        for field in self.fields.iter() {
+            values.push(match field {
+                Field::Typed(_) => Value::Null,
+                Field::Key => utf8(row.key)?.into(),
+                Field::Value => utf8(row.value)?.into(),
+                Field::Bytes => Value::Bytes(row.value.into()),
+                Field::Version => {
+                    row.version.map(|it| Timestamp::from_unix(it.as_micros())).transpose()?.into()
+                }
+                // Only a collection has a version; a string may look like its JSON form.
+                Field::RedisType => {
+                    row.version.and_then(|_| kind_of(row.value)).map_or("string", Kind::name).into()
+                }
+                Field::Declared(name, column_type) => match cells.next().unwrap_or_default() {
+                    // The cell lacks the quotes of a string.
+                    Cell::Text(_) if *column_type == ColumnType::Json => document(members, name)?,
+                    cell => convert(cell, *column_type, self.cells.texts())?,
+                },
+                Field::State(monoid, number) => {
+                    let state = monoid.present(row.value).map_err(Error::internal)?.to_json();
+                    match number {
+                        Some(number) => {
+                            let cell =
+                                read_state_cell(&state, number).map_err(|it| unfit(&it.0))?;
+                            convert(cell, number.column_type, &[])?
+                        }
+                        None => state.to_string().into(),
+                    }
+                }
+            });
+        }
+        if self.typed_fields > 0 {
+            self.read_typed(row.value, &mut values)?;
+        }
+        Ok(values)
+    }
+
+    /// A typed row has no duplicate members, so the scan ends with the last one that is needed.
+    fn read_typed(&mut self, row: &[u8], values: &mut [Value]) -> Result<()> {
+        let malformed = |Malformed| unfit("it is not a JSON object");
+        let mut json = Scanner::new(row).map_err(malformed)?;
+        let mut rest = json.open_object().map_err(malformed)?;
+        let mut missing = self.typed_fields;
+        // Members usually have the order of the fields.
+        let mut expected = 0;
+        while missing > 0
+            && let Some(name) = json.next_name(&mut rest).map_err(malformed)?
+        {
+            let mut positions = (expected..self.fields.len()).chain(0..expected);
+            let found = positions.find_map(|at| match self.fields.get(at)? {
+                Field::Typed(column) if name.is(&column.name) == Ok(true) => Some((at, column)),
+                _ => None,
+            });
+            let Some((at, column)) = found else {
+                json.skip().map_err(malformed)?;
+                continue;
+            };
+            if let Some(value) = values.get_mut(at) {
+                *value = column.decode(json.raw().map_err(malformed)?)?;
+            }
+            expected = at + 1;
+            missing -= 1;
+        }
+        self.has_missed_member |= missing > 0;
+        Ok(())
+    }
+}
+
+/// Returns the last member with this name, as `json_text` does.
+///
+/// # Errors
+/// The text is not a JSON object.
+pub fn member<'j>(object: &'j str, wanted: &str) -> Result<Option<&'j str>, Malformed> {
+    let mut json = Scanner::new(object.as_bytes())?;
+    let mut rest = json.open_object()?;
+    let mut found = None;
+    while let Some(name) = json.next_name(&mut rest)? {
+        let value = json.raw()?;
+        if name.is(wanted)? {
+            found = Some(value);
+        }
+    }
+    Ok(found)
+}
+
+fn document(object: &[u8], name: &str) -> Result<Value> {
+    let found = member(utf8(object)?, name).unwrap_or_default();
+    found.map_or(Ok(Value::Null), |found| text::parse(found, Type::JSONB, &Context::default()))
+}
+
+fn convert(cell: Cell, column_type: ColumnType, texts: &[u8]) -> Result<Value> {
+    Ok(match (cell, column_type) {
+        (Cell::Null, _) => Value::Null,
+        (Cell::Boolean(truth), _) => truth.into(),
+        (Cell::Integer(number), _) => number.into(),
+        (Cell::Float(number), _) => number.into(),
+        (Cell::Instant(micros), _) => Timestamp::from_unix(micros)?.into(),
+        (Cell::Date(days), _) => Date::from_unix(days)?.into(),
+        (Cell::Decimal(units), ColumnType::Decimal(decimal)) => {
+            Numeric::new(units, decimal.scale().into()).into()
+        }
+        (Cell::Text(range), _) => utf8(texts.get(range).unwrap_or_default())?.into(),
+        (Cell::Decimal(_) | Cell::Misfit(_), _) => return Err(unfit("a value has another type")),
+    })
+}
+
+fn utf8(bytes: &[u8]) -> Result<&str> {
+    std::str::from_utf8(bytes).map_err(|_| unfit("it is not valid UTF-8"))
+}
+
+fn unfit(reason: &str) -> Error {
+    let message = format!("the row does not fit the table's columns: {reason}");
+    Error::new(SqlState::DATA_EXCEPTION, message)
+}
