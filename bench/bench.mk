@@ -25,6 +25,10 @@ bench-load: $(BUILD_UNLESS_GIVEN) ## Measure redis-cli --pipe, an import and the
 	@tools/build/setup.sh python3-venv redis-tools:redis-cli
 	@bench/load.sh $(OLD)
 
+bench-imports: $(BUILD_UNLESS_GIVEN) ## Compare imports of CSV, NDJSON and Parquet on three nodes with the binary OLD; option: ROUNDS
+	@tools/build/setup.sh python3-venv
+	@bench/imports.sh $(OLD)
+
 bench-pipelines: $(BUILD_UNLESS_GIVEN) ## Measure change feeds and publishes; options: OLD (a binary to compare writes with), ONLY
 	@tools/build/setup.sh python3-venv redis-tools:redis-benchmark
 	@bench/pipelines.sh $(OLD)

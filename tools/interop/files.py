@@ -246,6 +246,18 @@ class Workbooks(unittest.TestCase):
         run("import", "comma_amounts", "amounts.xlsx", "--key={id}", "--decimal=comma")
         self.assertEqual(query("select max(amount) from comma_amounts"), [(100.25,)])
 
+    def test_a_format_for_codes_keeps_their_zeros(self) -> None:
+        book = openpyxl.Workbook()
+        for row in [["id", "zip", "long", "n"], [1, 1234, 12340001, 5], [2, 912345, 7, 6]]:
+            book.active.append(row)
+        for column, code in [("B", "00000"), ("C", "00000\\-0000"), ("D", "0.00")]:
+            for cell in book.active[column]:
+                cell.number_format = code
+        book.save("codes.xlsx")
+        run("import", "codes", "codes.xlsx", "--key={id}")
+        expected = [("01234", "01234-0001", 5), ("912345", "00000-0007", 6)]
+        self.assertEqual(query("select zip, long, n from codes order by id"), expected)
+
     def test_a_sheet_is_read_like_its_csv_with_exact_dates_and_numbers(self) -> None:
         book = openpyxl.Workbook()
         sheet = book.active
@@ -287,7 +299,7 @@ def parquet_of(**columns: list[Any]) -> str:
 
 
 class MixedFormats(unittest.TestCase):
-    def test_a_key_with_another_spelling_is_reported(self) -> None:
+    def test_a_key_with_another_spelling_replaces_its_row(self) -> None:
         Path("float.json").write_text('{"id":1.0}')
         Path("day.csv").write_text("id\n2026-01-01 00:00:00\n")
         run("table", "create", "key_integer", "--column", "id:integer")
@@ -301,7 +313,9 @@ class MixedFormats(unittest.TestCase):
             ("key_date", "day.csv", "2026-01-01", "2026-01-01 00:00:00"),
         ]:
             file = source if isinstance(source, str) else parquet_of(id=[source])
-            self.assertIn(f'may spell "{other}"', run("import", table, file, "--key={id}").stderr)
+            run("import", table, file, "--key={id}")
+            Path("other.csv").write_text(f"id\n{other}\n")
+            run("import", table, "other.csv", "--key={id}")
             self.assertEqual(query(f"select _key from {table}"), [(key,)])
 
     def test_whole_floats_keep_a_column_of_integers(self) -> None:

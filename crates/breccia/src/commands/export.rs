@@ -57,7 +57,7 @@ A monoid table is exported as states that can be merged again.
 
 A Redis collection is exported as JSON with all its members, in several rows if it is large.
 
-A service's table is exported with keys as text and values as JSON. In ndjson, a key or value that \
+A service's table is exported with keys as text and values as JSON. A key or value that \
 its text would not restore exactly is written as its stored bytes.")]
 pub(crate) struct ExportArgs {
     /// The table
@@ -155,9 +155,10 @@ pub(crate) async fn run(args: ExportArgs) -> Result<Exit> {
     let options = &table.description().options;
     let scan = |prefix: &[u8]| {
         let scan = match args.selection.format {
-            ExportFormat::Ndjson => table.scan().exact(),
-            // The columns are the fields of the JSON form.
-            _ => table.scan().exact_keys(),
+            // The JSON form of a service's row lacks the fields that the running release does not know.
+            ExportFormat::Spreadsheet => table.scan().exact_keys(),
+            _ if args.selection.columns_only => table.scan().exact_keys(),
+            _ => table.scan().exact(),
         };
         let scan = if args.unordered { scan.unordered() } else { scan };
         let scan = set(scan, args.part, Request::<Scan>::part);

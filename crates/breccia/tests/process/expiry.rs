@@ -99,6 +99,34 @@ fn a_restore_at_the_listed_time_finds_the_store_and_leaves_out_expired_fields() 
 }
 
 #[test]
+fn the_state_of_a_monoid_keeps_its_expiry_time_in_every_copy() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let store = folder.path().join("store").display().to_string();
+    let options = ["--shards", "1", "--backup-url", &store, "--backup-key", "none"];
+    let node = Node::start_with(folder.path(), &options);
+    let run = |line: &str| crate::lines::run(&node, line).ok();
+    let rows = |table: &str| run(&format!("export {table} --rows-only"));
+    for line in ["table create t --monoid sum:i64 --ttl 1h", "merge t k 5", "backup now"] {
+        run(line);
+    }
+    let original = rows("t");
+    assert!(original.contains("expires_at"), "{original}");
+    run("backup restore t --as restored");
+    assert_eq!(rows("restored"), original);
+    for format in ["ndjson", "csv", "parquet"] {
+        run(&format!("export t --format {format} --to {format}"));
+        run(&format!("import {format} {format}"));
+        assert_eq!(rows(format), original, "{format}");
+    }
+    run("merge csv k 1");
+    assert_eq!(run("get csv k"), "6\n");
+
+    run("table create lasting --monoid sum:i64");
+    run("import lasting ndjson");
+    assert!(!rows("lasting").contains("expires_at"));
+}
+
+#[test]
 fn an_import_from_redis_succeeds_while_fields_and_whole_hashes_expire() {
     let folder = tempfile::tempdir().expect("a folder");
     let node = Node::start_with(folder.path(), &["--resp-standalone", "127.0.0.1:0"]);

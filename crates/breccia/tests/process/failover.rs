@@ -4,6 +4,7 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::path::Path;
 use std::process::Stdio;
+use std::sync::mpsc;
 use std::thread;
 
 use breccia_testkit::process::{Cluster, Node, Process, Said, Signal, breccia, run, run_with};
@@ -139,13 +140,11 @@ fn dying_proxy(node: &Node) -> String {
 fn unconfirmed_rows_are_sent_again_only_if_that_changes_nothing() {
     let (folder, node) = Node::alone();
     let import = |table: &str, rows: &str| {
-        std::fs::write(folder.path().join("rows.ndjson"), rows).expect("writes");
+        let file = format!("{table}.ndjson");
+        std::fs::write(folder.path().join(&file), rows).expect("writes");
         let both = format!("{},{}", dying_proxy(&node), node.http);
-        run_with(
-            folder.path(),
-            &["import", table, "rows.ndjson", "--server", &both, "--stream", "--on-duplicate=last"],
-            b"",
-        )
+        let options = ["--server", &both, "--stream", "--on-duplicate=last"];
+        run_with(folder.path(), &[&["import", table, &file][..], &options].concat(), b"")
     };
     let resend = |table: &str, rows: &str| {
         let said = import(table, rows);
@@ -157,23 +156,74 @@ fn unconfirmed_rows_are_sent_again_only_if_that_changes_nothing() {
     node.run(&["merge", "sums", "KEY", "5"]).ok();
     let state = node.run(&["export", "sums", "--rows-only"]).ok();
     let states: String = (0..4_000).map(|n| state.replace("KEY", &format!("{n:01000}"))).collect();
-    resend("sums", &states);
-    assert!(node.run(&["export", "sums", "--rows-only", "--prefix", "0"]).ok() == states);
-
     let element = |index| format!(r#"{{"value":"{index:01000}","index":{index}}}"#);
     let parts: String = (0..4_000).map(|n| crate::expiry::part("list", &element(n))).collect();
-    resend("redis:1", &parts);
+    let last = lines(0..10).replace("\"v0", "\"w0");
+    // Each import waits for the end of a lease.
+    thread::scope(|scope| {
+        scope.spawn(|| resend("sums", &states));
+        scope.spawn(|| resend("redis:1", &parts));
+        scope.spawn(|| resend("repeated", &(lines(0..10).repeat(399) + &last)));
+    });
+    assert!(node.run(&["export", "sums", "--rows-only", "--prefix", "0"]).ok() == states);
     let members = node.run(&["get", "redis:1", "list", "--members"]).ok();
     assert!(members.lines().eq((0..4_000).map(element)));
+    assert!(node.run(&["export", "repeated", "--rows-only"]).ok() == last);
 
     node.run(&["table", "create", "history", "--kind", "versioned"]).ok();
-    for (table, rows, reason) in [
-        ("history", lines(0..4_000), "two versions"),
-        ("repeated", lines(0..10).repeat(400), "has several rows"),
-    ] {
-        let said = import(table, &rows);
-        assert!(said.code == 3 && said.err.contains(reason), "{said:?}");
-    }
+    let said = import("history", &lines(0..4_000));
+    assert!(said.code == 3 && said.err.contains("two versions"), "{said:?}");
+}
+
+/// Returns the address of a proxy that breaks its client's connection when a row with `LATE`
+/// arrives, and a receiver for that row's bytes with the connection to the node, which stays open.
+fn delaying_proxy(node: &Node) -> (String, mpsc::Receiver<(TcpStream, Vec<u8>)>) {
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let address = listener.local_addr().expect("an address").to_string();
+    let target = node.http.clone();
+    let (sender, held) = mpsc::channel();
+    thread::spawn(move || {
+        for client in listener.incoming().take(2) {
+            let mut client = client.expect("accepts");
+            let mut node = TcpStream::connect(&target).expect("connects");
+            let mut back = [&node, &client].map(|it| it.try_clone().expect("clones"));
+            thread::spawn(move || {
+                let [from, to] = &mut back;
+                std::io::copy(from, to)
+            });
+            let sender = sender.clone();
+            thread::spawn(move || {
+                let mut buffer = vec![0; 1 << 16];
+                while let Ok(count @ 1..) = client.read(&mut buffer) {
+                    let bytes = &buffer[..count];
+                    if bytes.windows(4).any(|word| word == b"LATE") {
+                        let _ = client.shutdown(Shutdown::Both);
+                        return sender.send((node, bytes.to_vec())).expect("is awaited");
+                    }
+                    let _ = node.write_all(bytes);
+                }
+            });
+        }
+    });
+    (address, held)
+}
+
+#[test]
+fn a_node_that_gets_its_rows_late_does_not_write_them_over_newer_ones() {
+    const IMPORTS: &str = "breccia_http_requests_total\
+        {protocol=\"grpc\",method=\"breccia.v1.Import/Import\",status=\"4\"}";
+    let (folder, node) = Node::alone();
+    let (proxy, held) = delaying_proxy(&node);
+    let both = format!("{proxy},{}", node.http);
+    let row = br#"{"key":"k","value":"LATE"}"#;
+    let said = run_with(folder.path(), &["import", "t", "-", "--server", &both], row);
+    assert!(said.code == 0 && said.err.contains("unconfirmed rows"), "{said:?}");
+    node.run(&["put", "t", "k", "new"]).ok();
+    wait_for("the first call has ended at its deadline", || node.metric(IMPORTS) == 1);
+    let (mut connection, bytes) = held.recv().expect("the row was held back");
+    // The node may have closed the connection.
+    let _ = connection.write_all(&bytes);
+    assert_eq!(node.run(&["get", "t", "k"]).ok(), "new\n");
 }
 
 #[test]

@@ -182,6 +182,29 @@ fn an_export_that_is_cut_off_is_rejected_but_one_with_fewer_rows_is_not() {
 }
 
 #[test]
+fn an_export_without_an_end_marker_is_rejected_wherever_a_cut_shows() {
+    let (folder, node) = Node::alone();
+    run_all(&node, &["table create t", "put t a 10", "put t b 20"]);
+    let csv = run(&node, "export t --format csv --columns-only").ok();
+    let said = node.run_with(&["import", "piped", "-"], csv.trim_end_matches("0\n").as_bytes());
+    assert!(said.code == 4 && said.err.contains("may be cut off"), "{said:?}");
+    assert_eq!(run(&node, "get piped b").code, 1);
+
+    for format in ["csv", "ndjson"] {
+        run(&node, &format!("export t --rows-only --format {format} --to {format}")).ok();
+        let import = || run(&node, &format!("import new {format}"));
+        let part = folder.path().join(format!("{format}/part-00000.{format}"));
+        let text = std::fs::read_to_string(&part).expect("reads");
+        let last_line = text.trim_end().rfind('\n').expect("several lines") + 1;
+        std::fs::write(&part, &text[..last_line]).expect("writes");
+        assert_fails(&import(), 4, &["cut off", "lacks 1 of", "--allow-incomplete-source"]);
+        std::fs::remove_file(folder.path().join(format!("{format}/_SUCCESS"))).expect("removes");
+        assert_fails(&import(), 4, &["no file _SUCCESS", "--allow-incomplete-source"]);
+    }
+    assert_eq!(run(&node, "table describe new").code, 4);
+}
+
+#[test]
 fn an_unfit_row_enters_an_existing_table_only_as_a_copy_or_on_request() {
     let (_folder, node) = Node::alone();
     run_all(&node, &["table create t --column v:integer", "table create u --column v:integer"]);

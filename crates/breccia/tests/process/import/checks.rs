@@ -169,3 +169,24 @@ fn an_interrupted_import_says_exactly_what_it_wrote() {
     let written = format!("writing {count} rows (every row up to line {})", count + 1);
     assert!(said.contains(&written), "{said}");
 }
+
+#[test]
+fn a_check_without_space_for_its_rows_writes_nothing_and_names_the_remedy() {
+    let (folder, node) = Node::alone();
+    // Too many bytes to stay in memory, even when they are compressed.
+    let mut noise = (1..).map(|at: u64| at.wrapping_mul(0x9e37_79b9_7f4a_7c15).wrapping_pow(3));
+    let mut value = || String::from_iter(noise.by_ref().take(1 << 14).map(|it| format!("{it:x}")));
+    let rows = (0..80).map(|id| format!("{{\"id\":{id},\"v\":\"{}\"}}\n", value()));
+    write(folder.path(), "rows.ndjson", String::from_iter(rows));
+    // A limit on the size of files makes writes fail as a full disk does.
+    let full = "trap '' XFSZ; ulimit -f 64; exec \"$@\"";
+    let program = breccia(folder.path()).get_program().to_owned();
+    let mut command = std::process::Command::new("sh");
+    command.args(["-c", full, "sh"]).arg(program).current_dir(folder.path());
+    command.args(["import", "t", "rows.ndjson", "--key={id}", "--server", &node.http]);
+    let said = breccia_testkit::process::run(command.env("TMPDIR", folder.path()), b"");
+    assert_fails(&said, 4, &[NOTHING, "cannot keep the checked rows", "TMPDIR", "--stream"]);
+    assert_eq!(run(&node, "table describe t").code, 4);
+    let said = breccia_testkit::process::run(command.arg("--stream"), b"");
+    assert!(said.ok().starts_with("imported 80 rows"));
+}

@@ -138,7 +138,8 @@ fn no_command_stops_halfway_for_lack_of_a_permission() {
     let blind = cluster.user("blind", &["write t"]);
     let partial = cluster.run(&blind, "import t - --format csv --key {id}", "id\n1\n");
     assert_fails(&partial, 4, &["nothing was written", "could erase price", "--overwrite"]);
-    import(&blind, "t").ok();
+    assert_fails(&import(&blind, "t"), 4, &["could erase fields", "--overwrite"]);
+    import(&blind, "t --overwrite").ok();
 
     for token in [writer, cluster.user("manager", &["manage"])] {
         let denied = import(&token, "new");

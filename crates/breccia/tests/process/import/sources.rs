@@ -101,7 +101,7 @@ fn harmless_leftovers_and_suspicions_do_not_stop_a_replacement() {
 }
 
 #[test]
-fn a_part_that_an_export_has_lost_is_named() {
+fn an_export_that_has_lost_a_part_is_rejected() {
     let (dir, node) = Node::alone();
     create(dir.path(), &["a.csv"]);
     import(&node, "a.csv", &[]).ok();
@@ -110,7 +110,13 @@ fn a_part_that_an_export_has_lost_is_named() {
     assert_eq!(restore("out"), json!({}));
     let out = dir.path().join("out");
     fs::rename(out.join("part-00000.ndjson"), out.join("part-00001.ndjson")).expect("renames");
-    assert_eq!(restore("out"), json!({ "out/part-00000.ndjson": "missing" }));
+    let said = node.run(&["import", "copy", "out"]);
+    assert!(
+        said.code == 4 && said.err.contains("out/part-00000.ndjson would be missing"),
+        "{said:?}"
+    );
+    let allowed = node.run(&["import", "copy", "out", "--json", "--allow-incomplete-source"]);
+    assert_eq!(left_out(allowed), json!({ "out/part-00000.ndjson": "damaged" }));
     assert_eq!(restore("out/*1.ndjson"), json!({}));
 }
 

@@ -149,7 +149,7 @@ fn removing_a_column_keeps_the_key_template() {
 }
 
 #[test]
-fn an_unexpected_type_or_key_gets_a_note() {
+fn an_unexpected_type_gets_a_note() {
     let (dir, node) = Node::alone();
     let json = |one, other| format!("{{\"id\":1,\"v\":{one}}}\n{{\"id\":2,\"v\":{other}}}\n");
     let cases = [
@@ -159,7 +159,6 @@ fn an_unexpected_type_or_key_gets_a_note() {
         ("a.csv", "id,v\n1,1.0\n2,\n3,inf\n".to_owned(), "\"inf\" is not a number"),
         ("a.csv", "id,v\n1,\"1,234,567\"\n".to_owned(), "is read as 1234567; to keep"),
         ("a.csv", "id,v\n1,\"9,50\"\n2,\"100,25\"\n".to_owned(), "--decimal comma"),
-        ("a.csv", "id\n1001.0\n".to_owned(), "may spell \"1001\""),
     ];
     for (number, (file, text, note)) in cases.into_iter().enumerate() {
         assert_notes(&load(dir.path(), &node, &format!("t{number}"), file, &text), note);
@@ -170,6 +169,37 @@ fn an_unexpected_type_or_key_gets_a_note() {
     write(dir.path(), "a.json", json("1", "9007199254740993"));
     load(dir.path(), &node, "wide a.json", "b.json", r#"{"id":3,"v":0.5}"#).ok();
     assert_eq!(types_of(&node, "wide"), ["integer", "json"]);
+}
+
+#[test]
+fn a_row_replaces_the_one_whose_key_spells_the_same_value_differently() {
+    let (dir, node) = Node::alone();
+    let cases = [
+        ("1.0", "1", "2.50"),
+        ("1", "1.0", "2.5"),
+        ("1.50", "1.5", "2.5"),
+        ("2026-01-01 09:30:00", "2026-01-01T09:30:00", "2026-01-02T09:30:00"),
+        ("2026-01-01T09:30:00Z", "2026-01-01 09:30:00+00:00", "2026-01-02 09:30:00+00:00"),
+        ("2026-01-01", "2026-01-01T00:00:00", "2026-01-02T00:00:00"),
+    ];
+    for (number, (stored, same, new)) in cases.into_iter().enumerate() {
+        let table = format!("t{number}");
+        let column_type = if stored.contains('-') { "timestamp" } else { "float" };
+        run(&node, &format!("table create {table} --column id:{column_type}")).ok();
+        load(dir.path(), &node, &table, "a.csv", &format!("id,v\n{stored},old\n")).ok();
+        let text = format!("id,v\n{same},new\n{new},other\n");
+        assert_silent(&load(dir.path(), &node, &format!("{table} --overwrite"), "a.csv", &text));
+        assert_eq!(row(&node, &table, stored)["v"], "new", "{stored}");
+        assert_eq!(row(&node, &table, new)["v"], "other", "{stored}");
+        assert_eq!(node.run(&["get", &table, same]).code, 1, "{stored}");
+    }
+    load(dir.path(), &node, "t0", "a.json", r#"{"id":1,"v":"json"}"#).ok();
+    assert_eq!(row(&node, "t0", "1.0")["v"], "json");
+    run(&node, "table create texts --column id:text").ok();
+    for id in ["1.0", "1"] {
+        load(dir.path(), &node, "texts", "a.csv", &format!("id\n{id}\n")).ok();
+    }
+    assert_eq!(run(&node, "scan texts").ok().lines().count(), 2);
 }
 
 #[test]
