@@ -67,7 +67,7 @@ pub(super) struct Machine<'q> {
     pub(super) iteration_count: Cell<i64>,
     /// The largest value of each expression, which a register may hold until the query ends.
     large_values: PerNode<RefCell<Charge<'q>>>,
-    parameters: &'q [Value],
+    pub(super) parameters: &'q [Value],
     /// Columns that nothing reads have no register.
     registers: Vec<Option<RefCell<Value>>>,
     pub(super) stack: Stack,

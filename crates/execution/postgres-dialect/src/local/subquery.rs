@@ -138,7 +138,12 @@ impl<'q> Machine<'q> {
         ty: Type,
         array: &'q Expr,
     ) -> Result<Option<Value>> {
-        if let ExprKind::Constant(Value::Array(list)) = &array.kind
+        let known = match &array.kind {
+            ExprKind::Constant(value) => Some(value),
+            ExprKind::Parameter(index) => self.parameters.get(*index),
+            _ => None,
+        };
+        if let Some(Value::Array(list)) = known
             && list.len() < HASHED_LIST_LENGTH_MIN
         {
             return Ok(None);
