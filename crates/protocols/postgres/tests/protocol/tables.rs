@@ -78,6 +78,18 @@ async fn settings_and_explain_reach_the_node() {
 }
 
 #[tokio::test]
+async fn explain_takes_the_options_of_tools_and_returns_one_json_value() {
+    let mut client = Server::new().connect().await;
+    let options = "ANALYZE true, FORMAT JSON, verbose, costs, buffers, timing off, summary";
+    let responses = client.exchange(&format!("Q explain ({options}) select 1")).await;
+    assert!(responses.starts_with("T(QUERY PLAN:114) D(["), "{responses}");
+    for expected in [r#""Actual Rows": 1"#, r#""Executor": "rows""#, r#""Execution Time": "#] {
+        assert!(responses.contains(expected), "{responses}");
+    }
+    assert_eq!(client.exchange("Q explain (format xml) select 1").await, "E(0A000) Z(I)");
+}
+
+#[tokio::test]
 async fn features_and_guarantees_that_are_not_given_are_rejected() {
     let mut client = Server::new().connect().await;
     for (sql, state) in [
