@@ -8,6 +8,7 @@
 use std::iter::successors;
 use std::sync::Arc;
 
+use breccia_lookup::limits::LOOKUP_KEY_BYTES_MAX;
 use datafusion::arrow::datatypes::{DataType, SchemaRef};
 use datafusion::common::Result;
 use datafusion::physical_plan::aggregates::{AggregateExec, AggregateMode};
@@ -22,7 +23,7 @@ use datafusion::physical_plan::{
 };
 
 use crate::leaf::Leaf;
-use crate::limits::{LOOKUP_ENTRIES_MAX, LOOKUP_KEY_BYTES_MAX, ROWS_AT_ONCE_MAX};
+use crate::limits::{LOOKUP_ENTRIES_MAX, ROWS_AT_ONCE_MAX};
 use crate::lookup::selection;
 use crate::ranges::{self, KeySet};
 use crate::relation::Scan;

@@ -9,7 +9,7 @@ pub const LOOKUP_ENTRIES_MIN: usize = 2_048;
 /// Beyond that, a lookup may read one entry for this many rows that a scan would read.
 pub(crate) const SCANNED_ROWS_PER_ENTRY: u64 = 100;
 /// Bytes of the keys that a lookup collects in one shard.
-pub(crate) const LOOKUP_KEY_BYTES_MAX: usize = 8 << 20;
+pub const LOOKUP_KEY_BYTES_MAX: usize = 8 << 20;
 /// The number of ranges that conditions on a primary key yield, times the number of its columns.
 pub(crate) const KEY_INTERVALS_MAX: usize = 32_768;
 
