@@ -154,8 +154,8 @@ impl Leaders {
         }
     }
 
-    /// Divides rows by their leaders. The caller must finish all of them before it sends the next
-    /// division, in which a key may have another leader.
+    /// Divides rows by their leaders. If their order matters, the caller must finish all of them
+    /// before it sends the next division, in which a key may have another leader.
     pub fn divide(&self, messages: RowMessages) -> Division {
         let known = self.known.lock();
         let mut shares: BTreeMap<Option<&Address>, RowMessages> = BTreeMap::new();

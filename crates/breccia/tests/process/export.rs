@@ -110,7 +110,10 @@ fn states_are_merged_on_where_they_are_imported() {
     }
     copy(&node, "visitors", "from-ndjson", "ndjson");
     let csv = copy(&node, "visitors", "from-csv", "csv");
-    assert!(csv.starts_with("_key,_value,_state\npage,\"{\"\"estimate\"\":2,"), "{csv}");
+    assert!(
+        csv.starts_with("_key,_value,_state,_expires_at\npage,\"{\"\"estimate\"\":2,"),
+        "{csv}"
+    );
     for table in ["from-ndjson", "from-csv"] {
         for visitor in ["bob", "carol"] {
             node.run(&["merge", table, "page", visitor]).ok();

@@ -112,6 +112,8 @@ pub(super) struct Checked {
     pub(super) duplicates: Duplicates,
     /// Whether the rows that have lost are merged into the winners.
     pub(super) merges: bool,
+    /// Whether the winners can be written in any order, because none affects another.
+    pub(super) any_order: bool,
 }
 
 /// What the check has found so far.
@@ -336,7 +338,9 @@ impl Examiner {
             reject_repeats(&unique_values.search(None)?, &mut rows, &report.names, problem)?;
         }
         report.repeated_keys = if merges { 0 } else { duplicates.count };
-        let checked = Checked { report, columns, rows, duplicates, merges };
+        let any_order =
+            self.destination.kind == TableKind::Plain && self.destination.schema.is_none();
+        let checked = Checked { report, columns, rows, duplicates, merges, any_order };
         Ok(ControlFlow::Continue(Prepared::Checked(Box::new(checked))))
     }
 }

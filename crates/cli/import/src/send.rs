@@ -102,7 +102,8 @@ pub(super) async fn send(
     allowed: Allowed,
 ) -> Result<(Report, Option<Vec<Column>>)> {
     let Allowed { future_versions, overwrite, if_absent, derived_keys, .. } = allowed;
-    let options = UploadOptions { future_versions, overwrite, if_absent, derived_keys };
+    let any_order = matches!(&rows, Prepared::Checked(checked) if checked.any_order);
+    let options = UploadOptions { future_versions, overwrite, if_absent, derived_keys, any_order };
     let upload = Upload::new(server, table.clone(), options);
     let sender = Sender { server, table, upload, bar, allowed };
     let (mut report, columns) = match rows {
@@ -135,7 +136,7 @@ pub(super) async fn declare(
 
 impl Sender<'_> {
     async fn send_checked(&self, checked: Checked) -> Result<(Report, Option<Vec<Column>>)> {
-        let Checked { report, columns, rows, duplicates, merges } = checked;
+        let Checked { report, columns, rows, duplicates, merges, .. } = checked;
         let has_merges = merges && duplicates.count > 0;
         self.bar.finish_and_clear();
         let label = format!("importing {}", self.table.description().name);

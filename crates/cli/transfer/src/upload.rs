@@ -60,6 +60,8 @@ pub struct UploadOptions {
     pub if_absent: bool,
     /// The node generates a key for each row whose key is empty.
     pub derived_keys: bool,
+    /// The result does not depend on the order in which the rows are written.
+    pub any_order: bool,
 }
 
 /// The rows that one command writes to a table. Clones share their state.

@@ -3,7 +3,8 @@
 //! The import starts through the given node, and changes over once the leaders have responded, so
 //! an unreachable address delays nothing. Each segment is then divided among the leaders, and the
 //! given node gets the rows that they do not confirm. A segment starts only when the previous one
-//! is written, so the rows of a key keep their order even if its leader changes.
+//! is written, so the rows of a key keep their order even if its leader changes. If their order does
+//! not matter, two segments overlap, so that the other leaders need not wait for the slowest.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -13,7 +14,7 @@ use breccia_client::direct::{DirectOptions, Division, Leaders};
 use breccia_client::{ImportRow, ImportSummary, Table, TableId};
 use breccia_command::exit::Failure;
 use futures::future::join_all;
-use futures::stream::{Stream, StreamExt, poll_fn};
+use futures::stream::{FuturesUnordered, Stream, StreamExt, poll_fn, unfold};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
@@ -92,19 +93,33 @@ impl Upload<'_> {
 
     async fn send_divided(
         &self,
-        mut messages: impl Stream<Item = Vec<ImportRow>> + Unpin,
+        messages: impl Stream<Item = Vec<ImportRow>> + Unpin,
         leaders: &Leaders,
         target: &Table,
         total: &mut ImportSummary,
     ) -> Result<(), Failure> {
-        let bytes_max = || (leaders.count() * SHARE_BYTES).clamp(SEGMENT_BYTES, DIVIDED_BYTES_MAX);
-        let mut next = next_segment(&mut messages, LARGE_BYTES).await;
-        while let Some(segment) = next {
-            let writing = self.send_shares(segment, leaders, target, total);
-            let reading = async { Ok(next_segment(&mut messages, bytes_max()).await) };
-            ((), next) = tokio::try_join!(writing, reading)?;
+        let overlap = if self.options.any_order { 2 } else { 1 };
+        let segments = unfold((messages, LARGE_BYTES), move |(mut messages, bytes)| async move {
+            let segment = next_segment(&mut messages, bytes).await?;
+            let bytes = (leaders.count() * SHARE_BYTES).clamp(SEGMENT_BYTES, DIVIDED_BYTES_MAX);
+            Some((segment, (messages, bytes / overlap)))
+        });
+        let mut segments = pin!(segments.fuse());
+        let mut writing = FuturesUnordered::new();
+        let mut next = None;
+        loop {
+            if let Some(segment) = next.take_if(|_| writing.len() < overlap) {
+                writing.push(self.send_shares(segment, leaders, target));
+            }
+            tokio::select! {
+                Some(segment) = segments.next(), if next.is_none() => next = Some(segment),
+                Some(summary) = writing.next() => {
+                    add_summary(total, summary?);
+                    self.announce(total);
+                }
+                else => return Ok(()),
+            }
         }
-        Ok(())
     }
 
     async fn send_shares(
@@ -112,8 +127,7 @@ impl Upload<'_> {
         segment: Segment,
         leaders: &Leaders,
         target: &Table,
-        total: &mut ImportSummary,
-    ) -> Result<(), Failure> {
+    ) -> Result<ImportSummary, Failure> {
         let Division { shares, others } = if self.obstacle_to_resending(&segment, target).is_none()
         {
             leaders.divide(segment)
@@ -122,6 +136,7 @@ impl Upload<'_> {
         };
         let direct = join_all(shares.into_iter().map(|share| leaders.send(share)));
         let (outcomes, forwarded) = tokio::join!(direct, self.forward(others, target));
+        let mut total = forwarded?;
         let mut returned = Segment::new();
         for outcome in outcomes {
             if outcome.is_broken && self.options.if_absent {
@@ -130,13 +145,11 @@ impl Upload<'_> {
                      count as left alone"
                 );
             }
-            add_summary(total, outcome.summary);
+            add_summary(&mut total, outcome.summary);
             returned.extend(outcome.returned);
         }
-        add_summary(total, forwarded?);
-        add_summary(total, self.forward(returned, target).await?);
-        self.announce(total);
-        Ok(())
+        add_summary(&mut total, self.forward(returned, target).await?);
+        Ok(total)
     }
 
     /// Sends rows through the given node, which forwards and retries them.
