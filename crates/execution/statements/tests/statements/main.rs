@@ -8,6 +8,7 @@ mod ddl;
 mod explain;
 mod interactions;
 mod overlay;
+mod reader;
 mod reads;
 mod seeded;
 mod shard_keys;

@@ -303,3 +303,63 @@ fn take_filter(from: &mut Reader) -> Result<Filter, DecodeError> {
         tag => return Err(from.unknown("kind of filter", tag)),
     })
 }
+
+#[cfg(test)]
+mod tests {
+    use breccia_postgres_values::{Type, Value};
+
+    use super::*;
+
+    /// A selection by key, by range and by index, for the shards 3 and 5.
+    const REQUEST: &[u8] = b"\x01\x02\x03\x01\x09\x0e\x05\x00\x03\
+        \x00\x10\x00\x00\x00\x10\x01\x02\x00\x02\x00\x05\x01n\x17\x01\x00\
+            \x00\x02\x03\x01a\x05\x01b\
+            \x00\x00\x00\
+        \x01\x11\x01\x00\x00\x11\x00\x00\x04\x01\x02\x04\x06\x01d\x07\x04\x01\x01\x03\x01\x00\
+            \x01\x01\x05\x01p\x01\x02pa\x00\x01\x01\x00\
+            \x01\x03\x04\x01\x02x%\x05\x03\x01\x03\x00\x02\x02\x02\x02\x04\x01\x14\
+        \x02\x12\x02\x00\x00\x12\x00\x01\x02\x03\x07\x05count\x01\x07_number\x00\x01\x00\
+            \x02\x01\x06\x01\x01n\x01\x00\x01\x01\x01p\x01\x01l\x01u\x01\x14\x01\x00\x01\x01\x00\
+            \x00\x00\x00\x02\x03\x05\
+            \x02\x01\x01\x01\x00\x01\x02\x0e\x00";
+
+    #[test]
+    fn a_request_has_a_stable_format_and_carries_only_the_parts_for_its_shards() {
+        let request = Request::decode(Bytes::from_static(REQUEST)).expect("decodes");
+        assert_eq!(request.encode(), REQUEST);
+        let stamp = Stamp { applied: LogIndex::new(9), now: Timestamp::from_micros(7) };
+        assert_eq!(request.shards, [(ShardId::new(3), Some(stamp)), (ShardId::new(5), None)]);
+        let [by_key, by_range, _] = &*request.selections else { panic!("three selections") };
+        assert_eq!((by_key.shape.revision, by_key.shape.fields[1].ty()), (Some(2), Type::INT4));
+        assert!(matches!(
+            by_range.search,
+            Search::Ranges { direction: Some(Direction::Reverse), .. }
+        ));
+        assert_eq!(by_range.limit, Some(20));
+
+        let part = Request { shards: vec![(ShardId::new(3), None)], ..request };
+        let part = Request::decode(part.encode()).expect("decodes");
+        let sent = part.selections.iter().map(|it| (it.id, it.search.shards().count()));
+        assert_eq!(Vec::from_iter(sent), [(0, 1), (2, 1)]);
+    }
+
+    #[test]
+    fn a_reply_has_a_stable_format() {
+        let stamp = Stamp { applied: LogIndex::new(9), now: Timestamp::from_micros(7) };
+        let rows = vec![Row { key: "k".into(), values: vec![Value::Int(1), Value::Null] }];
+        let answers = vec![Answer { id: 2, rows, rows_read: 4 }];
+        let selected = Selected { stamps: vec![(ShardId::new(3), stamp)], answers };
+        for (reply, bytes) in [
+            (
+                Ok(selected),
+                b"\x01\x00\x01\x03\x09\x0e\x01\x02\x01\x01k\x02\x02\x02\x00\x04".as_slice(),
+            ),
+            (Err(Refusal::TooLarge), b"\x01\x01"),
+            (Err(Refusal::NotSmall(TableId::new(16))), b"\x01\x02\x10"),
+            (Err(Refusal::Unsupported), b"\x01\x03"),
+        ] {
+            assert_eq!(encode_reply(&reply), bytes);
+            assert_eq!(decode_reply(Bytes::from_static(bytes)), Ok(reply));
+        }
+    }
+}
