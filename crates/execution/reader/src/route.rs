@@ -1,11 +1,13 @@
 //! Decides how one read finds its rows, given the values of its condition.
 
-use breccia_lookup::{Choice, KEY, KeySet, SortKey, Top};
+use breccia_lookup::{Choice, Comparison, Condition, KEY, KeyLimit, KeySet, SortKey, Top, hull};
 use breccia_postgres_dialect::reading::{BYTES_MAX, Path, ROWS_MAX, Read, Retreat};
 use breccia_postgres_values::Value;
+use breccia_shard::cells::Scalar;
 use breccia_shard::unique::EntryId;
 use breccia_types::kv::Direction;
 use breccia_types::limits::KEY_BYTES_MAX;
+use breccia_types::reduce::KeyRange;
 use bytes::Bytes;
 
 use crate::conditions::Columns;
@@ -77,6 +79,8 @@ impl Route {
         if serves && !matches!(access.path, Path::Index(_) | Path::Unique(_)) {
             return Self::Ranges(keys, direction);
         }
+        let top = top.map(|top| with_key_order(top, &bounds, prepared));
+        let bounds = with_key_bounds(bounds, &keys);
         let Ok(mut choice) = Choice::new(&prepared.table, &prepared.indexes, &bounds, top.as_ref())
         else {
             return Self::Ranges(keys, direction);
@@ -86,6 +90,45 @@ impl Route {
         }
         Self::Index(keys, choice)
     }
+}
+
+/// Replaces the last sort keys with `_key`, which ends every index, if that has their order.
+fn with_key_order(mut top: Top, bounds: &Condition, prepared: &Prepared) -> Top {
+    let Some((key, _)) = &prepared.primary_key else { return top };
+    let is_indexed = |sorted: &SortKey| {
+        let mut columns = prepared.indexes.iter().flat_map(|index| &index.columns);
+        columns.any(|column| Some(&column.name) == sorted.column.as_ref())
+    };
+    let indexed = top.order.iter().take_while(|sorted| is_indexed(sorted)).count();
+    let mut rest = Top { order: top.order.split_off(indexed), rows: top.rows };
+    if !rest.order.is_empty()
+        && let Some(KeyLimit { is_descending, .. }) =
+            key.access(bounds, Some(&rest), BYTES_MAX).and_then(|it| it.limit)
+    {
+        rest.order = vec![SortKey {
+            column: Some(KEY.to_owned()),
+            is_descending,
+            nulls_first: is_descending,
+        }];
+    }
+    top.order.append(&mut rest.order);
+    top
+}
+
+/// Adds the ends of the keys as bounds on `_key`, so that a page can start among equal entries.
+fn with_key_bounds(bounds: Condition, keys: &KeySet) -> Condition {
+    let KeyRange { from, to, .. } = hull(&keys.ranges());
+    let ends = [(Comparison::GreaterOrEqual, from), (Comparison::Less, to)];
+    let ends = ends.into_iter().filter_map(|(comparison, key)| {
+        let value = Scalar::Text(String::from_utf8(key?.into()).ok()?.into());
+        Some(Condition::Compare { column: KEY.to_owned(), comparison, value })
+    });
+    let mut parts = Vec::from_iter(ends);
+    if parts.is_empty() {
+        return bounds;
+    }
+    parts.push(bounds);
+    Condition::All(parts)
 }
 
 /// Finds the keys of the most common reads with less work than [`Route::search`].

@@ -20,6 +20,7 @@ use crate::cluster::{Client, cluster, node, show};
 const ITEMS: &str = "
     create table items (id int primary key, kind int, price numeric(6, 2), code text unique);
     create index on items (kind, price);
+    create index on items (kind);
     insert into items select n, n % 3, nullif(n * 37 % 600, 0) / 4.0, 'c' || n
         from generate_series(1, 600) n";
 
@@ -95,6 +96,9 @@ async fn every_node_reads_one_page_and_a_unique_value_asks_two_shards() {
             "where kind = 1 order by price desc",
             "where kind = 0 and price > 20.005 order by price desc nulls last",
             "where kind = 0 order by price nulls first",
+            "where kind = 1 order by id desc",
+            "where kind = 2 and id > 300 order by id",
+            "where kind = 2 order by price, id",
             "where id > 17 order by id",
             "where id < 500 order by id desc",
         ] {

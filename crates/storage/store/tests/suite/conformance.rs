@@ -568,22 +568,3 @@ fn a_lazy_snapshot_shows_one_moment_or_says_that_there_was_none() {
         assert_ne!(late.get(&first), Ok(before));
     }
 }
-
-#[test]
-fn a_brief_snapshot_neither_reads_nor_fills_the_cache_after_a_write() {
-    for bed in beds() {
-        let shard = bed.shard(SHARD);
-        let read = |state: &dyn Reader, key| state.get(&raw(key)).expect("reads").map(text);
-        bed.put(Durability::Volatile, "cached", "old");
-        bed.put(Durability::Volatile, "other", "old");
-        let earlier = shard.brief_snapshot(false);
-        assert_eq!(read(earlier.as_ref(), "cached").as_deref(), Some("old"));
-        bed.put(Durability::Volatile, "cached", "new");
-        bed.put(Durability::Volatile, "other", "new");
-        for key in ["cached", "other"] {
-            assert_eq!(read(earlier.as_ref(), key).as_deref(), Some("old"));
-            assert_eq!(read(shard.brief_snapshot(false).as_ref(), key).as_deref(), Some("new"));
-            assert_eq!(read(earlier.as_ref(), key).as_deref(), Some("old"));
-        }
-    }
-}

@@ -3,6 +3,7 @@
 #![allow(clippy::expect_used, clippy::indexing_slicing, clippy::panic, reason = "tests panic")]
 
 mod bed;
+mod brief;
 mod conformance;
 mod durability;
 mod emptiness;
