@@ -1,8 +1,8 @@
 //! The reads of one execution, each of which is requested once.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 
-use ahash::HashMap;
 use breccia_postgres_values::{Result, Value};
 
 use super::machine::{at, write_key};

@@ -1,8 +1,7 @@
 //! Stored rows with a hash index, and the conditions that such an index can answer.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap};
 
-use ahash::HashMap;
 use breccia_postgres_values::{Result, Scalar, Type};
 
 use super::Budget;
@@ -21,7 +20,7 @@ pub(super) struct Indexed<'q> {
 
 impl<'q> Indexed<'q> {
     pub(super) fn new(budget: &'q dyn Budget) -> Self {
-        Self { rows: Vec::new(), positions: HashMap::default(), charge: Charge::new(budget) }
+        Self { rows: Vec::new(), positions: HashMap::new(), charge: Charge::new(budget) }
     }
 
     pub(super) fn push(&mut self, key: Option<Key>, row: Row) -> Result<()> {

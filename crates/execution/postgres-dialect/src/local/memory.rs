@@ -1,10 +1,9 @@
 //! Containers whose memory is charged to the query's budget.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::rc::Rc;
 
-use ahash::HashMap;
 use breccia_postgres_values::{Result, Value};
 
 use super::Budget;
@@ -104,7 +103,7 @@ pub(super) struct Keys<'q> {
 
 impl<'q> Keys<'q> {
     pub(super) fn new(budget: &'q dyn Budget) -> Self {
-        Self { counts: HashMap::default(), charge: Charge::new(budget) }
+        Self { counts: HashMap::new(), charge: Charge::new(budget) }
     }
 
     /// Adds one occurrence, and returns whether it is the first.

@@ -1,8 +1,7 @@
 //! Plans every `select` and subquery of a statement, and passes conditions and limits inward.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use ahash::{HashMap, HashSet};
 use breccia_postgres_values::{Error, Result, SqlState};
 
 use super::Budget;
@@ -24,12 +23,12 @@ const TRIALS_MAX: usize = 2_000;
 /// The plans of a statement's nodes, by their addresses. They depend on no parameter's value.
 pub(super) struct Plans<'q> {
     pub(super) survey: Survey<'q>,
-    pub(super) selects: HashMap<usize, SelectPlan<'q>>,
-    pub(super) subqueries: HashMap<usize, SubqueryPlan<'q>>,
+    pub(super) selects: BTreeMap<usize, SelectPlan<'q>>,
+    pub(super) subqueries: BTreeMap<usize, SubqueryPlan<'q>>,
     /// The queries whose bodies produce their rows in the required order.
-    pub(super) presorted: HashSet<usize>,
+    pub(super) presorted: BTreeSet<usize>,
     /// The arrays of `any` and `all` that are the same for every row.
-    pub(super) fixed_lists: HashSet<usize>,
+    pub(super) fixed_lists: BTreeSet<usize>,
 }
 
 pub(super) enum SelectPlan<'q> {
@@ -81,12 +80,12 @@ pub(super) struct Planner<'a, 'q> {
     pub(super) plans: Plans<'q>,
     pub(super) has_tables: bool,
     /// The columns that equal a value which no row affects, in all rows that matter.
-    pub(super) constants: HashMap<ColumnId, &'q Expr>,
+    pub(super) constants: BTreeMap<ColumnId, &'q Expr>,
     /// The subqueries that are whole conditions of a filter or a join.
-    pub(super) filters: HashSet<usize>,
+    pub(super) filters: BTreeSet<usize>,
     /// The subqueries whose rows restrict a read.
-    pub(super) listed: HashSet<usize>,
-    shared_ctes: HashMap<CteId, Supply>,
+    pub(super) listed: BTreeSet<usize>,
+    shared_ctes: BTreeMap<u32, Supply>,
     trials: usize,
     budget: &'a dyn Budget,
     stack: Stack,
@@ -98,18 +97,18 @@ impl<'q> Plans<'q> {
         survey.query(query);
         let plans = Self {
             survey,
-            selects: HashMap::default(),
-            subqueries: HashMap::default(),
-            presorted: HashSet::default(),
-            fixed_lists: HashSet::default(),
+            selects: BTreeMap::new(),
+            subqueries: BTreeMap::new(),
+            presorted: BTreeSet::new(),
+            fixed_lists: BTreeSet::new(),
         };
         let mut planner = Planner {
             plans,
             has_tables,
-            constants: HashMap::default(),
-            filters: HashSet::default(),
-            listed: HashSet::default(),
-            shared_ctes: HashMap::default(),
+            constants: BTreeMap::new(),
+            filters: BTreeSet::new(),
+            listed: BTreeSet::new(),
+            shared_ctes: BTreeMap::new(),
             trials: 0,
             budget,
             stack: Stack::new(),
@@ -191,12 +190,12 @@ impl<'q> Planner<'_, 'q> {
         if usage.may_stream() && !cte.is_recursive {
             return self.query(&cte.query, columns, demand);
         }
-        if let Some(supply) = self.shared_ctes.get(&id) {
+        if let Some(supply) = self.shared_ctes.get(&id.0) {
             return Ok(*supply);
         }
         let reach = self.query(&cte.query, &[], &Demand::default())?.reach;
         let supply = Supply { reach, ..Supply::default() };
-        self.shared_ctes.insert(id, supply);
+        self.shared_ctes.insert(id.0, supply);
         Ok(supply)
     }
 
