@@ -1,6 +1,6 @@
 //! The measurements of a run, which only `explain analyze` takes.
 
-use ahash::HashMap;
+use std::collections::BTreeMap;
 
 use super::machine::Machine;
 use super::memory::address;
@@ -19,14 +19,14 @@ pub(super) enum Place {
 }
 
 /// The rows and runs of one pass, by the addresses of nodes.
-pub(super) type StepCounts = HashMap<(usize, Place), Actual>;
+pub(super) type StepCounts = BTreeMap<(usize, Place), Actual>;
 
 #[derive(Debug, Default)]
 pub(super) struct Counts {
     /// Those of the last pass.
     pub(super) steps: StepCounts,
     /// The rows read and the shards asked in all rounds, by the addresses of accesses.
-    pub(super) reads: HashMap<usize, (usize, usize)>,
+    pub(super) reads: BTreeMap<usize, (usize, usize)>,
 }
 
 impl Counts {
