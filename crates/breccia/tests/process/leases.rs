@@ -124,7 +124,12 @@ fn a_paused_node_never_serves_an_outdated_schema() {
 
         paused.signal(Signal::STOP);
         for change in ["add c int default 5", "rename a to x", "rename b to a", "rename x to b"] {
-            assert_eq!(other.ask(&format!("alter table {t} {change}")), "");
+            // An attempt can fail while the paused node's shards elect other leaders.
+            wait_for("the table is altered", || {
+                let response = other.ask(&format!("alter table {t} {change}"));
+                assert!(response.is_empty() || response.contains("C40001"), "{response}");
+                response.is_empty()
+            });
         }
         for (session, query, _) in &mut cases {
             session.send(query);
