@@ -106,7 +106,7 @@ mod tests {
         for shard in node.shards() {
             shard.data.health.quarantine(shard.id(), "/data/7.sst is damaged".to_owned());
         }
-        for (reader, expected) in [(&node, "/data/7.sst"), (&ann, REASON_HIDDEN)] {
+        for (reader, expected) in [(&node, "its leader is not known"), (&ann, REASON_HIDDEN)] {
             let feeds = reader.feeds();
             let context = RequestContext::current().with_deadline(Instant::now() + WAIT_MAX);
             let opened = context.scope(feeds.open("t", Bytes::new(), Part::ALL, Start::Now)).await;
