@@ -8,7 +8,7 @@ use crate::explain::Actual;
 use crate::reading::{Access, Read};
 
 /// The places at which rows are counted. Nodes of different types can have the same address.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Place {
     Scan,
     Step,
