@@ -6,7 +6,7 @@ mod sources;
 
 use std::cell::RefCell;
 use std::collections::{HashMap, HashSet};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use breccia_postgres_values::{Result, Value};
 
@@ -18,15 +18,20 @@ use super::planner::Plans;
 use super::rounds::{Plan, execute_counting, on_worker, tables_of};
 use crate::Analyzed;
 use crate::explain::{Actual, Node};
-use crate::reading::Reader;
+use crate::reading::{Access, Path, Reader};
 use crate::tree::{ColumnId, CteId, Query, Subquery};
 use crate::write::Host;
 
 /// The figures that accompany the steps of a plan.
 enum Figures {
     /// The shards that each read would ask, by the address of its access.
-    Expected(HashMap<usize, usize>),
-    Measured(Counts),
+    Expected(HashMap<usize, Shards>), Measured(Counts), }
+
+struct Shards {
+ /// The shards for one value or range.
+ each: usize,
+ /// The shards of the whole table.
+ all: usize,
 }
 
 /// The state of one description.
@@ -100,7 +105,11 @@ async fn without_tables(
 
 fn expected(plan: &Plan, reader: &dyn Reader) -> Figures {
     let scans = plan.query.borrow_dependent().plans.selects.values().flat_map(tables_of);
-    Figures::Expected(scans.map(|it| (address(&*it.access), reader.shards(&it.access))).collect())
+    let shards = |access: &Access| {
+ let whole = Access { table: Arc::clone(&access.table), path: Path::Whole, columns: Vec::new(), order: Vec::new(), prepared: OnceLock::new() };
+ (address(access), Shards { each: reader.shards(access), all: reader.shards(&whole) })
+};
+Figures::Expected(scans.map(|scan| shards(&scan.access)).collect())
 }
 
 fn describe<'q>(query: &'q Query, plans: &'q Plans<'q>, figures: &'q Figures) -> Result<Node> {

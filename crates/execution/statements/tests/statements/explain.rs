@@ -46,7 +46,7 @@ async fn both_executors_show_the_names_and_the_access_paths_of_a_join() {
     for (client, executor) in [(analytical(&client), "analytical"), (client, "rows")] {
         let plan = client.explain(JOIN).await;
         for expected in [
-            "Limit",
+            "Limit\n  Count: 3\n  ->  Sort\n",
             "Sort Key: sum(o.total) DESC",
             "Group Key: c.name",
             "Index Scan using customers_pkey on customers c  (rows=1 shards=1)",
@@ -91,6 +91,12 @@ async fn a_lookup_join_counts_a_loop_for_each_outer_row() {
     let inner = scan(&output["Plan"], "c").unwrap();
     assert_eq!(inner["Index Cond"], "(c.id = ((o.id / 10) + 1))", "{output:#}");
     assert_eq!([&inner["Actual Loops"], &inner["Rows Read"]], [5, 3], "{output:#}");
+}
+
+#[tokio::test]
+async fn a_list_of_keys_expects_a_shard_for_each() {
+ let plan = shop().await.explain("select name from customers where id in (1, 2)").await;
+ assert!(plan.contains("(shards=2)"), "{plan}");
 }
 
 #[tokio::test]

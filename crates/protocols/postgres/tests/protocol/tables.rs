@@ -83,7 +83,7 @@ async fn explain_takes_the_options_of_tools_and_returns_one_json_value() {
     let options = "ANALYZE true, FORMAT JSON, verbose, costs, buffers, timing off, summary";
     let responses = client.exchange(&format!("Q explain ({options}) select 1")).await;
     assert!(responses.starts_with("T(QUERY PLAN:114) D(["), "{responses}");
-    for expected in [r#""Actual Rows": 1"#, r#""Executor": "rows""#, r#""Execution Time": "#] {
+    for expected in [r#"Actual Rows\": 1"#, r#"Executor\": \"rows"#, r#"Execution Time\": "#] {
         assert!(responses.contains(expected), "{responses}");
     }
     assert_eq!(client.exchange("Q explain (format xml) select 1").await, "E(0A000) Z(I)");

@@ -91,7 +91,7 @@ impl<'q> Describer<'q> {
         })
     }
 
-    fn reference(&self, subquery: &Subquery) -> Option<String> {
+    pub(super) fn reference(&self, subquery: &Subquery) -> Option<String> {
         // The printer copies the operands that an expression uses several times.
         let original = self.subplans.iter().position(|it| std::ptr::eq(*it, subquery));
         let number = original.or_else(|| self.subplans.iter().position(|it| *it == subquery))? + 1;

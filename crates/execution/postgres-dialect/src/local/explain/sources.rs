@@ -1,6 +1,6 @@
 //! Describes joins and the sources of their rows.
 
-use breccia_postgres_values::{Error, Result};
+use breccia_postgres_values::{Error, Result, Value};
 use breccia_types::Index;
 
 use super::queries::above;
@@ -14,7 +14,7 @@ use crate::local::scan::{Scan, Via};
 use crate::local::table::TableScan;
 use crate::reading::{self, Path};
 use crate::translate::mirrored;
-use crate::tree::{Body, Column, CteId, Expr, Source, TableFunction};
+use crate::tree::{Body, Column, CteId, Expr, ExprKind, Source, TableFunction};
 
 impl<'q> Describer<'q> {
     pub(super) fn loops(&mut self, loops: &'q Loops<'q>) -> Result<Node> {
@@ -160,8 +160,14 @@ impl<'q> Describer<'q> {
         let indexed = Vec::from_iter(positions.iter().filter_map(|at| scan.columns.get(*at)));
         node.kind = if index.is_some() { "Index Scan" } else { "Seq Scan" };
         node.index = index;
-        let conditions = scan.tests.iter().filter_map(|test| self.index_condition(test, &indexed));
-        let conditions = Vec::from_iter(conditions);
+        let mut conditions = Vec::new();
+let mut lookups = 1_usize;
+for test in &scan.tests {
+ if let Some(condition) = self.index_condition(test, &indexed) {
+  conditions.push(condition);
+  lookups = lookups.saturating_mul(alternatives(test));
+ }
+}
         self.index_conditions.extend(conditions.iter().cloned());
         node.add_text("Index Cond", conjunction(conditions));
         let mut work = Vec::from_iter((!scan.tests.is_empty()).then(|| "filter".to_owned()));
@@ -176,7 +182,8 @@ impl<'q> Describer<'q> {
         match self.figures {
             Figures::Expected(shards) => {
                 node.estimated_rows = scan.supply.has_one_row_at_most.then_some(1);
-                node.shards = shards.get(&address(&*scan.access)).copied();
+                let shards = shards.get(&address(&*scan.access));
+node.shards = shards.map(|it| it.each.saturating_mul(lookups).min(it.all));
             }
             Figures::Measured(counts) => {
                 let (rows_read, shards) = counts.reads(&scan.access);
@@ -212,7 +219,11 @@ impl<'q> Describer<'q> {
                 format!("({column} {operator} {value})")
             }
             Bound::In(array) => format!("({column} = ANY ({}))", self.text(array)),
-            Bound::InRows(rows, _) => format!("({column} = ANY (SubPlan {}))", self.number(rows)),
+            Bound::InRows(rows, _) => {
+ let number = self.number(rows);
+ self.index_conditions.extend(self.reference(rows));
+ format!("({column} = ANY (SubPlan {number}))")
+}
             Bound::Like(pattern) => format!("({column} ~~ {})", self.text(pattern)),
             Bound::StartsWith(prefix) => format!("starts_with({column}, {})", self.text(prefix)),
             Bound::Is(truth) => format!("({column} = {truth})"),
@@ -220,6 +231,21 @@ impl<'q> Describer<'q> {
             Bound::NotNull => format!("({column} IS NOT NULL)"),
         }
     }
+}
+
+/// Returns an upper bound on the number of values or ranges that a test looks up.
+fn alternatives(test: &Test<'_>) -> usize {
+ match test {
+  Test::All(parts) => parts.iter().map(alternatives).fold(1, usize::saturating_mul),
+  Test::Any(parts) => parts.iter().map(alternatives).fold(0, usize::saturating_add),
+  Test::Column(_, Bound::In(array)) => match &array.kind {
+   ExprKind::Constant(Value::Array(values)) => values.len(),
+   ExprKind::Array(items) => items.len(),
+   _ => usize::MAX,
+  },
+  Test::Column(_, Bound::InRows(..)) => usize::MAX,
+  Test::Column(..) | Test::Holds(_) => 1,
+ }
 }
 
 /// Returns the name of the key or index of a read, and the positions of its columns.

@@ -93,7 +93,7 @@ impl Describer<'_> {
         let text = |PhysicalSortExpr { expr, options }: &PhysicalSortExpr| {
             sort_key(&self.label(expr, columns), options.descending, options.nulls_first)
         };
-        keys.iter().map(text).collect()
+        keys.iter().filter(|key| !key.expr.is::<Literal>()).map(text).collect()
     }
 
     pub(super) fn aggregate_call(

@@ -2,6 +2,7 @@
 
 use breccia_postgres_dialect::explain::conjunction;
 use datafusion::common::{JoinSide, JoinType, Result};
+use datafusion::physical_plan::ExecutionPlan;
 use datafusion::physical_plan::aggregates::{
     AggregateExec, AggregateInputMode, AggregateOutputMode,
 };
@@ -39,8 +40,7 @@ impl Describer<'_> {
             step.kind = "Sort";
             step.add_list("Sort Key", self.sort_keys(sort.expr(), &labels));
         } else if let Some(merge) = operator.downcast_ref::<SortPreservingMergeExec>()
-            && node.kind != "Sort"
-            && operator.fetch().is_some()
+            && !["Sort", "Limit"].contains(&node.kind) && merge.fetch().is_some()
         {
             step.kind = "Sort";
             step.add_list("Sort Key", self.sort_keys(merge.expr(), &labels));
@@ -165,14 +165,16 @@ impl Describer<'_> {
     /// Adds the limit of an operator. The engine repeats a limit in several operators.
     fn limited(&self, operator: &Operator, Step { mut node, labels }: Step) -> Step {
         let offset = operator.downcast_ref().map(GlobalLimitExec::skip).filter(|rows| *rows > 0);
-        if operator.fetch().or(offset).is_none() {
+        // A guard does not report the limit of its operator.
+let count = operator.downcast_delegate().unwrap_or(operator.as_ref()).fetch();
+if count.or(offset).is_none() {
             return Step { node, labels };
         }
         let is_repeated = node.kind == "Limit" && node.details.iter().all(|it| it.0 != "Offset");
         let children = if is_repeated { std::mem::take(&mut node.children) } else { vec![node] };
         let mut node = self.node("Limit", operator, children);
         node.details.clear();
-        node.add_number("Count", operator.fetch());
+        node.add_number("Count", count);
         node.add_number("Offset", offset);
         Step { node, labels }
     }

@@ -55,7 +55,11 @@ impl Describer<'_> {
         let labels = names.map(|name| format!("{qualifier}{name}")).collect();
         let mut node = Node { target: Some(target), ..self.access(stage, plan) };
         let labels = self.work_on_shards(plan, labels, &mut node)?;
-        if self.how == Explain::Plan {
+        if let Some(Err(reason)) = stage.index_choice()
+ && node.index.is_none() && node.details.iter().any(|(name, _)| *name == "Filter") {
+ node.add_text("No Index", reason.to_string().replace(Index::IMPLIED_PREFIX, ""));
+}
+if self.how == Explain::Plan {
             node.estimated_rows = self.estimates.get(&stage.number()).copied();
             node.shards = Some(gatherer.shard_count(stage)?);
             return Ok(Step { node, labels });
@@ -89,11 +93,7 @@ impl Describer<'_> {
                     choice.to_string().replace(Index::IMPLIED_PREFIX, ""),
                 );
             }
-            Some(Err(reason)) if node.index.is_none() => {
-                node.add_text("No Index", reason.to_string().replace(Index::IMPLIED_PREFIX, ""));
-            }
-            _ => {}
-        }
+            Some(Err(_)) | None => {} }
         if node.index.is_some() {
             node.kind = "Index Scan";
         }
