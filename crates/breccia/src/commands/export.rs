@@ -155,7 +155,7 @@ pub(crate) async fn run(args: ExportArgs) -> Result<Exit> {
     let options = &table.description().options;
     let scan = |prefix: &[u8]| {
         let scan = match args.selection.format {
-            // The JSON form of a service's row lacks the fields that the running release does not know.
+            // The JSON form of a service's row lacks the fields that its release does not know.
             ExportFormat::Spreadsheet => table.scan().exact_keys(),
             _ if args.selection.columns_only => table.scan().exact_keys(),
             _ => table.scan().exact(),

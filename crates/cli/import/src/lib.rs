@@ -63,7 +63,6 @@ use breccia_command::progress;
 use breccia_command::signals::until_signal;
 use breccia_command::units::parse_duration;
 use breccia_files::Input;
-use breccia_transfer::exported::ExportedRow;
 use breccia_transfer::index::definitions::{self, IndexDefinition};
 use breccia_transfer::replace::{self, Guards, StagedLoad};
 use breccia_transfer::s3::S3Args;
@@ -78,14 +77,12 @@ use self::dates::DateOption;
 use self::definition::Creation;
 use self::files::Files;
 use self::format::{Decimal, Format};
-use self::lines::Numbered;
 use self::omissions::{Omissions, Severity, SourceArgs};
-use self::reading::AllRows;
+use self::reading::{AllRows, Rows};
 use self::replacement::Replacement;
 pub use self::report::Report;
 use self::rocksdb::Databases;
 use self::schema::Schema;
-use self::table::RowForm;
 
 /// The context for every failure that occurs before rows are sent.
 const NOTHING: &str = "nothing was written";
@@ -286,47 +283,6 @@ impl Sources {
         let summary = marker.and_then(|marker| replacement::read_summary(marker).ok()?);
         summary.map(|summary| summary.indexes).unwrap_or_default()
     }
-}
-
-/// A file that is being read.
-trait Rows: Send {
-    /// The next row, or the reason why the next line is invalid; `None` at the end.
-    fn next(&mut self) -> Result<Option<Numbered<ExportedRow>>>;
-
-    /// What the table must be able to hold; `None` if the file is too empty to tell.
-    fn kind(&self) -> Option<RowForm>;
-
-    /// The columns that have values, once all rows are read; `None` if columns do not describe
-    /// every row.
-    fn columns(&self) -> Option<Vec<Column>>;
-
-    /// The JSON of the definition that an export has in the file.
-    fn definition(&self) -> Option<&[u8]> {
-        None
-    }
-
-    /// Whether the file is an export that lacks its end marker, once all rows are read.
-    fn is_cut_off(&self) -> bool {
-        false
-    }
-
-    /// The names of all columns, in a format that lists them before the rows.
-    fn names(&self) -> Option<Vec<String>> {
-        None
-    }
-
-    /// Whether the file is an export from which no column of the table is missing.
-    fn has_whole_rows(&self) -> bool {
-        false
-    }
-
-    /// The columns with integers that no float holds, if their types are known only at the end.
-    fn wide_columns(&self) -> Vec<String> {
-        Vec::new()
-    }
-
-    /// Describes the values that were changed, once all rows are read.
-    fn notes(&self) -> Vec<String>;
 }
 
 /// Imports a file and prints a report.

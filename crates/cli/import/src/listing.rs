@@ -172,7 +172,7 @@ fn note_lost_parts(inputs: &[Input], omissions: &mut Omissions) {
     }
 }
 
-/// Returns the number of rows in the inputs, if they are all parts of exports, and no part is absent.
+/// Returns the number of rows in the inputs, if they are all the parts of one or more exports.
 pub(super) fn exported_rows(inputs: &[Input]) -> Option<u64> {
     let mut parts = BTreeMap::new();
     for input in inputs {

@@ -27,6 +27,47 @@ const SILENCE_MAX: Duration = Duration::from_secs(60);
 
 pub(super) const THREAD_FAILED: &str = "the thread that reads the file failed";
 
+/// A file that is being read.
+pub(super) trait Rows: Send {
+    /// The next row, or the reason why the next line is invalid; `None` at the end.
+    fn next(&mut self) -> Result<Option<Numbered<ExportedRow>>>;
+
+    /// What the table must be able to hold; `None` if the file is too empty to tell.
+    fn kind(&self) -> Option<RowForm>;
+
+    /// The columns that have values, once all rows are read; `None` if columns do not describe
+    /// every row.
+    fn columns(&self) -> Option<Vec<Column>>;
+
+    /// The JSON of the definition that an export has in the file.
+    fn definition(&self) -> Option<&[u8]> {
+        None
+    }
+
+    /// Whether the file is an export that lacks its end marker, once all rows are read.
+    fn is_cut_off(&self) -> bool {
+        false
+    }
+
+    /// The names of all columns, in a format that lists them before the rows.
+    fn names(&self) -> Option<Vec<String>> {
+        None
+    }
+
+    /// Whether the file is an export from which no column of the table is missing.
+    fn has_whole_rows(&self) -> bool {
+        false
+    }
+
+    /// The columns with integers that no float holds, if their types are known only at the end.
+    fn wide_columns(&self) -> Vec<String> {
+        Vec::new()
+    }
+
+    /// Describes the values that were changed, once all rows are read.
+    fn notes(&self) -> Vec<String>;
+}
+
 /// The rows of all sources of an import.
 pub(super) trait AllRows: Send {
     /// The next row, or the reason why the next line is invalid; `None` at the end.

@@ -3,8 +3,8 @@
 //! The import starts through the given node, and changes over once the leaders have responded, so
 //! an unreachable address delays nothing. Each segment is then divided among the leaders, and the
 //! given node gets the rows that they do not confirm. A segment starts only when the previous one
-//! is written, so the rows of a key keep their order even if its leader changes. If their order does
-//! not matter, two segments overlap, so that the other leaders need not wait for the slowest.
+//! is written, so the rows of a key keep their order even if its leader changes. If their order
+//! does not matter, two segments overlap, so that no leader waits for the slowest.
 
 use std::pin::pin;
 use std::sync::Arc;
