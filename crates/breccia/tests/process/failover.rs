@@ -5,7 +5,8 @@ use std::net::{Shutdown, TcpListener, TcpStream};
 use std::path::Path;
 use std::process::Stdio;
 use std::sync::mpsc;
-use std::thread;
+use std::thread::{self, JoinHandle};
+use std::time::{Duration, Instant};
 
 use breccia_testkit::process::{Cluster, Node, Process, Said, Signal, breccia, run, run_with};
 use breccia_testkit::waiting::{PATIENCE, wait_for};
@@ -175,9 +176,17 @@ fn unconfirmed_rows_are_sent_again_only_if_that_changes_nothing() {
     assert!(said.code == 3 && said.err.contains("two versions"), "{said:?}");
 }
 
+/// The bytes that a proxy has held back.
+struct Held {
+    bytes: Vec<u8>,
+    node: TcpStream,
+    /// Ends when the node has ended the call.
+    call: JoinHandle<std::io::Result<()>>,
+}
+
 /// Returns the address of a proxy that breaks its client's connection when a row with `LATE`
-/// arrives, and a receiver for that row's bytes with the connection to the node, which stays open.
-fn delaying_proxy(node: &Node) -> (String, mpsc::Receiver<(TcpStream, Vec<u8>)>) {
+/// arrives. Its connection to the node stays open.
+fn delaying_proxy(node: &Node) -> (String, mpsc::Receiver<Held>) {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let address = listener.local_addr().expect("an address").to_string();
     let target = node.http.clone();
@@ -186,21 +195,18 @@ fn delaying_proxy(node: &Node) -> (String, mpsc::Receiver<(TcpStream, Vec<u8>)>)
         for client in listener.incoming().take(2) {
             let mut client = client.expect("accepts");
             let mut node = TcpStream::connect(&target).expect("connects");
-            let mut back = [&node, &client].map(|it| it.try_clone().expect("clones"));
-            thread::spawn(move || {
-                let [from, to] = &mut back;
-                std::io::copy(from, to)
-            });
+            let [from, to] = [&node, &client].map(|it| it.try_clone().expect("clones"));
+            let call = thread::spawn(move || pass_responses(from, to));
             let sender = sender.clone();
             thread::spawn(move || {
                 let mut buffer = vec![0; 1 << 16];
                 while let Ok(count @ 1..) = client.read(&mut buffer) {
-                    let bytes = &buffer[..count];
+                    let bytes = buffer[..count].to_vec();
                     if bytes.windows(4).any(|word| word == b"LATE") {
                         let _ = client.shutdown(Shutdown::Both);
-                        return sender.send((node, bytes.to_vec())).expect("is awaited");
+                        return sender.send(Held { bytes, node, call }).expect("is awaited");
                     }
-                    let _ = node.write_all(bytes);
+                    let _ = node.write_all(&bytes);
                 }
             });
         }
@@ -208,21 +214,35 @@ fn delaying_proxy(node: &Node) -> (String, mpsc::Receiver<(TcpStream, Vec<u8>)>)
     (address, held)
 }
 
+/// Passes HTTP/2 frames on, until the trailers of a call find their client gone.
+fn pass_responses(mut node: TcpStream, mut client: TcpStream) -> std::io::Result<()> {
+    loop {
+        let mut head = [0; 9];
+        node.read_exact(&mut head)?;
+        let mut payload = vec![0; u32::from_be_bytes([0, head[0], head[1], head[2]]) as usize];
+        node.read_exact(&mut payload)?;
+        let has_trailers = head[3] == 1 && head[4] & 1 == 1;
+        if client.write_all(&[&head[..], &payload].concat()).is_err() && has_trailers {
+            return Ok(());
+        }
+    }
+}
+
 #[test]
 fn a_node_that_gets_its_rows_late_does_not_write_them_over_newer_ones() {
-    const IMPORTS: &str = "breccia_http_requests_total\
-        {protocol=\"grpc\",method=\"breccia.v1.Import/Import\",status=\"4\"}";
     let (folder, node) = Node::alone();
     let (proxy, held) = delaying_proxy(&node);
     let both = format!("{proxy},{}", node.http);
     let row = br#"{"key":"k","value":"LATE"}"#;
+    let started = Instant::now();
     let said = run_with(folder.path(), &["import", "t", "-", "--server", &both], row);
     assert!(said.code == 0 && said.err.contains("unconfirmed rows"), "{said:?}");
+    assert!(started.elapsed() > Duration::from_secs(10), "the import outlasts the lease");
     node.run(&["put", "t", "k", "new"]).ok();
-    wait_for("the first call has ended at its deadline", || node.metric(IMPORTS) == 1);
-    let (mut connection, bytes) = held.recv().expect("the row was held back");
-    // The node may have closed the connection.
-    let _ = connection.write_all(&bytes);
+    let mut held = held.recv().expect("the row was held back");
+    wait_for("the first call ends", || held.call.is_finished());
+    held.call.join().expect("ends").expect("the node has ended the call, not the connection");
+    held.node.write_all(&held.bytes).expect("writes");
     assert_eq!(node.run(&["get", "t", "k"]).ok(), "new\n");
 }
 
