@@ -18,6 +18,7 @@ use breccia_postgres_dialect::{
     Budget, Catalog, QuerySyntax, Scope, Session, analyze, local, translate,
 };
 use breccia_postgres_values::{Context, Error, Result, Value, text};
+use breccia_reader::overlay::Overlay;
 use breccia_resources::memory::Account;
 use breccia_shard::reduce::Reductions;
 use breccia_sql::postgres::{Event, Mode, user_table};
@@ -60,6 +61,8 @@ pub(crate) struct Client {
     pub(crate) notices: Arc<Mutex<Vec<Error>>>,
     pub(crate) sql: Sql,
     pub(crate) transaction: Option<Arc<Transaction>>,
+    /// Replaces the overlay of a transaction in queries.
+    pub(crate) overlay: Option<Overlay>,
     account: Account,
 }
 
@@ -85,6 +88,7 @@ impl Client {
             notices: Arc::default(),
             sql,
             transaction: None,
+            overlay: None,
             account: Account::new(node.request_memory(), 0),
         }
     }
@@ -163,7 +167,14 @@ impl Client {
 
     async fn select(&self, sql: &str, host: &TestHost) -> Result<Vec<String>> {
         let analyzed = analyze(&QuerySyntax::parse(sql)?, &[], &host.scope())?;
-        let reader = self.statements.reader(&analyzed.tables, self.request(host, sql));
+        let reader = match self.overlay.clone() {
+            overlay @ Some(_) => breccia_reader::open(
+                self.node.clone(),
+                &analyzed.tables,
+                breccia_reader::Options { overlay, ..Default::default() },
+            ),
+            None => self.statements.reader(&analyzed.tables, self.request(host, sql)),
+        };
         if let Some(mut reader) = reader.filter(|_| !self.options.is_analytical)
             && let Some(executed) =
                 local::execute(&analyzed, &self.parameters, host, &mut *reader).await?
@@ -171,7 +182,8 @@ impl Client {
             return Ok(show(&executed.rows, &analyzed.query.outputs));
         }
         let translation = translate(&analyzed, &self.parameters, &host.scope())?;
-        let overlaid = self.transaction.as_ref().map(|it| it.reader(&self.sql));
+        let overlaid = self.overlay.clone().map(|it| self.sql.clone().with_overlay(it));
+        let overlaid = overlaid.or_else(|| Some(self.transaction.as_ref()?.reader(&self.sql)));
         let sql = overlaid.as_ref().unwrap_or(&self.sql);
         let mut events = sql.query_postgres(translation, Asked::default(), Mode::Rows);
         let mut lines = Vec::new();

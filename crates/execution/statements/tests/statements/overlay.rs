@@ -16,10 +16,16 @@ const ROWS: u32 = 60;
 struct Twins {
     client: Client,
     overlay: Overlay,
+    is_analytical: bool,
 }
 
 impl Twins {
-    async fn new() -> Self {
+    /// Returns twins for each executor.
+    async fn both() -> [Self; 2] {
+        [Self::new(false).await, Self::new(true).await]
+    }
+
+    async fn new(is_analytical: bool) -> Self {
         let client = Client::new(&node().await);
         for name in ["t", "u"] {
             for sql in [
@@ -30,7 +36,7 @@ impl Twins {
                 client.run(&sql).await.unwrap();
             }
         }
-        Self { client, overlay: Overlay::default() }
+        Self { client, overlay: Overlay::default(), is_analytical }
     }
 
     /// Writes to `u`, and buffers the changed rows for `t`.
@@ -51,7 +57,8 @@ impl Twins {
 
     async fn read(&self, sql: &str) -> String {
         let mut client = self.client.clone();
-        client.sql = client.sql.with_overlay(self.overlay.clone());
+        client.overlay = Some(self.overlay.clone());
+        client.options.is_analytical = self.is_analytical;
         client.answer(sql).await
     }
 
@@ -69,136 +76,154 @@ impl Twins {
 
 #[tokio::test]
 async fn every_kind_of_query_sees_buffered_rows_as_if_they_were_stored() {
-    let mut twins = Twins::new().await;
-    // Every shard loses its first rows, by key and by index.
-    twins.write("delete from u where k <= 25").await;
-    for seed in 0..3 {
-        let mut dice = StdRng::seed_from_u64(seed);
-        let key = dice.random_range(26..ROWS);
-        let n = dice.random_range(26..ROWS);
-        let new = ROWS + 1 + u32::try_from(seed).unwrap();
-        twins.write(&format!("update u set n = 80 - n, g = null where k % 7 = {key} % 7")).await;
-        twins.write(&format!("insert into u values ({new}, {n}, 5)")).await;
-        for query in [
-            format!("select * from @ where k in (1, {key}, {n}, {new}) order by k").as_str(),
-            format!("select k from @ where n in ({key}, {n}) order by k").as_str(),
-            "select * from @ order by k",
-            "select k from @ order by k limit 2",
-            "select k from @ order by k desc limit 4",
-            "select n from @ order by n limit 3 offset 1",
-            "select count(*) from @",
-            "select count(*) from (select k from @ limit 33) s",
-            "select sum(1000 / (k - 1)) from @",
-            "select g, avg(n), count(distinct n) from @ group by g order by g",
-            "select a.k, b.k from @ a full join @ b on a.n = b.k order by 1, 2",
-            "select k from @ where k not in (select n from @) order by k",
-            "select k, rank() over (partition by g order by n) from @ order by k",
-        ] {
-            let expected = twins.client.run(&query.replace('@', "u")).await.unwrap();
-            assert_eq!(twins.read(&query.replace('@', "t")).await, expected, "{seed}: {query}");
+    for mut twins in Twins::both().await {
+        // Every shard loses its first rows, by key and by index.
+        twins.write("delete from u where k <= 25").await;
+        for seed in 0..3 {
+            let mut dice = StdRng::seed_from_u64(seed);
+            let key = dice.random_range(26..ROWS);
+            let n = dice.random_range(26..ROWS);
+            let new = ROWS + 1 + u32::try_from(seed).unwrap();
+            twins
+                .write(&format!("update u set n = 80 - n, g = null where k % 7 = {key} % 7"))
+                .await;
+            twins.write(&format!("insert into u values ({new}, {n}, 5)")).await;
+            for query in [
+                format!("select * from @ where k in (1, {key}, {n}, {new}) order by k").as_str(),
+                format!("select k from @ where n in ({key}, {n}) order by k").as_str(),
+                "select * from @ order by k",
+                "select k from @ order by k limit 2",
+                "select k from @ order by k desc limit 4",
+                "select n from @ order by n limit 3 offset 1",
+                "select count(*) from @",
+                "select count(*) from (select k from @ limit 33) s",
+                "select sum(1000 / (k - 1)) from @",
+                "select g, avg(n), count(distinct n) from @ group by g order by g",
+                "select a.k, b.k from @ a full join @ b on a.n = b.k order by 1, 2",
+                "select k from @ where k not in (select n from @) order by k",
+                "select k, rank() over (partition by g order by n) from @ order by k",
+            ] {
+                let expected = twins.client.run(&query.replace('@', "u")).await.unwrap();
+                assert_eq!(twins.read(&query.replace('@', "t")).await, expected, "{seed}: {query}");
+            }
         }
     }
 }
 
 #[tokio::test]
 async fn read_committed_guards_only_the_buffered_values_that_were_read() {
-    let mut twins = Twins::new().await;
-    twins.write("update u set n = n + 100 where k in (1, 5, 9)").await;
-    assert_eq!(twins.read("select count(*) from t").await, "60");
-    assert_eq!(twins.read("select n from t where k in (1, 2) order by k").await, "101; 2");
-    assert_eq!(twins.guarded().await, "t1");
-    assert_eq!(twins.read("select sum(n) from t where k between 4 and 6").await, "115");
-    assert_eq!(twins.guarded().await, "t1 t5");
-    twins.client.run("alter table t rename n to m").await.unwrap();
-    assert_eq!(twins.read("select m from t where k = 1").await, "error 40001");
+    for mut twins in Twins::both().await {
+        twins.write("update u set n = n + 100 where k in (1, 5, 9)").await;
+        assert_eq!(twins.read("select count(*) from t").await, "60");
+        assert_eq!(twins.read("select n from t where k in (1, 2) order by k").await, "101; 2");
+        assert_eq!(twins.guarded().await, "t1");
+        assert_eq!(twins.read("select sum(n) from t where k between 4 and 6").await, "115");
+        assert_eq!(twins.guarded().await, "t1 t5");
+        twins.client.run("alter table t rename n to m").await.unwrap();
+        assert_eq!(twins.read("select m from t where k = 1").await, "error 40001");
+    }
 }
 
 #[tokio::test]
 async fn for_update_guards_exactly_the_returned_rows() {
-    let mut twins = Twins::new().await;
-    let join = "select t.g from t left join u on u.k = t.n + 1 where t.k = 4";
-    for (sql, answer, guarded) in [
-        ("select n from t where k in (1, 99) for update", "1", "t1"),
-        ("select n + 1 from t where k = 1 for share nowait", "2", "t1"),
-        ("select k from t where n = 7 for no key update", "7", "t7"),
-        ("select g from t order by -n for key share limit 2", "0; 2", "t59 t60"),
-        ("select 1 from t, u x where x.k = t.n + 1 and t.k = 4 for update", "1", "t4 u5"),
-        ("select 1 from t, u x where x.k = t.n + 1 and t.k = 4 for update of x", "1", "u5"),
-        (format!("{join} for update of t").as_str(), "1", "t4"),
-        (format!("{join} for update").as_str(), "error 0A000", ""),
-        ("select * from t x for update of t", "error 42P01", ""),
-        ("select * from t for update skip locked", "error 0A000", ""),
-        ("select count(*) from t for update", "error 0A000", ""),
-        ("select distinct g from t for update", "error 0A000", ""),
-        ("select k from t union select 1 for update", "error 0A000", ""),
-        ("select * from (select * from t) s for update", "error 0A000", ""),
-        ("insert into u select * from t for update", "error 0A000", ""),
-    ] {
-        twins.overlay = Overlay::default();
-        assert_eq!(twins.read(sql).await, answer, "{sql}");
-        assert_eq!(twins.guarded().await, guarded, "{sql}");
+    for mut twins in Twins::both().await {
+        let join = "select t.g from t left join u on u.k = t.n + 1 where t.k = 4";
+        for (sql, answer, guarded) in [
+            ("select n from t where k in (1, 99) for update", "1", "t1"),
+            ("select n + 1 from t where k = 1 for share nowait", "2", "t1"),
+            ("select k from t where n = 7 for no key update", "7", "t7"),
+            ("select g from t order by -n for key share limit 2", "0; 2", "t59 t60"),
+            ("select 1 from t, u x where x.k = t.n + 1 and t.k = 4 for update", "1", "t4 u5"),
+            ("select 1 from t, u x where x.k = t.n + 1 and t.k = 4 for update of x", "1", "u5"),
+            (format!("{join} for update of t").as_str(), "1", "t4"),
+            (format!("{join} for update").as_str(), "error 0A000", ""),
+            ("select * from t x for update of t", "error 42P01", ""),
+            ("select * from t for update skip locked", "error 0A000", ""),
+            ("select count(*) from t for update", "error 0A000", ""),
+            ("select distinct g from t for update", "error 0A000", ""),
+            ("select k from t union select 1 for update", "error 0A000", ""),
+            ("select * from (select * from t) s for update", "error 0A000", ""),
+            ("insert into u select * from t for update", "error 0A000", ""),
+        ] {
+            twins.overlay = Overlay::default();
+            assert_eq!(twins.read(sql).await, answer, "{sql}");
+            assert_eq!(twins.guarded().await, guarded, "{sql}");
+        }
+        twins.write("update u set n = 0 where k = 1").await;
+        let sql = "select n from t where k <= 2 order by k for update";
+        assert_eq!(twins.read(sql).await, "0; 2");
+        assert_eq!(twins.guarded().await, "t1 t2");
+        twins.client.run("update t set g = 9 where k = 2").await.unwrap();
+        assert_eq!(twins.read(sql).await, "error 40001");
+        assert_eq!(twins.client.answer(sql).await, "1; 2");
     }
-    twins.write("update u set n = 0 where k = 1").await;
-    let sql = "select n from t where k <= 2 order by k for update";
-    assert_eq!(twins.read(sql).await, "0; 2");
-    assert_eq!(twins.guarded().await, "t1 t2");
-    twins.client.run("update t set g = 9 where k = 2").await.unwrap();
-    assert_eq!(twins.read(sql).await, "error 40001");
-    assert_eq!(twins.client.answer(sql).await, "1; 2");
 }
 
 #[tokio::test]
 async fn repeatable_reads_keep_their_values_and_never_show_skew() {
-    let mut twins = Twins::new().await;
-    twins.overlay.set_repeatable(true);
-    for condition in ["true", "k < 3", "n = 1", "k = 1 or n = 2", "k = (select min(k) from u)"] {
-        let answer = twins.read(&format!("select * from t where {condition}")).await;
-        assert_eq!(answer, "error 0A000", "{condition}");
-    }
-    twins.write("update u set n = 30 where k = 3").await;
-    assert_eq!(twins.read("select n from t where k = 1 and g = 9").await, "");
-    assert_eq!(twins.read("select sum(n) from t where k in (2, 3, 99)").await, "32");
-    assert_eq!(twins.guarded().await, "t1 t2 t3 t99");
-    twins.client.run("update t set n = 0 where k in (1, 4)").await.unwrap();
-    twins.client.run("insert into t values (99, 99)").await.unwrap();
-    for output in ["n", "sum(n)"] {
-        assert_eq!(twins.read(&format!("select {output} from t where k in (1, 99)")).await, "1");
-        assert_eq!(twins.read(&format!("select {output} from t where k = 4")).await, "error 40001");
+    for mut twins in Twins::both().await {
+        twins.overlay.set_repeatable(true);
+        for condition in ["true", "k < 3", "n = 1", "k = 1 or n = 2", "k = (select min(k) from u)"]
+        {
+            let answer = twins.read(&format!("select * from t where {condition}")).await;
+            assert_eq!(answer, "error 0A000", "{condition}");
+        }
+        twins.write("update u set n = 30 where k = 3").await;
+        assert_eq!(twins.read("select n from t where k = 1 and g = 9").await, "");
+        assert_eq!(twins.read("select sum(n) from t where k in (2, 3, 99)").await, "32");
+        assert_eq!(twins.guarded().await, "t1 t2 t3 t99");
+        twins.client.run("update t set n = 0 where k in (1, 4)").await.unwrap();
+        twins.client.run("insert into t values (99, 99)").await.unwrap();
+        for output in ["n", "sum(n)"] {
+            assert_eq!(
+                twins.read(&format!("select {output} from t where k in (1, 99)")).await,
+                "1"
+            );
+            assert_eq!(
+                twins.read(&format!("select {output} from t where k = 4")).await,
+                "error 40001"
+            );
+        }
     }
 }
 
 #[tokio::test]
 async fn an_empty_string_is_a_key_for_repeatable_reads() {
-    let mut twins = Twins::new().await;
-    twins.client.run("create table e (k text primary key, n int)").await.unwrap();
-    twins.client.run("insert into e values ('', 1), ('a', 2)").await.unwrap();
-    twins.overlay.set_repeatable(true);
-    assert_eq!(twins.read("select n from e where k = ''").await, "1");
-    twins.client.run("update e set n = 5 where k = ''").await.unwrap();
-    assert_eq!(twins.read("select sum(n) from e where k = ''").await, "1");
+    for mut twins in Twins::both().await {
+        twins.client.run("create table e (k text primary key, n int)").await.unwrap();
+        twins.client.run("insert into e values ('', 1), ('a', 2)").await.unwrap();
+        twins.overlay.set_repeatable(true);
+        assert_eq!(twins.read("select n from e where k = ''").await, "1");
+        twins.client.run("update e set n = 5 where k = ''").await.unwrap();
+        assert_eq!(twins.read("select sum(n) from e where k = ''").await, "1");
+    }
 }
 
 #[tokio::test]
 async fn buffered_rows_need_the_permission_to_read_their_keys() {
-    let mut twins = Twins::new().await;
-    twins.write("update u set n = n + 1 where k <= 2").await;
-    let node = twins.client.node.clone();
-    for name in ["admin", "reader"] {
-        node.access().create_user(name).await.unwrap();
-    }
-    node.access().set_grant("admin", Grant::everywhere(Right::Admin), true).await.unwrap();
-    node.access().create_token("admin", None).await.unwrap();
-    let prefix = Some("0000000000000000001".into());
-    let grant = Grant { right: Right::Read, on: Some("t".into()), prefix };
-    node.access().set_grant("reader", grant, true).await.unwrap();
-    let secret = node.access().create_token("reader", None).await.unwrap().secret;
-    node.access().set_access_mode(AccessMode::Mixed).await.unwrap();
-    let identity =
-        node.access().sign_in(Credentials { user: None, secret, from: None }).await.unwrap();
-    twins.client = Client::new(&node.asked_by(identity));
-    for output in ["n", "sum(n)"] {
-        assert_eq!(twins.read(&format!("select {output} from t where k = 1")).await, "2");
-        assert_eq!(twins.read(&format!("select {output} from t where k = 2")).await, "error 42501");
+    for mut twins in Twins::both().await {
+        twins.write("update u set n = n + 1 where k <= 2").await;
+        let node = twins.client.node.clone();
+        for name in ["admin", "reader"] {
+            node.access().create_user(name).await.unwrap();
+        }
+        node.access().set_grant("admin", Grant::everywhere(Right::Admin), true).await.unwrap();
+        node.access().create_token("admin", None).await.unwrap();
+        let prefix = Some("0000000000000000001".into());
+        let grant = Grant { right: Right::Read, on: Some("t".into()), prefix };
+        node.access().set_grant("reader", grant, true).await.unwrap();
+        let secret = node.access().create_token("reader", None).await.unwrap().secret;
+        node.access().set_access_mode(AccessMode::Mixed).await.unwrap();
+        let identity =
+            node.access().sign_in(Credentials { user: None, secret, from: None }).await.unwrap();
+        twins.client = Client::new(&node.asked_by(identity));
+        for output in ["n", "sum(n)"] {
+            assert_eq!(twins.read(&format!("select {output} from t where k = 1")).await, "2");
+            assert_eq!(
+                twins.read(&format!("select {output} from t where k = 2")).await,
+                "error 42501"
+            );
+        }
     }
 }
 
