@@ -74,11 +74,11 @@ fn table(id: u32, kind: TableKind) -> Table {
 }
 
 fn plain() -> Table {
-    table(7, TableKind::Plain)
+    table(17, TableKind::Plain)
 }
 
 fn versioned() -> Table {
-    table(8, TableKind::Versioned)
+    table(18, TableKind::Versioned)
 }
 
 fn put(transaction: &mut Transaction<'_>, table: TableRef, key: &[u8], value: &[u8]) {
@@ -344,7 +344,7 @@ fn operands_merge_with_puts_deletes_and_each_other() {
     for bed in beds() {
         let monoid: breccia_monoid::Monoid = "sum:i64".parse().expect("a monoid");
         let five = monoid.parse_operand(b"5").expect("an operand");
-        let table = table(9, TableKind::Monoid(monoid));
+        let table = table(19, TableKind::Monoid(monoid));
         let reference = table.to_ref();
         let merge = |t: &mut Transaction<'_>, times: usize| {
             for _ in 0..times {
@@ -380,7 +380,7 @@ fn an_operand_after_the_expiry_starts_anew() {
     for bed in beds() {
         let monoid: breccia_monoid::Monoid = "count".parse().expect("a monoid");
         let one = monoid.parse_operand(b"1").expect("an operand");
-        let table = table(9, TableKind::Monoid(monoid));
+        let table = table(19, TableKind::Monoid(monoid));
         let merge = |timestamp: i64, expires_at: i64| {
             bed.write(timestamp, |t| {
                 t.merge(table.to_ref(), b"k", &one, Some(at(expires_at))).expect("merges");
@@ -532,7 +532,7 @@ fn what_was_written_is_there_when_the_engine_is_opened_again() {
 
 #[test]
 fn a_lazy_snapshot_shows_one_moment_or_says_that_there_was_none() {
-    let (table, other) = (plain(), table(8, TableKind::Plain));
+    let (table, other) = (plain(), table(18, TableKind::Plain));
     for bed in beds() {
         let write = |value: &[u8]| {
             bed.write(1, |rows| {
