@@ -128,11 +128,11 @@ struct PageMerge<'s, R> {
     run: Run,
 }
 
-/// The last rows of the page that have come from one shard.
+/// The last rows of the page that have come from one shard, except the first of them.
 #[derive(Default)]
 struct Run {
     /// The index of the shard's buffer.
-    at: usize,
+    at: Option<usize>,
     rows: usize,
     bytes: usize,
 }
@@ -295,11 +295,12 @@ impl<R: Scanned + Send + Sync> PageMerge<'_, R> {
         let row = head.rows.pop_front();
         let bytes = row.as_ref().map_or(0, Scanned::bytes);
         self.buffered_bytes -= bytes;
-        if self.run.at != at {
-            self.run = Run { at, ..Run::default() };
+        if self.run.at == Some(at) {
+            self.run.rows += 1;
+            self.run.bytes += bytes;
+        } else {
+            self.run = Run { at: Some(at), ..Run::default() };
         }
-        self.run.rows += 1;
-        self.run.bytes += bytes;
         if head.rows.is_empty() {
             self.last.remove(&place);
         }

@@ -57,7 +57,7 @@ async fn a_primary_key_is_added_after_a_load_unless_rows_would_be_lost_or_change
         select count(*), sum(n) from t => 99|5008
         create table brief with (ttl = '1d') as select n from t where n < 3 => SELECT 2
         alter table brief add primary key (n) => ALTER TABLE
-        select count(_expires_at) from brief => 2
+        insert into brief values (1) => error 23505
         create table kept with (versioned) as select n from t where n < 3 => SELECT 2
         alter table kept add primary key (n) => error 0A000";
     script(&client, lines).await;
