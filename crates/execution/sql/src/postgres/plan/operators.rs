@@ -2,7 +2,6 @@
 
 use breccia_postgres_dialect::explain::conjunction;
 use datafusion::common::{JoinSide, JoinType, Result};
-use datafusion::physical_plan::ExecutionPlan;
 use datafusion::physical_plan::aggregates::{
     AggregateExec, AggregateInputMode, AggregateOutputMode,
 };
