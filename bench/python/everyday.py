@@ -10,7 +10,8 @@ omitted, because PostgreSQL's new processes start with cold caches, unless a cli
 fewer than five runs. The figures of `copy`, `first-scan` and `index-build` are per row.
 
 Processor time is that of all three servers. Shards and rows read are means from `explain analyze`,
-summed over the scans of a query. No figure includes the compactions and vacuuming after a round.
+summed over the lookups of a query, so a shard can count several times. No figure includes the
+compactions and vacuuming after a round.
 
 The exit code is 1 if a statement fails or the results differ. A ratio below the required one is
 marked in the report, but does not count as a failure.

@@ -30,8 +30,10 @@ fn the_price_tracker_reads_few_more_rows_than_it_needs_at_any_size() {
         tracker.create(&node);
         for (needed, query) in tracker.queries() {
             let work = explain(&node, query);
+            // A shard that several lookups ask counts once.
+            let shards = work.shards.min(8);
             assert!(
-                (needed..=3 * needed + work.shards).contains(&work.rows),
+                (needed..=3 * needed + shards).contains(&work.rows),
                 "with {} products, {query} needs {needed} rows, but has {work:?}",
                 tracker.products
             );
