@@ -25,13 +25,15 @@ use crate::write::Host;
 /// The figures that accompany the steps of a plan.
 enum Figures {
     /// The shards that each read would ask, by the address of its access.
-    Expected(HashMap<usize, Shards>), Measured(Counts), }
+    Expected(HashMap<usize, Shards>),
+    Measured(Counts),
+}
 
 struct Shards {
- /// The shards for one value or range.
- each: usize,
- /// The shards of the whole table.
- all: usize,
+    /// The shards for one value or range.
+    each: usize,
+    /// The shards of the whole table.
+    all: usize,
 }
 
 /// The state of one description.
@@ -106,10 +108,16 @@ async fn without_tables(
 fn expected(plan: &Plan, reader: &dyn Reader) -> Figures {
     let scans = plan.query.borrow_dependent().plans.selects.values().flat_map(tables_of);
     let shards = |access: &Access| {
- let whole = Access { table: Arc::clone(&access.table), path: Path::Whole, columns: Vec::new(), order: Vec::new(), prepared: OnceLock::new() };
- (address(access), Shards { each: reader.shards(access), all: reader.shards(&whole) })
-};
-Figures::Expected(scans.map(|scan| shards(&scan.access)).collect())
+        let whole = Access {
+            table: Arc::clone(&access.table),
+            path: Path::Whole,
+            columns: Vec::new(),
+            order: Vec::new(),
+            prepared: OnceLock::new(),
+        };
+        (address(access), Shards { each: reader.shards(access), all: reader.shards(&whole) })
+    };
+    Figures::Expected(scans.map(|scan| shards(&scan.access)).collect())
 }
 
 fn describe<'q>(query: &'q Query, plans: &'q Plans<'q>, figures: &'q Figures) -> Result<Node> {

@@ -95,8 +95,8 @@ async fn a_lookup_join_counts_a_loop_for_each_outer_row() {
 
 #[tokio::test]
 async fn a_list_of_keys_expects_a_shard_for_each() {
- let plan = shop().await.explain("select name from customers where id in (1, 2)").await;
- assert!(plan.contains("(shards=2)"), "{plan}");
+    let plan = shop().await.explain("select name from customers where id in (1, 2)").await;
+    assert!(plan.contains("(shards=2)"), "{plan}");
 }
 
 #[tokio::test]

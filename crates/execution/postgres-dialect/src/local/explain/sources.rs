@@ -161,13 +161,13 @@ impl<'q> Describer<'q> {
         node.kind = if index.is_some() { "Index Scan" } else { "Seq Scan" };
         node.index = index;
         let mut conditions = Vec::new();
-let mut lookups = 1_usize;
-for test in &scan.tests {
- if let Some(condition) = self.index_condition(test, &indexed) {
-  conditions.push(condition);
-  lookups = lookups.saturating_mul(alternatives(test));
- }
-}
+        let mut lookups = 1_usize;
+        for test in &scan.tests {
+            if let Some(condition) = self.index_condition(test, &indexed) {
+                conditions.push(condition);
+                lookups = lookups.saturating_mul(alternatives(test));
+            }
+        }
         self.index_conditions.extend(conditions.iter().cloned());
         node.add_text("Index Cond", conjunction(conditions));
         let mut work = Vec::from_iter((!scan.tests.is_empty()).then(|| "filter".to_owned()));
@@ -183,7 +183,7 @@ for test in &scan.tests {
             Figures::Expected(shards) => {
                 node.estimated_rows = scan.supply.has_one_row_at_most.then_some(1);
                 let shards = shards.get(&address(&*scan.access));
-node.shards = shards.map(|it| it.each.saturating_mul(lookups).min(it.all));
+                node.shards = shards.map(|it| it.each.saturating_mul(lookups).min(it.all));
             }
             Figures::Measured(counts) => {
                 let (rows_read, shards) = counts.reads(&scan.access);
@@ -220,10 +220,10 @@ node.shards = shards.map(|it| it.each.saturating_mul(lookups).min(it.all));
             }
             Bound::In(array) => format!("({column} = ANY ({}))", self.text(array)),
             Bound::InRows(rows, _) => {
- let number = self.number(rows);
- self.index_conditions.extend(self.reference(rows));
- format!("({column} = ANY (SubPlan {number}))")
-}
+                let number = self.number(rows);
+                self.index_conditions.extend(self.reference(rows));
+                format!("({column} = ANY (SubPlan {number}))")
+            }
             Bound::Like(pattern) => format!("({column} ~~ {})", self.text(pattern)),
             Bound::StartsWith(prefix) => format!("starts_with({column}, {})", self.text(prefix)),
             Bound::Is(truth) => format!("({column} = {truth})"),
@@ -235,17 +235,17 @@ node.shards = shards.map(|it| it.each.saturating_mul(lookups).min(it.all));
 
 /// Returns an upper bound on the number of values or ranges that a test looks up.
 fn alternatives(test: &Test<'_>) -> usize {
- match test {
-  Test::All(parts) => parts.iter().map(alternatives).fold(1, usize::saturating_mul),
-  Test::Any(parts) => parts.iter().map(alternatives).fold(0, usize::saturating_add),
-  Test::Column(_, Bound::In(array)) => match &array.kind {
-   ExprKind::Constant(Value::Array(values)) => values.len(),
-   ExprKind::Array(items) => items.len(),
-   _ => usize::MAX,
-  },
-  Test::Column(_, Bound::InRows(..)) => usize::MAX,
-  Test::Column(..) | Test::Holds(_) => 1,
- }
+    match test {
+        Test::All(parts) => parts.iter().map(alternatives).fold(1, usize::saturating_mul),
+        Test::Any(parts) => parts.iter().map(alternatives).fold(0, usize::saturating_add),
+        Test::Column(_, Bound::In(array)) => match &array.kind {
+            ExprKind::Constant(Value::Array(values)) => values.len(),
+            ExprKind::Array(items) => items.len(),
+            _ => usize::MAX,
+        },
+        Test::Column(_, Bound::InRows(..)) => usize::MAX,
+        Test::Column(..) | Test::Holds(_) => 1,
+    }
 }
 
 /// Returns the name of the key or index of a read, and the positions of its columns.

@@ -39,7 +39,8 @@ impl Describer<'_> {
             step.kind = "Sort";
             step.add_list("Sort Key", self.sort_keys(sort.expr(), &labels));
         } else if let Some(merge) = operator.downcast_ref::<SortPreservingMergeExec>()
-            && !["Sort", "Limit"].contains(&node.kind) && merge.fetch().is_some()
+            && !["Sort", "Limit"].contains(&node.kind)
+            && merge.fetch().is_some()
         {
             step.kind = "Sort";
             step.add_list("Sort Key", self.sort_keys(merge.expr(), &labels));
@@ -165,8 +166,8 @@ impl Describer<'_> {
     fn limited(&self, operator: &Operator, Step { mut node, labels }: Step) -> Step {
         let offset = operator.downcast_ref().map(GlobalLimitExec::skip).filter(|rows| *rows > 0);
         // A guard does not report the limit of its operator.
-let count = operator.downcast_delegate().unwrap_or(operator.as_ref()).fetch();
-if count.or(offset).is_none() {
+        let count = operator.downcast_delegate().unwrap_or(operator.as_ref()).fetch();
+        if count.or(offset).is_none() {
             return Step { node, labels };
         }
         let is_repeated = node.kind == "Limit" && node.details.iter().all(|it| it.0 != "Offset");

@@ -56,10 +56,12 @@ impl Describer<'_> {
         let mut node = Node { target: Some(target), ..self.access(stage, plan) };
         let labels = self.work_on_shards(plan, labels, &mut node)?;
         if let Some(Err(reason)) = stage.index_choice()
- && node.index.is_none() && node.details.iter().any(|(name, _)| *name == "Filter") {
- node.add_text("No Index", reason.to_string().replace(Index::IMPLIED_PREFIX, ""));
-}
-if self.how == Explain::Plan {
+            && node.index.is_none()
+            && node.details.iter().any(|(name, _)| *name == "Filter")
+        {
+            node.add_text("No Index", reason.to_string().replace(Index::IMPLIED_PREFIX, ""));
+        }
+        if self.how == Explain::Plan {
             node.estimated_rows = self.estimates.get(&stage.number()).copied();
             node.shards = Some(gatherer.shard_count(stage)?);
             return Ok(Step { node, labels });
@@ -93,7 +95,8 @@ if self.how == Explain::Plan {
                     choice.to_string().replace(Index::IMPLIED_PREFIX, ""),
                 );
             }
-            Some(Err(_)) | None => {} }
+            Some(Err(_)) | None => {}
+        }
         if node.index.is_some() {
             node.kind = "Index Scan";
         }
