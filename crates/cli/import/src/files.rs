@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use anyhow::{Context, Result};
-use breccia_client::{Column, ColumnType, TableKind};
+use breccia_client::{Column, ColumnType, TableKind, Timestamp};
 use breccia_command::exit::Failure;
 use breccia_command::progress;
 use breccia_files::Input;
@@ -24,6 +24,7 @@ use super::keys::{FILE, Keys, LINE};
 use super::lines::Numbered;
 use super::rule::Rule;
 use super::schema::{Schema, spans};
+use super::send::NEVER;
 use super::source::Source;
 use super::table::{RowForm, merge_columns, notes_on_disagreements};
 use super::{AllRows, Import, Rows, definition, listing};
@@ -72,6 +73,8 @@ struct Current {
     rows: Box<dyn Rows>,
     has_rows: bool,
     is_stream: bool,
+    /// The expiry time of a row that has none in the file.
+    default_expiry: Option<Timestamp>,
     /// The text before each note.
     prefix: String,
     /// The members for the partition columns, each followed by a comma.
@@ -300,7 +303,14 @@ impl Files {
             members.push(b',');
         }
         let is_stream = source.blob().is_none();
-        self.current = Some(Current { rows, has_rows: false, is_stream, prefix, members });
+        // A row that was exempt from its table's time to live must remain so.
+        let has_ttl = self.definition_of(input, &*rows)?.is_some_and(|export| {
+            export.options.kind == TableKind::Plain && export.options.ttl.is_some()
+        });
+        let is_exempt = has_ttl && rows.has_expiry_times() && !is_redis(&self.import.table);
+        let default_expiry = is_exempt.then_some(NEVER);
+        self.current =
+            Some(Current { rows, has_rows: false, is_stream, default_expiry, prefix, members });
         self.next_index = index + 1;
         Ok(())
     }
@@ -321,7 +331,10 @@ impl AllRows for Files {
                 Ok(Some((line, row))) => {
                     current.has_rows |= row.is_ok();
                     self.unread_rows = self.unread_rows.saturating_sub(1);
-                    let row = row.map(|row| with_members(row, &current.members));
+                    let row = row.map(|mut row| {
+                        row.expires_at = row.expires_at.or(current.default_expiry);
+                        with_members(row, &current.members)
+                    });
                     let row = row.and_then(|row| self.check_collection(row));
                     let row = row.and_then(|row| self.check_fit(row));
                     return Ok(Some((Names::number(index, line), row)));

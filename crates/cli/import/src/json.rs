@@ -222,6 +222,10 @@ impl Rows for Documents {
         self.definition.as_deref()
     }
 
+    fn has_expiry_times(&self) -> bool {
+        self.keys.is_none()
+    }
+
     fn is_cut_off(&self) -> bool {
         self.unfinished_exports > 0
     }

@@ -234,6 +234,10 @@ impl Rows for Table {
         Some(self.names.clone())
     }
 
+    fn has_expiry_times(&self) -> bool {
+        matches!(&self.form, Form::Export(layout) if layout.has_expiry_times())
+    }
+
     fn has_whole_rows(&self) -> bool {
         self.is_covering && matches!(self.form, Form::Export(_))
     }

@@ -44,6 +44,11 @@ pub(super) trait Rows: Send {
         None
     }
 
+    /// Whether the file is an export that has the expiry time of every row that expires.
+    fn has_expiry_times(&self) -> bool {
+        false
+    }
+
     /// Whether the file is an export that lacks its end marker, once all rows are read.
     fn is_cut_off(&self) -> bool {
         false

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::task::Poll;
 
 use anyhow::{Context, Result};
-use breccia_client::{Column, Expiry, ImportRow, ImportSummary, Table};
+use breccia_client::{Column, Expiry, ImportRow, ImportSummary, Table, Timestamp};
 use breccia_command::client::{Server, set};
 use breccia_command::exit::{Exit, Failure, exit_of};
 use breccia_command::progress;
@@ -28,6 +28,9 @@ use super::report::Report;
 use super::streaming::Gate;
 use super::table::{self, Load};
 use super::{AllRows, Import};
+
+/// The expiry time of a row to which the table's time to live does not apply.
+pub(super) const NEVER: Timestamp = Timestamp::MAX;
 
 /// What an import may do.
 #[derive(Debug, Clone, Copy)]
@@ -313,7 +316,9 @@ fn to_import(row: ExportedRow, is_redis: bool, expiring_states: bool) -> ImportR
         Content::State(state) => (ImportRow::put_state(key, state), expiring_states),
         Content::Deleted => (ImportRow::delete(key), false),
     };
-    let expires_at = expires_at.filter(|_| has_expiry).map(Expiry::At);
+    let expiry =
+        |at: Timestamp| if at == NEVER && !is_redis { Expiry::Never } else { Expiry::At(at) };
+    let expires_at = expires_at.filter(|_| has_expiry).map(expiry);
     let import = set(import, expires_at, ImportRow::expiry);
     set(import, version, ImportRow::version)
 }

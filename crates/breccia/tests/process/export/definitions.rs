@@ -1,5 +1,6 @@
 //! An export carries its table's definition, and CSV has a form for spreadsheets.
 
+use breccia_client::{Client, Expiry};
 use breccia_testkit::process::{Node, run_with};
 
 use crate::lines::{assert_fails, run, run_all};
@@ -76,6 +77,20 @@ fn empty_tables_and_monoids_are_copied_but_not_into_another_monoid() {
     copies(&node, "empty");
     copies(&node, "sums");
     assert_fails(&run(&node, "import floats sums_ndjson"), 4, &["sum:i64", "sum:f64"]);
+}
+
+#[test]
+fn a_row_that_is_exempt_from_the_time_to_live_does_not_expire_in_a_copy() {
+    let (_folder, node) = Node::alone();
+    run_all(&node, &["table create t --ttl 1h", "put t brief 1"]);
+    tokio::runtime::Runtime::new().expect("a runtime").block_on(async {
+        let client = Client::connect([&node.http]).await.expect("connects");
+        let table = client.table("t").await.expect("exists");
+        table.put("lasting", "2").expiry(Expiry::Never).await.expect("writes");
+    });
+    copies(&node, "t");
+    run_all(&node, &["export t --format csv --columns-only --to less", "import less less"]);
+    assert_eq!(run(&node, "export less").ok().matches("expires_at").count(), 2);
 }
 
 #[test]

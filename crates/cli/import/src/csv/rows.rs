@@ -205,6 +205,10 @@ impl Rows for Exported {
         self.members.wide_columns()
     }
 
+    fn has_expiry_times(&self) -> bool {
+        self.header.has_expiry_times()
+    }
+
     fn has_whole_rows(&self) -> bool {
         self.has_whole_rows
     }

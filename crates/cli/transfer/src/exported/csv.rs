@@ -192,6 +192,11 @@ impl Header {
         self.columns.contains(&Column::Version)
     }
 
+    /// Whether it has a column for expiry times.
+    pub fn has_expiry_times(&self) -> bool {
+        self.columns.contains(&Column::ExpiresAt)
+    }
+
     /// Whether its rows are states of a monoid.
     pub fn has_states(&self) -> bool {
         self.columns.contains(&Column::State)

@@ -82,6 +82,11 @@ impl Layout {
         self.columns.iter().any(|(name, _)| name == VERSION)
     }
 
+    /// Whether there is a column for expiry times.
+    pub fn has_expiry_times(&self) -> bool {
+        self.columns.iter().any(|(name, _)| name == EXPIRES_AT)
+    }
+
     /// Whether the rows are states of a monoid.
     pub fn has_states(&self) -> bool {
         self.columns.iter().any(|(name, _)| name == STATE)
