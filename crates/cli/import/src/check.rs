@@ -3,6 +3,7 @@
 //! One thread parses the rows. Another validates them, has them compared with the stored rows, and
 //! keeps them in a backlog, from which `send` writes them.
 
+use std::collections::HashSet;
 use std::io;
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -64,6 +65,8 @@ pub(super) struct Destination {
     pub(super) kind: TableKind,
     pub(super) is_redis: bool,
     pub(super) columns: Vec<Column>,
+    /// The names of the columns that a user declared.
+    pub(super) fixed: HashSet<String>,
     /// The schema, if the table is typed.
     pub(super) schema: Option<Schema>,
     /// The prefixes of the keys that the user may read, and may write.
@@ -137,7 +140,7 @@ impl Destination {
         server: &Server,
         name: &str,
         options: &TableOptions,
-        is_typed: bool,
+        rules: &super::schema::Schema,
     ) -> Result<Self> {
         let user = server.signed_in_user().await;
         let live = live_name(name).unwrap_or(name);
@@ -151,7 +154,7 @@ impl Destination {
             return Err(Failure::fix(denial.to_string()).into());
         }
         let mut schema = None;
-        if is_typed {
+        if rules.is_typed {
             let stored = server.ask(server.stored_schema(name)).await?;
             schema = Some(serde_json::from_str(&stored).map_err(|_| {
                 Failure::fix("this program cannot read the table's schema: use the node's release")
@@ -162,6 +165,7 @@ impl Destination {
             kind: options.kind.clone(),
             is_redis: is_redis(name),
             columns: options.columns.clone(),
+            fixed: rules.fixed.clone(),
             schema,
             readable,
             writable,
@@ -193,7 +197,7 @@ impl Destination {
             server: server.clone(),
             stored: Arc::new(stored),
             existing_keys: keys
-                .and_then(|keys| ExistingKeys::of(keys, &self.columns, &sample))
+                .and_then(|keys| ExistingKeys::of(keys, &self.columns, &self.fixed, &sample))
                 .map(Arc::new),
             erasure: (may_erase && !is_empty).then(|| Arc::new(ErasureCheck::of(&self))),
             destination: Arc::new(self),

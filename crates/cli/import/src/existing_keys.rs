@@ -8,6 +8,7 @@ use std::borrow::Cow;
 use std::collections::HashSet;
 
 use breccia_client::{Column, ColumnType, Error, Row};
+use breccia_command::payload;
 use breccia_transfer::exported::parquet::text_of;
 use bytes::Bytes;
 
@@ -29,6 +30,8 @@ pub(super) struct ExistingKeys {
     spellings: Vec<Vec<(String, Style)>>,
     /// Whether the spelling of a key depends on the digits of a number.
     has_fractions: bool,
+    /// A column of the key that an import has only taken for numbers with fractions.
+    guessed: Option<String>,
 }
 
 /// A way to write the values of one column.
@@ -46,15 +49,23 @@ enum Style {
 
 impl ExistingKeys {
     /// Returns `None` if the keys of an import cannot differ from those of these stored rows.
-    pub(super) fn of(keys: Keys, columns: &[Column], sample: &[Row]) -> Option<Self> {
+    pub(super) fn of(
+        keys: Keys,
+        columns: &[Column],
+        fixed: &HashSet<String>,
+        sample: &[Row],
+    ) -> Option<Self> {
         let names: Vec<_> = columns.iter().map(|column| column.name.clone()).collect();
         let keys = Keys::require(Some(keys), &names).ok()?;
         let mut spellings = vec![Vec::new()];
         let mut has_fractions = false;
         let mut has_times = false;
+        let mut guessed = None;
         for column in columns.iter().filter(|column| keys.contains(&column.name)) {
-            has_fractions |=
-                matches!(column.column_type, ColumnType::Float | ColumnType::Decimal(_));
+            if matches!(column.column_type, ColumnType::Float | ColumnType::Decimal(_)) {
+                has_fractions = true;
+                guessed = (!fixed.contains(&column.name)).then(|| column.name.clone()).or(guessed);
+            }
             has_times |= column.column_type == ColumnType::Timestamp;
             let extended = Style::all(column.column_type).into_iter().flat_map(|style| {
                 let own = [(column.name.clone(), style)];
@@ -73,7 +84,7 @@ impl ExistingKeys {
             unexplained.retain(|row| !explains(plain, row));
         }
         spellings.retain(|spelling| unexplained.iter().any(|row| explains(spelling, row)));
-        (!spellings.is_empty()).then_some(Self { keys, spellings, has_fractions })
+        (!spellings.is_empty()).then_some(Self { keys, spellings, has_fractions, guessed })
     }
 
     /// Changes the key of each row that the table has only under another spelling.
@@ -81,7 +92,8 @@ impl ExistingKeys {
         let mut doubtful = Vec::new();
         // Most files have the spelling of the table, which one row of each shape shows.
         let mut settled = HashSet::new();
-        for row in batch.iter_mut().filter_map(|(_, row)| row.as_mut().ok()) {
+        for (_, line) in batch {
+            let Ok(row) = &*line else { continue };
             let shape = (!self.has_fractions).then(|| shape_of(&row.key));
             if shape.is_some_and(|shape| settled.contains(&shape)) {
                 continue;
@@ -90,21 +102,35 @@ impl ExistingKeys {
             if others.is_empty() {
                 settled.extend(shape);
             } else {
-                doubtful.push((row, others));
+                let own = row.key.clone();
+                doubtful.push((line, own, others));
             }
         }
-        let all = doubtful.iter().flat_map(|(row, others)| others.iter().chain([&row.key]));
+        let all = doubtful.iter().flat_map(|(_, own, others)| others.iter().chain([own]));
         let all: Vec<_> = all.filter(|key| stored.may_read(key)).cloned().collect();
         let mut present = HashSet::<&Bytes>::new();
         stored.visit(&all, |position, _| present.extend(all.get(position))).await?;
-        for (row, others) in doubtful {
-            if !present.contains(&row.key)
-                && let Some(key) = others.into_iter().find(|key| present.contains(key))
-            {
+        for (line, own, others) in doubtful {
+            let found = others.into_iter().find(|key| present.contains(key));
+            let Some(key) = found.filter(|_| !present.contains(&own)) else { continue };
+            if let Some(reason) = self.ambiguity(&own, &key) {
+                *line = Err(reason);
+            } else if let Ok(row) = line {
                 row.key = key;
             }
         }
         Ok(())
+    }
+
+    /// Returns the reason to reject a key like `1.10`, which may be a version and not `1.1`.
+    fn ambiguity(&self, own: &[u8], stored: &[u8]) -> Option<String> {
+        let column = self.guessed.as_ref().filter(|_| !fractions(own).eq(fractions(stored)))?;
+        Some(format!(
+            "the key {} may or may not stand for the row {}; with `breccia table alter`, declare \
+             column {column} as float or decimal to replace that row, or as text to keep both",
+            payload::show(own),
+            payload::show(stored)
+        ))
     }
 
     fn other_keys(&self, own: &Bytes, value: &[u8]) -> Vec<Bytes> {
@@ -117,6 +143,13 @@ impl ExistingKeys {
         }
         others
     }
+}
+
+/// Returns the digits after each period of a key, unless they are all zeros.
+fn fractions(key: &[u8]) -> impl Iterator<Item = &[u8]> {
+    let parts = key.split(|byte| *byte == b'.').skip(1);
+    let digits = parts.filter_map(|part| part.split(|byte| !byte.is_ascii_digit()).next());
+    digits.filter(|digits| digits.iter().any(|digit| *digit != b'0'))
 }
 
 /// Returns a digest of the characters that follow the digits of a key, and whether it has midnight.

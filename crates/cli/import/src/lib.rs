@@ -339,7 +339,7 @@ impl Import {
         let is_checked = existing.is_some() && !has_service;
         let schema = self.schema_of_table(server, &options, is_checked).await?;
         allowed.derived_keys = schema.primary_key.is_some();
-        let destination = Destination::of(server, &name, &options, schema.is_typed).await;
+        let destination = Destination::of(server, &name, &options, &schema).await;
         let mut destination = destination.context(NOTHING)?;
         destination.protects_fields =
             is_checked && !(self.replace || self.if_absent || self.overwrite);

@@ -203,6 +203,20 @@ fn a_row_replaces_the_one_whose_key_spells_the_same_value_differently() {
 }
 
 #[test]
+fn a_key_that_may_be_a_version_does_not_replace_a_row_of_an_inferred_column() {
+    let (dir, node) = Node::alone();
+    for (column_type, first) in [("text", "old"), ("float", "new")] {
+        let table = format!("t_{column_type}");
+        let later = || load(dir.path(), &node, &table, "b.csv", "id,v\n3.10,new\n");
+        load(dir.path(), &node, &table, "a.csv", "id,v\n3.1,old\n").ok();
+        assert_fails(&later(), 4, &["3.10 may or may not stand for the row 3.1"]);
+        run(&node, &format!("table alter {table} --column id:{column_type}")).ok();
+        later().ok();
+        assert_eq!(row(&node, &table, "3.1")["v"], first);
+    }
+}
+
+#[test]
 fn a_key_matches_the_only_column_that_differs_in_case() {
     let (dir, node) = Node::alone();
     load(dir.path(), &node, "t", "a.csv", "Orders;2026\nID;v\n1;x\n").ok();
