@@ -170,6 +170,17 @@ impl Plan {
         self.search = Some(by_key(keys, self.prepared.table.options.partition, node));
     }
 
+    /// The number of keys, ranges and written rows that the plan holds or seeks.
+    pub(crate) fn parts(&self) -> usize {
+        let searched = match &self.search {
+            None => self.entries.len(),
+            Some(Search::Keys(keys)) => keys.len(),
+            Some(Search::Ranges { ranges, .. }) => ranges.len(),
+            Some(Search::Index { choice, shards, .. }) => choice.ranges() * shards.len(),
+        };
+        searched + self.hidden.len()
+    }
+
     /// Returns the selection for the shards, once.
     pub(crate) fn selection(&mut self, id: usize) -> Option<Selection> {
         let search = self.search.take()?;

@@ -33,6 +33,9 @@ const _: () = assert!(ROWS_MAX <= SELECTED_ROWS_MAX && BYTES_MAX <= SELECTED_BYT
 /// How long a query that allows partial results waits before the analytical engine takes over.
 const PARTIAL_WITHIN: Duration = Duration::from_millis(500);
 
+/// The [parts](Plan::parts) of all plans of a round. Every read can multiply out lists of values.
+const PARTS_MAX: usize = 8 * ROWS_MAX;
+
 /// The settings of one execution.
 #[derive(Debug, Default)]
 pub struct Options {
@@ -190,6 +193,7 @@ impl NodeReader {
 
     fn plan(&self, reads: &[Read]) -> Result<Vec<Plan>, Retreat> {
         let open = reads.iter().enumerate().filter(|(_, read)| read.found.is_none());
+        let mut parts = 0;
         let plan = |(position, read): (usize, &Read)| {
             let found =
                 self.tables.iter().find(|(table, _)| table.id.get() == read.access.table.id);
@@ -202,7 +206,9 @@ impl NodeReader {
                 reads_all: *reads_all,
                 uses_entries: self.uses_entries,
             };
-            Plan::new(position, read, prepared, client)
+            let plan = Plan::new(position, read, prepared, client)?;
+            parts += plan.parts();
+            (parts <= PARTS_MAX).then_some(plan).ok_or(Retreat::TooLarge)
         };
         open.map(plan).collect()
     }

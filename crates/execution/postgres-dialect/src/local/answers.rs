@@ -7,10 +7,12 @@ use breccia_postgres_values::{Result, Value};
 
 use super::machine::{at, write_key};
 use super::memory::{Key, address};
-use crate::reading::{Access, Condition, ROWS_MAX, Read};
+use crate::reading::{Access, BYTES_MAX, Condition, ROWS_MAX, Read};
 
 /// The factor by which a limit grows if its rows did not suffice.
 const LIMIT_GROWTH: usize = 4;
+/// The size of the conditions that an execution may compute. Each lookup copies any list or text.
+const CONDITION_BYTES_MAX: usize = 8 * BYTES_MAX;
 
 /// The index of an execution's reads, and the changes to them that the current pass asks for.
 #[derive(Default)]
@@ -21,6 +23,7 @@ pub(super) struct Requests {
     fixed: Vec<(usize, usize)>,
     others: HashMap<Key, usize>,
     count: usize,
+    condition_bytes: usize,
     added: Vec<Read>,
     extended: Vec<usize>,
 }
@@ -46,6 +49,7 @@ impl Requests {
             let mut key = Key::with_capacity(32);
             key.extend(address(&**access).to_ne_bytes());
             write_condition(&condition, access, &mut key)?;
+            self.condition_bytes += key.len();
             position = *self.others.entry(key).or_insert(position);
         }
         if position == self.count {
@@ -66,7 +70,7 @@ impl Requests {
     }
 
     pub(super) fn is_excessive(&self) -> bool {
-        self.count > ROWS_MAX
+        self.count > ROWS_MAX || self.condition_bytes > CONDITION_BYTES_MAX
     }
 
     /// Ends a pass, and applies its changes to the reads.

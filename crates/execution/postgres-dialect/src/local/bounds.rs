@@ -297,6 +297,7 @@ impl<'q> Machine<'q> {
         let mut seen = Keys::new(self.budget);
         let mut values = Vec::with_capacity(items.len());
         for item in items.iter().filter(|item| !item.is_null()) {
+            self.check()?;
             let Some(value) = test.adapt(item, self.scope.context) else { return Ok(None) };
             if seen.insert(order::key(&value, operand))? {
                 values.push(value);

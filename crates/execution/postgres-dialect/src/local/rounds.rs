@@ -417,6 +417,6 @@ impl Budget for Limited<'_> {
     }
 }
 
-fn exceeded() -> Error {
+pub(super) fn exceeded() -> Error {
     Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "the query exceeds the row executor's budget")
 }

@@ -8,6 +8,7 @@ use super::bounds::{Bound, NEVER, Test};
 use super::machine::{Flow, Machine, Next};
 use super::path::{Choice, Reach};
 use super::planner::{Demand, Planner, Supply, Top};
+use super::rounds::exceeded;
 use crate::UserTable;
 use crate::reading::{Access, ColumnOrder, ROWS_MAX};
 use crate::translate::Form;
@@ -129,6 +130,9 @@ impl<'q> Machine<'q> {
         self.check()?;
         let limit = scan.top.as_ref().map(|top| self.wanted(top)).transpose()?;
         let mut requests = self.requests.borrow_mut();
+        if requests.is_excessive() {
+            return Err(exceeded());
+        }
         if condition == NEVER || limit == Some(0) || requests.misses != misses {
             return Ok(None);
         }
