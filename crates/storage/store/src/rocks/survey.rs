@@ -1,6 +1,7 @@
 //! Estimates when the rows of a shard expire, from a sample of them.
 
 use breccia_types::TableId;
+use breccia_types::table::TRANSACTIONS_TABLE_ID;
 
 use crate::engine::{Bounds, Cursor};
 use crate::error::StoreError;
@@ -28,8 +29,9 @@ pub(super) fn survey(shard: &RocksShard) -> Result<Expiries, StoreError> {
         {
             let bytes = (key.len() + stored.len()) as u64;
             sampled += bytes;
-            // The shard's own records are not rows, and compactions never drop them.
-            if key::table_of(key) != Some(TableId::default())
+            // Compactions never drop the shard's own records, and may keep expired markers for days.
+            let kept = [TableId::default(), TRANSACTIONS_TABLE_ID];
+            if key::table_of(key).is_none_or(|table| !kept.contains(&table))
                 && let Ok(head) = row::decode_head(stored)
             {
                 expiring.extend(head.expires_at.map(|at| (at, bytes)));
