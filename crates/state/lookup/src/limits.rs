@@ -27,5 +27,7 @@ pub(crate) const STEPS_PER_SEEK: usize = 4;
 pub(crate) const BYTES_PER_STEP: usize = 512;
 /// The tests of a filter that count as a further step for each row.
 pub(crate) const TESTS_PER_STEP: usize = 32;
+/// The comparisons that a pattern of `like` may need, and that count as a further step.
+pub(crate) const COMPARISONS_PER_STEP: usize = 8_192;
 /// Rows that a node reads of a table before it concludes that the table is not small.
 pub(crate) const SMALL_TABLE_ROWS_MAX: usize = 1_024;

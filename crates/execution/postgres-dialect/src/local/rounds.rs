@@ -102,6 +102,8 @@ struct Limited<'a> {
     effort: Effort,
     /// The budget of a worker. Without one, the pass also has a time limit.
     worker: Option<&'a dyn Budget>,
+    /// Whether the clock is read at every step.
+    is_wary: bool,
     first_reading: Cell<Option<Instant>>,
     steps: Cell<usize>,
     bytes: Cell<usize>,
@@ -267,7 +269,8 @@ impl Run {
     /// Returns `None` if the pass is too much work for the calling task.
     fn advance_in_place(&mut self, scope: &Scope<'_>) -> Option<Progress> {
         let grant = |bytes| if bytes > LIGHT.bytes { Err(exceeded()) } else { Ok(()) };
-        let budget = Limited::new(LIGHT, None);
+        let is_wary = self.plan.query.borrow_dependent().suitability.has_patterns;
+        let budget = Limited { is_wary, ..Limited::new(LIGHT, None) };
         meter::run(Box::new(grant), || self.advance(scope, &budget)).ok()?
     }
 
@@ -373,6 +376,7 @@ impl<'a> Limited<'a> {
         Self {
             effort,
             worker,
+            is_wary: false,
             first_reading: Cell::new(None),
             steps: Cell::new(0),
             bytes: Cell::new(0),
@@ -412,7 +416,10 @@ impl Budget for Limited<'_> {
         self.require(steps <= self.effort.steps)?;
         match self.worker {
             Some(worker) => worker.check(),
-            None => self.require(!steps.is_multiple_of(STEPS_PER_CLOCK_READING) || self.has_time()),
+            None => {
+                let reads_clock = self.is_wary || steps.is_multiple_of(STEPS_PER_CLOCK_READING);
+                self.require(!reads_clock || self.has_time())
+            }
         }
     }
 }

@@ -16,6 +16,8 @@ pub(super) struct Suitability<'q> {
     pub(super) constants: Vec<&'q Expr>,
     /// Whether no single step takes long or needs much stack.
     pub(super) is_light: bool,
+    /// Whether a step matches a pattern, which is quick only for the usual ones.
+    pub(super) has_patterns: bool,
 }
 
 impl<'q> Suitability<'q> {
@@ -31,6 +33,7 @@ impl<'q> Suitability<'q> {
             volatile_targets: None,
             constants: Vec::new(),
             is_light: !plans.survey.reads_catalog,
+            has_patterns: false,
         };
         for root in roots {
             if root.is_volatile() {
@@ -41,6 +44,7 @@ impl<'q> Suitability<'q> {
             suitability.add(root, 0);
         }
         query.walk(&mut |expr| suitability.is_light &= is_light(expr));
+        query.walk(&mut |expr| suitability.has_patterns |= matches_pattern(expr));
         suitability.is_light &= plans.survey.routines.iter().all(|it| is_light_routine(it));
         Some(suitability)
     }
@@ -71,6 +75,15 @@ impl<'q> Suitability<'q> {
             self.constants.push(expr);
         }
         is_constant
+    }
+}
+
+fn matches_pattern(expr: &Expr) -> bool {
+    match &expr.kind {
+        ExprKind::Call { routine, .. } | ExprKind::Quantified { operator: routine, .. } => {
+            routine.name.contains("~~")
+        }
+        _ => false,
     }
 }
 

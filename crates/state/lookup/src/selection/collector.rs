@@ -9,7 +9,8 @@ use bytes::Bytes;
 
 use super::{Answer, Refusal, Row, Search, Selection};
 use crate::limits::{
-    BYTES_PER_STEP, SELECTED_BYTES_MAX, SELECTED_ROWS_MAX, SMALL_TABLE_ROWS_MAX, TESTS_PER_STEP,
+    BYTES_PER_STEP, COMPARISONS_PER_STEP, SELECTED_BYTES_MAX, SELECTED_ROWS_MAX,
+    SMALL_TABLE_ROWS_MAX, TESTS_PER_STEP,
 };
 use crate::{Decoder, Sink};
 
@@ -22,6 +23,7 @@ pub(super) struct Collector<'s> {
     budget: &'s Budget,
     decoder: Decoder,
     steps_per_row: usize,
+    retries_per_byte: usize,
     rows_read_max: usize,
     rows: Vec<Row>,
     bytes: usize,
@@ -46,6 +48,7 @@ impl<'s> Collector<'s> {
             budget,
             decoder,
             steps_per_row: 1 + selection.filter.tests() / TESTS_PER_STEP,
+            retries_per_byte: selection.filter.retries(),
             rows_read_max: if expects_small { SMALL_TABLE_ROWS_MAX } else { usize::MAX },
             rows: Vec::new(),
             bytes: 0,
@@ -62,7 +65,9 @@ impl<'s> Collector<'s> {
         if self.rows_read > self.rows_read_max {
             return Err(Refusal::NotSmall(shape.owner));
         }
-        self.budget.spend(self.steps_per_row + row.value.len() / BYTES_PER_STEP)?;
+        let comparisons = self.retries_per_byte.saturating_mul(row.key.len() + row.value.len());
+        let matching = comparisons / COMPARISONS_PER_STEP;
+        self.budget.spend(self.steps_per_row + matching + row.value.len() / BYTES_PER_STEP)?;
         let values = self.decoder.decode(row).or(Err(Refusal::Unsupported))?;
         if !filter.holds(&shape.fields, &values).or(Err(Refusal::Unsupported))? {
             return Ok(());

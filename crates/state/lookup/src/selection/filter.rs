@@ -64,6 +64,15 @@ impl Filter {
         })
     }
 
+    /// The number of comparisons that patterns may repeat for each byte of a row.
+    pub(super) fn retries(&self) -> usize {
+        match self {
+            Self::All(parts) | Self::Any(parts) => parts.iter().map(Self::retries).sum(),
+            Self::Like(_, pattern) => pattern.split_once('%').map_or(0, |(_, rest)| rest.len()),
+            _ => 0,
+        }
+    }
+
     /// The number of tests that a row may need.
     pub(super) fn tests(&self) -> usize {
         match self {
