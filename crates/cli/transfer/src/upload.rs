@@ -107,7 +107,8 @@ impl<'a> Upload<'a> {
         let has_collections = is_redis(&self.table.description().name);
         if has_collections && self.options.if_absent {
             // Only a node that sees all parts can tell a skipped collection from a disturbed one.
-            return self.server.ask(self.request(messages).progress(self.progress.clone())).await;
+            let import = self.request(messages).progress(self.progress.clone());
+            return import.await.map_err(|error| self.failed(error));
         }
         let collections = Arc::clone(&self.collections);
         let messages = messages.inspect(move |rows| {
@@ -119,13 +120,30 @@ impl<'a> Upload<'a> {
         if self.server.can_fail_over() {
             return self.send_segments(messages, &self.target().await?).await;
         }
-        self.server.ask(self.request(messages).progress(self.progress.clone())).await
+        self.request(messages)
+            .progress(self.progress.clone())
+            .await
+            .map_err(|error| self.failed(error))
     }
 
     /// Fails if a Redis collection that was sent since the last check has lost members.
     pub async fn check_collections(&self) -> Result<(), Failure> {
         let collections = std::mem::take(&mut *self.collections.lock());
         collections.check(self.server, &self.table).await
+    }
+
+    /// Explains the error of an import. A shard knows a dropped table only by its id.
+    fn failed(&self, error: Error) -> Failure {
+        let cause = match &error {
+            Error::OutcomeUnknown { cause, .. } => &**cause,
+            error => error,
+        };
+        if cause.code() != Some(Code::TableDropped) {
+            return self.server.failed(error);
+        }
+        let name = &self.table.description().name;
+        let message = format!("table {name} was dropped or replaced while its rows were written");
+        Failure::new(self.server.failed(error).exit(), message)
     }
 
     /// The table that has the name now. Its id keeps all imports of the upload to one table.
@@ -197,7 +215,7 @@ impl<'a> Upload<'a> {
             }
             let has_expired = is_late(&error) && self.server.timeout.is_none_or(|it| lease < it);
             if !may_resend || resends == RESENDS_MAX || !(is_lost || has_expired) {
-                return Err(self.server.failed(error));
+                return Err(self.failed(error));
             }
             has_own_rows |= counts.borrow().rows_written > 0;
             resends += 1;

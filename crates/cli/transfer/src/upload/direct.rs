@@ -88,7 +88,7 @@ impl Upload<'_> {
             return self.send_segments(messages, target).await;
         }
         let import = self.request(messages).table_id(target.description().id);
-        self.server.ask(import.progress(self.progress.clone())).await
+        import.progress(self.progress.clone()).await.map_err(|error| self.failed(error))
     }
 
     async fn send_divided(
