@@ -334,3 +334,17 @@ fn a_grant_without_effect_gets_a_warning_and_a_tag_needs_the_permission_read() {
     let created = send(&node, "PUT offers/rows/k", &[&user, IF_ABSENT], "v");
     send(&node, "PUT offers/rows/k", &[&user, &created.if_match()], "w").assert_has(403, "read");
 }
+
+#[test]
+fn a_rest_import_keeps_an_exported_row_exempt_from_the_time_to_live() {
+    let (_folder, node) = Node::alone();
+    run(&node, "table create t --ttl 1h").ok();
+    let empty = run(&node, "export t").ok();
+    let (definition, end) = empty.trim_end().split_once('\n').expect("two lines");
+    let [lasting, brief] = ["lasting", "brief"].map(|key| json!({ "key": key, "value": 1 }));
+    let body = format!("{definition}\n{lasting}\n{end}\n{brief}\n");
+    assert_eq!(send(&node, "POST t/import", &[NDJSON], &body).json()["rows_written"], 2);
+    for line in run(&node, "export t --rows-only").ok().lines() {
+        assert_eq!(line.contains("expires_at"), line.contains("brief"), "{line}");
+    }
+}

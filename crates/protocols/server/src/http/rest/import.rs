@@ -7,6 +7,7 @@ use axum::body::Body;
 use axum::extract::Request;
 use breccia_schema::Key;
 use breccia_types::export::is_definition;
+use breccia_types::kv::Expiry;
 use breccia_types::limits::HTTP_BODY_BYTES_MAX;
 use breccia_types::table::RowKind;
 use breccia_types::{RequestError, TableOptions};
@@ -125,6 +126,7 @@ pub(super) async fn import(
         derives_keys,
         line: 0,
         unfinished_exports: 0,
+        default_expiry: None,
     };
     let summary = deadline.limit(intake.run(request.into_body())).await??;
     let summary = SummaryBody::new(summary, params.mode);
@@ -151,6 +153,8 @@ struct RestImport {
     line: u64,
     /// The number of definitions that have been read, less that of end markers.
     unfinished_exports: i64,
+    /// The expiry of a row that has none in the current export.
+    default_expiry: Option<Expiry>,
 }
 
 impl RestImport {
@@ -188,6 +192,7 @@ impl RestImport {
                     .map_err(|error| invalid("line", error.to_string()))?;
                 let is_end = frame.get("breccia_export").is_some_and(|it| it == "end");
                 self.unfinished_exports += if is_end { -1 } else { 1 };
+                self.default_expiry = is_exempt(&frame, &self.options).then_some(Expiry::Never);
                 return check_export(&frame, self.monoid.as_deref());
             }
             Line::Whole(text) => {
@@ -197,12 +202,23 @@ impl RestImport {
         };
         let row = row.map_err(|reason| invalid("line", reason));
         let (key, command) = match row.and_then(|row| Ok((row.key(self.derives_keys)?, row))) {
-            Ok((key, row)) => (key.clone(), row.into_command(key, self.mode, &self.options)),
+            Ok((key, row)) => {
+                (key.clone(), row.into_command(key, self.mode, &self.options, self.default_expiry))
+            }
             Err(error) => (Bytes::new(), Err(error)),
         };
         drop(line);
         self.importer.add(origin, key, command).await
     }
+}
+
+/// Whether the rows of an export that have no expiry time were exempt from a time to live, and must
+/// also be exempt from that of the table.
+fn is_exempt(definition: &serde_json::Value, table: &TableOptions) -> bool {
+    table.ttl.is_some()
+        && table.kind.row_kind() == RowKind::Plain
+        && definition.pointer("/options/kind").is_some_and(|kind| kind == "plain")
+        && definition.pointer("/options/ttl").is_some_and(|ttl| !ttl.is_null())
 }
 
 /// Rejects the export of another monoid, whose states could be mistaken for the table's own.

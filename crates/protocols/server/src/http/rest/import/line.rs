@@ -1,5 +1,6 @@
 //! A line of an import, in the form of a REST scan or in that of `breccia export`.
 
+use breccia_types::kv::Expiry;
 use breccia_types::table::RowKind;
 use breccia_types::{RequestError, TableOptions, Timestamp};
 use bytes::Bytes;
@@ -57,6 +58,7 @@ impl RowLine<'_> {
         key: Bytes,
         mode: Mode,
         options: &TableOptions,
+        default_expiry: Option<Expiry>,
     ) -> Result<RowCommand, RequestError> {
         let version = self.version_micros.map(Timestamp::from_micros);
         let value = self.value.map(value_of).transpose()?;
@@ -86,7 +88,8 @@ impl RowLine<'_> {
         if mode == Mode::Merge {
             return Ok(RowCommand::Merge { key, content });
         }
-        Ok(RowCommand::Put { key, content, expiry: expiry(self.ttl_ms, expires_at)?, version })
+        let expiry = expiry(self.ttl_ms, expires_at)?.or(default_expiry);
+        Ok(RowCommand::Put { key, content, expiry, version })
     }
 }
 
