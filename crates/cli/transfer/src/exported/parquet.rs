@@ -222,7 +222,7 @@ impl Layout {
     }
 }
 
-/// Whether a column of this type drops an offset, or digits, from a member's JSON.
+/// Whether a column of this type drops an offset, a leap second or digits from a member's JSON.
 fn loses_detail(json: &str, column_type: ColumnType) -> bool {
     match column_type {
         // A float preserves 15 digits.
@@ -232,7 +232,9 @@ fn loses_detail(json: &str, column_type: ColumnType) -> bool {
         ColumnType::Timestamp => {
             let time = json.get("\"2026-01-01".len()..).unwrap_or_default();
             let fraction = time.split_once('.').map_or("", |(_, fraction)| fraction);
-            time.contains(['+', '-']) || fraction.bytes().take_while(u8::is_ascii_digit).count() > 6
+            time.contains(['+', '-'])
+                || time.contains(":60")
+                || fraction.bytes().take_while(u8::is_ascii_digit).count() > 6
         }
         _ => false,
     }
