@@ -53,7 +53,7 @@ every row with --values.
 With --to, the rows are written to files named part-00000 and so on, followed by _SUCCESS. For S3, \
 the credentials and the endpoint come from the AWS_… environment variables.
 
-A monoid table is exported as states that can be merged again.
+A monoid table is exported as states. An import replaces the stored states with them.
 
 A Redis collection is exported as JSON with all its members, in several rows if it is large.
 
