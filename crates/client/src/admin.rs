@@ -81,9 +81,26 @@ impl Client {
         key_template: Option<String>,
         names: Vec<String>,
     ) -> Order<v1::SetInferredRequest, v1::Table> {
+        self.change_inferred_columns(table, None, columns, key_template, names)
+    }
+
+    /// Like [`Client::set_inferred_columns`], but is rejected if the table's columns are no longer
+    /// the `expected` ones.
+    #[doc(hidden)]
+    pub fn change_inferred_columns(
+        &self,
+        table: &str,
+        expected: Option<&[crate::Column]>,
+        columns: &[crate::Column],
+        key_template: Option<String>,
+        names: Vec<String>,
+    ) -> Order<v1::SetInferredRequest, v1::Table> {
+        let expected = expected.map(|columns| v1::ExpectedColumns {
+            columns: columns.iter().map(Into::into).collect(),
+        });
         let columns = columns.iter().map(Into::into).collect();
         let table = Some(v1::SetColumnsRequest { name: table.to_owned(), columns, key_template });
-        let message = v1::SetInferredRequest { table, names };
+        let message = v1::SetInferredRequest { table, names, expected };
         Call::new(self, "/breccia.v1.InferredColumns/SetInferred", None, message)
     }
 

@@ -312,7 +312,8 @@ async fn alter(
             None => all.push(new.clone()),
         }
     }
-    server.ask(set_columns(server, name, &all, &fixed, key_template)).await?;
+    let old = &described.description().options.columns;
+    server.ask(set_columns(server, name, old, &all, &fixed, key_template)).await?;
     all.retain(|column| columns.iter().any(|new| new.name == column.name));
     hidden_rows::warn(server, name, &all, Extent::Sample).await;
     Ok(())

@@ -1,9 +1,11 @@
 //! Creates the table of an import, and declares its columns.
 
+use std::collections::HashSet;
+
 use breccia_client::{Code, Column, ColumnType, DecimalType, TableKind, TableOptions};
 use breccia_command::client::Server;
 use breccia_command::exit::Failure;
-use breccia_transfer::table::{fixed_columns, set_columns};
+use breccia_transfer::table::{existing, fixed_columns, set_columns};
 use breccia_types::table::live_name;
 
 use super::schema::has_long_fraction;
@@ -105,11 +107,46 @@ pub(super) async fn declare(
     if server.ask_if_permitted(server.table_schema(name)).await?.is_some() {
         return Ok(());
     }
-    // A user or another import may have changed the columns in the meantime.
-    let old = server.ask(server.table(name)).await?.description().options.clone();
-    let fixed = fixed_columns(server, name, &old).await?;
-    let (mut columns, key) = (merge_columns(&old.columns, found), key.or(old.key_template));
-    for (new, old) in columns.iter_mut().zip(&old.columns) {
+    // A user or another import may change the columns at any time, even while they are merged.
+    let mut old = server.ask(server.table(name)).await?.description().options.clone();
+    let columns = loop {
+        let fixed = fixed_columns(server, name, &old).await?;
+        let columns = columns_after(load, &old.columns, found, &fixed);
+        let key = key.clone().or_else(|| old.key_template.clone());
+        let Err(error) = set_columns(server, name, &old.columns, &columns, &fixed, key).await
+        else {
+            break columns;
+        };
+        if error.code() == Some(Code::NotPermitted) {
+            if let Some(command) = alter_command(name, &old.columns, &columns) {
+                eprintln!(
+                    "the rows were written, but declaring their columns requires the permission \
+                     manage; a user who has it can run: {command}"
+                );
+            }
+            return Ok(());
+        }
+        match existing(server, name).await {
+            Ok(Some(current)) if current.columns != old.columns => old = current,
+            _ => return Err(server.failed(error)),
+        }
+    };
+    report_types(&old.columns, &columns);
+    if load == Load::Replacing {
+        report_missing(name, &old.columns, found);
+    }
+    Ok(())
+}
+
+/// The columns of a table after a load. Those that are `fixed` keep their types.
+fn columns_after(
+    load: Load,
+    old: &[Column],
+    found: &[Column],
+    fixed: &HashSet<String>,
+) -> Vec<Column> {
+    let mut columns = merge_columns(old, found);
+    for (new, old) in columns.iter_mut().zip(old) {
         if fixed.contains(&old.name) {
             new.column_type = old.column_type;
         } else if load == Load::Replacing
@@ -119,24 +156,7 @@ pub(super) async fn declare(
             new.column_type = found.column_type;
         }
     }
-    match set_columns(server, name, &columns, &fixed, key).await {
-        Ok(()) => {}
-        Err(error) if error.code() == Some(Code::NotPermitted) => {
-            if let Some(command) = alter_command(name, &old.columns, &columns) {
-                eprintln!(
-                    "the rows were written, but declaring their columns requires the permission \
-                     manage; a user who has it can run: {command}"
-                );
-            }
-            return Ok(());
-        }
-        Err(error) => return Err(server.failed(error)),
-    }
-    report_types(&old.columns, &columns);
-    if load == Load::Replacing {
-        report_missing(name, &old.columns, found);
-    }
-    Ok(())
+    columns
 }
 
 fn report_types(old: &[Column], new: &[Column]) {

@@ -48,10 +48,11 @@ pub(crate) fn is_inferred(
 }
 
 /// Replaces the columns of a table, records which of them a user declared, and reports the effects
-/// on its indexes.
+/// on its indexes. Fails if another client has changed the `old` columns meanwhile.
 pub async fn set_columns(
     server: &Server,
     name: &str,
+    old: &[Column],
     columns: &[Column],
     fixed: &HashSet<String>,
     key: Option<String>,
@@ -60,7 +61,7 @@ pub async fn set_columns(
     let inferred = names.filter(|name| !fixed.contains(name)).collect();
     // A failure here must not keep an import from declaring the columns of its rows.
     let indexes = definitions::of(server, name).await.unwrap_or_default();
-    server.set_inferred_columns(name, columns, key, inferred).await?;
+    server.change_inferred_columns(name, Some(old), columns, key, inferred).await?;
     definitions::report_changes(server, name, &indexes).await;
     Ok(())
 }

@@ -9,7 +9,7 @@ use breccia_meta::{MetaError, MetaReply, MetaWrite};
 use breccia_schema::{Change, Schema};
 use breccia_store::Reader;
 use breccia_types::access::Keys;
-use breccia_types::{Column, Index, RequestError, Right, ShardId, Table, TableId};
+use breccia_types::{Column, Index, Level, RequestError, Right, ShardId, Table, TableId};
 use futures::future::BoxFuture;
 
 use crate::base::meta::{table_error, unexpected};
@@ -73,7 +73,8 @@ impl CatalogHandle {
     }
 
     /// Like [`CatalogHandle::describe_columns`], and also records the names of the columns whose
-    /// types an import chose.  The key template is always replaced.
+    /// types an import chose.  The key template is always replaced. With `expected`, the change is
+    /// rejected if the table's columns are no longer those.
     ///
     /// # Errors
     /// As [`CatalogHandle::describe_columns`].
@@ -83,13 +84,17 @@ impl CatalogHandle {
         columns: Vec<Column>,
         key_template: Option<String>,
         inferred: Vec<String>,
+        expected: Option<Vec<Column>>,
     ) -> BoxFuture<'a, Result<Arc<Table>, RequestError>> {
         Box::pin(async move {
             self.node.access().check_right_on(Right::Manage, name)?;
             self.node.check_open()?;
             self.node.cluster().check_not_recovering()?;
             self.node.refresh().await?;
-            let write = InferColumns { name: name.to_owned(), columns, key_template, inferred };
+            let level = self.node.inner.shared.view.known_state()?.level;
+            let expected = expected.filter(|_| level >= Level::SMALL_STATEMENTS);
+            let write =
+                InferColumns { name: name.to_owned(), columns, key_template, inferred, expected };
             let meta = self.node.inner.cluster.meta.clone();
             let writing: BoxFuture<'static, _> = Box::pin(async move {
                 match meta.submit(write.encode()).await? {

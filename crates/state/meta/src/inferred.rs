@@ -9,7 +9,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::records::{self, Records};
-use super::{MetaError, MetaReply, decode, describe_columns, encode};
+use super::{MetaError, MetaRefusal, MetaReply, decode, describe_columns, encode, refused};
 
 /// The names and types of a table's inferred columns. A column that has since been given another
 /// type counts as declared, so clients that do not know this record cannot make it wrong.
@@ -27,6 +27,10 @@ pub struct InferColumns {
     pub key_template: Option<String>,
     /// The names of the inferred columns.
     pub inferred: Vec<String>,
+    /// The columns from which the new ones were derived. The command is rejected if the table has
+    /// neither. Requires `Level::SMALL_STATEMENTS`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub expected: Option<Vec<Column>>,
 }
 
 impl InferColumns {
@@ -44,6 +48,16 @@ impl InferColumns {
     pub(crate) fn apply(self, transaction: &mut Transaction<'_>) -> Result<MetaReply, MetaError> {
         let now = transaction.timestamp();
         let mut records = Records::new(transaction);
+        if let Some(expected) = &self.expected
+            && let Some(table) = records.table(&self.name)?
+            && ![expected, &self.columns].contains(&&table.options.columns)
+        {
+            let reason = format!(
+                "another client has changed the columns of table {:?} meanwhile; try again",
+                self.name
+            );
+            return Ok(refused(MetaRefusal::Typed { reason }));
+        }
         let names = HashSet::<_>::from_iter(&self.inferred);
         let inferred = self.columns.iter().filter(|column| names.contains(&column.name));
         let record: Record = inferred.map(|it| (it.name.clone(), it.column_type)).collect();
@@ -85,6 +99,8 @@ mod tests {
         let json = r#"{"op":"infer_columns","name":"t","columns":[],"key_template":null,"inferred":["a"]}"#;
         let command = Bytes::from(format!("\x01{json}"));
         assert!(MetaService.knows(&command));
+        let conditional = json.replace('}', r#","expected":[]}"#);
+        assert!(MetaService.knows(&format!("\x01{conditional}").into()));
         assert!(!MetaService.knows(&format!("\x01{}", json.replace("infer_", "other_")).into()));
     }
 

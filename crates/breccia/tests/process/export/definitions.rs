@@ -94,6 +94,39 @@ fn a_row_that_is_exempt_from_the_time_to_live_does_not_expire_in_a_copy() {
 }
 
 #[test]
+fn an_imported_state_replaces_the_stored_one() {
+    let (_folder, node) = Node::alone();
+    run_all(&node, &["table create m --monoid sum:i64", "merge m a 5", "export m --to states"]);
+    run_all(&node, &["merge m a 100", "import m states"]);
+    assert_eq!(run(&node, "get m a").ok().trim(), "5");
+}
+
+#[test]
+fn a_leap_second_survives_an_export_in_parquet() {
+    let (_folder, node) = Node::alone();
+    let row = br#"{"id":1,"at":"2016-12-31T23:59:60Z"}"#;
+    node.run_with(&["import", "t", "-", "--key", "{id}"], row).ok();
+    run_all(&node, &["export t --format parquet --to files", "import copy files"]);
+    assert_eq!(run(&node, "get copy 1").ok(), run(&node, "get t 1").ok());
+}
+
+#[test]
+fn concurrent_imports_widen_a_new_column_for_each_other() {
+    let (_folder, node) = Node::alone();
+    for table in ["a", "b", "c", "d", "e", "f"] {
+        node.run(&["table", "create", table]).ok();
+        std::thread::scope(|scope| {
+            for file in ["id,z\n7,1.5\n", "id,z\n6,1\n"] {
+                let import = ["import", table, "-", "--format", "csv", "--key", "{id}"];
+                let node = &node;
+                scope.spawn(move || node.run_with(&import, file.as_bytes()).ok());
+            }
+        });
+        assert!(select(&node, &format!("select sum(z) from {table}"), "csv").contains("2.5"));
+    }
+}
+
+#[test]
 fn an_export_of_the_declared_columns_does_not_erase_the_other_fields() {
     let (_folder, node) = Node::alone();
     run_all(&node, &["table create t --column n:integer", r#"put t k {"n":1,"more":2}"#]);

@@ -45,7 +45,8 @@ pub(super) async fn prepare(server: &Server, plan: &Plan) -> Result<Table, Failu
     if table.description().options != *options {
         let TableOptions { columns, key_template, .. } = options;
         let fixed = fixed_columns(server, name, options).await?;
-        server.ask(set_columns(server, name, columns, &fixed, key_template.clone())).await?;
+        let old = &table.description().options.columns;
+        server.ask(set_columns(server, name, old, columns, &fixed, key_template.clone())).await?;
     }
     if *preparation == Preparation::Clear {
         let mut sender = Sender::new(server, &table, false);

@@ -134,10 +134,16 @@ async fn get_inferred(
 }
 
 async fn set_inferred(app: App, request: Request<v1::SetInferredRequest>) -> Result<v1::Table> {
-    let v1::SetInferredRequest { table, names } = request.into_inner();
+    let v1::SetInferredRequest { table, names, expected } = request.into_inner();
     let v1::SetColumnsRequest { name, columns, key_template } = table.unwrap_or_default();
     let columns = columns.into_iter().map(Column::try_from).collect::<Result<_>>()?;
-    let table =
-        app.node.catalog().describe_inferred_columns(&name, columns, key_template, names).await?;
+    let expected: Option<Result<Vec<Column>>> =
+        expected.map(|it| it.columns.into_iter().map(Column::try_from).collect());
+    let expected = expected.transpose()?;
+    let table = app
+        .node
+        .catalog()
+        .describe_inferred_columns(&name, columns, key_template, names, expected)
+        .await?;
     Ok(v1::Table::from(&*table))
 }
