@@ -290,8 +290,17 @@ impl Run {
         if has_volatile && matches!(progress, Progress::Done(Ok(_))) {
             progress = self.pass(scope, budget, false);
         }
-        let lacks_resources = matches!(&progress, Progress::Done(Err(error))
-            if [SqlState::STATEMENT_TOO_COMPLEX, SqlState::OUT_OF_MEMORY].contains(&error.state()));
+        let lacks_resources = match &progress {
+            // A larger result is streamed, and its permissions are checked again for each batch.
+            Progress::Done(Ok(rows)) => {
+                budget.worker.is_some()
+                    && rows.iter().flatten().map(Value::size_bytes).sum::<usize>() > BYTES_MAX
+            }
+            Progress::Done(Err(error)) => {
+                [SqlState::STATEMENT_TOO_COMPLEX, SqlState::OUT_OF_MEMORY].contains(&error.state())
+            }
+            Progress::NeedsRows | Progress::Retreats(_) => false,
+        };
         (!budget.is_exceeded.get() && !lacks_resources).then_some(progress)
     }
 
