@@ -476,7 +476,12 @@ impl Replacer {
     async fn probe(&self, guard: &Guard) -> Result<Option<ShardId>, RequestError> {
         let replies = self.catalog.probe(&guard.probe.command()).await.map_err(definite)?;
         if replies.iter().any(|(_, reply)| *reply == WRITTEN) {
-            return Err(guard.rejection.clone());
+            // A shard also gives that reply once the watch has ended, as it does in a recovery.
+            let state = self.meta.current_state().await.map_err(definite)?;
+            return Err(match state.rules.watches.of(guard.copy) {
+                Some(watch) if watch.since == guard.probe.since => guard.rejection.clone(),
+                _ => RequestError::Busy { shard: ShardId::META },
+            });
         }
         Ok(replies.first().map(|(shard, _)| *shard))
     }
