@@ -87,15 +87,9 @@ impl Describer<'_> {
         }
         node.add_number("Key Ranges", has_keys.then(|| keys.ranges().len()));
         node.add_text("Keys", (has_keys && scan.typed.is_none()).then(|| keys.to_string()));
-        match stage.index_choice() {
-            Some(Ok(choice)) => {
-                node.index = Some(choice.name().replace(Index::IMPLIED_PREFIX, ""));
-                node.add_text(
-                    "Index Search",
-                    choice.to_string().replace(Index::IMPLIED_PREFIX, ""),
-                );
-            }
-            Some(Err(_)) | None => {}
+        if let Some(Ok(choice)) = stage.index_choice() {
+            node.index = Some(choice.name().replace(Index::IMPLIED_PREFIX, ""));
+            node.add_text("Index Search", choice.to_string().replace(Index::IMPLIED_PREFIX, ""));
         }
         if node.index.is_some() {
             node.kind = "Index Scan";
