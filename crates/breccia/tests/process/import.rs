@@ -2,6 +2,7 @@
 
 mod checks;
 mod guards;
+mod keys;
 mod layouts;
 mod numbers;
 mod permissions;

@@ -2,15 +2,16 @@
 
 use std::collections::HashMap;
 
-use breccia_client::{Error, Row};
+use breccia_client::{Error, Row, TableKind};
 use breccia_command::payload;
-use breccia_schema::DefaultKind;
+use breccia_schema::{DefaultKind, Key};
 use breccia_transfer::exported::{Content, ExportedRow};
 use serde_json::value::RawValue;
 
 use super::check::Destination;
-use super::keys::LINE;
-use super::object::{RawObject, have_same_names};
+use super::key_columns::differing;
+use super::keys::{Keys, LINE};
+use super::object::{RawObject, begin_alike, have_same_names};
 use super::stored::StoredRows;
 use super::validation::ValidRow;
 
@@ -21,10 +22,15 @@ const ADVICE: &str = "an import replaces whole rows, so add the missing fields t
 const LINE_ADVICE: &str = "line numbers repeat in every file, so give the files different names \
                            and use --key '{_file}/{_line}' to keep both rows, --overwrite to \
                            replace that row, or --replace to replace all rows";
+const OTHER_ROW_ADVICE: &str = "choose a --key that tells the rows apart, or use --overwrite to \
+                                replace that row, or --if-absent to leave it alone";
 
 /// Compares the rows of an import with those that they would replace.
 pub(super) struct ErasureCheck {
     columns: Vec<String>,
+    /// The columns of the key, unless the table derives its keys.
+    key_columns: Vec<String>,
+    merges: bool,
     is_typed: bool,
     is_redis: bool,
     has_line_keys: bool,
@@ -39,8 +45,16 @@ impl ErasureCheck {
             DefaultKind::Constant(json) => Some((column.name.clone(), json.clone())),
             _ => None,
         });
+        let columns: Vec<_> = table.columns.iter().map(|column| column.name.clone()).collect();
+        let merges = matches!(table.kind, TableKind::Monoid(_));
+        let derives_keys = table.schema.as_ref().is_some_and(|it| it.key != Key::Generated);
+        let template = table.template.as_ref().filter(|_| !merges && !derives_keys);
+        let keys = template.and_then(|template| Keys::parse(template, None).ok());
+        let keys = Keys::require(keys.clone(), &columns).ok().or(keys);
         Self {
-            columns: table.columns.iter().map(|column| column.name.clone()).collect(),
+            columns,
+            key_columns: keys.iter().flat_map(Keys::columns).cloned().collect(),
+            merges,
             is_typed: table.schema.is_some(),
             is_redis: table.is_redis,
             has_line_keys: table.has_line_keys,
@@ -59,7 +73,9 @@ impl ErasureCheck {
         for valid @ ValidRow { line, row, .. } in rows {
             let Content::Value(value) = &row.content else { continue };
             // Only the rows of an untyped table can have fields that are not columns.
-            let is_harmless = || !self.has_line_keys && self.lacking(value).is_none();
+            let is_harmless = || {
+                !self.has_line_keys && self.key_columns.is_empty() && self.lacking(value).is_none()
+            };
             if self.is_typed && (row.key.is_empty() || is_harmless()) {
                 continue;
             }
@@ -108,11 +124,22 @@ impl ErasureCheck {
             return None;
         }
         let value = new.content.bytes();
-        if old.value == value || !self.has_line_keys && have_same_names(value, &old.value) {
+        if old.value == value
+            || old.value.is_empty()
+            || !self.has_line_keys
+                && begin_alike(value, &old.value, &self.key_columns)
+                && have_same_names(value, &old.value)
+        {
             return None;
         }
         let kept = RawObject::of(value);
-        let stored = RawObject::of(&old.value);
+        let other_row = |reason: &str| {
+            let key = payload::show(&new.key);
+            format!("would replace the row {key}, {reason}; {OTHER_ROW_ADVICE}")
+        };
+        let Some(stored) = RawObject::parse(&old.value) else {
+            return (!self.merges).then(|| other_row("whose value is not a JSON object"));
+        };
         // A column with the name of the line number identifies its rows like any other.
         let is_numbered = self.has_line_keys && kept.get(LINE).is_none();
         let erased = stored.iter().enumerate().filter(|(at, (name, value))| {
@@ -120,7 +147,10 @@ impl ErasureCheck {
                 && value.get() != "null"
                 && self.defaults.get(*name).is_none_or(|default| default != value.get())
         });
-        let fields = list(erased.map(|(_, (name, _))| name))?;
+        let Some(fields) = list(erased.map(|(_, (name, _))| name)) else {
+            let column = differing(self.key_columns.iter(), &kept, &stored)?;
+            return Some(other_row(&format!("which has another value in the key column {column}")));
+        };
         let key = payload::show(&new.key);
         if is_numbered {
             return Some(format!("would overwrite {fields} in the row {key}; {LINE_ADVICE}"));

@@ -5,13 +5,15 @@
 //! Instead, a sample of the table shows which spellings it uses, and only those are looked up.
 
 use std::borrow::Cow;
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 
 use breccia_client::{Column, ColumnType, Error, Row};
 use breccia_command::payload;
 use breccia_transfer::exported::parquet::text_of;
 use bytes::Bytes;
+use serde_json::Number;
 
+use super::key_columns::differing;
 use super::keys::Keys;
 use super::object::RawObject;
 use super::reading::Batch;
@@ -40,6 +42,8 @@ enum Style {
     Verbatim,
     /// A number with at least this many decimal places.
     Places(usize),
+    /// A JSON number as the nearest float is printed, which stored keys can have.
+    Float,
     Time {
         separator: char,
         omits_midnight: bool,
@@ -62,7 +66,10 @@ impl ExistingKeys {
         let mut has_times = false;
         let mut guessed = None;
         for column in columns.iter().filter(|column| keys.contains(&column.name)) {
-            if matches!(column.column_type, ColumnType::Float | ColumnType::Decimal(_)) {
+            if matches!(
+                column.column_type,
+                ColumnType::Float | ColumnType::Decimal(_) | ColumnType::Json
+            ) {
                 has_fractions = true;
                 guessed = (!fixed.contains(&column.name)).then(|| column.name.clone()).or(guessed);
             }
@@ -108,18 +115,42 @@ impl ExistingKeys {
         }
         let all = doubtful.iter().flat_map(|(_, own, others)| others.iter().chain([own]));
         let all: Vec<_> = all.filter(|key| stored.may_read(key)).cloned().collect();
-        let mut present = HashSet::<&Bytes>::new();
-        stored.visit(&all, |position, _| present.extend(all.get(position))).await?;
+        let mut present = HashMap::<&Bytes, Row>::new();
+        stored.visit(&all, |at, row| present.extend(all.get(at).map(|key| (key, row)))).await?;
         for (line, own, others) in doubtful {
-            let found = others.into_iter().find(|key| present.contains(key));
-            let Some(key) = found.filter(|_| !present.contains(&own)) else { continue };
-            if let Some(reason) = self.ambiguity(&own, &key) {
-                *line = Err(reason);
-            } else if let Ok(row) = line {
-                row.key = key;
+            let Ok(row) = line else { continue };
+            if present.contains_key(&own) {
+                continue;
+            }
+            let mut found = others.iter().filter_map(|key| Some((key, present.get(key)?)));
+            match found.find_map(|(key, old)| self.matching(&own, row.content.bytes(), key, old)) {
+                Some(Ok(key)) => row.key = key,
+                Some(Err(reason)) => *line = Err(reason),
+                None => {}
             }
         }
         Ok(())
+    }
+
+    /// Returns the key of a stored row if a new row stands for it, or the reason to doubt that.
+    fn matching(
+        &self,
+        own: &[u8],
+        value: &[u8],
+        key: &Bytes,
+        old: &Row,
+    ) -> Option<Result<Bytes, String>> {
+        let new = RawObject::of(value);
+        let stored = RawObject::of(&old.value);
+        if differing(self.keys.columns(), &new, &stored).is_some() {
+            return None;
+        }
+        let is_spelled_alike = self
+            .keys
+            .columns()
+            .all(|name| new.get(name).map(|it| it.get()) == stored.get(name).map(|it| it.get()));
+        let doubt = self.ambiguity(own, key).filter(|_| !is_spelled_alike);
+        Some(doubt.map_or_else(|| Ok(key.clone()), Err))
     }
 
     /// Returns the reason to reject a key like `1.10`, which may be a version and not `1.1`.
@@ -163,8 +194,12 @@ fn shape_of(key: &[u8]) -> (u64, bool) {
 fn spell(keys: &Keys, spelling: &[(String, Style)], members: &RawObject<'_>) -> Option<Bytes> {
     let field = |name: &str| {
         let (_, style) = spelling.iter().find(|(own, _)| own == name)?;
-        let text = text_of(members.get(name)?.get().as_bytes())?;
-        Some(style.apply(&text).map_or(text, Cow::Owned))
+        let json = members.get(name)?.get();
+        let text = text_of(json.as_bytes())?;
+        // A string never passes through a float.
+        Some(
+            style.apply(if *style == Style::Float { json } else { &text }).map_or(text, Cow::Owned),
+        )
     };
     let mut key = String::new();
     keys.write(&mut key, 0, field).ok().map(|_| key.into())
@@ -179,7 +214,9 @@ impl Style {
             ColumnType::Integer => return vec![Self::Places(0), Self::Places(1)],
             ColumnType::Float | ColumnType::Decimal(_) => {
                 styles.extend((0..=PLACES_MAX).map(Self::Places));
+                styles.push(Self::Float);
             }
+            ColumnType::Json => styles.push(Self::Float),
             ColumnType::Date | ColumnType::Timestamp => {
                 for separator in ['T', ' '] {
                     let forms = [(false, "Z"), (false, "+00:00"), (false, "+00"), (true, "Z")];
@@ -188,7 +225,7 @@ impl Style {
                     styles.extend(forms.map(style));
                 }
             }
-            ColumnType::Boolean | ColumnType::Text | ColumnType::Json => {}
+            ColumnType::Boolean | ColumnType::Text => {}
         }
         styles
     }
@@ -197,6 +234,8 @@ impl Style {
     fn apply(self, text: &str) -> Option<String> {
         match self {
             Self::Verbatim => None,
+            Self::Float if !text.contains(['.', 'e', 'E']) => None,
+            Self::Float => text.parse::<Number>().ok().map(|number| number.to_string()),
             Self::Places(places) => {
                 let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
                 let is_plain = text.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'-' | b'.'));

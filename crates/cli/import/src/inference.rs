@@ -243,7 +243,7 @@ impl Members {
     pub(super) fn observe(&mut self, object: &Object<'_>, long: &[(String, String)]) {
         self.objects += 1;
         // Most objects have the order of the earlier ones, which saves the lookups.
-        if object.follows(self.evidence.keys()) {
+        if self.has_order_of(object) {
             let members = self.evidence.values_mut().zip(object.iter());
             members.for_each(|(evidence, (_, value))| evidence.observe_json(value));
         } else {
@@ -255,6 +255,11 @@ impl Members {
                 .into_iter()
                 .for_each(|seen| seen.widen_for_fraction(number));
         }
+    }
+
+    /// Whether an object has the names of the earlier ones in their order, and thus each once.
+    pub(super) fn has_order_of(&self, object: &Object<'_>) -> bool {
+        object.follows(self.evidence.keys())
     }
 
     fn observe_member(&mut self, name: &str, value: &Member<'_>) {

@@ -82,7 +82,7 @@ pub(super) fn open(
         let is_one_document = array.is_none() && first.iter().any(|line| line.whole().is_err());
         let advice =
             if is_one_document { "; if the rows are inside an object, use --rows" } else { "" };
-        let reason = format!("{fault}; none of the first lines is a JSON object{advice}");
+        let reason = format!("{fault}; none of the first lines can be imported{advice}");
         return Err(Failure::fix(reason).into());
     }
     let outer = objects.first().copied().filter(|_| array.is_none());
@@ -191,10 +191,16 @@ impl Documents {
         };
         let json = line.bytes.trim_ascii();
         let object = members_of(line)?;
+        if !self.members.has_order_of(&object)
+            && let Some(name) = object.repeated_name()
+        {
+            return Err(format!("the object has the member {name:?} twice: remove or rename one"));
+        }
         let long = long_members(json);
         let fitted = self.members.rules.fit(&object, json, &rounded_members(&long))?;
         let object = fitted.as_deref().map_or(object, Object::of);
-        let version = keys.write(&mut self.key, line.number, |it| key_part(&object, line, it))?;
+        let text = fitted.as_deref().unwrap_or(json);
+        let version = keys.write(&mut self.key, line.number, |it| key_part(&object, text, it))?;
         self.members.observe(&object, &long);
         let mut value = fitted.clone().unwrap_or_else(|| self.block.copy(json));
         if self.json_columns.iter().any(|it| matches!(object.get(it), Some(Member::Text(_)))) {
@@ -292,23 +298,16 @@ fn explain(error: &serde_json::Error, line: &[u8]) -> String {
     }
 }
 
-/// A member of the object of a line, as a part of a key.
-fn key_part(object: &Object<'_>, line: &Line, name: &str) -> Option<String> {
+/// A member of an object, as a part of a key. `json` is the text of the object.
+fn key_part(object: &Object<'_>, json: &[u8], name: &str) -> Option<String> {
     match object.get(name)? {
         Member::Null | Member::Nested => None,
         Member::Text(text) => Some(text.to_string()),
         Member::Bool(value) => Some(value.to_string()),
-        // A long whole number was read as a float, which would make another key.
-        Member::Number(it) if it.is_f64() => digits(line, name).or_else(|| Some(it.to_string())),
+        // A float has neither the spelling of a number nor all its digits.
+        Member::Number(it) if it.is_f64() => Some(RawObject::of(json).get(name)?.get().to_owned()),
         Member::Number(number) => Some(number.to_string()),
     }
-}
-
-/// The digits of a member that is a whole number, however many they are.
-fn digits(line: &Line, name: &str) -> Option<String> {
-    let members = RawObject::of(&line.bytes);
-    let text = members.get(name)?.get();
-    (!text.contains(['.', 'e', 'E'])).then(|| text.to_owned())
 }
 
 #[cfg(test)]
@@ -360,12 +359,36 @@ mod tests {
         const TEXT: &str = "{\"a\": 1.50}\nnope\n {\"a\":\"x\"} \n{\"a\":null}\n";
         let mut reader = Asked::key("k{a}").open("a.json", TEXT).expect("valid");
         let rows = all(&mut *reader);
-        assert_eq!(rows[0], Ok(("k1.5".into(), "{\"a\": 1.50}".into())));
+        assert_eq!(rows[0], Ok(("k1.50".into(), "{\"a\": 1.50}".into())));
         assert_eq!(rows[1].as_ref().expect_err("no JSON").0, 2);
         assert_eq!(rows[2], Ok(("kx".into(), "{\"a\":\"x\"}".into())));
         assert_eq!(rows[3].as_ref().expect_err("null key").0, 4);
         let columns = reader.columns().expect("known");
         assert_eq!(columns[0].column_type, ColumnType::Json, "a number and a text");
+    }
+
+    #[test]
+    fn a_number_in_a_key_is_spelled_as_in_the_file() {
+        for number in ["1.10", "1e2", "1700000000.123456701", "9007199254740993.0"] {
+            let line = format!("{{\"id\":{number}}}");
+            assert_eq!(read("{id}", &line), [Ok((number.to_owned(), line))]);
+        }
+    }
+
+    #[test]
+    fn an_object_with_a_repeated_name_is_invalid() {
+        let lines = [r#"{"k":1,"a":1}"#, r#"{"k":2,"a":1,"a":2}"#, r#"{"k":3,"\u006b":4}"#];
+        let rows = read("{k}", &lines.join("\n"));
+        rows[0].as_ref().expect("valid");
+        assert!(rows[1].as_ref().expect_err("repeats a").1.contains("\"a\" twice"));
+        assert!(rows[2].as_ref().expect_err("repeats k").1.contains("\"k\" twice"));
+    }
+
+    #[test]
+    fn an_object_with_a_huge_number_is_not_said_to_be_no_object() {
+        let opened = Asked::key("{k}").open("a.json", "{\"k\":1e400}\n");
+        let reason = opened.err().expect("too large").to_string();
+        assert!(reason.contains("out of range") && !reason.contains("object"), "{reason}");
     }
 
     #[test]

@@ -23,6 +23,7 @@ mod floats;
 mod format;
 mod inference;
 mod json;
+mod key_columns;
 mod keys;
 mod lines;
 mod listing;

@@ -1,6 +1,7 @@
 //! Parses the members of a JSON object without copying them, which `serde_json::Value` would do.
 
 use std::borrow::Cow;
+use std::collections::HashSet;
 use std::fmt;
 use std::marker::PhantomData;
 
@@ -67,6 +68,12 @@ impl<'j, V: Deserialize<'j>> Object<'j, V> {
         self.iter().collect()
     }
 
+    /// Returns the first name that an earlier member also has.
+    pub(super) fn repeated_name(&self) -> Option<&str> {
+        let mut seen = HashSet::with_capacity(self.0.len());
+        self.iter().map(|(name, _)| name).find(|name| !seen.insert(*name))
+    }
+
     /// Whether the names of the members are the first of these names, in the same order.
     pub(super) fn follows<'n>(&self, mut names: impl Iterator<Item = &'n String>) -> bool {
         self.iter().all(|(own, _)| names.next().is_some_and(|name| name == own))
@@ -77,6 +84,16 @@ impl<'j, V: Deserialize<'j>> Object<'j, V> {
 /// their values.
 pub(super) fn have_same_names(one: &[u8], other: &[u8]) -> bool {
     names(one).eq(names(other))
+}
+
+/// Whether two objects have the same text until after each of these members.
+pub(super) fn begin_alike(one: &[u8], other: &[u8], members: &[String]) -> bool {
+    let length = one.iter().zip(other).take_while(|(left, right)| left == right).count();
+    members.iter().all(|member| {
+        let is_member = |name: &[u8]| name.strip_suffix(b"\"") == Some(member.as_bytes());
+        let mut common = names(one.get(..length).unwrap_or_default());
+        common.any(is_member) && common.next().is_some()
+    })
 }
 
 /// Returns the names of an object's own members, as they are written.
