@@ -4,6 +4,7 @@
 #   bench/everyday.sh BINARY [--only KIND,…] [--seconds N] [--rows N] [--data FOLDER] [--hold] [--help]
 set -euo pipefail
 here=$(dirname "$0")
+# shellcheck source=tools/servers/postgres.sh
 . "$here/../tools/servers/postgres.sh"
 
 work=$(mktemp -d)

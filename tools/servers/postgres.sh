@@ -1,3 +1,4 @@
+# shellcheck shell=bash
 # Scripts that compare Breccia with PostgreSQL source this file.
 
 # need_postgres FOLDER: sets POSTGRES_BIN, unless it is set, to the programs of PostgreSQL 18 on the
