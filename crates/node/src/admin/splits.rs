@@ -37,14 +37,12 @@ impl SplitsHandle {
         Box::pin(async move {
             self.node.access().check_right(Right::Operate)?;
             self.node.refresh().await?;
+            let existed = self.node.placement().slot_range(shard).is_some();
             let request = Ask::Split { shard, at: at.map_or(SplitAt::Half, SplitAt::Slot) };
             let deadline = Instant::now() + OBSTACLE_PATIENCE;
             let blocked = loop {
                 let blocked = match self.ask_driver(request.clone(), SPLIT_WITHIN).await {
-                    Ok(Answer::Split { result: Ok(outcome) }) => {
-                        self.node.access().audit(format!("split shard {shard}")).await;
-                        return self.node.refresh().await.map(|()| outcome);
-                    }
+                    Ok(Answer::Split { result: Ok(outcome) }) => return self.finish(outcome).await,
                     Ok(Answer::Split { result: Err(blocked) }) => blocked,
                     Ok(other) => return Err(unexpected(&other)),
                     Err(reason) => BlockedSplit::for_now(shard, reason),
@@ -54,10 +52,23 @@ impl SplitsHandle {
                 }
                 sleep(PAUSE).await;
             };
+            // An attempt that reported a failure may still have sealed the shard.
+            if existed && self.node.refresh().await.is_ok() {
+                let is_as_asked = |it: &SplitOutcome| at.is_none_or(|at| it.slots[1].0 == at);
+                let recorded = SplitOutcome::recorded(&self.node.placement(), shard);
+                if let Some(outcome) = recorded.filter(is_as_asked) {
+                    return self.finish(outcome).await;
+                }
+            }
             let advice = blocked.advice.as_deref().unwrap_or("retry later");
             let reason = format!("{shard} was not split: {}; {advice}", blocked.reason);
             Err(RequestError::rejected(reason))
         })
+    }
+
+    async fn finish(&self, outcome: SplitOutcome) -> Result<SplitOutcome, RequestError> {
+        self.node.access().audit(format!("split shard {}", outcome.parent)).await;
+        self.node.refresh().await.map(|()| outcome)
     }
 
     /// Returns the conditions under which shards are split automatically.

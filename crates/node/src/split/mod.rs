@@ -19,6 +19,7 @@ pub(crate) mod seal;
 use std::time::Duration;
 
 pub use breccia_meta::SplitPolicy;
+use breccia_ring::Placement;
 use breccia_types::ShardId;
 use serde::{Deserialize, Serialize};
 
@@ -39,6 +40,16 @@ pub struct SplitOutcome {
     pub bytes: u64,
     /// The time from the seal until both children served a read.
     pub pause: Duration,
+}
+
+impl SplitOutcome {
+    /// Returns the split of a shard that has just ended, without its size and its pause.
+    pub(crate) fn recorded(placement: &Placement, parent: ShardId) -> Option<Self> {
+        let children: [ShardId; 2] = placement.successors(parent).try_into().ok()?;
+        let [lower, upper] = children.map(|child| placement.slots_ever(child));
+        let slots = [lower?.into_inner(), upper?.into_inner()];
+        Some(Self { parent, children, slots, bytes: 0, pause: Duration::ZERO })
+    }
 }
 
 /// The progress of splits in the cluster.

@@ -74,7 +74,7 @@ impl Splitter {
         let began = Instant::now();
         self.seal(&local, at).await.map_err(|reason| for_now(&reason))?;
         let bytes = local.data.disk_bytes();
-        let outcome = self.await_children(shard, at).await.map_err(|error| for_now(&error))?;
+        let outcome = self.await_children(shard).await.map_err(|error| for_now(&error))?;
         let outcome = SplitOutcome { bytes, pause: began.elapsed(), ..outcome };
         let SplitOutcome { children: [lower, upper], pause, .. } = outcome;
         tracing::info!(%shard, %lower, %upper, at, bytes, pause_millis = pause.as_millis(), "split a shard");
@@ -117,13 +117,10 @@ impl Splitter {
     }
 
     /// Waits until [`switch_sealed`] has replaced a sealed shard, and both children serve reads.
-    async fn await_children(&self, parent: ShardId, at: u16) -> Result<SplitOutcome, RequestError> {
+    async fn await_children(&self, parent: ShardId) -> Result<SplitOutcome, RequestError> {
         let view = &self.meta.cluster;
         view.wait_until(STEP_WITHIN, |state| state.placement.has_ended(parent)).await;
-        let placement = self.meta.cluster.placement();
-        let (Some(slots), &[lower, upper]) =
-            (placement.slots_ever(parent), placement.successors(parent).as_slice())
-        else {
+        let Some(outcome) = SplitOutcome::recorded(&view.placement(), parent) else {
             let reason = format!("{parent} is sealed, and its split waits for this shard");
             return Err(RequestError::ShardUnavailable { shard: ShardId::META, reason });
         };
@@ -132,15 +129,8 @@ impl Splitter {
         let read = ShardRead { service, request: Bytes::new(), consistency };
         let router = &self.meta.router;
         // The split cannot fail any more, and a read that times out shows in the pause.
-        join_all([lower, upper].map(|child| router.read(child, read.clone(), deadline))).await;
-        let slots = [(*slots.start(), at - 1), (at, *slots.end())];
-        Ok(SplitOutcome {
-            parent,
-            children: [lower, upper],
-            slots,
-            bytes: 0,
-            pause: Duration::ZERO,
-        })
+        join_all(outcome.children.map(|child| router.read(child, read.clone(), deadline))).await;
+        Ok(outcome)
     }
 
     /// Takes the next step for a shard that this node leads, if it is being split.
