@@ -15,9 +15,11 @@ use sha2::{Digest, Sha256};
 
 use crate::cursor::{Cursor, put_varint};
 use crate::limits::{LG_WIDTH_MAX, LG_WIDTH_MIN};
+use crate::monoid::Monoid;
 use crate::operand::OperandError;
 use crate::presented::Presented;
 use crate::state::{State, StateError};
+use crate::tag;
 
 /// With five rows, an estimate is within its error bound with a probability of 99.3 %.
 const ROWS: u32 = 5;
@@ -87,6 +89,19 @@ impl Frequencies {
         counts.min().unwrap_or(0)
     }
 
+    /// Like [`Frequencies::estimate`], but reads only the item's counters from an encoded state.
+    /// Returns `None` for the state of another monoid.
+    ///
+    /// # Errors
+    /// [`StateError`].
+    pub fn estimate_in(encoded: &[u8], item: &[u8]) -> Result<Option<u64>, StateError> {
+        let (Monoid::CountMin(width), body) = tag::decode(encoded)? else { return Ok(None) };
+        let mut sketch = Self::new(width);
+        let wanted = Vec::from_iter(sketch.counters_of(item));
+        sketch.absorb_some(body, |at| wanted.contains(&at))?;
+        Ok(Some(sketch.estimate(item)))
+    }
+
     /// Returns the amount by which 99 % of the estimates are too high at most: the total times
     /// e, divided by the width.
     #[must_use]
@@ -103,6 +118,23 @@ impl Frequencies {
         })
     }
 
+    fn absorb_some(&mut self, body: &[u8], keeps: impl Fn(u32) -> bool) -> Result<(), StateError> {
+        let mut cursor = Cursor::new(body);
+        self.total = self.total.saturating_add(cursor.varint()?);
+        let mut next = 0_u32;
+        while !cursor.is_empty() {
+            let at = u32::try_from(cursor.varint()?).ok().and_then(|gap| next.checked_add(gap));
+            let count = cursor.varint()?;
+            let at = at.filter(|at| *at < ROWS * self.width.counters() && count > 0);
+            let at = at.ok_or(StateError::Invalid { part: "counter" })?;
+            if keeps(at) {
+                self.increase(at, count);
+            }
+            next = at + 1;
+        }
+        Ok(())
+    }
+
     fn increase(&mut self, at: u32, count: u64) {
         let counter = self.counters.entry(at).or_default();
         *counter = counter.saturating_add(count);
@@ -117,18 +149,7 @@ impl State for Frequencies {
     }
 
     fn absorb(&mut self, body: &[u8]) -> Result<(), StateError> {
-        let mut cursor = Cursor::new(body);
-        self.total = self.total.saturating_add(cursor.varint()?);
-        let mut next = 0_u32;
-        while !cursor.is_empty() {
-            let at = u32::try_from(cursor.varint()?).ok().and_then(|gap| next.checked_add(gap));
-            let count = cursor.varint()?;
-            let at = at.filter(|at| *at < ROWS * self.width.counters() && count > 0);
-            let at = at.ok_or(StateError::Invalid { part: "counter" })?;
-            self.increase(at, count);
-            next = at + 1;
-        }
-        Ok(())
+        self.absorb_some(body, |_| true)
     }
 
     fn encode(&self, out: &mut Vec<u8>) {
@@ -162,6 +183,11 @@ mod tests {
             sketch.estimate(item.as_bytes()).checked_sub(count).expect("an estimate is too low")
         };
         let beyond = counts.map(excess).filter(|excess| *excess > sketch.error_bound()).count();
+        let state = Monoid::CountMin(LgWidth::default()).encode(&sketch);
+        for item in [b"item-1", b"item-9", b"absent"] {
+            let estimate = Frequencies::estimate_in(&state, item).unwrap();
+            assert_eq!(estimate, Some(sketch.estimate(item)));
+        }
         assert!(beyond <= 200, "{beyond} estimates exceed {}", sketch.error_bound());
         assert_eq!(sketch.error_bound(), sketch.total() * 2_719 / 1_000 / 2_048);
     }

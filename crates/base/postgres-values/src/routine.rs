@@ -60,6 +60,8 @@ pub enum Body {
     Set(fn(&Call<'_>) -> Result<Items>),
     /// An aggregate, which a [`crate::Accumulator`] computes.
     Aggregate(Aggregate),
+    /// An aggregate that only the analytical engine computes, and implements by name.
+    Analytical,
     /// A window function, which the executor implements by name.
     Window,
     /// A function that needs the session or the catalog, which implement it by name.

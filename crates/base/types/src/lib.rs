@@ -33,6 +33,8 @@ pub mod error;
 pub mod export;
 pub mod function;
 pub mod index;
+#[doc(hidden)]
+pub mod json;
 pub mod kv;
 pub mod read;
 pub mod redis;

@@ -8,8 +8,8 @@ mod path;
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use breccia_shard::json::{Number, Value};
-use breccia_shard::reduce::find;
+use breccia_types::json::find;
+use breccia_types::json::{Number, Value};
 use breccia_types::reduce::FieldPath;
 use datafusion::arrow::array::{
     ArrayRef, AsArray, BooleanArray, Float64Array, Int64Array, StringArray, StringBuilder,
@@ -109,7 +109,7 @@ fn follow(documents: &ArrayRef, json_path: &str, names: Vec<String>) -> Result<A
 }
 
 fn integer(value: Value<'_>) -> Option<i64> {
-    breccia_shard::json::whole_number(number(value)?.text()).ok()
+    breccia_types::json::whole_number(number(value)?.text()).ok()
 }
 
 fn boolean(value: Value<'_>) -> Option<bool> {

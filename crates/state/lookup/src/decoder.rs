@@ -7,11 +7,11 @@ use breccia_postgres_values::{
 };
 use breccia_schema::Schema;
 use breccia_shard::cells::{Cell, CellReader, fields_of};
-use breccia_shard::json::{Malformed, Scanner};
 use breccia_shard::typed::RowCodec;
 use breccia_store::RowRef;
 use breccia_store::collection::Kind;
 use breccia_store::collection::json::kind_of;
+use breccia_types::json::{Malformed, Scanner, member};
 use breccia_types::{ColumnType, TableId};
 
 use crate::{Field, read_state_cell};
@@ -132,23 +132,6 @@ impl Decoder {
         self.has_missed_member |= missing > 0;
         Ok(())
     }
-}
-
-/// Returns the last member with this name, as `json_text` does.
-///
-/// # Errors
-/// The text is not a JSON object.
-pub fn member<'j>(object: &'j str, wanted: &str) -> Result<Option<&'j str>, Malformed> {
-    let mut json = Scanner::new(object.as_bytes())?;
-    let mut rest = json.open_object()?;
-    let mut found = None;
-    while let Some(name) = json.next_name(&mut rest)? {
-        let value = json.raw()?;
-        if name.is(wanted)? {
-            found = Some(value);
-        }
-    }
-    Ok(found)
 }
 
 fn document(object: &[u8], name: &str) -> Result<Value> {

@@ -21,7 +21,7 @@ mod selection;
 pub mod limits;
 
 pub use condition::{Comparison, Condition, SortKey, Top};
-pub use decoder::{Decoder, member};
+pub use decoder::Decoder;
 pub use field::{Field, KEY, TYPE, VALUE, VERSION, declared_columns, modifier_of, type_of};
 pub use index::{Access, Accesses, Choice, NoIndex, Nominees, Sink, Source};
 pub use key_set::{KeySet, hull};

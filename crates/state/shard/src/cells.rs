@@ -11,11 +11,11 @@ use std::ops::Range;
 
 use breccia_store::RowRef;
 use breccia_types::decimal::DecimalError;
+use breccia_types::json::{Layout, Malformed, Scanner, Text, Value, explain, whole_number};
 use breccia_types::redis::Database;
 use breccia_types::{ColumnType, DecimalType, Level, TableId, date, instant};
 
 pub use self::scalar::Scalar;
-use crate::json::{Layout, Malformed, Scanner, Text, Value, explain, whole_number};
 use crate::reduce::Misfit;
 use crate::row_format::SCALAR_COLUMN;
 

@@ -19,7 +19,6 @@ pub mod base64_text;
 pub mod cells;
 #[doc(hidden)]
 pub mod executor;
-pub mod json;
 pub mod machine;
 pub mod reduce;
 pub mod requests;

@@ -7,7 +7,6 @@
 mod aggregate;
 mod count;
 mod expiring;
-mod field;
 mod merge;
 mod operands;
 mod registry;
@@ -24,7 +23,6 @@ pub use aggregate::encode_aggregate;
 pub use breccia_redis::members_scan::Member as CollectionMember;
 pub use count::Count;
 pub use expiring::CountExpiring;
-pub use field::find;
 pub use merge::MergeStates;
 pub use operands::Operands;
 pub use registry::{AnyReduce, Reductions, decode_partial, encode_request, unversioned};

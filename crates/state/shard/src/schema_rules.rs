@@ -14,11 +14,11 @@ use std::sync::Arc;
 
 use breccia_schema::Schema;
 use breccia_store::{Reader, StoreError, Transaction, key};
+use breccia_types::json::Scanner;
 use breccia_types::table::{RowKind, TableRef, as_text};
 use breccia_types::{Partition, TableId};
 use serde::{Deserialize, Serialize};
 
-use crate::json::Scanner;
 use crate::rules::{TableRules, VERSION, decode_record, encode};
 
 const STAMPS: &[u8] = b"rules/typed";

@@ -3,8 +3,8 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use breccia_lookup::member;
-use breccia_shard::json::{Scanner, Value};
+use breccia_types::json::member;
+use breccia_types::json::{Scanner, Value};
 use datafusion::arrow::array::{
     ArrayBuilder, ArrayRef, AsArray, BooleanBuilder, Float64Builder, Int64Builder, ListBuilder,
     StringBuilder,

@@ -1,7 +1,7 @@
 //! Paths that select one value of a JSON document, such as `$.items[0].price`.
 
-use breccia_lookup::member;
-use breccia_shard::json::Scanner;
+use breccia_types::json::Scanner;
+use breccia_types::json::member;
 use datafusion::common::{Result, exec_err};
 
 use super::arrays::items;

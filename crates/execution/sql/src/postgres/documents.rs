@@ -5,8 +5,8 @@
 
 use std::sync::Arc;
 
-use breccia_lookup::member;
 use breccia_postgres_dialect::translate::DOCUMENT;
+use breccia_types::json::member;
 use datafusion::arrow::array::{ArrayRef, StringBuilder};
 use datafusion::arrow::datatypes::DataType;
 use datafusion::common::cast::as_string_array;

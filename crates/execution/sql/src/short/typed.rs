@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use breccia_node::{Consistency, Node};
 use breccia_schema::Schema;
-use breccia_shard::json::{Malformed, Scanner};
 use breccia_shard::typed::RowCodec;
+use breccia_types::json::{Malformed, Scanner};
 use breccia_types::kv::Row;
 
 use crate::relation::Source;

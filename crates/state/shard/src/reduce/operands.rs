@@ -7,15 +7,14 @@ use std::ops::ControlFlow;
 use breccia_monoid::{Monoid, NumberType, OperandError, ScalarType};
 use breccia_store::RowRef;
 use breccia_types::ReductionId;
+use breccia_types::json::{Value, explain, find, whole_number};
 use breccia_types::reduce::{FieldPath, Input};
 use breccia_types::wire::{DecodeError, Reader, Writer};
 use bytes::Bytes;
 
-use super::field::find;
 use super::merge::{combine_states, decode_monoid, present_state, take_text};
 use super::{Misfit, Reduce, ReduceError, Rows};
 use crate::cells::fields_of;
-use crate::json::{Value, explain, whole_number};
 
 const KEY: u8 = 1;
 const VALUE: u8 = 2;

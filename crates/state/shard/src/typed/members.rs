@@ -4,8 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use breccia_schema::{Column, Error, Inputs, Program, Result, Rewrite, Schema, SqlState, Value};
-
-use crate::json::{Layout, Malformed, Scanner};
+use breccia_types::json::{Layout, Malformed, Scanner};
 
 /// The names that a row may use.
 #[derive(Debug, Clone)]

@@ -1,6 +1,6 @@
 //! Finds the value at a path in a JSON document.
 
-use crate::json::{Malformed, Scanner, Value};
+use super::{Malformed, Scanner, Value};
 
 /// Finds the value at a path of member names and array indexes. If several members have the same
 /// name, the last one wins. Returns `None` if there is no such value.
@@ -42,6 +42,23 @@ fn walk<'j>(json: &mut Scanner<'j>, path: &[String]) -> Result<Option<Value<'j>>
             }
         }
         _ => json.skip()?,
+    }
+    Ok(found)
+}
+
+/// Returns the last member with this name, as `json_text` does.
+///
+/// # Errors
+/// The text is not a JSON object.
+pub fn member<'j>(object: &'j str, wanted: &str) -> Result<Option<&'j str>, Malformed> {
+    let mut json = Scanner::new(object.as_bytes())?;
+    let mut rest = json.open_object()?;
+    let mut found = None;
+    while let Some(name) = json.next_name(&mut rest)? {
+        let value = json.raw()?;
+        if name.is(wanted)? {
+            found = Some(value);
+        }
     }
     Ok(found)
 }

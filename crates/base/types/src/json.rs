@@ -7,15 +7,18 @@
 //! outside the requested members. So is text that is not UTF-8 or is nested more than 128 levels
 //! deep.
 
+mod search;
 #[cfg(test)]
 mod tests;
 
 use std::borrow::Cow;
 use std::ops::Range;
 
-use breccia_types::DecimalType;
-use breccia_types::decimal::DecimalError;
 use serde::de::DeserializeOwned;
+
+pub use self::search::{find, member};
+use crate::DecimalType;
+use crate::decimal::DecimalError;
 
 /// The maximum nesting depth of arrays and objects, which is the same as in `serde_json`.
 const DEPTH_MAX: usize = 128;
@@ -145,7 +148,9 @@ impl<'j> Scanner<'j> {
     }
 
     /// Begins to read a text that is known to be UTF-8.
-    pub(crate) const fn of_text(json: &'j str) -> Self {
+    #[inline]
+    #[must_use]
+    pub const fn of_text(json: &'j str) -> Self {
         Self { json: json.as_bytes(), at: 0, depth: 0 }
     }
 
@@ -186,6 +191,7 @@ impl<'j> Scanner<'j> {
     ///
     /// # Errors
     /// [`Malformed`] if the next value is not an array.
+    #[inline]
     pub fn open_array(&mut self) -> Result<Rest, Malformed> {
         self.open(b'[', b']')
     }
@@ -239,7 +245,7 @@ impl<'j> Scanner<'j> {
     /// Enters the member with the index `at`, if it is spelled as in `layout`. The caller must then
     /// read its value. Otherwise reads nothing.
     #[inline(always)]
-    pub(crate) fn enter_member(&mut self, rest: &mut Rest, at: usize, layout: &Layout<()>) -> bool {
+    pub fn enter_member(&mut self, rest: &mut Rest, at: usize, layout: &Layout<()>) -> bool {
         let Some((lead, ())) = layout.members.get(at) else { return false };
         let is_next = lead.begins(self.json.get(self.at..).unwrap_or_default());
         if is_next {
@@ -276,6 +282,7 @@ impl<'j> Scanner<'j> {
     ///
     /// # Errors
     /// [`Malformed`].
+    #[inline]
     pub fn value(&mut self) -> Result<Value<'j>, Malformed> {
         match self.peek().ok_or(Malformed)? {
             b'"' => {
@@ -319,14 +326,18 @@ impl<'j> Scanner<'j> {
     ///
     /// # Errors
     /// [`Malformed`].
+    #[inline]
     pub fn raw(&mut self) -> Result<&'j str, Malformed> {
         let span = self.span()?;
         Ok(text(self.since(span.start)))
     }
 
     /// Reads a value of any kind, and returns its place in the text.
+    ///
+    /// # Errors
+    /// [`Malformed`].
     #[inline(always)]
-    pub(crate) fn span(&mut self) -> Result<Range<usize>, Malformed> {
+    pub fn span(&mut self) -> Result<Range<usize>, Malformed> {
         self.peek();
         let start = self.at;
         self.skip()?;
@@ -511,8 +522,9 @@ impl<T> Default for Layout<T> {
 }
 
 impl<T> Layout<T> {
+    /// Remembers the text that precedes the value with the index `at`, and forgets later ones.
     #[inline(never)]
-    pub(crate) fn learn(&mut self, at: usize, lead: &[u8], found: T) {
+    pub fn learn(&mut self, at: usize, lead: &[u8], found: T) {
         if at < self.members.len() {
             self.members.truncate(at);
         }
@@ -548,6 +560,7 @@ impl Lead {
 impl<'j> Number<'j> {
     /// The source text of the number.
     #[must_use]
+    #[inline]
     pub fn text(self) -> &'j str {
         text(self.text)
     }
@@ -560,6 +573,7 @@ impl<'j> Number<'j> {
 
     /// Whether the number's form alone shows that it is within the range of a float.
     #[must_use]
+    #[inline]
     pub fn is_surely_finite(self) -> bool {
         const DIGITS: usize = f64::MAX_10_EXP.unsigned_abs() as usize;
         self.form != Form::Exponent && self.text.len() <= DIGITS
@@ -580,6 +594,7 @@ impl<'j> Number<'j> {
 
     /// The nearest float, or `None` if the number is too large.
     #[must_use]
+    #[inline]
     pub fn as_f64(self) -> Option<f64> {
         self.text().parse().ok().filter(|value: &f64| value.is_finite())
     }
@@ -605,6 +620,7 @@ impl<'j> Text<'j> {
     ///
     /// # Errors
     /// [`Malformed`] if the string contains an unpaired surrogate escape.
+    #[inline]
     pub fn unescaped(self) -> Result<Cow<'j, str>, Malformed> {
         let text = text(self.text);
         if !self.is_escaped {
@@ -616,6 +632,7 @@ impl<'j> Text<'j> {
 }
 
 /// Converts a part of a scanner's text, which is valid UTF-8 because ASCII bytes delimit it.
+#[inline]
 fn text(part: &[u8]) -> &str {
     std::str::from_utf8(part).unwrap_or_default()
 }
