@@ -21,7 +21,6 @@ DATATYPE_MISMATCH = "42804"
 TWO_FAULTS = [("22P02", "22003"), ("22015", "22007")]
 # Applications rely on these constructs to skip an operand that would fail.
 CONDITIONAL = re.compile(r"case|coalesce|<bool> (and|or)")
-QUALIFIED_INTERVAL = re.compile(r"interval '[^']*' (year|month|day|hour|minute|second)")
 # The engine has rejected a translation, for another reason than the form of a subquery.
 MISTRANSLATED = re.compile(r"not supported on tables: (?!.*(subquer|lateral))")
 FLOATS = {"float4": "!f", "float8": "!d"}
@@ -64,9 +63,6 @@ def judge(query: Tree, found: Answer, expected: Answer, is_binary: bool) -> Verd
     modified = [ours for ours, theirs in pairs if ours != theirs]
     if not modified or verdict.outcome is Outcome.DIFFERENT:
         return verdict
-    are_intervals = all(it.modifier == -1 and it.type == "interval" for it in modified)
-    if are_intervals and QUALIFIED_INTERVAL.search(query.sql()):
-        return Verdict(Outcome.TOLERATED, "interval-fields")
     return Verdict(Outcome.DIFFERENT, "column modifiers")
 
 

@@ -125,9 +125,8 @@ impl Accumulator {
             A::StringAgg => State::Joined(Joined::string(call)?),
             A::JsonAgg => State::Joined(Joined::json_element(call)?),
             A::JsonObjectAgg => State::Joined(Joined::json_member(call)?),
-            A::ArrayAgg | A::PercentileCont | A::PercentileDisc | A::Mode => {
-                State::List(List::of(call)?)
-            }
+            A::ArrayAgg => State::List(List::of_item(call)?),
+            A::PercentileCont | A::PercentileDisc | A::Mode => State::List(List::of(call)?),
             _ if ty == Type::NUMERIC => State::Squares(Squares::of(call)?),
             _ => State::Moments(Moments::of(call)?),
         };

@@ -204,6 +204,10 @@ pub fn apply_modifier(
     {
         return value.numeric()?.fit(precision.into(), scale.into()).map(Value::Numeric);
     }
+    let value = match value {
+        Value::Interval(interval) => datetime::keep_fields(interval, modifier)?.into(),
+        other => other,
+    };
     if ty.is_datetime()
         && let Some(digits) = modifier.time_precision()
     {

@@ -29,7 +29,8 @@ mod tests;
 
 pub(crate) use conversions::{apply_precision, cast, coercion, parse_binary, write_binary};
 pub(crate) use input::parse_text;
-pub use interval_input::parse_qualified_interval;
+pub(crate) use interval_input::parse as parse_interval;
+pub(crate) use intervals::keep_fields;
 pub(crate) use output::{write_json, write_text};
 pub(crate) use routines::ROUTINES;
 pub use types::{Date, Interval, Time, Timestamp};

@@ -12,6 +12,24 @@ pub struct Modifier(pub i32);
 const OFFSET: i32 = 4;
 const LENGTH_MAX: i32 = 10 << 20;
 const ALL_INTERVAL_FIELDS: i32 = 0x7fff << 16;
+const ANY_PRECISION: i32 = 0xffff;
+
+/// The fields to which an interval can be restricted, with their bits in the modifier's upper half.
+const INTERVAL_FIELDS: [(&str, i32); 13] = [
+    ("year", 0x4),
+    ("month", 0x2),
+    ("day", 0x8),
+    ("hour", 0x400),
+    ("minute", 0x800),
+    ("second", 0x1000),
+    ("year to month", 0x6),
+    ("day to hour", 0x408),
+    ("day to minute", 0xc08),
+    ("day to second", 0x1c08),
+    ("hour to minute", 0xc00),
+    ("hour to second", 0x1c00),
+    ("minute to second", 0x1800),
+];
 
 impl Modifier {
     /// The absence of a modifier.
@@ -36,6 +54,20 @@ impl Modifier {
         }
     }
 
+    /// Restricts an interval's modifier to fields such as `day to second`.
+    pub fn with_interval_fields(self, fields: &str) -> Result<Self> {
+        let (_, bits) = INTERVAL_FIELDS
+            .iter()
+            .find(|(name, _)| *name == fields)
+            .ok_or_else(|| Error::new(SqlState::SYNTAX_ERROR, "invalid fields for an interval"))?;
+        Ok(Self((bits << 16) | (self.0 & ANY_PRECISION)))
+    }
+
+    /// The fields to which an interval is restricted, such as `day to second`.
+    pub fn interval_fields(self) -> Option<&'static str> {
+        INTERVAL_FIELDS.iter().find(|(_, bits)| *bits == self.0 >> 16).map(|(name, _)| *name)
+    }
+
     /// The precision of a `numeric`.
     pub fn numeric_precision(self) -> Option<i32> {
         self.length().map(|bits| bits >> 16)
@@ -53,7 +85,7 @@ impl Modifier {
 
     /// The fractional digits of the seconds in a time, a timestamp or an interval.
     pub fn time_precision(self) -> Option<i32> {
-        Some(self.0 & 0xffff).filter(|digits| *digits <= 6)
+        Some(self.0 & ANY_PRECISION).filter(|digits| *digits <= 6)
     }
 }
 

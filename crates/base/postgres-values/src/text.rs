@@ -7,7 +7,7 @@ pub(crate) mod integers;
 use std::fmt::Write;
 
 use crate::limits::{NAME_BYTES_MAX, check_size};
-use crate::{Context, Error, Field, Numeric, Result, Scalar, SqlState, Type, Value};
+use crate::{Context, Error, Field, Modifier, Numeric, Result, Scalar, SqlState, Type, Value};
 use crate::{arrays, datetime, json, uuid};
 
 /// Checks that bytes from a client are UTF-8 without a zero byte. Fails with `22021`.
@@ -48,6 +48,15 @@ pub fn parse(text: &str, ty: Type, context: &Context) -> Result<Value> {
         },
         _ => Err(Error::unsupported(format_args!("input of type {ty}"))),
     }
+}
+
+/// Parses a value for a type with a modifier, which is not applied yet. Only an interval's fields
+/// matter: `5` is five days in an `interval day`.
+pub fn parse_for(text: &str, ty: Type, modifier: Modifier, context: &Context) -> Result<Value> {
+    if ty == Type::INTERVAL {
+        return datetime::parse_interval(text, modifier).map(Value::from);
+    }
+    parse(text, ty, context)
 }
 
 /// Parses `1`, `0`, or an unambiguous prefix of `true`, `false`, `yes`, `no`, `on` or `off`.

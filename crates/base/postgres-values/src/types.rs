@@ -213,7 +213,11 @@ impl Type {
         if self.scalar == Scalar::Bpchar && arguments.is_none() {
             return format!("bpchar{}", self.brackets());
         }
-        self.sql_name(&arguments.unwrap_or_default())
+        let arguments = arguments.unwrap_or_default();
+        match modifier.interval_fields().filter(|_| self.scalar == Scalar::Interval) {
+            Some(fields) => self.sql_name(&format!(" {fields}{arguments}")),
+            None => self.sql_name(&arguments),
+        }
     }
 
     fn sql_name(self, arguments: &str) -> String {

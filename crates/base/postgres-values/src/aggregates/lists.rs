@@ -93,6 +93,19 @@ impl List {
         Ok(Self { item_bytes: item.size_bytes(), items: vec![item], fractions })
     }
 
+    /// The state of `array_agg`. An array as an item would add a dimension.
+    pub(super) fn of_item(call: &Call<'_>) -> Result<Self> {
+        match call.value(0)? {
+            Value::Null if call.ty(0)?.element().is_some() => {
+                Err(Error::new(SqlState::NULL_VALUE_NOT_ALLOWED, "array_agg got a null array"))
+            }
+            Value::Array(items) if items.is_empty() => {
+                Err(Error::new(SqlState::ARRAY_SUBSCRIPT_ERROR, "array_agg got an empty array"))
+            }
+            _ => Self::of(call),
+        }
+    }
+
     pub(super) fn merge(&mut self, mut other: Self) {
         self.items.append(&mut other.items);
         self.item_bytes += other.item_bytes;

@@ -144,7 +144,10 @@ impl Reader<'_> {
         let count = number(digits)?;
         match field.kind {
             Kind::Year | Kind::IsoYear if field.width < 4 && digits.len() < 4 => {
-                self.set(field.kind, complete_year(count))
+                // An earlier year must equal this one as it is written.
+                self.set(field.kind, count)?;
+                self.replace(field.kind, complete_year(count));
+                Ok(())
             }
             Kind::Fraction if self.has_any(&[field.kind]) => {
                 Err(unsupported(field.spelling).into())
@@ -160,10 +163,14 @@ impl Reader<'_> {
 
     /// A field may repeat only with the same number.
     fn set(&mut self, kind: Kind, number: i64) -> Result<(), Fault> {
-        match self.fields.get_mut(kind as usize).and_then(|slot| slot.replace(number)) {
+        match self.replace(kind, number) {
             Some(earlier) if earlier != 0 && earlier != number => Err(Fault::Syntax),
             _ => Ok(()),
         }
+    }
+
+    fn replace(&mut self, kind: Kind, number: i64) -> Option<i64> {
+        self.fields.get_mut(kind as usize)?.replace(number)
     }
 
     fn field(&self, kind: Kind) -> Option<i64> {

@@ -4,7 +4,7 @@ use super::calendar::{Civil, Clock, MONTHS, WEEKDAYS, abbreviated, complete_year
 use super::scanner::Scanner;
 use super::types::{DAY, UNIX_DAYS, to_micros};
 use super::{Date, Time, Timestamp, Zone, cast, interval_input};
-use crate::{Context, Error, Result, SqlState, Type, Value};
+use crate::{Context, Error, Modifier, Result, SqlState, Type, Value};
 
 /// The length of a date, a time or an interval, without the spaces around it.
 pub(super) const TEXT_BYTES_MAX: usize = 256;
@@ -43,7 +43,7 @@ impl From<Error> for Fault {
 /// Parses the text form of a date, a time, a timestamp or an interval.
 pub(crate) fn parse_text(text: &str, ty: Type, context: &Context) -> Result<Value> {
     if ty == Type::INTERVAL {
-        return interval_input::parse(text).map(Value::from);
+        return interval_input::parse(text, Modifier::NONE).map(Value::from);
     }
     parse(text, ty, context).map_err(|fault| fault.into_error(ty, text))
 }
@@ -69,10 +69,13 @@ fn parse(text: &str, ty: Type, context: &Context) -> Result<Value, Fault> {
 
 #[derive(Default)]
 struct Parts<'a> {
-    /// The numbers of the date, in the order of the text.
-    numbers: Vec<&'a str>,
-    named_month: Option<i64>,
+    /// The digits of the year, whose count decides whether the century is implied.
+    year: Option<&'a str>,
+    month: Option<i64>,
+    day: Option<i64>,
+    is_month_named: bool,
     named_day: Option<Civil>,
+    weekday: Option<i64>,
     clock: Option<Clock>,
     zone: Option<Zone>,
     is_pm: Option<bool>,
@@ -96,16 +99,18 @@ impl<'a> Parts<'a> {
             } else {
                 set_once(&mut parts.zone, Zone::of_offset(read_offset(&mut scanner)?))?;
             }
-            scanner.take_while(|byte| byte.is_ascii_whitespace() || *byte == b',');
+            scanner.take_while(is_gap);
         }
         Ok(parts)
     }
 
     fn date_fields(&self) -> usize {
-        self.numbers.len() + self.named_month.map_or(0, |_| 1) + self.named_day.map_or(0, |_| 3)
+        let fields = [self.year.is_some(), self.month.is_some(), self.day.is_some()];
+        fields.into_iter().map(usize::from).sum::<usize>() + self.named_day.map_or(0, |_| 3)
     }
 
     fn read_number(&mut self, scanner: &mut Scanner<'a>, ty: Type) -> Result<(), Fault> {
+        let start = *scanner;
         let digits = scanner.digits();
         let stands_alone = self.date_fields() == 0 && !matches!(scanner.peek(), Some('-' | '/'));
         let is_time = ty == Type::TIME
@@ -116,6 +121,10 @@ impl<'a> Parts<'a> {
                 6 => number(digits)?,
                 _ => return Err(Fault::Syntax),
             };
+            let mut ahead = *scanner;
+            if ahead.eat("-") && ahead.clock().is_some() {
+                return Err(Fault::Syntax);
+            }
             let micro = scanner.fraction().map_or(0, to_micros);
             let clock = Clock {
                 hour: packed / 10_000,
@@ -125,27 +134,73 @@ impl<'a> Parts<'a> {
             };
             return set_once(&mut self.clock, clock);
         }
-        if self.clock.is_some() && self.named_month.is_none() {
-            return Err(Fault::Syntax);
+        if let Some(separator @ ('-' | '/' | '.')) = scanner.peek() {
+            scanner.character();
+            let is_numeric = scanner.peek().is_some_and(|next| next.is_ascii_digit());
+            scanner.take_while(|byte| {
+                char::from(*byte) == separator
+                    || byte.is_ascii_digit()
+                    || (!is_numeric && byte.is_ascii_alphabetic())
+            });
+            // A time may have a date only at its start, directly before the hours and minutes.
+            let mut ahead = *scanner;
+            ahead.take_while(is_gap);
+            if ty == Type::TIME && (self.zone.is_some() || ahead.clock().is_none()) {
+                return Err(Fault::Syntax);
+            }
+            self.add_joined(scanner.since(start))?;
+            // Web servers log `31/Jan/2026:12:00:00`.
+            scanner.eat(":");
+            return Ok(());
         }
-        if stands_alone && digits.len() >= 7 {
-            let (year, rest) = digits.split_at(digits.len() - 4);
-            let (month, day) = rest.split_at(2);
-            self.numbers = vec![year, month, day];
-        } else {
-            self.numbers.push(digits);
+        if digits.len() < 6 || (self.date_fields() > 0 && self.clock.is_some()) {
+            return self.add_number(digits);
         }
-        self.read_separator(scanner)
+        let (year, rest) = digits.split_at(digits.len() - 4);
+        let (month, day) = rest.split_at(2);
+        set_once(&mut self.year, year)?;
+        set_once(&mut self.month, number(month)?)?;
+        set_once(&mut self.day, number(day)?)
     }
 
-    fn read_separator(&self, scanner: &mut Scanner<'_>) -> Result<(), Fault> {
-        let is_separated = scanner.eat("-") || scanner.eat("/") || scanner.eat(".");
-        if is_separated && self.date_fields() >= 3 { Err(Fault::Syntax) } else { Ok(()) }
+    /// Adds fields that separators join, as in `2026-01-31` or `31/Jan/2026`. They must complete
+    /// the date, and only a zone or other fields of the date may precede them.
+    fn add_joined(&mut self, text: &'a str) -> Result<(), Fault> {
+        let fields = || text.split(['-', '/', '.']);
+        self.is_month_named = false;
+        for name in fields().filter(|field| !is_digits(field)) {
+            set_once(&mut self.month, position(MONTHS, name).ok_or(Fault::Syntax)?)?;
+            self.is_month_named = true;
+        }
+        for digits in fields().filter(|field| is_digits(field)) {
+            self.add_number(digits)?;
+        }
+        let is_decimal = text.split_once('.').is_some_and(|(a, b)| is_digits(a) && is_digits(b));
+        let is_late = self.clock.is_some()
+            || self.weekday.is_some()
+            || self.is_pm.is_some()
+            || self.is_bc.is_some();
+        if is_decimal || is_late || self.date_fields() != 3 { Err(Fault::Syntax) } else { Ok(()) }
+    }
+
+    /// The order is month, day and year, unless a number with over two digits puts the year first.
+    fn add_number(&mut self, digits: &'a str) -> Result<(), Fault> {
+        let is_long = digits.len() > 2;
+        match (self.year, self.month, self.day) {
+            (None, None, _) if is_long => set_once(&mut self.year, digits),
+            // This would be the day of the year.
+            (_, None, _) if digits.len() == 3 => Err(Fault::Syntax),
+            (_, None, _) => set_once(&mut self.month, number(digits)?),
+            (None, _, day) if day.is_some() || (is_long && self.is_month_named) => {
+                set_once(&mut self.year, digits)
+            }
+            _ => set_once(&mut self.day, number(digits)?),
+        }
     }
 
     fn read_word(
         &mut self,
-        scanner: &mut Scanner<'_>,
+        scanner: &mut Scanner<'a>,
         ty: Type,
         context: &Context,
     ) -> Result<(), Fault> {
@@ -166,11 +221,23 @@ impl<'a> Parts<'a> {
             "today" if has_date => set_once(&mut self.named_day, relative(0)?),
             "tomorrow" if has_date => set_once(&mut self.named_day, relative(1)?),
             "allballs" if !has_date => set_once(&mut self.clock, Clock::default()),
-            _ if has_date && position(WEEKDAYS, word).is_some() => Ok(()),
             _ => {
+                if let Some(weekday) = position(WEEKDAYS, word).filter(|_| has_date) {
+                    return set_once(&mut self.weekday, weekday);
+                }
                 if let Some(month) = position(MONTHS, word).filter(|_| has_date) {
-                    set_once(&mut self.named_month, month)?;
-                    return self.read_separator(scanner);
+                    if matches!(scanner.peek(), Some('-' | '/' | '.')) {
+                        scanner.take_while(|byte| {
+                            byte.is_ascii_alphanumeric() || b"-/.+:".contains(byte)
+                        });
+                        return self.add_joined(scanner.since(start));
+                    }
+                    // A number that was taken for the month is the day, as in `3 March`.
+                    if !self.is_month_named && self.day.is_none() {
+                        self.day = self.month.take_if(|day| (1..=31).contains(day));
+                    }
+                    self.is_month_named = true;
+                    return set_once(&mut self.month, month);
                 }
                 *scanner = start;
                 let name = scanner
@@ -216,16 +283,11 @@ impl<'a> Parts<'a> {
     }
 
     fn date(&self) -> Result<Civil, Fault> {
-        let (year_digits, month, day) =
-            match (self.named_day, self.named_month, self.numbers.as_slice()) {
-                (Some(day), None, []) if self.is_bc.is_none() => return Ok(day),
-                (None, Some(month), [year, day]) if year.len() > 2 => (year, month, day),
-                (None, Some(month), [day, year]) => (year, month, day),
-                (None, None, [_, middle, _]) if middle.len() > 2 => return Err(Fault::Syntax),
-                (None, None, [year, month, day]) if year.len() > 2 => (year, number(month)?, day),
-                (None, None, [month, day, year]) => (year, number(month)?, day),
-                _ => return Err(Fault::Syntax),
-            };
+        let (year_digits, month, day) = match (self.named_day, self.year, self.month, self.day) {
+            (Some(day), None, None, None) if self.is_bc.is_none() => return Ok(day),
+            (None, Some(year), Some(month), Some(day)) => (year, month, day),
+            _ => return Err(Fault::Syntax),
+        };
         let is_bc = self.is_bc == Some(true);
         let year = match number(year_digits)? {
             year if year_digits.len() <= 2 && !is_bc => complete_year(year),
@@ -233,9 +295,17 @@ impl<'a> Parts<'a> {
             year if is_bc => 1 - year,
             year => year,
         };
-        let date = Civil { year, month, day: number(day)? };
+        let date = Civil { year, month, day };
         date.is_valid().then_some(date).ok_or(Fault::Range)
     }
+}
+
+fn is_gap(byte: &u8) -> bool {
+    byte.is_ascii_whitespace() || *byte == b','
+}
+
+fn is_digits(text: &str) -> bool {
+    text.bytes().all(|byte| byte.is_ascii_digit())
 }
 
 /// Whether only a negative offset remains, as after the hours and minutes of `1030-08`.

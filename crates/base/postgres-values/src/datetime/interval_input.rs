@@ -1,40 +1,24 @@
 //! Parses intervals in PostgreSQL's, the SQL standard's and ISO 8601's notation.
 
+use super::calendar::Clock;
 use super::input::{Fault, TEXT_BYTES_MAX};
 use super::scanner::Scanner;
 use super::types::DAY;
 use super::units::Unit;
 use super::{Interval, intervals};
 use crate::numbers::whole;
-use crate::{Error, Result, SqlState, Type};
+use crate::{Error, Modifier, Result, Type};
 
 /// The units that a time such as `1:30` sets. Fractional seconds set the first three.
 const CLOCK_UNITS: [Unit; 5] =
     [Unit::Microsecond, Unit::Millisecond, Unit::Second, Unit::Minute, Unit::Hour];
 
-/// Parses the literal `interval 'text' leading [to last]`, whose fields are names such as `day`.
-pub fn parse_qualified_interval(text: &str, leading: &str, last: Option<&str>) -> Result<Interval> {
-    use Unit::{Day, Hour, Minute, Month, Second, Year};
-    let unit = |name: &str| Unit::named(&name.to_ascii_lowercase());
-    let smallest = match (unit(leading), last.map(unit)) {
-        (Some(Minute), Some(Some(Second))) => {
-            return Err(Error::unsupported("interval … minute to second"));
-        }
-        (Some(only @ (Year | Month | Day | Hour | Minute | Second)), None) => only,
-        (Some(Year), Some(Some(Month))) => Month,
-        (Some(first @ (Day | Hour)), Some(Some(last))) if (Second..first).contains(&last) => last,
-        _ => return Err(Error::new(SqlState::SYNTAX_ERROR, "invalid fields for an interval")),
-    };
-    let interval = read(text, smallest).map_err(|fault| fault.into_error(Type::INTERVAL, text))?;
-    if smallest == Second { Ok(interval) } else { intervals::truncate(interval, smallest) }
+/// Parses an interval. The fields in `modifier` give units to numbers that have none.
+pub(crate) fn parse(text: &str, modifier: Modifier) -> Result<Interval> {
+    read(text, modifier).map_err(|fault| fault.into_error(Type::INTERVAL, text))
 }
 
-pub(super) fn parse(text: &str) -> Result<Interval> {
-    read(text, Unit::Second).map_err(|fault| fault.into_error(Type::INTERVAL, text))
-}
-
-/// Reads an interval in which a final number without a unit has `last_unit`.
-fn read(text: &str, last_unit: Unit) -> Result<Interval, Fault> {
+fn read(text: &str, modifier: Modifier) -> Result<Interval, Fault> {
     let mut sum = Sum::default();
     match text.trim_ascii().to_ascii_lowercase().as_str() {
         lower if lower.len() > TEXT_BYTES_MAX => return Err(Fault::Syntax),
@@ -42,7 +26,7 @@ fn read(text: &str, last_unit: Unit) -> Result<Interval, Fault> {
         "-infinity" => return Ok(Interval::MIN),
         lower => match text.strip_prefix('P') {
             Some(rest) => sum.read_iso(Scanner::new(rest))?,
-            None => sum.read_words(lower, last_unit)?,
+            None => sum.read_words(lower, modifier)?,
         },
     }
     if sum.units.is_empty() {
@@ -90,8 +74,10 @@ impl Sum {
     fn read_iso(&mut self, mut scanner: Scanner<'_>) -> Result<(), Fault> {
         let mut is_time = scanner.eat("T");
         while !scanner.is_done() {
-            let sign = if scanner.eat("-") { -1 } else { 1 };
-            let amount = Amount::read(&mut scanner, sign)?;
+            // In this notation, the whole number is rounded to a float before it is split.
+            let number = scanner.take_while(|byte| byte.is_ascii_digit() || b"-.".contains(byte));
+            let number: f64 = number.parse().or(Err(Fault::Syntax))?;
+            let amount = Amount { count: whole(number).into(), fraction: number.fract() };
             let unit = match (scanner.character(), is_time) {
                 (Some('Y'), false) => Unit::Year,
                 (Some('M'), false) => Unit::Month,
@@ -108,7 +94,8 @@ impl Sum {
         Ok(())
     }
 
-    fn read_words(&mut self, text: &str, last_unit: Unit) -> Result<(), Fault> {
+    fn read_words(&mut self, text: &str, modifier: Modifier) -> Result<(), Fault> {
+        let last_unit = intervals::last_unit(modifier);
         let past = text.strip_suffix(" ago");
         let direction = if past.is_some() { -1 } else { 1 };
         let mut scanner = Scanner::new(past.unwrap_or(text));
@@ -119,7 +106,13 @@ impl Sum {
             }
             let sign = scanner.sign().unwrap_or(1) * direction;
             scanner.spaces();
-            if let Some(clock) = scanner.clock() {
+            let start = scanner;
+            if let Some(mut clock) = scanner.clock() {
+                if modifier.interval_fields() == Some("minute to second")
+                    && scanner.since(start).matches([':', '.']).count() == 1
+                {
+                    clock = Clock { hour: 0, minute: clock.hour, second: clock.minute, micro: 0 };
+                }
                 self.claim(&CLOCK_UNITS)?;
                 self.micros += i128::from(sign * clock.length().ok_or(Fault::Range)?);
                 continue;

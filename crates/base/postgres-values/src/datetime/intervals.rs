@@ -4,7 +4,7 @@ use super::Interval;
 use super::types::{DAY, out_of_range};
 use super::units::Unit;
 use crate::numbers::whole;
-use crate::{Error, Result};
+use crate::{Error, Modifier, Result};
 
 const DAY_SECONDS: f64 = 86_400.0;
 
@@ -83,6 +83,20 @@ pub(super) fn justify(interval: Interval) -> Result<Interval> {
 fn split_days(micros: i128) -> (i64, i128) {
     let day = i128::from(DAY);
     (i64::try_from(micros / day).unwrap_or(i64::MAX), micros % day)
+}
+
+/// The smallest field that a modifier keeps, such as the hour of `day to hour`.
+pub(super) fn last_unit(modifier: Modifier) -> Unit {
+    let last = modifier.interval_fields().and_then(|fields| fields.rsplit(' ').next());
+    last.and_then(Unit::named).unwrap_or(Unit::Second)
+}
+
+/// Clears the fields below the smallest one that a modifier keeps.
+pub(crate) fn keep_fields(interval: Interval, modifier: Modifier) -> Result<Interval> {
+    match last_unit(modifier) {
+        Unit::Second => Ok(interval),
+        unit => truncate(interval, unit),
+    }
 }
 
 /// Clears the fields below `unit`.

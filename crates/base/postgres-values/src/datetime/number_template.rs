@@ -157,6 +157,11 @@ impl Template {
             Sign::Brackets => (blank, blank),
         };
         let cells = self.cells(decimal.trim_start_matches('-'))?;
+        // The zero that `FM` writes in `0.` only fills a space, so no comma follows it.
+        let is_filler = self.is_compact
+            && self.zeros_from.is_none()
+            && self.fraction_digits > 0
+            && cells.trim_start() == "0.";
         let mut cells = cells.chars();
         let mut has_started = false;
         let mut out = String::new();
@@ -164,7 +169,7 @@ impl Template {
             match item {
                 Item::Literal(letter) => out.push(*letter),
                 Item::Minus => out.push_str(minus),
-                Item::Comma => out.push_str(if has_started { "," } else { blank }),
+                Item::Comma => out.push_str(if has_started && !is_filler { "," } else { blank }),
                 Item::Digit | Item::Point => match cells.next() {
                     Some(' ') => out.push_str(blank),
                     Some(cell) => {

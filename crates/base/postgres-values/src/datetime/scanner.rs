@@ -22,6 +22,11 @@ impl<'a> Scanner<'a> {
         self.rest.chars().next()
     }
 
+    /// The text that has been read since `start`, an earlier copy of this scanner.
+    pub(super) fn since(&self, start: Self) -> &'a str {
+        start.rest.strip_suffix(self.rest).unwrap_or_default()
+    }
+
     pub(super) fn character(&mut self) -> Option<char> {
         self.take(self.peek()?.len_utf8())?.chars().next()
     }
@@ -32,7 +37,7 @@ impl<'a> Scanner<'a> {
         Some(taken)
     }
 
-    pub(super) fn take_while(&mut self, accepts: fn(&u8) -> bool) -> &'a str {
+    pub(super) fn take_while(&mut self, accepts: impl Fn(&u8) -> bool) -> &'a str {
         self.take(self.rest.bytes().take_while(accepts).count()).unwrap_or_default()
     }
 

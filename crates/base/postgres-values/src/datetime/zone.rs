@@ -12,7 +12,7 @@ use super::scanner::Scanner;
 use super::types::{DAY, HOUR, MINUTE, SECOND, Timestamp, UNIX_DAYS};
 use super::{interval_input, output};
 use crate::numbers::whole;
-use crate::{Error, Result, SqlState};
+use crate::{Error, Modifier, Result, SqlState};
 
 const NAME_BYTES_MAX: usize = 255;
 /// A fixed offset is shorter than a week.
@@ -85,7 +85,8 @@ impl Zone {
             Self::of_setting_offset(whole(hours * 3600.0).saturating_mul(SECOND))
                 .filter(|_| hours.is_finite())
         } else if let Some(literal) = text.to_ascii_lowercase().strip_prefix("interval") {
-            let interval = interval_input::parse(literal.trim().trim_matches('\''))?;
+            let interval =
+                interval_input::parse(literal.trim().trim_matches('\''), Modifier::NONE)?;
             Self::of_setting_offset(interval.micros)
                 .filter(|_| interval.months == 0 && interval.days == 0)
         } else {

@@ -2,7 +2,7 @@
 
 use breccia_postgres_values::cast::{self, coercion};
 use breccia_postgres_values::{
-    Coercion, Context, Error, Modifier, Numeric, Result, SqlState, Type, Value, datetime, text,
+    Coercion, Context, Error, Modifier, Numeric, Result, SqlState, Type, Value, text,
 };
 
 use super::analyzer::Analyzer;
@@ -54,13 +54,12 @@ impl Folding {
 impl<'a> Analyzer<'a> {
     pub(super) fn cast(&mut self, operand: &'a Node, name: &TypeName) -> Result<Expr> {
         let ty = self.named_type(name)?;
-        let modifier = name.position.locate(Modifier::new(ty, &name.arguments))?;
+        let modifier = name.modifier(ty)?;
         let expr = match &*operand.kind {
-            kind if !name.units.is_empty() => qualified_interval(kind, &name.units),
             Kind::Array(items) if ty.is_array => self.array(items, ty.element()),
             _ => self.expr(operand),
         }?;
-        let expr = self.convert(expr, ty, Coercion::Explicit)?;
+        let expr = self.convert_for(expr, ty, modifier, Coercion::Explicit)?;
         if expr.modifier == modifier {
             return Ok(expr);
         }
@@ -108,6 +107,27 @@ impl<'a> Analyzer<'a> {
     pub(super) fn settle_key(&mut self, expr: &mut Expr) -> Result<()> {
         self.settle(expr)?;
         check_ordered(expr.ty)
+    }
+
+    /// Converts a value to a type whose modifier the caller applies. An interval's fields decide
+    /// how a literal is read.
+    pub(super) fn convert_for(
+        &mut self,
+        expr: Expr,
+        ty: Type,
+        modifier: Modifier,
+        context: Coercion,
+    ) -> Result<Expr> {
+        let has_fields = ty == Type::INTERVAL && modifier.interval_fields().is_some();
+        if has_fields && expr.ty == Type::UNKNOWN {
+            if let ExprKind::Constant(Value::Text(text)) = &expr.kind {
+                return self.constant(text::parse_for(text, ty, modifier, self.scope.context)?, ty);
+            }
+            if self.is_constant(&expr) {
+                self.give_up_lifting();
+            }
+        }
+        self.convert(expr, ty, context)
     }
 
     pub(super) fn convert(&mut self, expr: Expr, ty: Type, context: Coercion) -> Result<Expr> {
@@ -220,15 +240,6 @@ pub(crate) fn number_value(digits: &str, context: &Context) -> Result<(Value, Ty
         }
         number => Ok((number?.into(), Type::NUMERIC)),
     }
-}
-
-fn qualified_interval(operand: &Kind, units: &[String]) -> Result<Expr> {
-    let (Kind::String(text), Some(leading)) = (operand, units.first()) else {
-        return Err(Error::unsupported("a cast to an interval with fields"));
-    };
-    let interval =
-        datetime::parse_qualified_interval(text, leading, units.get(1).map(String::as_str))?;
-    Ok(Expr::constant(interval.into(), Type::INTERVAL))
 }
 
 pub(super) fn common_type(types: &[Type], place: &str) -> Result<Type> {

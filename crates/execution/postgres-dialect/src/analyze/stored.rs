@@ -1,7 +1,7 @@
 //! The expressions and types in the definition of a table.
 
 use breccia_postgres_values::cast::coercion;
-use breccia_postgres_values::{Coercion, Error, Modifier, Result, SqlState, Type};
+use breccia_postgres_values::{Coercion, Error, Result, SqlState, Type};
 use breccia_schema::Column;
 
 use super::analyzer::{Analyzer, Clause, Role};
@@ -56,7 +56,7 @@ pub(crate) fn default(node: &Node, column: &Column, scope: &Scope<'_>) -> Result
         expr => expr?,
     };
     if expr.ty == Type::UNKNOWN {
-        return analyzer.convert(expr, column.ty, Coercion::Assignment);
+        return analyzer.convert_for(expr, column.ty, column.modifier, Coercion::Assignment);
     }
     if !is_assignable(expr.ty, column.ty) {
         let Column { name, ty, .. } = column;
@@ -73,11 +73,8 @@ pub(crate) fn is_assignable(from: Type, to: Type) -> bool {
 
 /// Gives a column the type and the modifier that `name` denotes.
 pub(crate) fn set_type(column: &mut Column, name: &TypeName, scope: &Scope<'_>) -> Result<()> {
-    if !name.units.is_empty() {
-        return Err(Error::unsupported("an interval column with fields").at(name.position.0));
-    }
     column.ty = Analyzer::new(*scope, Vec::new()).named_type(name)?;
-    column.modifier = name.position.locate(Modifier::new(column.ty, &name.arguments))?;
+    column.modifier = name.modifier(column.ty)?;
     Ok(())
 }
 

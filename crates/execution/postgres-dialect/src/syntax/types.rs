@@ -1,6 +1,6 @@
 //! The names of types, and the literals that start with one.
 
-use breccia_postgres_values::{Error, Result, SqlState, Type};
+use breccia_postgres_values::{Error, Modifier, Result, SqlState, Type};
 
 use super::TokenKind;
 use super::ast::{Kind, Name, TypeName};
@@ -100,7 +100,9 @@ impl Parser<'_> {
     }
 
     fn interval_units(&mut self, ty: &mut TypeName) -> Result<()> {
-        if matches!(self.peek(), "year" | "month" | "day" | "hour" | "minute" | "second") {
+        let is_unit =
+            matches!(self.peek(), "year" | "month" | "day" | "hour" | "minute" | "second");
+        if is_unit && ty.arguments.is_empty() {
             ty.units.push(self.label()?);
             if self.eat("to") {
                 ty.units.push(self.label()?);
@@ -120,6 +122,15 @@ impl Parser<'_> {
 }
 
 impl TypeName {
+    /// The modifier that this name gives to its type.
+    pub(crate) fn modifier(&self, ty: Type) -> Result<Modifier> {
+        let mut modifier = Modifier::new(ty, &self.arguments);
+        if !self.units.is_empty() {
+            modifier = modifier.and_then(|it| it.with_interval_fields(&self.units.join(" to ")));
+        }
+        self.position.locate(modifier)
+    }
+
     pub(crate) fn resolve(&self) -> Result<Type> {
         let found = match self.name.last.as_str() {
             name if self.name.is_built_in() => Type::from_name(name),

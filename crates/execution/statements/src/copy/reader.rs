@@ -203,6 +203,10 @@ impl Reader {
                 {
                     return Ok(Some(values));
                 }
+            } else {
+                to_utf8(line.text, self.target.input.encoding)
+                    .and_then(|header| text::utf8(&header).map(drop))
+                    .map_err(|error| self.at(self.line, None, error))?;
             }
         }
         self.start = self.buffer.len();
@@ -229,9 +233,8 @@ impl Reader {
             let parsed = match field.map_err(|error| self.at(self.line, Some(column), error))? {
                 Field::Default => continue,
                 Field::Null => Ok(Value::Null),
-                Field::Text(field) => {
-                    text::parse(field, column.ty, context).and_then(|value| fit(value, column))
-                }
+                Field::Text(field) => text::parse_for(field, column.ty, column.modifier, context)
+                    .and_then(|value| fit(value, column)),
             };
             match parsed {
                 Ok(value) => values.push(value),

@@ -177,14 +177,14 @@ impl<'a> Analyzer<'a> {
     }
 
     fn value_for(&mut self, to: &Destination, column: usize, value: Expr) -> Result<Expr> {
-        let crate::TableColumn { name, ty, .. } =
+        let crate::TableColumn { name, ty, modifier, .. } =
             to.table.columns.get(column).ok_or_else(|| Error::internal("a column is missing"))?;
         if !stored::is_assignable(value.ty, *ty) {
             let message =
                 format!("column \"{name}\" has type {ty}, but its value has type {}", value.ty);
             return Err(Error::new(SqlState::DATATYPE_MISMATCH, message).with_hint("Add a cast."));
         }
-        let value = self.convert(value, *ty, Coercion::Assignment)?;
+        let value = self.convert_for(value, *ty, *modifier, Coercion::Assignment)?;
         require_ordinary_bounds(&value)?;
         Ok(value)
     }

@@ -114,6 +114,10 @@ fn set_precision(ty: Type, modifier: Modifier, rows: &mut Builder<'_>) {
         _ if ty.is_datetime() => {
             let digits = if ty == Type::DATE { 0 } else { modifier.time_precision().unwrap_or(6) };
             rows.set("datetime_precision", digits);
+            if let Some(fields) = modifier.interval_fields() {
+                let digits = modifier.time_precision().map(|digits| format!("({digits})"));
+                rows.set("interval_type", fields.to_uppercase() + &digits.unwrap_or_default());
+            }
         }
         _ => {}
     }
