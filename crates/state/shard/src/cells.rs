@@ -7,6 +7,7 @@
 mod scalar;
 
 use std::borrow::Cow;
+use std::collections::HashMap;
 use std::ops::Range;
 
 use breccia_store::RowRef;
@@ -22,6 +23,9 @@ use crate::row_format::SCALAR_COLUMN;
 /// The object from which the columns of a Redis collection are read, so that all are null.
 pub(crate) const NO_FIELDS: &[u8] = b"{}";
 
+/// The number of columns up to which comparing a name with each is faster than hashing it.
+const COMPARED_NAMES_MAX: usize = 32;
+
 /// Returns the JSON that holds the fields of a row. That is its value, unless the row is a Redis
 /// collection, whose value only describes the collection.
 #[must_use]
@@ -35,6 +39,8 @@ pub fn fields_of(table: TableId, row: RowRef<'_>) -> &[u8] {
 #[derive(Debug, Clone, Default)]
 pub struct CellReader {
     members: Vec<Member>,
+    /// The positions of the members that follow the first [`COMPARED_NAMES_MAX`].
+    later_members: HashMap<String, usize>,
     /// The positions of the members in previous objects.
     layout: Layout<Option<usize>>,
     /// One cell for each member.
@@ -92,6 +98,9 @@ impl CellReader {
 
     /// Adds a column after the others.
     pub fn push(&mut self, name: &str, column_type: ColumnType) {
+        if self.members.len() >= COMPARED_NAMES_MAX {
+            self.later_members.entry(name.to_owned()).or_insert(self.members.len());
+        }
         self.members.push(Member { name: name.to_owned(), column_type });
         self.cells.push(Cell::Null);
         self.layout = Layout::default();
@@ -100,6 +109,7 @@ impl CellReader {
     /// Keeps only the first `columns` columns.
     pub fn truncate(&mut self, columns: usize) {
         self.members.truncate(columns);
+        self.later_members.retain(|_, position| *position < columns);
         self.cells.truncate(columns);
         self.layout = Layout::default();
     }
@@ -161,14 +171,14 @@ impl CellReader {
     /// # Errors
     /// [`Malformed`] if the value is not a JSON object.
     pub fn scan(&mut self, value: &[u8]) -> Result<(), Malformed> {
-        let Self { members, layout, cells, texts, needs_plain_integers } = self;
+        let Self { members, later_members, layout, cells, texts, needs_plain_integers } = self;
         cells.fill(Cell::Null);
         texts.clear();
         let mut json = Scanner::new(value)?;
         let mut rest = json.open_object()?;
         let mut place = 0;
-        while let Some(at) =
-            json.next_member(&mut rest, place, layout, |name| position(members, name))?
+        while let Some(at) = json
+            .next_member(&mut rest, place, layout, |name| position(members, later_members, name))?
         {
             place += 1;
             let wanted = at.and_then(|at| Some((members.get(at)?, cells.get_mut(at)?)));
@@ -256,13 +266,20 @@ impl Member {
 }
 
 /// The index of the member with this name.
-fn position(members: &[Member], name: Text<'_>) -> Result<Option<usize>, Malformed> {
-    for (at, member) in members.iter().enumerate() {
+fn position(
+    members: &[Member],
+    later_members: &HashMap<String, usize>,
+    name: Text<'_>,
+) -> Result<Option<usize>, Malformed> {
+    for (at, member) in members.iter().take(COMPARED_NAMES_MAX).enumerate() {
         if name.is(&member.name)? {
             return Ok(Some(at));
         }
     }
-    Ok(None)
+    if later_members.is_empty() {
+        return Ok(None);
+    }
+    Ok(later_members.get(&*name.unescaped()?).copied())
 }
 
 /// Reads the value of a member whose type is declared.
@@ -366,6 +383,19 @@ mod tests {
                 }
             }
         }
+    }
+
+    #[test]
+    fn a_wide_reader_finds_members_in_any_order_and_spelling() {
+        let names = Vec::from_iter((0..400).map(|at| format!("c{at}")));
+        let mut reader = CellReader::new(names.iter().map(|it| (it.as_str(), ColumnType::Integer)));
+        let row = br#"{"c399":1,"other":2,"\u0063100":3,"c31":4,"c32":5}"#;
+        reader.read(row).expect("fits");
+        assert_eq!([399, 100, 31, 32].map(|at| reader.cell(at)), [1, 3, 4, 5].map(Cell::Integer));
+        reader.truncate(100);
+        reader.push("other", ColumnType::Integer);
+        reader.read(row).expect("fits");
+        assert_eq!(reader.cell(100), Cell::Integer(2));
     }
 
     #[test]
