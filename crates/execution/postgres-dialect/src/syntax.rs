@@ -1,12 +1,10 @@
 //! The tokens of a statement, and the grammar of queries.
-//!
-//! The tokens come from `sqlparser`, but the grammar is PostgreSQL's alone. The library's parser
-//! accepts other dialects' clauses, keeps no position for operators, and builds a tree as deep as a
-//! list of conditions is long.
 
 pub(crate) mod ast;
 mod calls;
 pub(crate) mod ddl;
+mod escapes;
+mod lexer;
 mod operands;
 mod operators;
 mod parser;

@@ -164,7 +164,7 @@ impl Literals {
 
 fn scalar(literal: &Literal<'_>, is_negated: bool, context: &Context) -> Option<Value> {
     if literal.ty == Type::UNKNOWN {
-        return Some(Value::from(&*literal.content()));
+        return Some(Value::from(&*literal.content));
     }
     let negated = is_negated.then(|| format!("-{}", literal.source));
     let (value, ty) = number_value(negated.as_deref().unwrap_or(literal.source), context).ok()?;

@@ -76,7 +76,7 @@ impl<'a> Lifting<'a> {
         let literal = self.shape.literals.get(index)?;
         let is_same = literal.items.is_empty()
             && (literal.ty == Type::UNKNOWN) == matches!(*node.kind, Kind::String(_))
-            && literal.content() == content;
+            && literal.content == content;
         is_same.then_some((index, is_negated))
     }
 
@@ -85,7 +85,7 @@ impl<'a> Lifting<'a> {
         let index = *self.candidates.get(&nodes.first()?.position.0)?;
         let items = &self.shape.literals.get(index)?.items;
         let are_same = nodes.iter().zip(items).all(|(node, item)| {
-            matches!(&*node.kind, Kind::Number(it) | Kind::String(it) if item.content() == **it)
+            matches!(&*node.kind, Kind::Number(it) | Kind::String(it) if item.content == **it)
         });
         (are_same && items.len() == nodes.len()).then_some(index)
     }

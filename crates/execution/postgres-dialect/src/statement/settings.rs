@@ -93,7 +93,7 @@ pub(super) fn value(parser: &mut Parser<'_>) -> Result<String> {
     if matches!(parser.peek(), "+" | "-") {
         let sign = parser.advance().trim_start_matches('+');
         let digits = parser.take(TokenKind::Number).ok_or_else(|| parser.unexpected())?;
-        return Ok(format!("{sign}{digits}"));
+        return Ok(if digits == "0" { digits.to_owned() } else { format!("{sign}{digits}") });
     }
     match parser.take(TokenKind::String).or_else(|| parser.take(TokenKind::Number)) {
         Some(literal) => Ok(literal.to_owned()),

@@ -1,11 +1,11 @@
-//! Separates the literals of a statement from the rest of its text, in one pass without tokens.
-//!
-//! The scanner gives up on any spelling that is unusual. A mistake about what is a literal does no
-//! harm, because a literal may vary only if the parser has found it too.
+//! Separates the literals of a statement from the rest of its text, without parsing it.
 
 use std::borrow::Cow;
 
 use breccia_postgres_values::Type;
+
+use super::TokenKind;
+use super::lexer::{Lexeme, Lexer};
 
 /// The size of a text that has a shape. It bounds the time that a scan and its conversions take.
 pub const SHAPE_BYTES_MAX: usize = 64 << 10;
@@ -37,34 +37,29 @@ pub(crate) struct Literal<'a> {
     pub(crate) start: usize,
     /// The spelling. A number includes its sign only if it is an item of a list.
     pub(crate) source: &'a str,
+    /// A string without its quotes and escapes, or a number as its token has it, with the sign of
+    /// `source`. Empty for a list.
+    pub(crate) content: Cow<'a, str>,
     /// `unknown` for a string. A list has the widest type of its items.
     pub(crate) ty: Type,
     /// Empty unless this is a list.
     pub(crate) items: Vec<Self>,
 }
 
-struct Scanner<'a> {
-    text: &'a str,
-    offset: usize,
-}
-
 impl<'a> Shape<'a> {
-    /// Returns `None` unless the text looks like a single query or write in an ordinary spelling.
+    /// Returns `None` unless the text looks like a single query or write with ordinary numbers.
     #[must_use]
     pub fn scan(text: &'a str) -> Option<Self> {
         if text.len() > SHAPE_BYTES_MAX {
             return None;
         }
-        let mut scanner = Scanner { text, offset: 0 };
-        scanner.skip_blanks()?;
-        let start = scanner.offset;
-        let first = scanner.take_while(is_in_word);
-        let is_first = |word: &&str| word.eq_ignore_ascii_case(first);
+        let mut lexer = Lexer::new(text);
+        let first = lexer.read().ok()??;
+        let is_first = |word: &&str| is_symbol(&first, word);
         let starts_as_write = WRITE_WORDS.iter().any(is_first);
-        if !starts_as_write && !QUERY_WORDS.iter().any(is_first) && scanner.peek() != b'(' {
+        if !starts_as_write && !QUERY_WORDS.iter().any(is_first) && !is_first(&"(") {
             return None;
         }
-        scanner.offset = start;
         let mut shape = Self {
             outline: Vec::new(),
             starts_as_write,
@@ -72,40 +67,97 @@ impl<'a> Shape<'a> {
             literals: Vec::new(),
             parameters: 0,
         };
-        let mut end = start;
-        while !scanner.is_at_end() && scanner.peek() != b';' {
-            scanner.token(&mut shape)?;
-            end = scanner.offset;
-            scanner.skip_blanks()?;
+        let mut end = first.bytes.end;
+        while let Some(lexeme) = lexer.read().ok()?.filter(|it| !is_symbol(it, ";")) {
+            end = lexeme.bytes.end;
+            shape.add(lexeme, &mut lexer)?;
         }
-        while scanner.eat(b';') {
-            scanner.skip_blanks()?;
+        while let Some(lexeme) = lexer.read().ok()? {
+            is_symbol(&lexeme, ";").then_some(())?;
         }
+        let mut copied = first.bytes.start;
         // A caller appends whatever else identifies a plan.
-        shape.outline.reserve(end - start + 128);
-        let mut copied = start;
+        shape.outline.reserve(end - copied + 128);
         for literal in &shape.literals {
             shape.outline.extend_from_slice(text.as_bytes().get(copied..literal.start)?);
             shape.outline.push(literal.marker());
             copied = literal.start + literal.source.len();
         }
         shape.outline.extend_from_slice(text.as_bytes().get(copied..end)?);
-        scanner.is_at_end().then_some(shape)
+        Some(shape)
+    }
+
+    fn add(&mut self, lexeme: Lexeme<'a>, lexer: &mut Lexer<'a>) -> Option<()> {
+        match lexeme.kind {
+            TokenKind::Number | TokenKind::String => {
+                self.literals.push(Literal::new(self.text, lexeme)?);
+            }
+            TokenKind::Parameter => {
+                let number: u16 = lexeme.text.get(1..)?.parse().ok()?;
+                self.parameters = self.parameters.max(number.into());
+            }
+            TokenKind::Word if is_symbol(&lexeme, "in") => {
+                self.literals.extend(Literal::list(self.text, lexer));
+            }
+            _ => {}
+        }
+        Some(())
     }
 }
 
 impl<'a> Literal<'a> {
-    /// Returns a string without its quotes and escapes, or the digits of a number.
-    pub(crate) fn content(&self) -> Cow<'a, str> {
-        let Some((prefix, rest)) = self.source.split_once('\'') else { return self.source.into() };
-        let mut content = Cow::Borrowed(rest.strip_suffix('\'').unwrap_or(rest));
-        if content.contains('\'') {
-            content = content.replace("''", "'").into();
+    fn new(text: &'a str, lexeme: Lexeme<'a>) -> Option<Self> {
+        let ty = match lexeme.kind {
+            TokenKind::String => Type::UNKNOWN,
+            TokenKind::Number => number_type(&lexeme.text)?,
+            _ => return None,
+        };
+        let start = lexeme.bytes.start;
+        let source = text.get(lexeme.bytes)?;
+        Some(Self { start, source, content: lexeme.text, ty, items: Vec::new() })
+    }
+
+    /// Reads several numbers or several strings in parentheses, and stops before the closing one.
+    /// Consumes nothing if there is no such list.
+    fn list(text: &'a str, lexer: &mut Lexer<'a>) -> Option<Self> {
+        let mut ahead = *lexer;
+        let mut items = Vec::new();
+        let mut separator = "(";
+        let mut after_items = ahead;
+        let closing = loop {
+            let next = ahead.read().ok()??;
+            if !is_symbol(&next, separator) {
+                break next;
+            }
+            separator = ",";
+            items.push(Self::item(text, &mut ahead)?);
+            after_items = ahead;
+        };
+        let [first, .., last] = items.as_slice() else { return None };
+        let start = first.start;
+        let source = text.get(start..last.start + last.source.len())?;
+        let ty = items.iter().map(|item| item.ty).max_by_key(|ty| rank(*ty))?;
+        let is_mixed = ty == Type::UNKNOWN && items.iter().any(|item| item.ty != ty);
+        if is_mixed || !is_symbol(&closing, ")") {
+            return None;
         }
-        if !prefix.is_empty() {
-            content = content.replace(r"\\", r"\").into();
+        *lexer = after_items;
+        Some(Self { start, source, content: "".into(), ty, items })
+    }
+
+    fn item(text: &'a str, lexer: &mut Lexer<'a>) -> Option<Self> {
+        let first = lexer.read().ok()??;
+        if !is_symbol(&first, "-") {
+            return Self::new(text, first);
         }
-        content
+        let is_adjacent = |it: &Lexeme<'_>| it.bytes.start == first.bytes.end;
+        let number =
+            lexer.read().ok()?.filter(|it| it.kind == TokenKind::Number && is_adjacent(it))?;
+        let signed = format!("-{}", number.text).into();
+        Self::new(
+            text,
+            Lexeme { text: signed, bytes: first.bytes.start..number.bytes.end, ..number },
+        )
     }
 
     fn marker(&self) -> u8 {
@@ -113,165 +165,24 @@ impl<'a> Literal<'a> {
     }
 }
 
-impl<'a> Scanner<'a> {
-    /// Consumes a word, a literal, a quoted name, a parameter or any other character.
-    fn token(&mut self, shape: &mut Shape<'a>) -> Option<()> {
-        if self.is_at_literal() {
-            shape.literals.push(self.literal()?);
-        } else if self.eat(b'"') {
-            self.take_while(|byte| byte != b'"');
-            self.eat(b'"').then_some(())?;
-        } else if self.eat(b'$') {
-            let number: u16 = self.take_while(is_in_word).parse().ok()?;
-            shape.parameters = shape.parameters.max(number.into());
-        } else if is_in_word(self.peek()) {
-            let word = self.take_while(is_in_word);
-            // A prefix changes the meaning of the string's backslashes.
-            if self.peek() == b'\'' {
-                return None;
-            }
-            let after_word = self.offset;
-            if word.eq_ignore_ascii_case("in") {
-                match self.list() {
-                    Some(list) => shape.literals.push(list),
-                    None => self.offset = after_word,
-                }
-            }
-        } else if self.rest().starts_with(b"&'") {
-            // This can be the prefix `U&`.
-            return None;
-        } else {
-            self.offset += 1;
-        }
-        Some(())
-    }
-
-    /// Consumes several numbers or several strings in parentheses.
-    fn list(&mut self) -> Option<Literal<'a>> {
-        let mut items = Vec::new();
-        let mut separator = b'(';
-        while self.eat_after_spaces(separator) {
-            separator = b',';
-            self.take_while(is_space);
-            items.push(self.literal()?);
-        }
-        let [first, .., last] = items.as_slice() else { return None };
-        let start = first.start;
-        let source = self.text.get(start..last.start + last.source.len())?;
-        let ty = items.iter().map(|item| item.ty).max_by_key(|ty| rank(*ty))?;
-        let is_mixed = ty == Type::UNKNOWN && items.iter().any(|item| item.ty != ty);
-        (self.eat(b')') && !is_mixed).then_some(Literal { start, source, ty, items })
-    }
-
-    fn is_at_literal(&self) -> bool {
-        matches!(self.rest(), [b'0'..=b'9' | b'\'', ..] | [b'e' | b'E', b'\'', ..])
-    }
-
-    fn literal(&mut self) -> Option<Literal<'a>> {
-        let start = self.offset;
-        let ty = match self.rest() {
-            [b'0'..=b'9', ..] | [b'-', b'0'..=b'9', ..] => self.number(),
-            [b'\'', ..] | [b'e' | b'E', b'\'', ..] => self.string().map(|()| Type::UNKNOWN),
-            _ => None,
-        }?;
-        Some(Literal { start, source: self.text.get(start..self.offset)?, ty, items: Vec::new() })
-    }
-
-    fn number(&mut self) -> Option<Type> {
-        let is_digit = |byte: u8| byte.is_ascii_digit();
-        let start = self.offset;
-        self.eat(b'-');
-        self.take_while(is_digit);
-        if self.eat(b'.') {
-            self.take_while(is_digit);
-        }
-        if self.eat(b'e') || self.eat(b'E') {
-            self.offset += usize::from(matches!(self.peek(), b'+' | b'-'));
-            (1..=EXPONENT_DIGITS_MAX).contains(&self.take_while(is_digit).len()).then_some(())?;
-        }
-        if is_in_word(self.peek()) || self.peek() == b'.' {
-            return None;
-        }
-        Some(match self.text.get(start..self.offset)?.parse::<i64>() {
-            Ok(number) if i32::try_from(number).is_ok() => Type::INT4,
-            Ok(_) => Type::INT8,
-            Err(_) => Type::NUMERIC,
-        })
-    }
-
-    /// Of the escapes of `E'…'`, only `\\` is accepted, because drivers write no others.
-    fn string(&mut self) -> Option<()> {
-        let has_escapes = self.peek() != b'\'';
-        self.offset += 1 + usize::from(has_escapes);
-        loop {
-            self.take_while(|byte| byte != b'\'' && !(has_escapes && byte == b'\\'));
-            match self.rest() {
-                [b'\'', b'\'', ..] | [b'\\', b'\\', ..] => self.offset += 2,
-                _ => return self.eat(b'\'').then_some(()),
-            }
-        }
-    }
-
-    /// Consumes spaces and comments. Gives up on a comment that is nested or has no end.
-    fn skip_blanks(&mut self) -> Option<()> {
-        loop {
-            match self.rest() {
-                [byte, ..] if is_space(*byte) => self.offset += 1,
-                [b'-', b'-', ..] => {
-                    self.take_while(|byte| !matches!(byte, b'\n' | b'\r'));
-                }
-                [b'/', b'*', ..] => {
-                    let rest = self.text.get(self.offset + 2..)?;
-                    let comment = rest.get(..rest.find("*/")? + 2)?;
-                    if comment.contains("/*") {
-                        return None;
-                    }
-                    self.offset += 2 + comment.len();
-                }
-                _ => return Some(()),
-            }
-        }
-    }
-
-    /// `test` must treat all bytes outside ASCII alike.
-    fn take_while(&mut self, test: impl Fn(u8) -> bool) -> &'a str {
-        let start = self.offset;
-        let rest = self.rest();
-        self.offset += rest.iter().position(|byte| !test(*byte)).unwrap_or(rest.len());
-        self.text.get(start..self.offset).unwrap_or_default()
-    }
-
-    fn eat_after_spaces(&mut self, byte: u8) -> bool {
-        self.take_while(is_space);
-        self.eat(byte)
-    }
-
-    fn eat(&mut self, byte: u8) -> bool {
-        let is_next = self.peek() == byte;
-        self.offset += usize::from(is_next);
-        is_next
-    }
-
-    /// Returns zero at the end.
-    fn peek(&self) -> u8 {
-        self.text.as_bytes().get(self.offset).copied().unwrap_or(0)
-    }
-
-    fn rest(&self) -> &'a [u8] {
-        self.text.as_bytes().get(self.offset..).unwrap_or_default()
-    }
-
-    fn is_at_end(&self) -> bool {
-        self.offset >= self.text.len()
-    }
+/// Whether a token is this keyword or symbol.
+fn is_symbol(lexeme: &Lexeme<'_>, symbol: &str) -> bool {
+    !matches!(lexeme.kind, TokenKind::String | TokenKind::Quoted)
+        && lexeme.text.eq_ignore_ascii_case(symbol)
 }
 
-fn is_in_word(byte: u8) -> bool {
-    byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'$' | 0x80..)
-}
-
-fn is_space(byte: u8) -> bool {
-    matches!(byte, b' ' | b'\t' | b'\n' | b'\r')
+/// Returns `None` for a number that is slow to expand, or is large and not in plain decimal.
+fn number_type(digits: &str) -> Option<Type> {
+    match digits.parse::<i64>() {
+        Ok(number) if i32::try_from(number).is_ok() => Some(Type::INT4),
+        Ok(_) => Some(Type::INT8),
+        Err(_) => {
+            let (mantissa, exponent) = digits.split_once(['e', 'E']).unwrap_or((digits, ""));
+            let is_plain = mantissa.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'.' | b'-'));
+            let is_short = exponent.trim_start_matches(['+', '-']).len() <= EXPONENT_DIGITS_MAX;
+            (is_plain && is_short).then_some(Type::NUMERIC)
+        }
+    }
 }
 
 fn rank(ty: Type) -> u8 {

@@ -81,6 +81,8 @@ fn a_shared_plan_with_its_literals_equals_the_plan_of_the_text() {
         "{/* a */|-- b\n}select s from t where id = -{1|2}{; -- c|/* d */}",
         "select 'é' from t where s = {'a'|'it''s'} and n > {1.5|2e3} limit {1|2} offset {3|0}",
         r"select from t where s like {'a%'|E'b\\%'} and at < {'2020-01-01'|'today'}",
+        "select from t where n = .{1|2} and s = 'a'\n{'b'|'c'} and id = {0x1f|1_000}",
+        r"select from t where s in ({'a', 'b'|$$'$$, E'\'\v', /* /* */ */ U&'!0061' uescape '!'})",
         "select from t where id in ({1, 2|3,-4 , 5}) and s not in ({'a', 'b'|'c','d','e'})",
         "select from t where n in ({1, 2.5|0.5, 9000000000, 1}) or {'1'|'2'} in ({1,2|3,4,5})",
         "select from t where id in ({1|2}, null, small) or id = any (array[{1|2}, {3|4}, null])",
@@ -132,10 +134,8 @@ fn texts_whose_analysis_or_conversion_could_differ_share_no_plan() {
         "select from t where id = {'1'|'x'}",
         "select from t where id = -{9000000000|2147483648}",
         "select from t where id in ({1, 2|1, 2.5})",
-        "select from t where n = .{1|2}",
         "select from t where n = {'1'|'1e131071'}",
         "select from t where j = {'1'|'[1e131071]'}",
-        "select from t where s = 'a'\n{'b'|'c'}",
         "select from t where at > now() - interval {'1'|'2'} day",
         "select from t where substring({1|2}::text for 1) = s",
         "select from t where at > 'epoch' and id = {1|2} order by at - 'now'",
@@ -150,23 +150,20 @@ fn texts_whose_analysis_or_conversion_could_differ_share_no_plan() {
 }
 
 #[test]
-fn commands_scripts_and_unusual_spellings_have_no_shape() {
+fn commands_scripts_and_unusual_numbers_have_no_shape() {
     for sql in [
         "",
         "begin",
         "explain select 1",
         "select 1; select 2",
-        "select $$a$$",
         "select $70000",
-        r"select E'\''",
-        r"select U&'\0061'",
         "select x'1'",
-        "select 0x1f",
-        "select 1_000",
+        "select 0x1ffffffff",
+        "select 9_000_000_000",
         "select 1e131071",
         "select 'a",
         "select \"a",
-        "select 1 /* /* */ */",
+        "select 1 /* /* */",
         "select 1 /*/",
     ] {
         assert!(Shape::scan(sql).is_none(), "{sql}");
