@@ -25,7 +25,7 @@ const FILES: [&str; 18] = [
 ];
 
 /// The messages that REST and `--json` serialize as JSON, under their protobuf field names.
-const AS_JSON: [&str; 88] = [
+const AS_JSON: [&str; 89] = [
     "NodeStatus",
     "MemoryStatus",
     "ShardStatus",
@@ -106,6 +106,7 @@ const AS_JSON: [&str; 88] = [
     "TableSchema",
     "SchemaColumn",
     "SchemaCheck",
+    "SchemaUnique",
     "TableIndex",
     "CreateIndexResponse",
     "ListIndexesResponse",

@@ -188,7 +188,7 @@ pub use table::Table;
 pub use tables::StoredSchema;
 pub use tables::{
     CreateTable, DescribeSchema, DropTable, ListTables, OpenTable, SchemaCheck, SchemaColumn,
-    SetColumns, TableDescription, TableSchema,
+    SchemaUnique, SetColumns, TableDescription, TableSchema,
 };
 pub use transact::Transact;
 pub use transaction::{RunTransaction, Transaction};

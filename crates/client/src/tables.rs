@@ -8,7 +8,7 @@ use crate::request::{Caller, Operation, ReadOperation, Request};
 use crate::retry::Repetition;
 use crate::table::Table;
 
-pub use breccia_api::v1::{SchemaCheck, SchemaColumn, TableSchema};
+pub use breccia_api::v1::{SchemaCheck, SchemaColumn, SchemaUnique, TableSchema};
 
 /// The id, name and options of a table.
 pub type TableDescription = breccia_types::Table;

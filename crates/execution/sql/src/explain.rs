@@ -1,11 +1,12 @@
 //! `explain` and `explain analyze`, which show where each part of a query runs.
 
+use std::future::ready;
 use std::sync::Arc;
 
 use datafusion::arrow::array::{RecordBatch, StringArray};
 use datafusion::arrow::datatypes::{DataType, Field, Schema};
 use datafusion::physical_plan::display::DisplayableExecutionPlan;
-use futures::stream::{self, StreamExt};
+use futures::stream::{self, StreamExt, TryStreamExt};
 
 use crate::error::SqlError;
 use crate::query::{Answer, Planned, Report, StageReport};
@@ -31,13 +32,15 @@ pub(crate) async fn answer(
     let short_route = planned.short_route.clone();
     let gatherer = Arc::clone(&planned.gatherer);
     let rest = match how {
-        Explain::Plan => DisplayableExecutionPlan::new(rest.as_ref()),
+        Explain::Plan => DisplayableExecutionPlan::new(rest.as_ref()).indent(false).to_string(),
         Explain::Analyze => {
-            planned.discard_rows(workers).await?;
-            DisplayableExecutionPlan::with_metrics(rest.as_ref())
+            let batches = planned.answer(workers)?.batches;
+            let count = batches.try_fold(0, |sum, batch| ready(Ok(sum + batch.num_rows()))).await?;
+            let plan = DisplayableExecutionPlan::with_metrics(rest.as_ref());
+            format!("{}the result has {count} rows", plan.indent(false))
         }
     };
-    let mut parts = vec![("this node".to_owned(), rest.indent(false).to_string())];
+    let mut parts = vec![("this node".to_owned(), rest)];
     let reports = report.stages();
     for stage in stages {
         let mut text = stage.to_string();

@@ -103,6 +103,9 @@ fn describe_typed(mut facts: TableView, schema: TableSchema) -> Result<()> {
     if !schema.shard_key.is_empty() {
         facts.row(["shard key".to_owned(), schema.shard_key.join(", ")]);
     }
+    for unique in schema.uniques {
+        facts.row(["unique".to_owned(), format!("{}: {}", unique.name, unique.columns.join(", "))]);
+    }
     for check in schema.checks {
         facts.row(["check".to_owned(), format!("{}: {}", check.name, check.sql)]);
     }

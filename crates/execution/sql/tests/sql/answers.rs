@@ -419,6 +419,8 @@ async fn explain_says_what_runs_where_and_analyze_what_it_took() {
     let plan = rows(&sql, &format!("explain analyze {query}")).await;
     let stage = plan[1]["plan"].as_str().unwrap();
     assert!(stage.contains("in 8 shards; ") && stage.contains(" bytes returned"), "{stage}");
+    let plan = rows(&sql, "explain analyze select * from flights limit 16").await;
+    assert!(plan[0]["plan"].as_str().unwrap().ends_with("\nthe result has 16 rows"), "{plan:?}");
 }
 
 #[tokio::test]

@@ -16,6 +16,11 @@ pub(super) fn describe(node: &Node, table: &Table) -> Option<v1::TableSchema> {
         .checks
         .iter()
         .map(|it| v1::SchemaCheck { name: it.name.clone(), sql: it.sql.clone() });
+    let uniques = schema.uniques.iter().map(|unique| {
+        let columns = unique.columns.iter().filter_map(|id| schema.column_with_id(*id));
+        let columns = columns.map(|column| column.name.clone()).collect();
+        v1::SchemaUnique { name: unique.name.clone(), columns }
+    });
     let change = match schema.change {
         None => "",
         Some(Change::Convert) => "convert",
@@ -29,6 +34,8 @@ pub(super) fn describe(node: &Node, table: &Table) -> Option<v1::TableSchema> {
         checks: checks.collect(),
         change: change.to_owned(),
         shard_key: shard_key.iter().map(|column| column.name.clone()).collect(),
+        uniques: uniques.collect(),
+        keys_follow_template: matches!(schema.key, Key::Template { .. }),
     })
 }
 

@@ -148,6 +148,22 @@ async fn parameters_restrict_what_is_read_and_appear_in_the_plan() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_stream_of_json_begins_with_its_columns_on_request() {
+    let server = start().await;
+    let head = r#"{"columns":[{"name":"n","type":"Int64"}]}"#;
+    for (accept, condition, expected) in [
+        (STREAMS[1], "_key = '1'", vec![head, r#"{"n":1}"#]),
+        (STREAMS[1], "n + 1 = 2", vec![head, r#"{"n":1}"#]),
+        (STREAMS[1], "n < 0", vec![head]),
+        (CSV, "_key = '1'", vec!["n", "1"]),
+    ] {
+        let query = json!({ "sql": format!("select n from t where {condition}"), "columns": true });
+        let answer = send(&server, accept, query).await;
+        assert_eq!(answer.text().lines().collect::<Vec<_>>(), expected, "{condition}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_short_path_returns_the_same_response_in_every_format() {
     let server = start().await;
     for accept in STREAMS.into_iter().chain([JSON.1]) {

@@ -113,3 +113,19 @@ async fn the_statements_of_a_request_are_one_transaction() -> anyhow::Result<()>
     assert_eq!(client.execute("delete from t where n = 3").await?.count, 1);
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_list_by_name_has_the_table_with_its_unique_constraints_and_its_copies() {
+    let server = Running::start().await;
+    for sql in [CREATE, "alter table t add unique (n, id)", "create table t2 (id int)"] {
+        server.post(PATH, &json!({ "sql": sql })).await.ok();
+    }
+    let staged = server.post("/v1/tables/t/stage", &json!({})).await;
+    assert!(staged.status < 300, "{}", staged.text());
+    let listed = server.get("/v1/tables?name=t").await.ok();
+    let tables = listed["tables"].as_array().expect("tables");
+    assert_eq!(tables.iter().map(|it| it["name"].clone()).collect::<Vec<_>>(), ["t", "t:next"]);
+    let uniques = json!([{ "name": "t_n_id_key", "columns": ["n", "id"] }]);
+    assert_eq!(tables[0]["schema"]["uniques"], uniques);
+    assert_eq!(server.get("/v1/tables?name=none").await.ok()["tables"], json!([]));
+}

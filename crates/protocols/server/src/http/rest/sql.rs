@@ -51,6 +51,8 @@ pub(super) struct QueryBody {
     #[serde(default)]
     summary: bool,
     #[serde(default)]
+    columns: bool,
+    #[serde(default)]
     csv: CsvParam,
 }
 
@@ -100,6 +102,7 @@ pub(super) async fn query(
         has_trailers: version >= Version::HTTP_2
             || headers.get(header::TE).is_some_and(names_trailers),
         has_summary: body.summary,
+        has_columns: body.columns && media_type == NDJSON,
     });
     let within = query.asked.within;
     if let Some(result) = ShortResult::of(&app.sql, app.node.clone(), &mut query).await {
@@ -163,10 +166,14 @@ async fn document(mut events: Events, mut rows: Buffer) -> Result<Response, SqlE
 
 /// The text before the rows of a document.
 fn document_head(columns: Vec<Column>) -> Result<String, RequestError> {
+    Ok(format!(r#"{{"columns":{},"rows":["#, columns_array(columns)?))
+}
+
+/// The names and types of a result's columns, as JSON.
+fn columns_array(columns: Vec<Column>) -> Result<String, RequestError> {
     let body = |Column { name, data_type }| ColumnBody { name, r#type: data_type };
     let columns: Vec<_> = columns.into_iter().map(body).collect();
-    let columns = serde_json::to_string(&columns).map_err(RequestError::internal)?;
-    Ok(format!(r#"{{"columns":{columns},"rows":["#))
+    serde_json::to_string(&columns).map_err(RequestError::internal)
 }
 
 /// The text after the rows of a document.

@@ -6,6 +6,7 @@ use axum::Json;
 use axum::http::StatusCode;
 use breccia_api::{millis, v1};
 use breccia_node::{Named, Node};
+use breccia_types::table::live_name;
 use breccia_types::{Column, RequestError, Retention, Table, TableOptions};
 use serde::{Deserialize, Serialize};
 
@@ -141,8 +142,21 @@ pub(super) struct TablesBody {
     tables: Vec<TableBody>,
 }
 
-pub(super) async fn list(Reading(app): Reading) -> Result<Json<TablesBody>, Problem> {
-    let tables = app.node.tables().await?;
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct ListParams {
+    /// Restricts the list to this table and its copies.
+    name: Option<String>,
+}
+
+pub(super) async fn list(
+    Reading(app): Reading,
+    Params(params): Params<ListParams>,
+) -> Result<Json<TablesBody>, Problem> {
+    let mut tables = app.node.tables().await?;
+    if let Some(name) = params.name.as_deref() {
+        tables.retain(|table| table.name == name || live_name(&table.name) == Some(name));
+    }
     Ok(Json(TablesBody {
         tables: tables.iter().map(|table| TableBody::of(&app.node, table)).collect(),
     }))

@@ -18,9 +18,9 @@ use http_body_util::StreamBody;
 use serde_json::{Value, json};
 use tokio::time::{Instant, timeout_at};
 
-use super::{ARROW, CoverageBody, Events, NDJSON, problem};
+use super::{ARROW, CoverageBody, Events, NDJSON, columns_array, problem};
 use crate::http::limits::QUERY_JSON_BYTES_MAX;
-use crate::http::sql::{End, Event};
+use crate::http::sql::{Column, End, Event};
 
 /// The trailer with the coverage. It is also a header if the whole result was held back.
 const COVERAGE: &str = "breccia-coverage";
@@ -40,6 +40,8 @@ pub(super) struct StreamOptions {
     pub(super) has_trailers: bool,
     /// Whether the body ends with a line of JSON that has the coverage or the error.
     pub(super) has_summary: bool,
+    /// Whether the body begins with a line of JSON that has the columns.
+    pub(super) has_columns: bool,
 }
 
 /// Aborts a stream that failed, so that it does not look complete.
@@ -55,7 +57,10 @@ impl StreamOptions {
         mut events: Events,
         mut held: Buffer,
     ) -> Result<Response, SqlError> {
-        let notes = notes_of(&mut events).await?;
+        let (columns, notes) = planned(&mut events).await?;
+        if self.has_columns {
+            held.push(format!("{{\"columns\":{}}}\n", columns_array(columns)?).into()).await?;
+        }
         let next = self.hold(&mut events, &mut held).await?;
         let mut headers = match &next {
             Some(Event::End(end)) => coverage_of(end),
@@ -132,17 +137,16 @@ impl StreamOptions {
     }
 }
 
-/// Waits until the query has been planned, and returns its notes if it has any.
-async fn notes_of(events: &mut Events) -> Result<Option<HeaderValue>, SqlError> {
+/// Waits until the query has been planned, and returns its columns, and its notes if it has any.
+async fn planned(events: &mut Events) -> Result<(Vec<Column>, Option<HeaderValue>), SqlError> {
     while let Some(event) = events.next().await {
-        match event? {
-            Event::Columns { notes, .. } if notes.is_empty() => break,
-            Event::Columns { notes, .. } => return Ok(json!(notes).to_string().parse().ok()),
-            // Only progress is reported before the columns.
-            _ => {}
+        // Only progress is reported before the columns.
+        if let Event::Columns { columns, notes } = event? {
+            let notes = (!notes.is_empty()).then(|| json!(notes).to_string());
+            return Ok((columns, notes.and_then(|notes| notes.parse().ok())));
         }
     }
-    Ok(None)
+    Ok((Vec::new(), None))
 }
 
 /// The error for a partial result whose client would not notice that rows are missing.
