@@ -12,6 +12,7 @@ mod locking;
 mod queries;
 mod select;
 mod sources;
+mod views;
 mod windows;
 pub(crate) mod writes;
 
@@ -21,6 +22,7 @@ mod comparisons;
 mod containers;
 mod expressions;
 mod overloads;
+mod own;
 pub(crate) mod stored;
 
 #[cfg(test)]

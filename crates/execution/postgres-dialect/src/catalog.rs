@@ -49,6 +49,16 @@ pub struct Catalog {
     /// The indexes and sequences that have the same preferred name, by that name.
     namesakes: BTreeMap<String, Vec<Namesake>>,
     rows: cache::Cache,
+    unlisted: Unlisted,
+}
+
+/// The objects that a query can name, but that the system tables omit.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Unlisted {
+    /// The previous copies of tables, with names such as `t:previous`.
+    pub previous_copies: Vec<Arc<UserTable>>,
+    /// The names of the reduce functions that are deployed.
+    pub aggregates: Vec<String>,
 }
 
 /// An index or a sequence whose preferred name is also that of another.
@@ -97,6 +107,22 @@ impl Catalog {
         }
         catalog.tables = tables;
         catalog
+    }
+
+    /// Adds the objects that only queries can name.
+    #[must_use]
+    pub fn with_unlisted(self, unlisted: Unlisted) -> Self {
+        Self { unlisted, ..self }
+    }
+
+    /// Returns the objects that only queries can name.
+    #[must_use]
+    pub fn unlisted(&self) -> &Unlisted {
+        &self.unlisted
+    }
+
+    pub(crate) fn previous_copy(&self, name: &str) -> Option<&Arc<UserTable>> {
+        self.unlisted.previous_copies.iter().find(|copy| copy.name == name)
     }
 
     fn unused_name(&self, preferred: &str, oid: u32) -> String {

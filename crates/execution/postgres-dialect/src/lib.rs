@@ -15,6 +15,7 @@ pub mod tree;
 
 pub mod catalog;
 pub mod ddl;
+pub mod own;
 
 pub mod evaluate;
 pub mod explain;
@@ -24,7 +25,7 @@ pub mod translate;
 pub mod write;
 
 pub use analyze::{Analyzed, analyze};
-pub use catalog::{Catalog, Scope, Session, SystemTable, TableColumn, UserTable};
+pub use catalog::{Catalog, Scope, Session, SystemTable, TableColumn, Unlisted, UserTable};
 pub use evaluate::{Environment, evaluate};
 pub use local::Budget;
 pub use statement::{Statement, parse};

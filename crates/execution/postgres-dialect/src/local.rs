@@ -62,7 +62,11 @@ pub trait Budget {
 
 /// Returns whether [`run`] supports the query. Other queries are offered to [`execute`].
 pub fn can_run(analyzed: &Analyzed) -> bool {
-    analyzed.tables.is_empty()
+    analyzed.tables.is_empty() && {
+        let mut survey = reads::Survey::default();
+        survey.query(&analyzed.query);
+        !survey.needs_engine()
+    }
 }
 
 /// Runs the query on the calling thread, and returns its rows. Everything that was charged is

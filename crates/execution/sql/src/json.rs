@@ -3,26 +3,20 @@
 pub(crate) mod arrays;
 pub(crate) mod implicit;
 pub(crate) mod operators;
-mod path;
 
-use std::borrow::Cow;
 use std::sync::Arc;
 
-use breccia_types::json::find;
-use breccia_types::json::{Number, Value};
-use breccia_types::reduce::FieldPath;
+use breccia_postgres_dialect::own::json::{boolean, float, integer};
+use breccia_postgres_dialect::own::path::Path;
+use breccia_postgres_values::Error;
 use datafusion::arrow::array::{
-    ArrayRef, AsArray, BooleanArray, Float64Array, Int64Array, StringArray, StringBuilder,
+    ArrayRef, AsArray, BooleanArray, Float64Array, Int64Array, StringArray,
 };
 use datafusion::arrow::datatypes::DataType;
-use datafusion::common::{Result, ScalarValue, exec_err};
+use datafusion::common::{DataFusionError, Result, ScalarValue, exec_err};
 use datafusion::logical_expr::{ColumnarValue, ScalarUDF, Volatility, create_udf};
 
-use self::path::{Step, is_json_path, value_at};
-
-/// `json_text(value, path)` and its siblings return the scalar at a path in a JSON document, or
-/// null if it is missing or has another type. The path is a dot-separated list of names, a JSON
-/// pointer, or a JSONPath. An empty path means the whole document.
+/// `json_text(value, path)` and its siblings.
 pub(crate) fn functions() -> impl Iterator<Item = Arc<ScalarUDF>> {
     let all = [
         ("json_text", DataType::Utf8, Kind::Text),
@@ -47,91 +41,42 @@ enum Kind {
 impl Kind {
     fn invoke(self, name: &str, args: &[ColumnarValue]) -> Result<ColumnarValue> {
         let (documents, path) = arguments(name, args)?;
-        Ok(ColumnarValue::Array(self.get(&documents, &path)))
+        self.get(&documents, &path).map(ColumnarValue::Array).map_err(failed)
     }
 
-    fn get(self, documents: &ArrayRef, path: &[String]) -> ArrayRef {
-        let found = documents
-            .as_string::<i32>()
-            .iter()
-            .map(|document| find(document?.as_bytes(), path).ok()?);
-        match self {
+    fn get(self, documents: &ArrayRef, path: &Path) -> Result<ArrayRef, Error> {
+        let documents = documents.as_string::<i32>().iter();
+        let found = documents.clone().map(|it| it.map_or(Ok(None), |it| path.value(it)));
+        Ok(match self {
             Self::Text => {
-                let mut builder = StringBuilder::new();
-                for (value, document) in found.zip(documents.as_string::<i32>()) {
-                    // A column of mixed types holds text without quotes, which is not valid JSON.
-                    let whole = || document.map(Cow::Borrowed).filter(|_| path.is_empty());
-                    builder.append_option(value.map_or_else(whole, scalar));
-                }
-                Arc::new(builder.finish())
+                let texts = documents.map(|it| it.map_or(Ok(None), |it| path.text(it)));
+                Arc::new(texts.collect::<Result<StringArray, _>>()?)
             }
-            Self::Integer => Arc::new(Int64Array::from_iter(found.map(|value| integer(value?)))),
+            Self::Integer => {
+                let integers = found.map(|it| it.map(|value| value.and_then(integer)));
+                Arc::new(integers.collect::<Result<Int64Array, _>>()?)
+            }
             Self::Float => {
-                Arc::new(Float64Array::from_iter(found.map(|value| number(value?)?.as_f64())))
+                let floats = found.map(|it| it.map(|value| value.and_then(float)));
+                Arc::new(floats.collect::<Result<Float64Array, _>>()?)
             }
-            Self::Boolean => Arc::new(BooleanArray::from_iter(found.map(|value| boolean(value?)))),
-        }
+            Self::Boolean => {
+                let booleans = found.map(|it| it.map(|value| value.and_then(boolean)));
+                Arc::new(booleans.collect::<Result<BooleanArray, _>>()?)
+            }
+        })
     }
 }
 
-/// Returns the documents of a call, and the steps of its path.
-fn arguments(name: &str, args: &[ColumnarValue]) -> Result<(ArrayRef, Vec<String>)> {
+/// Returns the documents of a call, and its path.
+fn arguments(name: &str, args: &[ColumnarValue]) -> Result<(ArrayRef, Path)> {
     let [documents, ColumnarValue::Scalar(ScalarValue::Utf8(Some(path)))] = args else {
         return exec_err!("the path of {name} must be a constant");
     };
-    let steps = match path.parse::<FieldPath>() {
-        Ok(path) => path.steps().to_vec(),
-        Err(_) if path.is_empty() => Vec::new(),
-        Err(error) => return exec_err!("{error}"),
-    };
-    let documents = documents.to_array(1)?;
-    if is_json_path(path) {
-        return Ok((follow(&documents, path, steps)?, Vec::new()));
-    }
-    Ok((documents, steps))
+    Ok((documents.to_array(1)?, Path::parse(path).map_err(failed)?))
 }
 
-/// Returns the JSON at a JSONPath in each document. If a document has a member such as `$`, the
-/// path stands for the dot-separated `names` instead.
-fn follow(documents: &ArrayRef, json_path: &str, names: Vec<String>) -> Result<ArrayRef> {
-    let names: Vec<_> = names.into_iter().map(Step::Either).collect();
-    let first_name = names.get(..1).unwrap_or_default();
-    let steps = path::parse(json_path).map_err(Arc::new);
-    let found = documents.as_string::<i32>().iter().map(|document| {
-        let Some(document) = document else { return Ok(None) };
-        // Most documents have no such name, and need only one scan.
-        if document.contains(['$', '\\']) && value_at(document, first_name).is_some() {
-            return Ok(value_at(document, &names));
-        }
-        Ok(value_at(document, steps.as_ref()?))
-    });
-    Ok(Arc::new(found.collect::<Result<StringArray>>()?))
-}
-
-fn integer(value: Value<'_>) -> Option<i64> {
-    breccia_types::json::whole_number(number(value)?.text()).ok()
-}
-
-fn boolean(value: Value<'_>) -> Option<bool> {
-    match value {
-        Value::Boolean(value) => Some(value),
-        _ => None,
-    }
-}
-
-fn number(value: Value<'_>) -> Option<Number<'_>> {
-    match value {
-        Value::Number(number) => Some(number),
-        _ => None,
-    }
-}
-
-fn scalar(value: Value<'_>) -> Option<Cow<'_, str>> {
-    match value {
-        Value::Text(text) => text.unescaped().ok(),
-        Value::Number(number) => number.canonical(),
-        Value::Boolean(true) => Some("true".into()),
-        Value::Boolean(false) => Some("false".into()),
-        Value::Null | Value::Array | Value::Object => None,
-    }
+/// Reports the error of one of Breccia's own functions without its SQLSTATE.
+pub(crate) fn failed(error: Error) -> DataFusionError {
+    DataFusionError::Execution(error.message().to_owned())
 }

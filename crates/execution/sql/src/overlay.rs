@@ -5,6 +5,7 @@ use breccia_postgres_values::{Error, Result};
 pub(crate) use breccia_reader::overlay::{Overlay, row_of};
 use breccia_types::Table;
 use breccia_types::kv::Row;
+use breccia_types::table::PREVIOUS_SUFFIX;
 use bytes::Bytes;
 
 use crate::cut::StagePlan;
@@ -28,10 +29,11 @@ pub(crate) async fn substitutes(
     let scan = &stage.scan;
     let table = &scan.table;
     overlay.reads().register(table);
-    if scan.view != View::Present && overlay.affects(table.id, &stage.keys) {
+    let is_current = scan.view == View::Present && !table.name.ends_with(PREVIOUS_SUFFIX);
+    if !is_current && overlay.affects(table.id, &stage.keys) {
         return Err(Error::unsupported(
-            "a table function over rows that the transaction has written, or above READ \
-                 COMMITTED,",
+            "a table function or a previous copy over rows that the transaction has written, or \
+             above READ COMMITTED,",
         ));
     }
     let mut rows = Vec::new();

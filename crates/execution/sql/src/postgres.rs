@@ -22,7 +22,7 @@ pub(crate) use errors::{raised, with_advice};
 pub(crate) use functions::register;
 pub use stored_column::StoredColumn;
 pub(crate) use tables::check_tables;
-pub use tables::user_table;
+pub use tables::{unlisted, user_table};
 
 /// The kind of output of a query.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

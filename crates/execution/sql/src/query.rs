@@ -375,7 +375,7 @@ impl Sql {
         // Including an unused function is harmless, but omitting a used one would make planning
         // fail on other nodes.
         let words = sql.to_lowercase();
-        let is_used = |function: &FunctionVersion| words.contains(function.name());
+        let is_used = |function: &FunctionVersion| words.contains(&function.name().to_lowercase());
         let functions = functions.into_iter().filter(is_used).collect();
         let viewed = used.lock();
         let is_named = |table: &&Arc<Table>| {

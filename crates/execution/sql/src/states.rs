@@ -4,7 +4,8 @@
 
 use std::sync::Arc;
 
-use breccia_monoid::{Monoid, Presented};
+use breccia_monoid::Monoid;
+use breccia_postgres_dialect::own::states;
 use datafusion::arrow::array::{Array, ArrayRef, AsArray, StringBuilder, UInt64Builder};
 use datafusion::arrow::datatypes::{DataType, Field, FieldRef};
 use datafusion::common::{Result, ScalarValue, exec_datafusion_err, internal_err, plan_err};
@@ -13,6 +14,8 @@ use datafusion::logical_expr::{
     Accumulator, AggregateUDF, AggregateUDFImpl, ColumnarValue, ScalarUDF, Signature, Volatility,
     create_udf,
 };
+
+use crate::json::failed;
 
 /// The aggregate `merge`.
 pub(crate) fn merge() -> AggregateUDF {
@@ -121,11 +124,7 @@ fn presented(args: &[ColumnarValue]) -> Result<ColumnarValue> {
     let states = states.to_array(1)?;
     let mut shown = StringBuilder::with_capacity(states.len(), 0);
     for state in states.as_binary::<i32>() {
-        let text = state.map(|state| {
-            let presented = breccia_monoid::present(state);
-            presented.map(|presented| presented.to_json().to_string())
-        });
-        shown.append_option(text.transpose().map_err(|error| exec_datafusion_err!("{error}"))?);
+        shown.append_option(state.map(states::present).transpose().map_err(failed)?);
     }
     Ok(ColumnarValue::Array(Arc::new(shown.finish())))
 }
@@ -136,20 +135,9 @@ fn estimated(args: &[ColumnarValue]) -> Result<ColumnarValue> {
         return plan_err!("frequency takes a state and an item");
     };
     let mut counts = UInt64Builder::with_capacity(states.len());
-    // A join with a list of items repeats each state.
-    let mut decoded = None;
     for (state, item) in states.as_binary::<i32>().iter().zip(items.as_string::<i32>()) {
-        let Some((state, item)) = state.zip(item) else {
-            counts.append_null();
-            continue;
-        };
-        if decoded.as_ref().is_none_or(|(known, _)| *known != state) {
-            let Ok(Presented::Frequencies(sketch)) = breccia_monoid::present(state) else {
-                return Err(exec_datafusion_err!("frequency needs the state of a countmin table"));
-            };
-            decoded = Some((state, sketch));
-        }
-        counts.append_option(decoded.as_ref().map(|(_, sketch)| sketch.estimate(item.as_bytes())));
+        let count = state.zip(item).map(|(state, item)| states::frequency(state, item));
+        counts.append_option(count.transpose().map_err(failed)?);
     }
     Ok(ColumnarValue::Array(Arc::new(counts.finish())))
 }

@@ -37,12 +37,12 @@ impl<'a> Analyzer<'a> {
         let overload = self.resolve_call(call, &mut arguments)?;
         let routine = overload.routine;
         let ty = overload.result()?;
-        if matches!(routine.body, Body::Aggregate(_) | Body::Window) {
+        if matches!(routine.body, Body::Aggregate(_) | Body::Analytical | Body::Window) {
             arguments.iter().try_for_each(require_ordinary_bounds)?;
         }
         match (routine.body, &call.over) {
             (_, Some(window)) => self.window_call(call, window, overload, arguments),
-            (Body::Aggregate(_), _) => self.aggregate(call, overload, arguments),
+            (Body::Aggregate(_) | Body::Analytical, _) => self.aggregate(call, overload, arguments),
             (Body::Set(_), _) => self.set_call(routine, arguments, ty),
             _ => Ok(Expr::new(ExprKind::Call { routine, arguments }, ty)),
         }
@@ -61,7 +61,11 @@ impl<'a> Analyzer<'a> {
         }
         let name = &call.name.last;
         let home = if name.starts_with("_pg_") { "information_schema" } else { "pg_catalog" };
-        let schema = self.schema(&call.name.qualifiers)?.unwrap_or(home);
+        let schema = self.schema(&call.name.qualifiers)?;
+        if let Some(overload) = self.resolve_deployed(call, schema, arguments)? {
+            return check_clauses(call, overload.routine).map(|()| overload);
+        }
+        let schema = schema.unwrap_or(home);
         if Schema::named(schema).is_none() {
             return fail(
                 SqlState::INVALID_SCHEMA_NAME,
@@ -82,7 +86,7 @@ impl<'a> Analyzer<'a> {
         if !call.labels.is_empty() {
             place_named(call, arguments)?;
         }
-        let overload = self.resolve(name, arguments)?;
+        let overload = self.resolve_built_in(call, arguments)?;
         check_clauses(call, overload.routine)?;
         Ok(overload)
     }
@@ -335,6 +339,7 @@ fn has_aggregate_clause(call: &Call) -> bool {
 
 fn check_clauses(call: &Call, routine: RoutineRef) -> Result<()> {
     let problem = match routine.body {
+        Body::Analytical => return super::own::check_clauses(call, routine),
         _ if routine.is_ordered_set() && !(call.is_within_group && call.order_by.len() == 1) => {
             "requires WITHIN GROUP with one sort key"
         }

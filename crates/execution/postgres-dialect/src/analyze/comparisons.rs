@@ -7,6 +7,7 @@ use super::coercion::{Folding, common_type};
 use super::containers::array_of;
 use super::fail;
 use super::overloads::Overload;
+use crate::own::json::Purpose;
 use crate::syntax::ast::{self, Kind, Node, Usage};
 use crate::syntax::{syntax_error, too_complex};
 use crate::tree::{Body, Column, ColumnId, Expr, ExprKind, Subquery, SubqueryKind};
@@ -253,6 +254,9 @@ impl<'a> Analyzer<'a> {
         mut left: Expr,
         mut array: Expr,
     ) -> Result<Expr> {
+        let is_search = name == if is_all { "<>" } else { "=" };
+        let purpose = if is_search { Purpose::Search } else { Purpose::Read };
+        self.read_as_lists(vec![&mut array, &mut left], 1, purpose)?;
         let Some(element) = array.ty.element().or((array.ty == Type::UNKNOWN).then_some(array.ty))
         else {
             return fail(SqlState::WRONG_OBJECT_TYPE, "ANY and ALL require an array or a subquery");

@@ -42,10 +42,10 @@ fn is_close(mut left: &[u8], mut right: &[u8]) -> bool {
 /// Returns the hint for a function or an operator that has no overload for these types.
 pub(super) fn for_arguments(name: &str, types: &[Type]) -> &'static str {
     match (name, types) {
-        ("->" | "->>" | "#>" | "#>>", [Type::TEXT, _]) => {
-            "Cast the text to jsonb, as in _value::jsonb ->> 'name'."
+        ("#>" | "#>>", [Type::TEXT, _]) => {
+            "Cast the text to jsonb, as in _value::jsonb #>> '{a,b}'."
         }
-        ("round" | "trunc", [Type::FLOAT8, _]) => "Cast the first argument with ::numeric.",
+        ("trunc", [Type::FLOAT8, _]) => "Cast the first argument with ::numeric.",
         ("make_date" | "make_time" | "make_timestamp", _) if types.contains(&Type::INT8) => {
             "Cast the bigint arguments with ::integer."
         }

@@ -5,6 +5,7 @@ use breccia_postgres_values::{Error, Modifier, Pattern, Result, SqlState, Type};
 use super::coercion::{common_type, is_implicit};
 use super::containers::array_of;
 use super::{fail, hints};
+use crate::own::is_own;
 use crate::tree::{Output, RoutineRef};
 
 /// An overload, and the types for which its polymorphic arguments stand.
@@ -36,6 +37,9 @@ impl Overload {
             routines.into_iter().filter_map(|routine| Self::bind(routine, types)).collect();
         if candidates.is_empty() {
             return Err(undefined(name, types));
+        }
+        if candidates.len() > 1 && candidates.iter().any(|it| !is_own(it.routine)) {
+            candidates.retain(|candidate| !is_own(candidate.routine));
         }
         if candidates.len() > 1 {
             narrow(&mut candidates, types);

@@ -10,7 +10,7 @@ use super::joins::cross;
 use super::namespace::{Named, Range};
 use super::queries::plain;
 use super::select::fallback_name;
-use super::{fail, hints};
+use super::{fail, views};
 use crate::catalog::{Relation, Schema};
 use crate::syntax::ast::{self, Alias, Call, Kind, Name, Node, SourceKind};
 use crate::tree::{
@@ -110,30 +110,16 @@ impl<'a> Analyzer<'a> {
             Some(Relation::Index(_)) => {
                 fail(SqlState::WRONG_OBJECT_TYPE, format!("\"{name}\" is an index"))
             }
-            None => {
-                let message = format!("relation \"{name}\" does not exist");
-                let error = Error::new(SqlState::UNDEFINED_TABLE, message);
-                let mut names = self.scope.catalog.tables().iter().map(|table| table.name.as_str());
-                Err(hints::suggest(error, &name.last, &mut names))
-            }
+            None => self.previous_copy(name),
         }
     }
 
-    fn user_table(&mut self, table: &Arc<UserTable>, view: TableView) -> Result<Source> {
+    pub(super) fn user_table(&mut self, table: &Arc<UserTable>, view: TableView) -> Result<Source> {
         if self.tables.iter().all(|other| other.id != table.id) {
             self.tables.push(Arc::clone(table));
         }
-        let definitions = match view {
-            TableView::Members => &member_columns(),
-            TableView::Versions => &version_columns(table),
-            _ => &table.columns,
-        };
-        let name = match view {
-            TableView::Current => &table.name,
-            TableView::Versions => "versions",
-            TableView::AsOf(_) => "as_of",
-            TableView::Members => "members",
-        };
+        let definitions = &*view.columns(table);
+        let name = view.function().unwrap_or(&table.name);
         let oid = (view == TableView::Current).then(|| table.oid());
         let columns = self.table_range(
             name,
@@ -222,12 +208,7 @@ impl<'a> Analyzer<'a> {
         self.level.clause = Clause::Scalar("the arguments of a function in FROM");
         let source = match &*node.kind {
             Kind::Call(call) if returns_set(call) => self.set_function(call, name, has_ordinality),
-            Kind::Call(call)
-                if matches!(call.name.last.as_str(), "versions" | "as_of" | "members")
-                    && !has_ordinality =>
-            {
-                self.view(call)
-            }
+            Kind::Call(call) if views::is_view(call) && !has_ordinality => self.view(call),
             _ => self.scalar_function(node, &name, has_ordinality),
         };
         self.level.clause = Clause::From;
@@ -311,52 +292,6 @@ impl<'a> Analyzer<'a> {
         let query = plain(Body::Select(Box::new(Select { targets, ..Select::default() })), outputs);
         Ok(Source::Subquery { query, columns, is_lateral: false })
     }
-
-    /// Analyzes Breccia's own table functions.
-    fn view(&mut self, call: &'a Call) -> Result<Source> {
-        let function = call.name.last.as_str();
-        let view = match (function, call.arguments.as_slice()) {
-            ("versions", [_]) => TableView::Versions,
-            ("members", [_]) => TableView::Members,
-            ("as_of", [_, time]) => {
-                let time = self.invariant(time, Type::TIMESTAMPTZ, "as_of")?;
-                if time.contains(&|part| {
-                    matches!(part.kind, ExprKind::Column(_) | ExprKind::Subquery(_))
-                }) {
-                    return Err(Error::unsupported("a column or a subquery in the time of as_of"));
-                }
-                TableView::AsOf(time)
-            }
-            _ => {
-                return fail(
-                    SqlState::UNDEFINED_FUNCTION,
-                    format!("wrong number of arguments for {function}"),
-                );
-            }
-        };
-        let Some(Kind::String(name)) = call.arguments.first().map(|node| &*node.kind) else {
-            return Err(Error::unsupported(format_args!(
-                "{function} without a table's name in single quotes"
-            )));
-        };
-        match self.scope.catalog.table(name) {
-            Some(table) if table.is_versioned || view == TableView::Members => {
-                self.user_table(table, view)
-            }
-            Some(_) => {
-                fail(SqlState::WRONG_OBJECT_TYPE, format!("table \"{name}\" is not versioned"))
-            }
-            None => fail(SqlState::UNDEFINED_TABLE, format!("relation \"{name}\" does not exist")),
-        }
-    }
-}
-
-fn member_columns() -> Vec<TableColumn> {
-    let mut columns =
-        vec![TableColumn { is_nullable: false, ..TableColumn::new(UserTable::KEY, Type::TEXT) }];
-    columns.extend(["_type", "_member", "_value"].map(|name| TableColumn::new(name, Type::TEXT)));
-    columns.push(TableColumn::new("_score", Type::FLOAT8));
-    columns
 }
 
 /// Replaces the first names with the alias's.
@@ -374,11 +309,4 @@ pub(super) fn rename(names: Vec<&mut String>, alias: &Alias) -> Result<()> {
         name.clone_from(new);
     }
     Ok(())
-}
-
-/// A typed table hides `_version`, but its history would be meaningless without it.
-fn version_columns(table: &UserTable) -> Vec<TableColumn> {
-    let mut columns = table.columns.clone();
-    columns.iter_mut().for_each(|column| column.is_hidden &= column.name != "_version");
-    columns
 }

@@ -222,7 +222,7 @@ fn common_mistakes_get_a_hint() {
         ("select _volume from t", None),
         (r#"table "T""#, Some("Did you mean t?")),
         ("table pg_catalog.t", None),
-        ("select round(n::float, 1) from t", Some("Cast the first argument with ::numeric.")),
+        ("select trunc(n::float, 1) from t", Some("Cast the first argument with ::numeric.")),
         ("select make_date(n, 1, 1) from t", Some("Cast the bigint arguments with ::integer.")),
     ] {
         assert_eq!(analyzed(sql).unwrap_err().hint(), expected, "{sql}");

@@ -65,6 +65,7 @@ impl<'a> Analyzer<'a> {
         }
         let order_by = self.sort_keys(clauses.order_by, Clause::Window)?;
         let frame = self.frame(clauses.frame, &order_by)?;
+        super::own::check_frame(call, routine, &frame)?;
         let column = self.define(overload.result()?, Modifier::NONE, Role::Window)?;
         self.add_window(WindowCall {
             column,

@@ -18,7 +18,7 @@ use super::{check, fail};
 use crate::catalog::Schema;
 use crate::syntax::ast::{self, Item};
 use crate::syntax::writes as syntax;
-use crate::tree::{Column, Cte, Expr, Output, Source};
+use crate::tree::{Column, Cte, Expr, Output, Source, TableView};
 use crate::write::{
     Change, Formula, GivenKey, Modify, Operation, Selection, Write, WriteSyntax, row_width,
 };
@@ -100,9 +100,13 @@ impl<'a> Analyzer<'a> {
 
     fn destination(&mut self, syntax: &syntax::Write) -> Result<Destination> {
         let mut source = self.table(&syntax.table)?;
-        let Source::Table { table, columns, alias, .. } = &mut source else {
+        let Source::Table { table, view, columns, alias, .. } = &mut source else {
             return Err(Error::unsupported("writing to a system table"));
         };
+        if *view == TableView::Previous {
+            let message = format!("\"{}\" is a previous copy, which is read-only", table.name);
+            return Err(Error::new(SqlState::WRONG_OBJECT_TYPE, message));
+        }
         if Database::named(&table.name).is_some() {
             return Err(Error::unsupported("writing to a Redis database with SQL"));
         }

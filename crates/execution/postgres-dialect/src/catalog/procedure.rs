@@ -57,7 +57,7 @@ impl Procedure {
     /// Returns the `prokind`.
     pub(super) fn kind(&self) -> &'static str {
         match self.routine.map(|routine| routine.body) {
-            Some(Body::Aggregate(_)) => "a",
+            Some(Body::Aggregate(_) | Body::Analytical) => "a",
             Some(Body::Window) => "w",
             _ => "f",
         }

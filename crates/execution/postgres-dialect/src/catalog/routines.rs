@@ -65,7 +65,7 @@ static BY_NAME: LazyLock<BTreeMap<&str, Entry>> = LazyLock::new(|| {
             overloads.iter().map(|&arguments| Routine { arguments, ..template }).collect();
         by_name.insert(template.name, Entry { routines, implementation: Some(implementation) });
     }
-    for routine in absent::ROUTINES.iter().chain(pure::ROUTINES) {
+    for routine in absent::ROUTINES.iter().chain(pure::ROUTINES).chain(crate::own::routines()) {
         by_name.entry(routine.name).or_default().routines.push(*routine);
     }
     by_name

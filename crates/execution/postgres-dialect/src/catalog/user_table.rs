@@ -23,6 +23,8 @@ pub struct UserTable {
     pub indexes: Vec<TableIndex>,
     /// Whether the table keeps a history for each key.
     pub is_versioned: bool,
+    /// Whether the values are the states of a monoid.
+    pub is_monoid: bool,
     /// The rule that selects the shard of a row.
     pub partition: Partition,
     /// The schema of a typed table. `columns` then starts with its columns, in the same order.

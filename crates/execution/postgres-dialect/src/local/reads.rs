@@ -3,6 +3,7 @@
 use std::collections::{BTreeSet, HashMap};
 
 use super::memory::address;
+use crate::own::aggregates::is_analytical;
 use crate::tree::{
     Body, Column, ColumnId, Cte, CteId, Expr, ExprKind, Query, RoutineRef, Select, Source,
     SubqueryKind,
@@ -87,6 +88,11 @@ impl<'q> Survey<'q> {
         self.add_all(query.limit.as_slice(), &mut reads);
         self.queries.insert(address(query), reads.clone());
         reads
+    }
+
+    /// Whether the statement calls an aggregate that only the analytical engine has.
+    pub(super) fn needs_engine(&self) -> bool {
+        self.routines.iter().any(|routine| is_analytical(routine))
     }
 
     /// Keeps the columns that any expression reads.

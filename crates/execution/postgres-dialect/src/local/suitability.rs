@@ -21,8 +21,12 @@ pub(super) struct Suitability<'q> {
 }
 
 impl<'q> Suitability<'q> {
-    /// Returns `None` if repeating a pass could change its course or repeat an effect.
+    /// Returns `None` if repeating a pass could change its course or repeat an effect, or if the
+    /// query needs the analytical engine.
     pub(super) fn of(query: &'q Query, plans: &Plans<'q>) -> Option<Self> {
+        if plans.survey.needs_engine() {
+            return None;
+        }
         let targets: &[Expr] = match &query.body {
             Body::Select(select) => &select.targets,
             _ => &[],
@@ -107,6 +111,6 @@ fn is_light_routine(routine: &Routine) -> bool {
         upper length left substring concat now current_date date_trunc extract random \
         gen_random_uuid unnest generate_series count sum avg min max bool_and bool_or array_agg \
         string_agg json_agg jsonb_agg json_build_object jsonb_build_object row_to_json row_number \
-        rank dense_rank lag lead";
+        rank dense_rank lag lead json_text json_int json_float json_bool";
     !matches!(routine.body, RoutineBody::Session) && NAMES.split(' ').any(|it| it == routine.name)
 }

@@ -39,7 +39,7 @@ pub enum Form {
     /// The only spelling that a typed table allows for a value, which has its order and equality.
     /// No program returns this form.
     Canonical,
-    /// Bytes that preserve any value, but neither its order nor its equality.
+    /// Bytes that preserve any value, but neither its order nor its equality. A `bytea` is itself.
     Encoded,
     /// Bytes that have the order and equality of a value, but cannot be read again.
     Key,
@@ -107,7 +107,7 @@ impl Form {
     pub(super) fn write(self, value: Value, ty: Type) -> Result<Value> {
         Ok(match (self, value) {
             (_, Value::Null) => Value::Null,
-            (Self::Encoded, value) => {
+            (Self::Encoded, value) if ty != Type::BYTEA => {
                 Value::Bytes(serde_json::to_vec(&value).map_err(Error::internal)?.into())
             }
             (Self::Key, value) => {
@@ -175,6 +175,9 @@ pub fn read_real(number: f64) -> Result<Value> {
 }
 
 /// Reads a [`Form::Encoded`]. Fails if records are nested more than about 40 levels deep.
-pub fn read_encoded(bytes: &[u8]) -> Result<Value> {
+pub fn read_encoded(bytes: &[u8], ty: Type) -> Result<Value> {
+    if ty == Type::BYTEA {
+        return Ok(Value::Bytes(bytes.into()));
+    }
     serde_json::from_slice(bytes).map_err(Error::internal)
 }

@@ -7,9 +7,11 @@ use super::block::{Block, Item, Sql, distinct_list};
 use super::expression::routine;
 use super::fold::detach;
 use super::form::{Form, PRECISION_MAX};
+use super::literal::identifier;
 use super::program::Operation;
-use super::query::Rows;
+use super::query::{Rows, required_constant};
 use super::{Translator, WIDEN};
+use crate::own::aggregates::{DEPLOYED, is_analytical, needs_order};
 use crate::tree::{Aggregate, Expr, ExprKind, Grouping, When};
 
 /// The digits that the engine adds to a decimal for its sum.
@@ -138,6 +140,9 @@ impl Translator<'_> {
 
     /// Translates a call. `over` is its window after a space, or nothing.
     pub(super) fn aggregate(&mut self, call: &Aggregate, over: &str) -> Result<Sql> {
+        if is_analytical(&call.routine) {
+            return self.analytical_aggregate(call, over);
+        }
         if is_plain(call)
             && let Some(sql) = self.native_aggregate(call, over)?
         {
@@ -160,6 +165,35 @@ impl Translator<'_> {
             return Ok(Sql { text: format!("coalesce({text}{over}, 0)"), form });
         }
         Ok(Sql { text: text + over, form })
+    }
+
+    fn analytical_aggregate(&mut self, call: &Aggregate, over: &str) -> Result<Sql> {
+        let (name, operands) = match call.arguments.split_last() {
+            Some((name, operands)) if call.routine.name == DEPLOYED.name => {
+                (identifier(required_constant(name, DEPLOYED.name)?.text()?), operands)
+            }
+            _ => (call.routine.name.to_owned(), call.arguments.as_slice()),
+        };
+        let mut arguments = Vec::new();
+        for operand in operands {
+            arguments.push(match (call.routine.name, Form::of(operand.ty)) {
+                // The engine's sketch does not take floats.
+                ("approx_distinct", Form::Float) => self.expr_in(operand, Form::Key)?,
+                ("approx_distinct", _) => self.key(operand)?.text,
+                (_, form) => self.expr_in(operand, form)?,
+            });
+        }
+        let distinct = if call.is_distinct { "distinct " } else { "" };
+        let keys = if needs_order(&call.routine) { call.order_by.as_slice() } else { &[] };
+        let text =
+            format!("{name}({distinct}{}{}){over}", arguments.join(", "), self.order_by(keys)?);
+        let form = Form::of(call.column.ty);
+        let text = match form {
+            Form::Int => form.cast(&text),
+            Form::Float => format!("nanvl({text}, {})", form.cast("'NaN'")),
+            _ => text,
+        };
+        Ok(Sql { text, form })
     }
 
     fn native_aggregate(&mut self, call: &Aggregate, over: &str) -> Result<Option<Sql>> {
@@ -216,9 +250,10 @@ impl Translator<'_> {
     }
 }
 
-/// Whether the aggregate skips nulls, ignores the order, and exists in the engine.
+/// Whether the aggregate exists in the engine, and a null first argument can stand for a filter.
 pub(super) fn is_plain(call: &Aggregate) -> bool {
     matches!(call.routine.name, "count" | "sum" | "avg" | "min" | "max")
+        || is_analytical(&call.routine)
 }
 
 /// Moves the filter of a plain aggregate into its argument, which must not be evaluated for the
@@ -228,10 +263,11 @@ pub(super) fn absorb_filter(call: &mut Aggregate) {
         && let Some(condition) = call.filter.take()
     {
         let one = || Expr::constant(Value::Int(1), Type::INT4);
-        let mut otherwise = Box::new(call.arguments.pop().unwrap_or_else(one));
+        let first = (!call.arguments.is_empty()).then(|| call.arguments.remove(0));
+        let mut otherwise = Box::new(first.unwrap_or_else(one));
         let ty = otherwise.ty;
         let branches = vec![When { condition, result: detach(&mut otherwise) }];
-        call.arguments.push(Expr::new(ExprKind::Case { branches, otherwise }, ty));
+        call.arguments.insert(0, Expr::new(ExprKind::Case { branches, otherwise }, ty));
         call.order_by.clear();
     }
 }

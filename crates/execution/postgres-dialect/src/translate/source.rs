@@ -48,8 +48,9 @@ impl Translator<'_> {
         own_alias: Option<&str>,
     ) -> Result<Block> {
         let source = match view {
-            TableView::Current => identifier(&table.name),
+            TableView::Current | TableView::Previous => identifier(&table.name),
             TableView::Versions => format!("versions({})", quoted(&table.name)),
+            TableView::States => format!("states({})", quoted(&table.name)),
             TableView::Members => format!("members({})", quoted(&table.name)),
             TableView::AsOf(time) => {
                 let time = spell(required_constant(time, "as_of")?, Form::Timestamp);
@@ -70,7 +71,11 @@ impl Translator<'_> {
             if needs_value(column) {
                 text = format!("{DOCUMENT}({text}, {alias}.{VALUE}, {})", quoted(name));
             }
-            let sql = self.stored(text, *column)?;
+            let sql = if *view == TableView::States && column.ty == Type::BYTEA {
+                Sql { text, form: Form::Encoded }
+            } else {
+                self.stored(text, *column)?
+            };
             self.bind(&mut block, column.id, sql);
         }
         if columns.iter().any(|it| needs_value(it) && self.used.contains(&it.id)) {

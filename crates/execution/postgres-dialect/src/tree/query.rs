@@ -355,10 +355,14 @@ pub enum Source {
 pub enum TableView {
     /// The current rows.
     Current,
+    /// The rows of a previous copy, such as `"t:previous"`, which is the source's table.
+    Previous,
     /// `versions('t')`.
     Versions,
     /// `as_of('t', time)`, with a `timestamptz` that contains no column or subquery.
     AsOf(Expr),
+    /// `states('t')`.
+    States,
     /// `members('t')`.
     Members,
 }

@@ -1,18 +1,18 @@
 //! Functions that read a JSON array as a list.
 
-use std::borrow::Cow;
 use std::sync::Arc;
 
-use breccia_types::json::member;
-use breccia_types::json::{Scanner, Value};
+use breccia_postgres_dialect::own::json::{boolean, float, integer, parse, unquoted};
+use breccia_postgres_dialect::own::path::Path;
 use datafusion::arrow::array::{
     ArrayBuilder, ArrayRef, AsArray, BooleanBuilder, Float64Builder, Int64Builder, ListBuilder,
     StringBuilder,
 };
 use datafusion::arrow::datatypes::DataType;
+use datafusion::common::Result;
 use datafusion::logical_expr::{ColumnarValue, ScalarUDF, Volatility, create_udf};
 
-use super::{Kind, arguments, boolean, integer, number};
+use super::{Kind, arguments, failed};
 
 /// `json_text_array(value, path)` and its siblings return the array at a path, or null if there is
 /// none. An item of another type is null, except that any item can be read as text.
@@ -26,63 +26,32 @@ pub(crate) fn functions() -> [Arc<ScalarUDF>; 4] {
     all.map(|(name, item, kind)| {
         let run = Arc::new(move |args: &[ColumnarValue]| {
             let (documents, path) = arguments(name, args)?;
-            Ok(ColumnarValue::Array(read(kind, &documents, &path)))
+            read(kind, &documents, &path).map(ColumnarValue::Array)
         });
         let list = DataType::new_list(item, true);
         Arc::new(create_udf(name, vec![DataType::Utf8; 2], list, Volatility::Immutable, run))
     })
 }
 
-fn read(kind: Kind, documents: &ArrayRef, path: &[String]) -> ArrayRef {
-    let arrays = documents.as_string::<i32>().iter().map(|it| array_at(it?, path));
+fn read(kind: Kind, documents: &ArrayRef, path: &Path) -> Result<ArrayRef> {
     match kind {
-        Kind::Text => lists(arrays, StringBuilder::new(), text),
-        Kind::Integer => lists(arrays, Int64Builder::new(), |it| integer(parse(it)?)),
-        Kind::Float => lists(arrays, Float64Builder::new(), |it| number(parse(it)?)?.as_f64()),
-        Kind::Boolean => lists(arrays, BooleanBuilder::new(), |it| boolean(parse(it)?)),
+        Kind::Text => lists(documents, path, StringBuilder::new(), unquoted),
+        Kind::Integer => lists(documents, path, Int64Builder::new(), |it| integer(parse(it)?)),
+        Kind::Float => lists(documents, path, Float64Builder::new(), |it| float(parse(it)?)),
+        Kind::Boolean => lists(documents, path, BooleanBuilder::new(), |it| boolean(parse(it)?)),
     }
 }
 
 fn lists<'j, T>(
-    arrays: impl Iterator<Item = Option<&'j str>>,
+    documents: &'j ArrayRef,
+    path: &Path,
     values: impl ArrayBuilder + Extend<Option<T>>,
     convert: impl Fn(&'j str) -> Option<T>,
-) -> ArrayRef {
+) -> Result<ArrayRef> {
     let mut lists = ListBuilder::new(values);
-    for array in arrays {
-        lists.append_option(array.and_then(items).map(|items| items.map(&convert)));
+    for document in documents.as_string::<i32>() {
+        let items = document.map_or(Ok(None), |it| path.items(it)).map_err(failed)?;
+        lists.append_option(items.map(|items| items.map(&convert)));
     }
-    Arc::new(lists.finish())
-}
-
-/// Returns the source text of the array at a path, if the document is valid.
-pub(super) fn array_at<'j>(document: &'j str, path: &[String]) -> Option<&'j str> {
-    let mut json = Scanner::new(document.as_bytes()).ok()?;
-    let root = json.raw().ok()?;
-    json.end().ok()?;
-    let found = path.iter().try_fold(root, |parent, step| match items(parent) {
-        Some(mut items) => items.nth(step.parse().ok()?),
-        None => member(parent, step).ok()?,
-    });
-    found.filter(|found| found.starts_with('['))
-}
-
-/// Returns the source text of each item, if valid JSON is an array.
-pub(super) fn items(array: &str) -> Option<impl Iterator<Item = &str>> {
-    let mut json = Scanner::new(array.as_bytes()).ok()?;
-    let mut rest = json.open_array().ok()?;
-    Some(std::iter::from_fn(move || json.has_next(&mut rest).ok()?.then(|| json.raw().ok())?))
-}
-
-pub(super) fn parse(item: &str) -> Option<Value<'_>> {
-    Scanner::new(item.as_bytes()).ok()?.value().ok()
-}
-
-/// Reads an item like a `json` column: a string loses its quotes, and other values stay JSON.
-pub(super) fn text(item: &str) -> Option<Cow<'_, str>> {
-    match parse(item)? {
-        Value::Text(text) => text.unescaped().ok(),
-        Value::Null => None,
-        _ => Some(item.into()),
-    }
+    Ok(Arc::new(lists.finish()))
 }

@@ -6,11 +6,11 @@
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use breccia_types::json::Value;
+use breccia_postgres_dialect::own::json::Purpose;
 use datafusion::arrow::datatypes::DataType;
 use datafusion::common::cast::as_string_array;
 use datafusion::common::utils::take_function_args;
-use datafusion::common::{Result, exec_err, internal_err};
+use datafusion::common::{Result, internal_err};
 use datafusion::execution::SessionState;
 use datafusion::logical_expr::simplify::{ExprSimplifyResult, SimplifyContext};
 use datafusion::logical_expr::{
@@ -22,34 +22,8 @@ use datafusion::sql::sqlparser::ast::{
     FunctionArguments, Ident, TableFactor, VisitorMut,
 };
 
-use super::arrays::{array_at, items, parse};
+use super::failed;
 use crate::walk::walk;
-
-/// What a query does with the items. They are read as text, which would order numbers wrongly.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-enum Purpose {
-    Count,
-    Search,
-    Read,
-}
-
-impl Purpose {
-    const fn function(self) -> &'static str {
-        match self {
-            Self::Count => "list_to_count",
-            Self::Search => "list_to_search",
-            Self::Read => "list_to_read",
-        }
-    }
-
-    fn allows(self, item: &str) -> bool {
-        match (self, parse(item)) {
-            (Self::Search, Some(Value::Number(number))) => number.is_integer(),
-            (Self::Read, Some(Value::Number(_))) => false,
-            _ => true,
-        }
-    }
-}
 
 /// Wraps the columns that a statement uses as lists.
 pub(crate) fn mark_lists(statement: &mut ast::Statement, state: &SessionState) {
@@ -98,8 +72,7 @@ impl VisitorMut for Lists<'_> {
             }) => {
                 let name = name.to_string().to_lowercase();
                 let function = self.0.scalar_functions().get(&name);
-                let (count, purpose) =
-                    list_arguments(function.map_or(name.as_str(), |it| it.name()));
+                let (count, purpose) = Purpose::of(function.map_or(name.as_str(), |it| it.name()));
                 for arg in list.args.iter_mut().take(count) {
                     if let FunctionArg::Unnamed(FunctionArgExpr::Expr(arg)) = arg {
                         wrap(arg, purpose);
@@ -109,17 +82,6 @@ impl VisitorMut for Lists<'_> {
             _ => {}
         }
         ControlFlow::Continue(())
-    }
-}
-
-/// Returns how many leading arguments of a function may be JSON, and what it does with them.
-fn list_arguments(function: &str) -> (usize, Purpose) {
-    match function {
-        "array_length" | "cardinality" | "empty" | "array_to_string" => (1, Purpose::Count),
-        "array_has" | "array_position" => (1, Purpose::Search),
-        "array_has_all" | "array_has_any" => (2, Purpose::Search),
-        "unnest" | "array_element" => (1, Purpose::Read),
-        _ => (0, Purpose::Read),
     }
 }
 
@@ -201,24 +163,12 @@ impl ScalarUDFImpl for AsList {
     }
 }
 
-/// Returns its argument. Text that is not an array is an error, or its row would silently vanish.
+/// Returns its argument, if all of its values are arrays that suit the purpose.
 fn check_arrays(args: &[ColumnarValue], purpose: Purpose) -> Result<ColumnarValue> {
     let [arg] = take_function_args(purpose.function(), args)?;
     let texts = arg.to_array(1)?;
     for text in as_string_array(&texts)?.iter().flatten() {
-        let Some(mut items) = array_at(text, &[]).and_then(items) else {
-            return exec_err!(
-                "{:?} is not a JSON array; use json_text_array(column, '') to read such values as \
-                 null, or string_to_array(column, ',') to split them",
-                format!("{text:.40}")
-            );
-        };
-        if let Some(number) = items.find(|item| !purpose.allows(item)) {
-            return exec_err!(
-                "a JSON array contains the number {number:.40}; choose the type of its items with \
-                 json_int_array(column, ''), json_float_array or json_text_array"
-            );
-        }
+        purpose.items(text).map(drop).map_err(failed)?;
     }
     Ok(arg.clone())
 }

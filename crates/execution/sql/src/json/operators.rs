@@ -6,12 +6,13 @@ use std::mem::replace;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use breccia_types::reduce::FieldPath;
+use breccia_postgres_dialect::own::json::unquoted;
+use breccia_postgres_dialect::own::path::{self, Step};
 use datafusion::arrow::array::StringBuilder;
 use datafusion::arrow::datatypes::DataType;
 use datafusion::common::cast::as_string_array;
 use datafusion::common::utils::take_function_args;
-use datafusion::common::{DFSchema, Result, ScalarValue, exec_err, plan_err};
+use datafusion::common::{DFSchema, Result, ScalarValue, plan_err};
 use datafusion::execution::SessionState;
 use datafusion::logical_expr::planner::{ExprPlanner, PlannerResult, RawBinaryExpr};
 use datafusion::logical_expr::registry::FunctionRegistry;
@@ -20,8 +21,7 @@ use datafusion::logical_expr::{
 };
 use datafusion::sql::sqlparser::ast::{self, BinaryOperator};
 
-use super::arrays;
-use super::path::{self, Step};
+use super::failed;
 use crate::walk::visit_expressions_mut;
 
 const AS_JSON: &str = "json_extract";
@@ -140,8 +140,7 @@ impl ScalarUDFImpl for Extract {
                 steps = steps_of(&ScalarValue::try_from_array(keys, row)?)?;
             }
             let found = document.and_then(|it| path::value_at(it, steps.as_ref()?));
-            let value =
-                if self.unquotes { found.and_then(arrays::text) } else { found.map(Cow::from) };
+            let value = if self.unquotes { found.and_then(unquoted) } else { found.map(Cow::from) };
             values.append_option(value);
         }
         Ok(ColumnarValue::Array(Arc::new(values.finish())))
@@ -152,12 +151,7 @@ impl ScalarUDFImpl for Extract {
 fn steps_of(key: &ScalarValue) -> Result<Option<Vec<Step>>> {
     Ok(Some(match key {
         ScalarValue::Int64(Some(index)) => vec![Step::Item(*index)],
-        ScalarValue::Utf8(Some(text)) if path::is_json_path(text) => path::parse(text)?,
-        ScalarValue::Utf8(Some(text)) if text.starts_with('/') => match text.parse::<FieldPath>() {
-            Ok(pointer) => pointer.steps().iter().cloned().map(Step::Either).collect(),
-            Err(error) => return exec_err!("{error}"),
-        },
-        ScalarValue::Utf8(Some(name)) => vec![Step::Member(name.clone())],
+        ScalarValue::Utf8(Some(key)) => path::steps_of(key).map_err(failed)?,
         _ => return Ok(None),
     }))
 }

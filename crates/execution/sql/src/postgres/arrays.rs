@@ -56,7 +56,7 @@ fn read(array: &dyn Array, ty: Type, at: usize) -> Result<Value> {
         (DataType::Timestamp(TimeUnit::Microsecond, _), Type::TIMESTAMP | Type::TIMESTAMPTZ) => {
             read_timestamp(array.as_primitive::<TimestampMicrosecondType>().value(at))
         }
-        (DataType::Binary, _) => read_encoded(array.as_binary::<i32>().value(at)),
+        (DataType::Binary, _) => read_encoded(array.as_binary::<i32>().value(at), ty),
         (other, _) => {
             let message = format!("a column changed from {ty} to {other} while the query started");
             Err(Error::new(SqlState::SERIALIZATION_FAILURE, message))

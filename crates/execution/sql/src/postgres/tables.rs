@@ -1,19 +1,22 @@
 //! Describes Breccia's tables in PostgreSQL's types, and detects outdated descriptions.
 
-use std::sync::Arc;
+use std::collections::HashSet;
+use std::sync::{Arc, LazyLock};
 
 use breccia_lookup::{modifier_of, type_of};
 use breccia_node::Node;
 use breccia_postgres_dialect::catalog::TableIndex;
-use breccia_postgres_dialect::{TableColumn, UserTable};
+use breccia_postgres_dialect::{TableColumn, Unlisted, UserTable};
 use breccia_postgres_values::{Error, SqlState, Type};
 use breccia_schema::{Key, Schema};
-use breccia_types::{ColumnType, Table, TableKind};
+use breccia_types::{ColumnType, FunctionKind, Table, TableKind, Timestamp};
 use datafusion::common::Result;
+use datafusion::logical_expr::registry::FunctionRegistry;
 
 use super::errors::raised;
 use crate::monoids::{NUMBER, StateColumn};
 use crate::relation::{KEY, Relation, Source, VALUE, VERSION, declared_columns};
+use crate::session;
 use crate::typed::Schemas;
 
 /// Describes a table and its indexes. No permission is checked.
@@ -31,9 +34,32 @@ pub fn user_table(node: &Node, table: &Arc<Table>) -> UserTable {
         columns: columns(table, schema.as_ref()),
         indexes: indexes.collect(),
         is_versioned: table.options.kind == TableKind::Versioned,
+        is_monoid: matches!(table.options.kind, TableKind::Monoid(_)),
         partition: table.options.partition,
         schema,
     }
+}
+
+/// Describes the previous copies that the node's caller may see, and the reduce functions.
+#[must_use]
+pub fn unlisted(node: &Node) -> Unlisted {
+    let copies = node.replacements().previous_copies().into_iter();
+    let mut functions = node.functions().known_functions();
+    functions.retain(|it| it.kind == FunctionKind::Reduce && !is_engine_function(&it.name));
+    Unlisted {
+        previous_copies: copies.map(|(it, _)| Arc::new(user_table(node, &Arc::new(it)))).collect(),
+        aggregates: functions.iter().map(|function| function.name.clone()).collect(),
+    }
+}
+
+/// Whether the engine would call one of its own functions by this name.
+fn is_engine_function(name: &str) -> bool {
+    static NAMES: LazyLock<HashSet<String>> = LazyLock::new(|| {
+        let state = session::open([], Default::default(), Timestamp::from_micros(0));
+        let names = state.iter().flat_map(|it| [it.udfs(), it.udafs(), it.udwfs()]);
+        names.flatten().collect()
+    });
+    name.starts_with("pg_") || NAMES.contains(name)
 }
 
 /// Fails unless the tables still have the columns for which a query was translated. They can change

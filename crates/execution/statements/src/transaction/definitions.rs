@@ -92,7 +92,11 @@ impl Transaction {
         }
         let earlier = definitions.catalog.take().map(|cached| cached.own).unwrap_or_default();
         let tables = self.describe(&view, &shared, &earlier);
-        let own = if tables == earlier.tables() { earlier } else { Arc::new(Catalog::new(tables)) };
+        let own = if tables == earlier.tables() && shared.unlisted() == earlier.unlisted() {
+            earlier
+        } else {
+            Arc::new(Catalog::new(tables).with_unlisted(shared.unlisted().clone()))
+        };
         let memory = self.memory.account().reservation();
         memory.set(ITEM_BYTES * (definitions.saved_weight() + view.catalog_weight(&own)));
         definitions.catalog =

@@ -21,7 +21,7 @@ use breccia_postgres_values::{Context, Error, Result, Value, text};
 use breccia_reader::overlay::Overlay;
 use breccia_resources::memory::Account;
 use breccia_shard::reduce::Reductions;
-use breccia_sql::postgres::{Event, Mode, user_table};
+use breccia_sql::postgres::{Event, Mode, unlisted, user_table};
 use breccia_sql::{Asked, Limits, Sql, with_stages};
 use breccia_statements::{PassEvaluator, Request, Statements, Transaction};
 use breccia_testkit::cluster::{Cluster, SHARDS};
@@ -200,7 +200,8 @@ impl Client {
     pub(crate) async fn host(&self) -> TestHost {
         let tables = self.node.tables().await.unwrap();
         let tables = tables.iter().map(|table| Arc::new(user_table(&self.node, table)));
-        let mut catalog = Arc::new(Catalog::new(tables.collect()));
+        let mut catalog =
+            Arc::new(Catalog::new(tables.collect()).with_unlisted(unlisted(&self.node)));
         if let Some(transaction) = &self.transaction {
             catalog = transaction.catalog(catalog);
         }

@@ -8,6 +8,7 @@ mod ddl;
 mod explain;
 mod interactions;
 mod overlay;
+mod own;
 mod reader;
 mod reads;
 mod seeded;

@@ -95,7 +95,8 @@ impl Describer<'_> {
             node.kind = "Index Scan";
         }
         let view = match scan.view {
-            View::Present | View::States => None,
+            View::Present => None,
+            View::States => Some("states"),
             View::AsOf(_) => Some("as_of"),
             View::Versions => Some("versions"),
             View::Members(_) => Some("members"),
