@@ -1,14 +1,16 @@
 //! Resolves the names and types of a query by PostgreSQL's rules.
 
 mod analyzer;
-mod hints;
+pub(crate) mod hints;
 mod lifting;
 mod namespace;
 
+mod asof;
 mod ctes;
 mod grouping;
 mod joins;
 mod locking;
+mod qualify;
 mod queries;
 mod select;
 mod sources;
@@ -21,6 +23,7 @@ mod coercion;
 mod comparisons;
 mod containers;
 mod expressions;
+mod extensions;
 mod overloads;
 mod own;
 pub(crate) mod stored;
@@ -39,6 +42,7 @@ use crate::tree::{Expr, ExprKind, Query};
 use crate::{QuerySyntax, Scope, UserTable};
 pub(crate) use analyzer::Analyzer;
 pub(crate) use coercion::{Folding, number_value};
+pub(crate) use extensions::TRY_CAST;
 pub(crate) use lifting::Lifting;
 use locking::Locking;
 

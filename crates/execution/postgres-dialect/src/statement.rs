@@ -19,7 +19,7 @@ pub use transactions::TransactionCommand;
 
 use crate::ddl::{self, DdlSyntax};
 use crate::explain;
-use crate::syntax::{Parser, QuerySyntax, Token, tokenize};
+use crate::syntax::{Parser, QuerySyntax, Token, add_hint, tokenize};
 use crate::write::WriteSyntax;
 
 const UNSUPPORTED: &[&str] = &[
@@ -144,7 +144,7 @@ pub fn parse(text: &str) -> Result<Vec<Statement>> {
     for tokens in tokens.split(|token| token.symbol() == ";").filter(|tokens| !tokens.is_empty()) {
         statements.push(match statement(tokens) {
             Ok(statement) => statement,
-            Err(error) if error.state() == SqlState::SYNTAX_ERROR => return Err(error),
+            Err(error) if error.state() == SqlState::SYNTAX_ERROR => return Err(add_hint(error, tokens)),
             Err(error) => Statement::Rejected(error),
         });
     }

@@ -4,10 +4,13 @@ pub(crate) mod ast;
 mod calls;
 pub(crate) mod ddl;
 mod escapes;
+mod extensions;
+mod hints;
 mod lexer;
 mod operands;
 mod operators;
 mod parser;
+mod placeholders;
 mod queries;
 mod shape;
 mod sources;
@@ -17,6 +20,7 @@ pub(crate) mod writes;
 
 use breccia_postgres_values::Result;
 
+pub(crate) use hints::{ASOF_HINT, add_hint};
 pub(crate) use parser::{Parser, syntax_error, too_complex};
 pub(crate) use shape::Literal;
 pub use shape::{SHAPE_BYTES_MAX, Shape};
@@ -44,8 +48,9 @@ impl QuerySyntax {
     /// Parses all of `tokens` as one query. A query that writes or locks rows fails with `0A000`.
     pub fn from_tokens(tokens: &[Token]) -> Result<Self> {
         let mut parser = Parser::new(tokens)?;
-        let query = parser.query()?;
+        let mut query = parser.query()?;
         parser.finish()?;
+        query.placeholders = parser.placeholders.len();
         Ok(Self(query.into()))
     }
 }

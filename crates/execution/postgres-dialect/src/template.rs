@@ -77,9 +77,14 @@ impl Template {
     ) -> Result<Option<Self>> {
         let statements = parse(shape.text)?;
         let [statement] = statements.as_slice() else { return Ok(None) };
+        let placeholders = match statement {
+            Statement::Query(syntax) => syntax.0.placeholders,
+            Statement::Write { syntax, .. } => syntax.0.with.placeholders,
+            _ => 0,
+        };
         let analyze = |lifting| Self::analyze(statement, lifting, declared, scope);
         // Only an analysis that sees the values can tell whether a failure is real.
-        analyze(Lifting::new(shape, declared.len())).or_else(|_| analyze(Lifting::none(shape)))
+        analyze(Lifting::new(shape, declared.len().max(placeholders))).or_else(|_| analyze(Lifting::none(shape)))
     }
 
     fn analyze<'a>(

@@ -265,6 +265,7 @@ fn joins_and_subqueries_take_linear_time() {
         "t a left join (t b join t c using (n)) using (n)",
         "t a right join (select n from t group by n) b using (n)",
         "t a full join t b using (n)",
+        "t a asof join t b match_condition (a.n >= b.n) where a.n = b.n",
         "t a, lateral (select count(*) from t b where b.n = a.n) c",
         "t a where exists (select from t b where b.n = a.n)",
         "t where n <= (select max(n) from t)",

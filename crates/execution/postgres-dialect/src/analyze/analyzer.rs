@@ -7,11 +7,13 @@ use std::sync::Arc;
 
 use breccia_postgres_values::{Modifier, Result, SqlState, Type, meter};
 
+use super::asof::Asof;
 use super::ctes::CteEntry;
 use super::fail;
 use super::lifting::Lifting;
 use super::locking::Locking;
 use super::namespace::Range;
+use super::select::Target;
 use crate::syntax::ast::{self, Node, Position};
 use crate::syntax::too_complex;
 use crate::tree::{
@@ -70,6 +72,12 @@ pub(super) struct Level<'a> {
     pub grouping_calls: Vec<PendingGrouping>,
     pub windows: Vec<WindowCall>,
     pub set_calls: Vec<SetCall>,
+    /// The select list, while `having` or `qualify` is analyzed.
+    pub listed: Vec<Target<'a>>,
+    /// Whether the names in `listed` hide the columns of enclosing queries.
+    pub is_in_qualify: bool,
+    /// The joins that are still to be replaced, by their markers.
+    pub asof_joins: BTreeMap<ColumnId, Asof>,
 }
 
 /// A call of `grouping` whose arguments are not yet matched with the keys.
@@ -85,6 +93,7 @@ pub(super) enum Clause {
     From,
     Select,
     Having,
+    Qualify,
     Window,
     /// A clause, such as `WHERE`, that allows only scalar functions.
     Scalar(&'static str),
@@ -96,6 +105,7 @@ impl Clause {
             Self::From => "FROM",
             Self::Select => "SELECT",
             Self::Having => "HAVING",
+            Self::Qualify => "QUALIFY",
             Self::Window => "window definitions",
             Self::Scalar(name) => name,
         }
@@ -103,7 +113,7 @@ impl Clause {
 
     pub(super) fn check(self, role: Role) -> Result<()> {
         match (self, role) {
-            (Self::Select, _) | (Self::Having | Self::Window, Role::Aggregate) => Ok(()),
+            (Self::Select, _) | (Self::Having | Self::Window, Role::Aggregate) | (Self::Qualify, Role::Aggregate | Role::Window) => Ok(()),
             _ => role.reject(self.name()),
         }
     }

@@ -5,8 +5,8 @@ use breccia_postgres_values::{Body, Coercion, Error, Result, SqlState, Type};
 
 use super::analyzer::{Analyzer, Clause, PendingGrouping, Role, check_width};
 use super::containers::{require_ordinary_bounds, restore_vector};
-use super::fail;
 use super::overloads::{Overload, is_operator, undefined};
+use super::{fail, hints};
 use crate::catalog::Schema;
 use crate::evaluate::types_of;
 use crate::syntax::ast::{Call, Sort};
@@ -21,6 +21,7 @@ const GROUPING_ARGUMENTS_MAX: usize = 31;
 
 impl<'a> Analyzer<'a> {
     pub(super) fn call(&mut self, call: &'a Call) -> Result<Expr> {
+        hints::reject_lambda(&call.name.last)?;
         let mut arguments = self.exprs(&call.arguments)?;
         for sort in call.order_by.iter().filter(|_| call.is_within_group) {
             arguments.push(self.expr(&sort.node)?);

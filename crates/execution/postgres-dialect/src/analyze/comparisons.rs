@@ -188,7 +188,12 @@ impl<'a> Analyzer<'a> {
             tests.push(self.against_array(name, is_negated, self.copy(left)?, array)?);
         }
         for item in others {
-            tests.push(self.compare(name, self.copies(&left)?, item)?);
+            tests.push(match (left.as_slice(), item.as_slice()) {
+                ([left], [list]) if self.is_list_parameter(left, list) => {
+                    self.against_array(name, is_negated, self.copy(left)?, self.copy(list)?)
+                }
+                _ => self.compare(name, self.copies(&left)?, item),
+            }?);
         }
         Ok(shared.around(combine(is_negated, tests)))
     }

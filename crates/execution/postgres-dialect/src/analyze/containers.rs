@@ -131,6 +131,7 @@ impl<'a> Analyzer<'a> {
     pub(super) fn expansion(&mut self, node: &'a Node) -> Result<Option<Vec<Named>>> {
         let columns = match &*node.kind {
             Kind::Star(table) => self.star(table),
+            Kind::ChangedStar(changes) => self.changed_star(changes, node.position),
             Kind::Fields(record) => {
                 self.expr(record).and_then(|record| self.split_record(record, None))
             }

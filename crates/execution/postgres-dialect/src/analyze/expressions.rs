@@ -30,12 +30,13 @@ impl<'a> Analyzer<'a> {
             Kind::Name(name) => self.column(name, node.position),
             Kind::Star(table) => self.whole_row(table),
             Kind::Field(record, name) => self.field(record, name),
-            Kind::Fields(_) => Err(Error::unsupported("expanding a row in this place")),
+            Kind::Fields(_) | Kind::ChangedStar(_) => Err(Error::unsupported("expanding a row in this place")),
             Kind::Subscript(array, index) => self.subscript(array, index),
             Kind::Slice { array, lower, upper } => {
                 self.slice(array, lower.as_ref(), upper.as_ref())
             }
             Kind::Cast(operand, ty) => self.cast(operand, ty),
+            Kind::TryCast(operand, ty) => self.try_cast(operand, ty),
             Kind::Collate(operand, name) => self.collate(operand, name),
             Kind::Prefix(name, operand) => {
                 self.expr(operand).and_then(|operand| self.apply(name, vec![operand]))

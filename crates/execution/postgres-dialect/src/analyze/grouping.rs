@@ -78,6 +78,7 @@ impl<'a> Analyzer<'a> {
         let mut sets = vec![Vec::new()];
         match group {
             Group::Empty => {}
+            Group::All => sets = vec![self.all_keys(targets, keys)?],
             Group::Keys(node) => sets = vec![self.group_keys(node, targets, keys)?],
             Group::Rollup(nodes) => {
                 let mut longest = sets.clone();
@@ -140,6 +141,29 @@ impl<'a> Analyzer<'a> {
         let index = self.key(node, targets, "GROUP BY")?;
         let target =
             targets.get_mut(index).ok_or_else(|| Error::internal("a key has no target"))?;
+        Ok(vec![node.position.locate(self.group_key(target, keys))?])
+    }
+
+    /// Adds the keys of `group by all`, and returns their positions.
+    fn all_keys(&mut self, targets: &mut [Target<'a>], keys: &mut Vec<GroupKey>) -> Result<Vec<usize>> {
+        for target in targets.iter_mut().filter(|target| target.name.is_some()) {
+            let is_computed_later = |part: &Expr| {
+                self.has_role(part, Role::Aggregate) || self.has_role(part, Role::Window)
+            };
+            if !target.expr.contains(&is_computed_later) {
+                self.spend(keys.len())?;
+                self.settle_key(&mut target.expr)?;
+                if target.expr.has_subquery() {
+                    self.give_up_lifting();
+                }
+                self.group_key(target, keys)?;
+            }
+        }
+        Ok((0..keys.len()).collect())
+    }
+
+    /// Makes a target a key, and returns that key's position.
+    fn group_key(&mut self, target: &mut Target<'a>, keys: &mut Vec<GroupKey>) -> Result<usize> {
         target.is_grouped = true;
         let expr = self.copy(&target.expr)?;
         // A constant is a key only in the target that is named. Equal constants are never null.
@@ -147,17 +171,17 @@ impl<'a> Analyzer<'a> {
         let is_same =
             |key: &GroupKey| expr == key.column.into() || (!is_constant && key.expr == expr);
         if let Some(position) = keys.iter().position(is_same) {
-            return Ok(vec![position]);
+            return Ok(position);
         }
         for role in [Role::Aggregate, Role::Window] {
-            node.position.locate(self.forbid(&expr, role, "GROUP BY"))?;
+            self.forbid(&expr, role, "GROUP BY")?;
         }
         let column = self.define_like(&expr, Role::Internal)?;
         if is_constant {
             target.expr = column.into();
         }
         keys.push(GroupKey { column, expr });
-        Ok(vec![keys.len() - 1])
+        Ok(keys.len() - 1)
     }
 
     /// Makes the steps that follow the grouping read its keys instead of the input's columns.

@@ -2,7 +2,7 @@
 
 use std::collections::HashSet;
 
-use breccia_postgres_values::{Result, SqlState, Type};
+use breccia_postgres_values::{Error, Result, SqlState, Type};
 
 use super::analyzer::{Analyzer, Clause, Role};
 use super::comparisons::combine;
@@ -31,13 +31,20 @@ impl<'a> Analyzer<'a> {
         let sides = Sides { left: first_range, right: self.level.ranges.len() };
         let right =
             self.join_side(&syntax.right, matches!(kind, JoinKind::Left | JoinKind::Full))?;
-        if is_left_optional && self.reads(&right, left_ids) {
+        if is_left_optional && self.reads(&right, left_ids.clone()) {
             return fail(
                 SqlState::INVALID_COLUMN_REFERENCE,
                 "the right side of a RIGHT or FULL join cannot read its left side",
             );
         }
-        let condition = self.matching(syntax, sides)?;
+        let nearest = self.join_condition(syntax.nearest.as_ref(), sides)?;
+        let mut condition = self.matching(syntax, sides)?;
+        if let Some(nearest) = &nearest {
+            if self.reads(&left, 0..first_id) || self.reads(&right, 0..left_ids.end) {
+                return Err(Error::unsupported("a lateral reference in a side of an ASOF JOIN"));
+            }
+            condition = Some(self.mark_asof(nearest, condition.as_ref(), left_ids.end)?);
+        }
         if has_alias {
             let columns = self.take_columns(sides.left)?;
             self.level.ranges.truncate(sides.left);
@@ -65,12 +72,7 @@ impl<'a> Analyzer<'a> {
         self.check_aliases(sides.left)?;
         match &syntax.matching {
             Matching::Cross => Ok(None),
-            Matching::On(node) => {
-                self.level.first_visible = sides.left;
-                let condition = self.condition_in(Clause::Scalar("JOIN/ON"), Some(node));
-                self.level.first_visible = 0;
-                condition
-            }
+            Matching::On(node) => self.join_condition(Some(node), sides),
             Matching::Using(names) => self.merge(names, syntax.kind, sides),
             Matching::Natural => {
                 let [left, right] = self.ranges_of(sides).map(|ranges| {
@@ -82,6 +84,13 @@ impl<'a> Analyzer<'a> {
                 self.merge(&names, syntax.kind, sides)
             }
         }
+    }
+
+    fn join_condition(&mut self, node: Option<&'a ast::Node>, sides: Sides) -> Result<Option<Expr>> {
+        self.level.first_visible = sides.left;
+        let condition = self.condition_in(Clause::Scalar("JOIN/ON"), node);
+        self.level.first_visible = 0;
+        condition
     }
 
     fn ranges_of(&self, sides: Sides) -> [&[Range]; 2] {

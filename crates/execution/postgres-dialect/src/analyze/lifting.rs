@@ -37,7 +37,7 @@ pub(crate) struct Lifting<'a> {
 }
 
 impl<'a> Lifting<'a> {
-    /// `declared` is the number of parameters whose types the client has listed.
+    /// `declared` is the number of parameters whose types the client has listed, or of `?`.
     pub(crate) fn new(shape: &'a Shape<'a>, declared: usize) -> Self {
         let positions = shape.text.char_indices().zip(1..);
         let mut starts = shape.literals.iter().map(|literal| literal.start).peekable();

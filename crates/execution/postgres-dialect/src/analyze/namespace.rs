@@ -7,7 +7,7 @@ use super::containers::record;
 use super::{fail, hints};
 use crate::catalog::Schema;
 use crate::syntax::ast::{Name, Position};
-use crate::syntax::syntax_error;
+use crate::syntax::{ASOF_HINT, syntax_error};
 use crate::tree::{Column, ColumnId, Expr, ExprKind, When};
 
 /// An item of `from`, as names see it.
@@ -55,7 +55,7 @@ impl Analyzer<'_> {
             if name.qualifiers.is_empty() && self.find_range(table).is_ok() {
                 return self.whole_row(table);
             }
-            return Err(self.undefined_column(name));
+            return self.listed_value(&self.level, name)?.ok_or_else(|| self.undefined_column(name));
         };
         if let ExprKind::Column(id) = expr.kind
             && !matches!(self.level.clause, Clause::Scalar(_))
@@ -76,11 +76,16 @@ impl Analyzer<'_> {
             if let Some(expr) = self.only_column(&mut columns_of(ranges), &name.last)? {
                 return Ok(Some(expr));
             }
+            if level.is_in_qualify
+                && let Some(expr) = self.listed_value(level, name)?
+            {
+                return Ok(Some(expr));
+            }
         }
         Ok(None)
     }
 
-    fn undefined_column(&self, name: &Name) -> Error {
+    pub(super) fn undefined_column(&self, name: &Name) -> Error {
         let quote = if name.qualifiers.is_empty() { "\"" } else { "" };
         let message = format!("column {quote}{name}{quote} does not exist");
         let table = name.qualifiers.last();
@@ -132,7 +137,13 @@ impl Analyzer<'_> {
                 problem = "invalid reference to";
             }
         }
-        fail(SqlState::UNDEFINED_TABLE, format!("{problem} FROM-clause entry for table \"{name}\""))
+        let message = format!("{problem} FROM-clause entry for table \"{name}\"");
+        let error = Error::new(SqlState::UNDEFINED_TABLE, message);
+        let mut names = self.level.ranges.iter().filter_map(|range| range.name.as_deref());
+        if names.clone().any(|name| name == "asof") {
+            return Err(error.with_hint(ASOF_HINT));
+        }
+        Err(hints::suggest(error, name, &mut names))
     }
 
     /// Returns the schema among the qualifiers of a table or a function.
@@ -149,18 +160,19 @@ impl Analyzer<'_> {
 
     /// Expands `*` or `table.*`.
     pub(super) fn star(&self, table: &[String]) -> Result<Vec<Named>> {
-        let columns: Vec<&Named> = if !table.is_empty() {
-            self.find_range(table)?.range.columns.iter().collect()
+        let visible = self.star_columns(table)?.into_iter().filter(|column| !column.is_hidden);
+        visible.map(|column| self.copy_named(column)).collect()
+    }
+
+    /// The columns that a star covers, including hidden ones.
+    pub(super) fn star_columns(&self, table: &[String]) -> Result<Vec<&Named>> {
+        if !table.is_empty() {
+            Ok(self.find_range(table)?.range.columns.iter().collect())
         } else if self.level.ranges.is_empty() {
-            return Err(syntax_error("SELECT * needs a table"));
+            Err(syntax_error("SELECT * needs a table"))
         } else {
-            columns_of(&self.level.ranges).collect()
-        };
-        columns
-            .into_iter()
-            .filter(|column| !column.is_hidden)
-            .map(|column| self.copy_named(column))
-            .collect()
+            Ok(columns_of(&self.level.ranges).collect())
+        }
     }
 
     pub(super) fn copy_named(&self, column: &Named) -> Result<Named> {

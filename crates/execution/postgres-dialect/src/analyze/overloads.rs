@@ -200,9 +200,9 @@ pub(super) fn undefined(name: &str, types: &[Type]) -> Error {
             .with_hint("Use a serial or identity column, and read its value with RETURNING.");
     }
     let hint = if RoutineRef::named(name).is_empty() {
-        "Breccia has only some of PostgreSQL's functions and operators."
+        hints::for_name(name)
     } else {
-        hints::for_arguments(name, types)
+        hints::for_arguments(name, types).to_owned()
     };
     Error::new(SqlState::UNDEFINED_FUNCTION, describe(name, types, "does not exist"))
         .with_hint(hint)

@@ -34,7 +34,8 @@ impl<'a> Analyzer<'a> {
         self.level.clause = Clause::Select;
         let mut targets = self.targets(&syntax.items)?;
         select.filter = self.condition_in(Clause::Scalar("WHERE"), syntax.filter.as_ref())?;
-        let having = self.condition_in(Clause::Having, syntax.having.as_ref())?;
+        let having = self.late_condition(Clause::Having, syntax.having.as_ref(), &mut targets)?;
+        let qualify = self.late_condition(Clause::Qualify, syntax.qualify.as_ref(), &mut targets)?;
         let mut order_by = Vec::new();
         for sort in sorts {
             add_order(&mut order_by, self.key(&sort.node, &mut targets, "ORDER BY")?, sort);
@@ -49,12 +50,16 @@ impl<'a> Analyzer<'a> {
             .iter()
             .filter_map(|target| Some(self.output(target.name.as_ref()?, &target.expr)))
             .collect();
-        select.targets = targets.into_iter().map(|target| target.expr).collect();
+        select.targets = targets.into_iter().map(|target| target.expr).chain(qualify).collect();
         select.windows = std::mem::take(&mut self.level.windows);
         select.set_calls = std::mem::take(&mut self.level.set_calls);
         self.read_groups(&mut select)?;
         if let Some(from) = &mut select.from {
             self.add_witnesses(from)?;
+        }
+        self.replace_asof_joins(&mut select)?;
+        if syntax.qualify.is_some() {
+            self.qualify(&mut select)?;
         }
         let mut query = plain(Body::Select(select), outputs);
         query.order_by = order_by;
@@ -100,6 +105,7 @@ impl<'a> Analyzer<'a> {
             Kind::Subscript(inner, _)
             | Kind::Slice { array: inner, .. }
             | Kind::Cast(inner, _)
+            | Kind::TryCast(inner, _)
             | Kind::Collate(inner, _)
             | Kind::Case { otherwise: Some(inner), .. } => self.own_name(inner),
             Kind::Array(_) | Kind::Subquery(Usage::Array, _) => Some("array"),
@@ -220,7 +226,7 @@ impl<'a> Analyzer<'a> {
 
 pub(super) fn fallback_name(node: &Node) -> &str {
     match &*node.kind {
-        Kind::Cast(_, ty) => &ty.name.last,
+        Kind::Cast(_, ty) | Kind::TryCast(_, ty) => &ty.name.last,
         Kind::Case { .. } => "case",
         Kind::Subscript(inner, _) | Kind::Slice { array: inner, .. } | Kind::Collate(inner, _) => {
             fallback_name(inner)

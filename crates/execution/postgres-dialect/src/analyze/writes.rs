@@ -14,7 +14,7 @@ pub(crate) use assignments::default_of;
 use super::analyzer::{Analyzer, Clause, Role};
 use super::joins::cross;
 use super::namespace::{Named, Range};
-use super::{check, fail};
+use super::{check, hints};
 use crate::catalog::Schema;
 use crate::syntax::ast::{self, Item};
 use crate::syntax::writes as syntax;
@@ -147,6 +147,10 @@ impl<'a> Analyzer<'a> {
         }
         if let Some(joined) = &mut joined {
             self.add_witnesses(joined)?;
+            if !self.level.asof_joins.is_empty() {
+                let mut read = joined.columns().iter().map(|column| column.id).collect();
+                self.replace_asof_joins_in(joined, &mut read)?;
+            }
             returning.queried.extend(joined.columns());
         }
         let read = Formula::columns_read(&mut returning.values.iter());
@@ -279,10 +283,11 @@ impl Destination {
         position.locate(match self.table.position(name).filter(|it| !self.table.is_dropped(*it)) {
             Some(found) if found < self.assignable()? => Ok(found),
             Some(_) => Err(Error::unsupported(format_args!("assigning to {name}"))),
-            None => fail(
-                SqlState::UNDEFINED_COLUMN,
-                format!("column \"{name}\" of relation \"{table}\" does not exist"),
-            ),
+            None => {
+                let message = format!("column \"{name}\" of relation \"{table}\" does not exist");
+                let mut names = self.table.columns.iter().map(|column| column.name_in_scope());
+                Err(hints::suggest(Error::new(SqlState::UNDEFINED_COLUMN, message), name, &mut names))
+            }
         })
     }
 }

@@ -76,7 +76,7 @@ pub(crate) fn named(name: &str) -> std::slice::Iter<'static, Routine> {
     BY_NAME.get(name).map(|entry| entry.routines.iter()).unwrap_or_default()
 }
 
-pub(super) fn all() -> impl Iterator<Item = &'static Routine> {
+pub(crate) fn all() -> impl Iterator<Item = &'static Routine> {
     BY_NAME.values().flat_map(|entry| &entry.routines)
 }
 

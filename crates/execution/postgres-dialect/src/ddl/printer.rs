@@ -6,6 +6,7 @@
 use breccia_postgres_values::{Context, Error, Modifier, Result, Type, Value};
 use breccia_postgres_values::{quote_identifier, text};
 
+use crate::analyze::TRY_CAST;
 use crate::explain::ITEMS_MAX;
 use crate::syntax::too_complex;
 use crate::tree::{ColumnId, Expr, ExprKind, When};
@@ -88,6 +89,10 @@ impl Printer<'_> {
             ExprKind::Constant(Value::Array(_)) if self.is_plan() => self.items(expr)?,
             ExprKind::Constant(value) => self.constant(value, expr.ty)?,
             ExprKind::Column(_) | ExprKind::Subquery(_) => self.name(expr)?,
+            ExprKind::Call { routine, arguments } if routine.name == TRY_CAST.name => {
+                let operand = list(arguments.get(..1).unwrap_or_default())?;
+                format!("TRY_CAST({operand} AS {})", expr.ty.format(expr.modifier))
+            }
             ExprKind::Call { routine, arguments } => {
                 self.call(routine.name, arguments, Strength::of(expr))?
             }

@@ -42,6 +42,7 @@ pub(crate) enum Kind {
     Name(Name),
     /// `*` or `table.*`.
     Star(Vec<String>),
+    ChangedStar(Box<StarChanges>),
     /// `(record).field`.
     Field(Node, String),
     /// `(record).*`.
@@ -53,6 +54,7 @@ pub(crate) enum Kind {
         upper: Option<Node>,
     },
     Cast(Node, Box<TypeName>),
+    TryCast(Node, Box<TypeName>),
     Collate(Node, String),
     Prefix(String, Node),
     Infix(String, Node, Node),
@@ -117,7 +119,7 @@ pub(crate) struct Name {
 }
 
 impl Name {
-    pub(super) fn plain(name: &str) -> Self {
+    pub(crate) fn plain(name: &str) -> Self {
         Self { qualifiers: Vec::new(), last: name.to_owned() }
     }
 
@@ -144,6 +146,14 @@ pub(crate) struct TypeName {
     pub units: Vec<String>,
     pub is_array: bool,
     pub position: Position,
+}
+
+/// A star with `exclude` or `replace`.
+#[derive(Debug, PartialEq)]
+pub(crate) struct StarChanges {
+    pub table: Vec<String>,
+    pub excluded: Vec<Name>,
+    pub replaced: Vec<Item>,
 }
 
 #[derive(Debug, PartialEq)]
@@ -218,6 +228,8 @@ pub(crate) struct Query {
     pub limit: Option<Node>,
     pub with_ties: bool,
     pub locks: Vec<Lock>,
+    /// The number of parameters that a statement spells `?`, if this is its outermost query.
+    pub placeholders: usize,
 }
 
 /// A clause such as `for update`.
@@ -255,6 +267,7 @@ impl Body {
             limit: None,
             with_ties: false,
             locks: Vec::new(),
+            placeholders: 0,
         })
     }
 }
@@ -287,6 +300,7 @@ pub(crate) struct Select {
     pub has_distinct_sets: bool,
     pub having: Option<Node>,
     pub windows: Vec<Window>,
+    pub qualify: Option<Node>,
 }
 
 #[derive(Debug, PartialEq)]
@@ -298,6 +312,8 @@ pub(crate) struct Item {
 #[derive(Debug, PartialEq)]
 pub(crate) enum Group {
     Empty,
+    /// The values of the select list that contain no aggregate or window function.
+    All,
     Keys(Node),
     Rollup(Vec<Node>),
     Cube(Vec<Node>),
@@ -337,6 +353,8 @@ pub(crate) struct Join {
     pub left: Source,
     pub right: Source,
     pub matching: Matching,
+    /// The `match_condition` of an `asof join`.
+    pub nearest: Option<Node>,
 }
 
 #[derive(Debug, PartialEq)]

@@ -43,6 +43,12 @@ impl Parser<'_> {
             self.advance();
             return Ok(literal);
         }
+        if self.peek() == "?" {
+            return self.placeholder();
+        }
+        if self.eat("try_cast (") {
+            return self.try_cast();
+        }
         if self.eat("case") {
             return self.case();
         }
@@ -50,7 +56,7 @@ impl Parser<'_> {
             let usage = if self.advance() == "exists" { Usage::Exists } else { Usage::Array };
             return Ok(Kind::Subquery(usage, self.enclosed_query()?));
         }
-        if self.eat("array [") {
+        if self.eat("array [") || self.eat("[") {
             if self.peek() == "[" {
                 return Err(self.unsupported("an array with several dimensions"));
             }

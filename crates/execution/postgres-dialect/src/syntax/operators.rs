@@ -49,7 +49,7 @@ impl Parser<'_> {
         })
     }
 
-    fn precedence(&self) -> Precedence {
+    pub(super) fn precedence(&self) -> Precedence {
         match (self.peek(), self.ahead(1)) {
             ("isnull" | "notnull", _) => Precedence::Is,
             // A keyword at the end of a result column is the column's name.
@@ -83,7 +83,7 @@ impl Parser<'_> {
         }
         let floor = match self.precedence() {
             Precedence::Sum => Precedence::Sign,
-            Precedence::Other => Precedence::Other,
+            Precedence::Other if self.peek() != "?" => Precedence::Other,
             _ => return self.operand(),
         };
         let operator = self.operator()?;

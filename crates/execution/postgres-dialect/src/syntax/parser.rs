@@ -6,8 +6,10 @@ use super::ast::{Name, Position};
 use super::{DEPTH_MAX, Token, TokenKind};
 
 pub(crate) struct Parser<'a> {
-    tokens: &'a [Token],
+    pub(super) tokens: &'a [Token],
     pub index: usize,
+    /// The index of each `?` that was read as a parameter.
+    pub(super) placeholders: Vec<usize>,
     /// For each token, whether it is a parenthesis that encloses exactly a query.
     opens_query: Vec<bool>,
     /// The depth of the node that is being read.
@@ -19,7 +21,8 @@ pub(crate) struct Parser<'a> {
 impl<'a> Parser<'a> {
     pub(crate) fn new(tokens: &'a [Token]) -> Result<Self> {
         let opens_query = vec![false; tokens.len()];
-        let mut parser = Self { tokens, index: 0, opens_query, depth: 0, height: 0 };
+        let placeholders = Vec::new();
+        let mut parser = Self { tokens, index: 0, placeholders, opens_query, depth: 0, height: 0 };
         parser.find_queries()?;
         Ok(parser)
     }

@@ -11,7 +11,7 @@ use super::syntax_error;
 use crate::tree::SetOperator;
 
 /// The words that can follow a select list.
-const CLAUSES: &[&str] = &[
+pub(super) const CLAUSES: &[&str] = &[
     ")",
     "from",
     "where",
@@ -142,11 +142,14 @@ impl Parser<'_> {
             self.grow(2 * (select.from.len() - 1))?;
         }
         select.filter = self.expr_after("where")?;
-        if self.eat("group by") {
+        if self.eat_group_by_all() {
+            select.group_by = vec![Group::All];
+        } else if self.eat("group by") {
             select.has_distinct_sets = !self.eat("all") && self.eat("distinct");
             select.group_by = self.list(Self::group)?;
         }
         select.having = self.expr_after("having")?;
+        select.qualify = self.qualify()?;
         if self.eat("window") {
             select.windows = self.list(|parser| {
                 let name = parser.identifier()?;
@@ -154,6 +157,9 @@ impl Parser<'_> {
                 Ok(Window { name, ..parser.window()? })
             })?;
             self.grow(select.windows.len())?;
+            if select.qualify.is_none() {
+                select.qualify = self.qualify()?;
+            }
         }
         Ok(select)
     }
@@ -161,10 +167,12 @@ impl Parser<'_> {
     pub(super) fn item(&mut self) -> Result<Item> {
         let position = self.position();
         if self.eat("*") {
-            return Ok(Item { node: Kind::Star(Vec::new()).at(position), alias: None });
+            let node = self.star_changes(Kind::Star(Vec::new()).at(position))?;
+            return Ok(Item { node, alias: None });
         }
-        let node = self.expr()?;
-        let alias = if self.eat("as") || self.is_bare_label() { Some(self.label()?) } else { None };
+        let node = self.expr().and_then(|node| self.star_changes(node))?;
+        let has_alias = self.eat("as") || (self.is_bare_label() && !self.is_at_extension());
+        let alias = has_alias.then(|| self.label()).transpose()?;
         Ok(Item { node, alias })
     }
 

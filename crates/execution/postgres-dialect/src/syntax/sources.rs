@@ -13,7 +13,7 @@ impl Parser<'_> {
             while matches!(
                 parser.peek(),
                 "join" | "cross" | "natural" | "inner" | "left" | "right" | "full"
-            ) {
+            ) || parser.is_at_asof_join() {
                 let position = parser.position();
                 source = SourceKind::Join(parser.join(source)?).at(position);
                 parser.grow(2)?;
@@ -23,6 +23,9 @@ impl Parser<'_> {
     }
 
     fn join(&mut self, left: Source) -> Result<Box<Join>> {
+        if self.peek() == "asof" {
+            return self.asof_join(left);
+        }
         let is_cross = self.eat("cross join");
         let is_natural = !is_cross && self.eat("natural");
         let kind = if is_cross { JoinKind::Inner } else { self.join_kind()? };
@@ -38,7 +41,7 @@ impl Parser<'_> {
             self.expect("on")?;
             Matching::On(self.expr()?)
         };
-        Ok(Box::new(Join { kind, left, right, matching }))
+        Ok(Box::new(Join { kind, left, right, matching, nearest: None }))
     }
 
     fn join_kind(&mut self) -> Result<JoinKind> {
@@ -58,7 +61,7 @@ impl Parser<'_> {
         Ok(kind)
     }
 
-    fn single_source(&mut self) -> Result<Source> {
+    pub(super) fn single_source(&mut self) -> Result<Source> {
         let is_lateral = self.eat("lateral");
         let position = self.position();
         let mut source = if self.is_query_ahead(0) {
@@ -73,7 +76,7 @@ impl Parser<'_> {
         } else {
             self.named_source(is_lateral)?.at(position)
         };
-        if self.eat("as") || self.is_identifier() {
+        if self.eat("as") || (self.is_identifier() && !self.is_at_extension()) {
             let has_types =
                 self.peek() == "(" || (self.ahead(1) == "(" && !matches!(self.ahead(3), "," | ")"));
             if has_types && matches!(*source.kind, SourceKind::Function { .. }) {
@@ -82,7 +85,7 @@ impl Parser<'_> {
             source.alias = Some(self.alias()?);
         }
         if self.peek() == "tablesample" {
-            return Err(self.unsupported("TABLESAMPLE"));
+            return Err(self.unsupported("TABLESAMPLE").with_hint("Write WHERE random() < 0.1."));
         }
         Ok(source)
     }

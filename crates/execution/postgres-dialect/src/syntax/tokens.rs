@@ -68,5 +68,5 @@ pub fn tokenize(text: &str) -> Result<Vec<Token>> {
         }
         tokens.push(Token { kind, text: content, position, bytes });
     }
-    Ok(tokens)
+    super::placeholders::separate(tokens)
 }

@@ -15,6 +15,7 @@ const STANDARD_NAMES: &[(&str, &str)] = &[
     ("real", "float4"),
     ("float", "float8"),
     ("double precision", "float8"),
+    ("double", "float8"),
     ("decimal", "numeric"),
     ("dec", "numeric"),
     ("boolean", "bool"),

@@ -90,8 +90,9 @@ pub(crate) enum Assigned {
 }
 
 pub(crate) fn statement(parser: &mut Parser<'_>) -> Result<Write> {
-    let write = parser.nested(4, clauses)?;
+    let mut write = parser.nested(4, clauses)?;
     parser.finish()?;
+    write.with.placeholders = parser.placeholders.len();
     Ok(write)
 }
 

@@ -65,7 +65,10 @@ macro_rules! roots {
         }
 
         impl Select {
-            fn $roots<'a>(&'a $($mutable)? self, found: &mut Vec<&'a $($mutable)? Expr>) {
+            pub(crate) fn $roots<'a>(
+                &'a $($mutable)? self,
+                found: &mut Vec<&'a $($mutable)? Expr>,
+            ) {
                 if let Some(from) = &$($mutable)? self.from {
                     from.$roots(found);
                 }

@@ -6,6 +6,7 @@ mod cluster;
 mod conflicts;
 mod ddl;
 mod explain;
+mod extensions;
 mod interactions;
 mod overlay;
 mod own;

@@ -10,6 +10,7 @@ use crate::catalog::rows::array;
 use crate::catalog::{names, oids, types};
 
 pub(super) const ROUTINES: &[Routine] = &[
+    crate::analyze::TRY_CAST,
     Routine::scalar("pg_typeof", &[P::Any], P::REGTYPE, type_of).accepting_nulls(),
     Routine::scalar("format_type", &[P::OID, P::INT4], P::TEXT, format_type).accepting_nulls(),
     Routine::scalar("oidvectortypes", &[P::OID_VECTOR], P::TEXT, format_types),
