@@ -144,7 +144,9 @@ pub fn parse(text: &str) -> Result<Vec<Statement>> {
     for tokens in tokens.split(|token| token.symbol() == ";").filter(|tokens| !tokens.is_empty()) {
         statements.push(match statement(tokens) {
             Ok(statement) => statement,
-            Err(error) if error.state() == SqlState::SYNTAX_ERROR => return Err(add_hint(error, tokens)),
+            Err(error) if error.state() == SqlState::SYNTAX_ERROR => {
+                return Err(add_hint(error, tokens));
+            }
             Err(error) => Statement::Rejected(error),
         });
     }

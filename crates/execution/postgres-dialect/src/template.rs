@@ -84,7 +84,8 @@ impl Template {
         };
         let analyze = |lifting| Self::analyze(statement, lifting, declared, scope);
         // Only an analysis that sees the values can tell whether a failure is real.
-        analyze(Lifting::new(shape, declared.len().max(placeholders))).or_else(|_| analyze(Lifting::none(shape)))
+        analyze(Lifting::new(shape, declared.len().max(placeholders)))
+            .or_else(|_| analyze(Lifting::none(shape)))
     }
 
     fn analyze<'a>(

@@ -113,7 +113,9 @@ impl Clause {
 
     pub(super) fn check(self, role: Role) -> Result<()> {
         match (self, role) {
-            (Self::Select, _) | (Self::Having | Self::Window, Role::Aggregate) | (Self::Qualify, Role::Aggregate | Role::Window) => Ok(()),
+            (Self::Select, _)
+            | (Self::Having | Self::Window, Role::Aggregate)
+            | (Self::Qualify, Role::Aggregate | Role::Window) => Ok(()),
             _ => role.reject(self.name()),
         }
     }

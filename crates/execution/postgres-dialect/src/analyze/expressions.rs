@@ -30,7 +30,9 @@ impl<'a> Analyzer<'a> {
             Kind::Name(name) => self.column(name, node.position),
             Kind::Star(table) => self.whole_row(table),
             Kind::Field(record, name) => self.field(record, name),
-            Kind::Fields(_) | Kind::ChangedStar(_) => Err(Error::unsupported("expanding a row in this place")),
+            Kind::Fields(_) | Kind::ChangedStar(_) => {
+                Err(Error::unsupported("expanding a row in this place"))
+            }
             Kind::Subscript(array, index) => self.subscript(array, index),
             Kind::Slice { array, lower, upper } => {
                 self.slice(array, lower.as_ref(), upper.as_ref())

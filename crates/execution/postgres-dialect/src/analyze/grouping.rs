@@ -145,7 +145,11 @@ impl<'a> Analyzer<'a> {
     }
 
     /// Adds the keys of `group by all`, and returns their positions.
-    fn all_keys(&mut self, targets: &mut [Target<'a>], keys: &mut Vec<GroupKey>) -> Result<Vec<usize>> {
+    fn all_keys(
+        &mut self,
+        targets: &mut [Target<'a>],
+        keys: &mut Vec<GroupKey>,
+    ) -> Result<Vec<usize>> {
         for target in targets.iter_mut().filter(|target| target.name.is_some()) {
             let is_computed_later = |part: &Expr| {
                 self.has_role(part, Role::Aggregate) || self.has_role(part, Role::Window)

@@ -17,7 +17,10 @@ pub(super) fn suggest(
 }
 
 /// Returns the candidate that `name` most likely misspells, if any.
-pub(crate) fn closest<'c>(name: &str, candidates: &mut dyn Iterator<Item = &'c str>) -> Option<&'c str> {
+pub(crate) fn closest<'c>(
+    name: &str,
+    candidates: &mut dyn Iterator<Item = &'c str>,
+) -> Option<&'c str> {
     let close = candidates
         .filter(|candidate| *candidate != name && is_close(name.as_bytes(), candidate.as_bytes()));
     close.min_by_key(|candidate| !candidate.eq_ignore_ascii_case(name))

@@ -86,7 +86,11 @@ impl<'a> Analyzer<'a> {
         }
     }
 
-    fn join_condition(&mut self, node: Option<&'a ast::Node>, sides: Sides) -> Result<Option<Expr>> {
+    fn join_condition(
+        &mut self,
+        node: Option<&'a ast::Node>,
+        sides: Sides,
+    ) -> Result<Option<Expr>> {
         self.level.first_visible = sides.left;
         let condition = self.condition_in(Clause::Scalar("JOIN/ON"), node);
         self.level.first_visible = 0;

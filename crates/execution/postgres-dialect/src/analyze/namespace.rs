@@ -55,7 +55,9 @@ impl Analyzer<'_> {
             if name.qualifiers.is_empty() && self.find_range(table).is_ok() {
                 return self.whole_row(table);
             }
-            return self.listed_value(&self.level, name)?.ok_or_else(|| self.undefined_column(name));
+            return self
+                .listed_value(&self.level, name)?
+                .ok_or_else(|| self.undefined_column(name));
         };
         if let ExprKind::Column(id) = expr.kind
             && !matches!(self.level.clause, Clause::Scalar(_))

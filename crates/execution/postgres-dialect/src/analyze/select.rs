@@ -35,7 +35,8 @@ impl<'a> Analyzer<'a> {
         let mut targets = self.targets(&syntax.items)?;
         select.filter = self.condition_in(Clause::Scalar("WHERE"), syntax.filter.as_ref())?;
         let having = self.late_condition(Clause::Having, syntax.having.as_ref(), &mut targets)?;
-        let qualify = self.late_condition(Clause::Qualify, syntax.qualify.as_ref(), &mut targets)?;
+        let qualify =
+            self.late_condition(Clause::Qualify, syntax.qualify.as_ref(), &mut targets)?;
         let mut order_by = Vec::new();
         for sort in sorts {
             add_order(&mut order_by, self.key(&sort.node, &mut targets, "ORDER BY")?, sort);

@@ -286,7 +286,11 @@ impl Destination {
             None => {
                 let message = format!("column \"{name}\" of relation \"{table}\" does not exist");
                 let mut names = self.table.columns.iter().map(|column| column.name_in_scope());
-                Err(hints::suggest(Error::new(SqlState::UNDEFINED_COLUMN, message), name, &mut names))
+                Err(hints::suggest(
+                    Error::new(SqlState::UNDEFINED_COLUMN, message),
+                    name,
+                    &mut names,
+                ))
             }
         })
     }

@@ -13,8 +13,19 @@ use super::{Token, TokenKind};
 use crate::tree::JoinKind;
 
 /// The symbols that can follow an alias, besides those that can follow a select list.
-const AFTER_ALIAS: &[&str] =
-    &[",", "join", "cross", "natural", "inner", "left", "right", "full", "using", "tablesample", "with"];
+const AFTER_ALIAS: &[&str] = &[
+    ",",
+    "join",
+    "cross",
+    "natural",
+    "inner",
+    "left",
+    "right",
+    "full",
+    "using",
+    "tablesample",
+    "with",
+];
 
 /// The depth of the queries that replace an `asof join`.
 const ASOF_LEVELS: usize = 20;
@@ -106,8 +117,11 @@ impl Parser<'_> {
         let mut excluded = Vec::new();
         if self.peek() == "exclude" && !ends_alias(self.rest().get(1..).unwrap_or_default()) {
             self.advance();
-            excluded =
-                if self.peek() == "(" { self.enclosed_list(Self::name)? } else { vec![self.name()?] };
+            excluded = if self.peek() == "(" {
+                self.enclosed_list(Self::name)?
+            } else {
+                vec![self.name()?]
+            };
         }
         let mut replaced = Vec::new();
         if self.ahead(1) == "(" && self.eat("replace") {

@@ -13,7 +13,8 @@ impl Parser<'_> {
             while matches!(
                 parser.peek(),
                 "join" | "cross" | "natural" | "inner" | "left" | "right" | "full"
-            ) || parser.is_at_asof_join() {
+            ) || parser.is_at_asof_join()
+            {
                 let position = parser.position();
                 source = SourceKind::Join(parser.join(source)?).at(position);
                 parser.grow(2)?;

@@ -26,7 +26,8 @@ async fn on_row_executor(client: &Client, sql: &str) -> Result<String, String> {
     let host = client.host().await;
     let analyzed = QuerySyntax::parse(sql).and_then(|it| analyze(&it, &[], &host.scope()));
     let analyzed = analyzed.map_err(|error| error.to_string())?;
-    let mut reader = client.statements.reader(&analyzed.tables, client.request(&host, sql)).unwrap();
+    let mut reader =
+        client.statements.reader(&analyzed.tables, client.request(&host, sql)).unwrap();
     let executed = local::execute(&analyzed, &[], &host, &mut *reader).await;
     let executed = executed.map_err(|error| error.to_string())?.ok_or("it retreats")?;
     Ok(show(&executed.rows, &analyzed.query.outputs).join("; "))
@@ -56,7 +57,10 @@ async fn writes_and_plans_have_the_additions_too() {
     let client = market().await;
     let mut failures = Vec::new();
     for (sql, expected) in [
-        ("create table u (id int primary key, x double default try_cast('x' as int), y int)", "CREATE TABLE"),
+        (
+            "create table u (id int primary key, x double default try_cast('x' as int), y int)",
+            "CREATE TABLE",
+        ),
         (
             "insert into u (id) select id from trades qualify rank() over (order by id) <= 2",
             "INSERT 0 2",

@@ -52,7 +52,10 @@ fn a_question_mark_is_a_parameter_where_an_operand_is_expected() {
         ("select a from t where a not in (?,?)", "3"),
         ("select a from t offset ? fetch first ? rows only", "2 3"),
         ("select a from t qualify ? < rank() over (order by a) - ?::int", ""),
-        ("select '?', j ? ?, j ?| array[?], j ?& '{1}' from (select '[\"1\"]'::jsonb j) s", "? t f t"),
+        (
+            "select '?', j ? ?, j ?| array[?], j ?& '{1}' from (select '[\"1\"]'::jsonb j) s",
+            "? t f t",
+        ),
         ("select zone ? '1', ?, ? from (select '[\"1\"]'::jsonb as zone) s", "t 1 2"),
         ("select ?, $2", "42601"),
     ];
