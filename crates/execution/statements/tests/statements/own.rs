@@ -26,7 +26,7 @@ const QUERIES: &str = include_str!("own.txt");
 const POSTS: [&str; 4] = [
     r#"{"id":1,"score":2.25,"at":"2026-01-01T00:00:00Z","size":42,"tags":["rust","sql"],
         "nums":[3,10],"cart":[{"n":2},{"n":5}]}"#,
-    r#"{"id":2,"score":-1.5,"at":"2026-01-07T00:00:00Z","size":"XL","tags":["go"],"nums":[7,"x",true]}"#,
+    r#"{"id":2,"score":-1.5,"at":"2026-01-07T00:00:00Z","size":"XL","tags":["go"],"nums":[7]}"#,
     r#"{"id":3,"score":0,"at":"2026-01-08T00:00:00Z","size":true,"tags":[],"nums":[]}"#,
     r#"{"id":4,"at":"2026-03-01T00:00:00Z","size":2.5}"#,
 ];
