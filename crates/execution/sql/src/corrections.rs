@@ -8,7 +8,6 @@ pub(crate) mod duplicates;
 pub(crate) mod exact;
 pub(crate) mod filter_columns;
 pub(crate) mod instants;
-pub(crate) mod join_keys;
 pub(crate) mod mixed;
 pub(crate) mod negation;
 pub(crate) mod optimizer;
@@ -27,3 +26,15 @@ pub(crate) mod using;
 pub(crate) mod volatile;
 pub(crate) mod windows;
 pub(crate) mod zones;
+
+use datafusion::arrow::datatypes::DataType;
+use datafusion::logical_expr::ScalarUDF;
+
+/// Returns the function of this name that a correction inserts, for a call with this number of
+/// arguments and this result. A function that is missing here cannot run on the shards.
+pub(crate) fn inserted(name: &str, arguments: usize, result: &DataType) -> Option<ScalarUDF> {
+    if name == "date_trunc" {
+        return Some(truncate::date_trunc().as_ref().clone());
+    }
+    typing::inserted(name, arguments, result).or_else(|| arithmetic::named(name))
+}

@@ -3,11 +3,13 @@
 //! A stage consists of the operators above a scan that process one row at a time, plus at most one
 //! operator whose partial results can be combined: the first phase of an aggregation, or of a sort
 //! with a limit. DataFusion plans these phases for scans with several partitions, and the plan is
-//! cut at the exchange that it places above them.
+//! cut at the exchange that it places above them. If a [`Fragment`] cannot express an operator, the
+//! plan is cut below it.
 
 use std::iter::successors;
 use std::sync::Arc;
 
+use breccia_functions::Modules;
 use breccia_lookup::limits::LOOKUP_KEY_BYTES_MAX;
 use datafusion::arrow::datatypes::{DataType, SchemaRef};
 use datafusion::common::Result;
@@ -18,10 +20,9 @@ use datafusion::physical_plan::filter::FilterExec;
 use datafusion::physical_plan::limit::LocalLimitExec;
 use datafusion::physical_plan::projection::ProjectionExec;
 use datafusion::physical_plan::sorts::sort::SortExec;
-use datafusion::physical_plan::{
-    ChildrenPropertiesMode, ExecutionPlan, ReplaceChildrenOptions, displayable,
-};
+use datafusion::physical_plan::{ChildrenPropertiesMode, ExecutionPlan, ReplaceChildrenOptions};
 
+use crate::fragment::Fragment;
 use crate::leaf::Leaf;
 use crate::limits::{LOOKUP_ENTRIES_MAX, ROWS_AT_ONCE_MAX};
 use crate::lookup::selection;
@@ -44,12 +45,8 @@ pub(crate) struct StagePlan {
     /// The conditions of the filter directly above the scan that compare columns with constants.
     pub(crate) sieves: Vec<Sieve>,
     /// The columns that the scan reads.
-    scanned: SchemaRef,
+    pub(crate) scanned: SchemaRef,
     pub(crate) kind: Kind,
-    /// Distinguishes this stage from the stage of a different plan.
-    pub(crate) digest: u32,
-    /// The length of the plan as text, with all of its constants.
-    pub(crate) text_bytes: usize,
 }
 
 /// How the partial results of a stage are combined.
@@ -67,6 +64,43 @@ pub(crate) enum Kind {
 }
 
 impl StagePlan {
+    /// Returns the stage whose topmost operator is `plan`, if there is one. It reads all keys.
+    pub(crate) fn of(plan: &Arc<dyn ExecutionPlan>) -> Option<Self> {
+        let (kind, rows) = if let Some(aggregate) = plan.downcast_ref::<AggregateExec>() {
+            (*aggregate.mode() == AggregateMode::Partial)
+                .then_some((Kind::Aggregate, aggregate.input()))?
+        } else if let Some(sort) = plan.downcast_ref::<SortExec>() {
+            let is_half = sort.preserve_partitioning() && sort.fetch().is_some();
+            is_half.then_some((Kind::Best, sort.input()))?
+        } else if let Some(limit) = plan.downcast_ref::<LocalLimitExec>() {
+            (Kind::Rows { fetch: Some(limit.fetch()) }, limit.input())
+        } else {
+            (Kind::Rows { fetch: plan.fetch() }, plan)
+        };
+        let leaf = scan_below(rows)?;
+        let operators = successors(Some(rows), |plan| plan.children().pop());
+        let lowest =
+            operators.filter(|it| it.is::<FilterExec>() || it.is::<ProjectionExec>()).last();
+        let filter = lowest.and_then(|lowest| lowest.downcast_ref::<FilterExec>());
+        Some(Self {
+            plan: Arc::clone(plan),
+            scan: leaf.origin.clone(),
+            keys: Arc::new(KeySet::all()),
+            key_limit: None,
+            sieves: filter.map(|it| Sieve::of_predicate(it.predicate())).unwrap_or_default(),
+            scanned: leaf.schema(),
+            kind,
+        })
+    }
+
+    /// Restricts the stage to the keys that can pass its filters, and those of the gateway `above` it.
+    pub(crate) fn with_keys(mut self, above: Option<&KeySet>) -> Self {
+        let own = || ranges::of_stage(&self.plan, &self.scan);
+        self.keys = Arc::new(above.map_or_else(own, KeySet::clone));
+        self.use_primary_key();
+        self
+    }
+
     /// Narrows the keys by the conditions on the primary key of a typed table.
     fn use_primary_key(&mut self) {
         let Some(key) = self.scan.typed.as_deref().and_then(PrimaryKey::of) else { return };
@@ -136,57 +170,33 @@ impl StagePlan {
     }
 }
 
+/// Returns the operator that replaces a stage.
+type OnStage<'a> = dyn FnMut(StagePlan, Fragment) -> Result<Arc<dyn ExecutionPlan>> + 'a;
+
 /// Extracts the stages of a plan from left to right, and replaces each with the result of
-/// `on_stage`.
+/// `on_stage`. `keys` are those that can pass the filters directly above the plan.
 pub(crate) fn cut(
     plan: &Arc<dyn ExecutionPlan>,
-    on_stage: &mut dyn FnMut(StagePlan) -> Arc<dyn ExecutionPlan>,
+    keys: Option<&KeySet>,
+    modules: &Arc<Modules>,
+    on_stage: &mut OnStage<'_>,
 ) -> Result<Arc<dyn ExecutionPlan>> {
-    if let Some(mut stage) = stage_of(plan) {
-        stage.use_primary_key();
-        return Ok(on_stage(stage));
-    }
     let children = plan.children();
+    let mut narrowed = None;
+    if let Some(stage) = StagePlan::of(plan).map(|stage| stage.with_keys(keys)) {
+        match Fragment::of(&stage, modules) {
+            Ok(fragment) => return on_stage(stage, fragment),
+            Err(error) if children.is_empty() => return Err(error.into()),
+            Err(error) => tracing::debug!(%error, operator = plan.name(), "runs on the gateway"),
+        }
+        // The user may be allowed to read only these keys.
+        narrowed = Some(stage.keys);
+    }
     if children.is_empty() {
         return Ok(Arc::clone(plan));
     }
-    let children =
-        children.into_iter().map(|child| cut(child, on_stage)).collect::<Result<Vec<_>>>()?;
-    with_children(plan, children)
-}
-
-fn stage_of(plan: &Arc<dyn ExecutionPlan>) -> Option<StagePlan> {
-    let (kind, rows) = if let Some(aggregate) = plan.downcast_ref::<AggregateExec>() {
-        (*aggregate.mode() == AggregateMode::Partial)
-            .then_some((Kind::Aggregate, aggregate.input()))?
-    } else if let Some(sort) = plan.downcast_ref::<SortExec>() {
-        let is_half = sort.preserve_partitioning() && sort.fetch().is_some();
-        is_half.then_some((Kind::Best, sort.input()))?
-    } else if let Some(limit) = plan.downcast_ref::<LocalLimitExec>() {
-        (Kind::Rows { fetch: Some(limit.fetch()) }, limit.input())
-    } else {
-        (Kind::Rows { fetch: plan.fetch() }, plan)
-    };
-    let leaf = scan_below(rows)?;
-    let (scan, scanned) = (leaf.origin.clone(), leaf.schema());
-    let text = displayable(plan.as_ref()).indent(true).to_string();
-    let (digest, text_bytes) = (crc32c::crc32c(text.as_bytes()), text.len());
-    let keys = Arc::new(ranges::of_stage(rows, &scan));
-    let operators = successors(Some(rows), |plan| plan.children().pop());
-    let lowest = operators.filter(|it| it.is::<FilterExec>() || it.is::<ProjectionExec>()).last();
-    let filter = lowest.and_then(|lowest| lowest.downcast_ref::<FilterExec>());
-    let sieves = filter.map(|filter| Sieve::of_predicate(filter.predicate())).unwrap_or_default();
-    Some(StagePlan {
-        plan: Arc::clone(plan),
-        scan,
-        keys,
-        key_limit: None,
-        sieves,
-        scanned,
-        kind,
-        digest,
-        text_bytes,
-    })
+    let children = children.into_iter().map(|it| cut(it, narrowed.as_deref(), modules, on_stage));
+    with_children(plan, children.collect::<Result<_>>()?)
 }
 
 /// The scan below operators that look at one row at a time.

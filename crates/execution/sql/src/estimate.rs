@@ -2,8 +2,7 @@
 //! of its inputs in memory.
 //!
 //! The estimates are made on the node that received the query, when the join starts. They therefore
-//! include the filters that other joins have derived by then, and they do not affect the stages,
-//! which all nodes must plan in the same way.
+//! include the filters that other joins have derived by then.
 
 use std::sync::Arc;
 

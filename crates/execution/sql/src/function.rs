@@ -3,8 +3,7 @@
 //! `f(value)` passes each value to the function, and `f(key, value)` passes each pair. Arguments
 //! are cast to text, and rows that contain a null are skipped. The result is the function's
 //! presented state, as text. States are sent between nodes unchanged, so the function runs on the
-//! shards just as `sum` does. The versions of the functions that a query uses are sent along with
-//! its text.
+//! shards just as `sum` does. A fragment names the version that the query was planned with.
 
 use std::fmt;
 use std::hash::{Hash, Hasher};
@@ -30,6 +29,11 @@ pub(crate) fn aggregate(function: &FunctionVersion, modules: &Arc<Modules>) -> A
         aggregate: Aggregate::new(function.clone(), Arc::clone(modules)),
         signature: Signature::user_defined(Volatility::Immutable),
     })
+}
+
+/// Returns the function that an aggregate wraps, if it is user-defined.
+pub(crate) fn version_of(aggregate: &AggregateUDF) -> Option<&FunctionVersion> {
+    aggregate.inner().downcast_ref::<ByFunction>().map(|wrapper| &wrapper.function)
 }
 
 struct ByFunction {

@@ -376,7 +376,8 @@ impl Gatherer {
     }
 
     fn decode(&self, stage: &Stage, part: Option<Bytes>) -> Result<Vec<RecordBatch>> {
-        let batches = part.map(from_ipc).transpose()?.unwrap_or_default();
+        let schema = stage.plan()?.plan.schema();
+        let batches = part.map(|part| from_ipc(part, &schema)).transpose()?.unwrap_or_default();
         let rows: usize = batches.iter().map(RecordBatch::num_rows).sum();
         self.report(stage, |report| report.rows_gathered += rows)?;
         Ok(batches)

@@ -1,6 +1,6 @@
 //! The one key range that is part of a scan's plan.
 //!
-//! The range appears in the digest of a stage. `ranges` narrows it further.
+//! `ranges` narrows it further, once the plan is finished.
 
 use std::fmt;
 

@@ -4,8 +4,8 @@
 //! [`Sql::query`] plans a query (`session`) over the tables that it names (`relation`). The plan is
 //! then split (`cut`). Scans with their filters and projections, and the first phase of an
 //! aggregation or of a sort with a limit, become *stages*. A [`Stage`] is a reduction that carries
-//! the text of the query. Every node plans the query again, finds the same stage, and runs it over
-//! the rows of its shards (`pump`). The results are combined on each node and on the way back. The
+//! its operators as a `fragment`. Every node rebuilds them, and runs them over the rows of its shards
+//! (`pump`). The results are combined on each node and on the way back. The
 //! rest of the plan runs on the node that received the query, where `gather` supplies the results
 //! of the stages.
 //!
@@ -31,6 +31,7 @@ mod delivery;
 mod error;
 mod estimate;
 mod explain;
+mod fragment;
 mod function;
 mod gather;
 mod grouping;
@@ -50,7 +51,6 @@ mod overlay;
 mod parameter;
 mod per_node;
 mod place;
-mod plans;
 mod pump;
 mod pushdown;
 mod query;

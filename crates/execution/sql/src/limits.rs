@@ -47,13 +47,13 @@ pub(crate) const FIXED_TYPE_BYTES_MAX: usize = 1 << 20;
 pub(crate) const FUNCTION_STEPS_MAX: f64 = 1e10;
 /// Bytes of a query's text.
 pub(crate) const QUERY_BYTES_MAX: usize = 256 << 10;
-/// Plans that a node caches, so that it does not plan a query again for each of its shards.
-pub(crate) const PLANS_KEPT: usize = 256;
-/// A plan whose text is longer than this is cached only until the next query.
-pub(crate) const PLAN_TEXT_BYTES_MAX: usize = 16 << 10;
-/// A plan is also cached only until the next query if the query's text and the descriptions of its
-/// tables are longer than this.
-pub(crate) const PLAN_QUERY_BYTES_MAX: usize = 32 << 10;
+/// Bytes of the operators that are sent to the shards for one stage. Operators that exceed a limit
+/// of fragments run on the gateway.
+pub(crate) const FRAGMENT_BYTES_MAX: usize = 8 << 20;
+/// Columns, constants and operations in the expressions of a fragment.
+pub(crate) const FRAGMENT_NODES_MAX: usize = 1 << 17;
+/// Levels of an expression in a fragment.
+pub(crate) const FRAGMENT_DEPTH_MAX: usize = 3_000;
 /// Bytes that all queries on a node may use together, however small its memory budget is.
 pub(crate) const SHARED_BYTES_MIN: usize = 128 << 20;
 /// Bytes that a query is charged for its plan, and how many more for each byte of its text.

@@ -5,7 +5,6 @@ mod bind;
 use breccia_types::{ColumnType, DecimalType};
 use datafusion::arrow::datatypes::{DataType, TimeUnit};
 use datafusion::common::ScalarValue;
-use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 pub(crate) use bind::bind;
@@ -13,12 +12,11 @@ pub(crate) use bind::bind;
 /// Characters of a rejected value that an error repeats.
 const SHOWN_CHARACTERS_MAX: usize = 60;
 
-/// The value of a placeholder such as `$1`. It is sent to other nodes with the text of its query.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+/// The value of a placeholder such as `$1`.
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Parameter(Kind);
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Kind {
     Null,
     Boolean(bool),
@@ -174,7 +172,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_form_that_is_sent_to_other_nodes_is_stable() {
+    fn a_declared_type_selects_the_kind_of_a_value() {
         let typed = |text, name| Parameter::typed(text, name).expect("valid");
         let all = [
             Parameter::untyped("a"),
@@ -185,9 +183,16 @@ mod tests {
             typed(None, "date"),
             Parameter::list(vec![Parameter::NULL]).expect("flat"),
         ];
-        let sent = r#"[{"untyped":"a"},{"text":"b"},{"boolean":true},{"number":"-7"},
-            {"cast":["-01.50","decimal(3,2)"]},{"cast":[null,"date"]},{"list":["null"]}]"#;
-        assert_eq!(serde_json::from_str::<Vec<Parameter>>(sent).expect("decodes"), all);
+        let kinds = [
+            Kind::Untyped("a".into()),
+            Kind::Text("b".into()),
+            Kind::Boolean(true),
+            Kind::Number("-7".into()),
+            Kind::Cast(Some("-01.50".into()), "decimal(3,2)".parse().expect("a type")),
+            Kind::Cast(None, ColumnType::Date),
+            Kind::List(vec![Parameter(Kind::Null)]),
+        ];
+        assert_eq!(all, kinds.map(Parameter));
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! Runs the queries of PostgreSQL's clients, which `breccia-postgres-dialect` has translated.
 //!
-//! A translation is ordinary SQL that may call programs. The programs travel with the query, and
-//! every node registers them as `functions` and `aggregates` before it plans the query.
+//! A translation is ordinary SQL that may call programs. The gateway registers them as `functions`
+//! and `aggregates` before it plans the query, and each fragment carries those that it calls.
 
 mod stored_column;
 mod tables;
@@ -19,7 +19,7 @@ use breccia_postgres_values::{Error, Value};
 
 pub use errors::error_of;
 pub(crate) use errors::{raised, with_advice};
-pub(crate) use functions::register;
+pub(crate) use functions::{Function as ProgramFunction, register, register_built_in};
 pub use stored_column::StoredColumn;
 pub(crate) use tables::check_tables;
 pub use tables::{unlisted, user_table};

@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use breccia_functions::{FunctionVersion, Functions};
+use breccia_functions::Functions;
 use breccia_node::{Consistency, Node, RequestContext};
 use breccia_postgres_dialect::UserTable;
 use breccia_types::limits::REQUEST_DEADLINE_DEFAULT;
@@ -49,10 +49,9 @@ use crate::session::{self, PARTITIONS};
 use crate::short::ShortPath;
 use crate::spill::Disk;
 use crate::split::with_short_batches;
-use crate::stage::{Query, Stage};
+use crate::stage::Stage;
 use crate::typed::{Schemas, TypedRelations, schemas_of};
-use crate::view::{self, Used};
-use crate::{guard, nesting, notes, sizes};
+use crate::{guard, nesting, notes, sizes, view};
 
 /// Runs queries over the tables of this node's cluster. Every node must have been opened with the
 /// reductions of [`with_stages`](crate::with_stages).
@@ -342,8 +341,7 @@ impl Sql {
         let functions = self.functions.reduce_functions();
         let aggregates = functions.iter().map(|f| aggregate(f, self.functions.modules())).collect();
         let by_name = tables.iter().map(|table| (table.name.clone(), Arc::clone(table)));
-        let used = Used::default();
-        let views = view::functions(&Arc::new(by_name.collect()), &typed, &used);
+        let views = view::functions(&Arc::new(by_name.collect()), &typed);
         let mut state = session::open(relations, (aggregates, views), at)?;
         if let Some(programs) = &self.programs {
             crate::postgres::register(&mut state, programs)?;
@@ -351,7 +349,7 @@ impl Sql {
         if let Some(aliases) = &self.aliases {
             state.config_mut().set_extension(Arc::clone(aliases));
         }
-        let (sql, statement, explain) = match session::parse(&state, &request.sql, parameters)? {
+        let (statement, explain) = match session::parse(&state, &request.sql, parameters)? {
             Statement::Explain(explain) => {
                 let how = if explain.options.analyze { Explain::Analyze } else { Explain::Plan };
                 let sql = if self.described_tables.is_empty() {
@@ -365,27 +363,14 @@ impl Sql {
                         .to_owned()
                 };
                 let statement = session::parse(&state, &sql, parameters)?;
-                (sql, statement, Some(how))
+                (statement, Some(how))
             }
-            statement => (request.sql.clone(), statement, None),
+            statement => (statement, None),
         };
         let named = state.resolve_table_references(&statement)?;
         copies::check_named(&named, tables)?;
         let plan = session::plan(&mut state, statement)?;
-        // Including an unused function is harmless, but omitting a used one would make planning
-        // fail on other nodes.
-        let words = sql.to_lowercase();
-        let is_used = |function: &FunctionVersion| words.contains(&function.name().to_lowercase());
-        let functions = functions.into_iter().filter(is_used).collect();
-        let viewed = used.lock();
-        let is_named = |table: &&Arc<Table>| {
-            named.iter().any(|name| name.table() == table.name) || viewed.contains_key(&table.name)
-        };
-        let named = tables.iter().filter(is_named).map(|table| table.as_ref().clone()).collect();
-        let mut query = Query::new((sql, parameters.clone()), at, named, functions);
-        query.programs.clone_from(&self.programs);
-        query.set_schemas(&request.schemas);
-        let planned = self.divide(request, &query, (&plan, &state), turn)?;
+        let planned = self.divide(request, (&plan, &state), turn)?;
         let route =
             || self.short_path.explain(&self.node, &request.sql, parameters, &request.asked);
         let short_route = explain.filter(|_| !self.is_consistent).and_then(|_| route());
@@ -396,7 +381,6 @@ impl Sql {
     fn divide(
         &self,
         Request { sql, asked, meter, account, .. }: &Request,
-        query: &Query,
         (plan, state): (&Arc<dyn ExecutionPlan>, &SessionState),
         turn: Turn,
     ) -> Result<Planned, DataFusionError> {
@@ -421,7 +405,7 @@ impl Sql {
         });
         let mut stages = Vec::new();
         let modules = self.functions.modules();
-        let rest = Stage::cut(query, plan, (state, modules), &mut |stage, plan| {
+        let rest = Stage::cut(account, plan, (state, modules), &mut |stage, plan| {
             let stage = stage.with_pause_margin((!self.has_deadline).then(|| asked.within / 2));
             let stage = stage.with_lookup(&self.node).under(self.overlay.as_ref());
             stages.push(stage.clone());

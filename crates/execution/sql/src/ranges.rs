@@ -1,7 +1,6 @@
 //! The exact key ranges that a stage must read.
 //!
-//! The bounds of a scan (`keys`) are one range, and are part of the plan that all nodes must agree
-//! on. These ranges are derived from the finished plan.
+//! The bounds of a scan (`keys`) are one range. These ranges are derived from the finished plan.
 
 use std::iter::successors;
 use std::sync::Arc;
@@ -17,9 +16,9 @@ use datafusion::physical_plan::projection::ProjectionExec;
 use crate::lookup::Comparison;
 use crate::relation::{Scan, Source};
 
-/// The keys that can pass the filters of a stage. `rows` is its topmost row-by-row operator.
-pub(crate) fn of_stage(rows: &Arc<dyn ExecutionPlan>, scan: &Scan) -> KeySet {
-    let operators: Vec<_> = successors(Some(rows), |plan| plan.children().pop()).collect();
+/// The keys that can pass the filters of a stage. `top` is its topmost operator.
+pub(crate) fn of_stage(top: &Arc<dyn ExecutionPlan>, scan: &Scan) -> KeySet {
+    let operators: Vec<_> = successors(Some(top), |plan| plan.children().pop()).collect();
     let mut keys = KeySet::of(&scan.keys);
     let mut key_at = scan.sources.iter().position(|source| *source == Source::Key);
     for operator in operators.into_iter().rev() {

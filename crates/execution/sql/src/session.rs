@@ -1,16 +1,17 @@
-//! Plans queries, in the same way on every node.
-//!
-//! These settings determine the plan, and another node finds a stage by planning the query again.
-//! A stage carries a digest of its plan, so a node that arrives at another plan rejects the stage.
+//! Plans queries, on the node that has received them.
 
+use std::num::NonZeroUsize;
 use std::sync::{Arc, LazyLock};
 
 use breccia_types::Timestamp;
 use chrono::DateTime;
-use datafusion::catalog::{MemorySchemaProvider, SchemaProvider, TableFunction};
+use datafusion::catalog::{
+    CatalogProvider, CatalogProviderList, MemoryCatalogProvider, MemoryCatalogProviderList,
+    MemorySchemaProvider, SchemaProvider, TableFunction,
+};
 use datafusion::common::DataFusionError;
 use datafusion::common::{Result, internal_err, plan_err};
-use datafusion::config::Dialect;
+use datafusion::config::{ConfigOptions, Dialect};
 use datafusion::execution::context::SQLOptions;
 use datafusion::execution::disk_manager::{DiskManagerBuilder, DiskManagerMode};
 use datafusion::execution::runtime_env::{RuntimeEnv, RuntimeEnvBuilder};
@@ -28,7 +29,6 @@ use futures::FutureExt;
 use crate::corrections::dependencies::DiscardInFrom;
 use crate::corrections::duplicates;
 use crate::corrections::exact;
-use crate::corrections::join_keys;
 use crate::corrections::negation;
 use crate::corrections::optimizer;
 use crate::corrections::order;
@@ -107,16 +107,17 @@ pub(crate) fn open(
     (functions, views): (Vec<AggregateUDF>, Vec<TableFunction>),
     at: Timestamp,
 ) -> Result<SessionState> {
-    let mut state = configured(at)?;
+    let mut state = shared()?.clone();
+    let mut props = ExecutionProps::new();
+    props.query_execution_start_time = DateTime::from_timestamp_micros(at.as_micros());
+    props.config_options = Some(call_options());
+    *state.execution_props_mut() = props;
+    state.config_mut().set_extension(Arc::new(Notes::default()));
     for function in functions {
         // A built-in aggregate takes precedence over a user-defined one with the same name.
         if state.udaf(function.name()).is_err() {
             state.register_udaf(Arc::new(function))?;
         }
-    }
-    let json = json::functions().chain(json::arrays::functions());
-    for function in json.chain(json::operators::functions()).chain(hashes::functions()) {
-        state.register_udf(function)?;
     }
     sizes::bound(&mut state)?;
     typing::register(&mut state)?;
@@ -130,12 +131,6 @@ pub(crate) fn open(
     let arrows = json::operators::PlanArrows::new(&state)?;
     state.register_expr_planner(Arc::new(arrows))?;
     state.add_analyzer_rule(Arc::new(ComputeOnce));
-    state.register_udaf(checked_sum())?;
-    percentile::register(&mut state)?;
-    exact::register(&mut state)?;
-    state.register_udaf(Arc::new(states::merge()))?;
-    state.register_udf(Arc::new(states::present()))?;
-    state.register_udf(Arc::new(states::frequency()))?;
     let schema = MemorySchemaProvider::new();
     for relation in relations {
         schema.register_table(relation.table.name.clone(), relation)?;
@@ -143,30 +138,61 @@ pub(crate) fn open(
     for function in views {
         state.register_udtf(function.name(), Arc::clone(function.function()));
     }
-    if let Some(catalog) = state.catalog_list().catalog(CATALOG) {
-        catalog.register_schema(SCHEMA, Arc::new(schema))?;
-    }
+    let catalog = MemoryCatalogProvider::new();
+    catalog.register_schema(SCHEMA, Arc::new(schema))?;
+    let catalogs = MemoryCatalogProviderList::new();
+    catalogs.register_catalog(CATALOG.to_owned(), Arc::new(catalog));
+    state.register_catalog_list(Arc::new(catalogs));
     Ok(state)
 }
 
-/// Returns a session with its settings and optimizer rules, and DataFusion's own functions.
-fn configured(at: Timestamp) -> Result<SessionState> {
+/// Returns the settings, optimizer rules and functions that all sessions start with. Queries share
+/// them, so none of them may keep the state of a query.
+pub(crate) fn shared() -> Result<&'static SessionState> {
+    static SHARED: LazyLock<Result<SessionState, Arc<DataFusionError>>> =
+        LazyLock::new(|| configured().map_err(Arc::new));
+    SHARED.as_ref().map_err(|error| DataFusionError::Shared(Arc::clone(error)))
+}
+
+fn configured() -> Result<SessionState> {
     let mut config =
         SessionConfig::new().with_target_partitions(PARTITIONS).with_batch_size(BATCH_ROWS);
     for (name, value) in SETTINGS {
         config.options_mut().set(name, value)?;
     }
-    let mut props = ExecutionProps::new();
-    props.query_execution_start_time = DateTime::from_timestamp_micros(at.as_micros());
-    Ok(SessionStateBuilder::new()
-        .with_config(config.with_extension(Arc::new(Notes::default())))
+    let mut state = SessionStateBuilder::new()
+        .with_config(config)
         .with_optimizer_rules(optimizer::rules())
         .with_physical_optimizer_rules(optimizer::physical_rules())
         .with_runtime_env(Arc::new(shared_runtime()?))
-        .with_execution_props(props)
         .with_default_features()
         .with_type_planner(Arc::new(PlanTypes))
-        .build())
+        .build();
+    let json = json::functions().chain(json::arrays::functions());
+    for function in json.chain(json::operators::functions()).chain(hashes::functions()) {
+        state.register_udf(function)?;
+    }
+    state.register_udaf(checked_sum())?;
+    percentile::register(&mut state)?;
+    exact::register(&mut state)?;
+    state.register_udaf(Arc::new(states::merge()))?;
+    state.register_udf(Arc::new(states::present()))?;
+    state.register_udf(Arc::new(states::frequency()))?;
+    Ok(state)
+}
+
+/// Returns the options that scalar functions receive. DataFusion compares calls quickly only if
+/// they share them.
+pub(crate) fn call_options() -> Arc<ConfigOptions> {
+    static OPTIONS: LazyLock<Arc<ConfigOptions>> = LazyLock::new(Arc::default);
+    Arc::clone(&OPTIONS)
+}
+
+/// Returns the settings for the operators of a stage.
+pub(crate) fn config(batch_rows: NonZeroUsize) -> Result<SessionConfig> {
+    let config = shared()?.config().clone();
+    let is_default = batch_rows.get() == config.batch_size();
+    Ok(if is_default { config } else { config.with_batch_size(batch_rows.get()) })
 }
 
 /// The context in which a plan runs. It charges `account`, and its operators may use `limit` bytes.
@@ -286,9 +312,9 @@ async fn optimized(state: &SessionState, mut statement: Statement) -> Result<Log
         Some(aliases) => aliases.attach(logical)?,
         None => logical,
     };
-    let logical = state.optimize(&order::stabilize_sort_columns(logical)?)?;
+    let logical = state.optimize(&logical)?;
     let logical = optimizer::extract_null_safe_keys(logical, state)?;
-    windows::precompute_casts(join_keys::precompute(logical)?)
+    windows::precompute_casts(logical)
 }
 
 /// Adds the typed column of a monoid table that `error` misses, and returns whether there is one.

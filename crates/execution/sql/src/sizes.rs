@@ -6,6 +6,7 @@
 mod estimate;
 pub(crate) mod functions;
 mod internal;
+pub(crate) mod transfer;
 
 use std::hash::{Hash, Hasher};
 use std::sync::{Arc, LazyLock};
@@ -73,7 +74,7 @@ pub(crate) fn planning<T: Send>(
 ) -> Result<T> {
     let _planner = account.charge(plan_bytes(sql))?;
     let planned = on_large_stack(|| scratch::within(account, plan));
-    // The optimizer skips a constant that it fails to compute, and other nodes would plan differently.
+    // The optimizer skips a constant that it fails to compute, which would hide the refusal.
     account.refusal().map_or(planned, |refusal| Err(refusal.into()))
 }
 

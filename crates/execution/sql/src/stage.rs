@@ -4,24 +4,24 @@ mod found;
 mod hidden;
 mod page;
 mod prepared;
-mod query;
 
 use std::io::Cursor;
-use std::sync::{Arc, OnceLock};
+use std::num::NonZeroUsize;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use breccia_functions::Modules;
 use breccia_node::Node;
 use breccia_shard::reduce::{Pause, Reduce, ReduceError, Reductions, Rows, unversioned};
 use breccia_types::limits::REDUCE_STATE_BYTES_MAX;
-use breccia_types::wire::DecodeError;
+use breccia_types::wire::{DecodeError, Reader, Writer};
 use breccia_types::{ReductionId, TableId};
 use bytes::Bytes;
-use datafusion::arrow::array::RecordBatch;
+use datafusion::arrow::array::{RecordBatch, RecordBatchOptions};
 use datafusion::arrow::datatypes::SchemaRef;
 use datafusion::arrow::ipc::reader::StreamReader;
 use datafusion::arrow::ipc::writer::StreamWriter;
-use datafusion::common::{Result, exec_err, internal_datafusion_err};
+use datafusion::common::{Result, internal_datafusion_err};
 use datafusion::error::DataFusionError;
 use datafusion::execution::SessionState;
 use datafusion::physical_plan::{ExecutionPlan, displayable};
@@ -31,25 +31,24 @@ use crate::columns::recent::RecentColumns;
 use crate::columns::warm::Rebuild;
 use crate::cut::{StagePlan, cut};
 use crate::error::{MEMORY_ADVICE, SqlError, words};
+use crate::fragment::Fragment;
 use crate::limits::{
     MEMORY_WAIT_MAX, PAGE_BYTES, PAGE_BYTES_MIN, SHARED_BYTES_MIN, STAGE_MEMORY_WAIT_MAX,
 };
 use crate::lookup::{self, Accesses, Choice, NoIndex};
 use crate::memory::{Account, Charge, Memory, Refusal, Role};
-use crate::plans::{Place, QueryPlan, place_of};
 use crate::ranges::KeySet;
 use crate::short::IndexedSelection;
 use crate::sieve::Sieve;
-use crate::{sizes, widths};
+use crate::{session, widths};
 use found::{Found, leading_keys};
 use hidden::HiddenKeys;
 pub(crate) use page::Page;
 use prepared::{Batches, Prepared, Wanted};
-pub(crate) use query::Query;
 
 /// The node combines results of up to this size on threads that must not wait, not even for memory.
 const COMBINED_AT_ONCE_BYTES: usize = 64 << 10;
-/// How many copies of an encoded result exist while the node prepares it for sending.
+/// How many copies of an encoded request or result exist while the node prepares it for sending.
 const ENCODED_COPIES: usize = 3;
 
 /// The reason why a shard rejects a request for its whole result, if it could return it in pages.
@@ -60,24 +59,23 @@ pub(crate) const NEEDS_PAGES: &str = "the aggregation has too many groups, or ta
 /// A part of a query that runs over the rows of one table, at the shards.
 #[derive(Clone)]
 pub struct Stage {
+    fragment: Fragment,
     request: Request,
     /// The modules of the functions that the query uses.
     modules: Arc<Modules>,
-    prepared: OnceLock<Arc<Prepared>>,
-    /// On the node that received the query, keeps its plan cached while it runs.
-    _place: Option<Place>,
+    /// On the node that received the query, the stage as it was planned, and the fragment's charge.
+    planned: Option<(Arc<Prepared>, Arc<Charge>)>,
     /// On the node that received the query, the reason why the request has no lookup.
     no_index: Option<NoIndex>,
 }
 
-/// The request that is sent to other nodes, with everything needed to plan the query again.
+/// The options of one request. They follow the fragment, as JSON.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 struct Request {
-    query: Query,
     /// Which stage of the plan, from 0.
     stage: usize,
-    /// The digest of the stage, as planned by the node that received the query.
-    digest: u32,
+    /// The maximum number of rows in a batch.
+    batch_rows: NonZeroUsize,
     /// Whether a shard returns one [`Page`] of its rows rather than all of them.
     is_paged: bool,
     /// How large the page should be.
@@ -109,32 +107,36 @@ pub fn with_stages(reductions: Reductions, modules: Arc<Modules>) -> Reductions 
     let reductions = reductions.with::<Rebuild>().with::<IndexedSelection>();
     reductions.with_decoder(Stage::ID, move |request| {
         let request = unversioned(Stage::VERSION, request)?;
-        Ok(Box::new(Stage::of(&request, Arc::clone(&modules))?))
+        Ok(Box::new(Stage::of(request, Arc::clone(&modules))?))
     })
 }
 
 impl Stage {
-    fn of(request: &[u8], modules: Arc<Modules>) -> Result<Self, DecodeError> {
-        let request = serde_json::from_slice(request);
-        let request = request.map_err(|_| DecodeError::OutOfRange { at: 0 })?;
-        Ok(Self { request, modules, prepared: OnceLock::new(), _place: None, no_index: None })
+    fn of(request: Bytes, modules: Arc<Modules>) -> Result<Self, DecodeError> {
+        let mut from = Reader::new(request);
+        let fragment = Fragment::open(from.take_bytes()?)?;
+        let at = from.position();
+        let request = serde_json::from_slice(&from.take_bytes()?);
+        let request = request.map_err(|_| DecodeError::OutOfRange { at })?;
+        from.finish()?;
+        Ok(Self { fragment, request, modules, planned: None, no_index: None })
     }
 
     /// Splits a plan, and returns the part that remains. Each stage is replaced with the result of
-    /// `instead`.
+    /// `instead`, and its fragment is charged to `account`.
     pub(crate) fn cut(
-        query: &Query,
+        account: &Arc<Account>,
         plan: &Arc<dyn ExecutionPlan>,
         (state, modules): (&SessionState, &Arc<Modules>),
         instead: &mut dyn FnMut(Self, &dyn ExecutionPlan) -> Arc<dyn ExecutionPlan>,
     ) -> Result<Arc<dyn ExecutionPlan>> {
-        let (mut stages, config) = (Vec::new(), state.config().clone());
-        let place = place_of(encode(query), modules);
-        let rest = cut(plan, &mut |stage| {
+        let batch_rows =
+            NonZeroUsize::new(state.config().batch_size()).unwrap_or(NonZeroUsize::MIN);
+        let mut count = 0;
+        cut(plan, None, modules, &mut |stage, fragment| {
             let request = Request {
-                query: query.clone(),
-                stage: stages.len(),
-                digest: stage.digest,
+                stage: count,
+                batch_rows,
                 is_paged: stage.may_be_many_rows(),
                 page_bytes: None,
                 pause_margin: None,
@@ -144,16 +146,15 @@ impl Stage {
                 lookup: None,
                 hidden: HiddenKeys::default(),
             };
-            stages.push(stage.clone());
+            count += 1;
             let replaced = Arc::clone(&stage.plan);
-            let prepared = Arc::new(Prepared { stage, config: config.clone() });
+            let charge = account.charge(ENCODED_COPIES * fragment.bytes().len())?;
+            let prepared = Prepared { stage, config: session::config(batch_rows)? };
+            let planned = Some((Arc::new(prepared), Arc::new(charge)));
             let modules = Arc::clone(modules);
-            let (prepared, _place) = (OnceLock::from(prepared), Some(Arc::clone(&place)));
-            instead(Self { request, modules, prepared, _place, no_index: None }, replaced.as_ref())
-        })?;
-        // For the shards of this node.
-        *place.lock() = Some(QueryPlan { stages, config });
-        Ok(rest)
+            let stage = Self { fragment, request, modules, planned, no_index: None };
+            Ok(instead(stage, replaced.as_ref()))
+        })
     }
 
     pub(crate) const fn number(&self) -> usize {
@@ -239,21 +240,22 @@ impl Stage {
 
     /// The plan of a stage that [`Stage::cut`] has made.
     pub(crate) fn plan(&self) -> Result<&StagePlan> {
-        let prepared = self.prepared.get().map(|prepared| &prepared.stage);
-        prepared.ok_or_else(|| internal_datafusion_err!("the stage has not been planned yet"))
+        let prepared = self.planned.as_ref().map(|(prepared, _)| &prepared.stage);
+        prepared.ok_or_else(|| internal_datafusion_err!("the stage was not planned on this node"))
     }
 
-    fn prepared(&self, account: &Arc<Account>) -> Result<&Arc<Prepared>> {
-        if let Some(prepared) = self.prepared.get() {
-            return Ok(prepared);
+    /// Returns the operators, and the charge for them if they had to be rebuilt.
+    fn prepared(&self, account: &Arc<Account>) -> Result<(Arc<Prepared>, Charge)> {
+        if let Some((prepared, _)) = &self.planned {
+            return Ok((Arc::clone(prepared), account.empty()));
         }
-        let prepared = prepare(&self.request, &self.modules, account)?;
-        Ok(self.prepared.get_or_init(|| prepared))
+        let (stage, charge) = self.fragment.rebuild(&self.modules, account)?;
+        let config = session::config(self.request.batch_rows)?;
+        Ok((Arc::new(Prepared { stage, config }), charge))
     }
 
     fn run(&self, rows: &mut Rows<'_>, account: &Arc<Account>) -> Result<Bytes, ReduceError> {
-        let prepared = self.prepared(account).map_err(refused)?;
-        // Planning must not be canceled: it would skip constants, and other requests share the plan.
+        let (prepared, _operators) = &self.prepared(account).map_err(refused)?;
         account.cancel_on(&rows.stop().is_given_up);
         let Request { page_bytes, pause_margin, sieves, is_sample, resumed, .. } = &self.request;
         let sieves = [sieves.as_slice(), &prepared.stage.sieves].concat();
@@ -302,62 +304,43 @@ impl Stage {
 
     /// Combines two results that are not pages.
     pub(crate) fn combined(&self, parts: [Bytes; 2], account: &Arc<Account>) -> Result<Bytes> {
-        let prepared = self.prepared(account)?;
+        let (prepared, _operators) = self.prepared(account)?;
         let decoded = account.charge(parts.iter().map(Bytes::len).sum())?;
         let accesses = parts.iter().filter_map(|part| self.accesses(part)).reduce(Accesses::and);
-        let [left, right] = parts.map(from_ipc);
+        let schema = prepared.stage.plan.schema();
+        let [left, right] = parts.map(|part| from_ipc(part, &schema));
         let combined = prepared.combine([left?, right?].concat(), account)?;
         drop(decoded);
-        to_ipc(Vec::new(), &prepared.stage.plan.schema(), combined, accesses)
+        to_ipc(Vec::new(), &schema, combined, accesses)
     }
-}
-
-/// Finds the stage of a request. The query is planned again unless its plan is cached.
-fn prepare(
-    request: &Request,
-    modules: &Arc<Modules>,
-    account: &Arc<Account>,
-) -> Result<Arc<Prepared>> {
-    let place = place_of(encode(&request.query), modules);
-    let mut place = place.lock();
-    let plan = match &mut *place {
-        Some(plan) => plan,
-        none => {
-            let plan = || QueryPlan::new(&request.query, modules);
-            none.insert(sizes::planning(&request.query.sql, account, plan)?)
-        }
-    };
-    let stage = plan.stages.get(request.stage);
-    let Some(stage) = stage.filter(|stage| stage.digest == request.digest) else {
-        return exec_err!(
-            "this node planned the query differently from the node that received it, because they \
-             run different versions"
-        );
-    };
-    Ok(Arc::new(Prepared { stage: stage.clone(), config: plan.config.clone() }))
 }
 
 impl Reduce for Stage {
     const ID: ReductionId = ReductionId::new(4);
     const NAME: &'static str = "sql";
+    const VERSION: u8 = 2;
     /// An Arrow IPC stream, or a page of rows.
     type Partial = Bytes;
 
     fn encode(&self) -> Vec<u8> {
-        encode(&self.request)
+        let mut out = Vec::new();
+        let mut to = Writer::new(&mut out);
+        to.put_bytes(self.fragment.bytes());
+        to.put_bytes(&encode(&self.request));
+        out
     }
 
     /// Decodes a stage without user-defined functions; see [`with_stages`].
     fn decode(request: Bytes) -> Result<Self, DecodeError> {
-        Self::of(&request, Arc::default())
+        Self::of(request, Arc::default())
     }
 
-    fn reads_previous_copy(&self, table: TableId) -> bool {
-        self.request.query.names_previous_copy(table)
+    fn reads_previous_copy(&self, _: TableId) -> bool {
+        self.fragment.reads_previous_copy()
     }
 
     fn combines_at_once(&self) -> bool {
-        self.request.query.functions.is_empty()
+        self.fragment.is_light()
     }
 
     fn partial(&self, rows: &mut Rows<'_>) -> Result<Bytes, ReduceError> {
@@ -434,10 +417,15 @@ impl AsRef<[u8]> for Charged {
     }
 }
 
-/// The batches of an Arrow IPC stream.
-pub(crate) fn from_ipc(bytes: Bytes) -> Result<Vec<RecordBatch>> {
-    let reader = StreamReader::try_new(Cursor::new(bytes), None)?;
-    Ok(reader.collect::<Result<_, _>>()?)
+/// The batches of an Arrow IPC stream, under `schema`. Planned and rebuilt operators agree on the
+/// types of their columns, but not always on the names, or on which can be null.
+pub(crate) fn from_ipc(bytes: Bytes, schema: &SchemaRef) -> Result<Vec<RecordBatch>> {
+    let batches = StreamReader::try_new(Cursor::new(bytes), None)?.map(|batch| {
+        let (_, columns, rows) = batch?.into_parts();
+        let options = RecordBatchOptions::new().with_row_count(Some(rows));
+        RecordBatch::try_new_with_options(Arc::clone(schema), columns, &options)
+    });
+    Ok(batches.collect::<Result<_, _>>()?)
 }
 
 pub(crate) fn refused(error: DataFusionError) -> ReduceError {

@@ -11,7 +11,6 @@ use breccia_types::{Table, TableKind, Timestamp, instant};
 use datafusion::catalog::{TableFunction, TableFunctionArgs, TableFunctionImpl, TableProvider};
 use datafusion::common::{Result, ScalarValue, plan_err};
 use datafusion::logical_expr::Expr;
-use parking_lot::Mutex;
 
 use crate::relation::Relation;
 use crate::typed::TypedRelations;
@@ -55,19 +54,14 @@ impl fmt::Display for View {
     }
 }
 
-/// The tables that were passed to table functions in a session.
-pub(crate) type Used = Arc<Mutex<BTreeMap<String, Arc<Table>>>>;
-
-/// The table functions over these tables. They record the tables that they are given in `used`.
+/// The table functions over these tables.
 pub(crate) fn functions(
     tables: &Arc<BTreeMap<String, Arc<Table>>>,
     typed: &Arc<TypedRelations>,
-    used: &Used,
 ) -> Vec<TableFunction> {
     let all = [Sort::Versions, Sort::AsOf, Sort::States, Sort::Members];
     let made = all.into_iter().map(|sort| {
-        let (tables, used) = (Arc::clone(tables), Arc::clone(used));
-        let function = ViewFunction { sort, tables, typed: Arc::clone(typed), used };
+        let function = ViewFunction { sort, tables: Arc::clone(tables), typed: Arc::clone(typed) };
         TableFunction::new(sort.name().to_owned(), Arc::new(function))
     });
     made.collect()
@@ -97,7 +91,6 @@ struct ViewFunction {
     sort: Sort,
     tables: Arc<BTreeMap<String, Arc<Table>>>,
     typed: Arc<TypedRelations>,
-    used: Used,
 }
 
 impl TableFunctionImpl for ViewFunction {
@@ -138,7 +131,6 @@ impl TableFunctionImpl for ViewFunction {
                 self.sort.name()
             );
         }
-        self.used.lock().insert(name.to_owned(), Arc::clone(table));
         Ok(Arc::new(self.typed.apply(Relation::seen(Arc::clone(table), view))))
     }
 }

@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 use std::io;
+use std::sync::Arc;
 
 use breccia_postgres_values::{
     Body, Call, Context, Error, Items, Result, SqlState, Type, Value, meter,
@@ -16,7 +17,7 @@ use super::window::frame_key;
 use crate::evaluate;
 use crate::tree::{ColumnId, Expr, ExprKind, RoutineRef, TableFunction};
 
-/// The size of all programs of a query, which every request to a shard repeats.
+/// The size of all programs of a query, which a request to a shard may repeat.
 const ENCODED_BYTES_MAX: usize = 2 << 20;
 /// The size of the items that set-returning functions produce for one row.
 const SET_BYTES_MAX: usize = 32 << 20;
@@ -73,12 +74,12 @@ pub(super) struct Generator {
 }
 
 #[derive(Serialize, Deserialize)]
-struct Programs {
+struct Programs<D> {
     context: Context,
-    definitions: Vec<Definition>,
+    definitions: Vec<D>,
 }
 
-pub(super) fn encode_all(definitions: Vec<Definition>, context: &Context) -> Result<String> {
+pub(super) fn encode_all(definitions: Vec<impl Serialize>, context: &Context) -> Result<String> {
     let programs = Programs { context: context.clone(), definitions };
     let mut encoded = Encoded(Vec::new());
     serde_json::to_writer(&mut encoded, &programs)
@@ -108,17 +109,28 @@ impl Program {
     /// # Errors
     /// A program uses a feature that this version lacks.
     pub fn decode_all(encoded: &str) -> Result<Vec<Self>> {
-        let Programs { context, definitions } = serde_json::from_str(encoded).map_err(|error| {
-            let message = format!("a node cannot run the query: {error}");
-            Error::new(SqlState::FEATURE_NOT_SUPPORTED, message)
-                .with_hint("Check that all nodes run the same version.")
-        })?;
+        let Programs::<Definition> { context, definitions } = serde_json::from_str(encoded)
+            .map_err(|error| {
+                let message = format!("a node cannot run the query: {error}");
+                Error::new(SqlState::FEATURE_NOT_SUPPORTED, message)
+                    .with_hint("Check that all nodes run the same version.")
+            })?;
         let programs = definitions.into_iter().enumerate().map(|(number, definition)| Self {
             name: name_of(number),
             definition,
             context: context.clone(),
         });
         Ok(programs.collect())
+    }
+
+    /// Encodes programs of one query for [`Program::decode_all`], which names them by their new
+    /// positions. Returns `None` if there are none.
+    ///
+    /// # Errors
+    /// The programs are too large.
+    pub fn encode_some(programs: &[Arc<Self>]) -> Result<Option<String>> {
+        let definitions: Vec<_> = programs.iter().map(|program| &program.definition).collect();
+        programs.first().map(|first| encode_all(definitions, &first.context)).transpose()
     }
 
     /// The name by which the query calls the program, which is unique in the query.

@@ -48,7 +48,7 @@ fn checked(left: Expr, operator: Operator, right: Expr) -> Expr {
         successors(as_checked(&left), |(_, args)| as_checked(args.first()?)).collect();
     let length: usize = chain.iter().map(|(function, _)| function.operators.len()).sum();
     if length < NESTED_OPERATIONS_MAX {
-        return Checked::call(vec![operator], vec![left, right]);
+        return Checked::function(vec![operator]).call(vec![left, right]);
     }
     let (mut operators, mut operands) = (Vec::new(), Vec::new());
     for (function, args) in chain.into_iter().rev() {
@@ -59,7 +59,18 @@ fn checked(left: Expr, operator: Operator, right: Expr) -> Expr {
     }
     operators.push(operator);
     operands.push(right);
-    Checked::call(operators, operands)
+    Checked::function(operators).call(operands)
+}
+
+/// Returns the checked operation that has this name, such as `plus_times`.
+pub(super) fn named(name: &str) -> Option<ScalarUDF> {
+    let operators = name.split('_').map(|operator| match operator {
+        "plus" => Some(Operator::Plus),
+        "minus" => Some(Operator::Minus),
+        "times" => Some(Operator::Multiply),
+        _ => None,
+    });
+    operators.collect::<Option<_>>().map(Checked::function)
 }
 
 fn is_integer(expr: &Expr, schema: &DFSchema) -> bool {
@@ -85,7 +96,7 @@ struct Checked {
 }
 
 impl Checked {
-    fn call(operators: Vec<Operator>, operands: Vec<Expr>) -> Expr {
+    fn function(operators: Vec<Operator>) -> ScalarUDF {
         let names = operators.iter().map(|operator| match operator {
             Operator::Minus => "minus",
             Operator::Multiply => "times",
@@ -93,8 +104,8 @@ impl Checked {
         });
         let name = names.collect::<Vec<_>>().join("_");
         let signature =
-            Signature::exact(vec![DataType::Int64; operands.len()], Volatility::Immutable);
-        ScalarUDF::new_from_impl(Self { operators, name, signature }).call(operands)
+            Signature::exact(vec![DataType::Int64; operators.len() + 1], Volatility::Immutable);
+        ScalarUDF::new_from_impl(Self { operators, name, signature })
     }
 }
 

@@ -5,11 +5,7 @@
 //! the query is rewritten to that form before it is planned.
 
 use std::ops::ControlFlow;
-use std::sync::Arc;
 
-use datafusion::common::Result;
-use datafusion::common::tree_node::{Transformed, TransformedResult};
-use datafusion::logical_expr::{LogicalPlan, Projection, Sort};
 use datafusion::sql::sqlparser::ast::{
     Distinct, Expr, GroupByExpr, OrderByKind, Query, Select, SelectItem, SetExpr, Statement, Value,
     VisitorMut,
@@ -97,27 +93,6 @@ fn expression_at(wanted: &Expr, columns: &[(&Expr, bool)]) -> Option<Expr> {
     // A constant would be taken for a position again.
     let is_found = *is_named || matches!(expr, Expr::Value(_));
     (!is_found).then(|| (*expr).clone())
-}
-
-/// Orders the columns that are selected only for a sort by name. DataFusion appends them in the
-/// order of a hash set, so nodes would plan the same query differently.
-pub(crate) fn stabilize_sort_columns(plan: LogicalPlan) -> Result<LogicalPlan> {
-    let stabilize = |mut node: LogicalPlan| {
-        if let LogicalPlan::Projection(outer) = &mut node
-            && let LogicalPlan::Sort(sort) = outer.input.as_ref()
-            && let LogicalPlan::Projection(inner) = sort.input.as_ref()
-            && inner.expr.len() > outer.expr.len() + 1
-        {
-            let mut columns = inner.expr.clone();
-            columns.split_at_mut(outer.expr.len()).1.sort_by_cached_key(ToString::to_string);
-            let inner = Projection::try_new(columns, Arc::clone(&inner.input))?;
-            let input = Arc::new(LogicalPlan::Projection(inner));
-            outer.input = Arc::new(LogicalPlan::Sort(Sort { input, ..sort.clone() }));
-            return Ok(Transformed::yes(node));
-        }
-        Ok(Transformed::no(node))
-    };
-    plan.transform_up_with_subqueries(stabilize).data()
 }
 
 #[cfg(test)]

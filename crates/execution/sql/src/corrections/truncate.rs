@@ -1,7 +1,7 @@
 //! `date_trunc` for the whole range of timestamps. As of version 56, DataFusion's implementation
 //! uses nanoseconds internally, so its range ends in 2262.
 
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use chrono::{DateTime, Datelike, NaiveDate};
 use datafusion::arrow::array::{AsArray, TimestampMicrosecondArray};
@@ -18,8 +18,12 @@ const TO_MONDAY: i64 = 3 * DAY;
 
 /// The function, for timestamps in microseconds.
 pub(crate) fn date_trunc() -> Arc<ScalarUDF> {
-    let takes = vec![DataType::Utf8, INSTANT];
-    Arc::new(create_udf("date_trunc", takes, INSTANT, Volatility::Immutable, Arc::new(invoke)))
+    // Two calls are equal only if they share the implementation.
+    static FUNCTION: LazyLock<Arc<ScalarUDF>> = LazyLock::new(|| {
+        let takes = vec![DataType::Utf8, INSTANT];
+        Arc::new(create_udf("date_trunc", takes, INSTANT, Volatility::Immutable, Arc::new(invoke)))
+    });
+    Arc::clone(&FUNCTION)
 }
 
 fn invoke(args: &[ColumnarValue]) -> Result<ColumnarValue> {

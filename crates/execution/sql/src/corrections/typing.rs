@@ -18,8 +18,10 @@ mod unordered;
 
 use std::sync::Arc;
 
+use datafusion::arrow::datatypes::DataType;
 use datafusion::common::Result;
 use datafusion::execution::SessionState;
+use datafusion::logical_expr::ScalarUDF;
 use datafusion::logical_expr::registry::FunctionRegistry;
 use datafusion::sql::parser::Statement;
 
@@ -31,6 +33,15 @@ pub(crate) use plan::rewrite;
 pub(crate) fn register(state: &mut SessionState) -> Result<()> {
     state.register_expr_planner(Arc::new(dates::PlanOperands))?;
     state.register_function_rewrite(Arc::new(CompareMixed))
+}
+
+/// Returns the function of this name that [`rewrite`] inserts.
+pub(super) fn inserted(name: &str, arguments: usize, result: &DataType) -> Option<ScalarUDF> {
+    match name {
+        "identity" => Some(expression::identity(result)),
+        "longest" | "shortest" => Some(dates::extreme(name == "longest", arguments)),
+        _ => dates::named(name),
+    }
 }
 
 /// Reads the literals of a statement for [`rewrite`], and marks what its plan would not show.

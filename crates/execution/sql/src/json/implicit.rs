@@ -4,7 +4,7 @@
 //! could run. Every column in such a position is therefore wrapped in a function that accepts both.
 
 use std::ops::ControlFlow;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use breccia_postgres_dialect::own::json::Purpose;
 use datafusion::arrow::datatypes::DataType;
@@ -113,13 +113,24 @@ fn wrap(expr: &mut ast::Expr, purpose: Purpose) {
     });
 }
 
+/// The functions that check the text of a list before it is parsed.
+static CHECKS: LazyLock<[ScalarUDF; 3]> = LazyLock::new(|| {
+    [Purpose::Count, Purpose::Search, Purpose::Read].map(|purpose| {
+        let run = Arc::new(move |args: &[ColumnarValue]| check_arrays(args, purpose));
+        let text = DataType::Utf8;
+        create_udf(purpose.function(), vec![text.clone()], text, Volatility::Immutable, run)
+    })
+});
+
+/// Returns the check that remains of the function with this name once a query is optimized.
+pub(crate) fn check(name: &str) -> Option<ScalarUDF> {
+    CHECKS.iter().find(|check| check.name() == name).cloned()
+}
+
 /// Returns the functions that [`mark_lists`] inserts. The optimizer replaces each with `parse`, the
 /// session's `json_text_array`, if its argument is text, and removes it otherwise.
 pub(crate) fn functions(parse: &Arc<ScalarUDF>) -> [Arc<ScalarUDF>; 3] {
-    [Purpose::Count, Purpose::Search, Purpose::Read].map(|purpose| {
-        let run = Arc::new(move |args: &[ColumnarValue]| check_arrays(args, purpose));
-        let (name, text) = (purpose.function(), DataType::Utf8);
-        let check = create_udf(name, vec![text.clone()], text, Volatility::Immutable, run);
+    CHECKS.clone().map(|check| {
         let signature = Signature::any(1, Volatility::Immutable);
         Arc::new(ScalarUDF::new_from_impl(AsList { check, parse: Arc::clone(parse), signature }))
     })

@@ -1,7 +1,7 @@
 //! The programs of a query as functions of its session.
 
 use std::hash::{Hash, Hasher};
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use breccia_postgres_dialect::translate::{Form, Program, ProgramKind, WIDEN};
 use breccia_postgres_values::{Error, SqlState, meter};
@@ -37,24 +37,9 @@ pub(crate) fn register(state: &mut SessionState, programs: &str) -> Result<()> {
         .config_mut()
         .options_mut()
         .set("datafusion.sql_parser.recursion_limit", PARSER_DEPTH_MAX)?;
-    exact::reject_overflow(state)?;
-    let widening = create_udf(
-        WIDEN,
-        vec![DataType::Int64],
-        WIDE_INTEGER,
-        Volatility::Immutable,
-        Arc::new(widen),
-    );
-    state.register_udf(Arc::new(widening))?;
-    state.register_udf(Arc::new(documents::function()))?;
+    register_built_in(state)?;
     for program in Program::decode_all(programs).map_err(raised)? {
-        let volatility =
-            if program.is_volatile() { Volatility::Volatile } else { Volatility::Immutable };
-        let function = Function {
-            signature: Signature::any(program.inputs().len(), volatility),
-            result: arrays::data_type(program.form()),
-            program: Arc::new(program),
-        };
+        let function = Function::new(Arc::new(program));
         if function.program.kind() == ProgramKind::Aggregate {
             state.register_udaf(Arc::new(AggregateUDF::new_from_impl(function)))?;
         } else {
@@ -62,6 +47,21 @@ pub(crate) fn register(state: &mut SessionState, programs: &str) -> Result<()> {
         }
     }
     Ok(())
+}
+
+/// Registers the functions that every translated query has.
+pub(crate) fn register_built_in(state: &mut SessionState) -> Result<()> {
+    // Two functions are equal only if they share the implementation.
+    static FUNCTIONS: LazyLock<[Arc<ScalarUDF>; 2]> = LazyLock::new(|| {
+        let takes = vec![DataType::Int64];
+        let widening =
+            create_udf(WIDEN, takes, WIDE_INTEGER, Volatility::Immutable, Arc::new(widen));
+        [widening, documents::function()].map(Arc::new)
+    });
+    for function in &*FUNCTIONS {
+        state.register_udf(Arc::clone(function))?;
+    }
+    exact::reject_overflow(state)
 }
 
 fn widen(arguments: &[ColumnarValue]) -> Result<ColumnarValue> {
@@ -99,8 +99,8 @@ pub(super) fn metered<T>(work: impl FnOnce() -> Result<T>) -> Result<T> {
 
 /// A scalar or aggregate program. Its name identifies it within its session.
 #[derive(Debug)]
-pub(super) struct Function {
-    pub(super) program: Arc<Program>,
+pub(crate) struct Function {
+    pub(crate) program: Arc<Program>,
     pub(super) signature: Signature,
     pub(super) result: DataType,
 }
@@ -132,7 +132,7 @@ impl ScalarUDFImpl for Function {
         Ok(self.result.clone())
     }
 
-    /// Every node would compute such rows while it plans, but only one reads them.
+    /// As a constant, such rows would be copied by the optimizer, and would shorten all batches.
     fn should_evaluate_const(&self, _: &[&ScalarValue]) -> bool {
         self.program.form() != Form::List
     }
@@ -143,6 +143,16 @@ impl ScalarUDFImpl for Function {
 }
 
 impl Function {
+    pub(crate) fn new(program: Arc<Program>) -> Self {
+        let volatility =
+            if program.is_volatile() { Volatility::Volatile } else { Volatility::Immutable };
+        Self {
+            signature: Signature::any(program.inputs().len(), volatility),
+            result: arrays::data_type(program.form()),
+            program,
+        }
+    }
+
     fn call_for_each_row(&self, call: ScalarFunctionArgs) -> Result<ColumnarValue> {
         let rows = call.number_rows;
         let columns = call.args.into_iter().map(|argument| argument.into_array(rows));

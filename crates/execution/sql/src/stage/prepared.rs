@@ -39,7 +39,6 @@ pub(super) type Batches = (Vec<RecordBatch>, Charge);
 #[derive(Debug)]
 pub(super) struct Prepared {
     pub(super) stage: StagePlan,
-    /// The configuration with which the stage was planned.
     pub(super) config: SessionConfig,
 }
 

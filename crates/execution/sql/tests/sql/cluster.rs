@@ -102,19 +102,3 @@ async fn queries_are_answered_right_or_not_at_all_while_leaders_move_and_a_node_
     }
     cluster.shut_down().await;
 }
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn computed_sort_keys_and_join_keys_are_always_planned_alike() {
-    let node = crate::support::node().await;
-    filled(&node, "flights", flight_options(), &[]).await;
-    for query in [
-        "explain select _key from flights order by delay + flight + length(tail) limit 3",
-        "explain select a._key from flights a join flights b
-         on a.delay + 1 = b.flight + 2 and upper(a.tail) = lower(b.tail) and a.flight = b.distance",
-    ] {
-        let (sql, first) = (sql(&node), rows(&sql(&node), query).await);
-        for _ in 0..8 {
-            assert_eq!(rows(&sql, query).await, first);
-        }
-    }
-}

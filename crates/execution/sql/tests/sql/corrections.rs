@@ -1,12 +1,11 @@
 //! Runs the table of DataFusion's faults on Breccia and on plain DataFusion.
 
-use std::collections::HashSet;
 use std::sync::Arc;
 
 use breccia_sql::Sql;
 use datafusion::DATAFUSION_VERSION;
 use datafusion::datasource::MemTable;
-use datafusion::physical_plan::{collect, displayable};
+use datafusion::physical_plan::collect;
 use datafusion::prelude::{SessionConfig, SessionContext};
 
 use crate::forms::tables;
@@ -50,19 +49,14 @@ impl Fault {
 
     /// Returns what DataFusion does wrong, if anything.
     async fn symptom(&self, plain: &SessionContext) -> Option<String> {
-        let mut plans = HashSet::new();
         for _ in 0..ATTEMPTS {
             let run = async {
                 let plan = plain.sql(&self.query).await?.create_physical_plan().await?;
-                plans.insert(displayable(plan.as_ref()).indent(true).to_string());
                 collect(plan, plain.task_ctx()).await.map(|batches| as_text(&batches))
             };
             let result = run.await;
             if !self.is_right(&result) {
                 return Some(format!("{result:?}"));
-            }
-            if plans.len() > 1 {
-                return Some("the plan varies".to_owned());
             }
         }
         None

@@ -18,6 +18,7 @@ mod disk_cache;
 mod equality;
 mod exact;
 mod forms;
+mod fragments;
 mod joins;
 mod json_paths;
 mod judged;

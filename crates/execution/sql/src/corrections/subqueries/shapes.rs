@@ -198,7 +198,7 @@ fn refers_only_to(subquery: &LogicalPlan, outer: &LogicalPlan) -> bool {
     outer_columns(subquery).iter().all(|column| outer.schema().has_column(column))
 }
 
-/// Returns the columns of enclosing queries that a plan uses, in the same order on every node.
+/// Returns the columns of enclosing queries that a plan uses.
 pub(super) fn outer_columns(plan: &LogicalPlan) -> Vec<Column> {
     let columns = plan.all_out_ref_exprs().into_iter().filter_map(|expr| match expr {
         Expr::OuterReferenceColumn(_, column) => Some(column),

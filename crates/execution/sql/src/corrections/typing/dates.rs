@@ -35,6 +35,11 @@ static LENGTH: LazyLock<ScalarUDF> = LazyLock::new(|| {
     create_udf("interval_length", vec![INTERVAL], DURATION, Volatility::Immutable, Arc::new(length))
 });
 
+/// Returns the function of this name that multiplies or measures an interval.
+pub(super) fn named(name: &str) -> Option<ScalarUDF> {
+    [&*REPEAT, &*SCALE, &*LENGTH].into_iter().find(|function| function.name() == name).cloned()
+}
+
 /// Converts the operands of expressions that DataFusion would reject before it has a plan.
 #[derive(Debug)]
 pub(super) struct PlanOperands;

@@ -131,7 +131,7 @@ fn window(call: &mut WindowFunction, operands: Operands<'_>) -> Result<()> {
 }
 
 /// A function that returns its argument, and that the optimizer cannot see through.
-fn identity(of: &DataType) -> ScalarUDF {
+pub(super) fn identity(of: &DataType) -> ScalarUDF {
     // Two calls are equal only if they share the implementation.
     static FIRST: LazyLock<ScalarFunctionImplementation> = LazyLock::new(|| {
         Arc::new(|args| match args {

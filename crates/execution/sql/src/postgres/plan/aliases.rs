@@ -14,7 +14,7 @@ use crate::relation::Relation;
 pub(crate) struct Aliases(pub(crate) Vec<(String, String)>);
 
 impl Aliases {
-    /// Gives each scan its alias. The plan stays equal to that of the other nodes.
+    /// Gives each scan its alias.
     pub(crate) fn attach(&self, plan: LogicalPlan) -> Result<LogicalPlan> {
         let visit = |mut node: LogicalPlan| {
             if let LogicalPlan::SubqueryAlias(named) = &mut node
