@@ -84,6 +84,9 @@ struct Translator<'a> {
     generated: u32,
     /// The number of limits and windows so far, whose results can depend on the order of arrival.
     arbitrary_choices: usize,
+    /// The `with` queries that have been read so far, and the number of further reads of them.
+    read_ctes: HashSet<CteId>,
+    repeated_reads: usize,
 }
 
 /// Translates a query for one execution with these parameters.
@@ -113,6 +116,8 @@ pub fn translate(
         aliases: Vec::new(),
         generated: 0,
         arbitrary_choices: 0,
+        read_ctes: HashSet::new(),
+        repeated_reads: 0,
     };
     Ok(Translation {
         sql: translator.statement(&query)?.into(),

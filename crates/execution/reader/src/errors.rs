@@ -19,6 +19,10 @@ pub fn error_of(error: &RequestError) -> Error {
             let message = "a table was dropped, truncated or replaced during the transaction";
             Error::new(state_of(error), message).with_hint("Run the transaction again.")
         }
+        // The usual text speaks of writes.
+        RequestError::DeadlineExceeded => {
+            Error::new(state_of(error), "a shard did not respond in time")
+        }
         _ => Error::new(state_of(error), error.to_string()),
     }
 }
@@ -37,10 +41,10 @@ fn state_of(error: &RequestError) -> SqlState {
         // Clients retry this state, whereas class 08 would make a pool discard the connection.
         RequestError::TableDropped { .. }
         | RequestError::ShardUnavailable { .. }
+        | RequestError::DeadlineExceeded
         | RequestError::SchemaChanged { .. }
         | RequestError::LockTimeout { .. } => SqlState::SERIALIZATION_FAILURE,
         RequestError::OutcomeUnknown { .. } => SqlState::STATEMENT_COMPLETION_UNKNOWN,
-        RequestError::DeadlineExceeded => SqlState::QUERY_CANCELED,
         RequestError::UpgradeUnfinished => SqlState::CANNOT_CONNECT_NOW,
         RequestError::ShuttingDown => SqlState::ADMIN_SHUTDOWN,
         RequestError::Storage { .. } => SqlState::IO_ERROR,
@@ -61,6 +65,13 @@ mod tests {
         let error = error_of(&dropped);
         assert_eq!(error.state(), SqlState::SERIALIZATION_FAILURE);
         assert!(!error.message().contains("215"));
+    }
+
+    #[test]
+    fn a_read_that_waits_in_vain_is_neither_canceled_nor_a_write() {
+        let error = error_of(&RequestError::DeadlineExceeded);
+        assert_eq!(error.state(), SqlState::SERIALIZATION_FAILURE);
+        assert!(!error.message().contains("write"));
     }
 
     #[test]

@@ -30,6 +30,7 @@ mod decode;
 mod delivery;
 mod error;
 mod estimate;
+mod expansion;
 mod explain;
 mod fragment;
 mod function;

@@ -58,6 +58,18 @@ pub(crate) const FRAGMENT_DEPTH_MAX: usize = 3_000;
 pub(crate) const SHARED_BYTES_MIN: usize = 128 << 20;
 /// Bytes that a query is charged for its plan, and how many more for each byte of its text.
 pub(crate) const PLAN_BYTES: (usize, usize) = (64 << 10, 64);
+/// Bytes that a query is charged for each column and each node of an expression in its plan.
+pub(crate) const PLAN_NODE_BYTES: usize = 192;
+/// Operators in a plan, counting those of a `with` query for each use.
+pub(crate) const PLAN_OPERATORS_MAX: usize = 4_096;
+/// Operators on one path through a plan. Each is started from within its parent.
+pub(crate) const PLAN_DEPTH_MAX: usize = 512;
+/// Columns and nodes of expressions in a plan.
+pub(crate) const PLAN_NODES_MAX: usize = 400_000;
+/// Nodes that the optimizer may add to a plan by repeating expressions.
+pub(crate) const PLAN_COPIES_MAX: usize = 50_000;
+/// How long a query without a deadline waits for a turn.
+pub(crate) const TURN_WAIT_MAX: Duration = Duration::from_secs(600);
 /// How long a query waits for memory at a time, unless its deadline is earlier.
 pub(crate) const MEMORY_WAIT_MAX: Duration = Duration::from_secs(10);
 /// How long a stage waits for memory before it gives up its thread and is retried.
@@ -154,12 +166,17 @@ mod tests {
 
     #[test]
     fn the_manual_has_these_limits() {
-        let page = include_str!("../../../../docs/limits.md");
+        let page = include_str!("../../../../docs/limits.md").replace(',', "");
         let queries_at_once = Limits::default().queries_at_once;
         assert_eq!(QUERIES_WAITING_MAX, 1_024);
         for row in [
             format!("| query length | {} KiB |", QUERY_BYTES_MAX >> 10),
             format!("| concurrent queries computing their first rows | {queries_at_once}, "),
+            format!(
+                "| {PLAN_OPERATORS_MAX} operators in {PLAN_DEPTH_MAX} levels; {PLAN_NODES_MAX} \
+                 columns and expressions; {PLAN_COPIES_MAX} operands"
+            ),
+            format!("up to their deadlines, or for {} min", TURN_WAIT_MAX.as_secs() / 60),
             format!("| queued queries | 1,024, and {LARGE_QUERIES_WAITING_MAX} "),
             format!("30% of `--memory`, at least {} MiB |", SHARED_BYTES_MIN >> 20),
             format!("waits for up to {} s", MEMORY_WAIT_MAX.as_secs()),
@@ -171,7 +188,7 @@ mod tests {
             format!("| memory per query and shard | {} MiB |", STAGE_MEMORY_BYTES >> 20),
             format!("and similar functions | {} MiB |", FUNCTION_BYTES_MAX >> 20),
         ] {
-            assert!(page.contains(&row), "docs/limits.md lacks {row:?}");
+            assert!(page.contains(&row.replace(',', "")), "docs/limits.md lacks {row:?}");
         }
     }
 }

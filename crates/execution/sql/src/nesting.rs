@@ -19,6 +19,8 @@ const DEPTH_MAX: usize = 400;
 /// The maximum number of selects, of joins, and of set operations in a query. Each one can add a
 /// level to the plan.
 const SELECTS_MAX: usize = 64;
+/// The maximum number of selects in a translation, which has several for each of the client's.
+const TRANSLATED_SELECTS_MAX: usize = 512;
 /// The maximum number of ANDs and ORs in a query. The optimizer can join them all into one chain,
 /// however they were grouped.
 const CONNECTIVES_MAX: usize = 2_500;
@@ -27,6 +29,15 @@ const PLANNING_STACK_BYTES: usize = 64 << 20;
 
 /// Rejects a query that nests too deeply, or has too many parts that can nest.
 pub(crate) fn check(sql: &str) -> Result<(), SqlError> {
+    check_with(sql, SELECTS_MAX)
+}
+
+/// Like [`check`], for a query that has been translated from PostgreSQL's SQL.
+pub(crate) fn check_translated(sql: &str) -> Result<(), SqlError> {
+    check_with(sql, TRANSLATED_SELECTS_MAX)
+}
+
+fn check_with(sql: &str, selects_max: usize) -> Result<(), SqlError> {
     // The parser reports tokenizer errors, along with their location.
     let Ok(tokens) = Tokenizer::new(&GenericDialect {}, sql).tokenize() else { return Ok(()) };
     check_numbers(&tokens)?;
@@ -34,6 +45,7 @@ pub(crate) fn check(sql: &str) -> Result<(), SqlError> {
         levels: vec![Level::default()],
         depth: 0,
         selects: 0,
+        selects_max,
         joins: 0,
         unions: 0,
         connectives: 0,
@@ -62,6 +74,7 @@ struct Nesting {
     /// The sum of their operators.
     depth: usize,
     selects: usize,
+    selects_max: usize,
     joins: usize,
     /// Unions, intersections and differences.
     unions: usize,
@@ -103,10 +116,10 @@ impl Nesting {
                 "the query nests too deeply: an expression may have at most {DEPTH_MAX} operators \
                  and parentheses; use IN (...) for a long list of alternatives"
             )
-        } else if self.selects.max(self.joins).max(self.unions) > SELECTS_MAX {
+        } else if self.selects > self.selects_max || self.joins.max(self.unions) > SELECTS_MAX {
             format!(
-                "a query may have at most {SELECTS_MAX} selects, {SELECTS_MAX} joins and \
-                 {SELECTS_MAX} unions"
+                "a query may have at most {} selects, {SELECTS_MAX} joins and {SELECTS_MAX} unions",
+                self.selects_max
             )
         } else if self.connectives > CONNECTIVES_MAX {
             format!(

@@ -183,7 +183,7 @@ impl Sql {
     }
 
     /// Returns a copy whose queries run for as long as they make progress. [`Asked::within`] then
-    /// limits only how long a query waits for its turn or for a shard.
+    /// limits only how long a query waits for a shard.
     #[must_use]
     pub fn without_deadline(self) -> Self {
         Self { has_deadline: false, ..self }
@@ -249,13 +249,17 @@ impl Sql {
     }
 
     async fn start(self, mut request: Request) -> Result<Answer, SqlError> {
-        let begun = tokio::time::Instant::now();
+        let mut begun = tokio::time::Instant::now();
         let (within, account) = (request.asked.within, Arc::clone(&request.account));
         let values: usize = request.parameters.iter().map(Parameter::bytes).sum();
         let programs = self.programs.as_deref().map_or(0, str::len);
         let text = account.reserve(2 * (request.sql.len() + values + programs)).await;
         let _text = text.map_err(|error| SqlError::of_running(&error, &account))?;
-        let turn = self.turns.take(within).await?;
+        let patience = self.has_deadline.then_some(within);
+        let turn = self.turns.take(patience).await?;
+        if !self.has_deadline {
+            begun = tokio::time::Instant::now();
+        }
         let context = breccia_node::RequestContext::default();
         let context = begun.checked_add(within).map_or(context, |at| context.with_deadline(at));
         let (this, tables) = (self.clone(), context.scope(self.tables(&request.asked)).await?);
@@ -269,13 +273,16 @@ impl Sql {
         if self.has_deadline {
             request.asked.within = within.saturating_sub(begun.elapsed());
         }
+        // Dropping this future does not stop the planner's thread, which holds the turn.
+        let stop_planner = account.cancelled.clone().drop_guard();
         let planning = tokio::task::spawn_blocking(move || this.plan(&request, &tables, turn));
         let (mut planned, explain) = planning.await.map_err(|error| SqlError::failed(&error))??;
+        stop_planner.disarm();
         if explain != Some(Explain::Plan) && planned.stages.iter().any(Stage::may_return_table) {
             let is_scan = guard::is_streaming(&planned.job.plan);
             let turns = if is_scan { &self.scan_turns } else { &self.large_turns };
             drop(planned.job.turn);
-            planned.job.turn = turns.take(within).await?;
+            planned.job.turn = turns.take(patience).await?;
         }
         if explain != Some(Explain::Plan) {
             if let Some(overlay) = &self.overlay {
@@ -314,7 +321,10 @@ impl Sql {
         turn: Turn,
     ) -> Result<(Planned, Option<Explain>), SqlError> {
         let Request { sql, account, .. } = request;
-        nesting::check(sql)?;
+        // A translation has been checked already.
+        if self.programs.is_none() {
+            nesting::check(sql)?;
+        }
         let runtime = Handle::current();
         let planned = sizes::planning(sql, account, || {
             let _entered = runtime.enter();
@@ -489,8 +499,8 @@ mod tests {
         let limits = Limits { queries_at_once: 1, ..Limits::default() };
         let sql = Sql::new(node.clone(), Functions::new(node, modules), limits);
         let (asked, meter) = (Asked::default(), Arc::default());
-        let _scanning = sql.scan_turns.take(asked.within).await.expect("is free");
-        let _sorting = sql.large_turns.take(asked.within).await.expect("is free");
+        let _scanning = sql.scan_turns.take(None).await.expect("is free");
+        let _sorting = sql.large_turns.take(None).await.expect("is free");
         let long = ["select * from redis", "select * from redis order by 2"];
         let long = futures::future::select_all(long.map(|text| sql.query(text, &asked, &meter)));
         let short = async {

@@ -44,6 +44,7 @@ use crate::corrections::using;
 use crate::corrections::volatile::{ComputeOnce, samples};
 use crate::corrections::windows;
 use crate::corrections::zones;
+use crate::expansion;
 use crate::grouping;
 use crate::hashes;
 use crate::json;
@@ -126,6 +127,7 @@ pub(crate) fn open(
     }
     state.register_relation_planner(Arc::new(using::MergeColumns))?;
     state.register_relation_planner(Arc::new(DiscardInFrom::default()))?;
+    state.register_relation_planner(Arc::new(expansion::CheckWithQueries))?;
     state.add_analyzer_rule(Arc::new(CountDuplicates));
     state.add_analyzer_rule(Arc::new(JoinSubqueries));
     let arrows = json::operators::PlanArrows::new(&state)?;
@@ -329,6 +331,7 @@ async fn add_missing_column(state: &SessionState, error: &DataFusionError) -> Re
 async fn resolved(state: &SessionState, mut statement: Statement) -> Result<LogicalPlan> {
     let numerals = typing::prepare(&mut statement);
     let mut logical = state.statement_to_plan(statement).await?;
+    expansion::admit(&logical)?;
     let only_reads =
         SQLOptions::new().with_allow_ddl(false).with_allow_dml(false).with_allow_statements(false);
     only_reads.verify_plan(&logical)?;

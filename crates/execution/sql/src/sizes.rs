@@ -29,7 +29,7 @@ use parking_lot::Mutex;
 
 use crate::limits::{
     BATCH_ROWS, FIXED_TYPE_BYTES_MAX, FUNCTION_BYTES_MAX, FUNCTION_STEPS_MAX, FUNCTIONS_AT_ONCE,
-    PLAN_BYTES,
+    PLAN_BYTES, PLAN_NODE_BYTES,
 };
 use crate::memory::{Account, Charge, scratch};
 use crate::nesting::on_large_stack;
@@ -88,6 +88,7 @@ pub(crate) fn charge_plan(
     plan.apply(|operator| {
         operator.apply_expressions(&mut |root| {
             root.apply(|expr| {
+                bytes += PLAN_NODE_BYTES;
                 bytes += expr.downcast_ref::<Literal>().map_or(0, |it| it.value().size());
                 Ok(TreeNodeRecursion::Continue)
             })

@@ -11,6 +11,8 @@ use crate::tree::{Expr, ExprKind, When};
 
 /// The engine limits the nesting and the text of a query, so larger expressions become programs.
 const DEPTH_MAX: usize = 16;
+/// The further depth of a `coalesce`, whose operands the engine repeats at each level.
+const COALESCE_DEPTH: usize = 2;
 pub(super) const OPERANDS_MAX: usize = 200;
 const LIST_BYTES_MAX: usize = 192 << 10;
 
@@ -50,6 +52,7 @@ impl Native<'_> {
             ExprKind::Case { branches, otherwise } => self.case(branches, otherwise),
             ExprKind::Coalesce(operands) => {
                 let form = Form::of(expr.ty);
+                self.depth += COALESCE_DEPTH;
                 Some(Sql { text: format!("coalesce({})", self.list(operands, form, ", ")?), form })
             }
             ExprKind::Call { routine, arguments } if expr.ty == Type::NUMERIC => {

@@ -40,6 +40,7 @@ impl Translator<'_> {
 
     fn cte(&mut self, cte: &Cte, name: &str) -> Result<String> {
         let choices_before = self.arbitrary_choices;
+        let repeats_before = self.repeated_reads;
         let Rows { block, targets } = self.rows(&cte.query)?;
         let mut columns = Vec::new();
         let mut list = Vec::new();
@@ -49,8 +50,10 @@ impl Translator<'_> {
             list.push(format!("{text} as {column}"));
             columns.push(Sql { text: column, form });
         }
-        if self.arbitrary_choices > choices_before {
-            // All readers must see the same rows, and the engine stores only volatile queries.
+        // All readers must see the same rows. They must also share a query that repeats another,
+        // or a chain of such queries would double the plan at each step.
+        if self.arbitrary_choices > choices_before || self.repeated_reads > repeats_before {
+            // The engine stores only volatile queries for their readers.
             list.push(format!("random() as {}", self.name("_c")));
         }
         let text = block.select(&list)?;
@@ -98,6 +101,7 @@ impl Translator<'_> {
     }
 
     pub(super) fn read_cte(&mut self, id: CteId, columns: &[Column]) -> Result<Block> {
+        self.repeated_reads += usize::from(!self.read_ctes.insert(id));
         let named =
             self.ctes.get(&id).ok_or_else(|| Error::internal("a WITH query is out of scope"))?;
         Ok(self.read(named.clone(), columns))

@@ -17,6 +17,7 @@ use datafusion::physical_optimizer::optimizer::PhysicalOptimizer;
 use crate::corrections::dependencies::{self, DiscardInPlan, ReplaceDistinct};
 use crate::corrections::filter_columns::{self, SeparateProjections};
 use crate::corrections::requirements::RestoreRequirements;
+use crate::expansion;
 
 /// Returns the rules for logical plans.
 pub(crate) fn rules() -> Vec<Arc<dyn OptimizerRule + Send + Sync>> {
@@ -42,7 +43,7 @@ pub(crate) fn rules() -> Vec<Arc<dyn OptimizerRule + Send + Sync>> {
             rules.push(rule);
         }
     }
-    rules
+    expansion::bounded_rules(rules)
 }
 
 /// Returns the rules for physical plans.
@@ -55,7 +56,7 @@ pub(crate) fn physical_rules() -> Vec<Arc<dyn PhysicalOptimizerRule + Send + Syn
         rules.push(rule);
     }
     rules.push(Arc::new(RestoreRequirements));
-    rules
+    expansion::bounded_physical_rules(rules)
 }
 
 /// Turns the `IS NOT DISTINCT FROM` conditions of an optimized plan into join keys.

@@ -24,6 +24,7 @@ use datafusion::logical_expr::{
 use datafusion::optimizer::AnalyzerRule;
 use datafusion::optimizer::analyzer::type_coercion::TypeCoercion;
 
+use crate::expansion::TOO_COMPLEX;
 use shapes::{has_subquery, is_correlated, needs_join, outer_columns, subquery_of};
 
 /// The start of the error for a scalar subquery with several rows.
@@ -208,8 +209,8 @@ fn check_size(plan: &LogicalPlan) -> Result<()> {
         operators += 1;
         if operators > OPERATORS_MAX {
             return plan_err!(
-                "the subqueries need a plan of more than {OPERATORS_MAX} operators; write the \
-                 inner ones as joins with GROUP BY"
+                "{TOO_COMPLEX}: its subqueries need a plan of more than {OPERATORS_MAX} operators; \
+                 write the inner ones as joins with GROUP BY"
             );
         }
         Ok(TreeNodeRecursion::Continue)

@@ -6,7 +6,7 @@
 use std::cell::RefCell;
 use std::sync::Arc;
 
-use datafusion::common::Result;
+use datafusion::common::{Result, exec_err};
 
 use super::{Account, Charge};
 
@@ -48,6 +48,14 @@ pub(crate) fn set_default(account: Arc<Account>) {
 pub(crate) fn charge(bytes: usize) -> Result<Option<Charge>> {
     let account = SCOPE.with_borrow(|scope| scope.as_ref().map(|it| Arc::clone(&it.account)));
     account.map(|account| account.charge(bytes)).transpose()
+}
+
+/// Fails if the query that this thread is working for has been canceled.
+pub(crate) fn check_cancelled() -> Result<()> {
+    if SCOPE.with_borrow(|scope| scope.as_ref().is_some_and(|it| it.account.is_cancelled())) {
+        return exec_err!("the query was canceled");
+    }
+    Ok(())
 }
 
 /// Keeps a charge until the current batch is finished.

@@ -10,6 +10,7 @@ use datafusion::error::DataFusionError;
 use crate::corrections::exact::FLOAT_OVERFLOW;
 use crate::corrections::subqueries::SEVERAL_ROWS;
 use crate::error::{MEMORY_ADVICE, SqlError};
+use crate::expansion::TOO_COMPLEX;
 
 /// The text that precedes an error in JSON.
 const MARKER: &str = "PostgreSQL error ";
@@ -29,6 +30,10 @@ fn restored(reason: &str) -> Option<Error> {
 #[must_use]
 pub fn error_of(error: SqlError) -> Error {
     let state = match &error {
+        SqlError::Invalid { reason, .. } if reason.contains(TOO_COMPLEX) => {
+            let message = reason.trim_start_matches("Error during planning: ");
+            return Error::new(SqlState::STATEMENT_TOO_COMPLEX, message);
+        }
         // The analyzer has accepted the query, and the position refers to its translation.
         SqlError::Invalid { reason, .. } => {
             let unsupported = || {

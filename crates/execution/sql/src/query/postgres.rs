@@ -58,7 +58,7 @@ impl Sql {
             Mode::ExplainAnalyze => "explain analyze ",
         };
         let sql = format!("{prefix}{}", translation.sql);
-        nesting::check(&sql).map_err(|error| {
+        nesting::check_translated(&sql).map_err(|error| {
             Error::new(SqlState::STATEMENT_TOO_COMPLEX, "the query is too complex")
                 .with_detail(format!("After its translation, {error}."))
         })?;
