@@ -42,6 +42,7 @@ mod window;
 use breccia_postgres_values::{Result, Value};
 
 pub use self::explain::explain;
+pub(crate) use self::index::have_same_keys;
 use self::machine::{Halt, Machine, finish};
 use self::planner::Plans;
 pub(crate) use self::rounds::Plan;

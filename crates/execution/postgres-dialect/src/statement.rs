@@ -4,6 +4,7 @@ mod copy;
 mod copy_from;
 mod cursors;
 mod queries;
+mod script;
 mod settings;
 mod transactions;
 
@@ -17,9 +18,10 @@ pub use cursors::{Declare, Direction, Fetch};
 pub use settings::Assignment;
 pub use transactions::TransactionCommand;
 
+pub use self::script::{Part, parse};
 use crate::ddl::{self, DdlSyntax};
 use crate::explain;
-use crate::syntax::{Parser, QuerySyntax, Token, add_hint, tokenize};
+use crate::syntax::{Parser, QuerySyntax, Token, tokenize};
 use crate::write::WriteSyntax;
 
 const UNSUPPORTED: &[&str] = &[
@@ -128,29 +130,6 @@ impl Command {
         }
         Ok(Statement::Write { command: Some(self), syntax: WriteSyntax::from_tokens(tokens)? })
     }
-}
-
-/// Parses statements that semicolons separate, and omits empty ones.
-///
-/// # Errors
-/// The text is too long, or has a syntax error anywhere.
-pub fn parse(text: &str) -> Result<Vec<Statement>> {
-    let bare = text.strip_suffix(';').unwrap_or(text);
-    if let Some((_, command)) = USUAL.iter().find(|(usual, _)| usual.eq_ignore_ascii_case(bare)) {
-        return Ok(vec![Statement::Command { command: command.clone(), query: None }]);
-    }
-    let tokens = tokenize(text)?;
-    let mut statements = Vec::new();
-    for tokens in tokens.split(|token| token.symbol() == ";").filter(|tokens| !tokens.is_empty()) {
-        statements.push(match statement(tokens) {
-            Ok(statement) => statement,
-            Err(error) if error.state() == SqlState::SYNTAX_ERROR => {
-                return Err(add_hint(error, tokens));
-            }
-            Err(error) => Statement::Rejected(error),
-        });
-    }
-    Ok(statements)
 }
 
 fn statement(tokens: &[Token]) -> Result<Statement> {

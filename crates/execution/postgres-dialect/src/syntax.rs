@@ -24,10 +24,11 @@ pub(crate) use hints::{ASOF_HINT, add_hint};
 pub(crate) use parser::{Parser, syntax_error, too_complex};
 pub(crate) use shape::Literal;
 pub use shape::{SHAPE_BYTES_MAX, Shape};
-pub use tokens::{Token, TokenKind, tokenize};
+pub(crate) use tokens::Tokens;
+pub use tokens::{Place, Token, TokenKind, tokenize};
 
 /// The size of a text of statements.
-pub const TEXT_BYTES_MAX: usize = 512 << 10;
+pub const TEXT_BYTES_MAX: usize = 16 << 20;
 
 /// The depth of a query's tree, which bounds the stack of every later step.
 ///

@@ -22,11 +22,12 @@ mod window;
 mod aggregation;
 mod description;
 mod program;
+mod search;
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
-use breccia_postgres_values::{Result, Type, Value};
+use breccia_postgres_values::{Result, SqlState, Type, Value};
 
 pub use aggregation::Aggregation;
 pub use description::CONSTANT_ROWS;
@@ -35,8 +36,9 @@ pub(crate) use fold::folded;
 pub use form::{Form, read_date, read_encoded, read_real, read_text, read_timestamp};
 pub(crate) use literal::{Test, mirrored, without_widening};
 pub use program::{Program, ProgramKind};
+pub(crate) use search::SORTED_POSITION;
 
-use crate::tree::{ColumnId, CteId, ExprKind};
+use crate::tree::{ColumnId, CteId, ExprKind, Query};
 use crate::{Analyzed, Scope, UserTable};
 
 /// The name of a function that the engine must provide. It converts a 64-bit integer to a
@@ -87,6 +89,8 @@ struct Translator<'a> {
     /// The `with` queries that have been read so far, and the number of further reads of them.
     read_ctes: HashSet<CteId>,
     repeated_reads: usize,
+    /// The length of a list in the text. A longer one travels in a program.
+    list_bytes_max: usize,
 }
 
 /// Translates a query for one execution with these parameters.
@@ -100,6 +104,20 @@ pub fn translate(
 ) -> Result<Translation> {
     let mut query = analyzed.executed().into_owned();
     fold::Folder { parameters, scope }.query(&mut query)?;
+    let attempt = |list_bytes_max| translate_folded(analyzed, &query, scope, list_bytes_max);
+    attempt(native::LIST_BYTES_MAX).or_else(|error| match error.state() {
+        // Lists that fit the text one by one may not fit it together.
+        SqlState::STATEMENT_TOO_COMPLEX => attempt(native::SHORT_LIST_BYTES_MAX),
+        _ => Err(error),
+    })
+}
+
+fn translate_folded(
+    analyzed: &Analyzed,
+    query: &Query,
+    scope: &Scope<'_>,
+    list_bytes_max: usize,
+) -> Result<Translation> {
     let mut used = HashSet::new();
     query.walk(&mut |expr| {
         if let ExprKind::Column(id) = expr.kind {
@@ -118,9 +136,10 @@ pub fn translate(
         arbitrary_choices: 0,
         read_ctes: HashSet::new(),
         repeated_reads: 0,
+        list_bytes_max,
     };
     Ok(Translation {
-        sql: translator.statement(&query)?.into(),
+        sql: translator.statement(query)?.into(),
         programs: program::encode_all(translator.programs, scope.context)?.into(),
         tables: analyzed.tables.clone(),
         types: query.outputs.iter().map(|output| output.ty).collect(),

@@ -201,7 +201,7 @@ impl Write {
     /// Estimates the plan's size in memory.
     pub fn size_bytes(&self) -> usize {
         // An update's expressions also exist as programs, and in the query for its keys.
-        let copies = if matches!(self.operation, Operation::Insert(_)) { 2 } else { 4 };
+        let copies = if matches!(self.operation, Operation::Insert(_)) { 1 } else { 4 };
         let size = Size::of(&self.roots());
         let nodes = size.expressions + self.table.columns.len();
         size_of::<Self>() + copies * nodes * size_of::<Expr>() + 2 * size.constant_bytes

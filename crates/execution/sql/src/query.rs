@@ -490,14 +490,39 @@ mod tests {
 
     use super::*;
 
-    #[tokio::test]
-    async fn short_queries_do_not_wait_for_the_turns_of_scans_and_sorts() {
+    async fn with_one_turn() -> Sql {
         let modules = breccia_functions::Modules::new();
         let mut config = breccia_node::NodeConfig::in_memory();
         config.reduce.reductions = crate::with_stages(Default::default(), Arc::clone(&modules));
         let node = Node::open(config).await.expect("opens");
         let limits = Limits { queries_at_once: 1, ..Limits::default() };
-        let sql = Sql::new(node.clone(), Functions::new(node, modules), limits);
+        Sql::new(node.clone(), Functions::new(node, modules), limits)
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_query_that_is_dropped_while_it_is_planned_frees_its_turn() {
+        const STEP: usize = 16 << 10;
+        let sql = with_one_turn().await.without_short_path();
+        let (asked, meter) = (Asked::default(), Arc::default());
+        // The planner will wait for this memory.
+        let mut held = sql.memory.account(Role::Query, asked.within).empty();
+        while held.try_resize(held.bytes() + STEP) {}
+        held.shrink_to(held.bytes() - STEP);
+        let is_planning = async {
+            while sql.turns.take(Some(Duration::from_millis(200))).await.is_ok() {
+                tokio::task::yield_now().await;
+            }
+        };
+        tokio::select! {
+            _ = sql.query("select 1", &asked, &meter) => panic!("the planner had its memory"),
+            () = is_planning => {}
+        }
+        assert!(sql.turns.take(Some(crate::limits::MEMORY_WAIT_MAX / 2)).await.is_ok());
+    }
+
+    #[tokio::test]
+    async fn short_queries_do_not_wait_for_the_turns_of_scans_and_sorts() {
+        let sql = with_one_turn().await;
         let (asked, meter) = (Asked::default(), Arc::default());
         let _scanning = sql.scan_turns.take(None).await.expect("is free");
         let _sorting = sql.large_turns.take(None).await.expect("is free");

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use breccia_postgres_dialect::ddl::{DdlSyntax, Defined};
 use breccia_postgres_dialect::statement::Command;
 use breccia_postgres_dialect::write::{self, Host, Outcome, Pending, REPLANS_MAX, Work, Written};
-use breccia_postgres_dialect::{Budget, Catalog, Scope, Statement, parse};
+use breccia_postgres_dialect::{Budget, Catalog, Scope, Statement};
 use breccia_postgres_values::{Context, Error, Result, SqlState, Type, Value};
 use breccia_resources::memory::Account;
 use futures::future::{BoxFuture, TryFutureExt};
@@ -120,9 +120,7 @@ impl Execution<'_> {
         let memory = self.account.reservation();
         let prepared = prepared.clone();
         self.on_worker(move |scope, budget| {
-            budget.charge(prepared.script.syntax_bytes())?;
-            let statement = parse(&prepared.script.text)?.into_iter().nth(prepared.index);
-            let Some(Statement::Write { syntax, .. }) = statement else {
+            let Statement::Write { syntax, .. } = prepared.script.statement(prepared.index)? else {
                 return Err(Error::internal("the script lacks the write"));
             };
             let types: Vec<_> = prepared.inner_types()?.iter().copied().map(Some).collect();

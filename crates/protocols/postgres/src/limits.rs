@@ -13,7 +13,7 @@ pub const CALL_STATEMENTS_MAX: usize = 1_000;
 /// The size of one encoded row.
 pub const ROW_BYTES_MAX: usize = 64 << 20;
 /// The memory of a connection's statements, portals, savepoints and catalog queries together.
-pub const CONNECTION_BYTES_MAX: usize = 256 << 20;
+pub const CONNECTION_BYTES_MAX: usize = 1 << 30;
 /// A connection is also limited to the size of the node's pool, but not to less than this.
 pub const CONNECTION_BYTES_MIN: usize = 128 << 20;
 /// The cached rows of system tables, for all connections together.

@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
 use breccia_postgres_dialect::catalog::PreparedEntry;
-use breccia_postgres_dialect::statement::Command;
-use breccia_postgres_dialect::syntax::TEXT_BYTES_MAX;
+use breccia_postgres_dialect::statement::{Command, Part};
+use breccia_postgres_dialect::syntax::Place;
 use breccia_postgres_dialect::tree::{Body, Expr, ExprKind, Output, Query, Source};
 use breccia_postgres_dialect::write::Write;
-use breccia_postgres_dialect::{Analyzed, Budget, Catalog, local};
-use breccia_postgres_values::{Error, Result, SqlState, Timestamp, Type, Value};
+use breccia_postgres_dialect::{Analyzed, Budget, Catalog, Statement, local};
+use breccia_postgres_values::{Error, Result, SqlState, Timestamp, Type, Value, meter};
 use breccia_resources::memory::Reservation;
 
 use crate::limits::EXCERPT_CHARS_MAX;
@@ -20,6 +20,9 @@ const LIGHT_TEXT_BYTES_MAX: usize = 256;
 const LIGHT_BRACKETS_MAX: usize = 3;
 const LIGHT_EXPRESSIONS_MAX: usize = 256;
 pub(crate) const LIGHT_VALUES_BYTES_MAX: usize = 4 << 10;
+
+/// The size of the syntax trees after which the rest of a script is left for later.
+const PART_BYTES: usize = 4 << 20;
 
 /// A connection's prepared statements by name. The unnamed statement has the empty name.
 pub(crate) type Statements = BTreeMap<String, NamedStatement>;
@@ -157,12 +160,36 @@ impl Prepared {
 }
 
 impl Script {
-    pub(crate) fn check_length(text: &str) -> Result<()> {
-        if text.len() > TEXT_BYTES_MAX {
-            let message = format!("the SQL text exceeds the limit of {TEXT_BYTES_MAX} bytes");
-            return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
+    /// Parses the next statements. Their memory is not charged.
+    pub(crate) fn part(&self, from: Place) -> Result<Part> {
+        Part::parse(&self.text, from, PART_BYTES)
+    }
+
+    /// Parses the first statements, and checks the syntax of all others.
+    pub(crate) fn first_part(&self) -> Result<Part> {
+        let first = self.part(Place::START)?;
+        let mut held = meter::Hold::default();
+        let mut rest = first.rest;
+        while let Some(from) = rest {
+            held.grow_to(first.size_bytes)?;
+            rest = self.part(from)?.rest;
         }
-        Ok(())
+        Ok(first)
+    }
+
+    /// Parses one statement again, and charges it until the computation ends.
+    pub(crate) fn statement(&self, mut index: usize) -> Result<Statement> {
+        let mut rest = Some(Place::START);
+        while let Some(from) = rest {
+            let mut part = self.part(from)?;
+            if index < part.statements.len() {
+                meter::retain(part.size_bytes)?;
+                return Ok(part.statements.swap_remove(index));
+            }
+            index -= part.statements.len();
+            rest = part.rest;
+        }
+        Err(Error::internal("the script lacks the statement"))
     }
 
     /// Whether parsing and analyzing the text is light work.
@@ -172,16 +199,16 @@ impl Script {
             && !may_have_large_exponent(&self.text)
     }
 
-    /// Estimates the memory of the tokens and the syntax tree. For the tokenizer, even a space is a
-    /// token, but a run of letters or of digits is at most one.
+    /// An upper bound on the memory of the tokens and the syntax tree, without parsing the text. A
+    /// run of letters or of digits is at most one token.
     pub(crate) fn syntax_bytes(&self) -> usize {
         const BYTES_PER_TOKEN: usize = 256;
-        const TEXT_COPIES: usize = 8;
+        const TEXT_COPIES: usize = 2;
         let runs = self.text.as_bytes().chunk_by(|a, b| {
             (a.is_ascii_alphabetic() && b.is_ascii_alphabetic())
                 || (a.is_ascii_digit() && b.is_ascii_digit())
         });
-        runs.count() * BYTES_PER_TOKEN + self.text.len() * TEXT_COPIES
+        runs.filter(|run| *run != b" ").count() * BYTES_PER_TOKEN + self.text.len() * TEXT_COPIES
     }
 
     pub(crate) fn excerpt(&self) -> String {

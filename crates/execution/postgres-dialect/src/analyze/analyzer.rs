@@ -27,6 +27,8 @@ const COLUMNS_MAX: usize = 1664;
 /// The work for one statement, in comparisons of names or expressions. It bounds the time and the
 /// memory of statements that grow when they are expanded, for example through `*`.
 const STEPS_MAX: usize = 50_000_000;
+/// A long statement may instead take this many steps for each character that has been analyzed.
+const STEPS_PER_CHARACTER: usize = 96;
 
 /// The steps that one new node or column counts. A step is also charged as a byte of memory.
 pub(super) const NODE_STEPS: usize = 100;
@@ -56,6 +58,7 @@ pub(crate) struct Analyzer<'a> {
     /// `None` unless the result becomes a template.
     pub(super) lifting: Option<Lifting<'a>>,
     steps: Cell<usize>,
+    steps_max: usize,
 }
 
 /// The state of one query.
@@ -174,6 +177,7 @@ impl<'a> Analyzer<'a> {
             locking: None,
             lifting: None,
             steps: Cell::new(0),
+            steps_max: STEPS_MAX,
         }
     }
 
@@ -190,9 +194,15 @@ impl<'a> Analyzer<'a> {
         self.outer.get_mut(depth).unwrap_or(&mut self.level)
     }
 
+    /// Pays for an expression of the text, and grants the steps for all text before it.
+    pub(super) fn reach(&mut self, Position(position): Position) -> Result<()> {
+        self.steps_max = self.steps_max.max(position as usize * STEPS_PER_CHARACTER);
+        self.spend(NODE_STEPS)
+    }
+
     pub(super) fn spend(&self, steps: usize) -> Result<()> {
         self.steps.set(self.steps.get().saturating_add(steps));
-        if self.steps.get() > STEPS_MAX { Err(too_complex()) } else { meter::retain(steps) }
+        if self.steps.get() > self.steps_max { Err(too_complex()) } else { meter::retain(steps) }
     }
 
     pub(super) fn copy(&self, expr: &Expr) -> Result<Expr> {

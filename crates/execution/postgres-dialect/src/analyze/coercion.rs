@@ -180,7 +180,8 @@ impl<'a> Analyzer<'a> {
     }
 
     fn constant(&self, value: Value, ty: Type) -> Result<Expr> {
-        self.spend(value.size_bytes())?;
+        // The node has been paid for.
+        self.spend(value.size_bytes() - size_of::<Value>())?;
         Ok(Expr::constant(value, ty))
     }
 

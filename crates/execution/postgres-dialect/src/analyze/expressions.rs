@@ -2,7 +2,7 @@
 
 use breccia_postgres_values::{Error, Result, SqlState, Type, Value};
 
-use super::analyzer::{Analyzer, NODE_STEPS, Role};
+use super::analyzer::{Analyzer, Role};
 use super::coercion::{check_ordered, null};
 use super::comparisons::{Shared, boolean};
 use super::containers::array_of;
@@ -13,7 +13,7 @@ use crate::tree::{Expr, ExprKind, Subquery, SubqueryKind, When};
 
 impl<'a> Analyzer<'a> {
     pub(super) fn expr(&mut self, node: &'a Node) -> Result<Expr> {
-        self.spend(NODE_STEPS)?;
+        self.reach(node.position)?;
         if let Some(parameter) = self.lift(node) {
             return Ok(parameter);
         }

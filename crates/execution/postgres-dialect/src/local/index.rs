@@ -80,7 +80,7 @@ impl<'q> Planner<'_, 'q> {
 }
 
 /// Whether `=` between two types holds exactly if the keys are equal, and never fails.
-pub(super) fn have_same_keys(left: Type, right: Type) -> bool {
+pub(crate) fn have_same_keys(left: Type, right: Type) -> bool {
     let is_text = |ty| matches!(ty, Type::TEXT | Type::VARCHAR | Type::NAME);
     (left == right && left.is_ordered() && left.scalar != Scalar::Record)
         || (left.is_integer() && right.is_integer())

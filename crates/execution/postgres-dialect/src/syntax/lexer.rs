@@ -29,6 +29,11 @@ impl<'a> Lexer<'a> {
         Self { text, offset: 0, signs_end: 0 }
     }
 
+    /// Continues at the first token of a statement.
+    pub(super) fn at(self, offset: usize) -> Self {
+        Self { offset, ..self }
+    }
+
     /// Reads the next token, or returns `None` at the end.
     pub(super) fn read(&mut self) -> Result<Option<Lexeme<'a>>> {
         self.skip_blanks()?;

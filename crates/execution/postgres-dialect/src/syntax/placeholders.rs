@@ -35,34 +35,26 @@ impl Parser<'_> {
     }
 }
 
-/// Splits the operators that only a placeholder can explain, as in `a=?` or `?+1`.
-pub(super) fn separate(tokens: Vec<Token>) -> Result<Vec<Token>> {
-    if !tokens.iter().any(hides_placeholder) {
-        return Ok(tokens);
-    }
-    let mut separated = Vec::with_capacity(tokens.len());
-    for token in tokens {
-        if !hides_placeholder(&token) {
-            separated.push(token);
-            continue;
+/// Splits an operator that only a placeholder can explain, as in `a=?` or `?+1`.
+pub(super) fn separate(token: &Token) -> Result<Vec<Token>> {
+    let mut separated = Vec::new();
+    // Each character of an operator has one byte.
+    let mut start = token.bytes.start;
+    let mut before = token.position - 1;
+    for piece in token.text.as_bytes().chunk_by(|left, right| *left != b'?' && *right != b'?') {
+        for mut part in tokenize(&String::from_utf8_lossy(piece))? {
+            part.position += before;
+            part.bytes = start + part.bytes.start..start + part.bytes.end;
+            separated.push(part);
         }
-        // Each character of an operator has one byte.
-        let mut start = token.bytes.start;
-        let mut before = token.position - 1;
-        for piece in token.text.as_bytes().chunk_by(|left, right| *left != b'?' && *right != b'?') {
-            for mut part in tokenize(&String::from_utf8_lossy(piece))? {
-                part.position += before;
-                part.bytes = start + part.bytes.start..start + part.bytes.end;
-                separated.push(part);
-            }
-            start += piece.len();
-            before += u32::try_from(piece.len()).map_err(Error::internal)?;
-        }
+        start += piece.len();
+        before += u32::try_from(piece.len()).map_err(Error::internal)?;
     }
     Ok(separated)
 }
 
-fn hides_placeholder(token: &Token) -> bool {
+/// Whether a token needs [`separate`].
+pub(super) fn hides_placeholder(token: &Token) -> bool {
     token.kind == TokenKind::Operator
         && token.text.contains('?')
         && !OPERATORS.contains(&token.text.as_str())

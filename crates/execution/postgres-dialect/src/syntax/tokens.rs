@@ -1,11 +1,12 @@
 //! The tokens that the parser reads.
 
 use std::ops::Range;
+use std::vec;
 
-use breccia_postgres_values::{Error, Result, SqlState};
+use breccia_postgres_values::{Error, Result, SqlState, meter};
 
-use super::TEXT_BYTES_MAX;
 use super::lexer::{Lexeme, Lexer, characters};
+use super::{TEXT_BYTES_MAX, placeholders};
 
 /// A word, literal or symbol. Spaces and comments are not tokens.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -47,26 +48,72 @@ impl Token {
             _ => "",
         }
     }
+
+    /// The size in memory.
+    pub(crate) fn size_bytes(&self) -> usize {
+        size_of::<Self>() + self.text.len().next_multiple_of(8)
+    }
+}
+
+/// The start of a token in a text.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Place {
+    offset: usize,
+    position: u32,
+}
+
+impl Place {
+    /// The start of any text.
+    pub const START: Self = Self { offset: 0, position: 1 };
+}
+
+/// Reads the tokens of a text one by one.
+pub(crate) struct Tokens<'a> {
+    text: &'a str,
+    lexer: Lexer<'a>,
+    /// The remaining parts of an operator that has been split.
+    pending: vec::IntoIter<Token>,
+    /// The place of the token that was read last.
+    pub(crate) last: Place,
 }
 
 /// Splits a text of at most [`TEXT_BYTES_MAX`] bytes into tokens.
 pub fn tokenize(text: &str) -> Result<Vec<Token>> {
-    if text.len() > TEXT_BYTES_MAX {
-        let message = format!("the statement exceeds the limit of {TEXT_BYTES_MAX} bytes");
-        return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
-    }
-    let mut lexer = Lexer::new(text);
+    let mut reader = Tokens::new(text, Place::START)?;
     let mut tokens = Vec::new();
-    let mut position = 1;
-    let mut counted = 0;
-    while let Some(Lexeme { kind, text: content, bytes }) = lexer.read()? {
-        position += characters(text, counted..bytes.start);
-        counted = bytes.start;
-        let mut content = content.into_owned();
-        if kind == TokenKind::Word {
-            content.make_ascii_lowercase();
-        }
-        tokens.push(Token { kind, text: content, position, bytes });
+    while let Some(token) = reader.read()? {
+        meter::retain(token.size_bytes())?;
+        tokens.push(token);
     }
-    super::placeholders::separate(tokens)
+    Ok(tokens)
+}
+
+impl<'a> Tokens<'a> {
+    pub(crate) fn new(text: &'a str, from: Place) -> Result<Self> {
+        if text.len() > TEXT_BYTES_MAX {
+            let message = format!("the statement exceeds the limit of {TEXT_BYTES_MAX} bytes");
+            return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
+        }
+        let lexer = Lexer::new(text).at(from.offset);
+        Ok(Self { text, lexer, pending: vec::IntoIter::default(), last: from })
+    }
+
+    pub(crate) fn read(&mut self) -> Result<Option<Token>> {
+        if let Some(part) = self.pending.next() {
+            return Ok(Some(part));
+        }
+        let Some(Lexeme { kind, text, bytes }) = self.lexer.read()? else { return Ok(None) };
+        let position = self.last.position + characters(self.text, self.last.offset..bytes.start);
+        self.last = Place { offset: bytes.start, position };
+        let mut text = text.into_owned();
+        if kind == TokenKind::Word {
+            text.make_ascii_lowercase();
+        }
+        let token = Token { kind, text, position, bytes };
+        if !placeholders::hides_placeholder(&token) {
+            return Ok(Some(token));
+        }
+        self.pending = placeholders::separate(&token)?.into_iter();
+        Ok(self.pending.next())
+    }
 }

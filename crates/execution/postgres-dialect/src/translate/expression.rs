@@ -57,6 +57,13 @@ impl Translator<'_> {
             ExprKind::Case { branches, otherwise } if expr.has_subquery() => {
                 self.case(branches, otherwise, Form::of(expr.ty))
             }
+            ExprKind::Quantified { .. } => {
+                let test = self.program(Operation::Scalar, vec![expr.clone()], Form::Bool)?;
+                Ok(match self.range_of_list(expr) {
+                    Some(range) => condition(format!("({range} and {})", test.text)),
+                    None => test,
+                })
+            }
             _ => match Equality::of(expr, "=") {
                 // A join needs the engine's own `=` to hash its inputs.
                 Some(Equality { left, right, form })
@@ -110,6 +117,7 @@ impl Translator<'_> {
         mut exprs: Vec<Expr>,
         form: Form,
     ) -> Result<Sql> {
+        exprs.iter_mut().for_each(|expr| self.sort_lists(expr));
         let mut inputs = extract_inputs(&mut exprs);
         if inputs.is_empty() {
             // The engine passes the number of rows to an aggregate only through its arguments.

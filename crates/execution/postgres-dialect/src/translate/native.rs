@@ -1,12 +1,13 @@
 //! The expressions that the engine evaluates itself: they give PostgreSQL's result and never fail.
 
-use breccia_postgres_values::{Modifier, Numeric, Type, Value};
+use breccia_postgres_values::{Modifier, Numeric, Type, Value, order};
 
 use super::Translator;
 use super::block::Sql;
 use super::fold::constant;
 use super::form::{Form, PRECISION_MAX};
 use super::literal::{Test, literal, mirrored, without_widening};
+use crate::local::have_same_keys;
 use crate::tree::{Expr, ExprKind, When};
 
 /// The engine limits the nesting and the text of a query, so larger expressions become programs.
@@ -14,7 +15,8 @@ const DEPTH_MAX: usize = 16;
 /// The further depth of a `coalesce`, whose operands the engine repeats at each level.
 const COALESCE_DEPTH: usize = 2;
 pub(super) const OPERANDS_MAX: usize = 200;
-const LIST_BYTES_MAX: usize = 192 << 10;
+pub(super) const LIST_BYTES_MAX: usize = 192 << 10;
+pub(super) const SHORT_LIST_BYTES_MAX: usize = 1 << 10;
 
 pub(super) fn condition(text: String) -> Sql {
     Sql { text, form: Form::Bool }
@@ -30,6 +32,24 @@ impl Translator<'_> {
     /// Translates an expression if no part of it needs a program.
     pub(super) fn native(&self, expr: &Expr) -> Option<Sql> {
         Native { translator: self, depth: 0 }.expr(expr)
+    }
+
+    /// Returns a test that the operand of a long `= any` is between the extremes of its list, by
+    /// which the engine can narrow a scan. For a null operand, both tests are null.
+    pub(super) fn range_of_list(&self, expr: &Expr) -> Option<String> {
+        let ExprKind::Quantified { operator, is_all: false, left, array } = &expr.kind else {
+            return None;
+        };
+        let items = constant(array)?.array().ok()?;
+        let ty = array.ty.element().filter(|ty| have_same_keys(left.ty, *ty))?;
+        (operator.name == "=" && !items.iter().any(Value::is_null)).then_some(())?;
+        let compare = |first: &&Value, second: &&Value| order::compare(first, second, ty);
+        let bound = |operator, value: &Value| {
+            let value = Expr::constant(value.clone(), ty);
+            Native { translator: self, depth: 0 }.comparison(left, operator, &value)
+        };
+        let lower = bound(">=", items.iter().min_by(compare)?)?;
+        Some(format!("{lower} and {}", bound("<=", items.iter().max_by(compare)?)?))
     }
 }
 
@@ -182,7 +202,8 @@ impl Native<'_> {
         let mut list = String::new();
         for item in items {
             list += if list.is_empty() { "" } else { "," };
-            list += &self.adapted(test, item, own.form).filter(|_| list.len() < LIST_BYTES_MAX)?;
+            (list.len() < self.translator.list_bytes_max).then_some(())?;
+            list += &self.adapted(test, item, own.form)?;
         }
         Some(format!("{} {operator} ({list})", own.text))
     }

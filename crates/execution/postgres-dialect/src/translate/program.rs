@@ -17,8 +17,8 @@ use super::window::frame_key;
 use crate::evaluate;
 use crate::tree::{ColumnId, Expr, ExprKind, RoutineRef, TableFunction};
 
-/// The size of all programs of a query, which a request to a shard may repeat.
-const ENCODED_BYTES_MAX: usize = 2 << 20;
+/// The size of the programs that a request to a shard carries.
+const ENCODED_BYTES_MAX: usize = 48 << 20;
 /// The size of the items that set-returning functions produce for one row.
 const SET_BYTES_MAX: usize = 32 << 20;
 

@@ -7,7 +7,7 @@ use breccia_postgres_values::{Modifier, Routine, Type, Value, routines};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
 use super::Query;
-use crate::catalog;
+use crate::{catalog, translate};
 
 /// An expression and the type of its value.
 ///
@@ -362,7 +362,8 @@ impl<'de> Deserialize<'de> for RoutineRef {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let text = String::deserialize(deserializer)?;
         let (name, signature) = text.split_once(' ').unwrap_or_default();
-        let found = Self::named(name).into_iter().find(|routine| routine.signature() == signature);
+        let mut known = Self::named(name).into_iter().chain([Self(&translate::SORTED_POSITION)]);
+        let found = known.find(|routine| routine.name == name && routine.signature() == signature);
         found.ok_or_else(|| de::Error::custom(format!("unknown function {name}({signature})")))
     }
 }

@@ -116,7 +116,8 @@ impl Uses {
 
     fn with(mut self, expr: &Expr, times: usize, schema: &DFSchema) -> Self {
         for (column, count) in expr.column_refs_counts() {
-            if let Some(uses) = schema.maybe_index_of_column(column).and_then(|at| self.0.get_mut(at))
+            if let Some(uses) =
+                schema.maybe_index_of_column(column).and_then(|at| self.0.get_mut(at))
             {
                 *uses = uses.saturating_add(count.saturating_mul(times));
             }

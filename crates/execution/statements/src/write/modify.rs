@@ -17,6 +17,9 @@ use super::edits::EditList;
 use super::guarded::{Guarded, Match};
 use super::{Execution, allows_short_path};
 
+/// The items of a list that shards may search for each of many rows.
+const ITEMS_MAX: usize = 256;
+
 /// The values of a short path in one execution.
 struct Bound {
     arguments: Bytes,
@@ -114,15 +117,17 @@ impl Execution<'_> {
 }
 
 impl Bound {
-    /// Returns `None` if a value fails, which only the general form can judge.
+    /// Returns `None` if a value fails, which only the general form can judge, or if a list is long.
     fn new(modify: &Modify, parameters: &[Value], scope: &Scope<'_>) -> Option<Self> {
         let ShortPath { keys, compiled } = modify.short_path.as_ref()?;
-        let arguments = encode_arguments(&compiled.arguments(parameters, scope).ok()?);
+        let arguments = compiled.arguments(parameters, scope).ok()?;
+        let is_long = |it: &Value| matches!(it, Value::Array(items) if items.len() > ITEMS_MAX);
         let key = match keys {
             Keys::Given(key) => key.bind(parameters, scope).ok()?,
+            Keys::Query(_) if arguments.iter().any(is_long) => return None,
             Keys::Query(_) => None,
         };
-        Some(Self { arguments, key })
+        Some(Self { arguments: encode_arguments(&arguments), key })
     }
 }
 

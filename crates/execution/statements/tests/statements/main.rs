@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, clippy::panic)]
 
 mod blocks;
+mod bounds;
 mod cluster;
 mod conflicts;
 mod ddl;

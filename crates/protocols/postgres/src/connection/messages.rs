@@ -65,20 +65,27 @@ impl Connection<'_> {
     }
 
     async fn run_script(&mut self, script: Arc<Script>) -> Result<()> {
-        let parsed = self.parse(&script).await?;
-        let count = parsed.statements.len();
-        if count == 0 {
+        let mut parsed = self.parse(&script, None).await?;
+        if parsed.is_over() {
             self.commit_implicit().await?;
             return self.conclude(Outcome::Empty);
         }
-        for (index, statement) in parsed.statements.into_iter().enumerate() {
-            if count > 1 {
+        for index in 0.. {
+            if let Some(rest) = parsed.rest.filter(|_| parsed.statements.len() == 0) {
+                parsed = self.parse(&script, Some(rest)).await?;
+            }
+            let Some(statement) = parsed.statements.next() else { break };
+            if index > 0 || !parsed.is_over() {
                 self.start_work()?;
                 self.enter_implicit_block();
             }
             let prepared =
                 Box::pin(self.prepare(&script, index, Some(statement), Vec::new())).await?;
-            self.run_statement(prepared, index + 1 == count).await?;
+            // Only a command keeps its syntax tree.
+            if parsed.statements.len() == 0 && prepared.command.is_none() {
+                parsed.memory = None;
+            }
+            self.run_statement(prepared, parsed.is_over()).await?;
             if self.socket.is_full() {
                 self.socket.flush().await?;
             }
@@ -145,14 +152,15 @@ impl Connection<'_> {
         script: &Arc<Script>,
         types: Result<Vec<Option<Type>>>,
     ) -> Result<Arc<Prepared>> {
-        let mut parsed = self.parse(script).await?;
-        if parsed.statements.len() > 1 {
+        let mut parsed = self.parse(script, None).await?;
+        let statement = parsed.statements.next();
+        if !parsed.is_over() {
             return Err(Error::new(
                 SqlState::SYNTAX_ERROR,
                 "cannot insert multiple commands into a prepared statement",
             ));
         }
-        self.prepare(script, 0, parsed.statements.pop(), types?).await
+        self.prepare(script, 0, statement, types?).await
     }
 
     async fn on_bind(&mut self, message: Bind) -> Result<()> {

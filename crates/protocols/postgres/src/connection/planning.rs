@@ -1,11 +1,12 @@
 //! Parses and analyzes statements, and keeps prepared statements in line with the catalog.
 
 use std::sync::Arc;
+use std::vec;
 
 use breccia_postgres_dialect::statement::Command;
-use breccia_postgres_dialect::syntax::Shape;
+use breccia_postgres_dialect::syntax::{Place, Shape};
 use breccia_postgres_dialect::write::{self, WriteSyntax};
-use breccia_postgres_dialect::{QuerySyntax, Statement, analyze, ddl, parse};
+use breccia_postgres_dialect::{QuerySyntax, Statement, analyze, ddl};
 use breccia_postgres_values::{Error, Result, SqlState, Type};
 use breccia_resources::memory::Reservation;
 
@@ -17,15 +18,23 @@ use crate::prepared::{
     NamedStatement, Namespace, Plan, Prepared, Script, WritePlan, check_columns,
 };
 
-/// The statements of a script.
+/// Some statements of a script.
 pub(super) struct Parsed {
-    pub(super) statements: Vec<Statement>,
-    _memory: Option<Reservation>,
+    pub(super) statements: vec::IntoIter<Statement>,
+    /// The start of the statements that follow.
+    pub(super) rest: Option<Place>,
+    pub(super) memory: Option<Reservation>,
+}
+
+impl Parsed {
+    /// Whether the script has no further statement.
+    pub(super) fn is_over(&self) -> bool {
+        self.statements.len() == 0 && self.rest.is_none()
+    }
 }
 
 impl Connection<'_> {
     pub(super) async fn script(&mut self, text: String) -> Result<Arc<Script>> {
-        Script::check_length(&text)?;
         // A command holds copies of the names and values in its text.
         let memory = self.socket.reserve_for("", 2 * text.len()).await?;
         Ok(Arc::new(Script { text, _memory: memory }))
@@ -62,15 +71,24 @@ impl Connection<'_> {
         Ok(plan.and_then(|plan| plan.prepare(script, &shape, &self.context())).map(Arc::new))
     }
 
-    pub(super) async fn parse(&mut self, script: &Arc<Script>) -> Result<Parsed> {
-        if script.is_light() {
-            return Ok(Parsed { statements: parse(&script.text)?, _memory: None });
-        }
-        let memory = self.socket.reserve(script.syntax_bytes()).await?;
-        let script = Arc::clone(script);
-        let work = move |_| Ok(Parsed { statements: parse(&script.text)?, _memory: Some(memory) });
-        let account = self.socket.account().clone();
-        self.socket.wait(Box::pin(self.shared.workers.run(account, work))).await
+    /// Parses the first statements of a script, or those at a later place.
+    pub(super) async fn parse(
+        &mut self,
+        script: &Arc<Script>,
+        from: Option<Place>,
+    ) -> Result<Parsed> {
+        let mut memory = None;
+        let part = if script.is_light() {
+            script.first_part()?
+        } else {
+            let script = Arc::clone(script);
+            let work = move |_| from.map_or_else(|| script.first_part(), |from| script.part(from));
+            let account = self.socket.account().clone();
+            let part = self.socket.wait(Box::pin(self.shared.workers.run(account, work))).await?;
+            memory = Some(self.socket.reserve(part.size_bytes).await?);
+            part
+        };
+        Ok(Parsed { statements: part.statements.into_iter(), rest: part.rest, memory })
     }
 
     /// Analyzes the statement at `index` of a script. `None` is the empty statement.
@@ -187,8 +205,13 @@ impl Connection<'_> {
     }
 
     async fn replan(&mut self, prepared: &Prepared) -> Result<Arc<Prepared>> {
-        let parsed = self.parse(&prepared.script).await?;
-        let statement = parsed.statements.into_iter().nth(prepared.index);
+        let mut parsed = self.parse(&prepared.script, None).await?;
+        let mut index = prepared.index;
+        while let Some(rest) = parsed.rest.filter(|_| index >= parsed.statements.len()) {
+            index -= parsed.statements.len();
+            parsed = self.parse(&prepared.script, Some(rest)).await?;
+        }
+        let statement = parsed.statements.nth(index);
         let statement =
             statement.ok_or_else(|| Error::internal("the script lacks the statement"))?;
         let types = prepared.inner_types()?.iter().copied().map(Some).collect();

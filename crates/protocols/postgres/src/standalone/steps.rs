@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use breccia_postgres_dialect::statement::Command;
-use breccia_postgres_dialect::syntax::{Shape, Token, TokenKind, tokenize};
+use breccia_postgres_dialect::statement::{Command, Part};
+use breccia_postgres_dialect::syntax::{Place, Shape, Token, TokenKind, tokenize};
 use breccia_postgres_dialect::write::Host;
-use breccia_postgres_dialect::{Budget, Scope, Statement, ddl, parse, write};
-use breccia_postgres_values::{Error, Result, SqlState, Type, Value};
+use breccia_postgres_dialect::{Budget, Scope, Statement, ddl, write};
+use breccia_postgres_values::{Error, Result, SqlState, Type, Value, meter};
 use breccia_resources::memory::Reservation;
 
 use super::Argument;
@@ -54,7 +54,6 @@ impl Plan {
         text: String,
         arguments: Vec<Argument>,
     ) -> Result<Self> {
-        Script::check_length(&text)?;
         let account = execution.account.clone();
         let memory = account.reservation();
         memory.set(2 * text.len());
@@ -64,14 +63,15 @@ impl Plan {
         }
         let names = execution.names();
         let planning = execution.on_worker(move |scope, budget| {
-            budget.charge(script.syntax_bytes())?;
+            let part = Part::parse(&script.text, Place::START, usize::MAX)?;
+            meter::retain(part.size_bytes)?;
             let input = Arc::new(Input { script, arguments, syntax_memory: account.reservation() });
-            let mut steps = steps(&input)?.into_iter();
+            let mut steps = steps(&input, part.statements)?.into_iter();
             let empty = || Error::new(SqlState::SYNTAX_ERROR, "the request has no statement");
             let first = steps.next().ok_or_else(empty)?.bind(names, scope, budget)?;
             let rest = Vec::from_iter(steps);
             if !rest.is_empty() {
-                input.syntax_memory.set(input.script.syntax_bytes());
+                input.syntax_memory.set(part.size_bytes);
             }
             Ok(Self { first, rest })
         });
@@ -117,8 +117,7 @@ impl Bound {
     }
 }
 
-fn steps(input: &Arc<Input>) -> Result<Vec<Step>> {
-    let statements = parse(&input.script.text)?;
+fn steps(input: &Arc<Input>, statements: Vec<Statement>) -> Result<Vec<Step>> {
     if statements.len() > CALL_STATEMENTS_MAX {
         let message = format!("a request may have {CALL_STATEMENTS_MAX} statements");
         return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));

@@ -53,10 +53,9 @@ async fn limits_give_errors_after_which_the_memory_is_free() {
     let list = [large; 12].join(",");
     for messages in [
         format!("P - table endless | {portals}S"),
-        format!("Q select '{}'", "x".repeat(1 << 20)),
         format!("Q set app.a = '{}'", "x".repeat(64 << 10)),
         "Q select x from repeat('x', 1000000) x, generate_series(1, 300)".to_owned(),
-        format!("Q select 1 in ({}1)", "1,".repeat(255 << 10)),
+        format!("Q select 1 in ({}1)", "1,".repeat(2 << 20)),
         format!("Q select {list} from three"),
         format!("Q select {list} from three where _key = 'a'"),
         format!("Q select {}''{}", format!("left({large}, length(").repeat(12), "))".repeat(12)),
@@ -67,6 +66,37 @@ async fn limits_give_errors_after_which_the_memory_is_free() {
         assert_eq!(server.pool.usage().reserved_bytes, 0);
     }
     server.wait_for_queries(0).await;
+}
+
+#[tokio::test]
+async fn statements_of_several_megabytes_run_and_then_free_their_memory() {
+    let server = Server::new();
+    let mut client = server.connect().await;
+    let rows = Vec::from_iter((0..50_000).map(|n| format!("({n}, 'the name of row {n}')")));
+    let list = Vec::from_iter((0..100_000).map(|n| (1_000_000 + n).to_string())).join(", ");
+    for (query, expected) in [
+        (format!("select length('{}')", "1, ".repeat(3 << 20)), "9437184"),
+        (format!("select count(*) from (values {}) v", rows.join(", ")), "50000"),
+        (format!("select 1099999 in ({list})"), "t"),
+    ] {
+        let responses = client.exchange(&format!("Q {query}")).await;
+        assert!(responses.contains(&format!("D({expected})")), "{query:.40}: {responses:.200}");
+        assert_eq!(client.exchange("Q").await, "I Z(I)");
+        assert_eq!(server.pool.usage().reserved_bytes, 0);
+    }
+}
+
+#[tokio::test]
+async fn a_long_script_runs_in_parts_but_only_if_all_of_its_syntax_is_right() {
+    let mut client = Server::new().connect().await;
+    // Each statement is large enough to end its part.
+    let statement = |n| format!("select {n} where '{}' <> ''; ;", "é".repeat(2 << 20));
+    let script: String = (1..=3).map(statement).collect();
+    let responses = client.exchange(&format!("Q {script}")).await;
+    let rows = responses.split(' ').filter(|it| it.starts_with("D("));
+    assert_eq!(Vec::from_iter(rows), ["D(1)", "D(2)", "D(3)"], "{responses:.200}");
+    assert_eq!(client.exchange(&format!("Q {script} select (")).await, "E(42601) Z(I)");
+    assert_eq!(client.exchange(&format!("P - {script} | S")).await, "E(42601) Z(I)");
 }
 
 #[tokio::test]

@@ -187,7 +187,7 @@ fn the_limits_of_postgres_connections_are_those_of_the_code() {
             "memory for statements, portals, savepoints and queries without user tables",
             format!(
                 "a quarter of `--memory`, from {} to {}",
-                postgres::CONNECTION_BYTES_MIN >> 20,
+                size(postgres::CONNECTION_BYTES_MIN),
                 size(postgres::CONNECTION_BYTES_MAX)
             ),
         ),
