@@ -57,8 +57,8 @@ const VALUE: &str = "_value";
 pub struct Translation {
     /// The text of the query.
     pub sql: Arc<str>,
-    /// The input of [`Program::decode_all`].
-    pub programs: Arc<str>,
+    /// The functions that `sql` calls, which hold its long constants and its constant rows.
+    pub programs: Arc<[Arc<Program>]>,
     /// The tables that `sql` reads. With other column types, the same text has another meaning.
     pub tables: Vec<Arc<UserTable>>,
     /// The types of the columns that `sql` returns. Any further column is not an output.
@@ -140,7 +140,7 @@ fn translate_folded(
     };
     Ok(Translation {
         sql: translator.statement(query)?.into(),
-        programs: program::encode_all(translator.programs, scope.context)?.into(),
+        programs: Program::all(translator.programs, scope.context).map(Arc::new).collect(),
         tables: analyzed.tables.clone(),
         types: query.outputs.iter().map(|output| output.ty).collect(),
         locked_tables: analyzed.locked_tables(),

@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 use breccia_functions::Functions;
 use breccia_node::{Consistency, Node, RequestContext};
 use breccia_postgres_dialect::UserTable;
+use breccia_postgres_dialect::translate::Program;
 use breccia_types::limits::REQUEST_DEADLINE_DEFAULT;
 use breccia_types::reduce::{Gaps, Meter, Misfits, Scope};
 use breccia_types::{RequestError, Table};
@@ -75,8 +76,8 @@ pub struct Sql {
     short_path: Arc<ShortPath>,
     tries_short_path: bool,
     is_consistent: bool,
-    /// The encoded programs, in the copy that runs a query translated from PostgreSQL's SQL.
-    programs: Option<Arc<str>>,
+    /// The programs, in the copy that runs a query translated from PostgreSQL's SQL.
+    programs: Option<Arc<[Arc<Program>]>>,
     /// The tables for which a query was translated, in the copy that runs it.
     described_tables: Vec<Arc<UserTable>>,
     /// The aliases of those tables, in the copy that explains a translated query.
@@ -252,8 +253,9 @@ impl Sql {
         let mut begun = tokio::time::Instant::now();
         let (within, account) = (request.asked.within, Arc::clone(&request.account));
         let values: usize = request.parameters.iter().map(Parameter::bytes).sum();
-        let programs = self.programs.as_deref().map_or(0, str::len);
-        let text = account.reserve(2 * (request.sql.len() + values + programs)).await;
+        let programs = self.programs.as_deref().unwrap_or_default();
+        let text = 2 * (request.sql.len() + values) + sizes::program_bytes(programs);
+        let text = account.reserve(text).await;
         let _text = text.map_err(|error| SqlError::of_running(&error, &account))?;
         let patience = self.has_deadline.then_some(within);
         let turn = self.turns.take(patience).await?;
@@ -295,7 +297,7 @@ impl Sql {
         match explain {
             None => planned.answer(&self.workers),
             Some(how) if self.aliases.is_some() => {
-                let translated = (self.described_tables.as_slice(), self.programs.as_deref());
+                let translated = (self.described_tables.as_slice(), programs);
                 plan::answer(planned, how, translated, &self.workers).await
             }
             Some(how) => explain::answer(planned, how, &self.workers).await,
@@ -394,7 +396,8 @@ impl Sql {
         (plan, state): (&Arc<dyn ExecutionPlan>, &SessionState),
         turn: Turn,
     ) -> Result<Planned, DataFusionError> {
-        let plan_memory = sizes::charge_plan(sql, plan, account)?;
+        let programs = self.programs.as_deref().unwrap_or_default();
+        let plan_memory = sizes::charge_plan(sql, programs, plan, account)?;
         let gatherer = Arc::new(Gatherer {
             node: self.node.clone(),
             scope: Scope {

@@ -11,6 +11,7 @@ pub(crate) mod transfer;
 use std::hash::{Hash, Hasher};
 use std::sync::{Arc, LazyLock};
 
+use breccia_postgres_dialect::translate::Program;
 use datafusion::arrow::datatypes::{DataType, FieldRef};
 use datafusion::common::config::ConfigOptions;
 use datafusion::common::tree_node::{Transformed, TreeNode, TreeNodeRecursion};
@@ -81,10 +82,11 @@ pub(crate) fn planning<T: Send>(
 /// Charges a finished plan with its constants, in place of those computed while it was planned.
 pub(crate) fn charge_plan(
     sql: &str,
+    programs: &[Arc<Program>],
     plan: &Arc<dyn ExecutionPlan>,
     account: &Arc<Account>,
 ) -> Result<Charge> {
-    let mut bytes = plan_bytes(sql);
+    let mut bytes = plan_bytes(sql) + program_bytes(programs);
     plan.apply(|operator| {
         operator.apply_expressions(&mut |root| {
             root.apply(|expr| {
@@ -96,6 +98,11 @@ pub(crate) fn charge_plan(
     })?;
     scratch::release();
     account.charge(bytes)
+}
+
+/// The memory of a translated query's programs, which hold its long constants.
+pub(crate) fn program_bytes(programs: &[Arc<Program>]) -> usize {
+    programs.iter().map(|program| program.size_bytes()).sum()
 }
 
 const fn plan_bytes(sql: &str) -> usize {

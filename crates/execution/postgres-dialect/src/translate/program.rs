@@ -11,14 +11,14 @@ use serde::{Deserialize, Serialize};
 
 use super::aggregation::AggregateCall;
 use super::block::too_complex;
-use super::fold::detach;
+use super::fold::{constant, detach};
 use super::form::Form;
 use super::window::frame_key;
 use crate::evaluate;
 use crate::tree::{ColumnId, Expr, ExprKind, RoutineRef, TableFunction};
 
 /// The size of the programs that a request to a shard carries.
-const ENCODED_BYTES_MAX: usize = 48 << 20;
+const ENCODED_BYTES_MAX: usize = 8 << 20;
 /// The size of the items that set-returning functions produce for one row.
 const SET_BYTES_MAX: usize = 32 << 20;
 
@@ -79,7 +79,7 @@ struct Programs<D> {
     definitions: Vec<D>,
 }
 
-pub(super) fn encode_all(definitions: Vec<impl Serialize>, context: &Context) -> Result<String> {
+fn encode_all(definitions: Vec<impl Serialize>, context: &Context) -> Result<String> {
     let programs = Programs { context: context.clone(), definitions };
     let mut encoded = Encoded(Vec::new());
     serde_json::to_writer(&mut encoded, &programs)
@@ -104,7 +104,19 @@ impl io::Write for Encoded {
 }
 
 impl Program {
-    /// Decodes the programs of a [`Translation`](super::Translation).
+    /// Names programs by their positions.
+    pub(super) fn all(
+        definitions: Vec<Definition>,
+        context: &Context,
+    ) -> impl Iterator<Item = Self> {
+        definitions.into_iter().enumerate().map(|(number, definition)| Self {
+            name: name_of(number),
+            definition,
+            context: context.clone(),
+        })
+    }
+
+    /// Decodes the result of [`Program::encode_some`].
     ///
     /// # Errors
     /// A program uses a feature that this version lacks.
@@ -115,12 +127,7 @@ impl Program {
                 Error::new(SqlState::FEATURE_NOT_SUPPORTED, message)
                     .with_hint("Check that all nodes run the same version.")
             })?;
-        let programs = definitions.into_iter().enumerate().map(|(number, definition)| Self {
-            name: name_of(number),
-            definition,
-            context: context.clone(),
-        });
-        Ok(programs.collect())
+        Ok(Self::all(definitions, &context).collect())
     }
 
     /// Encodes programs of one query for [`Program::decode_all`], which names them by their new
@@ -131,6 +138,20 @@ impl Program {
     pub fn encode_some(programs: &[Arc<Self>]) -> Result<Option<String>> {
         let definitions: Vec<_> = programs.iter().map(|program| &program.definition).collect();
         programs.first().map(|first| encode_all(definitions, &first.context)).transpose()
+    }
+
+    /// The approximate size in memory, as if no constant were shared.
+    pub fn size_bytes(&self) -> usize {
+        let mut bytes = size_of::<Self>();
+        if let Operation::Rows(rows) = &self.definition.operation {
+            bytes += rows.iter().map(Value::size_bytes).sum::<usize>();
+        }
+        for expr in &self.definition.exprs {
+            expr.walk(&mut |part| {
+                bytes += size_of::<Expr>() + constant(part).map_or(0, Value::size_bytes);
+            });
+        }
+        bytes
     }
 
     /// The name by which the query calls the program, which is unique in the query.

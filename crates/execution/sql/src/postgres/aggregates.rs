@@ -12,9 +12,9 @@ use datafusion::logical_expr::{Accumulator, AggregateUDFImpl, Signature};
 
 use super::arrays;
 use super::errors::raised;
-use super::functions::{Function, ROWS_PER_CHECK, check_cancelled, metered};
+use super::functions::{Function, ROWS_PER_CHECK, metered};
 use crate::limits::FUNCTION_BYTES_MAX;
-use crate::memory::scratch;
+use crate::memory::scratch::{self, check_cancelled};
 
 /// Smaller growth is left to the operator, which accounts for its states after each batch.
 const CHARGED_BYTES_MIN: usize = 1 << 10;

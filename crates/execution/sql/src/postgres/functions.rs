@@ -9,7 +9,7 @@ use datafusion::arrow::array::{ArrayRef, Decimal128Array};
 use datafusion::arrow::datatypes::DataType;
 use datafusion::common::cast::as_int64_array;
 use datafusion::common::utils::take_function_args;
-use datafusion::common::{Result, ScalarValue, exec_err, resources_err};
+use datafusion::common::{Result, ScalarValue, resources_err};
 use datafusion::execution::SessionState;
 use datafusion::logical_expr::registry::FunctionRegistry;
 use datafusion::logical_expr::{
@@ -21,7 +21,7 @@ use super::errors::raised;
 use super::{arrays, documents};
 use crate::corrections::exact;
 use crate::limits::FUNCTION_BYTES_MAX;
-use crate::memory::scratch;
+use crate::memory::scratch::{self, check_cancelled};
 
 /// A translation has up to five nested `select`s for each one that the client wrote.
 const PARSER_DEPTH_MAX: &str = "200";
@@ -31,15 +31,15 @@ pub(super) const ROWS_PER_CHECK: usize = 16;
 const RESULT_COPIES: usize = 3;
 const WIDE_INTEGER: DataType = DataType::Decimal128(19, 0);
 
-/// Prepares a session for a translated query with these encoded programs.
-pub(crate) fn register(state: &mut SessionState, programs: &str) -> Result<()> {
+/// Prepares a session for a translated query with these programs.
+pub(crate) fn register(state: &mut SessionState, programs: &[Arc<Program>]) -> Result<()> {
     state
         .config_mut()
         .options_mut()
         .set("datafusion.sql_parser.recursion_limit", PARSER_DEPTH_MAX)?;
     register_built_in(state)?;
-    for program in Program::decode_all(programs).map_err(raised)? {
-        let function = Function::new(Arc::new(program));
+    for program in programs {
+        let function = Function::new(Arc::clone(program));
         if function.program.kind() == ProgramKind::Aggregate {
             state.register_udaf(Arc::new(AggregateUDF::new_from_impl(function)))?;
         } else {
@@ -71,14 +71,6 @@ fn widen(arguments: &[ColumnarValue]) -> Result<ColumnarValue> {
     };
     let wide: Decimal128Array = as_int64_array(integers.as_ref())?.unary(i128::from);
     Ok(ColumnarValue::Array(Arc::new(wide.with_data_type(WIDE_INTEGER))))
-}
-
-/// Fails if this thread's query has been canceled, so that a slow program stops within a batch.
-pub(super) fn check_cancelled() -> Result<()> {
-    if scratch::charge(0)?.is_some_and(|charge| charge.is_cancelled()) {
-        return exec_err!("the query was canceled");
-    }
-    Ok(())
 }
 
 /// Charges the temporary values of `work` to this thread's query, and stops it even within a row if

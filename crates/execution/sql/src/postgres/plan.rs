@@ -21,7 +21,6 @@ use futures::stream::{self, StreamExt};
 
 pub(crate) use aliases::Aliases;
 
-use super::raised;
 use crate::error::SqlError;
 use crate::explain::Explain;
 use crate::gather::Gather;
@@ -38,7 +37,7 @@ type Operator = Arc<dyn ExecutionPlan>;
 struct Describer<'a> {
     how: Explain,
     tables: &'a [Arc<UserTable>],
-    programs: HashMap<String, Program>,
+    programs: HashMap<&'a str, &'a Program>,
     /// Whether the names of columns need those of their tables.
     is_qualified: bool,
     /// The estimated rows of stages, by their numbers.
@@ -60,7 +59,7 @@ struct Step {
 pub(crate) async fn answer(
     planned: Planned,
     how: Explain,
-    (tables, programs): (&[Arc<UserTable>], Option<&str>),
+    (tables, programs): (&[Arc<UserTable>], &[Arc<Program>]),
     workers: &Workers,
 ) -> Result<Answer, SqlError> {
     let failed = |error| SqlError::failed(&error);
@@ -72,8 +71,7 @@ pub(crate) async fn answer(
         Explain::Plan => estimates = scans::estimates(&planned).await?,
         Explain::Analyze => planned.discard_rows(workers).await?,
     }
-    let programs = programs.map(Program::decode_all).transpose().map_err(raised).map_err(failed)?;
-    let programs = programs.into_iter().flatten().map(|it| (it.name().to_owned(), it)).collect();
+    let programs = programs.iter().map(|it| (it.name(), it.as_ref())).collect();
     let mut describer = Describer {
         how,
         tables,
