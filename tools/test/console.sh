@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Lints the console and its browser test, and checks the console's types against the /openapi.json of a
+# Lints the console and its browser tests, and checks the console's types against the /openapi.json of a
 # node. BINARY names the program; the default is the quick build, which `make start PROFILE=quick` makes.
 #
 #   tools/test/console.sh [--write]    --write also formats the files
@@ -10,7 +10,7 @@ tools/test/npm-packages.sh
 modules=$(realpath "${CARGO_TARGET_DIR:-target}")/tmp/clients
 PATH=$modules/node_modules/.bin:$PATH
 biome check --error-on-warnings "$@" crates/protocols/server/console \
-  crates/breccia/tests/clients/{browsers,console}.js examples/clients tools/clients/postgres-clients
+  crates/breccia/tests/clients/{browsers.js,console} examples/clients tools/clients/postgres-clients
 
 work=$(mktemp -d)
 : >"$work/log"

@@ -1,5 +1,7 @@
 // Calls the REST API of the node that served the console.
 
+import { parseResponse } from './json.js';
+
 /** The time after which a node counts as not responding. */
 const TIMEOUT_MS = 10_000;
 /** The timeout of work that reads or rewrites a whole table. */
@@ -36,16 +38,6 @@ export class ApiError extends Error {
 }
 
 /**
- * @typedef {object} Options
- * @property {Record<string, string>} [parts] The values for the `{names}` in the path.
- * @property {Record<string, string | number | boolean | null | undefined>} [query]
- * @property {Record<string, string>} [headers]
- * @property {unknown} [body] Sent as JSON.
- * @property {AbortSignal} [signal]
- * @property {number} [timeoutMs]
- */
-
-/**
  * Sends a request, and throws an ApiError unless it succeeds.
  * @param {string} method @param {string} path @param {Options} [options]
  */
@@ -59,7 +51,7 @@ export async function send(method, path, { parts = {}, query = {}, headers, body
   const response = await fetch(url, {
     method,
     headers: { 'breccia-session': '1', 'content-type': 'application/json', ...headers },
-    body: body === undefined ? null : JSON.stringify(body),
+    body: body === undefined ? null : typeof body === 'string' ? body : JSON.stringify(body),
     signal: signal ? AbortSignal.any([signal, timeout]) : timeout,
     cache: 'no-store',
   }).catch((error) => {
@@ -98,7 +90,7 @@ export async function get(path, options) {
   if (report && performance.now() - report.at < reusedMs) return JSON.parse(report.text);
   const text = await (await send('GET', path, options)).text();
   if (reusedMs) known.set(path, { text, at: performance.now() });
-  const result = JSON.parse(text);
+  const result = parseResponse(text);
   if (path === '/v1/nodes') nodeCount = result.nodes.length;
   return result;
 }

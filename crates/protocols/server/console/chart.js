@@ -40,7 +40,8 @@ const precise = new Intl.NumberFormat('en', { maximumFractionDigits: 3 });
  * @typedef {object} Chart
  * @property {string} title The accessible name.
  * @property {'line' | 'step' | 'bar'} kind
- * @property {{ name: string, points: [x: number, y: number | null][] }[]} series Sorted by x. A null leaves a gap.
+ * @property {{ name: string, points: [x: number, y: number | null, text?: string][] }[]} series Sorted by x. A null
+ *   leaves a gap, and a text is the exact form of y.
  * @property {{ label: string, isTime?: boolean, names?: string[], until?: number }} x
  *   Times are in milliseconds. With `names`, each x is an index into them. Steps continue to `until`.
  * @property {{ label: string, format?: (value: number) => string }} y
@@ -239,8 +240,8 @@ function monthTicks(least, from, to) {
 function describe({ kind, series, x, y }, position) {
   const format = y.format ?? precise.format;
   const lines = series.map(({ name, points }) => {
-    const value = points.findLast(([at]) => (kind === 'step' ? at <= position : at === position))?.[1];
-    return `${name}: ${value === null || value === undefined ? 'none' : format(value)}`;
+    const [, value, text] = points.findLast(([at]) => (kind === 'step' ? at <= position : at === position)) ?? [];
+    return `${name}: ${value === null || value === undefined ? 'none' : (text ?? format(value))}`;
   });
   const heading = x.isTime
     ? new Date(position).toLocaleString('sv')

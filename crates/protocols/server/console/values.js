@@ -3,6 +3,8 @@
 import { COLORS, chart } from './chart.js';
 import { bar, facts, h, link, table } from './dom.js';
 import { base64url, number, shortened, size, text } from './format.js';
+import { isJson, parts, unquoted } from './json.js';
+import { timestampText } from './timestamps.js';
 
 /** @type {[name: string, percentile: number][]} */
 const PERCENTILES = [
@@ -23,73 +25,70 @@ export const keyText = (key) => h('span', { class: 'key' }, shortened(text(key),
 /** @param {string} tableName @param {Schemas['Octets']} key */
 export const keyLink = (tableName, key) => link(keyText(key), ['tables', tableName, base64url(key)]);
 
-/** @param {unknown} value @returns {value is Record<string, unknown>} */
-export const isObject = (value) => typeof value === 'object' && value !== null && !Array.isArray(value);
-
-/**
- * Keeps a number as text if JavaScript would round it.
- * @param {string} _name @param {unknown} value @param {{ source?: string }} [context]
- */
-export function keepDigits(_name, value, context) {
-  return typeof value === 'number' && context?.source && context.source.length > 15 ? context.source : value;
-}
-
-/** Parses a value if it is JSON. @param {Schemas['Octets'] | undefined} value @returns {unknown} */
-export function parsed(value) {
-  try {
-    return typeof value === 'string' ? JSON.parse(value, keepDigits) : undefined;
-  } catch {
-    return undefined;
-  }
-}
-
-/** A value as a number, if it is one or spells one. @param {unknown} value */
+/** The number that a text spells, for a chart. @param {string | null | undefined} value */
 export function numeric(value) {
-  const result = typeof value === 'number' || (typeof value === 'string' && value.trim()) ? Number(value) : NaN;
+  const result = value?.trim() ? Number(value) : NaN;
   return Number.isFinite(result) ? result : null;
 }
 
-/** A field of a row. @param {unknown} value */
-export function cell(value) {
-  if (value === null || value === undefined) return h('span', { class: 'muted' }, 'null');
-  return shortened(typeof value === 'string' ? value : JSON.stringify(value), 200);
+/**
+ * The text of a field, or null.
+ * @param {string | undefined} json @param {string} type The type in SQL, or of a declared column.
+ * @returns {string | null}
+ */
+export function fieldText(json, type) {
+  if (json === undefined || json === 'null') return null;
+  if (type.endsWith('[]') && json.startsWith('[')) {
+    const items = parts(json).map(([, item]) => {
+      const shown = fieldText(item, type.slice(0, -2)) ?? item;
+      return item.startsWith('"') && !type.startsWith('json') ? JSON.stringify(shown) : shown;
+    });
+    return `[${items.join()}]`;
+  }
+  const content = unquoted(json);
+  // A typed table stores some JSON, such as null, inside a string.
+  if (type.startsWith('json')) return isJson(content) ? content : json;
+  if (type.startsWith('timestamp')) return timestampText(content, type);
+  const scale = /^(?:decimal|numeric)\(\d+,(\d+)/.exec(type)?.[1];
+  const [, whole, fraction = ''] = (scale && /^(-?\d+)(?:\.(\d*))?$/.exec(content)) || [];
+  return whole ? `${whole}.${fraction.replace(/0+$/, '').padEnd(Number(scale), '0')}`.replace(/\.$/, '') : content;
 }
+
+/** A field of a row. @param {string | null} shown */
+export const cell = (shown) => (shown === null ? h('span', { class: 'muted' }, 'null') : shortened(shown, 200));
 
 /** One line for a value. @param {{ value: Schemas['Octets'], value_bytes?: number, presented?: unknown }} row */
 export function summary({ value, value_bytes, presented }) {
-  const line = shortened(presented === undefined ? text(value) : JSON.stringify(presented), 200);
+  const line = shortened(presented === undefined ? text(value) : String(presented), 200);
   return [h('span', { class: 'key' }, line), value_bytes && h('span', { class: 'muted' }, ` (${size(value_bytes)})`)];
 }
 
-/** The value of a monoid. @param {unknown} presented @returns {Content} */
-export function sketch(presented) {
-  if (Array.isArray(presented)) {
-    /** @type {{ score: number, item: unknown }[]} */
-    const items = presented;
-    const highest = Math.max(...items.map(({ score }) => Math.abs(score)));
+/** The value of a monoid. @param {string} json @returns {Content} */
+export function sketch(json) {
+  if (json.startsWith('[')) {
+    const items = parts(json).map(([, item]) => Object.fromEntries(parts(item)));
+    const highest = Math.max(...items.map(({ score }) => Math.abs(Number(score))));
     return table('Top items', items, [
-      ['Item', ({ item }) => keyText(typeof item === 'string' ? item : JSON.stringify(item)), 'wide'],
-      ['Score', ({ score }) => number(score), 'number'],
-      ['Relative to the highest', ({ score }) => bar([Math.abs(score) / highest, COLORS[0]])],
+      ['Item', ({ item }) => keyText(unquoted(item)), 'wide'],
+      ['Score', ({ score }) => score, 'number'],
+      ['Relative to the highest', ({ score }) => bar([Math.abs(Number(score)) / highest, COLORS[0]])],
     ]);
   }
-  if (!isObject(presented)) return facts([['Value', shortened(String(presented), 2000)]]);
-  if (typeof presented.estimate === 'number') {
+  if (!json.startsWith('{')) return facts([['Value', shortened(unquoted(json), 2000)]]);
+  const presented = Object.fromEntries(parts(json));
+  if (presented.estimate) {
     const error = `with a standard error of ${number(100 * Number(presented.relative_error))}%`;
-    return facts([['Distinct values', `about ${number(presented.estimate)}`, error]]);
+    return facts([['Distinct values', `about ${number(Number(presented.estimate))}`, error]]);
   }
-  const figures = facts(
-    Object.entries(presented).map(([name, value]) => {
-      const shown = typeof value === 'number' ? number(value) : JSON.stringify(value);
-      return [name.replaceAll('_', ' '), shortened(shown, 2000)];
-    }),
-  );
+  const figures = facts(parts(json).map(([name, value]) => [name.replaceAll('_', ' '), shortened(value, 2000)]));
   const curve =
     'p50' in presented &&
     chart({
       title: 'The value at each percentile',
       kind: 'line',
-      series: [{ name: 'Value', points: PERCENTILES.map(([name, at]) => [at, numeric(presented[name])]) }],
+      series: [
+        { name: 'Value', points: PERCENTILES.map(([name, at]) => [at, numeric(presented[name]), presented[name]]) },
+      ],
       x: { label: 'Percentile' },
       y: { label: 'Value' },
     });

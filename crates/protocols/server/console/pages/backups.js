@@ -11,18 +11,24 @@ const BACKUPS_LISTED_MAX = 100;
 /** @param {Page} page */
 export function backups(page) {
   const status = h('div', { role: 'status' });
-  /** @param {string} label @param {string} route @param {string} what */
-  const start = (label, route, what) =>
+  /** @param {string} label @param {string} route @param {string} what @param {typeof backupOutcome} outcomeOf */
+  const start = (label, route, what, outcomeOf) =>
     action(label, status, async () => {
       /** @type {Schemas['Started']} */
       const { number } = await (await send('POST', route)).json();
-      return note(`${what} ${number} was requested.`);
+      let hasEnded = false;
+      const load = async () => {
+        const outcome = outcomeOf(await get('/v1/backups/status', { signal: page.signal }), number);
+        hasEnded = outcome !== null;
+        return outcome ?? note(`${what} ${number} was requested, and has not ended yet.`);
+      };
+      return live(page, () => (hasEnded ? 0 : 1), load);
     });
   const controls = h(
     'div',
     { class: 'controls' },
-    start('Back up now', '/v1/backups', 'Backup'),
-    start('Test a restore', '/v1/backups/drill', 'Restore drill'),
+    start('Back up now', '/v1/backups', 'Backup', backupOutcome),
+    start('Test a restore', '/v1/backups/drill', 'Restore drill', drillOutcome),
   );
   return [
     section(
@@ -35,6 +41,25 @@ export function backups(page) {
     section('Restore points', 'breccia backup list', live(page, 2, restorePoints(page))),
   ];
 }
+
+/**
+ * Returns null while a request is pending. A later backup also satisfies it.
+ * @param {Got<'/v1/backups/status'>} status @param {number} requested
+ */
+function backupOutcome({ last_complete: last, last_failure: failed }, requested) {
+  if (last && last.number >= requested) return h('p', { class: 'good' }, `Backup ${last.number} is complete.`);
+  return failed && failed.number >= requested ? failedLine(`Backup ${failed.number}`, failed.reason) : null;
+}
+
+/** @type {typeof backupOutcome} */
+function drillOutcome({ last_drill: drill }, requested) {
+  if (!drill || drill.number < requested) return null;
+  const what = `Restore drill ${drill.number}`;
+  return drill.failure ? failedLine(what, drill.failure) : h('p', { class: 'good' }, `${what} has passed.`);
+}
+
+/** @param {string} what @param {string} reason */
+const failedLine = (what, reason) => h('p', { class: 'critical' }, `${what} failed: `, prose(reason));
 
 /** @param {Page} page */
 async function latest({ signal }) {
@@ -83,11 +108,8 @@ async function latest({ signal }) {
       ),
       bar([running.done_bytes / running.bytes, COLORS[0]]),
     ],
-    failed &&
-      failed.number > (last?.number ?? 0) &&
-      h('p', { class: 'critical' }, `Backup ${failed.number} failed: `, prose(failed.reason)),
-    drill?.failure &&
-      h('p', { class: 'critical' }, `The drill of backup ${drill.backup} failed: `, prose(drill.failure)),
+    failed && failed.number > (last?.number ?? 0) && failedLine(`Backup ${failed.number}`, failed.reason),
+    drill?.failure && failedLine(`The drill of backup ${drill.backup}`, drill.failure),
   ];
 }
 

@@ -10,7 +10,7 @@ const SUGGESTIONS_MAX = 8;
 
 /**
  * Returns the list of suggestions for an editor. They are buttons, so Tab reaches them.
- * @param {HTMLTextAreaElement} editor @param {Schemas['Table'][]} tables
+ * @param {HTMLTextAreaElement} editor @param {Table[]} tables
  */
 export function suggestions(editor, tables) {
   const list = h('div', { class: 'controls suggestions', role: 'group', 'aria-label': 'Suggestions' });

@@ -1,14 +1,16 @@
 // Is a replacement of a table waiting, and how long can the last one be rolled back?
 
-import { ApiError, get } from '../api.js';
 import { h, link, live, note, prose, section } from '../dom.js';
 import { count, period, quoted, relative, time } from '../format.js';
 import { may, mayReadSome } from '../permissions.js';
 
-/** Shows nothing while the table has no copies. @param {Page} page @param {string} name The live table. */
-export function copies(page, name) {
-  return live(page, 5, async () => {
-    const [current, staged] = await Promise.all([describe(page, name), describe(page, `${name}:next`)]);
+/**
+ * Shows nothing while the table has no copies.
+ * @param {Page} page @param {string} name The live table. @param {Followed['latest']} latest
+ */
+export function copies(page, name, latest) {
+  return live(page, 1, async () => {
+    const [current, staged] = [name, `${name}:next`].map(latest);
     if (!staged && !current?.previous) return null;
     return section(
       'Copies',
@@ -24,15 +26,7 @@ export function copies(page, name) {
   });
 }
 
-/** Returns null if the table does not exist. @param {Page} page @param {string} table */
-function describe({ signal }, table) {
-  return get('/v1/tables/{table}', { signal, parts: { table } }).catch((error) => {
-    if (error instanceof ApiError && error.status === 404) return null;
-    throw error;
-  });
-}
-
-/** @param {string} name @param {Schemas['Table']} staged @param {Schemas['Table'] | null} current */
+/** @param {string} name @param {Table} staged @param {Table | undefined} current */
 function stagedCopy(name, staged, current) {
   const { staged_at_micros, unfinished_loads = 0 } = staged;
   return card(

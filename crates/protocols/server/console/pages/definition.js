@@ -4,12 +4,12 @@ import { get } from '../api.js';
 import { COLORS } from '../chart.js';
 import { bar, facts, h, live, note, prose, section, table } from '../dom.js';
 import { count, period, quoted, size } from '../format.js';
-import { may } from '../permissions.js';
+import { liveName, may } from '../permissions.js';
 
 /** Exceeds the time for which a node waits for a shard, so that the page can name a missing one. */
 const INDEXES_TIMEOUT_MS = 20_000;
 
-/** @param {Schemas['Table']} described */
+/** @param {Table} described */
 export function definition(described) {
   const { name, kind, partition, key_template, ttl_ms, changes_ms, columns, schema } = described;
   const declared = columns.map(({ name, type }) => h('li', {}, name, ' ', h('span', { class: 'muted' }, type)));
@@ -27,12 +27,23 @@ export function definition(described) {
       ['Time to live', ttl_ms ? period(ttl_ms / 1000) : 'None'],
       ['Change feed', changes_ms ? 'On' : 'Off', changes_ms && `keeps ${period(changes_ms / 1000)}`],
     ]),
+    !changes_ms && name === liveName(name) && feedAdvice(name),
     schema ? typed(schema) : untyped,
   );
 }
 
+/** @param {string} name */
+function feedAdvice(name) {
+  const who = may('manage', name) ? 'run' : 'a user with the permission manage can run';
+  return note(prose(`To turn the change feed on, ${who} \`breccia table alter ${quoted(name)} --changes 24h\`.`));
+}
+
 /** @param {Schemas['TableSchema']} schema */
-function typed({ columns, checks, change }) {
+function typed({ columns, uniques, checks, change }) {
+  const constraints = [
+    ...uniques.map(({ name, columns }) => [name, `unique (${columns.join(', ')})`]),
+    ...checks.map(({ name, sql }) => [name, `check ${sql}`]),
+  ];
   return [
     change !== '' && note(`A schema change is in its ${change} phase.`),
     table('Columns', columns, [
@@ -40,25 +51,28 @@ function typed({ columns, checks, change }) {
       ['Type', ({ sql_type, not_null }) => (not_null ? `${sql_type} not null` : sql_type)],
       ['Default', ({ identity, default_sql }) => (identity ? `identity (${identity})` : default_sql), 'wide'],
     ]),
-    checks.length > 0 &&
-      table('Checks', checks, [
-        ['Check', ({ name }) => name],
-        ['Condition', ({ sql }) => sql, 'wide'],
+    constraints.length > 0 &&
+      table('Constraints', constraints, [
+        ['Constraint', ([name]) => name],
+        ['Rule', ([, rule]) => rule, 'wide'],
       ]),
   ];
 }
 
-/** @param {Schemas['Table']} described */
+/** @param {Table} described */
 function retention({ keep_versions, keep_for_ms }) {
   const versions = keep_versions ? `up to ${count(keep_versions, 'version')}` : 'all versions';
   return `keeps ${versions}${keep_for_ms === undefined ? '' : `, old ones for ${period(keep_for_ms / 1000)}`}`;
 }
 
-/** @param {Page} page @param {Schemas['Table']} described */
-export function indexes(page, { name, columns }) {
+/** @param {Page} page @param {Table} described @param {() => Promise<void>} check */
+export function indexes(page, { name, columns }, check) {
   // Each request asks every shard, unless the table has no indexes.
-  let isSettled = false;
+  let [isSettled, isFirst] = [false, true];
   const load = async () => {
+    // The request would fail for a table that has been dropped.
+    if (!isFirst) await check();
+    isFirst = false;
     const options = { signal: page.signal, parts: { table: name }, timeoutMs: INDEXES_TIMEOUT_MS };
     const { indexes } = await get('/v1/tables/{table}/indexes', options);
     isSettled = indexes.length > 0 && indexes.every(({ state }) => state !== 'building');

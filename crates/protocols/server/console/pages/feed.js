@@ -3,47 +3,54 @@
 import { LONG_TIMEOUT_MS, readLines, send } from '../api.js';
 import { failure, fill, form, h, note, section, table } from '../dom.js';
 import { base64url, count, quoted, time } from '../format.js';
+import { parseResponse } from '../json.js';
 import { prefixes } from '../permissions.js';
 import { keyText, summary } from '../values.js';
+import { keyPrefix, searchFields } from './search.js';
 
 /** A busy feed would overwhelm the page, so it stops after this many changes. */
 const CHANGES_MAX = 25;
 
-/** @param {Page} page @param {string} name */
-export function feed(page, name) {
+/** @param {Page} page @param {Table} described */
+export function feed(page, described) {
+  const { name } = described;
   const [permitted] = prefixes('read', name);
-  const prefix = h('input', { type: 'search', value: permitted });
+  const search = searchFields(described, {}, 'Changes to keys that begin with');
+  const stop = h('button', { type: 'button', disabled: true }, 'Stop');
   const shown = h('div');
   let running = new AbortController();
   const submit = async () => {
     running.abort();
     const own = new AbortController();
-    running = own;
+    [running, stop.disabled] = [own, false];
     // An earlier stream ends in elements that are no longer shown.
     const status = h('div', { role: 'status' }, note('Connecting…'));
     const list = h('div');
     fill(shown, [status, list]);
-    const outcome = follow(name, prefix.value, AbortSignal.any([own.signal, page.signal]), (changes) => {
+    const outcome = follow(described, search.read(), AbortSignal.any([own.signal, page.signal]), (changes) => {
       fill(status, note('Waiting for changes…'));
       fill(list, changes.length > 0 && changeTable(changes));
     });
-    fill(status, await outcome.then(note, failure));
+    fill(status, await outcome.then(note, (error) => (own.signal.aborted ? note('Stopped.') : failure(error))));
     own.abort();
+    if (running === own) stop.disabled = true;
   };
-  const fields = [h('label', {}, 'Changes to keys that begin with', prefix), h('button', {}, 'Follow')];
+  stop.addEventListener('click', () => running.abort());
+  const fields = [search.labels, h('button', {}, 'Follow'), stop];
   const command = `breccia changes ${quoted(name)}${permitted && ` --prefix ${quoted(permitted)}`}`;
-  return section('Change feed', command, form({}, fields, submit), shown);
+  return section('Change feed', command, form({ 'aria-label': 'Follow changes' }, fields, submit), shown);
 }
 
 /**
  * Passes all changes so far to `show`, at the start and whenever more arrive. Returns why it stopped.
- * @param {string} name @param {string} prefix @param {AbortSignal} signal
+ * @param {Table} described @param {Search} search @param {AbortSignal} signal
  * @param {(changes: Schemas['Change'][]) => void} show
  */
-async function follow(name, prefix, signal, show) {
+async function follow(described, search, signal, show) {
+  const { prefix, isWhole } = keyPrefix(described, search);
   const enough = new AbortController();
   const response = await send('GET', '/v1/tables/{table}/changes', {
-    parts: { table: name },
+    parts: { table: described.name },
     query: { key_encoding: 'base64url', prefix: base64url(prefix) },
     headers: { accept: 'application/x-ndjson' },
     signal: AbortSignal.any([signal, enough.signal]),
@@ -54,10 +61,11 @@ async function follow(name, prefix, signal, show) {
   show(changes);
   await readLines(response, (line) => {
     /** @type {Schemas['ChangePage'] | { error: Schemas['Problem'] }} */
-    const page = JSON.parse(line);
+    const page = parseResponse(line);
     if ('error' in page) throw new Error(page.error.detail);
-    changes.push(...page.changes.slice(0, CHANGES_MAX - changes.length));
-    if (page.changes.length) show(changes);
+    const wanted = page.changes.filter(({ key = prefix }) => !isWhole || key === prefix);
+    changes.push(...wanted.slice(0, CHANGES_MAX - changes.length));
+    if (wanted.length) show(changes);
     if (changes.length === CHANGES_MAX) enough.abort();
   }).catch((error) => {
     if (!enough.signal.aborted) throw error;

@@ -4,16 +4,20 @@ import { download, get, LONG_TIMEOUT_MS, readLines, send } from '../api.js';
 import { chart } from '../chart.js';
 import { action, address, failure, fill, form, h, live, note, section, table } from '../dom.js';
 import { count, duration, shortened } from '../format.js';
+import { parts } from '../json.js';
 import { fromReadable, mayReadSome } from '../permissions.js';
-import { cell, keepDigits, numeric } from '../values.js';
+import { parseTimestamp } from '../timestamps.js';
+import { cell, fieldText, numeric } from '../values.js';
 import { suggestions } from './completion.js';
+import { isInstant } from './instants.js';
 
 const SERIES_MAX = 6;
 const ROWS_MAX = 1000;
 /** Wide results show fewer rows, so that the table stays responsive. */
 const CELLS_MAX = 20_000;
 
-/** @typedef {Record<string, unknown>} Row */
+/** @typedef {(string | null)[]} Row The texts of a row's fields. Names cannot identify them, because they may repeat. */
+/** @typedef {Awaited<ReturnType<typeof execute>>} Result */
 
 /** @param {Page} page */
 export function query(page) {
@@ -25,6 +29,8 @@ export function query(page) {
   const skip = h('input', { type: 'checkbox' });
   const [status, result] = [h('div', { role: 'status' }), h('div')];
   let running = new AbortController();
+  /** @type {Table[]} */
+  let tables = [];
   /** @param {string} [prefix] */
   const run = async (prefix = '') => {
     running.abort();
@@ -36,23 +42,14 @@ export function query(page) {
     const began = performance.now();
     const signal = AbortSignal.any([own.signal, page.signal]);
     const query = { sql: prefix + editor.value, skip_unfit_rows: skip.checked };
-    const outcome = await execute(query, signal).then(
-      ({ rows, isComplete, skipped = 0, notes }) => {
-        const extent = isComplete ? count(rows.length, 'row') : `The first ${count(rows.length, 'row')}`;
-        const advice = !isComplete && ' The rest is too large for this page: add a limit, or use the command line.';
-        const warning = skipped > 0 && ` Skipped ${count(skipped, 'row')} not matching the declared columns.`;
-        const remarks = notes.map((text) => ` Note: ${text}.`).join('');
-        return {
-          message: note(`${extent} in ${duration(1000 * (performance.now() - began))}.`, advice, warning, remarks),
-          rows,
-        };
-      },
-      (error) => ({ message: own.signal.aborted ? note('The query was stopped.') : failure(error), rows: [] }),
+    const outcome = await execute(query, tables, signal).then(
+      (result) => ({ message: describe(result, performance.now() - began), result }),
+      (error) => ({ message: own.signal.aborted ? note('The query was stopped.') : failure(error), result: null }),
     );
     if (running !== own) return;
     stop.disabled = true;
     fill(status, outcome.message);
-    fill(result, outcome.rows.length > 0 && show(outcome.rows, query, page.signal));
+    fill(result, outcome.result && show(outcome.result, query, page.signal));
   };
   explain.addEventListener('click', () => run('explain analyze '));
   stop.addEventListener('click', () => running.abort());
@@ -61,7 +58,7 @@ export function query(page) {
   });
   const fields = async () => {
     const { tables: visible = [] } = await get('/v1/tables', { signal: page.signal });
-    const tables = visible.filter(({ name }) => mayReadSome(name));
+    tables = visible.filter(({ name }) => mayReadSome(name));
     const example = tables.find(({ columns }) => columns.length)?.name ?? tables[0]?.name;
     if (!editor.value && example) editor.value = `select count(*) ${fromReadable(example)}`;
     const label = h('label', { class: 'full' }, 'SQL (Ctrl+Enter runs it)', editor);
@@ -71,56 +68,77 @@ export function query(page) {
   return [section('Query', 'breccia sql QUERY', live(page, 0, fields), status), result];
 }
 
-/** @param {Schemas['Query']} query @param {AbortSignal} signal */
-async function execute(query, signal) {
+/** @param {Schemas['Query']} query @param {Table[]} tables @param {AbortSignal} signal */
+async function execute(query, tables, signal) {
   const headers = { accept: 'application/x-ndjson' };
-  const body = { ...query, summary: true };
+  const body = { ...query, columns: true, summary: true };
   const response = await send('POST', '/v1/sql', { body, headers, signal, timeoutMs: LONG_TIMEOUT_MS });
-  /** @type {Row[]} */
-  const rows = [];
-  const limits = { linesMax: ROWS_MAX + 1 };
-  const isComplete = await readLines(response, (line) => rows.push(JSON.parse(line, keepDigits)), limits);
+  /** @type {string[]} */
+  const lines = [];
+  const isComplete = await readLines(response, (line) => lines.push(line), { linesMax: ROWS_MAX + 2 });
+  /** @type {Pick<Schemas['Answer'], 'columns'>} */
+  const { columns } = JSON.parse(lines.shift() ?? '{"columns": []}');
   // The summary can also be the last line of a response that was not read to its end.
+  const last = lines.pop() ?? '{}';
   /** @type {{ coverage?: Schemas['Coverage'], error?: Schemas['Problem'] }} */
-  const last = rows.pop() ?? {};
-  const summary = isComplete ? last : {};
+  const summary = isComplete ? JSON.parse(last) : {};
   if (summary.error) throw new Error(summary.error.detail);
-  const fitting = rows.slice(0, Math.ceil(CELLS_MAX / Object.keys(rows[0] ?? {}).length));
+  const types = columns.map(({ name, type }) => {
+    if (!type.startsWith('Timestamp')) return '';
+    return type.includes('"') || isInstant(name, query.sql, tables) ? 'timestamp with time zone' : 'timestamp';
+  });
+  const rows = lines
+    .slice(0, Math.ceil(CELLS_MAX / columns.length))
+    .map((line) => parts(line).map(([, json], at) => fieldText(json, types[at])));
+  const names = columns.map(({ name }) => name);
   /** @type {string[]} */
   const notes = JSON.parse(response.headers.get('breccia-notes') ?? '[]');
+  if (types.includes('timestamp')) notes.push('a timestamp without an offset is in UTC if it comes from an instant');
   return {
+    names,
+    rows,
     notes,
-    rows: fitting,
-    isComplete: isComplete && fitting.length === rows.length,
-    skipped: summary.coverage?.skipped,
+    isPlan: names.join() === 'runs,plan' && /\bexplain\b/i.test(query.sql),
+    isComplete: isComplete && rows.length === lines.length,
+    skipped: summary.coverage?.skipped ?? 0,
   };
 }
 
-/** @param {Row[]} rows @param {Schemas['Query']} query @param {AbortSignal} signal */
-function show(rows, query, signal) {
-  const names = [...new Set(rows.flatMap(Object.keys))];
-  if (names.join() === 'runs,plan')
+/** @param {Result} result @param {number} ms */
+function describe({ rows, notes, isPlan, isComplete, skipped }, ms) {
+  // The rows of a plan are its parts. It has the query's count only if the query was run.
+  const total = isPlan ? /\nthe result has (\d+) rows$/.exec(rows[0]?.[1] ?? '')?.[1] : rows.length;
+  const extent = total === undefined ? 'Planned' : count(Number(total), 'row');
+  return note(
+    `${isComplete ? '' : 'The first '}${extent} in ${duration(1000 * ms)}.`,
+    !isComplete && ' The rest is too large for this page: add a limit, or use the command line.',
+    skipped > 0 && ` Skipped ${count(skipped, 'row')} not matching the declared columns.`,
+    notes.map((text) => ` Note: ${text}.`),
+  );
+}
+
+/** @param {Result} result @param {Schemas['Query']} query @param {AbortSignal} signal */
+function show({ names, rows, isPlan }, query, signal) {
+  if (isPlan)
     return section(
       'Plan',
       undefined,
-      rows.map(({ runs, plan }) => [h('h3', {}, String(runs)), tree(String(plan))]),
+      rows.map(([runs, plan]) => [h('h3', {}, runs), tree(plan ?? '')]),
     );
-  const isNumeric = (/** @type {string} */ name) =>
-    rows.some((row) => numeric(row[name]) !== null) &&
-    rows.every((row) => (row[name] ?? null) === null || numeric(row[name]) !== null);
+  const isNumeric = (/** @type {number} */ at) =>
+    rows.some((row) => row[at] !== null) && rows.every((row) => row[at] === null || numeric(row[at]) !== null);
   const grid = table(
     'Result',
     rows,
-    names.map((name) => [name, (row) => cell(row[name]), isNumeric(name) ? 'number' : undefined]),
+    names.map((name, at) => [name, (row) => cell(row[at]), isNumeric(at) ? 'number' : undefined]),
   );
-  const [across, ...others] = names;
-  const measures = others.filter(isNumeric).slice(0, SERIES_MAX);
+  const measures = [...names.keys()].slice(1).filter(isNumeric).slice(0, SERIES_MAX);
   const view = h('div', {}, grid);
   const choice = h('select', {}, h('option', {}, 'Table'), h('option', {}, 'Chart'));
   choice.addEventListener('change', () => {
     const drawn = () =>
       measures.length
-        ? plot(rows, across, measures, isNumeric(across))
+        ? plot(names, rows, measures, isNumeric(0))
         : note('A chart needs a column for its x axis, followed by numeric columns.');
     fill(view, choice.value === 'Table' ? grid : drawn());
   });
@@ -136,19 +154,29 @@ function show(rows, query, signal) {
   return section('Result', undefined, controls, status, view);
 }
 
-/** @param {Row[]} rows @param {string} across @param {string[]} measures @param {boolean} isNumeric */
-function plot(rows, across, measures, isNumeric) {
-  const labels = rows.map((row) => String(row[across] ?? 'null'));
-  const isTime = labels.every((label) => /^\d{4}-\d\d-\d\d/.test(label) && !Number.isNaN(Date.parse(label)));
+/**
+ * Draws columns over the first one.
+ * @param {string[]} names @param {Row[]} rows @param {number[]} measures @param {boolean} isNumeric
+ */
+function plot(names, rows, measures, isNumeric) {
+  const labels = rows.map(([label]) => label ?? 'null');
+  const times = labels.flatMap((label) => parseTimestamp(label, 'local') ?? []);
+  const isTime = times.length === labels.length;
   const isScale = isTime || (isNumeric && !labels.includes('null'));
-  const positions = labels.map((label, at) => (isTime ? Date.parse(label) : isScale ? Number(label) : at));
+  const positions = isTime
+    ? times.map(({ ms, fraction }) => ms + 1000 * Number(fraction))
+    : labels.map((label, at) => (isScale ? Number(label) : at));
   const order = [...rows.keys()].sort((one, other) => positions[one] - positions[other]);
+  const measured = measures.map((column) => names[column]).join(', ');
   return chart({
-    title: `${measures.join(', ')} by ${across}`,
+    title: `${measured} by ${names[0]}`,
     kind: isScale ? 'line' : 'bar',
-    series: measures.map((name) => ({ name, points: order.map((at) => [positions[at], numeric(rows[at][name])]) })),
-    x: isScale ? { label: across, isTime } : { label: across, names: labels },
-    y: { label: shortened(measures.join(', '), 36) },
+    series: measures.map((column) => ({
+      name: names[column],
+      points: order.map((at) => [positions[at], numeric(rows[at][column]), rows[at][column] ?? undefined]),
+    })),
+    x: isScale ? { label: names[0], isTime } : { label: names[0], names: labels },
+    y: { label: shortened(measured, 36) },
     height: 340,
   });
 }

@@ -4,7 +4,9 @@ import { download, get } from '../api.js';
 import { chart } from '../chart.js';
 import { action, h, link, live, note, section, table } from '../dom.js';
 import { count, quoted, shortened, size, text, time } from '../format.js';
-import { isObject, keyText, numeric, parsed, sketch, summary } from '../values.js';
+import { members, unquoted } from '../json.js';
+import { keyText, numeric, sketch, summary } from '../values.js';
+import { following } from './following.js';
 
 /** Longer values are cut, and offered as a download. */
 const VALUE_BYTES_MAX = 64 << 10;
@@ -15,19 +17,15 @@ const FIELDS_DRAWN_MAX = 4;
 
 /** @param {Page} page @param {string} name @param {string} key The key in base64url. */
 export function row(page, name, key) {
-  const options = { signal: page.signal, parts: { table: name, key }, query: { key_encoding: 'base64url' } };
-  const versions = async () => {
-    const { kind } = await get('/v1/tables/{table}', { ...options, query: {} });
-    return kind === 'versioned' && section('History', `breccia history ${quoted(name)} KEY`, await versionsOf(options));
-  };
-  return [
-    h('p', {}, link(`All rows of ${name}`, ['tables', name])),
-    live(page, 0, () => value(name, options)),
-    live(page, 0, versions),
-  ];
+  const content = following(page, name, (own, { described }) => {
+    const options = { signal: own.signal, parts: { table: name, key }, query: { key_encoding: 'base64url' } };
+    const versions = async () => section('History', `breccia history ${quoted(name)} KEY`, await versionsOf(options));
+    return [live(own, 0, () => value(name, options)), described.kind === 'versioned' && live(own, 0, versions)];
+  });
+  return [h('p', {}, link(`All rows of ${name}`, ['tables', name])), content];
 }
 
-/** @param {string} name @param {import('../api.js').Options} options */
+/** @param {string} name @param {Options} options */
 async function value(name, options) {
   const route = '/v1/tables/{table}/rows/{key}';
   const found = await get(route, { ...options, query: { ...options.query, value_bytes_max: VALUE_BYTES_MAX } });
@@ -35,14 +33,14 @@ async function value(name, options) {
   const save = action('Download the value', status, () =>
     download('value.bin', 'GET', route, { ...options, headers: { accept: 'application/octet-stream' } }),
   );
-  const head = parsed(found.value);
-  const isLargeCollection = /^redis(:|$)/.test(name) && isObject(head) && 'type' in head && !('members' in head);
-  // A string can look like the head of a collection.
-  const members =
-    isLargeCollection &&
-    (await get('/v1/tables/{table}/rows/{key}/members', { ...options, query: { ...options.query, limit: 100 } }).catch(
-      () => null,
-    ));
+  const head = new Map(members(found.value));
+  // Only a collection has a version, which tells its head from a string with the same text.
+  const isCollection = /^redis(:|$)/.test(name) && found.version_micros !== undefined;
+  const first =
+    isCollection &&
+    head.has('type') &&
+    !head.has('members') &&
+    (await get('/v1/tables/{table}/rows/{key}/members', { ...options, query: { ...options.query, limit: 100 } }));
   const command =
     typeof found.key === 'string' && found.key.length < 200
       ? `breccia get ${quoted(name)} ${quoted(found.key)}`
@@ -53,20 +51,18 @@ async function value(name, options) {
     h('p', {}, keyText(found.key)),
     found.version_micros !== undefined && note(`Version of ${time(found.version_micros)}`),
     found.expires_at_micros !== undefined && note(`Expires at ${time(found.expires_at_micros)}`),
-    found.presented === undefined ? h('pre', { tabindex: 0 }, text(found.value)) : sketch(found.presented),
+    found.presented === undefined ? h('pre', { tabindex: 0 }, text(found.value)) : sketch(String(found.presented)),
     found.value_bytes !== undefined &&
       found.presented === undefined &&
       note(`These are the first ${size(VALUE_BYTES_MAX)} of ${size(found.value_bytes)}.`),
-    members &&
-      table('Members', members.members, [
-        ['First members', (member) => shortened(JSON.stringify(member), 300), 'wide'],
-      ]),
+    first &&
+      table('Members', first.members, [['First members', (member) => shortened(JSON.stringify(member), 300), 'wide']]),
     h('div', { class: 'controls' }, save),
     status,
   );
 }
 
-/** @param {import('../api.js').Options} options */
+/** @param {Options} options */
 async function versionsOf(options) {
   const query = { ...options.query, limit: VERSIONS_MAX, value_bytes_max: VERSION_BYTES_MAX };
   const { versions, next_to_micros } = await get('/v1/tables/{table}/rows/{key}/history', { ...options, query });
@@ -74,21 +70,22 @@ async function versionsOf(options) {
   const oldestFirst = versions.toReversed();
   const numbers = oldestFirst.map(({ value }) => numbersIn(value));
   const fields = [...new Set(numbers.flatMap((found) => [...found.keys()]))].slice(0, FIELDS_DRAWN_MAX);
-  /** @param {string} name @param {(at: number) => number | null} valueAt @returns {import('../chart.js').Chart['series'][0]} */
+  /** @param {string} name @param {(at: number) => [number | null, string?]} valueAt @returns {import('../chart.js').Chart['series'][0]} */
   const series = (name, valueAt) => ({
     name,
-    points: oldestFirst.map(({ version_micros }, at) => [version_micros / 1000, valueAt(at)]),
+    points: oldestFirst.map(({ version_micros }, at) => [version_micros / 1000, ...valueAt(at)]),
   });
   const lengths = series('Size', (at) => {
     const { value, value_bytes } = oldestFirst[at];
-    if (value === undefined) return null;
-    return value_bytes ?? (typeof value === 'string' ? new Blob([value]).size : atob(value.base64).length);
+    if (value === undefined) return [null];
+    return [value_bytes ?? (typeof value === 'string' ? new Blob([value]).size : atob(value.base64).length)];
   });
+  const drawn = fields.map((field) => series(field, (at) => [numeric(numbers[at].get(field)), numbers[at].get(field)]));
   return [
     chart({
       title: 'The versions over time',
       kind: 'step',
-      series: fields.length ? fields.map((field) => series(field, (at) => numbers[at].get(field) ?? null)) : [lengths],
+      series: fields.length ? drawn : [lengths],
       x: { label: 'Time', isTime: true, until: Date.now() },
       y: fields.length ? { label: fields.length === 1 ? fields[0] : 'Value' } : { label: 'Size (bytes)', format: size },
     }),
@@ -108,7 +105,6 @@ async function versionsOf(options) {
 
 /** A value that is a number, or the numeric fields of a JSON object. @param {Schemas['Octets'] | undefined} value */
 function numbersIn(value) {
-  const document = parsed(value);
-  const fields = isObject(document) ? Object.entries(document) : [['Value', value]];
-  return new Map(fields.flatMap(([name, field]) => (numeric(field) === null ? [] : [[String(name), numeric(field)]])));
+  const fields = members(value)?.map(([name, json]) => [name, unquoted(json)]) ?? [['Value', text(value ?? '')]];
+  return new Map(fields.flatMap(([name, field]) => (numeric(field) === null ? [] : [[name, field]])));
 }

@@ -3,37 +3,65 @@
 import { get } from '../api.js';
 import { address, failure, fill, form, h, link, note, section, table } from '../dom.js';
 import { base64url, count, quoted, time } from '../format.js';
+import { members } from '../json.js';
 import { fromReadable, may, prefixes } from '../permissions.js';
-import { cell, isObject, keyLink, parsed, summary } from '../values.js';
+import { cell, fieldText, keyLink, summary } from '../values.js';
+import { keyPrefix, searchFields } from './search.js';
 
 const PAGE_ROWS = 25;
 const PREVIEW_BYTES = 400;
 /** Only a whole value can be split into columns. */
 const COLUMNS_PREVIEW_BYTES = 64 << 10;
 
-/** @param {Page} page @param {Schemas['Table']} described */
-export async function rows({ signal, query }, { name, kind, columns }) {
+/**
+ * The address holds the search, the time `at`, and the key `from` at which the page begins.
+ * @param {Page} page @param {Table} described
+ */
+export async function rows({ signal }, described) {
+  const { name, kind, columns } = described;
   const parts = { table: name };
-  const prefix = h('input', { type: 'search', value: query.get('prefix') ?? prefixes('read', name)[0] });
+  let state = Object.fromEntries(new URLSearchParams(location.hash.replace(/^[^?]*/, '')));
+  const search = searchFields(described, state, 'Keys that begin with');
   const [found, timeline] = [h('div'), h('div', { class: 'controls' })];
-  let asOf = query.get('at') ?? '';
   let latest = 0;
-  /** @param {string} [cursor] */
-  const load = async (cursor) => {
+  /** @param {Record<string, string>} next @param {'pushState' | 'replaceState'} [record] */
+  const go = (next, record = 'pushState') => {
+    const target = address(['tables', name], next);
+    if (target !== location.hash) history[record](null, '', target);
+    state = next;
+    return load();
+  };
+  /** @param {string} label @param {() => Promise<Schemas['Octets']>} firstKey */
+  const turn = (label, firstKey) => {
+    const button = h('button', { type: 'button' }, label);
+    button.addEventListener('click', async () => {
+      const request = ++latest;
+      try {
+        const from = base64url(await firstKey());
+        if (request !== latest || signal.aborted) return;
+        await go({ ...state, from });
+        found.querySelector('a')?.focus();
+      } catch (error) {
+        found.append(failure(error));
+      }
+    });
+    return button;
+  };
+  const previousKey = async () => {
+    const earlier = await scan(described, state, signal, true);
+    return earlier.next === undefined ? '' : (earlier.rows.at(-1)?.key ?? '');
+  };
+  const load = async () => {
     const request = ++latest;
-    history.replaceState(null, '', address(['tables', name], { prefix: prefix.value, at: asOf }));
-    const range = { key_encoding: 'base64url', prefix: base64url(prefix.value), as_of_micros: asOf || null, cursor };
-    const shown = await get('/v1/tables/{table}/rows', {
-      signal,
-      parts,
-      query: { ...range, limit: PAGE_ROWS, value_bytes_max: columns.length ? COLUMNS_PREVIEW_BYTES : PREVIEW_BYTES },
-    }).then((page) => {
-      if (kind === 'versioned' && !timeline.hasChildNodes()) addSlider(page.rows).catch(() => null);
-      const next = h('button', { type: 'button' }, `Next ${count(PAGE_ROWS, 'row')}`);
-      next.addEventListener('click', () => load(page.cursor).then(() => found.querySelector('a')?.focus()));
+    const shown = await scan(described, state, signal, false).then(({ rows, next }) => {
+      if (kind === 'versioned' && !timeline.hasChildNodes()) addSlider(rows).catch(() => null);
+      const buttons = [
+        state.from ? turn(`Previous ${count(PAGE_ROWS, 'row')}`, previousKey) : null,
+        next !== undefined && turn(`Next ${count(PAGE_ROWS, 'row')}`, async () => next),
+      ];
       return [
-        page.rows.length ? rowTable(name, columns, page.rows) : note('There are no such rows.'),
-        page.cursor && h('div', { class: 'controls' }, next),
+        rows.length ? rowTable(described, rows) : note('There are no such rows.'),
+        buttons.some(Boolean) && h('div', { class: 'controls' }, buttons),
       ];
     }, failure);
     if (request === latest) fill(found, shown);
@@ -50,10 +78,7 @@ export async function rows({ signal, query }, { name, kind, columns }) {
     const oldest = Math.min(...[...first, ...versions].map(({ version_micros }) => version_micros ?? Infinity));
     fill(
       timeline,
-      slider(oldest, asOf, (micros) => {
-        asOf = micros;
-        load();
-      }),
+      slider(oldest, state.at ?? '', (at) => go({ ...state, at }, 'replaceState')),
     );
   };
   await load();
@@ -61,11 +86,48 @@ export async function rows({ signal, query }, { name, kind, columns }) {
     sql: `select ${columns.length ? '* exclude (_value)' : '*'} ${fromReadable(name)} limit 100`,
   });
   const controls = form(
-    {},
-    [h('label', {}, 'Keys that begin with', prefix), h('button', {}, 'Show'), h('p', {}, sql)],
-    load,
+    { 'aria-label': 'Search rows' },
+    [search.labels, h('button', {}, 'Show'), h('p', {}, sql)],
+    () => go({ ...search.read(), at: state.at ?? '' }),
   );
   return section('Rows', `breccia scan ${quoted(name)}`, readablePrefixes(name), controls, timeline, found);
+}
+
+/**
+ * Reads the rows of a page, or backward those before it, and the key that follows them if there is one.
+ * @param {Table} described @param {Record<string, string>} state @param {AbortSignal} signal
+ * @param {boolean} reverse
+ */
+async function scan(described, state, signal, reverse) {
+  const { prefix, isWhole } = keyPrefix(described, state);
+  const bounds = reverse
+    ? { to: state.from }
+    : { from: state.from || null, to: isWhole ? base64url(`${prefix}\0`) : null };
+  const query = {
+    ...bounds,
+    key_encoding: 'base64url',
+    prefix: base64url(prefix),
+    reverse,
+    as_of_micros: state.at || null,
+    value_bytes_max: reverse ? 0 : described.columns.length ? COLUMNS_PREVIEW_BYTES : PREVIEW_BYTES,
+  };
+  /** @type {Schemas['Row'][]} */
+  const rows = [];
+  /** @type {string | undefined} */
+  let cursor;
+  // A node returns fewer rows if they are large.
+  do {
+    const options = {
+      signal,
+      parts: { table: described.name },
+      query: { ...query, limit: PAGE_ROWS + 1 - rows.length, cursor },
+    };
+    const page = await get('/v1/tables/{table}/rows', options);
+    rows.push(...page.rows);
+    cursor = page.cursor;
+  } while (cursor && rows.length < 2);
+  const next = cursor || rows.length > PAGE_ROWS ? rows.pop()?.key : undefined;
+  return { rows, next };
 }
 
 /** @param {string} name */
@@ -77,15 +139,20 @@ function readablePrefixes(name) {
   return !may('read', name) && note('You may read the keys that begin with ', links);
 }
 
-/** @param {string} name @param {Schemas['Column'][]} declared @param {Schemas['Row'][]} found */
-function rowTable(name, declared, found) {
+/** @param {Table} described @param {Schemas['Row'][]} found */
+function rowTable({ name, schema, columns: untyped }, found) {
+  const declared = schema?.columns.map(({ name, sql_type }) => ({ name, type: sql_type })) ?? untyped;
   const rows = found.map((row) => ({ ...row, ...split(row, declared) }));
   /** @type {[string, (row: typeof rows[0]) => Content, ('wide' | 'number')?][]} */
   const columns = [['Key', ({ key }) => keyLink(name, key), 'wide']];
   const shown = rows.some(({ fields }) => fields) ? declared : [];
   for (const { name, type } of shown) {
-    const style = /^(integer|float|decimal)/.test(type) ? 'number' : undefined;
-    columns.push([name, ({ fields }) => fields && cell(padded(fields.get(name), type)), style]);
+    const style = /^(smallint|integer|bigint|float|real|double|decimal|numeric)/.test(type) ? 'number' : undefined;
+    columns.push([
+      name,
+      ({ fields }) => fields && cell(fieldText(fields.get(name), type === 'json' && !schema ? '' : type)),
+      style,
+    ]);
   }
   if (rows.some(({ rest }) => rest))
     columns.push([shown.length ? 'Other content' : 'Value', ({ rest }) => rest, 'wide']);
@@ -98,22 +165,16 @@ function rowTable(name, declared, found) {
 
 /**
  * The fields of a row, and whatever its declared columns do not show.
- * @param {Schemas['Row']} row @param {Schemas['Column'][]} declared
- * @returns {{ fields?: Map<string, unknown>, rest: Content }}
+ * @param {Schemas['Row']} row @param {{ name: string }[]} declared
+ * @returns {{ fields?: Map<string, string>, rest: Content }}
  */
 function split(row, declared) {
-  const value = declared.length > 0 && parsed(row.value);
-  if (!isObject(value)) return { rest: summary(row) };
-  const others = Object.entries(value).filter(([field]) => !declared.some(({ name }) => name === field));
-  const rest = others.length > 0 && summary({ value: JSON.stringify(Object.fromEntries(others)) });
-  return { fields: new Map(Object.entries(value)), rest };
-}
-
-/** Restores the trailing zeros of a decimal. @param {unknown} value @param {string} type */
-function padded(value, type) {
-  const scale = Number(/^decimal\(\d+,(\d+)/.exec(type)?.[1]);
-  const digits = typeof value === 'number' && /^(-?\d+)\.?(\d*)$/.exec(String(value));
-  return scale && digits ? `${digits[1]}.${digits[2].padEnd(scale, '0')}` : value;
+  const fields = declared.length > 0 && members(row.value);
+  if (!fields) return { rest: summary(row) };
+  const others = fields
+    .filter(([field]) => !declared.some(({ name }) => name === field))
+    .map(([field, json]) => `${JSON.stringify(field)}:${json}`);
+  return { fields: new Map(fields), rest: others.length > 0 && summary({ value: `{${others.join()}}` }) };
 }
 
 /** @param {number} oldest @param {string} chosen Microseconds, or empty for now. @param {(micros: string) => void} onChange */

@@ -12,16 +12,19 @@ const RESPONSE_CHARACTERS_MAX = 64 << 10;
 
 /** @param {Page} page */
 export function services(page) {
-  return [
-    has('observe') && methodFaults(page),
-    live(page, 0, () => methods(page)),
-    has('admin') && [pendingCalls(page), finishedCalls(page)],
-  ];
+  return live(page, 0, async () => {
+    const { methods: all } = await get('/v1/services', { signal: page.signal });
+    if (!all.length) return note('This node has no services.');
+    return [
+      has('observe') && methodFaults(page),
+      methods(page, all),
+      has('admin') && [pendingCalls(page), finishedCalls(page)],
+    ];
+  });
 }
 
-/** @param {Page} page */
-async function methods(page) {
-  const { methods: all } = await get('/v1/services', { signal: page.signal });
+/** @param {Page} page @param {Schemas['ServiceMethod'][]} all */
+function methods(page, all) {
   const chosen = all.find(({ service, method }) => service === page.path[0] && method === page.path[1]);
   return [
     chosen && mayCall(chosen) && caller(page, chosen),
@@ -51,7 +54,7 @@ function caller(page, { service, method, fields, streams }) {
     const output = h('pre', { tabindex: 0 });
     fill(result, note('Calling…'));
     try {
-      const body = Object.fromEntries(inputs.map(({ name, read }) => [name, read()]));
+      const body = `{${inputs.flatMap(({ read }) => read()).join()}}`;
       const signal = AbortSignal.any([own.signal, page.signal]);
       const response = await send('POST', `/${service}/${method}`, {
         body,
@@ -94,13 +97,15 @@ function input({ name, type, repeated, members }) {
       : h('input', { placeholder: TEXT_MESSAGES[type] });
   const hint = `${repeated ? 'list of ' : ''}${type === 'bytes' ? 'bytes in base64' : type.split('.').at(-1)}${isJson ? ', as JSON' : ''}`;
   const read = () => {
-    if (!control.value) return undefined;
+    if (!control.value) return [];
+    // JSON is sent as it was typed, and numbers as strings, which keeps all digits of a 64-bit integer.
+    const json = isJson || type === 'bool' ? control.value : JSON.stringify(control.value);
     try {
-      // Numbers are sent as strings, which keeps all digits of a 64-bit integer.
-      return isJson || type === 'bool' ? JSON.parse(control.value) : control.value;
+      JSON.parse(json);
     } catch (error) {
       throw new Error(`${name} is not valid JSON: ${error}`);
     }
+    return [`${JSON.stringify(name)}:${json}`];
   };
-  return { name, read, label: h('label', {}, `${name} (${hint})`, control) };
+  return { read, label: h('label', {}, `${name} (${hint})`, control) };
 }

@@ -9,6 +9,7 @@ import { keyLink, keyText } from '../values.js';
 import { copies } from './copies.js';
 import { definition, indexes } from './definition.js';
 import { feed } from './feed.js';
+import { following, isPrevious } from './following.js';
 import { row } from './row.js';
 import { rows } from './rows.js';
 
@@ -18,7 +19,7 @@ const SAMPLING_TIMEOUT_MS = 30_000;
 export function tables(page) {
   const [name, key] = page.path;
   if (key !== undefined) return row(page, name, key);
-  if (name) return isPrevious(name) ? previousCopy(page, name) : live(page, 0, () => oneTable(page, name));
+  if (name) return following(page, name, isPrevious(name) ? previousCopy : oneTable);
   if (has('observe'))
     return section(
       'Largest first',
@@ -32,25 +33,26 @@ export function tables(page) {
   );
 }
 
-/** @param {Page} page @param {string} name */
-async function oneTable(page, name) {
-  const described = await get('/v1/tables/{table}', { signal: page.signal, parts: { table: name } });
+/** @param {Page} page @param {Followed} followed */
+function oneTable(page, { described, latest, check }) {
+  const { name } = described;
   const isRedis = /^redis(:|$)/.test(name);
   return [
     definition(described),
-    !described.service && !described.kind.startsWith('monoid') && indexes(page, described),
-    !described.service && !isRedis && copies(page, liveName(name)),
+    !described.service && !described.kind.startsWith('monoid') && indexes(page, described, check),
+    !described.service && !isRedis && copies(page, liveName(name), latest),
     has('observe') && sizes(page, name),
     mayReadSome(name) ? live(page, 0, () => rows(page, described)) : unreadable(name),
-    described.changes_ms !== undefined && mayReadSome(name) && feed(page, name),
+    described.changes_ms !== undefined && mayReadSome(name) && feed(page, described),
   ];
 }
 
-/** @param {Page} page @param {string} name */
-function previousCopy(page, name) {
+/** @param {Page} page @param {Followed} followed */
+function previousCopy(page, { latest }) {
+  const [name] = page.path;
   const sql = link('Query with SQL', ['query'], { sql: `select * ${fromReadable(name)} limit 100` });
   return [
-    copies(page, liveName(name)),
+    copies(page, liveName(name), latest),
     has('observe') && sizes(page, name),
     mayReadSome(name) ? note('Only SQL can read the rows that a publish has replaced. ', sql) : unreadable(name),
   ];
@@ -61,9 +63,6 @@ function unreadable(name) {
   const needed = name === liveName(name) ? 'permission read' : 'permissions read and manage';
   return note(`To see the rows, you need the ${needed} on ${liveName(name)}.`);
 }
-
-/** @param {string} name */
-const isPrevious = (name) => name.endsWith(':previous');
 
 /** Marks the figures that are estimates. @param {Schemas['Contents']} contents @param {string} figure */
 const marked = ({ estimated }, figure) => (estimated && !/^0\b/.test(figure) ? `~${figure}` : figure);

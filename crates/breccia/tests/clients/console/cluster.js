@@ -1,78 +1,25 @@
 // Uses the console in Chromium, against three secured nodes of the wallet example.
 //
-//   node console.js PROGRAM PICTURES
+//   node cluster.js PROGRAM PICTURES
 //
 // Screenshots of every page are left in the directory PICTURES. CHROMIUM=FILE names the browser.
 
 const assert = require('node:assert/strict');
-const { execFile, spawn } = require('node:child_process');
-const { randomUUID } = require('node:crypto');
+const { execFile } = require('node:child_process');
 const { once } = require('node:events');
 const fs = require('node:fs');
 const http = require('node:http');
-const os = require('node:os');
 const path = require('node:path');
-const readline = require('node:readline');
 const { promisify } = require('node:util');
 
-const { chromium } = require('playwright-core');
+const { HOSTILE, cli, folder, nodes, program, rest, runSteps, startNode } = require('./visit.js');
 
-const [program, pictures] = process.argv.slice(2).map((name) => path.resolve(name));
-const WITHIN_MS = 120_000;
-const HOSTILE = `<img src=x onerror="document.title='ran'"><script>document.title='ran'</script>`;
 const PASSWORD = 'pässword 1';
-const folder = fs.mkdtempSync(path.join(os.tmpdir(), 'console-'));
-const nodes = [];
 /** Another origin, which is also the wallet's bank and fails all its calls. */
 const foreign = http.createServer((request, response) => {
   if (request.method === 'GET') response.end('<!doctype html><title>Another origin</title>');
   else request.socket.destroy();
 });
-
-async function startNode(...options) {
-  const data = `n${nodes.length}`;
-  const anywhere = ['http', 'resp', 'peer'].flatMap((port) => [`--${port}`, '127.0.0.1:0']);
-  const settings = [
-    '--memory',
-    '512MiB',
-    '--log',
-    'error',
-    '--slow-threshold',
-    '0ms',
-    '--zone',
-    `zone-${nodes.length % 3}`,
-  ];
-  const backups = ['--backup-url', 'backups', '--backup-key', 'none'];
-  const child = spawn(program, ['serve', '--data', data, ...anywhere, ...settings, ...backups, ...options], {
-    cwd: folder,
-    env: { ...process.env, WALLET_BANK: `127.0.0.1:${foreign.address().port}` },
-    stdio: ['ignore', 'pipe', 'inherit'],
-  });
-  const node = { child, ended: once(child, 'exit') };
-  nodes.push(node);
-  for await (const line of readline.createInterface({ input: child.stdout, signal: AbortSignal.timeout(WITHIN_MS) })) {
-    if (line === 'ready') return node;
-    const [name, address] = line.split(' ');
-    node[name] = address;
-  }
-  throw new Error('The node did not start.');
-}
-
-async function cli(...words) {
-  const { stdout } = await promisify(execFile)(program, [...words, '--server', 'n0/admin.sock'], { cwd: folder });
-  return stdout.trim();
-}
-
-async function rest(method, route, body) {
-  // Leaders move while the cluster forms, and a node retries a write only if it has an id.
-  const id = route.includes('/rows/') ? { 'idempotency-key': randomUUID() } : {};
-  const response = await fetch(`http://${nodes[0].http}${route}`, {
-    method,
-    headers: { 'content-type': 'application/json', ...id },
-    body: typeof body === 'object' ? JSON.stringify(body) : body,
-  });
-  assert.ok(response.ok, await response.text());
-}
 
 /** Creates a table with an index, a feed, a previous copy and a staged one. */
 async function createOffers() {
@@ -93,6 +40,7 @@ async function createOffers() {
 
 async function startCluster() {
   await once(foreign.listen(0, '127.0.0.1'), 'listening');
+  process.env.WALLET_BANK = `127.0.0.1:${foreign.address().port}`;
   const first = await startNode('--shards', '4');
   await startNode('--join', first.peer);
   await startNode('--join', first.peer);
@@ -129,105 +77,7 @@ async function startCluster() {
   setting.child.stdin.end(`${PASSWORD}\n`);
   await setting;
   await cli('secure', 'required');
-}
-
-/** The names of controls without a label, and the texts with a contrast below WCAG's 4.5. */
-function inaccessible() {
-  const luminance = (color) => {
-    const [red, green, blue] = color
-      .match(/[\d.]+/g)
-      .map((part) => (part / 255 <= 0.04045 ? part / 255 / 12.92 : ((part / 255 + 0.055) / 1.055) ** 2.4));
-    return 0.2126 * red + 0.7152 * green + 0.0722 * blue + 0.05;
-  };
-  const background = (element) => {
-    const color = getComputedStyle(element).backgroundColor;
-    return color === 'rgba(0, 0, 0, 0)' ? background(element.parentElement) : color;
-  };
-  const faint = [...document.querySelectorAll('body :not(:disabled, option)')].filter((element) => {
-    const ratio = luminance(getComputedStyle(element).color) / luminance(background(element));
-    return element.checkVisibility() && element.textContent.trim() && Math.max(ratio, 1 / ratio) < 4.5;
-  });
-  const unnamed = [...document.querySelectorAll('a, button, input, select, textarea, [role=img]')].filter(
-    (element) => !(element.ariaLabel ?? (element.labels?.[0] ?? element).textContent).trim(),
-  );
-  return [...faint, ...unnamed].map((element) => element.cloneNode().outerHTML);
-}
-
-class Visit {
-  constructor(page) {
-    this.page = page;
-    this.errors = [];
-    page.setDefaultTimeout(WITHIN_MS);
-    page.on('pageerror', (error) => this.errors.push(error.message));
-    page.on('dialog', () => this.errors.push('a dialog was opened'));
-    page.on('console', (message) => {
-      // The browser logs every rejected request, which several steps provoke.
-      if (message.type() === 'error' && !/^Failed to load resource/.test(message.text()))
-        this.errors.push(message.text());
-    });
-    page.on('response', (response) => {
-      if (response.status() === 403) this.errors.push(`not permitted: ${response.url()}`);
-    });
-    page.on('request', (request) => {
-      const { host } = new URL(request.url().replace(/^blob:/, ''));
-      if (!nodes.some((node) => node.http === host)) this.errors.push(request.url());
-    });
-  }
-
-  sees(text) {
-    return this.page.getByText(text).first().waitFor();
-  }
-
-  follow(name) {
-    return this.page.getByRole('link', { name, exact: true }).first().click();
-  }
-
-  press(name) {
-    return this.page.getByRole('button', { name, exact: true }).first().click();
-  }
-
-  /** The texts of the matching elements, once the page has loaded. */
-  async texts(selector) {
-    await this.page.getByText('Loading…').first().waitFor({ state: 'detached' });
-    return this.page.locator(selector).allTextContents();
-  }
-
-  /** Signs in with the keyboard alone. */
-  async signIn(user, secret) {
-    await this.page.getByLabel('User name').fill(user);
-    await this.page.keyboard.press('Tab');
-    await this.page.keyboard.insertText(secret);
-    await this.page.keyboard.press('Enter');
-  }
-
-  /** Checks the page in both themes and at three widths, and keeps pictures of it. */
-  async inspect(name) {
-    await this.page.getByText('Loading…').first().waitFor({ state: 'detached' });
-    for (const [colorScheme, width] of [
-      ['dark', 360],
-      ['light', 800],
-      ['dark', 1280],
-      ['light', 1280],
-    ]) {
-      await this.page.emulateMedia({ colorScheme });
-      await this.page.setViewportSize({ width, height: 800 });
-      await this.page.screenshot({ path: path.join(pictures, `${name}-${colorScheme}-${width}.png`), fullPage: true });
-      assert.ok(
-        await this.page.evaluate(() => document.documentElement.scrollWidth <= innerWidth),
-        `${name} fits ${width}`,
-      );
-      assert.deepEqual(await this.page.evaluate(inaccessible), [], `${name} in ${colorScheme}`);
-    }
-    assert.equal(await this.page.locator('main img, main script').count(), 0);
-    assert.deepEqual(this.errors, []);
-  }
-
-  /** The values at the last point of the chart with this name, read with the keyboard. */
-  async lastPoint(name) {
-    await this.page.getByRole('img', { name }).focus();
-    await this.page.keyboard.press('End');
-    return this.page.locator('output:visible').textContent();
-  }
+  for (const user of ['reader', 'observer']) tokens[user] = await cli('token', user);
 }
 
 /** Created well before they are used, because a new token takes a moment to reach the other nodes. */
@@ -401,6 +251,7 @@ const steps = {
   async 'shows backups, busy keys, slow requests and users'(visit) {
     await visit.follow('Backups');
     await visit.press('Back up now');
+    await visit.sees('Backup 1 is complete');
     await visit.sees('--backup 1');
     await visit.inspect('backups');
     await visit.page.evaluate(async () => {
@@ -448,7 +299,7 @@ const steps = {
     await visit.sees("o'neil/1");
     await visit.follow('other/');
     await visit.sees('other/1');
-    assert.deepEqual(await visit.texts('main button'), ['Show', 'Follow']);
+    assert.deepEqual(await visit.texts('main button'), ['Show', 'Follow', 'Stop']);
     assert.deepEqual(await visit.texts('.copy a, .copy code'), []);
     await visit.inspect('reader');
     await visit.follow('Query with SQL');
@@ -519,38 +370,4 @@ const steps = {
   },
 };
 
-async function main() {
-  const folders = process.env.PATH.split(path.delimiter);
-  const browsers = ['chromium', 'chromium-browser', 'google-chrome'].flatMap((name) =>
-    folders.map((at) => path.join(at, name)),
-  );
-  const executablePath = process.env.CHROMIUM ?? browsers.find(fs.existsSync);
-  assert.ok(executablePath, 'Install Chromium, or name it with CHROMIUM=FILE.');
-  let browser;
-  let visit;
-  try {
-    await startCluster();
-    for (const user of ['reader', 'observer']) tokens[user] = await cli('token', user);
-    browser = await chromium.launch({ executablePath });
-    // The browser does not know the cluster's CA.
-    visit = new Visit(await (await browser.newContext({ ignoreHTTPSErrors: true })).newPage());
-    for (const [name, step] of Object.entries(steps)) {
-      console.log(`the console ${name}`);
-      await step(visit);
-    }
-  } catch (error) {
-    console.error(visit?.errors, (await visit?.page.locator('main').innerText())?.slice(0, 2000));
-    throw error;
-  } finally {
-    await browser?.close();
-    for (const { child } of nodes) child.kill('SIGKILL');
-    await Promise.all(nodes.map(({ ended }) => ended));
-    foreign.close().closeAllConnections();
-    fs.rmSync(folder, { recursive: true });
-  }
-}
-
-main().catch((error) => {
-  console.error(error);
-  process.exit(1);
-});
+runSteps(startCluster, steps).finally(() => foreign.close().closeAllConnections());
