@@ -20,11 +20,12 @@ use std::time::Duration;
 
 use breccia_postgres_values::{Error, Result, SqlState, Type};
 use breccia_schema::Schema;
-use breccia_types::{Partition, TableOptions};
+use breccia_types::{Partition, TableId, TableOptions};
 
 pub(crate) use expressions::prettify;
 pub(crate) use names::{not_null_name, object_name};
 
+use crate::catalog::Relation;
 use crate::syntax::ddl::tree::{CreateTable, Statement};
 use crate::syntax::{self, Token};
 use crate::{Analyzed, Scope, UserTable};
@@ -89,7 +90,7 @@ impl DdlSyntax {
         })
     }
 
-    /// Whether the statement is `vacuum` or `analyze`, which change nothing.
+    /// Whether the statement is `vacuum` or `analyze`, which change no table.
     pub fn is_hint(&self) -> bool {
         matches!(*self.0, Statement::Hint { .. })
     }
@@ -110,6 +111,8 @@ pub struct Ddl {
 pub enum Action {
     /// Changes nothing.
     Nothing,
+    /// Discards the statistics of these tables, or of all tables if none is given.
+    Analyze(Vec<TableId>),
     /// Creates a table.
     CreateTable(Box<NewTable>),
     /// Changes the schema of a typed table.
@@ -236,10 +239,17 @@ pub fn analyze(syntax: &DdlSyntax, parameters: &[Option<Type>], scope: &Scope<'_
             planner.drop_indexes(names, *if_exists)?
         }
         Statement::Hint { targets, .. } => {
+            let mut tables = Vec::new();
             for target in targets {
-                planner.target(target)?;
+                if let Relation::Table(table) = planner.target(target)? {
+                    tables.push(TableId::new(table.id));
+                }
             }
-            Action::Nothing
+            if tables.is_empty() && !targets.is_empty() {
+                Action::Nothing
+            } else {
+                Action::Analyze(tables)
+            }
         }
     };
     Ok(Ddl { action, notices: planner.notices })

@@ -20,18 +20,30 @@ use serde::{Deserialize, Serialize};
 use crate::gather::Gather;
 use crate::leaf::Leaf;
 use crate::pushdown::source_of;
+use crate::statistics::distinct::Distinct;
 
 /// The share of the rows that is assumed to pass a filter which does not run on the shards.
-const FILTER_SELECTIVITY: f64 = 0.2;
+pub(crate) const FILTER_SELECTIVITY: f64 = 0.2;
 /// The number of rows that is assumed for each group of an aggregation.
 const ROWS_PER_GROUP: f64 = 4.0;
 /// The number of rows that is assumed for a series or a list of values.
-const GENERATED_ROWS: f64 = 1_000.0;
+pub(crate) const GENERATED_ROWS: f64 = 1_000.0;
 /// A shard that could not count all its rows in time is assumed to have this many times more.
 const UNCOUNTED_FACTOR: u64 = 4;
 
+/// What a sample measures. Each kind includes the previous ones.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Sampling {
+    /// The number of rows.
+    Rows,
+    /// The share of the rows that passes the filters.
+    Filters,
+    /// The distinct values of the scanned columns, before the filters.
+    Values,
+}
+
 /// What a shard reports about the rows of a stage.
-#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(crate) struct Sample {
     /// The rows in the stage's key ranges.
     pub(crate) counted: u64,
@@ -40,13 +52,15 @@ pub(crate) struct Sample {
     /// The rows that were given to the filters, and those that passed.
     pub(crate) examined: u64,
     pub(crate) passed: u64,
+    /// For the first columns of the scan, in a sample of [`Sampling::Values`].
+    pub(crate) distinct: Vec<Distinct>,
 }
 
 /// The estimated number of rows that a stage reads, and of those that pass its filters.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Size {
-    read: f64,
-    passing: f64,
+    pub(crate) read: f64,
+    pub(crate) passing: f64,
 }
 
 impl Size {

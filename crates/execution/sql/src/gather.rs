@@ -1,6 +1,8 @@
 //! The leaf that replaces a stage in the plan. It runs the stage on the shards and returns the
 //! result.
 
+mod lookups;
+mod samples;
 mod snapshots;
 mod substitutes;
 
@@ -11,7 +13,7 @@ use std::time::Instant;
 
 use breccia_node::{Node, Snapshots};
 use breccia_shard::reduce::Pause;
-use breccia_types::reduce::{Coverage, Gaps, KeyRange, Meter, Misfits, Scope};
+use breccia_types::reduce::{Coverage, KeyRange, Meter, Scope};
 use breccia_types::{RequestError, ShardId};
 use bytes::Bytes;
 use datafusion::arrow::array::RecordBatch;
@@ -25,7 +27,7 @@ use datafusion::physical_plan::limit::LocalLimitExec;
 use datafusion::physical_plan::sorts::sort::SortExec;
 use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use datafusion::physical_plan::{ExecutionPlan, SendableRecordBatchStream};
-use futures::future::{BoxFuture, join_all};
+use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
@@ -34,20 +36,16 @@ use tokio_util::task::AbortOnDropHandle;
 use self::substitutes::Substitutes;
 use crate::cut::StagePlan;
 use crate::error::MEMORY_ADVICE;
-use crate::estimate::{Sample, Size};
+use crate::estimate::Size;
 use crate::guard::{account_of, guarded};
 use crate::leaf::{Leaf, Origin};
-use crate::limits::{SAMPLE_WAIT_MAX, SHARDS_PAGED_AT_ONCE};
+use crate::limits::SHARDS_PAGED_AT_ONCE;
 use crate::lookup::{Access, Accesses};
 use crate::memory::{Account, Charge};
 use crate::pushdown::sieves_of;
 use crate::query::StageReport;
 use crate::ranges::hull;
 use crate::stage::{NEEDS_PAGES, Page, Stage, from_ipc};
-
-/// More shards are sampled if the first has fewer rows than this.
-const SAMPLED_ROWS_MIN: u64 = 1_000;
-const SAMPLED_SHARDS_MAX: usize = 16;
 
 /// The reports of the stages, by their number.
 pub(crate) type StageReports = Mutex<BTreeMap<usize, StageReport>>;
@@ -123,8 +121,9 @@ impl Gatherer {
         let (mut targets, mut asked) = (Vec::new(), BTreeSet::new());
         for group in groups {
             let keys = if let [only] = group { only.clone() } else { hull(group) };
-            let shards = self.shards_of(table, group);
-            if shards.len() == shard_count && !stage.is_paged() {
+            let mut shards = self.shards_of(table, group);
+            shards.retain(|shard| stage.asks(*shard));
+            if shards.len() == shard_count && !stage.is_paged() && !stage.is_seeking() {
                 targets.push(Target { keys, shard: None });
             } else {
                 targets.extend(
@@ -308,25 +307,6 @@ impl Gatherer {
         Ok((Some(part), charge, next.into_iter().collect()))
     }
 
-    /// Samples a few shards of a stage. Returns `None` if none of them responds in time.
-    async fn sample(self: Arc<Self>, stage: Stage) -> Option<Size> {
-        let (targets, _) = self.targets(&stage).ok()?;
-        let of_target = async |Target { keys, shard }| {
-            let within = SAMPLE_WAIT_MAX.min(self.scope.within);
-            let scope = Scope { keys, shard, within, gaps: Gaps::Allow, misfits: Misfits::Count };
-            let (sample, _) = self.read(&stage, &scope, &Arc::default()).await.ok()?;
-            serde_json::from_slice::<Sample>(&sample?).ok()
-        };
-        let (first, others) = targets.split_first()?;
-        let mut samples = vec![of_target(first.clone()).await?];
-        if samples.iter().all(|sample| sample.counted < SAMPLED_ROWS_MIN) {
-            let others = others.iter().take(SAMPLED_SHARDS_MAX - 1).cloned();
-            let others: Vec<_> = others.map(of_target).collect();
-            samples.extend(join_all(others).await.into_iter().flatten());
-        }
-        Some(Size::of(&samples, targets.len()))
-    }
-
     /// Runs `work` on the node's own runtime, until the returned future is dropped.
     fn spawn<T: Send + 'static>(
         &self,
@@ -363,7 +343,7 @@ impl Gatherer {
 
     async fn reduce(&self, stage: &Stage, target: &Target) -> Result<(Option<Bytes>, Coverage)> {
         let scope = Scope { keys: target.keys.clone(), shard: target.shard, ..self.scope.clone() };
-        self.read(stage, &scope, &self.meter).await
+        self.read(&stage.for_shard(target.shard), &scope, &self.meter).await
     }
 
     /// Records and returns how the shards of a result have found their rows.
@@ -404,27 +384,6 @@ impl StageReport {
         }
         self.coverage.read = self.coverage.read.and(coverage.read);
         self.bytes_gathered += bytes;
-    }
-}
-
-impl Gather {
-    /// Estimates how many rows pass the filters of the stage, including those that joins have added
-    /// to the context.
-    pub(crate) async fn size(&self, context: &TaskContext) -> Option<Size> {
-        let keys = &self.stage.plan().ok()?.keys;
-        if keys.are_single_keys() {
-            return Some(Size::of_keys(keys.ranges().len()));
-        }
-        let sieves = sieves_of(context, self.stage.number());
-        let key = (self.stage.number(), sieves.len());
-        if let Some(known) = self.gatherer.samples.lock().get(&key) {
-            return *known;
-        }
-        let stage = self.stage.clone().with_sieves(sieves).sampled();
-        let sampling = Arc::clone(&self.gatherer).sample(stage);
-        let size = self.gatherer.spawn(async move { Ok(sampling.await) }).await.ok()?;
-        self.gatherer.samples.lock().insert(key, size);
-        size
     }
 }
 
@@ -485,7 +444,9 @@ impl Origin for Gather {
         if partition > 0 {
             return Ok(Box::pin(RecordBatchStreamAdapter::new(schema, stream::empty())));
         }
-        let stage = self.stage.clone().with_sieves(sieves_of(context, self.stage.number()));
+        let sieves = sieves_of(context, self.stage.number());
+        let stage = self.gatherer.looking_up(&self.stage, &sieves);
+        let stage = stage.unwrap_or_else(|| self.stage.clone()).with_sieves(sieves);
         let gatherer = Arc::clone(&self.gatherer);
         let batches = match stage.is_paged() {
             true => gatherer.batches(stage, account_of(context)?)?,

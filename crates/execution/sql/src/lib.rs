@@ -9,6 +9,8 @@
 //! rest of the plan runs on the node that received the query, where `gather` supplies the results
 //! of the stages.
 //!
+//! Joins get their order (`join_order`) from samples of their tables (`statistics`).
+//!
 //! Lookups by key and by index skip all of this, and take the `short` path.
 //!
 //! All queries and stages on a node share one amount of `memory`. A `guard` around each operator
@@ -38,6 +40,7 @@ mod gather;
 mod grouping;
 mod guard;
 mod hashes;
+mod join_order;
 mod json;
 mod keys;
 mod lambda;
@@ -66,6 +69,7 @@ mod spill;
 mod split;
 mod stage;
 mod states;
+mod statistics;
 mod typed;
 mod view;
 mod walk;

@@ -34,6 +34,22 @@ pub(crate) const RESTARTS_MAX: usize = 3;
 pub(crate) const SAMPLE_TIME_MAX: Duration = Duration::from_millis(250);
 /// How long a join waits for the estimate of a shard.
 pub(crate) const SAMPLE_WAIT_MAX: Duration = Duration::from_secs(2);
+/// Scans that a query samples to order its joins.
+pub(crate) const SAMPLED_SCANS_MAX: usize = 128;
+/// Samples that a node keeps, each of which takes less than 512 bytes.
+pub(crate) const SAMPLES_KEPT: usize = 4_096;
+/// How long a sample is used before the rows of its scan are counted again.
+pub(crate) const RECOUNT_INTERVAL_MIN: Duration = Duration::from_secs(2);
+/// Relations for which all orders are compared. More are joined greedily.
+pub(crate) const EXHAUSTIVE_RELATIONS_MAX: usize = 10;
+/// Relations that are ordered together. The joins above them keep their order.
+pub(crate) const ORDERED_RELATIONS_MAX: usize = 64;
+/// Conditions between the relations that are ordered together.
+pub(crate) const ORDERED_CONDITIONS_MAX: usize = 512;
+/// Rows of a build side whose keys a join may send as lookups.
+pub(crate) const JOIN_LOOKUP_KEYS_MAX: usize = 4_096;
+/// A join looks its keys up only if a scan would read this many rows for each seek.
+pub(crate) const SCANNED_ROWS_PER_SEEK: usize = 100;
 /// The maximum number of filters that joins send with one stage.
 pub(crate) const JOIN_SIEVES_MAX: usize = 4;
 /// Bytes that one call of a function may produce, for all rows of a batch together.

@@ -7,4 +7,4 @@ pub(crate) use breccia_lookup::{
     Access, Accesses, Choice, Comparison, Condition, NoIndex, Sink, SortKey, Top,
 };
 
-pub(crate) use self::plan::{choose, last_filter, selection};
+pub(crate) use self::plan::{choose, last_filter, one_of, selection};

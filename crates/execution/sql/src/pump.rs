@@ -24,6 +24,7 @@ use parking_lot::Mutex;
 use crate::leaf::Origin;
 use crate::limits::STAGE_MEMORY_BYTES;
 use crate::memory::{Account, Charge};
+use crate::statistics::distinct::Values;
 use crate::widths;
 
 /// Batches on their way into a plan.
@@ -78,6 +79,8 @@ pub(crate) struct Pump {
     /// The memory of the operators.
     pool: Arc<dyn MemoryPool>,
     counts_state: bool,
+    /// Collects the values of the pushed rows for a sample.
+    pub(crate) values: Option<Values>,
 }
 
 impl Pump {
@@ -98,6 +101,7 @@ impl Pump {
             input,
             pool,
             counts_state: false,
+            values: None,
         }
     }
 
@@ -115,6 +119,7 @@ impl Pump {
     pub(crate) fn push(&mut self, batch: RecordBatch) -> Result<ControlFlow<()>> {
         // The buffers of a decoded batch grow by doubling.
         self.input.resize(self.input.bytes().max(2 * widths::of_batch(&batch)))?;
+        self.values.iter_mut().for_each(|values| values.add(&batch));
         self.feed.0.lock().batches.push_back(batch);
         self.poll()
     }

@@ -4,18 +4,19 @@ mod copies;
 mod postgres;
 mod report;
 mod restart;
+mod sampling;
 mod short;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use breccia_functions::Functions;
 use breccia_node::{Consistency, Node, RequestContext};
 use breccia_postgres_dialect::UserTable;
 use breccia_postgres_dialect::translate::Program;
 use breccia_types::limits::REQUEST_DEADLINE_DEFAULT;
-use breccia_types::reduce::{Gaps, Meter, Misfits, Scope};
+use breccia_types::reduce::{Gaps, Meter, Misfits};
 use breccia_types::{RequestError, Table};
 use datafusion::arrow::array::{RecordBatch, RecordBatchOptions};
 use datafusion::arrow::datatypes::{Field, Schema, SchemaRef};
@@ -358,6 +359,7 @@ impl Sql {
         if let Some(programs) = &self.programs {
             crate::postgres::register(&mut state, programs)?;
         }
+        state.config_mut().set_extension(Arc::new(self.sampler(request)));
         if let Some(aliases) = &self.aliases {
             state.config_mut().set_extension(Arc::clone(aliases));
         }
@@ -398,24 +400,7 @@ impl Sql {
     ) -> Result<Planned, DataFusionError> {
         let programs = self.programs.as_deref().unwrap_or_default();
         let plan_memory = sizes::charge_plan(sql, programs, plan, account)?;
-        let gatherer = Arc::new(Gatherer {
-            node: self.node.clone(),
-            scope: Scope {
-                misfits: asked.misfits,
-                gaps: asked.gaps,
-                within: asked.within,
-                ..Scope::default()
-            },
-            meter: Arc::clone(meter),
-            is_consistent: self.is_consistent,
-            snapshots: std::sync::OnceLock::new(),
-            reports: Arc::default(),
-            samples: parking_lot::Mutex::default(),
-            accesses: parking_lot::Mutex::default(),
-            substitutes: parking_lot::Mutex::default(),
-            began: Instant::now(),
-            runtime: Handle::current(),
-        });
+        let gatherer = self.gatherer(asked, meter);
         let mut stages = Vec::new();
         let modules = self.functions.modules();
         let rest = Stage::cut(account, plan, (state, modules), &mut |stage, plan| {

@@ -153,7 +153,7 @@ impl Relation {
     }
 
     /// The leaf of a plan, which reads these columns of the keys that can match the filters.
-    fn leaf(
+    pub(crate) fn leaf(
         &self,
         projection: Option<&[usize]>,
         filters: &[Expr],

@@ -47,6 +47,7 @@ use crate::corrections::zones;
 use crate::expansion;
 use crate::grouping;
 use crate::hashes;
+use crate::join_order;
 use crate::json;
 use crate::lambda;
 use crate::limits::BATCH_ROWS;
@@ -315,6 +316,7 @@ async fn optimized(state: &SessionState, mut statement: Statement) -> Result<Log
         None => logical,
     };
     let logical = state.optimize(&logical)?;
+    let logical = join_order::reorder(logical, state)?;
     let logical = optimizer::extract_null_safe_keys(logical, state)?;
     windows::precompute_casts(logical)
 }

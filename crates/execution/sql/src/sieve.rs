@@ -4,6 +4,7 @@
 //! Sieves come from the stage's own comparisons with constants, and from the keys that a join has
 //! read on its other side. They work on *ordinals*: 64-bit integers that stand for values.
 
+use std::collections::HashSet;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
@@ -24,12 +25,16 @@ use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use xxhash_rust::xxh3::xxh3_64;
 
+use crate::limits::JOIN_LOOKUP_KEYS_MAX;
+
 /// The size of the largest Bloom filter, in 64-bit words. It holds about half a million keys.
 const WORDS_MAX: usize = 1 << 16;
 /// A filter is halved for as long as at most this percentage of its bits is set.
 const SPARSE_PERCENT: usize = 8;
 /// A filter with a higher percentage of its bits set would discard too few rows.
 const SATURATED_PERCENT: usize = 40;
+/// The memory of the keys that are kept for lookups.
+const VALUES_BYTES_MAX: usize = 512 << 10;
 
 /// A condition on one column of a scan.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -38,6 +43,9 @@ pub(crate) struct Sieve {
     pub(crate) column: usize,
     range: RangeInclusive<i64>,
     keys: Option<Bloom>,
+    /// On the node that runs the join, the keys themselves if they are few.
+    #[serde(skip)]
+    pub(crate) values: Option<Arc<[ScalarValue]>>,
 }
 
 /// A Bloom filter in which each key sets three bits of one word. The length is a power of two.
@@ -49,6 +57,9 @@ pub(crate) struct Keys {
     words: Vec<u64>,
     least: i64,
     most: i64,
+    /// The keys so far, with repetitions, until they are too many for lookups.
+    values: Option<Vec<ScalarValue>>,
+    values_bytes: usize,
 }
 
 /// Whether [`ordinals`] supports a type, and keeps the order of its values.
@@ -93,7 +104,7 @@ impl Sieve {
                 Some(Self { range: known, .. }) => {
                     *known = *known.start().max(range.start())..=*known.end().min(range.end());
                 }
-                None => sieves.push(Self { column, range, keys: None }),
+                None => sieves.push(Self { column, range, keys: None, values: None }),
             }
         }
         sieves
@@ -194,20 +205,43 @@ fn position(ordinal: i64, words: usize) -> (usize, u64) {
 
 impl Keys {
     pub(crate) fn new() -> Self {
-        Self { words: vec![0; WORDS_MAX], least: i64::MAX, most: i64::MIN }
+        Self {
+            words: vec![0; WORDS_MAX],
+            least: i64::MAX,
+            most: i64::MIN,
+            values: Some(Vec::new()),
+            values_bytes: 0,
+        }
     }
 
-    pub(crate) fn add(&mut self, ordinals: &Int64Array) {
-        for ordinal in ordinals.iter().flatten() {
+    /// Returns `None` if the keys have a type without ordinals.
+    pub(crate) fn add(&mut self, keys: &ArrayRef) -> Option<()> {
+        for ordinal in ordinals(keys)?.iter().flatten() {
             let (word, bits) = position(ordinal, WORDS_MAX);
             self.words.get_mut(word).into_iter().for_each(|word| *word |= bits);
             (self.least, self.most) = (self.least.min(ordinal), self.most.max(ordinal));
         }
+        self.values = self.values.take().and_then(|values| self.extended(values, keys));
+        Some(())
+    }
+
+    fn extended(
+        &mut self,
+        mut values: Vec<ScalarValue>,
+        keys: &ArrayRef,
+    ) -> Option<Vec<ScalarValue>> {
+        (values.len() + keys.len() <= JOIN_LOOKUP_KEYS_MAX).then_some(())?;
+        for row in 0..keys.len() {
+            let value = ScalarValue::try_from_array(keys, row).ok()?;
+            self.values_bytes += value.size();
+            values.push((self.values_bytes <= VALUES_BYTES_MAX).then_some(value)?);
+        }
+        Some(values)
     }
 
     /// Returns a sieve that passes these keys, for column 0.
     pub(crate) fn into_sieve(self) -> Sieve {
-        let Self { mut words, least, most } = self;
+        let Self { mut words, least, most, values, .. } = self;
         let percent_set = |words: &[u64]| {
             let set: usize = words.iter().map(|word| word.count_ones() as usize).sum();
             set * 100 / (64 * words.len())
@@ -217,7 +251,8 @@ impl Keys {
             words.iter_mut().zip(upper).for_each(|(word, other)| *word |= other);
         }
         let keys = (percent_set(&words) <= SATURATED_PERCENT).then(|| Bloom(words.into()));
-        Sieve { column: 0, range: least..=most, keys }
+        let values = values.map(|all| HashSet::<ScalarValue>::from_iter(all).into_iter().collect());
+        Sieve { column: 0, range: least..=most, keys, values }
     }
 }
 
@@ -247,7 +282,7 @@ mod tests {
         for (count, step) in [(1, 1), (100, 1 << 32), (5_000, 32), (400_000, 3)] {
             let mut keys = Keys::new();
             let members = Int64Array::from_iter_values((0..count).map(|key| 2 * key * step));
-            keys.add(&members);
+            keys.add(&(Arc::new(members.clone()) as _)).expect("supported");
             let sent = serde_json::to_vec(&keys.into_sieve()).expect("encodes");
             assert!(sent.len() < 200 + 8 * members.len(), "{count}: {}", sent.len());
             let sieve: Sieve = serde_json::from_slice(&sent).expect("decodes");

@@ -4,6 +4,7 @@ mod found;
 mod hidden;
 mod page;
 mod prepared;
+mod sought;
 
 use std::io::Cursor;
 use std::num::NonZeroUsize;
@@ -31,6 +32,7 @@ use crate::columns::recent::RecentColumns;
 use crate::columns::warm::Rebuild;
 use crate::cut::{StagePlan, cut};
 use crate::error::{MEMORY_ADVICE, SqlError, words};
+use crate::estimate::Sampling;
 use crate::fragment::Fragment;
 use crate::limits::{
     MEMORY_WAIT_MAX, PAGE_BYTES, PAGE_BYTES_MIN, SHARED_BYTES_MIN, STAGE_MEMORY_WAIT_MAX,
@@ -45,6 +47,7 @@ use found::{Found, leading_keys};
 use hidden::HiddenKeys;
 pub(crate) use page::Page;
 use prepared::{Batches, Prepared, Wanted};
+use sought::{Shares, Sought};
 
 /// The node combines results of up to this size on threads that must not wait, not even for memory.
 const COMBINED_AT_ONCE_BYTES: usize = 64 << 10;
@@ -67,6 +70,8 @@ pub struct Stage {
     planned: Option<(Arc<Prepared>, Arc<Charge>)>,
     /// On the node that received the query, the reason why the request has no lookup.
     no_index: Option<NoIndex>,
+    /// On the node that received the query, the keys that a join needs from each shard.
+    shares: Option<Shares>,
 }
 
 /// The options of one request. They follow the fragment, as JSON.
@@ -87,9 +92,12 @@ struct Request {
     /// The filters that joins have derived.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     sieves: Vec<Sieve>,
-    /// Whether a shard returns a [`Sample`](crate::estimate::Sample) instead of a result.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    is_sample: bool,
+    /// The keys that a join needs from this shard, which may still return others.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    sought: Option<Sought>,
+    /// Makes a shard return a [`Sample`](crate::estimate::Sample) instead of a result.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    sampling: Option<Sampling>,
     /// Where the previous page ended, if that was within a Redis collection.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     resumed: Option<Pause>,
@@ -119,7 +127,7 @@ impl Stage {
         let request = serde_json::from_slice(&from.take_bytes()?);
         let request = request.map_err(|_| DecodeError::OutOfRange { at })?;
         from.finish()?;
-        Ok(Self { fragment, request, modules, planned: None, no_index: None })
+        Ok(Self { fragment, request, modules, planned: None, no_index: None, shares: None })
     }
 
     /// Splits a plan, and returns the part that remains. Each stage is replaced with the result of
@@ -141,7 +149,8 @@ impl Stage {
                 page_bytes: None,
                 pause_margin: None,
                 sieves: Vec::new(),
-                is_sample: false,
+                sought: None,
+                sampling: None,
                 resumed: None,
                 lookup: None,
                 hidden: HiddenKeys::default(),
@@ -152,7 +161,7 @@ impl Stage {
             let prepared = Prepared { stage, config: session::config(batch_rows)? };
             let planned = Some((Arc::new(prepared), Arc::new(charge)));
             let modules = Arc::clone(modules);
-            let stage = Self { fragment, request, modules, planned, no_index: None };
+            let stage = Self { fragment, request, modules, planned, no_index: None, shares: None };
             Ok(instead(stage, replaced.as_ref()))
         })
     }
@@ -233,8 +242,8 @@ impl Stage {
     }
 
     /// A request to one shard for a sample of the stage.
-    pub(crate) fn sampled(mut self) -> Self {
-        self.request.is_sample = true;
+    pub(crate) fn sampled(mut self, sampling: Sampling) -> Self {
+        self.request.sampling = Some(sampling);
         self.paged()
     }
 
@@ -257,18 +266,21 @@ impl Stage {
     fn run(&self, rows: &mut Rows<'_>, account: &Arc<Account>) -> Result<Bytes, ReduceError> {
         let (prepared, _operators) = &self.prepared(account).map_err(refused)?;
         account.cancel_on(&rows.stop().is_given_up);
-        let Request { page_bytes, pause_margin, sieves, is_sample, resumed, .. } = &self.request;
+        let Request { page_bytes, pause_margin, sieves, sampling, resumed, .. } = &self.request;
         let sieves = [sieves.as_slice(), &prepared.stage.sieves].concat();
         let hidden = self.hidden();
         let _hidden_memory = account.charge(hidden.bytes()).map_err(refused)?;
         let lookup = self.request.lookup.as_deref();
         let found = lookup.map(|it| Found::new(prepared, it, hidden, rows, account)).transpose()?;
         let keys = found.as_ref().and_then(Found::keys);
-        if *is_sample {
-            return Ok(encode(&prepared.sample(rows, &sieves, keys, account)?).into());
+        if let Some(sampling) = *sampling {
+            return Ok(encode(&prepared.sample(rows, sampling, &sieves, keys, account)?).into());
         }
-        let leading =
-            if keys.is_none() { leading_keys(prepared, hidden, rows, account)? } else { None };
+        let leading = match &self.request.sought {
+            _ if keys.is_some() => None,
+            Some(sought) => sought.ranges(rows)?,
+            None => leading_keys(prepared, hidden, rows, account)?,
+        };
         let keys = keys.or(leading.as_deref());
         if keys.is_none() && prepared.reads_whole_columns() {
             let (scan, (_, now)) = (&prepared.stage.scan, rows.shard());

@@ -110,6 +110,7 @@ impl Statements {
         let tables = self.node.typed_tables();
         match action {
             Action::Nothing => {}
+            Action::Analyze(analyzed) => self.sql.forget_statistics(&analyzed),
             Action::CreateTable(table) => {
                 let NewTable { name, schema, options, feed, query } = *table;
                 let definition = Definition { options, schema, feed };

@@ -53,7 +53,7 @@ impl Tables {
                     self.by_name.get_mut(&table).unwrap().indexes.retain(|it| it.name != name);
                 }
             }
-            other => assert!(matches!(other, Action::Nothing), "{sql}"),
+            other => assert!(matches!(other, Action::Nothing | Action::Analyze(_)), "{sql}"),
         }
         Ok(notices.iter().map(|notice| format!("notice {}", notice.state())).collect())
     }

@@ -159,6 +159,11 @@ impl Program {
         &self.name
     }
 
+    /// A text that is equal for programs which compute the same, even in different queries.
+    pub fn definition_text(&self) -> String {
+        serde_json::to_string(&self.definition).unwrap_or_default()
+    }
+
     /// The way in which the query calls the program.
     pub fn kind(&self) -> ProgramKind {
         match self.definition.operation {

@@ -59,7 +59,7 @@ pub(crate) fn physical_rules() -> Vec<Arc<dyn PhysicalOptimizerRule + Send + Syn
     expansion::bounded_physical_rules(rules)
 }
 
-/// Turns the `IS NOT DISTINCT FROM` conditions of an optimized plan into join keys.
+/// Turns the remaining equalities of an optimized plan into join keys, even `IS NOT DISTINCT FROM`.
 pub(crate) fn extract_null_safe_keys(
     plan: LogicalPlan,
     config: &dyn OptimizerConfig,

@@ -94,6 +94,17 @@ pub(crate) fn selection(stage: &StagePlan) -> (Condition, Option<Top>) {
     (Condition::All(conditions), rows.filter(|_| is_repeatable).map(|rows| Top { order, rows }))
 }
 
+/// The condition that a column of the scan equals one of these values.
+pub(crate) fn one_of(
+    stage: &StagePlan,
+    column: usize,
+    values: &[ScalarValue],
+) -> Option<Condition> {
+    let term = Inputs::of_scan(stage).at(column)?;
+    let equalities = values.iter().map(|value| term.compared(Operator::Eq, value));
+    equalities.collect::<Option<Vec<_>>>().map(Condition::Any)
+}
+
 /// An expression that an index may be able to look up.
 #[derive(Clone)]
 enum Term {

@@ -20,7 +20,7 @@ use super::refused;
 use crate::columns::Columns;
 use crate::cut::{Kind, StagePlan};
 use crate::decode::Decoder;
-use crate::estimate::Sample;
+use crate::estimate::{Sample, Sampling};
 use crate::leaf::Leaf;
 use crate::limits::{
     BATCH_BYTES, SAMPLE_TIME_MAX, SEGMENTED_PAGE_BYTES_MIN, STAGE_MEMORY_BYTES, WIDE_BATCH_ROWS,
@@ -29,6 +29,7 @@ use crate::memory::{Account, Charge};
 use crate::pump::{Feed, Pump};
 use crate::ranges::KeySet;
 use crate::sieve::{Sieve, sifted};
+use crate::statistics::distinct::Values;
 use crate::view::View;
 use crate::{guard, session, typed};
 
@@ -160,6 +161,7 @@ impl Prepared {
     pub(super) fn sample(
         &self,
         rows: &mut Rows<'_>,
+        sampling: Sampling,
         sieves: &[Sieve],
         found: Option<&[KeyRange]>,
         account: &Arc<Account>,
@@ -170,6 +172,8 @@ impl Prepared {
         let plan = self.stage.rows_over(&leaf, batch_rows).map_err(refused)?;
         let limits = (STAGE_MEMORY_BYTES, BATCH_BYTES);
         let mut pump = self.start(&plan, feed, account, limits).map_err(refused)?;
+        pump.values = (sampling == Sampling::Values).then(Values::default);
+        let sieves = if sampling == Sampling::Values { &[] } else { sieves };
         let (decoder, mut sample) =
             (self.decoder(rows, (batch_rows, BATCH_BYTES))?, Sample::default());
         let all = self.ranges(rows);
@@ -180,7 +184,8 @@ impl Prepared {
                 for number in (1..=u32::MAX).take_while(|_| Instant::now() < until) {
                     let before = rows.read().rows;
                     // The segments 1, 4, 16 and so on are examined, and the others only counted.
-                    if !number.is_power_of_two() || number.trailing_zeros() % 2 == 1 {
+                    let is_examined = number.is_power_of_two() && number.trailing_zeros() % 2 == 0;
+                    if !is_examined || sampling == Sampling::Rows {
                         sample.is_complete = !columns.count(rows)?;
                     } else if let Some((batch, _)) = columns.next(rows)? {
                         sample.examined += rows.read().rows - before;
@@ -199,12 +204,13 @@ impl Prepared {
                 (sample.examined, sample.is_complete) = (rows.read().rows, after.is_none());
             }
         }
+        sample.distinct = pump.values.take().map(Values::finish).unwrap_or_default();
         let (passed, _charge) = pump.finish().map_err(refused)?;
         let passed = passed.iter().map(|batch| batch.num_rows() as u64).sum();
         if found.is_some() && sample.is_complete {
             // The index has ruled out the other rows, which a join must still know of.
             let counted = sample.examined.max(rows.estimated_rows());
-            return Ok(Sample { counted, examined: counted, passed, is_complete: true });
+            return Ok(Sample { counted, examined: counted, passed, ..sample });
         }
         Ok(Sample { counted: rows.read().rows, passed, ..sample })
     }

@@ -19,6 +19,7 @@ mod equality;
 mod exact;
 mod forms;
 mod fragments;
+mod join_order;
 mod joins;
 mod json_paths;
 mod judged;

@@ -33,7 +33,7 @@ impl Block<'_> {
     /// Returns the number of rows, if the action stores the result of a query.
     pub(super) async fn perform(&self, action: Action) -> Result<Option<u64>> {
         let mut names = match action {
-            Action::Nothing => Vec::new(),
+            Action::Nothing | Action::Analyze(_) => Vec::new(),
             Action::CreateTable(table) => return self.create(*table).await,
             Action::DropTables(names) => return self.remove(&names).await.map(|()| None),
             Action::Truncate { tables, restarts_identities } => {

@@ -9,6 +9,7 @@ mod ddl;
 mod explain;
 mod extensions;
 mod interactions;
+mod joins;
 mod overlay;
 mod own;
 mod reader;

@@ -1,7 +1,8 @@
 //! Decides how to run a join when it starts.
 //!
 //! 1. The input that is estimated to be smaller becomes the build side.
-//! 2. The keys of the build side become sieves for the stages of the other input.
+//! 2. The keys of the build side become sieves for the stages of the other input, and lookups if
+//!    they are few.
 //! 3. If the build side does not fit in memory, both inputs are divided among files, and the files
 //!    are joined pair by pair (a Grace hash join).
 //!
@@ -38,7 +39,7 @@ use crate::estimate::estimate;
 use crate::guard::{Intake, merged};
 use crate::leaf::{Leaf, Origin};
 use crate::pushdown::{Scanned, has_plain_equality, index_of, trace, with_sieves};
-use crate::sieve::{Keys, ordinals};
+use crate::sieve::Keys;
 use crate::spill::Disk;
 use crate::widths;
 
@@ -166,7 +167,7 @@ fn collecting(
         let batch = batch?;
         collected.lock().retain_mut(|Collected { key, values, .. }| {
             let keys = key.evaluate(&batch).and_then(|keys| keys.into_array(batch.num_rows()));
-            keys.ok().and_then(|keys| ordinals(&keys)).map(|keys| values.add(&keys)).is_some()
+            keys.ok().and_then(|keys| values.add(&keys)).is_some()
         });
         Ok(batch)
     });

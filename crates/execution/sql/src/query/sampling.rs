@@ -1,0 +1,54 @@
+//! Connects a query to the shards, for its stages and for the samples that order its joins.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use breccia_types::TableId;
+use breccia_types::reduce::{Meter, Scope};
+use tokio::runtime::Handle;
+
+use super::{Asked, Request, Sql};
+use crate::gather::Gatherer;
+use crate::statistics::Sampler;
+use crate::statistics::cache::Cache;
+
+/// A request for a sample may take this fraction of the query's time.
+const SAMPLE_TIME_DIVISOR: u32 = 8;
+
+impl Sql {
+    /// Makes the next queries on this node sample these tables again, or all tables if none is
+    /// given.
+    pub fn forget_statistics(&self, tables: &[TableId]) {
+        Cache::of(self.functions.modules()).forget(tables);
+    }
+
+    pub(super) fn sampler(&self, Request { asked, meter, account, .. }: &Request) -> Sampler {
+        let asked = Asked { within: asked.within / SAMPLE_TIME_DIVISOR, ..asked.clone() };
+        Sampler {
+            gatherer: self.gatherer(&asked, meter),
+            account: Arc::clone(account),
+            modules: Arc::clone(self.functions.modules()),
+        }
+    }
+
+    pub(super) fn gatherer(&self, asked: &Asked, meter: &Arc<Meter>) -> Arc<Gatherer> {
+        Arc::new(Gatherer {
+            node: self.node.clone(),
+            scope: Scope {
+                misfits: asked.misfits,
+                gaps: asked.gaps,
+                within: asked.within,
+                ..Scope::default()
+            },
+            meter: Arc::clone(meter),
+            is_consistent: self.is_consistent,
+            snapshots: std::sync::OnceLock::new(),
+            reports: Arc::default(),
+            samples: parking_lot::Mutex::default(),
+            accesses: parking_lot::Mutex::default(),
+            substitutes: parking_lot::Mutex::default(),
+            began: Instant::now(),
+            runtime: Handle::current(),
+        })
+    }
+}
