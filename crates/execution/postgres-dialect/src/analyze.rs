@@ -7,6 +7,7 @@ mod namespace;
 
 mod asof;
 mod ctes;
+mod draws;
 mod grouping;
 mod joins;
 mod locking;
@@ -14,6 +15,7 @@ mod qualify;
 mod queries;
 mod select;
 mod sources;
+mod splits;
 mod views;
 mod windows;
 pub(crate) mod writes;

@@ -91,7 +91,12 @@ pub enum Command {
         types: Vec<Option<Type>>,
     },
     /// `execute`. If there are arguments, a query returns them as its only row.
-    Execute(String),
+    Execute {
+        /// The name of the prepared statement.
+        name: String,
+        /// Whether each argument is a string or a placeholder, which has no type of its own.
+        untyped: Vec<bool>,
+    },
     /// `deallocate`.
     Deallocate(Option<String>),
     /// `declare`, with a query.

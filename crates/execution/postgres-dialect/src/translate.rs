@@ -17,6 +17,7 @@ mod native;
 mod query;
 mod sets;
 mod source;
+mod volatile;
 mod window;
 
 mod aggregation;
@@ -118,6 +119,7 @@ fn translate_folded(
     scope: &Scope<'_>,
     list_bytes_max: usize,
 ) -> Result<Translation> {
+    volatile::tie_calls_to_rows(&mut query)?;
     let mut used = HashSet::new();
     query.walk(&mut |expr| {
         if let ExprKind::Column(id) = expr.kind {

@@ -6,6 +6,7 @@
 
 mod expr;
 mod query;
+mod visit;
 mod walk;
 
 pub use expr::{Column, ColumnId, Expr, ExprKind, RoutineRef, Subquery, SubqueryKind, When};
@@ -14,4 +15,5 @@ pub use query::{
     GroupingCall, Join, JoinKind, OrderKey, Origin, Output, Query, Select, SetCall, SetOperation,
     SetOperator, SortKey, Source, TableFunction, TableView, WindowCall,
 };
+pub(crate) use visit::{Part, Varying};
 pub(crate) use walk::conjuncts;

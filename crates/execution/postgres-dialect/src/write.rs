@@ -12,6 +12,7 @@ mod insert;
 mod modify;
 
 mod compiler;
+mod draws;
 mod formula;
 mod keys;
 mod layout;
@@ -27,6 +28,7 @@ pub(crate) use change::Assignment;
 pub use change::Change;
 pub use compiler::Compiled;
 pub(crate) use compiler::compile;
+pub use draws::{Draw, Drawn};
 pub use formula::Formula;
 pub use host::{
     Host, Isolation, Outcome, Pending, REPLANS_MAX, Work, WriteOptions, Written, outdated,
@@ -70,6 +72,8 @@ pub struct Write {
     /// The values of `returning`. Their input is the written or deleted row, the row that it has
     /// replaced or else nulls, and the last outputs of [`Modify::query`].
     pub returning: Option<Arc<Formula>>,
+    /// The queries that must run before all others, in this order.
+    pub draws: Vec<Draw>,
     /// The feature, if any, that keeps the statement from running in the non-atomic mode.
     pub needs_transaction: Option<&'static str>,
     /// Whether the node's share of the short path is light work, given small parameters.

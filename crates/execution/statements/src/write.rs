@@ -6,6 +6,7 @@ mod modify;
 
 mod arbiters;
 mod buffered;
+mod draws;
 mod guarded;
 mod results;
 
@@ -18,7 +19,7 @@ use std::time::Duration;
 
 use backon::{BackoffBuilder, ExponentialBuilder};
 use breccia_postgres_dialect::Scope;
-use breccia_postgres_dialect::write::{LIGHT_BYTES_MAX, Operation, Outcome, Write};
+use breccia_postgres_dialect::write::{Drawn, LIGHT_BYTES_MAX, Operation, Outcome, Write};
 use breccia_postgres_values::{Error, Result, SqlState, Value};
 use breccia_types::{Actor, RequestError, Right, Table, TableId};
 use futures::future::{BoxFuture, FutureExt};
@@ -52,6 +53,7 @@ struct Execution<'a> {
     prepared: &'a Prepared,
     table: Arc<Table>,
     request: Request<'a>,
+    drawn: Drawn,
 }
 
 impl Statements {
@@ -87,7 +89,9 @@ impl Statements {
                 Err(error) => return Err(definite(error)),
             };
             let prepared = Prepared::of(write)?;
-            let mut execution = Execution { statements: self, write, prepared, table, request };
+            let drawn = Drawn::default();
+            let mut execution =
+                Execution { statements: self, write, prepared, table, request, drawn };
             if !write.is_by_key() {
                 self.check_may_write(write)?;
             }
@@ -203,9 +207,14 @@ impl Execution<'_> {
     /// Computes the statement's edits. Nothing is written, so this can be interrupted anywhere.
     async fn plan(&self) -> Result<EditList> {
         let planning = async {
+            let mut with_draws = None;
+            if !self.write.draws.is_empty() {
+                with_draws = Some(self.with_draws().boxed().await?);
+            }
+            let execution = with_draws.as_deref().unwrap_or(self);
             let list = match &self.write.operation {
-                Operation::Insert(insert) => self.plan_insert(insert).await?,
-                Operation::Modify(modify) => self.plan_modify(modify).await?,
+                Operation::Insert(insert) => execution.plan_insert(insert).await?,
+                Operation::Modify(modify) => execution.plan_modify(modify).await?,
             };
             list.reserve_copies().await?;
             Ok::<_, Error>(list)

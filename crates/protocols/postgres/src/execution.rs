@@ -16,7 +16,7 @@ use tokio_util::sync::CancellationToken;
 use crate::backend::{Change, Database, WriteRequest};
 use crate::interrupts::canceling;
 use crate::limits::CANCEL_TIMEOUT;
-use crate::prepared::{Namespace, Prepared, WritePlan, check_columns};
+use crate::prepared::{Namespace, Prepared, WritePlan, as_prepared, check_columns};
 use crate::session::{SessionBudget, SessionView};
 use crate::workers::Workers;
 
@@ -124,7 +124,8 @@ impl Execution<'_> {
                 return Err(Error::internal("the script lacks the write"));
             };
             let types: Vec<_> = prepared.inner_types()?.iter().copied().map(Some).collect();
-            let analyzed = write::analyze(&syntax, &types, scope)?;
+            let analyzed =
+                write::analyze(&syntax, &types, &as_prepared(scope, prepared.context.as_ref()))?;
             check_columns(
                 &prepared.columns().unwrap_or_default(),
                 analyzed.outputs.as_deref().unwrap_or_default(),

@@ -40,12 +40,12 @@ pub(crate) fn parse(bytes: &[u8], ty: Type, is_binary: bool, context: &Context) 
     binary::parse(bytes, ty, context)
 }
 
-/// Converts an argument of `execute`. Text is read as a literal of the parameter's type.
+/// Converts an argument of `execute`. Without a type, it is read as a literal of the parameter's type.
 pub(crate) fn assign(value: Value, from: Type, to: Type, scope: &Scope<'_>) -> Result<Value> {
     if value.is_null() || from == to {
         Ok(value)
-    } else if from == Type::TEXT {
-        decode(value.text()?.as_bytes(), to, false, scope)
+    } else if let (Type::UNKNOWN, Value::Text(text)) = (from, &value) {
+        decode(text.as_bytes(), to, false, scope)
     } else if cast::coercion(from, to).is_none_or(|coercion| coercion == Coercion::Explicit) {
         Err(Error::new(
             SqlState::DATATYPE_MISMATCH,

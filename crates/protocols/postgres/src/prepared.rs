@@ -8,8 +8,8 @@ use breccia_postgres_dialect::statement::{Command, Part};
 use breccia_postgres_dialect::syntax::Place;
 use breccia_postgres_dialect::tree::{Body, Expr, ExprKind, Output, Query, Source};
 use breccia_postgres_dialect::write::Write;
-use breccia_postgres_dialect::{Analyzed, Budget, Catalog, Statement, local};
-use breccia_postgres_values::{Error, Result, SqlState, Timestamp, Type, Value, meter};
+use breccia_postgres_dialect::{Analyzed, Budget, Catalog, Scope, Statement, local};
+use breccia_postgres_values::{Context, Error, Result, SqlState, Timestamp, Type, Value, meter};
 use breccia_resources::memory::Reservation;
 
 use crate::limits::EXCERPT_CHARS_MAX;
@@ -54,6 +54,8 @@ pub(crate) struct Prepared {
     pub(crate) literals: Arc<[Value]>,
     /// The size of a shared plan. Whatever can keep it beyond its eviction is charged for it.
     pub(crate) shared_bytes: usize,
+    /// The time and the zone in which a statement of the connection was prepared.
+    pub(crate) context: Option<Context>,
 }
 
 /// The SQL text of one message.
@@ -113,6 +115,7 @@ impl Prepared {
             parameter_types: Vec::new(),
             literals: Arc::default(),
             shared_bytes: 0,
+            context: None,
         }
     }
 
@@ -266,6 +269,12 @@ impl WritePlan {
         memory.set(bytes);
         Ok(Arc::new(Self { analyzed: Arc::new(analyzed), names, memory }))
     }
+}
+
+/// Returns the scope for analyzing a statement again. Its literals keep their meaning, so they are
+/// read at the time and in the zone of `context`.
+pub(crate) fn as_prepared<'a>(scope: &Scope<'a>, context: Option<&'a Context>) -> Scope<'a> {
+    Scope { context: context.unwrap_or(scope.context), ..*scope }
 }
 
 impl Namespace {

@@ -58,6 +58,11 @@ impl<'a> Analyzer<'a> {
         side.iter_mut().try_for_each(|expr| self.share(expr, shared))
     }
 
+    /// For `between` and `in`, PostgreSQL evaluates a volatile operand in each comparison.
+    fn share_stable(&mut self, side: &mut [Expr], shared: &mut Shared) -> Result<()> {
+        side.iter_mut().filter(|it| !it.is_volatile()).try_for_each(|it| self.share(it, shared))
+    }
+
     fn copies(&self, side: &[Expr]) -> Result<Vec<Expr>> {
         side.iter().map(|expr| self.copy(expr)).collect()
     }
@@ -114,13 +119,13 @@ impl<'a> Analyzer<'a> {
         let by_field = are_rows(operand, bounds)?;
         let mut shared = Shared::default();
         let mut operand = self.side(operand, by_field)?;
-        self.share_all(&mut operand, &mut shared)?;
+        self.share_stable(&mut operand, &mut shared)?;
         let mut forward = Vec::new();
         let mut backward = Vec::new();
         for (node, [name, opposite]) in bounds.iter().zip([[">=", "<="], ["<=", ">="]]) {
             let mut bound = self.side(node, by_field)?;
             if is_symmetric {
-                self.share_all(&mut bound, &mut shared)?;
+                self.share_stable(&mut bound, &mut shared)?;
                 backward.push(self.compare(
                     opposite,
                     self.copies(&operand)?,
@@ -178,7 +183,7 @@ impl<'a> Analyzer<'a> {
         }
         let mut shared = Shared::default();
         if others.len() + usize::from(common.is_some()) > 1 {
-            self.share_all(&mut left, &mut shared)?;
+            self.share_stable(&mut left, &mut shared)?;
         }
         let mut tests = Vec::new();
         if let (Some(ty), [left]) = (common, left.as_slice()) {

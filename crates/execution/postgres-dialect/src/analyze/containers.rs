@@ -133,7 +133,7 @@ impl<'a> Analyzer<'a> {
             Kind::Star(table) => self.star(table),
             Kind::ChangedStar(changes) => self.changed_star(changes, node.position),
             Kind::Fields(record) => {
-                self.expr(record).and_then(|record| self.split_record(record, None))
+                self.selected_record(record).and_then(|record| self.split_record(record, None))
             }
             _ => return Ok(None),
         };
@@ -141,7 +141,7 @@ impl<'a> Analyzer<'a> {
     }
 
     pub(super) fn field(&mut self, record: &'a Node, name: &str) -> Result<Expr> {
-        let record = self.expr(record)?;
+        let record = self.selected_record(record)?;
         let fields = self.fields_of(&record)?;
         let mut found = fields.iter().enumerate().filter(|(_, field)| field.name == name);
         match (found.next(), found.next()) {

@@ -5,10 +5,11 @@ use breccia_postgres_values::{Error, Result, SqlState};
 use super::analyzer::{Analyzer, Clause, Role};
 use super::coercion::or_text;
 use super::containers::Shape;
+use super::draws::Hoisting;
 use super::fail;
 use super::sources::rename;
 use crate::syntax::ast::{self, Alias};
-use crate::tree::{Cte, CteId, Output, Query, Source};
+use crate::tree::{Body, Cte, CteId, Output, Query, Source, Varying};
 
 /// A query of `with` that is in scope.
 pub(super) struct CteEntry<'a> {
@@ -60,7 +61,16 @@ impl<'a> Analyzer<'a> {
                 self.entry(index)?.stage = Stage::FirstTerm;
             }
             let query = self.open_query(&cte.query, syntax.is_recursive.then_some(index))?;
-            ctes.push(cte.position.locate(self.finish_cte(index, *query))?);
+            let mut cte = cte.position.locate(self.finish_cte(index, *query))?;
+            if cte.is_recursive
+                && cte.query.ctes.is_empty()
+                && let Body::SetOperation(union) = &mut cte.query.body
+                && union.right.is_volatile()
+            {
+                let mut hoisting = Hoisting::new(Varying::default(), &mut ctes, vec![cte.id]);
+                union.right.visit(&mut |part| hoisting.visit(self, part))?;
+            }
+            ctes.push(cte);
         }
         Ok(ctes)
     }

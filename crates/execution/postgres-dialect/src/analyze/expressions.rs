@@ -28,7 +28,7 @@ impl<'a> Analyzer<'a> {
             }
             Kind::Parameter(index) => Ok(self.parameter(*index)),
             Kind::Name(name) => self.column(name, node.position),
-            Kind::Star(table) => self.whole_row(table),
+            Kind::Star(table) => self.whole_row(table, false),
             Kind::Field(record, name) => self.field(record, name),
             Kind::Fields(_) | Kind::ChangedStar(_) => {
                 Err(Error::unsupported("expanding a row in this place"))

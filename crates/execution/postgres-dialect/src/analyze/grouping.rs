@@ -171,9 +171,9 @@ impl<'a> Analyzer<'a> {
         target.is_grouped = true;
         let expr = self.copy(&target.expr)?;
         // A constant is a key only in the target that is named. Equal constants are never null.
-        let is_constant = matches!(expr.kind, ExprKind::Constant(_));
-        let is_same =
-            |key: &GroupKey| expr == key.column.into() || (!is_constant && key.expr == expr);
+        // Equal volatile targets are different keys.
+        let is_own = matches!(expr.kind, ExprKind::Constant(_)) || expr.is_volatile();
+        let is_same = |key: &GroupKey| expr == key.column.into() || (!is_own && key.expr == expr);
         if let Some(position) = keys.iter().position(is_same) {
             return Ok(position);
         }
@@ -181,7 +181,7 @@ impl<'a> Analyzer<'a> {
             self.forbid(&expr, role, "GROUP BY")?;
         }
         let column = self.define_like(&expr, Role::Internal)?;
-        if is_constant {
+        if is_own {
             target.expr = column.into();
         }
         keys.push(GroupKey { column, expr });

@@ -73,7 +73,19 @@ impl<'a> Analyzer<'a> {
         match &syntax.matching {
             Matching::Cross => Ok(None),
             Matching::On(node) => self.join_condition(Some(node), sides),
-            Matching::Using(names) => self.merge(names, syntax.kind, sides),
+            Matching::Using(names, None) => self.merge(names, syntax.kind, sides),
+            Matching::Using(names, Some(alias)) => {
+                let condition = self.merge(names, syntax.kind, sides)?;
+                // The range of the join stays the last, where an alias of the whole join finds it.
+                let last = self.level.ranges.len() - 1;
+                let merged = self.level.ranges.iter().skip(last).flat_map(|range| &range.columns);
+                let columns = merged.take(names.len()).map(|column| self.copy_named(column));
+                let columns = columns.collect::<Result<_>>()?;
+                let name = Some(alias.clone());
+                let range = Range { name, columns, is_merged: true, ..Range::default() };
+                self.level.ranges.insert(last, range);
+                self.check_aliases(sides.left).map(|()| condition)
+            }
             Matching::Natural => {
                 let [left, right] = self.ranges_of(sides).map(|ranges| {
                     columns_of(ranges).filter(|column| !column.is_hidden).map(|column| &column.name)

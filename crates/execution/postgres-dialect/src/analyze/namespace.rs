@@ -6,7 +6,7 @@ use super::analyzer::{Analyzer, Clause, Role};
 use super::containers::record;
 use super::{fail, hints};
 use crate::catalog::Schema;
-use crate::syntax::ast::{Name, Position};
+use crate::syntax::ast::{Kind, Name, Node, Position};
 use crate::syntax::{ASOF_HINT, syntax_error};
 use crate::tree::{Column, ColumnId, Expr, ExprKind, When};
 
@@ -17,6 +17,8 @@ pub(super) struct Range {
     /// The schema of a table without an alias.
     pub schema: Option<Schema>,
     pub columns: Vec<Named>,
+    /// The names of a table's first columns, which its whole row keeps although they have aliases.
+    pub own_names: Vec<String>,
     /// Whether a join has taken over the columns, so that only qualified names reach them here.
     pub is_merged: bool,
     /// Whether the range's name stands for its only column, rather than for a record.
@@ -48,12 +50,12 @@ struct Found<'r> {
     depth: usize,
 }
 
-impl Analyzer<'_> {
+impl<'a> Analyzer<'a> {
     pub(super) fn column(&mut self, name: &Name, position: Position) -> Result<Expr> {
         let Some(expr) = self.find_column(name)? else {
             let table = std::slice::from_ref(&name.last);
             if name.qualifiers.is_empty() && self.find_range(table).is_ok() {
-                return self.whole_row(table);
+                return self.whole_row(table, false);
             }
             return self
                 .listed_value(&self.level, name)?
@@ -66,6 +68,18 @@ impl Analyzer<'_> {
             facts.position.get_or_insert(position);
         }
         Ok(expr)
+    }
+
+    /// Analyzes a record whose fields are selected. In `(t).a`, the aliases of `t` apply.
+    pub(super) fn selected_record(&mut self, node: &'a Node) -> Result<Expr> {
+        let table = match &*node.kind {
+            Kind::Star(table) => table.as_slice(),
+            Kind::Name(name) if name.qualifiers.is_empty() && self.find_column(name)?.is_none() => {
+                std::slice::from_ref(&name.last)
+            }
+            _ => &[],
+        };
+        if self.find_range(table).is_ok() { self.whole_row(table, true) } else { self.expr(node) }
     }
 
     fn find_column(&self, name: &Name) -> Result<Option<Expr>> {
@@ -187,14 +201,18 @@ impl Analyzer<'_> {
     }
 
     /// Returns a table's row as a record, which is null if an outer join has omitted the row.
-    pub(super) fn whole_row(&mut self, table: &[String]) -> Result<Expr> {
+    pub(super) fn whole_row(&mut self, table: &[String], has_aliases: bool) -> Result<Expr> {
         let Found { range, depth } = self.find_range(table)?;
         if range.is_scalar
             && let [only] = range.columns.as_slice()
         {
             return self.copy(&only.expr);
         }
-        let row = record(self.star(table)?);
+        let mut fields = self.star(table)?;
+        for (field, name) in fields.iter_mut().zip(&range.own_names).filter(|_| !has_aliases) {
+            field.name.clone_from(name);
+        }
+        let row = record(fields);
         let witness = match (range.witness, range.subquery) {
             _ if !range.is_optional => return Ok(row),
             (Some(witness), _) => witness,

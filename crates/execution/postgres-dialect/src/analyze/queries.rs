@@ -46,6 +46,11 @@ impl<'a> Analyzer<'a> {
         }?;
         query.ctes = ctes;
         self.final_clauses(syntax, &mut query)?;
+        // A lock needs the tables in the outermost `select`.
+        if !syntax.order_by.is_empty() && syntax.locks.is_empty() {
+            self.split_at_sort(&mut query)?;
+        }
+        self.split_at_sets(&mut query)?;
         self.ctes.truncate(visible_ctes);
         self.level = self.outer.pop().unwrap_or_default();
         Ok(query)

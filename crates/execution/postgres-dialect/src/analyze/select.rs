@@ -59,6 +59,7 @@ impl<'a> Analyzer<'a> {
             self.add_witnesses(from)?;
         }
         self.replace_asof_joins(&mut select)?;
+        self.split_at_windows(&mut select)?;
         if syntax.qualify.is_some() {
             self.qualify(&mut select)?;
         }

@@ -71,6 +71,10 @@ impl<'a> Analyzer<'a> {
         if let (Some(alias), Some(range)) = (alias, self.level.ranges.last_mut()) {
             range.name = Some(alias.name.clone());
             range.schema = None;
+            if matches!(source, Source::Table { .. } | Source::System { .. }) {
+                let visible = range.columns.iter().filter(|column| !column.is_hidden);
+                range.own_names.extend(visible.take(alias.columns.len()).map(|it| it.name.clone()));
+            }
             let visible = range.columns.iter_mut().filter(|column| !column.is_hidden);
             rename(visible.map(|column| &mut column.name).collect(), alias)?;
         }

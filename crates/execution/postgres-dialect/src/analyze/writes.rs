@@ -18,7 +18,7 @@ use super::{check, hints};
 use crate::catalog::Schema;
 use crate::syntax::ast::{self, Item};
 use crate::syntax::writes as syntax;
-use crate::tree::{Column, Cte, Expr, Output, Source, TableView};
+use crate::tree::{Column, Cte, Expr, Output, Source, TableView, Varying};
 use crate::write::{
     Change, Formula, GivenKey, Modify, Operation, Selection, Write, WriteSyntax, row_width,
 };
@@ -80,8 +80,15 @@ impl<'a> Analyzer<'a> {
             let inputs = [to.row(&to.columns), to.row(&to.others), &queried].concat();
             self.formula(&to, None, values, &inputs)
         });
+        let returning = returning.transpose()?;
+        let upsert = match &clauses.operation {
+            Operation::Insert(insert) => insert.upsert().map(|upsert| &*upsert.formula),
+            Operation::Modify(_) => None,
+        };
+        let formulas = Vec::from_iter(upsert.into_iter().chain(returning.as_deref()));
         let mut write = Write {
-            returning: returning.transpose()?,
+            draws: self.draws(&formulas)?,
+            returning,
             parameters: self.parameters.clone(),
             outputs: returns.then(|| outputs.into()),
             table: to.table,
@@ -202,8 +209,8 @@ impl<'a> Analyzer<'a> {
     fn formula(
         &mut self,
         to: &Destination,
-        filter: Option<Expr>,
-        values: Vec<Expr>,
+        mut filter: Option<Expr>,
+        mut values: Vec<Expr>,
         inputs: &[Column],
     ) -> Result<Arc<Formula>> {
         let mut missing = Formula::columns_read(&mut filter.iter().chain(&values));
@@ -216,7 +223,9 @@ impl<'a> Analyzer<'a> {
             return Err(Error::unsupported(format_args!("reading {name} of a written row")));
         }
         let ordinal = self.define(Type::INT8, Modifier::NONE, Role::Internal)?;
-        Ok(Formula::new(filter, values, inputs).within(&to.ctes, &self.tables, ordinal))
+        let exprs = filter.iter_mut().chain(&mut values).collect();
+        let ctes = self.formula_ctes(exprs, Varying::new(inputs), &to.ctes)?;
+        Ok(Formula::new(filter, values, inputs).within(ctes, &self.tables, ordinal))
     }
 }
 

@@ -5,6 +5,7 @@ use breccia_postgres_values::{Error, Result, Type, text};
 use super::settings::value;
 use super::{Command, Statement, query};
 use crate::explain::{Format, Options};
+use crate::syntax::ast::Kind;
 use crate::syntax::{Parser, Token, syntax_error, tokenize};
 
 pub(super) fn explain(parser: &mut Parser<'_>) -> Result<Statement> {
@@ -78,13 +79,17 @@ pub(super) fn prepare(parser: &mut Parser<'_>) -> Result<Statement> {
 }
 
 pub(super) fn execute(parser: &mut Parser<'_>) -> Result<Statement> {
-    let command = Command::Execute(parser.identifier()?);
+    let name = parser.identifier()?;
     let arguments = parser.rest();
     if arguments.is_empty() {
+        let command = Command::Execute { name, untyped: Vec::new() };
         return Ok(Statement::Command { command, query: None });
     }
-    enclosed(parser)?;
+    let untyped = parser.enclosed_list(|parser| {
+        Ok(matches!(*parser.expr()?.kind, Kind::String(_) | Kind::Parameter(_)))
+    })?;
     parser.finish()?;
+    let command = Command::Execute { name, untyped };
     Ok(command.with(query(&[&tokenize("values")?, arguments].concat())?))
 }
 

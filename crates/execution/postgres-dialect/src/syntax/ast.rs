@@ -361,6 +361,7 @@ pub(crate) struct Join {
 pub(crate) enum Matching {
     Cross,
     Natural,
-    Using(Vec<String>),
+    /// The merged columns, and the alias under which they can be read.
+    Using(Vec<String>, Option<String>),
     On(Node),
 }

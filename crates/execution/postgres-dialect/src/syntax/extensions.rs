@@ -103,7 +103,7 @@ impl Parser<'_> {
         let nearest = Some(self.expr()?);
         self.expect(")")?;
         let matching = if self.eat("using") {
-            Matching::Using(self.enclosed_list(Self::identifier)?)
+            self.using()?
         } else {
             self.expr_after("on")?.map_or(Matching::Cross, Matching::On)
         };

@@ -27,7 +27,7 @@ pub(super) enum Precedence {
 }
 
 impl Parser<'_> {
-    pub(super) fn expr(&mut self) -> Result<Node> {
+    pub(crate) fn expr(&mut self) -> Result<Node> {
         self.expr_above(Precedence::Lowest)
     }
 

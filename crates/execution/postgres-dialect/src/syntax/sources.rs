@@ -37,12 +37,17 @@ impl Parser<'_> {
         } else if is_natural {
             Matching::Natural
         } else if self.eat("using") {
-            Matching::Using(self.enclosed_list(Self::identifier)?)
+            self.using()?
         } else {
             self.expect("on")?;
             Matching::On(self.expr()?)
         };
         Ok(Box::new(Join { kind, left, right, matching, nearest: None }))
+    }
+
+    pub(super) fn using(&mut self) -> Result<Matching> {
+        let names = self.enclosed_list(Self::identifier)?;
+        Ok(Matching::Using(names, self.eat("as").then(|| self.identifier()).transpose()?))
     }
 
     fn join_kind(&mut self) -> Result<JoinKind> {

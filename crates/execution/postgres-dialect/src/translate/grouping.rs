@@ -115,6 +115,15 @@ impl Translator<'_> {
         calls: &[Aggregate],
     ) -> Result<Vec<Item>> {
         let mut calls = calls.to_vec();
+        for Aggregate { arguments, order_by, .. } in &mut calls {
+            // A volatile argument that is also a sort key has one value for both.
+            for key in order_by.iter_mut().filter(|key| key.expr.is_volatile()) {
+                if let Some(argument) = arguments.iter_mut().find(|it| **it == key.expr) {
+                    self.compute(block, vec![&mut *argument])?;
+                    key.expr = argument.clone();
+                }
+            }
+        }
         calls.iter_mut().for_each(absorb_filter);
         // An average reads its argument twice. The engine also identifies a call by a text without
         // casts and parentheses, so different native arguments could collide.

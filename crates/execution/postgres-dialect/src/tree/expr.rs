@@ -135,7 +135,7 @@ pub enum ExprKind {
     },
     /// Evaluates `value` once for several uses, as in `case random() < 0.5 when …`.
     ///
-    /// Small operands are copied instead, unless they are volatile or contain a subquery.
+    /// Small operands are usually copied instead, unless they are volatile or contain a subquery.
     Let {
         /// The column through which `body` reads the value. No subquery reads it.
         column: ColumnId,
@@ -297,9 +297,7 @@ impl Expr {
 
     /// Whether two evaluations for the same row may differ.
     pub fn is_volatile(&self) -> bool {
-        self.contains(
-            &|expr| matches!(&expr.kind, ExprKind::Call { routine, .. } if routine.is_volatile),
-        )
+        self.contains(&Self::is_volatile_call)
     }
 
     /// Whether the expression is or contains a column.

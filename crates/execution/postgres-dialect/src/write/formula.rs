@@ -68,20 +68,25 @@ impl Formula {
     /// Provides what any subqueries may read, and an unused `int8` column.
     pub(crate) fn within(
         mut self,
-        ctes: &[Cte],
+        ctes: Vec<Cte>,
         tables: &[Arc<UserTable>],
         ordinal: Column,
     ) -> Arc<Self> {
         if self.filter.iter().chain(&self.values).any(Expr::has_subquery) {
-            let subqueries = Subqueries { ctes: ctes.to_vec(), tables: tables.to_vec(), ordinal };
+            let subqueries = Subqueries { ctes, tables: tables.to_vec(), ordinal };
             self.subqueries = Some(subqueries);
         }
         Arc::new(self)
     }
 
+    /// The queries of `with` that the formula's subqueries may read.
+    pub(crate) fn ctes(&self) -> &[Cte] {
+        self.subqueries.as_ref().map_or(&[], |subqueries| &subqueries.ctes)
+    }
+
     pub(super) fn roots<'a>(&'a self, found: &mut Vec<&'a Expr>) {
         found.extend(self.filter.iter().chain(&self.values));
-        for cte in self.subqueries.iter().flat_map(|it| &it.ctes) {
+        for cte in self.ctes() {
             cte.query.roots(found);
         }
     }

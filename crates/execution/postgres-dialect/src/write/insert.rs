@@ -74,7 +74,7 @@ impl Insert {
         self.upsert()?.compiled.as_ref()
     }
 
-    pub(super) fn upsert(&self) -> Option<&Upsert> {
+    pub(crate) fn upsert(&self) -> Option<&Upsert> {
         if let Conflict::Update(upsert) = &self.conflict { Some(upsert) } else { None }
     }
 

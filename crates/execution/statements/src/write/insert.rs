@@ -113,7 +113,7 @@ impl Execution<'_> {
         let query = insert.query.as_ref().ok_or_else(|| Error::internal("there is no query"))?;
         let checked = Arc::clone(insert);
         self.compute(move |parameters, scope| checked.check_constants(parameters, scope)).await?;
-        self.statements.rows(query, self.request).await
+        self.rows(query).await
     }
 
     pub(super) async fn identities(&self, insert: &Insert, inputs: usize) -> Result<Identities> {

@@ -54,7 +54,7 @@ impl Execution<'_> {
     async fn edit_matches(&self, query: &Arc<Analyzed>, action: Arc<Action>) -> Result<EditList> {
         let mut list = self.empty_list();
         let mut seen = HashSet::new();
-        let mut batches = self.statements.rows(query, self.request).await?;
+        let mut batches = self.rows(query).await?;
         while let Some(rows) = batches.try_next().await? {
             let mut edits = Vec::with_capacity(rows.len());
             for row in rows {
@@ -77,7 +77,7 @@ impl Execution<'_> {
             || self.write.table.schema.as_ref().is_some_and(|it| !it.rewrites().is_empty());
         let mut guarded = Guarded::start(self).await?;
         let mut seen = HashSet::new();
-        let mut batches = self.statements.rows(&modify.query, self.request).await?;
+        let mut batches = self.rows(&modify.query).await?;
         while let Some(rows) = batches.try_next().await? {
             let mut matches = Vec::with_capacity(rows.len());
             for row in rows {

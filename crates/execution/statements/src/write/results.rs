@@ -153,7 +153,7 @@ impl Execution<'_> {
         }
         let mut results = vec![None; inputs.len()];
         let query = self.compute(move |_, _| formula.query(&inputs).map(Arc::new)).await?;
-        let mut batches = self.statements.rows(&query, self.request).await?;
+        let mut batches = self.rows(&query).await?;
         let mut bytes = 0;
         while let Some(rows) = batches.try_next().await? {
             for mut row in rows {

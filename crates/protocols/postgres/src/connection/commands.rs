@@ -27,7 +27,7 @@ impl Connection<'_> {
             Command::Explain(options) => {
                 return self.explain(portal, *options).await.map(Started::Rows);
             }
-            Command::Execute(name) => return self.execute(name, portal).await,
+            Command::Execute { name, untyped } => return self.execute(name, untyped, portal).await,
             Command::Fetch(fetch) => return self.fetch(fetch, portal, may_suspend).await,
             Command::Copy(options) => return self.copy(options, portal).await,
             Command::CopyFrom(copy) => return self.copy_from(copy, portal).await,
@@ -89,7 +89,7 @@ impl Connection<'_> {
         Ok(Rows::complete(columns, rows, self.socket.account().reservation()))
     }
 
-    async fn execute(&mut self, name: &str, portal: &Portal) -> Result<Started> {
+    async fn execute(&mut self, name: &str, untyped: &[bool], portal: &Portal) -> Result<Started> {
         let prepared = Arc::clone(self.statement(name)?);
         if prepared.command.is_some() || prepared.is_empty() {
             return Err(Error::unsupported(
@@ -97,7 +97,9 @@ impl Connection<'_> {
             ));
         }
         let prepared = self.revalidate(name, prepared).await?;
-        let values = self.arguments(name, portal, prepared.parameter_types.clone()).await?;
+        let values = self
+            .arguments(name, untyped.to_vec(), portal, prepared.parameter_types.clone())
+            .await?;
         let values = prepared.with_literals(values);
         if prepared.write.is_some() {
             return self.start_write(&prepared, &values).await;
@@ -109,6 +111,7 @@ impl Connection<'_> {
     async fn arguments(
         &mut self,
         name: &str,
+        untyped: Vec<bool>,
         portal: &Portal,
         types: Vec<Type>,
     ) -> Result<Arc<[Value]>> {
@@ -126,9 +129,11 @@ impl Connection<'_> {
         let row = rows.next(self.socket).await?.unwrap_or_default();
         let columns = Arc::clone(&rows.columns);
         self.compute(false, move |scope, _| {
-            let typed = row.iter().cloned().zip(columns.iter()).zip(&types);
+            let own = columns.iter().zip(&untyped);
+            let own = own.map(|(it, &is_untyped)| if is_untyped { Type::UNKNOWN } else { it.ty });
+            let typed = row.iter().cloned().zip(own).zip(&types);
             typed
-                .map(|((value, column), &ty)| parameters::assign(value, column.ty, ty, scope))
+                .map(|((value, from), &to)| parameters::assign(value, from, to, scope))
                 .map(retained)
                 .collect()
         })

@@ -15,7 +15,7 @@ use super::Connection;
 use crate::memory::row_bytes;
 use crate::plans::{Key, Miss};
 use crate::prepared::{
-    NamedStatement, Namespace, Plan, Prepared, Script, WritePlan, check_columns,
+    NamedStatement, Namespace, Plan, Prepared, Script, WritePlan, as_prepared, check_columns,
 };
 
 /// Some statements of a script.
@@ -142,10 +142,10 @@ impl Connection<'_> {
     ) -> Result<()> {
         match statement {
             Statement::Query(query) | Statement::Command { query: Some(query), .. } => {
-                prepared.plan = Some(self.plan(&prepared.script, query, declared).await?);
+                prepared.plan = Some(self.plan(prepared, query, declared).await?);
             }
             Statement::Write { syntax, .. } => {
-                prepared.write = Some(self.plan_write(&prepared.script, syntax, declared).await?);
+                prepared.write = Some(self.plan_write(prepared, syntax, declared).await?);
             }
             Statement::Command { query: None, .. } => {}
             Statement::Rejected(error) => return Err(error),
@@ -155,14 +155,15 @@ impl Connection<'_> {
 
     async fn plan(
         &mut self,
-        script: &Script,
+        prepared: &Prepared,
         query: QuerySyntax,
         declared: Vec<Option<Type>>,
     ) -> Result<Arc<Plan>> {
         let names = Namespace::new(&self.catalog().await?, &self.settings);
         let account = self.socket.account().clone();
-        self.compute(script.is_light(), move |scope, budget| {
-            let analyzed = analyze(&query, &declared, scope)?;
+        let context = prepared.context.clone();
+        self.compute(prepared.script.is_light(), move |scope, budget| {
+            let analyzed = analyze(&query, &declared, &as_prepared(scope, context.as_ref()))?;
             Plan::new(analyzed, names.clone(), account.reservation(), budget).map(Arc::new)
         })
         .await
@@ -170,14 +171,16 @@ impl Connection<'_> {
 
     async fn plan_write(
         &mut self,
-        script: &Script,
+        prepared: &Prepared,
         syntax: WriteSyntax,
         declared: Vec<Option<Type>>,
     ) -> Result<Arc<WritePlan>> {
         let names = Namespace::new(&self.catalog().await?, &self.settings);
         let account = self.socket.account().clone();
-        self.compute(script.is_light(), move |scope, budget| {
-            let analyzed = write::analyze(&syntax, &declared, scope)?;
+        let context = prepared.context.clone();
+        self.compute(prepared.script.is_light(), move |scope, budget| {
+            let analyzed =
+                write::analyze(&syntax, &declared, &as_prepared(scope, context.as_ref()))?;
             WritePlan::new(analyzed, names.clone(), account.reservation(), budget)
         })
         .await
@@ -239,7 +242,7 @@ impl Connection<'_> {
     pub(super) async fn add_statement(
         &mut self,
         name: String,
-        prepared: Arc<Prepared>,
+        mut prepared: Arc<Prepared>,
         is_from_sql: bool,
     ) -> Result<()> {
         if self.statements.contains_key(&name) {
@@ -258,6 +261,7 @@ impl Connection<'_> {
             bytes += prepared.script.syntax_bytes();
         }
         let memory = Arc::new(self.socket.reserve_for(&name, bytes).await?);
+        Arc::make_mut(&mut prepared).context = Some(self.context());
         let statement = NamedStatement {
             prepared,
             prepared_at: self.statement_time,

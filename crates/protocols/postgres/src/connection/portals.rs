@@ -87,7 +87,7 @@ impl Connection<'_> {
     pub(super) fn columns_of(&self, prepared: &Prepared) -> Result<Option<Arc<[Output]>>> {
         Ok(match &prepared.command {
             None | Some(Command::Define(_)) => prepared.columns(),
-            Some(Command::Execute(name)) => {
+            Some(Command::Execute { name, .. }) => {
                 self.statement(name).ok().and_then(|query| query.columns())
             }
             Some(Command::Fetch(fetch)) if !fetch.is_move => {

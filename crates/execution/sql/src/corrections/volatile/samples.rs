@@ -15,8 +15,8 @@ use datafusion::sql::sqlparser::ast::{
 
 use crate::walk::{visit_expressions, walk};
 
-/// Materializes the volatile `WITH` queries that are read more than once, and rejects
-/// `TABLESAMPLE`.
+/// Materializes the volatile `WITH` queries that are read more than once or in a recursion, and
+/// rejects `TABLESAMPLE`.
 pub(crate) fn prepare(statement: &mut Statement, state: &SessionState) -> Result<()> {
     if walk(statement, &mut Samples { state, volatile: HashSet::new() }).is_break() {
         return plan_err!(
@@ -41,6 +41,8 @@ impl VisitorMut for Samples<'_> {
             return ControlFlow::Continue(());
         }
         let all = tables_of(query);
+        let mut repeated = Repeated(Vec::new());
+        let _: ControlFlow<()> = walk(query, &mut repeated);
         for cte in query.with.iter_mut().flat_map(|with| &mut with.cte_tables) {
             let own = tables_of(&mut cte.query);
             if calls_volatile(&*cte.query, self.state)
@@ -48,7 +50,7 @@ impl VisitorMut for Samples<'_> {
             {
                 let name = cte.alias.name.value.to_lowercase();
                 let uses = |tables: &[String]| tables.iter().filter(|it| **it == name).count();
-                if uses(&all) > uses(&own) + 1 {
+                if uses(&all) > uses(&own) + 1 || uses(&repeated.0) > 0 {
                     cte.materialized = Some(CteAsMaterialized::Materialized);
                 }
                 self.volatile.insert(name);
@@ -95,6 +97,25 @@ impl VisitorMut for Tables {
 
     fn pre_visit_relation(&mut self, name: &mut ObjectName) -> ControlFlow<()> {
         self.0.push(last_part(name));
+        ControlFlow::Continue(())
+    }
+}
+
+/// Collects the other tables that recursive queries read, possibly in each iteration.
+struct Repeated(Vec<String>);
+
+impl VisitorMut for Repeated {
+    type Break = ();
+
+    fn pre_visit_query(&mut self, query: &mut Query) -> ControlFlow<()> {
+        let recursive = query.with.iter_mut().filter(|with| with.recursive);
+        for cte in recursive.flat_map(|with| &mut with.cte_tables) {
+            let name = cte.alias.name.value.to_lowercase();
+            let tables = tables_of(&mut cte.query);
+            if tables.contains(&name) {
+                self.0.extend(tables.into_iter().filter(|table| *table != name));
+            }
+        }
         ControlFlow::Continue(())
     }
 }
