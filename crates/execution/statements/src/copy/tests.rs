@@ -139,6 +139,7 @@ fn text_and_csv_may_be_split_anywhere() {
     ] {
         check(options, data.as_bytes(), expected);
     }
+    check("(header)", b"\xff\n1\ta\n", "22021 line 1");
 }
 
 #[test]

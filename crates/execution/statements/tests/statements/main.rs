@@ -1,6 +1,7 @@
 //! Statements on real nodes.
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, clippy::panic)]
 
+mod answers;
 mod blocks;
 mod bounds;
 mod cluster;

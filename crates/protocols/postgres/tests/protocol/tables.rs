@@ -37,6 +37,20 @@ async fn a_prepared_statement_fails_only_while_its_columns_differ() {
 }
 
 #[tokio::test]
+async fn a_change_to_a_table_leaves_the_meaning_of_prepared_literals() {
+    let server = Server::new();
+    let mut client = server.connect().await;
+    let query = "select timestamptz '2020-01-01' = '2020-01-01 00:00Z'";
+    client.exchange(&format!("P a {query} | S | Q prepare b as {query}")).await;
+    client.exchange("Q set timezone = 'Asia/Tokyo'").await;
+    server.node.state().catalog = catalog(Type::TEXT);
+    for name in ["a", "b"] {
+        let responses = client.exchange(&format!("B - {name} | E - | S")).await;
+        assert_eq!(responses, "2 D(t) C(SELECT 1) Z(I)");
+    }
+}
+
+#[tokio::test]
 async fn missing_rows_are_never_silent() {
     let mut client = Server::new().connect().await;
     client.exchange("Q set client_min_messages = error").await;
