@@ -10,7 +10,7 @@ mod transactions;
 
 use std::sync::{Arc, LazyLock};
 
-use breccia_postgres_values::{Error, Result, SqlState, Type};
+use breccia_postgres_values::{Error, Result, Type};
 
 pub use copy::{CopyFormat, CopyOptions, ForcedColumns};
 pub use copy_from::{CopyColumn, CopyEncoding, CopyFrom, CopyTarget, InputOptions};

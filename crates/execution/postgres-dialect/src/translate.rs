@@ -105,6 +105,7 @@ pub fn translate(
 ) -> Result<Translation> {
     let mut query = analyzed.executed().into_owned();
     fold::Folder { parameters, scope }.query(&mut query)?;
+    volatile::tie_calls_to_rows(&mut query)?;
     let attempt = |list_bytes_max| translate_folded(analyzed, &query, scope, list_bytes_max);
     attempt(native::LIST_BYTES_MAX).or_else(|error| match error.state() {
         // Lists that fit the text one by one may not fit it together.
@@ -119,7 +120,6 @@ fn translate_folded(
     scope: &Scope<'_>,
     list_bytes_max: usize,
 ) -> Result<Translation> {
-    volatile::tie_calls_to_rows(&mut query)?;
     let mut used = HashSet::new();
     query.walk(&mut |expr| {
         if let ExprKind::Column(id) = expr.kind {
