@@ -67,25 +67,25 @@ impl<'r> Members<'r> {
         buffers.values.clear();
         buffers.spans.clear();
         buffers.spans.resize(schema.columns.len(), 0..0);
-        let row = std::str::from_utf8(row).map_err(|_| Malformed)?;
+        let row = std::str::from_utf8(row).map_err(|_| malformed(Malformed))?;
         let mut json = Scanner::of_text(row);
-        let mut rest = json.open_object()?;
+        let mut rest = json.open_object().map_err(malformed)?;
         let mut has_old_name = false;
         // Most rows have their members in the order of the columns.
         let mut position = 0;
         while let Some(span) = buffers.spans.get_mut(position)
             && json.enter_member(&mut rest, position, &names.layout)
         {
-            *span = json.span()?;
+            *span = json.span().map_err(malformed)?;
             position += 1;
         }
-        while let Some(name) = json.next_name(&mut rest)? {
-            let span = json.span()?;
+        while let Some(name) = json.next_name(&mut rest).map_err(malformed)? {
+            let span = json.span().map_err(malformed)?;
             let is_at = |position: usize| {
                 schema.columns.get(position).is_some_and(|column| name.is(&column.name) == Ok(true))
             };
             if !is_at(position) {
-                let name = name.unescaped()?;
+                let name = name.unescaped().map_err(malformed)?;
                 let found = *names.positions.get(&*name).ok_or_else(|| unknown(&name))?;
                 has_old_name |= !found.is_some_and(is_at);
                 let Some(found) = found else { continue };
@@ -93,11 +93,11 @@ impl<'r> Members<'r> {
             }
             match buffers.spans.get_mut(position) {
                 Some(unused) if unused.end == 0 => *unused = span,
-                _ => return Err(duplicate(&name.unescaped()?)),
+                _ => return Err(duplicate(&name.unescaped().map_err(malformed)?)),
             }
             position += 1;
         }
-        json.end()?;
+        json.end().map_err(malformed)?;
         Ok(Self { schema, row, buffers, has_old_name })
     }
 
@@ -198,10 +198,9 @@ impl<'r> Members<'r> {
     }
 }
 
-impl From<Malformed> for Error {
-    fn from(_: Malformed) -> Self {
-        Self::new(SqlState::INVALID_TEXT_REPRESENTATION, "the value is not a valid JSON object")
-    }
+#[cold]
+fn malformed(_: Malformed) -> Error {
+    Error::new(SqlState::INVALID_TEXT_REPRESENTATION, "the value is not a valid JSON object")
 }
 
 #[cold]
