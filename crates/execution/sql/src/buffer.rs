@@ -75,7 +75,7 @@ impl Buffer {
             let permits = u32::try_from(chunk.len()).unwrap_or(u32::MAX);
             match Arc::clone(&self.shared.quota).try_acquire_many_owned(permits) {
                 Ok(quota) => self.quota.push(quota),
-                Err(_) => self.turn = Some(self.shared.beyond_quota.take(self.within).await?),
+                Err(_) => self.turn = Some(self.shared.beyond_quota.take(Some(self.within)).await?),
             }
         }
         self.chunks.push((chunk, charge));

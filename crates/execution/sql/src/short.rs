@@ -166,7 +166,7 @@ impl ShortPath {
         request: &IndexedSelection,
         scope: &Scope,
     ) -> Option<Found> {
-        let _turn = self.lookup_turns.take(scope.within).await.ok()?;
+        let _turn = self.lookup_turns.take(Some(scope.within)).await.ok()?;
         let account = self.memory.account(Role::Query, scope.within);
         let _memory = account.reserve(SHORT_BYTES_MAX).await.ok()?;
         let meter = Arc::default();
