@@ -1,5 +1,6 @@
 //! Runs the table of DataFusion's faults on Breccia and on plain DataFusion.
 
+use std::collections::HashSet;
 use std::sync::Arc;
 
 use breccia_sql::Sql;
