@@ -28,7 +28,7 @@ async fn on_row_executor(client: &Client, sql: &str) -> Result<String, String> {
     let analyzed = analyzed.map_err(|error| error.to_string())?;
     let mut reader =
         client.statements.reader(&analyzed.tables, client.request(&host, sql)).unwrap();
-    let executed = local::execute(&analyzed, &[], &host, &mut *reader).await;
+    let executed = local::execute(&analyzed, &client.parameters, &host, &mut *reader).await;
     let executed = executed.map_err(|error| error.to_string())?.ok_or("it retreats")?;
     Ok(show(&executed.rows, &analyzed.query.outputs).join("; "))
 }
