@@ -19,19 +19,42 @@ use datafusion::logical_expr::{
     Expr, Filter, Join, JoinConstraint, LogicalPlan, MaterializedCtePlan, Projection,
     build_join_schema,
 };
-use datafusion::optimizer::OptimizerRule;
+use datafusion::optimizer::eliminate_join::EliminateJoin;
 use datafusion::optimizer::optimize_projections::OptimizeProjections;
+use datafusion::optimizer::{OptimizerConfig, OptimizerRule};
 
 use self::graph::Graph;
 use self::region::Region;
 use self::rows::Estimator;
 use self::search::Tree;
 use crate::corrections::dependencies::DiscardInPlan;
+use crate::corrections::optimizer::extract_null_safe_keys;
 use crate::limits::{ORDERED_RELATIONS_MAX, SAMPLED_SCANS_MAX};
 use crate::statistics::Sampler;
 
-/// Reorders the joins of an optimized plan, and waits for the samples that this needs. The
-/// equalities of the new joins are in their filters, from which the caller must extract the keys.
+/// DataFusion's rule, which waits until the joins have their order. It turns inner joins into semi
+/// joins, and would thereby fix the order of the text.
+#[derive(Debug)]
+pub(crate) struct EliminateOrderedJoin;
+
+impl OptimizerRule for EliminateOrderedJoin {
+    fn name(&self) -> &str {
+        "eliminate_join"
+    }
+
+    fn rewrite(
+        &self,
+        plan: LogicalPlan,
+        config: &dyn OptimizerConfig,
+    ) -> Result<Transformed<LogicalPlan>> {
+        if plan.exists(|node| Ok(has_choice(node)))? {
+            return Ok(Transformed::no(plan));
+        }
+        EliminateJoin::new().rewrite(plan, config)
+    }
+}
+
+/// Reorders the joins of an optimized plan, and blocks while it takes the samples for that.
 pub(crate) fn reorder(plan: LogicalPlan, state: &SessionState) -> Result<LogicalPlan> {
     let mut selections = Vec::new();
     let mut stored = Vec::new();
@@ -56,8 +79,11 @@ pub(crate) fn reorder(plan: LogicalPlan, state: &SessionState) -> Result<Logical
     for query in stored {
         estimator.stored.insert(query.id, estimator.estimate(&query.cte));
     }
-    let ordered = DiscardInPlan.rewrite(ordered(plan.clone(), &estimator)?, state)?.data;
-    OptimizeProjections::new().rewrite(ordered, state).data()
+    let keyed = extract_null_safe_keys(ordered(plan.clone(), &estimator)?, state)?;
+    let rules: [&dyn OptimizerRule; 2] = [&EliminateJoin::new(), &OptimizeProjections::new()];
+    rules.into_iter().try_fold(keyed, |plan, rule| {
+        rule.rewrite(DiscardInPlan.rewrite(plan, state)?.data, state).data()
+    })
 }
 
 /// Whether a region starts here that can be joined in several orders. Other joins above it stay
@@ -96,7 +122,7 @@ fn ordered(plan: LogicalPlan, estimator: &Estimator<'_>) -> Result<LogicalPlan> 
         .map(LogicalPlan::Projection)
 }
 
-/// Builds the joins of a tree. Each takes the remaining conditions that it can test.
+/// Builds the joins of a tree. Each takes the remaining conditions that it can test as its filter.
 fn build(tree: &Tree, graph: &mut Graph, estimator: &Estimator<'_>) -> Result<LogicalPlan> {
     let Some([left, right]) = &tree.inputs else {
         let leaf = graph.single(tree.set).map(|relation| relation.member.leaf.clone());

@@ -18,6 +18,7 @@ use crate::corrections::dependencies::{self, DiscardInPlan, ReplaceDistinct};
 use crate::corrections::filter_columns::{self, SeparateProjections};
 use crate::corrections::requirements::RestoreRequirements;
 use crate::expansion;
+use crate::join_order::EliminateOrderedJoin;
 
 /// Returns the rules for logical plans.
 pub(crate) fn rules() -> Vec<Arc<dyn OptimizerRule + Send + Sync>> {
@@ -31,6 +32,8 @@ pub(crate) fn rules() -> Vec<Arc<dyn OptimizerRule + Send + Sync>> {
         }
         if rule.name() == ExtractEqualities.name() {
             rules.push(Arc::new(ExtractEqualities));
+        } else if rule.name() == EliminateOrderedJoin.name() {
+            rules.push(Arc::new(EliminateOrderedJoin));
         } else if rule.name() == PushFilters.name() {
             rules.push(Arc::new(PushFilters));
         } else if rule.name() == GroupByDistinct.name() {

@@ -85,12 +85,9 @@ async fn connected_tables_are_joined_without_a_cross_product() {
     for count in [3, 10, 11, 24] {
         let mut order = Vec::from_iter(0..count);
         order.sort_by_key(|at| at % 2);
-        let mut from = "t t0".to_owned();
-        // Each derived table hides a product from DataFusion's own rules.
-        for at in order.iter().skip(1).take(count / 2 - 1) {
-            from += &format!(" cross join t t{at}");
-        }
+        // The derived table hides its products from DataFusion's own rules.
         let inner = &order[..count / 2];
+        let from = Vec::from_iter(inner.iter().map(|at| format!("t t{at}"))).join(" cross join ");
         let columns = inner.iter().map(|at| format!("t{at}.id i{at}, t{at}.parent + 0 p{at}"));
         let mut from = format!("(select {} from {from}) d", Vec::from_iter(columns).join(", "));
         for at in &order[count / 2..] {
@@ -102,6 +99,12 @@ async fn connected_tables_are_joined_without_a_cross_product() {
         assert_eq!(plan.matches("HashJoinExec").count(), count - 1, "{query}\n{plan}");
         assert_eq!(text(&sql, &query).await.unwrap(), "30", "{query}");
     }
+    // Nothing reads the columns of c, so its join could become a semi join above the product.
+    let query =
+        "select max(a.id) from t a cross join t b join t c on c.id = a.id and c.parent = b.id";
+    let plan = text(&sql, &format!("explain {query}")).await.unwrap();
+    assert_eq!(plan.matches("HashJoinExec").count(), 2, "{plan}");
+    assert_eq!(text(&sql, query).await.unwrap(), "29");
 }
 
 /// A random tree of joins over this many tables, as a query with the columns `x` and `y`.
@@ -220,8 +223,8 @@ async fn a_few_keys_are_looked_up_by_key_or_by_index() {
     let node = node().await;
     with_parents(&node, "big", 5_000, 2_500).await;
     index(&node, "big", "parent").await;
-    let keys = [json!(7), json!(7), json!(14), json!(null), json!(9_999)];
-    let row = |id: &serde_json::Value| json!({ "id": id, "name": id.as_u64().map(|it| format!("{it:06}")) });
+    let keys = [Some(7), Some(7), Some(14), None, Some(9_999)];
+    let row = |id: &Option<u32>| json!({ "id": id, "name": id.map(|it| format!("{it:06}")) });
     loaded(&node, "few", "id:integer name:text", keys.iter().map(row)).await;
     let sql = sql(&node);
     for (join, result, rows_read) in [
