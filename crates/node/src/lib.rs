@@ -143,6 +143,7 @@ pub use requests::named::Named;
 pub use requests::reduce::{ReduceMetrics, Reduction};
 pub use requests::route::{Lead, LeadError, Routes};
 pub use requests::schemas::IndexProgress;
+pub use requests::selections::Moment;
 pub use requests::snapshots::Snapshots;
 pub use requests::strings::StringsInFlight;
 pub use split::{BlockedSplit, SplitOutcome, SplitPolicy, SplitStatus};

@@ -93,6 +93,27 @@ fn start_cluster() -> Cluster {
     cluster
 }
 
+/// The followers of a paused node have applied their whole logs, and do not know what they lack.
+#[test]
+fn a_paused_node_never_serves_outdated_rows() {
+    let cluster = start_cluster();
+    let mut sessions = Vec::from_iter(cluster.nodes.iter().map(|node| Session::open(node, "")));
+    assert_eq!(sessions[0].ask("create table t (id int primary key, n int)"), "");
+    assert_eq!(sessions[0].ask("insert into t select i, 0 from generate_series(1, 20) i"), "");
+    let query = "select min(a.n), max(b.n) from t a join t b on b.id = 21 - a.id where a.id < 30";
+    for (round, paused) in cluster.nodes.iter().enumerate() {
+        let before = format!("{round} {round}");
+        wait_for("the node serves the rows", || sessions[round].ask(query) == before);
+        paused.signal(Signal::STOP);
+        let next = round + 1;
+        let update = format!("update t set n = {next}");
+        wait_for("the others write", || sessions[next % 3].ask(&update).is_empty());
+        sessions[round].send(query);
+        paused.signal(Signal::CONT);
+        assert_eq!(sessions[round].response(), format!("{next} {next}"));
+    }
+}
+
 /// The first node leads the meta shard when it is paused, and the others may follow or lead.
 #[test]
 fn a_paused_node_never_serves_an_outdated_schema() {

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use breccia_lookup::limits::{SELECTED_BYTES_MAX, SELECTED_ROWS_MAX};
 use breccia_lookup::{Refusal, Request, Selected, Selection, Stamp};
-use breccia_node::Node;
+use breccia_node::{Moment, Node};
 use breccia_postgres_dialect::UserTable;
 use breccia_postgres_dialect::reading::{
     Access, BYTES_MAX, Fetching, LockedRow, Path, ROWS_MAX, Read, Reader, Retreat,
@@ -165,7 +165,10 @@ impl NodeReader {
             if plans.iter().any(|plan| !plan.entries.is_empty()) {
                 entries = Box::pin(self.follow_entries(&mut plans)).await?;
             }
-            let Selected { stamps, answers } = self.select(selections(&mut plans)).await?;
+            // A row must not be older than the entry that names it.
+            let has_entries = !(entries.is_empty() && self.absences.is_empty());
+            let moment = if has_entries { Moment::Present } else { Moment::Stamped };
+            let Selected { stamps, answers } = self.select(selections(&mut plans), moment).await?;
             let has_read_rows = !stamps.is_empty();
             if !self.observe(stamps)? {
                 return Ok(false);
@@ -213,13 +216,17 @@ impl NodeReader {
         open.map(plan).collect()
     }
 
-    async fn select(&mut self, selections: Vec<Selection>) -> Result<Selected, Retreat> {
+    async fn select(
+        &mut self,
+        selections: Vec<Selection>,
+        moment: Moment,
+    ) -> Result<Selected, Retreat> {
         let mut shards = distinct(selections.iter().flat_map(|it| it.search.shards()));
         shards.retain(|shard| self.unavailable.iter().all(|(failed, _)| failed != shard));
         let shards = Vec::from_iter(shards.into_iter().map(|shard| (shard, self.stamp_of(shard))));
         let request = Request { shards, selections: selections.into() };
         let within = self.options.allows_partial.then_some(PARTIAL_WITHIN);
-        match self.node.scans().select(request, within, &mut self.unavailable).await {
+        match self.node.scans().select(request, moment, within, &mut self.unavailable).await {
             Ok(_) if within.is_some() && !self.unavailable.is_empty() => Err(Retreat::Unsupported),
             Ok(selected) => Ok(selected),
             Err(Refusal::TooLarge | Refusal::NotSmall(_)) => Err(Retreat::TooLarge),

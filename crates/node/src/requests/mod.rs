@@ -18,7 +18,7 @@ pub(crate) mod reduce;
 pub(crate) mod route;
 pub(crate) mod scan;
 pub(crate) mod schemas;
-mod selections;
+pub(crate) mod selections;
 pub(crate) mod snapshots;
 mod start;
 pub(crate) mod strings;

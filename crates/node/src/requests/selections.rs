@@ -3,6 +3,7 @@
 //! A message is routed like a read of its first shard. Its receiver omits any other shard that it
 //! cannot serve, and the router then finds the leader of each such shard.
 
+mod followers;
 mod local;
 
 use std::collections::BTreeMap;
@@ -17,6 +18,7 @@ use futures::future::join_all;
 use parking_lot::Mutex;
 use tokio::time::{Instant, timeout_at};
 
+pub(super) use self::followers::FollowerReads;
 use crate::base::context;
 use crate::handles::ScansHandle;
 use crate::transactions::unique::has_all_entries;
@@ -27,6 +29,16 @@ const LARGE_FOR: Duration = Duration::from_secs(5);
 /// The tables that are not small, each with the time until which that is assumed.
 #[derive(Default)]
 pub(super) struct LargeTables(Mutex<BTreeMap<TableId, Instant>>);
+
+/// The state that a request needs of a shard for which it has a stamp.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Moment {
+    /// The present state, or the one that the stamp names.
+    Stamped,
+    /// The present state.
+    Present,
+}
 
 /// Where a message goes.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -48,13 +60,19 @@ impl ScansHandle {
     pub async fn select(
         &self,
         request: Request,
+        moment: Moment,
         within: Option<Duration>,
         unavailable: &mut Vec<(ShardId, RequestError)>,
     ) -> Reply {
         let deadline = context::deadline();
         let deadline = within.map_or(deadline, |within| deadline.min(Instant::now() + within));
-        let mut all = Selected::default();
         let mut messages = self.divide(request);
+        if self.may_use_followers(&messages, moment)
+            && let Some(selected) = self.select_on_followers(&messages, deadline).await
+        {
+            return Ok(selected);
+        }
+        let mut all = Selected::default();
         while !messages.is_empty() {
             let mut calls = Vec::with_capacity(messages.len());
             for (destination, request) in &messages {

@@ -9,7 +9,7 @@ use super::local::{LocalExecutor, readers};
 use super::memory::ReadLimits;
 use super::reduce::LocalReducer;
 use super::route::{LocalRoutes, Routes};
-use super::selections::LargeTables;
+use super::selections::{FollowerReads, LargeTables};
 use super::snapshots::leases::Leases;
 use crate::config::ReduceConfig;
 use crate::cut::gate::Gate;
@@ -31,6 +31,7 @@ pub(crate) struct Handle {
     /// Held by the one request that finishes a drop or a switch, so that a name can be used.
     pub(super) fencing: tokio::sync::Mutex<()>,
     pub(super) large_tables: LargeTables,
+    pub(super) follower_reads: FollowerReads,
 }
 
 pub(crate) fn start(shared: &NodeShared, options: Options) -> Handle {
@@ -71,5 +72,6 @@ pub(crate) fn start(shared: &NodeShared, options: Options) -> Handle {
         gate,
         fencing: tokio::sync::Mutex::default(),
         large_tables: LargeTables::default(),
+        follower_reads: FollowerReads::default(),
     }
 }

@@ -117,6 +117,16 @@ impl RaftGroup {
         self.shared.replica().is_some_and(|replica| replica.published.may_read())
     }
 
+    /// The last applied entry, unless the replica's log has later ones. The leader's log may still
+    /// have some. Cheap enough to call for every request.
+    #[must_use]
+    pub fn applied_if_idle(&self) -> Option<LogIndex> {
+        let replica = self.shared.replica()?;
+        let applied = replica.progress.applied();
+        (applied == replica.published.last_index() && !replica.published.is_stopped())
+            .then_some(applied)
+    }
+
     /// Waits until a read from this replica sees every write that was acknowledged before this
     /// call. [`ShardConsensus::read_barrier`] calls this method with [`ReadMode::Lease`].
     pub fn read_barrier_in(&self, mode: ReadMode) -> ReadBarrier {

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use breccia_raft::{LogId, Role};
+use breccia_types::LogIndex;
 
 use super::clock;
 use super::replica::ReplicaState;
@@ -21,6 +22,7 @@ pub(crate) struct PublishedState {
     lease_until: AtomicU64,
     /// Time of the last contact with the leader or, on the leader, with a majority. 0 means never.
     contact: AtomicU64,
+    last_index: AtomicU64,
 }
 
 /// The state whose changes wake waiting tasks: the leader, the membership, and whether the
@@ -52,6 +54,7 @@ impl Default for PublishedState {
             takes_proposals: AtomicBool::new(false),
             lease_until: AtomicU64::new(0),
             contact: AtomicU64::new(0),
+            last_index: AtomicU64::new(0),
         }
     }
 }
@@ -65,6 +68,7 @@ impl PublishedState {
         self.takes_proposals.store(raft.takes_proposals(), Ordering::Release);
         let heard = if raft.role() == Role::Leader { raft.quorum_acked() } else { raft.heard() };
         self.contact.store(heard.map_or(0, |heard| heard.micros()), Ordering::Relaxed);
+        self.last_index.store(raft.log().last().index.get(), Ordering::Relaxed);
         let leader = raft.leader();
         let hint = leader.and_then(|replica| {
             let node = state.node_of(replica)?;
@@ -98,6 +102,11 @@ impl PublishedState {
 
     pub(crate) fn takes_proposals(&self) -> bool {
         self.takes_proposals.load(Ordering::Acquire)
+    }
+
+    /// The index of the last entry in the replica's log.
+    pub(crate) fn last_index(&self) -> LogIndex {
+        LogIndex::new(self.last_index.load(Ordering::Relaxed))
     }
 
     /// The current leader, as this replica knows it.

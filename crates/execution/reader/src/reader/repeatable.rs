@@ -1,6 +1,7 @@
 //! Reads by key above `read committed`, where the transaction records every row and repeats it.
 
 use breccia_lookup::{Row, Search};
+use breccia_node::Moment;
 use breccia_postgres_dialect::reading::Retreat;
 use breccia_store::RowRef;
 
@@ -35,6 +36,6 @@ impl NodeReader {
             plan.search = decoder.has_missed_member().then_some(Search::Keys(placed));
         }
         // A get does not check its shard's schema, in which a missing member may have another name.
-        self.select(selections(plans)).await.map(drop)
+        self.select(selections(plans), Moment::Present).await.map(drop)
     }
 }

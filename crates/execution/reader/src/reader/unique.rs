@@ -7,6 +7,7 @@
 use std::sync::Arc;
 
 use breccia_lookup::{Filter, Row, Selection, Shape};
+use breccia_node::Moment;
 use breccia_postgres_dialect::reading::Retreat;
 use breccia_shard::unique::ENTRIES;
 use breccia_types::ShardId;
@@ -68,7 +69,7 @@ impl NodeReader {
             let shape = Arc::clone(&entries.shape);
             selections.push(Selection { id, shape, search, filter: Filter::NONE, limit: None });
         }
-        for answer in self.select(selections).await?.answers {
+        for answer in self.select(selections, Moment::Present).await?.answers {
             let entries = all.get_mut(answer.id).ok_or(Retreat::Unsupported)?;
             for Row { key, values } in answer.rows {
                 let named =

@@ -12,8 +12,10 @@ use breccia_postgres_values::Value;
 use breccia_sql::postgres::user_table;
 use breccia_statements::open_reader;
 use breccia_testkit::cluster::{SHARDS, split_all};
+use breccia_testkit::waiting::wait_until;
 use breccia_types::access::Grant;
 use breccia_types::{AccessMode, Column, Right, Table, TableKind, TableOptions};
+use futures::future::join_all;
 
 use crate::cluster::{Client, cluster, node, show};
 
@@ -226,6 +228,29 @@ async fn the_rows_of_a_transaction_replace_the_stored_ones_in_every_kind_of_read
         let (rows, _) = small(&block, sql).await;
         assert!(expected.is_none_or(|expected| rows == expected), "{sql}: {rows}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_reads_its_idle_followers_and_misses_no_acknowledged_write() {
+    const PAGE: &str = "select id, price from items where kind = 1 order by price limit 20";
+    let cluster = cluster().await;
+    cluster.spread().await;
+    let clients = Vec::from_iter(cluster.nodes.iter().map(Client::new));
+    run_all(&clients[0], ITEMS).await;
+    for (round, writer) in clients.iter().cycle().take(6).enumerate() {
+        // The rows of the other nodes' pages are saved only if one node reads all shards.
+        for client in &clients {
+            let reads_one_page = async || try_small(client, PAGE).await.unwrap().1.rows_read == 20;
+            wait_until("the followers are read", reads_one_page).await;
+        }
+        let id = 3 * round + 1;
+        writer.run(&format!("update items set price = -{id} where id = {id}")).await.unwrap();
+        let pages = clients.iter().cycle().take(12).map(|client| try_small(client, PAGE));
+        for (rows, _) in join_all(pages).await.into_iter().map(Option::unwrap) {
+            assert!(rows.starts_with(&format!("{id}|-{id}.00;")), "{rows}");
+        }
+    }
+    cluster.shut_down().await;
 }
 
 #[tokio::test]

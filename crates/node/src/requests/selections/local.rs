@@ -54,6 +54,33 @@ impl LocalExecutor {
         }
     }
 
+    /// Whether this node's replica of a shard can be read at once: as the leader, or as a follower
+    /// that has applied its whole log, up to the stamp if there is one.
+    pub(super) fn is_idle(&self, shard: ShardId, stamp: Option<Stamp>) -> bool {
+        self.shards.load().get(&shard).is_some_and(|found| {
+            (self.may_read_at_once(found) && found.data.locks().is_empty()) || is_at(found, stamp)
+        })
+    }
+
+    /// Reads leaders as usual, and followers at their stamps, without waiting. Returns `None` if a
+    /// replica is in another state.
+    pub(super) fn select_at_stamps(&self, request: &Request) -> Option<Reply> {
+        let shards = self.shards.load();
+        let mut replicas = Vec::with_capacity(request.shards.len());
+        let mut expected = Vec::with_capacity(request.shards.len());
+        for &(shard, stamp) in &request.shards {
+            let found = shards.get(&shard)?;
+            if !(self.may_read_at_once(found) && found.data.locks().is_empty()) {
+                expected.push((shard, stamp.filter(|_| is_at(found, stamp))?));
+            }
+            replicas.push((found.clone(), stamp));
+        }
+        match self.execute_on(&replicas, &request.selections, false) {
+            Ok(selected) if !expected.iter().all(|it| selected.stamps.contains(it)) => None,
+            reply => Some(reply),
+        }
+    }
+
     fn ready_replicas(&self, request: &Request, wanted: Consistency) -> Option<Vec<Replica>> {
         let shards = self.shards.load();
         let is_ready =
@@ -136,6 +163,16 @@ impl LocalExecutor {
         };
         selections.iter().all(is_supported).then_some(selected).ok_or(Refusal::Unsupported)
     }
+}
+
+/// Checks the position before the locks, which are updated first. If a later snapshot still has
+/// that position, it therefore has no pending write.
+fn is_at(found: &LocalShard, stamp: Option<Stamp>) -> bool {
+    let applied = found.group.applied_if_idle();
+    applied.is_some_and(|applied| stamp.is_none_or(|stamp| stamp.applied == applied))
+        && found.data.locks().is_empty()
+        && !found.data.is_sealed()
+        && found.data.health.quarantined().is_none()
 }
 
 fn reply_bytes(reply: &Reply) -> usize {
