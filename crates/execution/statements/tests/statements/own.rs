@@ -228,11 +228,11 @@ async fn unusual_calls_have_an_answer_or_an_error() {
 #[tokio::test]
 async fn a_built_in_function_takes_precedence_unless_the_call_names_the_schema() {
     let functions = filled().await;
-    for name in ["sign", "var", "My-sum"] {
+    for name in ["sign", "var", "order"] {
         functions.deploy(name, FunctionLimits::default(), TOTAL.into()).await.unwrap();
     }
     let lines = r#"select sign(id) from posts where id = 2 => 1
-        select public.sign(id), "My-sum"(id) from posts => 10|10
+        select public.sign(id), "order"(id) from posts => 10|10
         select var(id) from posts => error 42883"#;
     check(&client_of(&functions), lines).await;
 }
@@ -298,7 +298,7 @@ async fn an_analyzed_statement_uses_the_current_function_and_previous_copy() {
 }
 
 #[tokio::test]
-async fn the_permissions_on_a_table_apply_to_its_states_and_its_previous_copy() {
+async fn states_need_the_permission_to_read_and_a_previous_copy_also_that_to_manage() {
     let functions = filled().await;
     let node = functions.node();
     let access = node.access();
@@ -314,10 +314,15 @@ async fn the_permissions_on_a_table_apply_to_its_states_and_its_previous_copy() 
     let secret = access.create_token("shop", None).await.unwrap().secret;
     access.set_access_mode(AccessMode::Mixed).await.unwrap();
     let identity = access.sign_in(Credentials { user: None, secret, from: None }).await.unwrap();
-    let lines = r#"select total(n) from "daily:previous" where _key = '1' => 2
-        select n from "daily:previous" => error 42501
+    let client = client_of(&functions.at(node.asked_by(identity)));
+    let lines = r#"select total(n) from "daily:previous" where _key = '1' => error 42501
         select frequency(_state, 'shoes') from states('searches') where _key = 'mon' => 2
         select merge(_state) from states('searches') => error 42501
         select * from versions('rates') => error 42P01"#;
-    check(&client_of(&functions.at(node.asked_by(identity))), lines).await;
+    check(&client, lines).await;
+    let manage = Grant { right: Right::Manage, on: Some("daily".into()), prefix: None };
+    access.set_grant("shop", manage, true).await.unwrap();
+    let lines = r#"select total(n) from "daily:previous" where _key = '1' => 2
+        select n from "daily:previous" => error 42501"#;
+    check(&client, lines).await;
 }

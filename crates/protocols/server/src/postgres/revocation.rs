@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use breccia_node::Node;
 use breccia_postgres_dialect::UserTable;
+use breccia_types::table::live_name;
 use breccia_types::{RequestError, Right, User};
 
 /// The permissions with which a query began.
@@ -27,6 +28,9 @@ impl RevocationCheck {
             return self.node.access().check_signed_in();
         };
         for table in &self.tables {
+            if live_name(&table.name).is_some() {
+                self.node.access().check_right_on(Right::Manage, &table.name)?;
+            }
             let before = self.user.prefixes(Right::Read, &table.name);
             let now = current.prefixes(Right::Read, &table.name);
             if !before.iter().all(|old| now.iter().any(|new| old.starts_with(*new))) {
