@@ -81,10 +81,13 @@ async fn chains_that_read_each_step_twice_have_answers_in_both_executors() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_long_chain_runs_until_its_plan_is_too_deep() {
     let client = analytical(&TWO_ROWS).await;
-    let step = "select max(n) + 1 n from @";
-    expect(&client, [(chain(100, step, FILTERED), "101")]).await;
-    let step = "select n from @ order by n limit 5";
-    assert_eq!(client.answer(&chain(200, step, FILTERED)).await, "error 54001");
+    let grouping = "select max(n) + 1 n from @";
+    let deep = "select distinct max(n) over () n from @ where n > 0 group by n order by 1 limit 5";
+    let cases = [(chain(90, grouping, FILTERED), "91"), (chain(40, deep, FILTERED), "1")];
+    expect(&client, cases).await;
+    let error = client.run(&chain(70, deep, FILTERED)).await.unwrap_err();
+    assert_eq!(error.state().as_str(), "54001");
+    assert!(error.message().contains("levels of operators"), "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -96,7 +99,7 @@ async fn a_condition_on_the_key_passes_a_projection_that_holds_back_another() {
         format!("select m from (select id, coalesce({sum}) m from k) s where ({tests}) and id = 1");
     assert_eq!(client.answer(&sql).await, "1");
     let plan = client.explain(&sql).await;
-    assert!(plan.contains("Keys: "), "{plan}");
+    assert!(plan.contains("Key Ranges: 1"), "{plan}");
 }
 
 const ROWS: [&str; 2] = [
