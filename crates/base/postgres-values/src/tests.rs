@@ -187,7 +187,9 @@ fn merging_serialized_states_equals_pushing_all_rows() {
             let mut accumulator = Accumulator::new(aggregate);
             for values in rows {
                 if accumulator.push(&Call { values, ..call }).is_err() {
-                    assert!(routine.name.ends_with("object_agg") && values[0].is_null());
+                    let joins_arrays = routine.name == "array_agg" && types[0].is_array;
+                    assert!(routine.name.ends_with("object_agg") || joins_arrays);
+                    assert!(values[0].is_null());
                 }
             }
             accumulator
