@@ -349,8 +349,12 @@ impl Sql {
         let at = self.node.clock().now();
         let parameters = &request.parameters;
         let typed = Arc::new(TypedRelations::new(request.schemas.clone(), &request.sql));
-        let relations =
-            tables.iter().map(|it| Arc::new(typed.apply(Relation::new(Arc::clone(it)))));
+        // A translation spells names exactly, and never lists the catalog.
+        let may_read = |table: &&Arc<Table>| {
+            self.programs.is_none() || request.sql.contains(&table.name.replace('"', "\"\""))
+        };
+        let relations = tables.iter().filter(may_read);
+        let relations = relations.map(|it| Arc::new(typed.apply(Relation::new(Arc::clone(it)))));
         let functions = self.functions.reduce_functions();
         let aggregates = functions.iter().map(|f| aggregate(f, self.functions.modules())).collect();
         let by_name = tables.iter().map(|table| (table.name.clone(), Arc::clone(table)));

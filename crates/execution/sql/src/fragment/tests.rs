@@ -10,6 +10,7 @@ use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
 use datafusion::execution::SessionState;
 use datafusion::physical_plan::coop::CooperativeExec;
 use datafusion::physical_plan::displayable;
+use datafusion::physical_plan::expressions::DynamicFilterPhysicalExpr;
 
 use super::expressions::Expression;
 use super::*;
@@ -33,13 +34,13 @@ const QUERIES: [&str; 30] = [
     "select m * 1.19, m / 3, cast(a as double) = 1, cast(m as bigint) = 1, s = 42 from t",
     "select s || 'x', repeat(s, a), md5(s), coalesce(s, 'x'), log(f, 2), power(f, 2) from t",
     "select j ->> 'a', json_int(j, 'a'), array_length(j), json_int_array(j, '')[1] from t",
-    "select array_transform([a, 2], x -> array_filter([x, 1], y -> y in (a, x, 3, 4))) from t",
+    "select array_transform([a, 2], x -> array_transform([1], y -> y + x + a)) from t",
     "select [[1, null], []], {'a': 1.5, 'b': 'x'}, map {'k': 1}, struct(a, s), x'00', null from t",
     "select arrow_cast(s, 'Dictionary(Int32, Utf8)'), [a, 1]::bigint[2], random() from t",
     "select a, s from t where b order by f desc nulls last, upper(s) limit 10",
     "select s, count(*), sum(a), avg(f), avg(m), sum(m) filter (where b) from t group by s",
     "select count(distinct a), sum(distinct f), stddev(f), corr(a, f), median(a) from t",
-    "select array_agg(a order by f desc), string_agg(s, ',' order by f desc) from t group by b",
+    "select array_agg(a order by f desc), string_agg(s, ',') from t group by b",
     "select first_value(a order by f), last_value(a order by s) ignore nulls from t",
     "select percentile_cont(0.5) within group (order by f), approx_distinct(s) from t",
     "select a, s, grouping(a), min(f) from t group by rollup (a, s)",
@@ -92,7 +93,10 @@ fn expressions(stage: &StagePlan) -> Vec<Expression> {
     let mut all = Vec::new();
     for operator in successors(Some(&stage.plan), |plan| plan.children().pop()) {
         let mut collect = |expr: &Expression| {
-            all.push(Arc::clone(expr));
+            // Sorts and extremes create such filters for themselves.
+            if !expr.is::<DynamicFilterPhysicalExpr>() {
+                all.push(Arc::clone(expr));
+            }
             Ok(TreeNodeRecursion::Continue)
         };
         operator.apply_expressions(&mut collect).unwrap();

@@ -28,8 +28,8 @@ async fn a_constant_that_is_too_large_to_send_stays_on_the_gateway() {
         ("select count(nullif(s, LONG)) from t where a < 5".to_owned(), "5", 1, 5),
         (format!("select sum(a) from t where {keys} and s < LONG"), "7", 1, 2),
     ] {
-        for (length, rows) in [(9, rows_if_sent), (9_000_000, rows_if_kept)] {
-            let query = query.replace("LONG", &format!("repeat('x', {length})"));
+        for (kilobytes, rows) in [(1, rows_if_sent), (9_000, rows_if_kept)] {
+            let query = query.replace("LONG", &format!("repeat(repeat('x', 1000), {kilobytes})"));
             assert_eq!(run(&sql, &query).await, (result.to_owned(), rows), "{query}");
         }
     }
