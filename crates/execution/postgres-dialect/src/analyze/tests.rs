@@ -17,8 +17,9 @@ fn with_scope<T>(action: impl FnOnce(&Scope<'_>) -> T) -> T {
     ];
     let table =
         UserTable { id: 1, name: "t".into(), columns, is_versioned: true, ..UserTable::default() };
+    let redis = UserTable { id: 2, name: "redis".into(), ..UserTable::default() };
     action(&Scope {
-        catalog: &Catalog::new(vec![table.into()]),
+        catalog: &Catalog::new(vec![table.into(), redis.into()]),
         session: &ANN,
         context: &Context::default(),
     })
@@ -105,7 +106,8 @@ fn user_tables_have_a_primary_key_and_hidden_columns() {
         ("select * from t group by rollup (_key)", "42803"),
         ("select * from versions('t') group by _key", "42803"),
         ("select old.n from as_of('t', now() - interval '1 day') old", "n"),
-        ("select * from members('t')", "_key _type _member _value _score"),
+        ("select * from members('redis')", "_key _type _member _value _score"),
+        ("select * from members('t')", "42809"),
         ("select * from versions('secret')", "42P01"),
     ] {
         assert_eq!(names(sql), expected, "{sql}");
