@@ -54,6 +54,9 @@ pub(crate) const SCANNED_ROWS_PER_SEEK: usize = 100;
 pub(crate) const JOIN_SIEVES_MAX: usize = 4;
 /// Bytes that one call of a function may produce, for all rows of a batch together.
 pub(crate) const FUNCTION_BYTES_MAX: usize = 64 << 20;
+
+/// The centroids of an approximate percentile. Each group reserves 16 bytes for each.
+pub(crate) const CENTROIDS_MAX: i64 = 1000;
 /// Calls in one query that may each produce [`FUNCTION_BYTES_MAX`]. If a query has more, its
 /// batches and the limit of each call shrink in proportion.
 pub(crate) const FUNCTIONS_AT_ONCE: usize = 8;
@@ -202,6 +205,7 @@ mod tests {
                 UNREAD_GRACE_IN_TOTAL.as_secs()
             ),
             format!("| memory per query and shard | {} MiB |", STAGE_MEMORY_BYTES >> 20),
+            format!("| centroids of `approx_percentile_cont` | {CENTROIDS_MAX} |"),
             format!("and similar functions | {} MiB |", FUNCTION_BYTES_MAX >> 20),
         ] {
             assert!(page.contains(&row.replace(',', "")), "docs/limits.md lacks {row:?}");

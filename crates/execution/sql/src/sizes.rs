@@ -3,6 +3,7 @@
 //! DataFusion does not account for what a function allocates, and a call cannot be interrupted. So
 //! the size of the result is estimated, and reserved, before the function runs.
 
+mod centroids;
 mod estimate;
 pub(crate) mod functions;
 mod internal;
@@ -127,7 +128,7 @@ fn padding_of(data_type: &DataType) -> usize {
 }
 
 /// The maximum number of rows in a batch of this plan. Every row has a copy of the constants, and
-/// all function calls share one budget.
+/// all function calls share one budget. Fails if a sketch would be too large.
 pub(crate) fn batch_rows(plan: &LogicalPlan) -> Result<usize> {
     let (mut constants, mut listed, mut calls, mut budget) = (0, 0, 0, None);
     let bytes_of = |expr: &Expr| match expr {
@@ -135,6 +136,7 @@ pub(crate) fn batch_rows(plan: &LogicalPlan) -> Result<usize> {
         _ => 0,
     };
     let mut count = |expr: &Expr| {
+        centroids::check(expr)?;
         constants += bytes_of(expr);
         match expr {
             // The items of an `IN` list are not copied for each row.

@@ -202,6 +202,9 @@ async fn unusual_calls_have_an_answer_or_an_error() {
         select median(10 / (id - 1)) filter (where id > 1) from posts => 5
         select first_value(size order by score desc nulls last) from posts => 42
         select public.total(id order by id) from posts => error 0A000
+        select approx_percentile_cont(id, 0.5, 1000) over () from posts limit 1 => 2.5
+        select approx_percentile_cont(id, 0.5, 1e15::bigint) from posts => error 0A000
+        select approx_percentile_cont_with_weight(id, 1, 0.5, 1001) over () from posts => error 0A000
         select total(distinct id) from posts => error 0A000
         select total(id) over (rows 1 preceding) from posts => error 0A000
         select total(1, 2, 3) from posts => error 42883
