@@ -24,17 +24,18 @@ pub(super) enum Builder {
 }
 
 impl Builder {
+    /// Reserves nothing, because the cache keeps the spare capacity of each column of each shard.
     pub(super) fn new(column_type: ColumnType) -> Self {
         match column_type {
-            ColumnType::Boolean => Self::Boolean(BooleanBuilder::new()),
-            ColumnType::Integer => Self::Integer(Int64Builder::new()),
-            ColumnType::Float => Self::Float(Float64Builder::new()),
-            ColumnType::Timestamp => Self::Instant(TimestampMicrosecondBuilder::new()),
-            ColumnType::Date => Self::Date(Date32Builder::new()),
-            ColumnType::Decimal(decimal) => {
-                Self::Decimal(Decimal128Builder::new().with_data_type(decimal_type(decimal)))
-            }
-            ColumnType::Text | ColumnType::Json => Self::Text(StringBuilder::new()),
+            ColumnType::Boolean => Self::Boolean(BooleanBuilder::with_capacity(0)),
+            ColumnType::Integer => Self::Integer(Int64Builder::with_capacity(0)),
+            ColumnType::Float => Self::Float(Float64Builder::with_capacity(0)),
+            ColumnType::Timestamp => Self::Instant(TimestampMicrosecondBuilder::with_capacity(0)),
+            ColumnType::Date => Self::Date(Date32Builder::with_capacity(0)),
+            ColumnType::Decimal(decimal) => Self::Decimal(
+                Decimal128Builder::with_capacity(0).with_data_type(decimal_type(decimal)),
+            ),
+            ColumnType::Text | ColumnType::Json => Self::Text(StringBuilder::with_capacity(0, 0)),
         }
     }
 
@@ -85,6 +86,20 @@ impl Builder {
             Self::Decimal(builder) => Arc::new(builder.finish()),
             Self::Text(builder) => Arc::new(builder.finish()),
             Self::Bytes(builder) => Arc::new(builder.finish()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_column_of_few_rows_takes_little_memory() {
+        for column_type in [ColumnType::Integer, ColumnType::Timestamp, ColumnType::Text] {
+            let mut builder = Builder::new(column_type);
+            (0..25).for_each(|_| builder.append(Cell::Null, &[]));
+            assert!(builder.finish().get_array_memory_size() < 1 << 10, "{column_type:?}");
         }
     }
 }
