@@ -83,6 +83,8 @@ pub(crate) struct Estimate {
     /// For each column, the number of rows of the smallest table that its values come from or were
     /// joined with. If that table has the column as its key, this is the number of distinct values.
     domains: Vec<f64>,
+    /// The rows of the largest table below the operator.
+    table_rows: f64,
 }
 
 /// Returns `Err` if the size of a table is not known.
@@ -96,7 +98,7 @@ pub(crate) fn estimate<'a>(
             let Size { read, passing } = gather.size(context).await.ok_or(())?;
             let limit = gather.stage.plan().ok().and_then(|stage| stage.plan.fetch());
             let rows = limit.map_or(passing, |limit| passing.min(limit as f64));
-            return Ok(Estimate { rows, domains: vec![read; columns] });
+            return Ok(Estimate { rows, domains: vec![read; columns], table_rows: read });
         }
         let inputs = plan.children().into_iter().map(|child| estimate(child, context));
         let mut inputs = try_join_all(inputs.collect::<Vec<_>>()).await?;
@@ -110,6 +112,7 @@ pub(crate) fn estimate<'a>(
         Ok(Estimate {
             rows,
             domains: (0..columns).map(|it| domain(it).unwrap_or(widest)).collect(),
+            table_rows: inputs.iter().map(|input| input.table_rows).fold(0.0, f64::max),
         })
     })
 }
@@ -118,12 +121,14 @@ fn rows_of(plan: &Arc<dyn ExecutionPlan>, inputs: &mut [Estimate]) -> f64 {
     match inputs {
         [] => GENERATED_ROWS,
         [left, right] if let Some(join) = plan.downcast_ref::<HashJoinExec>() => {
+            // Several keys together usually refer to the rows of the smaller table.
+            let combinations = left.table_rows.min(right.table_rows);
             let mut distinct = 1.0_f64;
             for (left_key, right_key) in join.on() {
                 let domain = left.domain_of(left_key).min(right.domain_of(right_key));
                 left.narrow(left_key, domain);
                 right.narrow(right_key, domain);
-                distinct = distinct.max(domain);
+                distinct = (distinct * domain).min(combinations).max(distinct).max(domain);
             }
             joined(*join.join_type(), left.rows, right.rows, 1.0 / distinct)
         }

@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use datafusion::common::{JoinSide, JoinType, NullEquality};
+use datafusion::common::{JoinSide, JoinType};
 use datafusion::execution::TaskContext;
 use datafusion::physical_expr::PhysicalExpr;
 use datafusion::physical_plan::ExecutionPlan;
@@ -100,16 +100,11 @@ fn through_join(join: &HashJoinExec, source: (usize, usize)) -> Vec<(usize, usiz
     if is_padded {
         return Vec::new();
     }
-    let partners = join.on().iter().filter(|_| has_plain_equality(join)).filter_map(|keys| {
+    let partners = join.on().iter().filter(|_| !join.null_aware).filter_map(|keys| {
         let (own, other) = if input == 0 { (&keys.0, &keys.1) } else { (&keys.1, &keys.0) };
         (index_of(own)? == column).then_some((1 - input, index_of(other)?))
     });
     [source].into_iter().chain(partners.take(1)).collect()
-}
-
-/// Whether a row with a null key matches nothing, and has no effect on other rows.
-pub(crate) fn has_plain_equality(join: &HashJoinExec) -> bool {
-    !join.null_aware && join.null_equality() == NullEquality::NullEqualsNothing
 }
 
 /// Returns the input, and the column of that input, which an operator passes on as `column`.

@@ -166,6 +166,22 @@ async fn reordered_joins_return_what_datafusion_alone_returns() {
     assert!(wrong.is_empty(), "{}", wrong.join("\n\n"));
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_join_on_two_columns_is_not_overestimated_when_a_later_join_starts() {
+    let node = node().await;
+    with_parents(&node, "part", 100, 10).await;
+    with_parents(&node, "sale", 1_500, 1).await;
+    let offer = |id| json!({ "part": id / 20, "seller": id % 20, "sale": id % 1_500 });
+    let columns = "part:integer seller:integer sale:integer";
+    loaded(&node, "offer", columns, (0..2_000).map(offer)).await;
+    loaded(&node, "item", columns, (0..2_000).map(offer)).await;
+    let query = "select count(*) from sale, item i, offer o, part p where p.parent = 1 \
+        and o.part = p.id and i.part = p.id and i.seller = o.seller and i.sale = sale.id";
+    let found = run(&sql(&node), query).await;
+    assert_eq!(found.result, "200");
+    assert!(found.stages.iter().all(|it| it.2 < 400), "{found:?}");
+}
+
 const CHAIN: &str = "select count(*) from a, b, c where a.id = b.parent and b.id = c.parent";
 
 /// The tables in the order in which the plan reads them.
@@ -234,6 +250,8 @@ async fn a_few_keys_are_looked_up_by_key_or_by_index() {
         ("big join few on big.parent = few.id", "6,7508", 4),
         ("big join few on big.parent = few.id and big.id < 100", "3,4", 4),
         ("big join few on big.id = few.id", "3,28", 5_000),
+        ("big join few on big.parent is not distinct from few.id", "6,7508", 5_000),
+        ("big join few on big.parent is not distinct from few.id and few.id > 0", "6,7508", 4),
     ] {
         let found = run(&sql, &format!("select count(*), sum(big.id) from {join}")).await;
         let read = found.stages.iter().find(|it| it.0 == "big").map(|it| it.1);

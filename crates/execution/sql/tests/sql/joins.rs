@@ -74,6 +74,7 @@ async fn swapped_and_filtered_joins_return_what_datafusion_alone_returns() {
         "select a.k, b.id from a left join b on a.k = b.k",
         "select b.k, a.id from a left join b on a.id = b.id",
         "select b.k, a.id from a full join b on a.k = b.k",
+        "select a.k, b.id from a left join b on a.k is not distinct from b.k and b.id < 99",
         "select k, count(*) as id from a group by k",
         "select k, count(*) as id from a group by rollup (k)",
         "select count(*) as k, min(id) as id from a group by word",

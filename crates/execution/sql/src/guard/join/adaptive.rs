@@ -12,7 +12,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use datafusion::arrow::datatypes::SchemaRef;
-use datafusion::common::{JoinType, Result, internal_datafusion_err, internal_err};
+use datafusion::common::{JoinType, NullEquality, Result, internal_datafusion_err, internal_err};
 use datafusion::execution::TaskContext;
 use datafusion::physical_expr::{LexOrdering, PhysicalExpr};
 use datafusion::physical_plan::joins::{
@@ -38,7 +38,7 @@ use super::partitions::{DEPTH_MAX, Partition, Partitions};
 use crate::estimate::estimate;
 use crate::guard::{Intake, merged};
 use crate::leaf::{Leaf, Origin};
-use crate::pushdown::{Scanned, has_plain_equality, index_of, trace, with_sieves};
+use crate::pushdown::{Scanned, index_of, trace, with_sieves};
 use crate::sieve::Keys;
 use crate::spill::Disk;
 use crate::widths;
@@ -101,7 +101,11 @@ impl Adaptive {
         let (built, probed) = if is_swapped { (right, left) } else { (left, right) };
         let run = Run { join: Arc::clone(&self), is_swapped, depth: 0, context };
         let collected = Arc::new(Mutex::new(run.keys_to_collect(probed)));
-        let rows = collecting(run.rows_of(built, &run.context)?, Arc::clone(&collected));
+        let rows = collecting(
+            run.rows_of(built, &run.context)?,
+            Arc::clone(&collected),
+            self.matches_nulls(),
+        );
         let loaded = run.load(rows).await?;
 
         let collected = std::mem::take(&mut *collected.lock());
@@ -122,6 +126,10 @@ impl Adaptive {
 
     fn hash_join(&self) -> Option<&HashJoinExec> {
         self.plan.downcast_ref()
+    }
+
+    fn matches_nulls(&self) -> bool {
+        self.hash_join().is_some_and(|join| join.null_equality() == NullEquality::NullEqualsNull)
     }
 
     fn can_swap(&self) -> bool {
@@ -157,17 +165,20 @@ async fn is_larger(
     })
 }
 
-/// Passes the rows on, and adds their keys to `collected`.
+/// Passes the rows on, and adds their keys to `collected`. A sieve may discard nulls, so a key is
+/// given up at its first null if the join `matches_nulls`.
 fn collecting(
     rows: SendableRecordBatchStream,
     collected: Arc<Mutex<Vec<Collected>>>,
+    matches_nulls: bool,
 ) -> SendableRecordBatchStream {
     let schema = rows.schema();
     let rows = rows.map(move |batch| {
         let batch = batch?;
         collected.lock().retain_mut(|Collected { key, values, .. }| {
             let keys = key.evaluate(&batch).and_then(|keys| keys.into_array(batch.num_rows()));
-            keys.ok().and_then(|keys| values.add(&keys)).is_some()
+            let keys = keys.ok().filter(|keys| !matches_nulls || keys.logical_null_count() == 0);
+            keys.and_then(|keys| values.add(&keys)).is_some()
         });
         Ok(batch)
     });
@@ -188,7 +199,7 @@ impl Run {
         let drops_unmatched = self.join.hash_join().is_some_and(|join| {
             let planned = *join.join_type();
             let join_type = if self.is_swapped { planned.swap() } else { planned };
-            has_plain_equality(join) && !matches!(join_type, Full | Right | RightAnti | RightMark)
+            !join.null_aware && !matches!(join_type, Full | Right | RightAnti | RightMark)
         });
         let (build_keys, probe_keys) = self.keys();
         let pairs = build_keys.into_iter().zip(probe_keys).filter(|_| drops_unmatched);
@@ -217,7 +228,7 @@ impl Run {
         let join =
             self.join.hash_join().filter(|join| !join.null_aware && self.depth < DEPTH_MAX)?;
         let disk = self.context.session_config().get_extension::<Disk>()?;
-        Some(Partitions::new(&disk, schema, keys, self.depth, has_plain_equality(join)))
+        Some(Partitions::new(&disk, schema, keys, self.depth, !self.join.matches_nulls()))
     }
 
     /// Reads the build side into memory or, if it does not fit, into files.
