@@ -101,3 +101,16 @@ async fn a_recursive_query_runs_its_joins_again_in_each_round() {
                  join t on cast(t._key as bigint) = r.n) select max(n) as n from r";
     assert_eq!(rows(&sql, query).await, [json!({ "n": 5 })]);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_plan_that_would_double_at_each_step_is_rejected() {
+    let sql = wide_rows(1, MEMORY).await;
+    let step = |at| format!("a{} as (select a.n from a{at} a join a{at} b on a.n = b.n)", at + 1);
+    for query in [
+        format!("with a0 as (select _key n from t), {} select * from a30", listed(30, step)),
+        format!("select {}_value{} from t", "coalesce(".repeat(22), ", _key)".repeat(22)),
+    ] {
+        let error = count_rows(&sql, &query).await.expect_err(&query);
+        assert!(error.to_string().contains("the query is too complex"), "{error}");
+    }
+}
