@@ -225,8 +225,7 @@ impl Run {
 
     fn partitions<'a>(&self, schema: &SchemaRef, keys: &'a [Key]) -> Option<Partitions<'a>> {
         // The result of `NOT IN` for a row can depend on rows with other keys.
-        let join =
-            self.join.hash_join().filter(|join| !join.null_aware && self.depth < DEPTH_MAX)?;
+        self.join.hash_join().filter(|join| !join.null_aware && self.depth < DEPTH_MAX)?;
         let disk = self.context.session_config().get_extension::<Disk>()?;
         Some(Partitions::new(&disk, schema, keys, self.depth, !self.join.matches_nulls()))
     }
