@@ -26,9 +26,9 @@ use crate::transactions::unique::has_all_entries;
 /// How long a node remembers that a table is not small.
 const LARGE_FOR: Duration = Duration::from_secs(5);
 
-/// The tables that are not small, each with the time until which that is assumed.
+/// A set of tables, each of which leaves it at a given time.
 #[derive(Default)]
-pub(super) struct LargeTables(Mutex<BTreeMap<TableId, Instant>>);
+pub(super) struct RecentTables(Mutex<BTreeMap<TableId, Instant>>);
 
 /// The state that a request needs of a shard for which it has a stamp.
 #[doc(hidden)]
@@ -126,16 +126,13 @@ impl ScansHandle {
 
     /// Returns `false` if a recent request has found too many rows in the whole table.
     pub fn may_be_small(&self, table: TableId) -> bool {
-        let large = self.node.inner.requests.large_tables.0.lock();
-        large.get(&table).is_none_or(|until| *until <= Instant::now())
+        !self.node.inner.requests.large_tables.contains(table)
     }
 
     fn remember(&self, refusal: Refusal) {
-        let Refusal::NotSmall(table) = refusal else { return };
-        let now = Instant::now();
-        let mut large = self.node.inner.requests.large_tables.0.lock();
-        large.retain(|_, until| *until > now);
-        large.insert(table, now + LARGE_FOR);
+        if let Refusal::NotSmall(table) = refusal {
+            self.node.inner.requests.large_tables.extend([table], LARGE_FOR);
+        }
     }
 
     fn divide(&self, request: Request) -> Vec<(Destination, Request)> {
@@ -196,6 +193,19 @@ impl ScansHandle {
             }
             _ => Err(Refusal::Unsupported),
         }
+    }
+}
+
+impl RecentTables {
+    fn contains(&self, table: TableId) -> bool {
+        self.0.lock().get(&table).is_some_and(|until| *until > Instant::now())
+    }
+
+    fn extend(&self, tables: impl IntoIterator<Item = TableId>, duration: Duration) {
+        let now = Instant::now();
+        let mut recent = self.0.lock();
+        recent.retain(|_, until| *until > now);
+        recent.extend(tables.into_iter().map(|table| (table, now + duration)));
     }
 }
 

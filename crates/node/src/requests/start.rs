@@ -9,7 +9,7 @@ use super::local::{LocalExecutor, readers};
 use super::memory::ReadLimits;
 use super::reduce::LocalReducer;
 use super::route::{LocalRoutes, Routes};
-use super::selections::{FollowerReads, LargeTables};
+use super::selections::{FollowerReads, RecentTables};
 use super::snapshots::leases::Leases;
 use crate::config::ReduceConfig;
 use crate::cut::gate::Gate;
@@ -30,7 +30,7 @@ pub(crate) struct Handle {
     pub(crate) gate: Gate,
     /// Held by the one request that finishes a drop or a switch, so that a name can be used.
     pub(super) fencing: tokio::sync::Mutex<()>,
-    pub(super) large_tables: LargeTables,
+    pub(super) large_tables: RecentTables,
     pub(super) follower_reads: FollowerReads,
 }
 
@@ -71,7 +71,7 @@ pub(crate) fn start(shared: &NodeShared, options: Options) -> Handle {
         local_reducer,
         gate,
         fencing: tokio::sync::Mutex::default(),
-        large_tables: LargeTables::default(),
+        large_tables: RecentTables::default(),
         follower_reads: FollowerReads::default(),
     }
 }

@@ -35,8 +35,10 @@ pub struct Request {
 /// The instant at which a shard was read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Stamp {
-    /// The last log entry that the shard had applied.
+    /// The last log entry with commands that the shard had applied.
     pub applied: LogIndex,
+    /// The timestamp of that entry, which tells it from one in the log of a diverged replica.
+    pub applied_at: Timestamp,
     /// The time that determined which rows had expired. Later reads keep it while `applied` holds.
     pub now: Timestamp,
 }

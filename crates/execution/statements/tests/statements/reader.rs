@@ -234,9 +234,10 @@ async fn the_rows_of_a_transaction_replace_the_stored_ones_in_every_kind_of_read
 async fn a_node_reads_its_idle_followers_and_misses_no_acknowledged_write() {
     const PAGE: &str = "select id, price from items where kind = 1 order by price limit 20";
     let cluster = cluster().await;
-    cluster.spread().await;
     let clients = Vec::from_iter(cluster.nodes.iter().map(Client::new));
     run_all(&clients[0], ITEMS).await;
+    // The logs of the shards that change their leaders end with an entry without commands.
+    cluster.spread().await;
     for (round, writer) in clients.iter().cycle().take(6).enumerate() {
         // The rows of the other nodes' pages are saved only if one node reads all shards.
         for client in &clients {

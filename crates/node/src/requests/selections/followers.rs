@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use breccia_lookup::{Refusal, Request, Selected, Stamp};
+use breccia_lookup::{Request, Selected, Selection, Stamp};
 use breccia_router::Consistency;
 use breccia_types::{NodeId, ShardId};
 use futures::future::join_all;
@@ -16,21 +16,22 @@ use parking_lot::Mutex;
 use tokio::sync::OnceCell;
 use tokio::time::{Instant, timeout_at};
 
-use super::{Destination, Moment};
+use super::{Destination, Moment, RecentTables};
 use crate::handles::ScansHandle;
 
 /// The shards of a request that is still likely to fit the budget of a runtime thread.
 const SHARDS_MAX: usize = 32;
 /// How long a statement waits for stamps before it sends its selections to the leaders.
 const STAMPS_TIMEOUT: Duration = Duration::from_millis(100);
-/// How long a node reads no followers after stamps were late, or rows were not in memory.
+/// How long a table is read only on leaders after stamps were late, or a read was not small and in
+/// memory.
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// The state that a node's reads of followers share.
 #[derive(Default)]
 pub(in crate::requests) struct FollowerReads {
     unsent: Mutex<BTreeMap<NodeId, Arc<Inquiry>>>,
-    paused_at: Mutex<Option<Instant>>,
+    paused: RecentTables,
     turns: Mutex<BTreeMap<NodeId, Arc<tokio::sync::Mutex<()>>>>,
 }
 
@@ -69,21 +70,18 @@ impl ScansHandle {
             let expected_by = deadline.min(Instant::now() + STAMPS_TIMEOUT);
             let asking = inquiries.iter().map(|&(leader, to)| self.inquire(leader, to, deadline));
             let Ok(answered) = timeout_at(expected_by, join_all(asking)).await else {
-                requests.follower_reads.pause();
+                if expected_by < deadline {
+                    requests.follower_reads.pause(&selections);
+                }
                 return None;
             };
             for (shard, stamp) in &mut shards {
                 *stamp = stamp.or_else(|| answered.iter().find_map(|it| it.stamp_of(*shard)));
             }
         }
-        match requests.local.select_at_stamps(&Request { shards, selections })? {
-            Ok(selected) => Some(selected),
-            Err(Refusal::TooLarge | Refusal::NotSmall(_)) => None,
-            Err(Refusal::Unsupported) => {
-                requests.follower_reads.pause();
-                None
-            }
-        }
+        let request = Request { shards, selections };
+        let reply = requests.local.select_at_stamps(&request)?;
+        reply.inspect_err(|_| requests.follower_reads.pause(&request.selections)).ok()
     }
 
     /// Whether some messages are for other nodes, and this node can probably answer all of them.
@@ -100,7 +98,9 @@ impl ScansHandle {
             && shards.clone().count() <= SHARDS_MAX
             && (moment == Moment::Stamped || shards.clone().all(|(_, stamp)| stamp.is_none()))
             && shards.copied().all(|(shard, stamp)| requests.local.is_idle(shard, stamp))
-            && !requests.follower_reads.is_paused()
+            && messages
+                .first()
+                .is_some_and(|it| !requests.follower_reads.is_paused(&it.1.selections))
     }
 
     /// Returns an answered inquiry that was sent after this call.
@@ -144,14 +144,12 @@ impl FollowerReads {
         Request { shards, selections: Arc::default() }
     }
 
-    fn pause(&self) {
-        *self.paused_at.lock() = Some(Instant::now());
+    fn pause(&self, selections: &[Selection]) {
+        self.paused.extend(selections.iter().map(|it| it.shape.owner), PAUSE);
     }
 
-    fn is_paused(&self) -> bool {
-        let mut paused_at = self.paused_at.lock();
-        paused_at.take_if(|at| at.elapsed() >= PAUSE);
-        paused_at.is_some()
+    fn is_paused(&self, selections: &[Selection]) -> bool {
+        selections.iter().any(|it| self.paused.contains(it.shape.owner))
     }
 }
 

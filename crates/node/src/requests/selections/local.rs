@@ -165,11 +165,11 @@ impl LocalExecutor {
     }
 }
 
-/// Checks the position before the locks, which are updated first. If a later snapshot still has
-/// that position, it therefore has no pending write.
+/// Checks the position before the locks, which are updated first. If a later snapshot still has the
+/// stamp, it therefore has no pending write. Entries without commands can follow the stamp's.
 fn is_at(found: &LocalShard, stamp: Option<Stamp>) -> bool {
     let applied = found.group.applied_if_idle();
-    applied.is_some_and(|applied| stamp.is_none_or(|stamp| stamp.applied == applied))
+    applied.is_some_and(|applied| stamp.is_none_or(|stamp| stamp.applied <= applied))
         && found.data.locks().is_empty()
         && !found.data.is_sealed()
         && found.data.health.quarantined().is_none()

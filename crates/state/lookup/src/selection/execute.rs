@@ -63,9 +63,10 @@ pub fn execute(
 ) -> Reply {
     let mut stamps = Vec::with_capacity(snapshots.len());
     for Snapshot { shard, state, earlier } in snapshots {
-        let applied = read_applied(state.as_ref())?.index;
-        let kept = earlier.filter(|earlier| earlier.applied == applied);
-        stamps.push((*shard, kept.unwrap_or(Stamp { applied, now })));
+        let applied = read_applied(state.as_ref())?;
+        let stamp = Stamp { applied: applied.index, applied_at: applied.timestamp, now };
+        let kept = earlier.filter(|earlier| Stamp { now, ..*earlier } == stamp);
+        stamps.push((*shard, kept.unwrap_or(stamp)));
     }
     let budget = Budget(Cell::new(if may_wait { STEPS_MAX } else { STEPS_AT_ONCE_MAX }));
     let execution = Execution { snapshots, stamps, budget };

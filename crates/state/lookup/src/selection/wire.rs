@@ -3,7 +3,7 @@
 //!
 //! ```text
 //! request     01 | count, (shard | flag [stamp] ...) | count, (selection ...)
-//! stamp       applied index | time zigzag, microseconds
+//! stamp       applied index | its timestamp | time; both zigzag, in microseconds
 //! selection   id | shape | search | filter | flag [limit]
 //! shape       table view | owner | flag [revision] | flag: rewritten | count, (field ...)
 //!             | count, (field's position | flag: descending | flag: nulls first ...)
@@ -186,12 +186,14 @@ fn put_shard(to: &mut Writer<'_>, shard: ShardId) {
 
 fn put_stamp(to: &mut Writer<'_>, stamp: Stamp) {
     to.put_varint(stamp.applied.get());
+    to.put_zigzag(stamp.applied_at.as_micros());
     to.put_zigzag(stamp.now.as_micros());
 }
 
 fn take_stamp(from: &mut Reader) -> Result<Stamp, DecodeError> {
     let applied = LogIndex::new(from.take_varint()?);
-    Ok(Stamp { applied, now: Timestamp::from_micros(from.take_zigzag()?) })
+    let applied_at = Timestamp::from_micros(from.take_zigzag()?);
+    Ok(Stamp { applied, applied_at, now: Timestamp::from_micros(from.take_zigzag()?) })
 }
 
 fn put_shape(to: &mut Writer<'_>, shape: &Shape) {
@@ -310,8 +312,14 @@ mod tests {
 
     use super::*;
 
+    const STAMP: Stamp = Stamp {
+        applied: LogIndex::new(9),
+        applied_at: Timestamp::from_micros(6),
+        now: Timestamp::from_micros(7),
+    };
+
     /// A selection by key, by range and by index, for the shards 3 and 5.
-    const REQUEST: &[u8] = b"\x01\x02\x03\x01\x09\x0e\x05\x00\x03\
+    const REQUEST: &[u8] = b"\x01\x02\x03\x01\x09\x0c\x0e\x05\x00\x03\
         \x00\x10\x00\x00\x00\x10\x01\x02\x00\x02\x00\x05\x01n\x17\x01\x00\
             \x00\x02\x03\x01a\x05\x01b\
             \x00\x00\x00\
@@ -327,8 +335,7 @@ mod tests {
     fn a_request_has_a_stable_format_and_carries_only_the_parts_for_its_shards() {
         let request = Request::decode(Bytes::from_static(REQUEST)).expect("decodes");
         assert_eq!(request.encode(), REQUEST);
-        let stamp = Stamp { applied: LogIndex::new(9), now: Timestamp::from_micros(7) };
-        assert_eq!(request.shards, [(ShardId::new(3), Some(stamp)), (ShardId::new(5), None)]);
+        assert_eq!(request.shards, [(ShardId::new(3), Some(STAMP)), (ShardId::new(5), None)]);
         let [by_key, by_range, _] = &*request.selections else { panic!("three selections") };
         assert_eq!((by_key.shape.revision, by_key.shape.fields[1].ty()), (Some(2), Type::INT4));
         assert!(matches!(
@@ -345,14 +352,13 @@ mod tests {
 
     #[test]
     fn a_reply_has_a_stable_format() {
-        let stamp = Stamp { applied: LogIndex::new(9), now: Timestamp::from_micros(7) };
         let rows = vec![Row { key: "k".into(), values: vec![Value::Int(1), Value::Null] }];
         let answers = vec![Answer { id: 2, rows, rows_read: 4 }];
-        let selected = Selected { stamps: vec![(ShardId::new(3), stamp)], answers };
+        let selected = Selected { stamps: vec![(ShardId::new(3), STAMP)], answers };
         for (reply, bytes) in [
             (
                 Ok(selected),
-                b"\x01\x00\x01\x03\x09\x0e\x01\x02\x01\x01k\x02\x02\x02\x00\x04".as_slice(),
+                b"\x01\x00\x01\x03\x09\x0c\x0e\x01\x02\x01\x01k\x02\x02\x02\x00\x04".as_slice(),
             ),
             (Err(Refusal::TooLarge), b"\x01\x01"),
             (Err(Refusal::NotSmall(TableId::new(16))), b"\x01\x02\x10"),
